@@ -17,7 +17,7 @@ from rmqcluster.core.model import Policy
 from rmqcluster.demo.state import HOST
 
 PAGES, REQUESTS_PER_SECOND, SECONDS = 20, 200, 20
-LOOK_SECONDS = 0.02
+POLL_SECONDS = 0.02
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +71,7 @@ def _watch_heartbeat(cluster: Cluster, name: str, ends_at: float, left: list[flo
     with closing(cluster.redis()) as client:
         while time.monotonic() < ends_at:
             left.append(client.pttl(f"rabbitmq:node:{name}:heartbeat") / 1000)
-            time.sleep(LOOK_SECONDS)
+            time.sleep(POLL_SECONDS)
 
 
 def _get(port: int, path: str) -> bytes:

@@ -19,8 +19,8 @@ from rmqcluster.demo.state import PREFIX
 from rmqcluster.store.keys import Keys
 from rmqcluster.store.redis_store import RedisStore
 
-LOOK_SECONDS = 0.01
-BALANCE_LOOK_SECONDS = 0.1
+POLL_SECONDS = 0.01
+BALANCE_POLL_SECONDS = 0.1
 LABEL_LIMIT_SECONDS = 40.0
 CRASH_REACH = 2.0
 GRACE_SECONDS, SETTLE_GRACE_SECONDS = 2.0, 5.0
@@ -104,10 +104,10 @@ def _come_back(cluster: Cluster, store: RedisStore, victim: int, survivor: int, 
         ledger.reset_pauses()
         began = time.monotonic()
         cluster.start_node(victim)
-        until(lambda: _is_registered(store, cluster.name(victim)), "a registration", BALANCE_LOOK_SECONDS)
-        until(lambda: cluster.has_replicas(survivor, victim), "replicas that are back", BALANCE_LOOK_SECONDS)
+        until(lambda: _is_registered(store, cluster.name(victim)), "a registration", BALANCE_POLL_SECONDS)
+        until(lambda: cluster.has_replicas(survivor, victim), "replicas that are back", BALANCE_POLL_SECONDS)
         whole = time.monotonic()
-        until(lambda: cluster.is_spread(survivor), "spread leaders", BALANCE_LOOK_SECONDS)
+        until(lambda: cluster.is_spread(survivor), "spread leaders", BALANCE_POLL_SECONDS)
         spread_at = time.monotonic()
         until(lambda: time.monotonic() - spread_at > 1.0, "the end of a pause that the last move made")
         pause = ledger.longest_pause_seconds()
@@ -151,7 +151,7 @@ def _await_labels(cluster: Cluster, victim: int, began: float) -> Loss:
                 if gone not in members:
                     loss.right = time.monotonic() - began
                     break
-            time.sleep(LOOK_SECONDS)
+            time.sleep(POLL_SECONDS)
     return loss
 
 

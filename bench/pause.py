@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from bench.rivals import LIMIT_SECONDS, LOOK_SECONDS, Cluster, Say, TooSlow, laid_out, until
+from bench.rivals import LIMIT_SECONDS, POLL_SECONDS, Cluster, Say, TooSlow, laid_out, until
 from bench.table import middle, row
 
 QUEUES = 6
@@ -74,7 +74,7 @@ def await_calm(longest: Callable[[], float], limit_seconds: float = LIMIT_SECOND
     while time.monotonic() - since < CALM_SECONDS:
         if time.monotonic() - began > limit_seconds:
             raise TooSlow("publishers that go on")
-        time.sleep(LOOK_SECONDS)
+        time.sleep(POLL_SECONDS)
         if longest() > seen:
             seen, since = longest(), time.monotonic()
 

@@ -30,11 +30,11 @@ from rmqcluster.process.procfs import ProcessId
 from rmqcluster.store.redis_store import RedisStore
 from tests.support import broker_of
 
-LOOK_SECONDS = 0.05
+POLL_SECONDS = 0.05
 LIMIT_SECONDS = 120.0
 ANSWER_SECONDS = 2.0
 FORM_SECONDS = 180.0
-SPREAD_LOOK_SECONDS = 1.0
+SPREAD_POLL_SECONDS = 1.0
 Say = Callable[[str], None]
 
 
@@ -42,7 +42,7 @@ class TooSlow(Exception):
     """A measured thing did not happen within the limit."""
 
 
-def until(condition: Callable[[], object], what: str, every_seconds: float = LOOK_SECONDS) -> float:
+def until(condition: Callable[[], object], what: str, every_seconds: float = POLL_SECONDS) -> float:
     """Seconds until the condition holds. Raises TooSlow."""
     began = time.monotonic()
     while not condition():
@@ -211,7 +211,7 @@ class Cluster:
     def make_whole(self) -> None:
         """All replicas are online; leaders that are not spread are, by RabbitMQ's own command."""
         until(self._all_replicas_are_online, "replicas that are online")
-        until(self._spread_by_hand, "spread leaders", SPREAD_LOOK_SECONDS)
+        until(self._spread_by_hand, "spread leaders", SPREAD_POLL_SECONDS)
 
     def _all_replicas_are_online(self) -> bool:
         return all(self.has_replicas(number % len(self.numbers) + 1, number) for number in self.numbers)

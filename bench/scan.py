@@ -136,7 +136,9 @@ def fill(settings: Settings, size: int) -> None:
     everybody = names(size)
     for node in sorted(everybody):
         with closing(RedisStore(settings, node=node, instance=f"instance of {node}")) as store:
-            store.beat(Heartbeat(announcement(node, everybody), registered=True, keep_lease=False, keep_claim=False))
+            store.write_heartbeat(
+                Heartbeat(announcement(node, everybody), registered=True, keep_lease=False, keep_claim=False)
+            )
             if node == ME:
                 assert store.apply(a.RestoreRecord(ID, 1, None))
                 assert store.apply(a.TakeLease(0))

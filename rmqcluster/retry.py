@@ -29,18 +29,18 @@ class Retry:
         """The result of `act`; `failed` gets each error before the pause that follows it."""
         return self._run(act, lambda _: False, failed)
 
-    def until(self, look: Callable[[], T]) -> T:
+    def until(self, poll: Callable[[], T]) -> T:
         """The first answer that is not empty, else the last one."""
-        return self._run(look, lambda answer: not answer, lambda _: None)
+        return self._run(poll, lambda answer: not answer, lambda _: None)
 
-    def until_gone(self, look: Callable[[], T], between: Callable[[T], object] = lambda _: None) -> T:
-        """What `look` still finds at the deadline; empty as soon as it finds nothing.
+    def until_gone(self, poll: Callable[[], T], between: Callable[[T], object] = lambda _: None) -> T:
+        """What `poll` still finds at the deadline; empty as soon as it finds nothing.
 
         `between` gets each answer before the pause that follows it.
         """
-        return self._run(look, bool, between)
+        return self._run(poll, bool, between)
 
-    def _run(self, look: Callable[[], T], again: Callable[[T], bool], between: Callable[[Any], object]) -> T:
+    def _run(self, poll: Callable[[], T], again: Callable[[T], bool], between: Callable[[Any], object]) -> T:
         ends_at = self.monotonic() + self.seconds
         longer = wait_exponential(multiplier=self.every, max=PAUSE_MAX * self.every)
 
@@ -60,17 +60,17 @@ class Retry:
             before_sleep=pass_on,
             retry_error_callback=lambda state: state.outcome and state.outcome.result(),
         )
-        return retrying(look)
+        return retrying(poll)
 
 
 def changes(say: Callable[[str], object]) -> Callable[[str], str]:
     """Returns a function that passes a text through, and reports it if it has changed."""
-    told = [""]
+    reported = [""]
 
     def tell(text: str) -> str:
-        if text not in ("", told[0]):
+        if text not in ("", reported[0]):
             say(text)
-        told[0] = text
+        reported[0] = text
         return text
 
     return tell

@@ -12,7 +12,7 @@ from rmqcluster.demo.state import DemoState
 from rmqcluster.process.procfs import ProcessId
 
 T = TypeVar("T")
-LOOK_SECONDS = 0.02
+POLL_SECONDS = 0.02
 # For what is promised to happen, but not how soon. Rule 607 alone takes two minutes: it first tells brokers that wait
 # for each other from a slow boot.
 PATIENCE_SECONDS = 200.0
@@ -24,7 +24,7 @@ def wait_until(condition: Callable[[], T], seconds: float, what: str) -> T:
     while not (answer := condition()):
         if time.monotonic() > deadline:
             raise AssertionError(f"not within {seconds:g} s: {what}")
-        time.sleep(LOOK_SECONDS)
+        time.sleep(POLL_SECONDS)
     return answer
 
 

@@ -8,6 +8,7 @@ import importlib.util
 import re
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -142,3 +143,10 @@ def test_a_supervisor_imports_nothing_late() -> None:
 def test_what_make_mutants_changes_is_there() -> None:
     """The list of its modules is text; a module that was renamed would end it at its start."""
     assert [name for name in GUARDED if importlib.util.find_spec(name) is None] == []
+
+
+def test_no_class_name_is_used_twice() -> None:
+    """A search for the name of a public class finds one definition."""
+    names = Counter(name for path in MODULES for name in re.findall(r"^class ([A-Z]\w*)", path.read_text(), re.M))
+
+    assert [name for name, count in names.items() if count > 1] == []

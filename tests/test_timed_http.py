@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from rmqcluster.broker.http import get_json
-from rmqcluster.cli import gather
+from rmqcluster.cli import status_sources
 from rmqcluster.config.settings import Secret
 from rmqcluster.demo import watch
 from rmqcluster.errors import BrokerUnavailable
@@ -47,8 +47,8 @@ def ask_broker(port: int) -> None:
 
 
 def ask_supervisor(port: int) -> None:
-    with pytest.raises(gather.NoAnswer):
-        gather.fetch(f"127.0.0.1:{port}", "/status")
+    with pytest.raises(status_sources.NoAnswer):
+        status_sources.fetch(f"127.0.0.1:{port}", "/status")
 
 
 def ask_demo(port: int) -> None:
@@ -63,7 +63,7 @@ def purge_queues(port: int) -> None:
 @pytest.mark.parametrize("ask", [ask_broker, ask_supervisor, ask_demo, purge_queues])
 def test_a_dripping_server_holds_nobody(ask: Callable[[int], None], port: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """One deadline covers status line, headers and body."""
-    for module in (gather, watch, purge):
+    for module in (status_sources, watch, purge):
         monkeypatch.setattr(module, "ANSWER_SECONDS", SECONDS)
     monkeypatch.setattr(purge, "PORT", port)
     began = time.monotonic()

@@ -17,7 +17,7 @@ from rmqcluster.core.founding_facts import BrokerContents
 from rmqcluster.core.generations import at_boot
 from rmqcluster.core.model import Decision, Marker, Observation, Purpose, Stage
 from rmqcluster.core.operations import KINDS, step
-from rmqcluster.core.records import Boot, Counted, Event, Identity, counted, told_with
+from rmqcluster.core.records import Boot, Counted, Event, Identity, counted, event_for
 from rmqcluster.errors import CommandFailed, RmqclusterError
 
 STORE_ACTIONS = get_args(a.StoreAction)
@@ -179,18 +179,18 @@ class Executor:
         self._long("provision", provision, d, act.epoch)
 
     def _inspect(self, act: a.Inspect, o: Observation, d: Decision) -> None:
-        def look() -> None:
+        def inspect() -> None:
             asked_at = self._clock.monotonic()
             self._memory.queues, self._memory.queues_at = self._commands.queues(), asked_at
 
-        self._long("look", look, d, quiet=True)
+        self._long("look", inspect, d, quiet=True)
 
     def _inspect_founding(self, act: a.InspectFounding, o: Observation, d: Decision) -> None:
-        def look() -> None:
+        def inspect() -> None:
             asked_at = self._clock.monotonic()
             self._memory.contents = BrokerContents(self._commands.strange_contents(), asked_at)
 
-        self._long("inspect the founding", look, d, quiet=True)
+        self._long("inspect the founding", inspect, d, quiet=True)
 
     def _load_tables(self, act: a.LoadTables, o: Observation, d: Decision) -> None:
         def load() -> None:
@@ -247,7 +247,7 @@ class Executor:
                 self._failed(name)  # a bug is not retried at once, either
                 raise
             else:
-                self._memory.succeeded(name, only_looked=quiet)
+                self._memory.succeeded(name, read_only=quiet)
                 if not quiet:
                     self.event(name, f"done: {d.reason}", d.rule, epoch)
 
@@ -275,7 +275,7 @@ class Executor:
             self._memory.count(*what)
         if isinstance(act, a.EndOperation | a.StartOperation | a.StartOver):
             if done:  # the same step has written it to the history
-                told = told_with(act, self._identity.me)
-                self._journal.say(told.text, kind=told.kind, epoch=told.epoch)
+                event = event_for(act, self._identity.me)
+                self._journal.say(event.text, kind=event.kind, epoch=event.epoch)
         elif done and text:
             self.event(type(act).__name__, text, epoch=getattr(act, "epoch", 0))

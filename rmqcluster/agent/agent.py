@@ -9,7 +9,7 @@ from dataclasses import replace
 from rmqcluster.agent.act import Executor, Parts
 from rmqcluster.agent.memory import Memory, observe
 from rmqcluster.core import evidence as e
-from rmqcluster.core import queue_findings
+from rmqcluster.core import queue_notes
 from rmqcluster.core.actions import ExitProcess
 from rmqcluster.core.generations import while_running
 from rmqcluster.core.model import (
@@ -45,8 +45,8 @@ class Agent:
         self._found: tuple[str, ...] = ()  # by the last queue inspection
         self._found_in: tuple[float, tuple[str, ...]] = (0.0, ())  # time of that inspection, and the alarms since
         self._full: frozenset[str] = frozenset()
-        self.published: Snapshot | None = None
-        self.on_published: Callable[[Snapshot], None] = lambda _published: None
+        self.snapshot: Snapshot | None = None
+        self.on_snapshot: Callable[[Snapshot], None] = lambda _snapshot: None
         self.sign_of_life: Callable[[str], None] = lambda _words: None  # until the first snapshot exists
         self.member_rules: tuple[Rule, ...] = MEMBER_RULES
         self.monitor_rules: tuple[Rule, ...] = MONITOR_RULES
@@ -70,15 +70,15 @@ class Agent:
         """Publish the trouble beside what Redis holds: a tick failed, but the loop goes on."""
         self.report_trouble(trouble)
         self._parts.worker.announce_trouble(self.trouble, broker_runs)
-        if self.published is None:
+        if self.snapshot is None:
             self.sign_of_life(trouble)
         else:
             now, reading = self._parts.clock.monotonic(), self._parts.worker.reading()
             bugs = self._parts.journal.bugs.total()
-            o = replace(self.published.observation, now=now, store=reading.view, store_trouble=reading.trouble)
-            said = replace(self.published.said, trouble=self.trouble)
-            self.published = replace(self.published, tick_at=now, observation=o, said=said, bugs=bugs)
-            self.on_published(self.published)
+            o = replace(self.snapshot.observation, now=now, store=reading.view, store_trouble=reading.trouble)
+            said = replace(self.snapshot.said, trouble=self.trouble)
+            self.snapshot = replace(self.snapshot, tick_at=now, observation=o, said=said, bugs=bugs)
+            self.on_snapshot(self.snapshot)
 
     def report_trouble(self, text: str) -> None:
         """Log it once, and show it until a tick completes without it."""
@@ -162,7 +162,7 @@ class Agent:
         held = say.held_operation(o, memory.held, memory.left_open)
         if held != memory.held:
             memory.held = held
-        parts.worker.announce(say.beat(o, said, held))
+        parts.worker.announce(say.heartbeat(o, said, held))
         quiet = registered and o.store is not None and o.busy is None and not e.membership_is_changing(o)
         parts.worker.settled = quiet or decision.held is not None
         parts.prober.settled = quiet
@@ -173,8 +173,8 @@ class Agent:
         alarms = o.view.alarms if o.view is not None else ()
         if o.queues is not None and self._found_in != (o.queues_at, alarms):
             self._found_in = (o.queues_at, alarms)
-            self._full = queue_findings.full(o.queues, self._full)
-            self._found = queue_findings.in_words(o.queues, o.policy.replicas, self._full, alarms)
+            self._full = queue_notes.full(o.queues, self._full)
+            self._found = queue_notes.in_words(o.queues, o.policy.replicas, self._full, alarms)
         return self._found
 
     def _remember_peers(self, o: Observation) -> Observation:
@@ -218,7 +218,7 @@ class Agent:
 
     def _publish(self, o: Observation, decision: Decision, monitor: Decision | None, said: Announcement) -> None:
         registered = o.store is not None and o.me in o.store.members and o.me in o.store.heartbeats
-        self.published = Snapshot(
+        self.snapshot = Snapshot(
             o.now,
             o,
             decision,
@@ -230,4 +230,4 @@ class Agent:
             redis_seconds=self._parts.worker.latency,
             recovery_seconds=self.memory.recovery_seconds,
         )
-        self.on_published(self.published)
+        self.on_snapshot(self.snapshot)

@@ -62,7 +62,7 @@ class Memory:
     suspects: frozenset[str] = frozenset()
     act_failed_at: float | None = None
     tables_asked_at: float | None = None
-    looked: TablesCheck | None = None
+    tables_check: TablesCheck | None = None
     failures: int = 0
     failed_act: str = ""
     failing: Mapping[str, tuple[int, float, str]] = field(default_factory=dict)  # action: failures, last time, reason
@@ -86,7 +86,7 @@ class Memory:
     counted_at: float = 0.0  # when the generation of the disk last rose
     provisioned_at: float = 0.0  # what was read about it earlier is out of date
     counts: Counts = field(default_factory=dict)
-    lost_at: float | None = None  # when a member was lost, until all is whole again
+    lost_at: float | None = None  # when a member was lost, until all queues are fully replicated
     recovery_seconds: Histogram = field(default_factory=lambda: Histogram(RECOVERY_SECONDS))
     _lock: threading.Lock = field(default_factory=threading.Lock, repr=False, compare=False)
 
@@ -149,18 +149,18 @@ class Memory:
         known = [(act, *row) for act, row in sorted(self.failing.items()) if now - row[1] < FAILING_SECONDS]
         return [f"{act} failed {times} times in a row, last: {why}" for act, times, _, why in known if times > 1]
 
-    def succeeded(self, act: str, only_looked: bool = False) -> None:
+    def succeeded(self, act: str, read_only: bool = False) -> None:
         """Reset the failures; a successful inspection does not reset those of an action."""
         with self._lock:
             self.failing = {name: row for name, row in self.failing.items() if name != act}
-            if not only_looked or act == self.failed_act:
+            if not read_only or act == self.failed_act:
                 self.act_failed_at, self.failures = None, 0
 
     def tables_seen(self, now: float, booting_since: float, why_not: str) -> None:
         """Note the state of this boot's metadata tables; findings of an earlier boot do not count."""
-        before = self.looked
+        before = self.tables_check
         same = before is not None and before.why_not == why_not and before.since >= booting_since
-        self.looked = before if same else TablesCheck(why_not, now)
+        self.tables_check = before if same else TablesCheck(why_not, now)
 
     def end_again(self, store: StoreView | None) -> EndOperation | None:
         """An end that Redis did not receive, to be repeated until its record is gone."""
@@ -175,10 +175,10 @@ class Memory:
         return None
 
     def time_recovery(self, o: Observation) -> None:
-        """Only the lease holder inspects the queues, so it alone knows when all is whole again."""
+        """Only the lease holder inspects the queues, so it alone knows when they are fully replicated again."""
         if o.missed_since or not u.holds_lease(o):
             self.lost_at = min(o.missed_since.values(), default=None)
-        elif self.lost_at is not None and len(u.live_members(o)) >= o.policy.size and u.is_whole(o):
+        elif self.lost_at is not None and len(u.live_members(o)) >= o.policy.size and u.is_fully_replicated(o):
             self.recovery_seconds, self.lost_at = self.recovery_seconds.plus(o.now - self.lost_at), None
 
     def watch(self, now: float, view: View | None) -> None:

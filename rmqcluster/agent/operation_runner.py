@@ -187,7 +187,7 @@ class OperationRunner:
         return ""
 
     def _drain(self, act: Perform, o: Observation) -> str:
-        report = self._look()
+        report = self._inspect_queues()
         away = {n for n, a in (o.store or StoreView()).announcements.items() if a.drained} | report.drained
         if away := away - {self._me}:
             raise OperationRefused(f"{', '.join(sorted(away))} is already in maintenance: rmqcluster revive it first")
@@ -211,7 +211,7 @@ class OperationRunner:
         """Check a fresh queue inspection and a fresh reading; return when nothing lists the subject."""
         if act.part > 1:
             return self._grow_for_join(act, o)
-        operation, report = act.operation, self._look()
+        operation, report = act.operation, self._inspect_queues()
         node = operation.subject
         self._check_gone(node, report, operation, o)
         self._check_spared(node, report, operation, o)
@@ -270,7 +270,7 @@ class OperationRunner:
         if act.part > 1:
             return self._grow_for_join(act, o)
         subject, asked_at = act.operation.subject, self._clock.monotonic()
-        report = self._look()
+        report = self._inspect_queues()
         self._memory.queues, self._memory.queues_at = report, asked_at
         listed = q.replicas_on(report, subject)
         self._check_place(subject, report, o)
@@ -294,7 +294,7 @@ class OperationRunner:
             raise NotMine("its record is gone")
         return ""
 
-    def _look(self) -> q.QueueReport:
+    def _inspect_queues(self) -> q.QueueReport:
         try:
             return self._commands.queues()
         except CommandFailed as error:
@@ -315,7 +315,7 @@ class OperationRunner:
         return ""
 
     def _rebalance(self, act: Perform, o: Observation) -> str:
-        seen = o.queues if u.is_whole(o) else None
+        seen = o.queues if u.is_fully_replicated(o) else None
         self._commands.rebalance(replace(seen, running=u.usable(o)) if seen is not None else None)
         self._memory.rebalanced_at = o.queues_at  # members that returned since then may not have been caught up
         self._memory.queues = None

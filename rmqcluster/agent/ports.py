@@ -20,7 +20,7 @@ from rmqcluster.core.records import Boot, BrokerFacts, Event, Heartbeat
 class Store(Protocol):
     """Redis, bound to one node name and instance. Raises StoreUnavailable (or StoreRefused)."""
 
-    def beat(self, beat: Heartbeat) -> None: ...
+    def write_heartbeat(self, heartbeat: Heartbeat) -> None: ...
 
     def snapshot(self) -> StoreView:
         """Everything under the prefix in at most two round trips; `at` is left 0 for the caller to fill."""

@@ -50,13 +50,13 @@ class StoreWorker:
         self._acts: deque[StoreAction] = deque(maxlen=QUEUE_LIMIT)
         self._events: deque[Event] = deque(maxlen=QUEUE_LIMIT)
         self._announced_at = clock.monotonic()
-        self._beat: Heartbeat | None = None
+        self._heartbeat: Heartbeat | None = None
         self._written: Heartbeat | None = None
         self._refused: tuple[StoreAction, float] | None = None
         self._sequence = 0
         self._known_writes: Mapping[str, float] = {}  # of the last reading
         self._epoch = 0  # the highest that I read
-        self._next_beat_at = clock.monotonic()
+        self._next_heartbeat_at = clock.monotonic()
         self._reading = Reading(since=clock.monotonic())
         self.latency = Histogram(LATENCY_SECONDS)  # of the readings that Redis gave
         self.settled = False
@@ -77,12 +77,12 @@ class StoreWorker:
                 return
             else:
                 self._acts.append(act)
-            if isinstance(act, Leave) and self._beat is not None:
+            if isinstance(act, Leave) and self._heartbeat is not None:
                 # A heartbeat prepared earlier must not register a leaving member again.
-                gone = replace(self._beat, registered=False, keep_lease=False, keep_claim=False)
-                self._beat = None if act.final else gone
-            if isinstance(act, EndOperation) and self._beat is not None:
-                self._beat = replace(self._beat, operation=None)
+                gone = replace(self._heartbeat, registered=False, keep_lease=False, keep_claim=False)
+                self._heartbeat = None if act.final else gone
+            if isinstance(act, EndOperation) and self._heartbeat is not None:
+                self._heartbeat = replace(self._heartbeat, operation=None)
             self._idle.clear()
         self.wake()
 
@@ -96,23 +96,23 @@ class StoreWorker:
                 return True
         return self._idle.wait(seconds)
 
-    def announce(self, beat: Heartbeat) -> None:
+    def announce(self, heartbeat: Heartbeat) -> None:
         """Set what to announce; a change is written at once, otherwise with the next heartbeat."""
         with self._lock:
-            changed = beat != self._beat
-            self._beat, self._announced_at = beat, self._clock.monotonic()
+            changed = heartbeat != self._heartbeat
+            self._heartbeat, self._announced_at = heartbeat, self._clock.monotonic()
         if changed:
             self.wake()
 
     def announce_trouble(self, trouble: str, runs: bool) -> None:
         """Announce the trouble of a failing loop: its last announcement stands as far as its broker runs."""
         with self._lock:
-            beat = self._beat
-        if beat is None:
+            heartbeat = self._heartbeat
+        if heartbeat is None:
             return
-        phase = beat.announcement.broker if runs else BrokerPhase.DOWN
-        said = replace(beat.announcement, trouble=trouble, broker=phase)
-        self.announce(replace(beat, announcement=said, registered=beat.registered and runs))
+        phase = heartbeat.announcement.broker if runs else BrokerPhase.DOWN
+        said = replace(heartbeat.announcement, trouble=trouble, broker=phase)
+        self.announce(replace(heartbeat, announcement=said, registered=heartbeat.registered and runs))
 
     def reading(self) -> Reading:
         """The newest reading; its view is None when it is older than two heartbeats."""
@@ -127,7 +127,7 @@ class StoreWorker:
         """One round with the store. Returns the seconds until the next one is due."""
         asked_at = self._clock.monotonic()
         try:
-            self._write_beat()  # first: an event wakes the others, which then read the announcement
+            self._write_heartbeat()  # first: an event wakes the others, which then read the announcement
             self._carry_out()
             reads_at = self._clock.monotonic()
             view = replace(self._store.snapshot(), at=asked_at)
@@ -176,21 +176,23 @@ class StoreWorker:
                 return False
         return True
 
-    def _write_beat(self) -> None:
+    def _write_heartbeat(self) -> None:
         with self._lock:
-            beat = self._beat
-        if beat is None or (beat == self._written and self._clock.monotonic() < self._next_beat_at):
+            heartbeat = self._heartbeat
+        if heartbeat is None or (heartbeat == self._written and self._clock.monotonic() < self._next_heartbeat_at):
             return
         self._sequence += 1
         started_at = self._clock.monotonic()
         if started_at - self._announced_at > max(LOOP_DEAD_SECONDS, 2 * self._policy.heartbeat_seconds):
-            beat = replace(beat, registered=False, keep_lease=False, keep_claim=False)  # the loop is silent
-        said = beat.announcement
+            heartbeat = replace(heartbeat, registered=False, keep_lease=False, keep_claim=False)  # the loop is silent
+        said = heartbeat.announcement
         numbered = replace(said, beat_sequence=self._sequence)
-        self._store.beat(replace(beat, announcement=numbered, written_at=self._known_writes.get(said.node, 0.0)))
-        self._written = beat
-        self._next_beat_at = started_at + self._policy.heartbeat_seconds
-        if beat.keep_claim:
+        self._store.write_heartbeat(
+            replace(heartbeat, announcement=numbered, written_at=self._known_writes.get(said.node, 0.0))
+        )
+        self._written = heartbeat
+        self._next_heartbeat_at = started_at + self._policy.heartbeat_seconds
+        if heartbeat.keep_claim:
             with self._lock:
                 safe = started_at + self._policy.ttl_seconds - 1.0
                 self._reading = replace(self._reading, claim_safe_until=safe)
@@ -246,7 +248,7 @@ class StoreWorker:
     def _pause_seconds(self, view: StoreView) -> float:
         if not self.settled:
             return UNSETTLED_SECONDS
-        pause = max(0.0, self._next_beat_at - self._clock.monotonic())
+        pause = max(0.0, self._next_heartbeat_at - self._clock.monotonic())
         if view.next_expiry_seconds is not None:
             pause = min(pause, view.next_expiry_seconds + EXPIRY_MARGIN_SECONDS)
         return pause

@@ -53,7 +53,7 @@ class Supervisor:
         self._fallback = Fallback(agent, worker, broker, budget)
         self._reserve = Reserve(RESERVED_DESCRIPTORS)
         self._has_ticked = False
-        self._told_exit: Exit | None = None
+        self._logged_exit: Exit | None = None
         self._selector = selectors.DefaultSelector()
         self._selector.register(wakeup, selectors.EVENT_READ)
         self._selector.register(notify, selectors.EVENT_READ)
@@ -107,8 +107,8 @@ class Supervisor:
 
     def _turn(self) -> None:
         """Wait for input, at most until the next tick is due, and dispatch it."""
-        published = self._agent.published
-        steady = published is not None and published.registered and published.decision.rule >= 630
+        snapshot = self._agent.snapshot
+        steady = snapshot is not None and snapshot.registered and snapshot.decision.rule >= 630
         seconds = STEADY_TURN_SECONDS if steady else UNSETTLED_TURN_SECONDS
         self._selector.select(STOPPING_TURN_SECONDS if self._budget.has_begun else seconds)
         if {SIGTERM, SIGINT} & self._wakeup.drain():
@@ -128,8 +128,8 @@ class Supervisor:
     def _report_new_exit(self) -> None:
         """Report each unexpected exit once; a failed start counts as one."""
         exits = self._agent.broker_exits()
-        if exits and exits[-1] != self._told_exit:
-            self._told_exit = exits[-1]
+        if exits and exits[-1] != self._logged_exit:
+            self._logged_exit = exits[-1]
             self._agent.event("crash", f"the broker exited: {exits[-1].reason}")
 
     def _leave(self, leaving: ExitProcess) -> int:

@@ -69,14 +69,14 @@ class Reach:
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """What an answer may depend on. Times are monotonic seconds; `published` is None before the first tick.
+    """What an answer may depend on. Times are monotonic seconds; `snapshot` is None before the first tick.
 
     `alive_at` is the last sign of life before that, and `waits_for` what was waited for then. `given` are the
     parameters of the request, checked by the table of routes.
     """
 
     settings: Settings
-    published: Snapshot | None
+    snapshot: Snapshot | None
     now: float
     alive_at: float
     waits_for: str = ""
@@ -87,11 +87,11 @@ class Context:
     @property
     def tick_age_seconds(self) -> float:
         """Age of the loop's last tick; before the first one, of the last sign of life."""
-        return max(0.0, self.now - (self.published.tick_at if self.published else self.alive_at))
+        return max(0.0, self.now - (self.snapshot.tick_at if self.snapshot else self.alive_at))
 
     @property
     def status(self) -> Status | None:
-        return status_of(self.published, self.now, self.settings) if self.published else None
+        return status_of(self.snapshot, self.now, self.settings) if self.snapshot else None
 
 
 def as_json(document: object, status: int = 200) -> Answer:

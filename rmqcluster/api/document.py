@@ -7,9 +7,9 @@ from rmqcluster.status.model import Sources, Status
 from rmqcluster.status.summary import summarise
 
 
-def status_of(published: Snapshot, now: float, settings: Settings) -> Status:
+def status_of(snapshot: Snapshot, now: float, settings: Settings) -> Status:
     """The cluster as this supervisor's newest observation shows it; `now` is monotonic seconds."""
-    seen = published.observation
+    seen = snapshot.observation
     store = seen.store
     peers = seen.disk.marker.peers if seen.disk.marker else ()
     missed = {node: max(0.0, now - since) for node, since in seen.missed_since.items()}
@@ -23,9 +23,9 @@ def status_of(published: Snapshot, now: float, settings: Settings) -> Status:
             store_lost_seconds=None if store else max(0.0, now - seen.store_since),
             last_contact_seconds=_last_contact(seen, now),
             views=seen.peer_views,
-            reports={seen.me: published.said},
+            reports={seen.me: snapshot.said},
             management=dict(peers),
-            past=published.past if store else Past(lost_seconds=missed),
+            past=snapshot.past if store else Past(lost_seconds=missed),
             cluster_id=seen.seen_cluster_id,
         )
     )

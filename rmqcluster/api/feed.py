@@ -1,7 +1,7 @@
 """`/events`: what happens, and the status whenever it changes, to everybody who listens.
 
 Nobody is sent anything by the supervisor's own threads: they only say that there is news (`wake`). Each listener has a
-thread of its own, which looks what is new since its last look. So there is no queue that could grow, and one that
+thread of its own, which sends what is new since its last read. So there is no queue that could grow, and one that
 takes nothing delays nobody.
 """
 
@@ -25,12 +25,12 @@ PASSING = re.compile(
     r"|\b(?:[0-9]+[dhm])?[0-9.]+ ?[dhms]\b"
 )
 NO_ID = (0, 0)
-Look = Callable[[], tuple[Status, tuple[Event, ...]] | None]
+ReadState = Callable[[], tuple[Status, tuple[Event, ...]] | None]
 
 
 @dataclass(frozen=True, slots=True)
 class _News:
-    """One look, shared by all listeners."""
+    """One reading, shared by all listeners."""
 
     turn: int = -1
     status: str = ""
@@ -39,11 +39,11 @@ class _News:
 
 
 class Feed:
-    """`look` returns the newest status and the newest events, oldest first; None before the first tick."""
+    """`read` returns the newest status and the newest events, oldest first; None before the first tick."""
 
-    def __init__(self, look: Look, monotonic: Callable[[], float] = time.monotonic) -> None:
-        self._look, self._monotonic = look, monotonic
-        self._changed, self._looking = Condition(), Lock()
+    def __init__(self, read: ReadState, monotonic: Callable[[], float] = time.monotonic) -> None:
+        self._read, self._monotonic = read, monotonic
+        self._changed, self._read_lock = Condition(), Lock()
         self._turn, self._is_open = 0, True
         self._last = _News()
 
@@ -81,9 +81,9 @@ class Feed:
 
     def _news(self) -> _News:
         """Made once for all listeners after each `wake`."""
-        with self._looking:
+        with self._read_lock:
             if self._last.turn != self._turn:
-                turn, found = self._turn, self._look()
+                turn, found = self._turn, self._read()
                 if found is None:
                     self._last = _News(turn)
                 else:

@@ -14,7 +14,7 @@ def livez(context: Context) -> Answer:
     age = context.tick_age_seconds
     if age > LIVE_SECONDS:
         return Answer(503, TEXT, f"the loop has been stuck for {age:.1f} s\n")
-    if context.published is None:
+    if context.snapshot is None:
         return Answer(200, TEXT, f"{_starting_words(context)}\n")
     return Answer(200, TEXT, f"the last tick was {age:.1f} s ago\n")
 
@@ -27,7 +27,7 @@ def readyz(context: Context) -> Answer:
 
 def explain(context: Context) -> Answer:
     """Which rules this supervisor follows, and what kept it from following those above them."""
-    seen = context.published
+    seen = context.snapshot
     if seen is None:
         return starting()
     lines = []
@@ -42,17 +42,17 @@ def explain(context: Context) -> Answer:
 
 
 def _not_ready(context: Context) -> str:
-    published = context.published
-    if published is None or context.tick_age_seconds > LIVE_SECONDS:
-        return "the loop is stuck" if published else _starting_words(context)
-    seen, decision = published.observation, published.decision
+    snapshot = context.snapshot
+    if snapshot is None or context.tick_age_seconds > LIVE_SECONDS:
+        return "the loop is stuck" if snapshot else _starting_words(context)
+    seen, decision = snapshot.observation, snapshot.decision
     if decision.held is not None:
         return f"held: {shown(decision.held)}"
     if seen.broker.phase is not BrokerPhase.READY:
         return f"the broker is {seen.broker.phase}: {shown(decision.reason)}"
-    if published.said.mutual is not True:
-        return f"membership {'unknown' if published.said.mutual is None else 'not confirmed'}: {shown(decision.reason)}"
-    if seen.store is not None and not published.registered:
+    if snapshot.said.mutual is not True:
+        return f"membership {'unknown' if snapshot.said.mutual is None else 'not confirmed'}: {shown(decision.reason)}"
+    if seen.store is not None and not snapshot.registered:
         return "not registered yet"
     if seen.drained:
         return "in maintenance"

@@ -1,4 +1,4 @@
-"""What a supervisor tells Prometheus. A value that is unknown has no sample; it is never reported as 0."""
+"""What a supervisor reports to Prometheus. A value that is unknown has no sample; it is never reported as 0."""
 
 from collections.abc import Callable
 
@@ -108,21 +108,21 @@ OF_MEMBERS: tuple[tuple[str, str, Callable[[MemberStatus], Value]], ...] = (
 )
 
 
-def metrics_text(status: Status | None, published: Snapshot | None, tick_age_seconds: float) -> str:
+def metrics_text(status: Status | None, snapshot: Snapshot | None, tick_age_seconds: float) -> str:
     """All metrics of one supervisor; before the first tick only its version and the age of the loop."""
     scrape = Scrape()
     scrape.labelled(*BUILD, "version", {__version__: 1})
     scrape.single(*TICK, tick_age_seconds)
-    if status is not None and published is not None:
+    if status is not None and snapshot is not None:
         for name, text, value in SINGLE:
-            scrape.single(name, text, value(status, published))
+            scrape.single(name, text, value(status, snapshot))
         scrape.labelled(*VERDICT, "verdict", {one.value: one is status.verdict for one in Verdict})
         if status.operation is not None:
             scrape.labelled(*OPERATION, "kind", {status.operation.kind: status.operation.seconds_left})
-        refusals = {str(rule): count for (what, rule), count in published.counts.items() if what is Counted.REFUSALS}
+        refusals = {str(rule): count for (what, rule), count in snapshot.counts.items() if what is Counted.REFUSALS}
         scrape.labelled(*REFUSALS, "rule", refusals)
         for name, text, read in OF_MEMBERS:
             scrape.labelled(name, text, "node", {row.node: read(row) for row in status.members})
-        scrape.histogram(*REDIS, published.redis_seconds)
-        scrape.histogram(*RECOVERIES, published.recovery_seconds)
+        scrape.histogram(*REDIS, snapshot.redis_seconds)
+        scrape.histogram(*RECOVERIES, snapshot.recovery_seconds)
     return scrape.text()

@@ -18,20 +18,20 @@ def status(context: Context) -> Answer:
 
 def disk(context: Context) -> Answer:
     """How new this disk is, and what it remembers of the others: for supervisors without Redis."""
-    if context.published is None:
+    if context.snapshot is None:
         return starting()
-    found = context.published.observation.disk
+    found = context.snapshot.observation.disk
     known = dict(found.marker.generations) if found.marker else {}
     return as_json({"cluster_id": found.cluster_id, "generation": found.generation, "generations": known})
 
 
 def metrics(context: Context) -> Answer:
-    return Answer(200, PROMETHEUS, metrics_text(context.status, context.published, context.tick_age_seconds))
+    return Answer(200, PROMETHEUS, metrics_text(context.status, context.snapshot, context.tick_age_seconds))
 
 
 def page(context: Context) -> Answer:
     """Made once for all pages that are open: each asks every second, and at every event."""
-    seen, outside = context.published, context.request.outside
+    seen, outside = context.snapshot, context.request.outside
     if seen is None:
         early = starting()
         return replace(early, headers=(*early.headers, ("Refresh", "1")))
@@ -53,7 +53,7 @@ def _page(context: Context, seen: Snapshot) -> Answer:
 
 def history(context: Context) -> Answer:
     """What happened, oldest first, as far as this supervisor remembers it."""
-    events = context.published.events if context.published else ()
+    events = context.snapshot.events if context.snapshot else ()
     return as_json([asdict(one) for one in events])
 
 

@@ -21,7 +21,7 @@ POLL_SECONDS = 0.25  # how soon a slow connection is cut
 
 
 class ApiServer:
-    """Serves what `published` returns. `start` binds; `port` is the bound port (settings may ask for port 0).
+    """Serves what `snapshot` returns. `start` binds; `port` is the bound port (settings may ask for port 0).
 
     Until `attach` it only shows that the start makes progress (`starting`).
     """
@@ -29,13 +29,13 @@ class ApiServer:
     def __init__(
         self,
         settings: Settings,
-        published: Callable[[], Snapshot | None] = lambda: None,
+        snapshot: Callable[[], Snapshot | None] = lambda: None,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
         self._settings = settings
-        self._published = published
+        self._snapshot = snapshot
         self._monotonic = monotonic
-        self._feed = Feed(self._look, monotonic)
+        self._feed = Feed(self._read, monotonic)
         self._reach = Reach(listen=self._feed.listen)
         self._sign: tuple[float, str] = (0.0, "")
         self._open: list[tuple[HttpServer, Thread]] = []
@@ -55,12 +55,12 @@ class ApiServer:
 
     def attach(
         self,
-        published: Callable[[], Snapshot | None],
+        snapshot: Callable[[], Snapshot | None],
         store: OperatorStore,
         lookups: Mapping[str, Callable[[], Answer]],
     ) -> None:
         """From now on it serves everything."""
-        self._published, self._reach = published, replace(self._reach, store=store, lookups=lookups)
+        self._snapshot, self._reach = snapshot, replace(self._reach, store=store, lookups=lookups)
 
     def wake(self) -> None:
         """There may be news for those who listen. Returns at once."""
@@ -117,9 +117,9 @@ class ApiServer:
         return answer_after_login(request, self._context())
 
     def _context(self) -> Context:
-        return Context(self._settings, self._published(), self._monotonic(), *self._sign, self._reach)
+        return Context(self._settings, self._snapshot(), self._monotonic(), *self._sign, self._reach)
 
-    def _look(self) -> tuple[Status, tuple[Event, ...]] | None:
+    def _read(self) -> tuple[Status, tuple[Event, ...]] | None:
         context = self._context()
-        status, published = context.status, context.published
-        return None if status is None or published is None else (status, published.events)
+        status, snapshot = context.status, context.snapshot
+        return None if status is None or snapshot is None else (status, snapshot.events)

@@ -68,7 +68,7 @@ def _request(context: Context, plan_of: Callable[[StoreView], Plan]) -> Answer:
 
 def _act(context: Context, act: Callable[[OperatorStore, str], Answer]) -> Answer:
     store = context.reach.store
-    if store is None or context.published is None:
+    if store is None or context.snapshot is None:
         return starting()
     try:
         with context.reach.turn:

@@ -22,7 +22,7 @@ from rmqcluster.broker.erlang import quoted
 from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
 
-LOOK_SECONDS = 40.0  # two rounds of 10 s for nodes that hang, the tool itself, a long list on a slow machine
+POLL_SECONDS = 40.0  # two rounds of 10 s for nodes that hang, the tool itself, a long list on a slow machine
 
 _ON_NODE = """
 _ = code:ensure_loaded(ra),
@@ -137,7 +137,7 @@ base64:encode(iolist_to_binary(rabbit_json:encode(#{members => Members, running 
         Found <- Row(Q)]}))).
 """
 
-EXPRESSION = _EXPRESSION % {"on_node": quoted(_ON_NODE), "leftovers": leftovers.LOOK}
+EXPRESSION = _EXPRESSION % {"on_node": quoted(_ON_NODE), "leftovers": leftovers.EXPRESSION}
 
 
 def parse(answer: object, node: str) -> QueueReport:

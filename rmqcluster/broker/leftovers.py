@@ -12,7 +12,7 @@ REMOVE_SECONDS = 60.0
 Thing = tuple[str, str, str]  # account, permission or queue; its virtual host; the name of the account or queue
 
 # `Found` of one inspection: the stamp of the last provisioning, and which of all those things exist.
-LOOK = """
+EXPRESSION = """
 Known = case rabbit_runtime_parameters:value_global(rmqcluster) of Record when is_list(Record) -> Record; _ -> [] end,
 Exists = fun
     ([<<"account">>, _, Name]) -> {ok, User} = rabbit_auth_backend_internal:lookup_user(Name),

@@ -22,7 +22,7 @@ from rmqcluster.errors import CommandFailed
 from rmqcluster.retry import Retry
 
 SETTLE_SECONDS = 30.0  # an import on 3.10 continues after its command has ended
-_LOOK_SECONDS = 0.25
+_POLL_SECONDS = 0.25
 
 
 class Provisioner:
@@ -50,7 +50,7 @@ class Provisioner:
         self.prepare_boot, self.release, self.settle = alone.prepare_boot, alone.release, alone.settle
         self.load_tables = acts.tables.load
         self.join, self.strange_contents, self.within = acts.join, acts.strange_contents, acts.within
-        self._settling = Retry(SETTLE_SECONDS, _LOOK_SECONDS, sleep=sleep, monotonic=monotonic)
+        self._settling = Retry(SETTLE_SECONDS, _POLL_SECONDS, sleep=sleep, monotonic=monotonic)
 
     def queues(self) -> QueueReport:
         """The part `queues` of port `Commands`, with missing queues of the definitions file."""

@@ -165,7 +165,7 @@ class Replicas:
         self._sleep, self._monotonic = sleep, monotonic
         self._within = partial(Retry, every=_LOOK_AGAIN_SECONDS, sleep=sleep, monotonic=monotonic)
 
-    def queues(self, deadline_seconds: float = inspection.LOOK_SECONDS) -> QueueReport:
+    def queues(self, deadline_seconds: float = inspection.POLL_SECONDS) -> QueueReport:
         """All queues with their replicas, leaders, and which have caught up; one process, whatever their number."""
         answer = self._tools.read_json(inspection.EXPRESSION, deadline_seconds=deadline_seconds)
         return inspection.parse(answer, self._node)
@@ -260,7 +260,7 @@ class Replicas:
 
     def _listing(self, node: str) -> list[str]:
         """Who lists `node`: running members, including those that did not answer, and the stream coordinator."""
-        answer = self._tools.read_json(_WHO_LISTS % as_json(node), deadline_seconds=inspection.LOOK_SECONDS)
+        answer = self._tools.read_json(_WHO_LISTS % as_json(node), deadline_seconds=inspection.POLL_SECONDS)
         return [str(name) for name in answer] if isinstance(answer, list) else [self._node]
 
     def _take_off(self, report: QueueReport, node: str, delete: bool) -> None:

@@ -2,10 +2,10 @@
 
 import click
 
-from rmqcluster.cli.gather import read_status
 from rmqcluster.cli.losses import losses
-from rmqcluster.cli.operate import Mode, carry_out, operation_options
+from rmqcluster.cli.operation_commands import Mode, carry_out, operation_options
 from rmqcluster.cli.session import Session, warn
+from rmqcluster.cli.status_sources import read_status
 from rmqcluster.control import guards, members
 from rmqcluster.control.names import resolve
 from rmqcluster.control.request import OperationRequest, check_free, refuse

@@ -2,10 +2,10 @@
 
 import click
 
-from rmqcluster.cli import findings
-from rmqcluster.cli.findings import Finding, Level
-from rmqcluster.cli.gather import read_status
+from rmqcluster.cli import doctor_checks
+from rmqcluster.cli.doctor_checks import Finding, Level
 from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.status_sources import read_status
 from rmqcluster.cli.terminal import echo
 from rmqcluster.core.model import StoreView
 from rmqcluster.errors import ConfigurationError, ExitCode, StoreUnavailable
@@ -21,8 +21,8 @@ def doctor(session: Session, connect: bool, account: str | None, at: str | None,
     if not connect and (account or at):
         raise click.UsageError("--account and --at go with --connect")
     try:
-        found = _look(session)
-        found += findings.client(session.settings, account, at) if connect else []
+        found = _run_checks(session)
+        found += doctor_checks.client(session.settings, account, at) if connect else []
         wrong = any(one.level is Level.WRONG for one in found)
         code = ExitCode.DEGRADED if wrong else ExitCode.OK
     except ConfigurationError as error:
@@ -36,13 +36,17 @@ def doctor(session: Session, connect: bool, account: str | None, at: str | None,
     return int(code)
 
 
-def _look(session: Session) -> list[Finding]:
+def _run_checks(session: Session) -> list[Finding]:
     settings = session.settings
-    found = [*findings.configuration(settings), *findings.redis_server(session.store, settings)]
-    found += [*findings.cluster(read_status(session)), *findings.peers(_view(session), settings)]
+    found = [*doctor_checks.configuration(settings), *doctor_checks.redis_server(session.store, settings)]
+    found += [*doctor_checks.cluster(read_status(session)), *doctor_checks.peers(_view(session), settings)]
     if not session.demo:  # the demo's members have their own directories and ports, all checked when it starts
-        found += [*findings.broker_files(settings), *findings.cookie_file(settings), *findings.ports(settings)]
-    return [*found, *findings.versions(local_broker=not session.demo)]
+        found += [
+            *doctor_checks.broker_files(settings),
+            *doctor_checks.cookie_file(settings),
+            *doctor_checks.ports(settings),
+        ]
+    return [*found, *doctor_checks.versions(local_broker=not session.demo)]
 
 
 def _view(session: Session) -> StoreView | None:

@@ -14,7 +14,7 @@ from rmqcluster.errors import BrokerUnavailable, ExitCode
 if TYPE_CHECKING:
     from rmqcluster.client.ledger import Ledger, Summary
 
-TOLD_SECONDS = 5.0
+PROGRESS_SECONDS = 5.0
 
 
 @click.command()
@@ -54,7 +54,7 @@ def _publish(ledger: "Ledger", seconds: float, quiet: bool) -> None:
     ledger.start()
     try:
         while (left := ends_at - time.monotonic()) > 0:
-            waiting.wait(min(left, TOLD_SECONDS))
+            waiting.wait(min(left, PROGRESS_SECONDS))
             if not quiet:
                 pause = ledger.longest_pause_seconds()
                 click.echo(

@@ -6,8 +6,8 @@ from typing import Any
 
 import click
 
-from rmqcluster.cli.gather import ADDRESSES_MAX, NoAnswer, fetch, read_status
 from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.status_sources import ADDRESSES_MAX, NoAnswer, fetch, read_status
 from rmqcluster.core.model import Announcement, StoreView
 from rmqcluster.core.node_address import own_address
 from rmqcluster.errors import StoreUnavailable
@@ -87,7 +87,7 @@ def _monitor(view: StoreView | None) -> dict[str, object] | None:
         "node": view.lease.node,
         "epoch": view.lease.epoch,
         "notes": [shown(note) for note in said.notes] if said else [],
-        "findings": [shown(finding) for finding in said.findings] if said else [],
+        "findings": [shown(blocker) for blocker in said.findings] if said else [],
     }
 
 
@@ -142,4 +142,4 @@ def _under_way(found: Mapping[str, Any]) -> list[str]:
         return [*lines, "monitor: the lease is free, so nothing is done for the cluster"]
     lines.append(f"monitor: {monitor['node']}, epoch {monitor['epoch']}")
     lines += [f"     found: {note}" for note in monitor["notes"]]
-    return lines + [f"     not yet: {finding}" for finding in monitor["findings"]]
+    return lines + [f"     not yet: {blocker}" for blocker in monitor["findings"]]

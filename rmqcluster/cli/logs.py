@@ -23,7 +23,7 @@ from rmqcluster.status.format import short_name
 from rmqcluster.text import printable
 
 LINES = 100
-LOOK_SECONDS = 0.25
+POLL_SECONDS = 0.25
 LEVELS = ("debug", "info", "notice", "warning", "error", "critical")
 HEAD = re.compile(rf"(\d{{4}}-\d\d-\d\d[T ][\d:.]+(?:Z|[+-]\d\d:\d\d)) (?:\[({'|'.join(LEVELS)})\])?")
 BEFORE_ALL = datetime.min.replace(tzinfo=UTC)
@@ -103,7 +103,7 @@ def logs(
         with suppress(KeyboardInterrupt):
             pacing = Event()
             while follow and not all(one.is_removed for one in sources):
-                pacing.wait(LOOK_SECONDS)
+                pacing.wait(POLL_SECONDS)
                 _print(merged(sources, level), as_json)
     return 0
 

@@ -21,7 +21,7 @@ from rmqcluster.retry import Retry, changes
 from rmqcluster.status.format import shown
 from rmqcluster.store.redis_store import RedisStore
 
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 LAST_WORD_SECONDS = 0.2
 SOON_SECONDS = 1.0  # a record that goes so shortly before its deadline has reached it
 TELLING_SECONDS = 2.0  # beyond one heartbeat: within that an end is reported, and a lost record written down again
@@ -96,15 +96,15 @@ class _Following:
 
     def to_the_end(self, last_id: str) -> OperationOutcome:
         while True:  # Redis may be silent for a while: the operation does not depend on it
-            hearing = Retry(self._seconds - self._elapsed, LOOK_SECONDS, (StoreUnavailable,))
-            events, present = hearing.call(partial(self._look, last_id), lambda error: self._bear(str(error)))
+            hearing = Retry(self._seconds - self._elapsed, POLL_SECONDS, (StoreUnavailable,))
+            events, present = hearing.call(partial(self._poll, last_id), lambda error: self._bear(str(error)))
             last_id = events[-1].id if events else last_id
             found = self._hear(events) or self._judge(present)
             if found is not None:
                 return found if self._end is None else self._last_word(last_id, found)
 
-    def _look(self, last_id: str) -> tuple[list[Event], Operation | None]:
-        return self._store.wait_for_event(last_id, LOOK_SECONDS), self._store.read_operation()
+    def _poll(self, last_id: str) -> tuple[list[Event], Operation | None]:
+        return self._store.wait_for_event(last_id, POLL_SECONDS), self._store.read_operation()
 
     def _hear(self, events: list[Event]) -> OperationOutcome | None:
         for event in events:

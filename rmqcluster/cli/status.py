@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 import click
 
 from rmqcluster.cli import terminal
-from rmqcluster.cli.gather import read_status
 from rmqcluster.cli.management import ask_a_broker
 from rmqcluster.cli.postgres import WELL, postgres_word
 from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.status_sources import read_status
 from rmqcluster.core import bus_peers
 from rmqcluster.errors import BrokerUnavailable, ExitCode
 from rmqcluster.retry import Retry, changes
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part
 
 REFRESH_SECONDS = 2.0
-LOOK_SECONDS = 0.5
+POLL_SECONDS = 0.5
 PEERS_SECONDS = 0.5
 
 
@@ -35,7 +35,7 @@ PEERS_SECONDS = 0.5
 def status(session: Session, watch: bool, stack: bool, as_json: bool) -> int:
     """Verdict, members, facts, NEXT, DO. Exits 0 healthy, 1 degraded, 2 unavailable or unknown."""
 
-    def look() -> tuple[int, list["Part"]]:
+    def refresh() -> tuple[int, list["Part"]]:
         found = read_status(session, stack)
         if as_json:
             return int(found.exit_code), [json.dumps(found.as_json(), indent=None if watch else 2)]
@@ -47,8 +47,8 @@ def status(session: Session, watch: bool, stack: bool, as_json: bool) -> int:
         ]
 
     if watch:
-        return terminal.watch(look, REFRESH_SECONDS, full_screen=not as_json)
-    code, parts = look()
+        return terminal.watch(refresh, REFRESH_SECONDS, full_screen=not as_json)
+    code, parts = refresh()
     if as_json:
         click.echo(parts[0])
     else:
@@ -100,7 +100,7 @@ def wait(session: Session, nodes: int | None, whole: bool, timeout_seconds: floa
         return tell(f"waiting for full replication: {found.lacking}") if whole and found.lacking else ""
 
     with terminal.waiting_for("the members", partial(click.echo, err=True)) as say:
-        left = Retry(timeout_seconds, LOOK_SECONDS).until_gone(partial(missing, changes(say)))
+        left = Retry(timeout_seconds, POLL_SECONDS).until_gone(partial(missing, changes(say)))
     if left:
         click.echo(f"not within {timeout_seconds:g} s. See: rmqcluster status", err=True)
         return int(ExitCode.UNREACHABLE)

@@ -13,7 +13,7 @@ import click
 from rmqcluster.cli.hints import hint, say
 from rmqcluster.cli.terminal import ended_in_order, waiting_for, watch
 from rmqcluster.errors import ExitCode, OperationRefused
-from rmqcluster.swarm import acts, environment, project, rendering, report, up
+from rmqcluster.swarm import acts, environment, project, report, stack_file, up
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import EngineUnavailable
 from rmqcluster.swarm.inside import BROKERS, POSTGRES, REDIS, Inside
@@ -100,7 +100,7 @@ def render() -> None:
     """Print the stack file as `up` deploys it, for docker stack deploy by hand."""
     with place() as here:
         prepared = up.prepare(project.find(Path.cwd(), os.environ), here.engine)
-        click.echo(rendering.text(rendering.absolute(rendering.marked(prepared.stack), Path.cwd())))
+        click.echo(stack_file.text(stack_file.absolute(stack_file.marked(prepared.stack), Path.cwd())))
 
 
 @swarm.command("up")
@@ -195,11 +195,11 @@ def health(again: bool) -> int:
         if not again:
             return _health(here)
 
-        def look() -> tuple[int, list["Part"]]:
+        def refresh() -> tuple[int, list["Part"]]:
             code, text = _report(here)
             return code, [f"{datetime.now(UTC):%Y-%m-%d %H:%M:%SZ}", hint(text)]
 
-        return watch(look, REFRESH_SECONDS)
+        return watch(refresh, REFRESH_SECONDS)
 
 
 def credentials() -> str:

@@ -64,11 +64,11 @@ def _show(here: Inside, part: str) -> int:
     say("\n".join(_histories(here, PARTS[part])))
     click.echo("")
     if part == "rabbitmq":
-        codes = say_status(here), _told(here.member("python3", "-m", "rmqcluster.swarm.contents"))
+        codes = say_status(here), _print_result(here.member("python3", "-m", "rmqcluster.swarm.broker_listing"))
         return codes[0] or codes[1]
     if part == REDIS:
         return _show_redis(here)
-    return _told(here.run(POSTGRES, inside.postgres_tool("psql", "-d", "postgres", "-c", POSTGRES_FACTS)))
+    return _print_result(here.run(POSTGRES, inside.postgres_tool("psql", "-d", "postgres", "-c", POSTGRES_FACTS)))
 
 
 def _show_redis(here: Inside) -> int:
@@ -88,7 +88,7 @@ def _show_redis(here: Inside) -> int:
     return 0
 
 
-def _told(said: Said) -> int:
+def _print_result(said: Said) -> int:
     for text, to_stderr in ((said.out, False), (said.err, True)):
         if text.strip():
             click.echo(text.rstrip(), err=to_stderr)
@@ -241,7 +241,7 @@ def redis_flush(yes: bool) -> int:
     """Empty Redis. The brokers keep running and write their coordination keys again."""
     with place() as here:
         ask(f"This empties the Redis of stack {here.stack} (FLUSHALL). Continue?", yes=yes)
-        return _told(here.run(REDIS, inside.redis_cli("-e", "FLUSHALL")))
+        return _print_result(here.run(REDIS, inside.redis_cli("-e", "FLUSHALL")))
 
 
 @swarm.command("redis-clear-cluster")
@@ -261,7 +261,7 @@ def create_database(name: str) -> int:
     """Create a database."""
     with place() as here:
         name = _database(name)
-        code = _told(here.run(POSTGRES, inside.postgres_tool("createdb", "--", name)))
+        code = _print_result(here.run(POSTGRES, inside.postgres_tool("createdb", "--", name)))
         if not code:
             click.echo(f"database {name} is created")
         return code
@@ -275,7 +275,7 @@ def drop_database(name: str, yes: bool) -> int:
     with place() as here:
         name = _database(name)
         ask(f"This deletes the database {name} of stack {here.stack} with everything in it. Continue?", yes=yes)
-        code = _told(here.run(POSTGRES, inside.postgres_tool("dropdb", "--force", "--", name)))
+        code = _print_result(here.run(POSTGRES, inside.postgres_tool("dropdb", "--force", "--", name)))
         if not code:
             click.echo(f"database {name} is deleted")
         return code

@@ -17,7 +17,7 @@ from rmqcluster.tasks.model import State
 from rmqcluster.text import printable
 
 if TYPE_CHECKING:
-    from rmqcluster.tasks.client import Outcome
+    from rmqcluster.tasks.client import TaskOutcome
 
 WAIT_SECONDS = 60.0
 PRIORITY = click.Choice(["high", "normal", "low"])
@@ -70,7 +70,7 @@ def wait(session: Session, id: str, seconds: float, as_json: bool) -> int:  # no
         return _tell(tasks.wait(id, seconds), as_json)
 
 
-def _tell(outcome: "Outcome", as_json: bool) -> int:
+def _tell(outcome: "TaskOutcome", as_json: bool) -> int:
     succeeded = outcome.state == "succeeded"
     if as_json:
         output = outcome.output.decode("utf-8", "replace")

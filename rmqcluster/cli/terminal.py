@@ -56,15 +56,15 @@ def waiting_for(what: str, say: Say) -> Iterator[Say]:
         yield say_above
 
 
-def watch(look: Callable[[], tuple[int, Sequence["Part"]]], seconds: float, *, full_screen: bool = True) -> int:
-    """Show what `look` finds every so many seconds until Ctrl-C, or q on a full screen; returns its last exit code."""
-    code, found = look()
+def watch(refresh: Callable[[], tuple[int, Sequence["Part"]]], seconds: float, *, full_screen: bool = True) -> int:
+    """Show the result of `refresh` every `seconds` until Ctrl-C, or q on a full screen; returns its last exit code."""
+    code, found = refresh()
     pacing = Event()
     with suppress(KeyboardInterrupt), _screen(seconds, full_screen) as show:
         while True:
             show(found)
             pacing.wait(seconds)
-            code, found = look()
+            code, found = refresh()
     return code
 
 

@@ -17,8 +17,8 @@ from pika import exceptions as amqp
 from pika.adapters.select_connection import IOLoop, SelectConnection
 from pika.channel import Channel
 
-from rmqcluster.client.causes import in_words
 from rmqcluster.client.errors import Refused
+from rmqcluster.client.pika_errors import in_words
 from rmqcluster.client.server import Server
 from rmqcluster.client.servers import FailedLogins, Servers
 

@@ -24,7 +24,7 @@ from rmqcluster.client.topology import suppress_missing, through_any
 from rmqcluster.errors import ConfigurationError
 
 UNSENT_SECONDS = 1.0  # without a connection, until another server is tried
-LOOK_SECONDS = 5.0
+POLL_SECONDS = 5.0
 REFUSED_SECONDS = 1.0  # until a server that refuses is asked again
 TRY_SECONDS = 5.0  # of one server, with a message that it refuses or does not answer to
 
@@ -152,7 +152,7 @@ class Federation:
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class ServerState:
     """One server from outside: what is wrong there, and how many messages wait in the queue that was asked for."""
 
     server: Server
@@ -160,10 +160,10 @@ class Look:
     messages: int | None
 
 
-def look_at(servers: Servers, queue: str | None = None) -> list[Look]:
+def look_at(servers: Servers, queue: str | None = None) -> list[ServerState]:
     """Each of them by itself, all at the same time."""
 
-    def look(server: Server) -> Look:
+    def inspect(server: Server) -> ServerState:
         found: list[int] = []
 
         def count(channel: BlockingChannel) -> None:
@@ -172,13 +172,15 @@ def look_at(servers: Servers, queue: str | None = None) -> list[Look]:
                     found.append(channel.queue_declare(queue, passive=True).method.message_count)
 
         try:
-            through_any(servers.but([server]), count, "no answer", LOOK_SECONDS)
+            through_any(servers.but([server]), count, "no answer", POLL_SECONDS)
         except (TimeoutError, Refused) as error:
-            return Look(server, str(error), None)
-        return Look(server, "" if queue is None or found else f"has no queue {queue}", found[0] if found else None)
+            return ServerState(server, str(error), None)
+        return ServerState(
+            server, "" if queue is None or found else f"has no queue {queue}", found[0] if found else None
+        )
 
     with ThreadPoolExecutor(len(servers.listed)) as pool:
-        return list(pool.map(look, servers.listed))
+        return list(pool.map(inspect, servers.listed))
 
 
 class FederatedConsumer:

@@ -9,8 +9,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from threading import Lock
 
-from rmqcluster.client.causes import why_refused
 from rmqcluster.client.errors import Refused
+from rmqcluster.client.pika_errors import why_refused
 from rmqcluster.client.server import Server, look_up, parse_server
 from rmqcluster.config import table
 from rmqcluster.config.sources import Reader

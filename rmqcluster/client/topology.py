@@ -10,9 +10,9 @@ from pika import exceptions as amqp
 from pika.adapters.blocking_connection import BlockingChannel
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 
-from rmqcluster.client.causes import in_words
 from rmqcluster.client.connection import ACCESS_REFUSED, PRECONDITION_FAILED, parameters
 from rmqcluster.client.errors import Refused
+from rmqcluster.client.pika_errors import in_words
 from rmqcluster.client.servers import FailedLogins, Servers, configured
 from rmqcluster.retry import Retry
 

@@ -37,8 +37,8 @@ class TableFacts:
 
 def have_waited(o: Observation) -> bool:
     """Not those of an application that only just resumes: every check until now has to have found the same."""
-    looked = o.looked if o.looked is not None and o.looked.since >= o.broker.since else None
-    return not o.broker.was_ready or (looked is not None and o.waited(looked.since, patience_seconds(o)))
+    tables_check = o.tables_check if o.tables_check is not None and o.tables_check.since >= o.broker.since else None
+    return not o.broker.was_ready or (tables_check is not None and o.waited(tables_check.since, patience_seconds(o)))
 
 
 def has_blank_disk(o: Observation, node: str) -> bool:

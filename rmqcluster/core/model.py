@@ -344,7 +344,7 @@ class Observation(_Answered):
     wanted_stamp: str | None = None  # hash of what should be provisioned; None when nothing is configured
     act_failed_at: float | None = None  # when the last long action failed; None after a success
     tables_asked_at: float | None = None  # when it was last checked whether the tables of my booting broker wait
-    looked: TablesCheck | None = None  # what the checks of my starting broker find
+    tables_check: TablesCheck | None = None  # what the checks of my starting broker find
     failures: int = 0  # how many failed in a row
     provision_failed_at: float | None = None
     hopeless_since: float = 0.0  # since when no node founds or can be joined, and my broker is down

@@ -15,7 +15,7 @@ OLD_DISK = "old disk"  # state of a member that waits to be replaced, as its dat
 STOP_REQUESTED = "stop requested"  # why a broker is stopped that may be started again at any time
 FORGOTTEN = "FORGOTTEN"  # begins the reason of a held member that its peers no longer list
 RESTORED = "this volume was restored from an older copy"
-Told = a.StartOperation | a.EndOperation | a.SetMaster | a.StartOver
+LoggedAction = a.StartOperation | a.EndOperation | a.SetMaster | a.StartOver
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +81,7 @@ class BrokerFacts:
     broker_cluster_id: str | None = None
 
 
-def told_with(action: Told, node: str) -> Event:
+def event_for(action: LoggedAction, node: str) -> Event:
     """The event for an operation's begin or end; written in the same step, so that neither exists alone."""
     if isinstance(action, a.StartOver):
         return Event(node, "StartOver", action.text, epoch=action.epoch, operation=action.dropped)
@@ -156,6 +156,6 @@ class Snapshot:
     bugs: int = 0  # unexpected errors since the start
     counts: Counts = field(default_factory=dict)  # since the start, too
     redis_seconds: Histogram = field(default_factory=Histogram)  # how long readings of Redis took
-    recovery_seconds: Histogram = field(default_factory=Histogram)  # from a member's loss until all was whole
+    recovery_seconds: Histogram = field(default_factory=Histogram)  # from a member's loss to full replication
     past: Past = field(default_factory=Past)
     events: tuple[Event, ...] = ()  # the newest, oldest first

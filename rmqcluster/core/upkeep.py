@@ -8,7 +8,7 @@ from rmqcluster.core.operations import KINDS, Operation
 
 WAITS = "waits for"  # how a blocker begins that resolves without the operator
 MISSING_MOUNT = "the empty directory may be a missing mount"
-LOOK_SECONDS_MIN, LOOK_SECONDS_MAX = 2.0, 30.0  # status calls no cluster healthy whose last inspection is a minute old
+POLL_SECONDS_MIN, POLL_SECONDS_MAX = 2.0, 30.0  # status calls no cluster healthy whose last inspection is a minute old
 REBALANCE_AGAIN_SECONDS = (60.0, 600.0)
 FAILED_SECONDS, FAILED_SECONDS_MAX = 10.0, 300.0  # after a command that failed, and after many
 
@@ -57,15 +57,15 @@ def is_current(o: Observation) -> bool:
 
 def look_again_seconds(o: Observation) -> float:
     """The interval between inspections while something is unfinished: short after a change, then longer."""
-    return min(LOOK_SECONDS_MAX, max(LOOK_SECONDS_MIN, (o.now - o.members_changed_at) / 4))
+    return min(POLL_SECONDS_MAX, max(POLL_SECONDS_MIN, (o.now - o.members_changed_at) / 4))
 
 
 def missing_replicas(o: Observation) -> int:
     return q.missing_count(o.queues, usable(o), o.policy.replicas) if o.queues is not None else 0
 
 
-def is_whole(o: Observation) -> bool:
-    """A current look found every queue with its replicas on the running members, and all of them caught up."""
+def is_fully_replicated(o: Observation) -> bool:
+    """A current inspection found every queue with its replicas on the running members, all caught up."""
     if o.queues is None or not is_current(o):
         return False
     return missing_replicas(o) == 0 and q.all_caught_up(o.queues, usable(o))
@@ -87,7 +87,7 @@ def is_unfinished(o: Observation) -> bool:
     """Is anything pending that only another inspection can show to be done? A rebalance only waits for quiet."""
     joins = e.operation(o)
     joining = joins is not None and KINDS[joins.kind].joins
-    return joining or not is_whole(o) or bool(wiped(o))
+    return joining or not is_fully_replicated(o) or bool(wiped(o))
 
 
 def is_quiet(o: Observation) -> bool:
@@ -106,7 +106,7 @@ def arrived_subject(o: Observation) -> Operation | None:
     if found is None or not KINDS[found.kind].joins or found.subject not in live_members(o):
         return None
     seen = o.view is not None and found.subject in o.view.running
-    return found if seen and is_whole(o) else None
+    return found if seen and is_fully_replicated(o) else None
 
 
 def wiped(o: Observation) -> list[str]:

@@ -69,7 +69,7 @@ def up(link: Path, size: int | None, say: Say, *, with_tasks: bool = False) -> D
         demo = state.load(link)
         if size is not None and size != demo.size:
             raise OperationRefused(f"a demo of {demo.size} nodes exists already. Type: make demo-down, then try again")
-        if is_whole(demo) and (not with_tasks and not demo.tasks):
+        if is_running(demo) and (not with_tasks and not demo.tasks):
             say("the demo is already running")
             return demo
     else:
@@ -80,7 +80,7 @@ def up(link: Path, size: int | None, say: Say, *, with_tasks: bool = False) -> D
     return tasks.start(demo, owner, say) if with_tasks or demo.tasks else demo
 
 
-def is_whole(demo: DemoState) -> bool:
+def is_running(demo: DemoState) -> bool:
     """Do all its processes run? Says nothing about their health."""
     return demo.redis.is_up and demo.epmd.is_up and all(one.is_up for one in demo.nodes)
 

@@ -95,14 +95,14 @@ def _log(path: Path, owner: Owner) -> Path:
 def await_port(port: int, process: ProcessId, name: str, log: Path) -> None:
     """Until it accepts connections. Raises NotRunning with its last words."""
 
-    def look(_: object = None) -> None:
+    def check_alive(_: object = None) -> None:
         if not process.is_alive():
             proc.wait_gone([process], ANSWER_SECONDS)
             raise NotRunning(f"{name} exited at once; its last output: {_words(log)}")
 
     try:
         answering = Retry(ANSWER_SECONDS, proc.POLL_SECONDS, (OSError,))
-        answering.call(lambda: socket.create_connection((HOST, port), timeout=1).close(), look)
+        answering.call(lambda: socket.create_connection((HOST, port), timeout=1).close(), check_alive)
     except OSError as error:
         proc.end([process], term_seconds=1)
         raise NotRunning(f"{name} does not answer on {HOST}:{port} ({error}); log: {log}") from error

@@ -119,29 +119,29 @@ def _start(demo: DemoState, name: str) -> DemoState:
     is_worker = name in WORKERS
     secret = demo.secret_file("worker" if is_worker else "scheduler")
     servers = ",".join(f"amqp://{HOST}:{one.amqp_port}/%2Ffog" for one in demo.nodes)
-    told = {
+    variables = {
         "RMQCLUSTER_SERVERS": servers,
         "RMQCLUSTER_USER": name if is_worker else "scheduler",
         "RMQCLUSTER_PASSWORD_FILE": str(secret),
     }
     if is_worker:
-        told["RMQCLUSTER_TASKS_DIRECTORY"] = str(programs(demo))
+        variables["RMQCLUSTER_TASKS_DIRECTORY"] = str(programs(demo))
     else:
-        told["RMQCLUSTER_DATABASE_URL"] = _url(demo)
+        variables["RMQCLUSTER_DATABASE_URL"] = _url(demo)
     if name == "scheduler":
         host, _, port = demo.settings.get("RMQCLUSTER_SCHEDULER_ADDRESS", "").partition(":")
-        told |= {"RMQCLUSTER_HTTP_BIND": host, "RMQCLUSTER_TASKS_METRICS_PORT": port}
+        variables |= {"RMQCLUSTER_HTTP_BIND": host, "RMQCLUSTER_TASKS_METRICS_PORT": port}
     argv = [sys.executable, "-m", "rmqcluster", "worker" if is_worker else "scheduler"]
-    return _spawn(demo, name, argv, told, None)
+    return _spawn(demo, name, argv, variables, None)
 
 
-def _spawn(demo: DemoState, name: str, argv: list[str], told: Mapping[str, str], owner: Owner | None) -> DemoState:
+def _spawn(demo: DemoState, name: str, argv: list[str], variables: Mapping[str, str], owner: Owner | None) -> DemoState:
     environment = {
         "PATH": os.environ.get("PATH", services.SYSTEM_PATH),
         "LANG": "C.UTF-8",
         "PYTHONPATH": str(Path(rmqcluster.__file__).parent.parent),
         MARKER: demo.marker(PREFIX + name).split("=", 1)[1],
-        **told,
+        **variables,
     }
     log = _log(demo, name)
     log.touch(0o640)

@@ -33,13 +33,13 @@ Say = Callable[[str], None]
 class MemberReport:
     """One supervisor's /status; `row` is its own row in it."""
 
-    whole: Mapping[str, Any]
+    document: Mapping[str, Any]
     row: Mapping[str, Any]
 
     @property
     def proven(self) -> bool:
-        beats = self.row.get("heartbeat_age_seconds") is not None
-        return all(self.row.get(name) is True for name in ("running", "mutual", "registered")) and beats
+        has_heartbeat = self.row.get("heartbeat_age_seconds") is not None
+        return all(self.row.get(name) is True for name in ("running", "mutual", "registered")) and has_heartbeat
 
     @property
     def words(self) -> str:
@@ -56,9 +56,9 @@ def read_report(node: NodeState) -> MemberReport | None:
     answer = _get(node.http_port, "/status", {})
     if answer is None or not isinstance(answer[1], dict):
         return None
-    whole = answer[1]
-    rows = [row for row in whole.get("members", []) if row.get("node") == node.name]
-    return MemberReport(whole, rows[0] if rows else {})
+    document = answer[1]
+    rows = [row for row in document.get("members", []) if row.get("node") == node.name]
+    return MemberReport(document, rows[0] if rows else {})
 
 
 def lets_admin_in(state: DemoState, node: NodeState) -> bool:
@@ -78,17 +78,17 @@ def await_members(
 
     Raises NotRunning, with the last lines of the sick member's log, when a supervisor ends or time runs out.
     """
-    began, told = time.monotonic(), dict[int, str]()
+    began, reported = time.monotonic(), dict[int, str]()
 
     def missing() -> dict[int, str]:
         reports = {number: read_report(state.node(number)) for number in numbers}
         for number, report in reports.items():
             words = report.words if report else "starting"
-            if told.get(number) != words:
-                told[number] = words
+            if reported.get(number) != words:
+                reported[number] = words
                 say(f"{time.monotonic() - began:6.1f} s  {state.node(number).name}  {words}")
-        found = {number: told[number] for number, report in reports.items() if not (report and report.proven)}
-        ids = {report.whole.get("cluster_id") for report in reports.values() if report}
+        found = {number: reported[number] for number, report in reports.items() if not (report and report.proven)}
+        ids = {report.document.get("cluster_id") for report in reports.values() if report}
         if not found and (len(ids) > 1 or None in ids):
             return {min(numbers): f"the members name different clusters: {ids}"}
         return _living(state, found)
@@ -116,7 +116,7 @@ def await_healthy(state: DemoState, seconds: float) -> bool:
 
     def healthy() -> bool:
         reports = (read_report(node) for node in state.nodes if node.is_up)
-        return any(report is not None and report.whole.get("verdict") == "healthy" for report in reports)
+        return any(report is not None and report.document.get("verdict") == "healthy" for report in reports)
 
     return Retry(seconds, LOGIN_POLL_SECONDS).until(healthy)
 
@@ -125,15 +125,15 @@ def await_loss(state: DemoState, number: int, seconds: float) -> bool:
     """Wait until a surviving member reports `number` lost and names another as master; False when none does."""
     lost = state.node(number).name
 
-    def is_told(node: NodeState) -> bool:
+    def has_noticed(node: NodeState) -> bool:
         report = read_report(node)
         if report is None:
             return False
-        rows = [row for row in report.whole.get("members", []) if row.get("node") == lost]
+        rows = [row for row in report.document.get("members", []) if row.get("node") == lost]
         gone = not rows or (rows[0].get("registered") is False and rows[0].get("running") is not True)
-        return gone and report.whole.get("master") not in (lost, None)
+        return gone and report.document.get("master") not in (lost, None)
 
-    return Retry(seconds, POLL_SECONDS).until(lambda: any(is_told(node) for node in state.nodes if node.is_up))
+    return Retry(seconds, POLL_SECONDS).until(lambda: any(has_noticed(node) for node in state.nodes if node.is_up))
 
 
 def _failure_text(state: DemoState, number: int, what: str) -> str:

@@ -23,7 +23,7 @@ OUTPUT_BYTES_MAX = 4 * 1024 * 1024
 TERM_GRACE_SECONDS = 2.0
 KILL_GRACE_SECONDS = 5.0  # a process in an uninterruptible system call survives even SIGKILL
 _REAP_MAX = 256  # one call stays short even with many orphans; the caller repeats it each tick
-_LOOK_SECONDS = 0.05  # polling interval where the kernel has no pidfd
+_POLL_SECONDS = 0.05  # polling interval where the kernel has no pidfd
 
 
 class Child:
@@ -120,7 +120,7 @@ class Children:
         deadline = time.monotonic() + seconds
         with Pipes(child.pid) as pipes:
             while self._poll(child) is None and (left := deadline - time.monotonic()) > 0:
-                pipes.turn(left if pipes.sees_end else min(left, _LOOK_SECONDS))
+                pipes.turn(left if pipes.sees_end else min(left, _POLL_SECONDS))
         return child.exit_status
 
     def end(self, child: Child, grace_seconds: float = TERM_GRACE_SECONDS) -> int | None:
@@ -152,7 +152,7 @@ class Children:
             child = self._start(Program(argv, env, cwd, user), *pipes.child_ends)
             pipes.started(child.pid)
             while self._poll(child) is None and (left := deadline - time.monotonic()) > 0:
-                pipes.turn(left if pipes.sees_end else min(left, _LOOK_SECONDS))
+                pipes.turn(left if pipes.sees_end else min(left, _POLL_SECONDS))
             timed_out = child.exit_status is None
             if timed_out:
                 self.end(child)

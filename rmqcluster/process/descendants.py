@@ -13,7 +13,7 @@ _PROC = Path("/proc")
 _STATE, _PARENT, _TICKS, _RESIDENT = 0, 1, slice(11, 15), 21  # fields of proc(5) stat after the command's name
 _TICKS_PER_SECOND, _PAGE_BYTES = os.sysconf("SC_CLK_TCK"), os.sysconf("SC_PAGE_SIZE")
 END_SECONDS = 10.0
-LOOK_SECONDS = 0.01
+POLL_SECONDS = 0.01
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,7 @@ def end_below(pid: int) -> bool:
             _collect()
         return _below(pid)
 
-    return not Retry(END_SECONDS, LOOK_SECONDS).until_gone(left)
+    return not Retry(END_SECONDS, POLL_SECONDS).until_gone(left)
 
 
 def _signal(pid: int, number: Signals) -> None:
@@ -69,7 +69,7 @@ def _signal(pid: int, number: Signals) -> None:
 
 
 def _has_children() -> bool:
-    """Much faster than a look at all processes."""
+    """Much faster than a scan of all processes."""
     try:
         os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
     except ChildProcessError:

@@ -27,7 +27,7 @@ from rmqcluster.text import printable
 FILE_NAME = ".rmqcluster.lock"
 STALE_BROKER_GRACE_SECONDS = 5.0
 _HOLDER_BYTES_MAX, WORD_MAX = 4096, 80
-_LOOK_SECONDS = 0.1  # flock has no timeout, so the lock is polled
+_POLL_SECONDS = 0.1  # flock has no timeout, so the lock is polled
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +78,7 @@ class DirectoryLock:
         timeout, `ConfigurationError` if the directory cannot be used.
         """
         deadline = time.monotonic() + wait_seconds
-        told = ""
+        reported = ""
         while not self._try():
             holder = read_holder(self._path)
             if stale := holder and holder.outlived_broker():
@@ -91,10 +91,10 @@ class DirectoryLock:
                 raise IdentityRefused(
                     f"{text}; waited {wait_seconds:g} s. Stop that process, or give this member its own data directory"
                 )
-            if text != told:
+            if text != reported:
                 on_wait(f"{text}; waiting up to {wait_seconds:g} s for it to end")
-                told = text
-            pause(_LOOK_SECONDS)
+                reported = text
+            pause(_POLL_SECONDS)
         self.predecessor = read_holder(self._path)
         self.record_broker(None)
 
@@ -183,7 +183,7 @@ def stop_process(process: ProcessId, grace_seconds: float, pause: Callable[[floa
             return True  # the id was reused before the descriptor was bound to it
         for number in (signal.SIGTERM, signal.SIGKILL):
             signal.pidfd_send_signal(descriptor, number)
-            ending = Retry(grace_seconds, _LOOK_SECONDS, sleep=pause)
+            ending = Retry(grace_seconds, _POLL_SECONDS, sleep=pause)
             if ending.until(lambda: select.select([descriptor], [], [], 0.0)[0]):
                 return True
         return False

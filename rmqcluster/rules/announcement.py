@@ -25,7 +25,7 @@ from rmqcluster.core.operations import JOINS, Operation, OperationKind
 from rmqcluster.core.records import Heartbeat, Identity
 from rmqcluster.rules.lost_disks import founded_under_known_name
 from rmqcluster.rules.monitor_operations import cannot_act
-from rmqcluster.rules.recovering import lost, recovered_already, recovering
+from rmqcluster.rules.recovery import lost, recovered_already, recovering
 from rmqcluster.rules.shared import broker_down, broker_starting, foreign, forgotten, has_member_data
 
 AGE_STEP_SECONDS = 10
@@ -89,7 +89,7 @@ def inspected_seconds(o: Observation) -> int | None:
 def fully_replicated_with(o: Observation) -> frozenset[str]:
     """The instances with which the last inspection found all queues fully replicated; none if a member is missing."""
     complete = o.view is not None and o.view.members <= o.view.running
-    if o.store is None or not u.holds_lease(o) or not complete or not u.is_whole(o):
+    if o.store is None or not u.holds_lease(o) or not complete or not u.is_fully_replicated(o):
         return frozenset()
     return frozenset(instance for _, instance in u.serving(o.store))
 
@@ -105,7 +105,7 @@ def troubles(o: Observation, decision: Decision, known: Iterable[str]) -> str:
     return "; ".join(text for text in found if text)
 
 
-def beat(o: Observation, said: Announcement, held: Held | None) -> Heartbeat:
+def heartbeat(o: Observation, said: Announcement, held: Held | None) -> Heartbeat:
     """What the next write to Redis keeps alive besides the announcement."""
     founding = e.stage(o) is Stage.FOUNDING or o.disk.kind in (DiskKind.BLANK, DiskKind.UNCOMMITTED)
     operation, overdue_at = held if held is not None and held[1] > o.now else (None, o.now)

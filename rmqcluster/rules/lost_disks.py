@@ -36,8 +36,8 @@ def data_lost(o: Observation) -> bool:
 
 def old_copy_confirmed(o: Observation) -> bool:
     """The peers' supervisors confirm it directly: Redis alone never stops a broker with data."""
-    told = g.remembered(o.but(store=None), o.me) if o.disk.went_back else {}
-    return any(n != o.me and known > (o.disk.generation or 0) for n, known in told.items())
+    generations = g.remembered(o.but(store=None), o.me) if o.disk.went_back else {}
+    return any(n != o.me and known > (o.disk.generation or 0) for n, known in generations.items())
 
 
 def blank_under_known_name(o: Observation) -> bool:

@@ -97,7 +97,7 @@ def a_member_can_be_replaced(o: Observation) -> bool:
 
 
 def leaders_to_spread(o: Observation) -> bool:
-    return u.is_whole(o) and u.rebalance_pending(o) and u.is_quiet(o) and not u.failed_lately(o)
+    return u.is_fully_replicated(o) and u.rebalance_pending(o) and u.is_quiet(o) and not u.failed_lately(o)
 
 
 def differing_members(o: Observation) -> list[str]:

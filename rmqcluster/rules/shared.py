@@ -97,10 +97,10 @@ def tables_checked_lately(o: Observation) -> bool:
 
 def found_for(o: Observation, why_not: str, seconds: float) -> bool:
     """Have all checks of the tables since my broker entered its phase found the same for that long?"""
-    looked = o.looked
-    if looked is None or looked.why_not != why_not or looked.since < o.broker.since:
+    tables_check = o.tables_check
+    if tables_check is None or tables_check.why_not != why_not or tables_check.since < o.broker.since:
         return False
-    return o.busy is None and o.waited(looked.since, seconds)
+    return o.busy is None and o.waited(tables_check.since, seconds)
 
 
 def no_operation(o: Observation) -> bool:
@@ -225,9 +225,9 @@ def candidates(o: Observation) -> list[str]:
 
 def joiner_inspection_due(o: Observation) -> bool:
     """A join is inspected even before anything was provisioned: provisioning may wait for its end."""
-    if o.busy is not None or u.failed_lately(o, u.LOOK_SECONDS_MAX):
+    if o.busy is not None or u.failed_lately(o, u.POLL_SECONDS_MAX):
         return False
-    again = u.look_again_seconds(o) if u.is_unfinished(o) else u.LOOK_SECONDS_MAX
+    again = u.look_again_seconds(o) if u.is_unfinished(o) else u.POLL_SECONDS_MAX
     return not u.is_current(o) or o.waited(o.queues_at, again)
 
 

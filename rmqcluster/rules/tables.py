@@ -12,7 +12,7 @@ from rmqcluster.rules import (
     monitor_operations,
     partition,
     proven,
-    recovering,
+    recovery,
 )
 from rmqcluster.rules.engine import Rule, render
 
@@ -23,7 +23,7 @@ def _in_order(*sections: tuple[Rule, ...]) -> tuple[Rule, ...]:
 
 MEMBER_RULES = _in_order(
     leaving.RULES,
-    recovering.RULES,
+    recovery.RULES,
     identity.RULES,
     lost_disks.RULES,
     boot_with_data.RULES,

@@ -190,12 +190,12 @@ def _run(site: Site) -> int:
     watcher = Watcher(store, policy, lambda: worker.wake())
     steppers = _steppers(site, store, worker, prober, watcher)
 
-    def published() -> Snapshot | None:
-        found = agent.published
+    def snapshot() -> Snapshot | None:
+        found = agent.snapshot
         return replace(found, past=watcher.past(), events=watcher.events) if found is not None else None
 
-    site.http.attach(published, store, lookups(api.ask_own, _scheduler(settings.scheduler)))
-    agent.sign_of_life, agent.on_published = site.http.starting, lambda _: site.http.wake()
+    site.http.attach(snapshot, store, lookups(api.ask_own, _scheduler(settings.scheduler)))
+    agent.sign_of_life, agent.on_snapshot = site.http.starting, lambda _: site.http.wake()
     raise_if_stopped(site.wakeup, "before its broker was started")
     budget = StopBudget(policy.stop_seconds, time.monotonic)
     supervisor = Supervisor(

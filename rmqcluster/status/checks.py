@@ -109,13 +109,13 @@ def forming(picture: Picture) -> Iterator[Note]:
 
 def strays(picture: Picture) -> Iterator[Note]:
     for member in picture.members:
-        beats = member.heartbeat_age_seconds is not None
-        if beats and member.mutual is False and member.held is None:
+        has_heartbeat = member.heartbeat_age_seconds is not None
+        if has_heartbeat and member.mutual is False and member.held is None:
             yield Note(
                 f"{member.node} has a heartbeat, but its membership is not confirmed",
                 f"{member.node} is confirmed when it and a majority of the members list each other",
             )
-        elif beats and member.registered is False:
+        elif has_heartbeat and member.registered is False:
             yield Note(
                 f"{member.node} has a heartbeat, but is not in the members set", "it registers with the next one"
             )

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from rmqcluster.core.model import Announcement, BrokerPhase
 from rmqcluster.core.operations import KINDS, in_words
-from rmqcluster.core.queue_findings import is_trouble, what_follows
+from rmqcluster.core.queue_notes import is_trouble, what_follows
 from rmqcluster.core.records import OLD_DISK
 from rmqcluster.core.upkeep import WAITS
 from rmqcluster.status.format import clock, duration, names, shown
@@ -14,8 +14,8 @@ from rmqcluster.status.picture import Note, Picture
 
 REPLACING_STEPS = 5
 RESTORED_SHOWN_SECONDS = 86400.0
-NOT_LOOKED, FREE = "its queues have not been inspected yet", "nothing blocks its replacement"
-PASSES = (WAITS, NOT_LOOKED, FREE)
+NOT_INSPECTED, FREE = "its queues have not been inspected yet", "nothing blocks its replacement"
+PASSES = (WAITS, NOT_INSPECTED, FREE)
 INSPECTED_SECONDS = 60.0  # how long an inspection of the queues counts
 
 
@@ -66,7 +66,7 @@ def blank(picture: Picture) -> Iterator[Note]:
                 yield Note(f"{member.node} {kind} DISK under a known name{picture.place(member.node)}")
                 continue
             disk = f"{kind} DISK under a known name{picture.place(member.node)}; client ports CLOSED"
-            why_not = _finding(picture, member.node)
+            why_not = _blocker(picture, member.node)
             then = f"{member.node} is replaced automatically as soon as every queue keeps its majority without it"
             yield Note(
                 f"{member.node} {disk}: {why_not}",
@@ -88,7 +88,7 @@ def _progress(picture: Picture, member: MemberStatus, said: Announcement | None)
         step, now = 2, "old membership forgotten, it boots next; client ports CLOSED"
     elif phase is BrokerPhase.STARTING or not member.proven:
         step, now = 3, "old membership forgotten, it boots and joins; client ports CLOSED"
-    elif not picture.is_whole:
+    elif not picture.is_fully_replicated:
         step, now = 4, "old membership forgotten, joined, its replicas grow"
     else:
         step, now = 5, "old membership forgotten, joined, replicas are there"
@@ -100,12 +100,12 @@ def _progress(picture: Picture, member: MemberStatus, said: Announcement | None)
     )
 
 
-def _finding(picture: Picture, node: str) -> str:
+def _blocker(picture: Picture, node: str) -> str:
     """Why it is not replaced yet, as the lease holder announces it."""
     coordinator = picture.coordinator
     found = [text for text in (coordinator.findings if coordinator else ()) if text.startswith(f"{node} ")]
     if not found:
-        return NOT_LOOKED
+        return NOT_INSPECTED
     return shown(found[0].removeprefix(f"{node} ")) or FREE
 
 
@@ -131,7 +131,7 @@ def queues(picture: Picture) -> Iterator[Note]:
     """The result of the last queue inspection. A deliberate single replica is shown, and degrades nothing."""
     everybody = all(member.proven for member in picture.members)
     by_itself = picture.operation is None and everybody and not picture.alarms
-    for finding in picture.coordinator.notes if picture.coordinator is not None else ():
-        words, _, command = finding.partition(" DO: ")
-        then = what_follows(finding) if by_itself else ""
-        yield Note(shown(words), then, shown(command), harmless=not is_trouble(finding), by_monitor=True)
+    for note in picture.coordinator.notes if picture.coordinator is not None else ():
+        words, _, command = note.partition(" DO: ")
+        then = what_follows(note) if by_itself else ""
+        yield Note(shown(words), then, shown(command), harmless=not is_trouble(note), by_monitor=True)

@@ -105,7 +105,7 @@ class Picture:
 
     @property
     def coordinator(self) -> Announcement | None:
-        """The member whose look at the queues counts: the lease holder."""
+        """The member whose inspection of the queues counts: the lease holder."""
         store = self.sources.store
         return store.announcements.get(store.lease.node) if store is not None and store.lease is not None else None
 
@@ -116,7 +116,7 @@ class Picture:
         return None if said is None else said + self.sources.store_age_seconds
 
     @property
-    def is_whole(self) -> bool | None:
+    def is_fully_replicated(self) -> bool | None:
         """Were all replicas seen caught up with the instances that run now? None if not announced."""
         store = self.sources.store
         if store is None or self.coordinator is None:

@@ -86,7 +86,7 @@ def _lacking(picture: Picture, verdict: Verdict, bad: Iterable[Note]) -> str:
     reasons = [shown(note.reason) for note in bad if not note.restarts_fix]
     if reasons or verdict in (Verdict.UNKNOWN, Verdict.UNAVAILABLE):
         return reasons[0] if reasons else _headline(picture, verdict)
-    return "" if picture.is_whole else "the monitor has not yet seen all replicas caught up"
+    return "" if picture.is_fully_replicated else "the monitor has not yet seen all replicas caught up"
 
 
 def _headline(picture: Picture, verdict: Verdict) -> str:

@@ -78,7 +78,7 @@ def _ended_by(event: Event) -> str:
 
 
 def _by_itself(span: Span, runs: bool | None, now: float) -> Span:
-    """A loss may be told after the member is back. A pause says when it ends."""
+    """A loss may be reported after the member is back. A pause says when it ends."""
     if span.mark is Mark.AWAY and runs:
         return replace(span, end=span.begin)
     if span.mark is Mark.PAUSE:

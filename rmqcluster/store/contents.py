@@ -24,7 +24,7 @@ class Put:
 
 
 @dataclass(frozen=True, slots=True)
-class Drop:
+class Delete:
     key: str
 
 
@@ -44,7 +44,7 @@ class NewerFormat(Exception):
     """This key holds a value that only a later rmqcluster fully understands."""
 
 
-Change = Put | Drop | Add | Remove | Event
+Change = Put | Delete | Add | Remove | Event
 
 
 class _Value(Generic[T]):
@@ -97,7 +97,7 @@ class Contents:
     def drop(self, *keys: str) -> None:
         for key in keys:
             self.values.pop(key, None)
-            self.changes.append(Drop(key))
+            self.changes.append(Delete(key))
 
     def names(self, key: str) -> frozenset[str]:
         return frozenset(self.get(key) or ())

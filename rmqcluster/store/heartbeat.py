@@ -6,26 +6,26 @@ from rmqcluster.store.contents import Contents
 from rmqcluster.store.keys import EMPTIED_TTLS
 
 
-def beat(s: Contents, me: Actor, told: Heartbeat) -> bool:
+def write_heartbeat(s: Contents, me: Actor, heartbeat: Heartbeat) -> bool:
     """False, and nothing is written, if the name belongs to another instance or Redis went back to an older copy."""
-    if s.went_back(me.node, told.written_at) or name_belongs_to_another(s, me):
+    if s.went_back(me.node, heartbeat.written_at) or name_belongs_to_another(s, me):
         return False
-    ttl_seconds, said = me.policy.ttl_seconds, told.announcement
-    if told.keep_lease and holds_lease(s, me):
+    ttl_seconds, said = me.policy.ttl_seconds, heartbeat.announcement
+    if heartbeat.keep_lease and holds_lease(s, me):
         s.put(s.keys.lease, s.lease, ttl_seconds)
     _call_the_roll(s, me)
     s.put(s.keys.announcement(me.node), said, ttl_seconds)
-    note_write(s, me, told.written_at)
+    note_write(s, me, heartbeat.written_at)
     own_name(s, me, said.beat_sequence)
-    if told.registered:
+    if heartbeat.registered:
         s.add(s.keys.members, me.node)
         s.put(s.keys.heartbeat(me.node), int(s.clock()), ttl_seconds)
         generation = s.keys.generation(me.node)
         if (said.generation or 0) > (s.get(generation) or 0):
             s.put(generation, said.generation)
-    if told.keep_claim and holds_claim(s, me):
+    if heartbeat.keep_claim and holds_claim(s, me):
         s.put(s.keys.founding, s.claim, ttl_seconds)
-    _write_operation_again(s, me, told)
+    _write_operation_again(s, me, heartbeat)
     return True
 
 
@@ -45,10 +45,10 @@ def _call_the_roll(s: Contents, me: Actor) -> None:
         s.put(s.keys.roll_call, round(s.clock(), 6))
 
 
-def _write_operation_again(s: Contents, me: Actor, told: Heartbeat) -> None:
+def _write_operation_again(s: Contents, me: Actor, heartbeat: Heartbeat) -> None:
     """Only if Redis was emptied after it began, as a newer roll call shows. Otherwise the operation has ended."""
-    age, operation = s.roll_call_seconds, told.operation
+    age, operation = s.roll_call_seconds, heartbeat.operation
     if operation is None or age is None or s.has(s.keys.operation):
         return
     if age < EMPTIED_TTLS * me.policy.ttl_seconds and s.clock() - age > operation.since:
-        s.put(s.keys.operation, operation, told.operation_left_seconds)
+        s.put(s.keys.operation, operation, heartbeat.operation_left_seconds)

@@ -3,7 +3,7 @@
 from rmqcluster.core import actions as a
 from rmqcluster.core.model import Lease
 from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.records import told_with
+from rmqcluster.core.records import event_for
 from rmqcluster.store.actor import Actor, holds_claim, holds_lease, name_belongs_to_another, next_epoch, own_name
 from rmqcluster.store.contents import Contents
 from rmqcluster.store.keys import WENT_BACK_SECONDS
@@ -90,7 +90,7 @@ def start_over(s: Contents, me: Actor, act: a.StartOver) -> bool:
     s.drop(s.keys.members, s.keys.known, s.keys.founding, s.keys.lease, s.keys.operation, s.keys.roll_call)
     s.put(s.keys.epoch, epoch)
     s.put(s.keys.went_back, epoch, WENT_BACK_SECONDS)
-    s.tell(told_with(act, me.node))
+    s.tell(event_for(act, me.node))
     return True
 
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from rmqcluster.core import actions as a
 from rmqcluster.core.operations import Operation, OperationKind
-from rmqcluster.core.records import told_with
+from rmqcluster.core.records import event_for
 from rmqcluster.store.actor import Actor, holds_lease, note_write
 from rmqcluster.store.contents import Contents
 from rmqcluster.text import printable
@@ -42,7 +42,7 @@ def start_operation(s: Contents, me: Actor, act: a.StartOperation) -> bool:
         lost=act.lost,
     )
     s.put(s.keys.operation, begun, act.seconds)
-    s.tell(told_with(replace(act, id=begun.id), me.node))
+    s.tell(event_for(replace(act, id=begun.id), me.node))
     return True
 
 
@@ -71,5 +71,5 @@ def end_operation(s: Contents, me: Actor, act: a.EndOperation | a.SetMaster) -> 
         return False
     s.drop(s.keys.operation)
     note_write(s, me)
-    s.tell(told_with(act, me.node))
+    s.tell(event_for(act, me.node))
     return True

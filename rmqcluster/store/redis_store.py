@@ -31,7 +31,7 @@ from rmqcluster.store.contents import Contents, NewerFormat
 from rmqcluster.store.expiry import Expiries
 from rmqcluster.store.facts import ServerFacts
 from rmqcluster.store.founding import clear_identity
-from rmqcluster.store.heartbeat import beat
+from rmqcluster.store.heartbeat import write_heartbeat
 from rmqcluster.store.keys import Keys
 from rmqcluster.store.membership import clear
 from rmqcluster.store.reader import ReplyReader
@@ -84,14 +84,14 @@ class RedisStore:
         self._server_warnings: tuple[str, ...] = ()
         self._server_checked_at: float | None = None
 
-    def beat(self, told: Heartbeat) -> None:
+    def write_heartbeat(self, heartbeat: Heartbeat) -> None:
         """Write announcement and owner, and keep alive what is due; nothing if the name belongs to another instance, or
         Redis went back to an older copy.
 
         Without an announcement only the lease is kept alive. An operation is written again only when Redis was
         emptied after it had begun.
         """
-        self._act(lambda contents: beat(contents, self._actor, told))
+        self._act(lambda contents: write_heartbeat(contents, self._actor, heartbeat))
 
     def snapshot(self) -> StoreView:
         """Everything under the prefix, read in one step; now and then also the server's configuration."""

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from rmqcluster.config.settings import Secret
 from rmqcluster.core.records import Event
 from rmqcluster.store import codec, events
-from rmqcluster.store.contents import Add, Change, Contents, Drop, Put, Remove
+from rmqcluster.store.contents import Add, Change, Contents, Delete, Put, Remove
 from rmqcluster.store.reader import ANOTHER_TYPE, DECODERS, SETS
 
 
@@ -31,7 +31,7 @@ def _command(change: Change, s: Contents, cookie: Secret) -> list[str]:
         case Put(key, value, seconds):
             ends = [] if seconds is None else ["PX", str(max(1, int(seconds * 1000)))]
             return ["SET", key, _text(key, value, None if seconds is None else s.clock() + seconds, cookie), *ends]
-        case Drop(key):
+        case Delete(key):
             return ["DEL", key]
         case Add(key, name):
             return ["SADD", key, name]

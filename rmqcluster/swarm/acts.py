@@ -9,12 +9,12 @@ from rmqcluster.swarm import containers
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import STACK_LABEL, InUse, Missing
 from rmqcluster.swarm.inside import Inside
-from rmqcluster.swarm.rolling import roll
-from rmqcluster.swarm.waiting import Say
+from rmqcluster.swarm.rolling_update import roll
+from rmqcluster.swarm.service_progress import Say
 
 DOWN_SECONDS = 90.0  # a stop grace and a half
 VOLUMES_SECONDS = 120.0
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 
 
 def restart(engine: Engine, stack: str, brokers: list[str], inside: Inside, say: Say) -> None:
@@ -31,7 +31,7 @@ def restart(engine: Engine, stack: str, brokers: list[str], inside: Inside, say:
 
 def is_there(engine: Engine, stack: str) -> bool:
     """Does anything of it but volumes exist?"""
-    return any(look(stack) for look in (engine.services, engine.networks, engine.secrets, engine.configs))
+    return any(list_of(stack) for list_of in (engine.services, engine.networks, engine.secrets, engine.configs))
 
 
 def down(engine: Engine, stack: str, say: Say) -> None:
@@ -85,7 +85,7 @@ def _remove_networks(engine: Engine, stack: str) -> int:
 
 def _await_gone(left: Callable[[], int], what: str, stack: str, say: Say) -> None:
     tell = changes(say)
-    number = Retry(DOWN_SECONDS, LOOK_SECONDS).until_gone(left, lambda _: tell(f"waiting until the {what} are gone"))
+    number = Retry(DOWN_SECONDS, POLL_SECONDS).until_gone(left, lambda _: tell(f"waiting until the {what} are gone"))
     if number:
         raise CommandFailed(
             f"{what} of {stack} that remain after {DOWN_SECONDS:g} s: {number}. A host that is down? "

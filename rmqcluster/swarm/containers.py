@@ -16,7 +16,7 @@ from typing import Any
 import docker
 
 from rmqcluster.retry import Retry
-from rmqcluster.swarm.engine import Engine, told
+from rmqcluster.swarm.engine import Engine, docker_errors
 from rmqcluster.swarm.facts import (
     ONE_SHOT_LABEL,
     SERVICE_LABEL,
@@ -28,10 +28,10 @@ from rmqcluster.swarm.facts import (
 )
 
 START_SECONDS = 90.0
-LOOK_SECONDS = 0.5
+POLL_SECONDS = 0.5
 COMMAND_SECONDS = 60.0  # of one command in a container
 CHUNK_BYTES, FRAME_BYTES = 65536, 8
-CODE_SECONDS, CODE_LOOK_SECONDS = 3.0, 0.05
+CODE_SECONDS, CODE_POLL_SECONDS = 3.0, 0.05
 LIFE_SECONDS = 3600  # of a one-shot container whose creator has died
 UNLIMITED = 1024 * 1024
 ALL_HOSTS = "hosts"  # what such a job stands for
@@ -49,14 +49,14 @@ class Said:
 
 def local(engine: Engine, stack: str, service: str) -> str | None:
     """The running container of a service on this host; it is found without Swarm's managers."""
-    with told():
+    with docker_errors():
         found = engine.api.containers(filters={"label": f"{SERVICE_LABEL}={stack}_{service}", "status": "running"})
     return str(found[0]["Id"]) if found else None
 
 
 def run(engine: Engine, container: str, argv: Sequence[str]) -> Said:
     """Run a command and return its output. Raises EngineUnavailable on timeout or an unknown outcome."""
-    with told():
+    with docker_errors():
         made = str(engine.api.exec_create(container, list(argv))["Id"])
         with _stream(engine, made) as stream:
             said = _read(stream, f"`{argv[0]}` in container {container[:12]}")
@@ -103,18 +103,18 @@ def _exit_code(engine: Engine, command: str, name: str) -> int:
     """The engine may record it shortly after the last output. Unknown is not success."""
 
     def codes() -> list[int]:
-        with told():
+        with docker_errors():
             found = engine.api.exec_inspect(command)
         return [int(found["ExitCode"])] if not found.get("Running") and found.get("ExitCode") is not None else []
 
-    for code in Retry(CODE_SECONDS, CODE_LOOK_SECONDS).until(codes):
+    for code in Retry(CODE_SECONDS, CODE_POLL_SECONDS).until(codes):
         return code
     raise EngineUnavailable(f"how `{name}` ended is unknown: its container may have gone. Try again")
 
 
 def is_running(engine: Engine, container: str) -> bool:
     try:
-        with told():
+        with docker_errors():
             return bool(engine.api.inspect_container(container)["State"]["Running"])
     except Missing:
         return False
@@ -136,7 +136,7 @@ def one_shot(
                 f"{node.name} takes no tasks, so the stack cannot be reached from it. Type this on another manager, "
                 f"or:  docker node update --availability active {node.name}"
             )
-    with told():
+    with docker_errors():
         spec = engine.api.inspect_service(f"{stack}_{service}")["Spec"]["TaskTemplate"]
     on_free_ports = [{"Protocol": "tcp", "TargetPort": port, "PublishMode": "host"} for port in ports]
     endpoint = docker.types.EndpointSpec(mode="dnsrr", ports=on_free_ports)
@@ -151,7 +151,7 @@ def _service(
 ) -> Iterator[str]:
     """The id of a one-shot service, which is gone afterwards."""
     name, labels = f"{stack}_one-shot-{uuid.uuid4().hex[:8]}", {STACK_LABEL: stack, ONE_SHOT_LABEL: stands_for}
-    with told():
+    with docker_errors():
         made = engine.api.create_service(template, name=name, labels=labels, mode=mode, endpoint_spec=endpoint)
     try:
         yield str(made["ID"])
@@ -201,7 +201,7 @@ def _visiting(spec: Mapping[str, Any], argv: Sequence[str], node: str) -> dict[s
 
 
 def _started(engine: Engine, service_id: str, stands_for: str) -> SwarmTask:
-    task = Retry(START_SECONDS, LOOK_SECONDS).until(
+    task = Retry(START_SECONDS, POLL_SECONDS).until(
         lambda: next((task for task in engine.tasks(service_id) if task.runs or task.is_over), None)
     )
     if task is None or not task.runs:
@@ -217,7 +217,7 @@ def _ended(engine: Engine, service_id: str, nodes: set[str], seconds: float) -> 
     def over() -> dict[str, SwarmTask]:
         return {task.node_id: task for task in engine.tasks(service_id) if task.is_over and task.node_id in nodes}
 
-    Retry(seconds, LOOK_SECONDS).until_gone(lambda: nodes - over().keys())
+    Retry(seconds, POLL_SECONDS).until_gone(lambda: nodes - over().keys())
     return {node: Said(int(task.state != "complete"), "", task.words) for node, task in over().items()}
 
 
@@ -232,14 +232,14 @@ def _clear_leftovers(engine: Engine, stack: str) -> None:
 
 def one_shots(engine: Engine, stack: str) -> dict[str, str]:
     """All one-shot services: id -> the service that each replaces."""
-    with told():
+    with docker_errors():
         found = engine.api.services(filters={"label": [f"{STACK_LABEL}={stack}", ONE_SHOT_LABEL]})
     return {str(one["ID"]): str(one["Spec"]["Labels"].get(ONE_SHOT_LABEL)) for one in found}
 
 
 def open_files_limit(engine: Engine, image: str) -> int:
     """The highest number of open files that this host's engine allows a container."""
-    with told():
+    with docker_errors():
         asked = engine.client.containers.run(
             image, ["-c", "ulimit -Hn"], entrypoint="sh", network_mode="none", log_config=READABLE_LOG, detach=True
         )

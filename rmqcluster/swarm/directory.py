@@ -8,7 +8,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from rmqcluster import assets
-from rmqcluster.swarm import rendering
+from rmqcluster.swarm import stack_file
 from rmqcluster.swarm.project import COMPOSE, EXAMPLE, PUBLISH, TASKS
 
 BUILD = "scripts/build.sh"
@@ -16,7 +16,7 @@ BUILD = "scripts/build.sh"
 
 def names() -> list[str]:
     """The files that `env` and `up` read."""
-    configs = rendering.read(assets.ROOT / COMPOSE)["configs"].values()
+    configs = stack_file.read(assets.ROOT / COMPOSE)["configs"].values()
     return [EXAMPLE, COMPOSE, TASKS, PUBLISH, *(str(one["file"]).removeprefix("./") for one in configs)]
 
 

@@ -46,7 +46,7 @@ class Engine:
 
     def __init__(self, environment: Mapping[str, str]) -> None:
         self.environment = environment
-        with told():
+        with docker_errors():
             self.client = docker.DockerClient.from_env(timeout=ANSWER_SECONDS, environment=dict(environment))
             self.api = self.client.api
 
@@ -68,7 +68,7 @@ class Engine:
 
     def swarm_trouble(self) -> str:
         """Why no stack can be deployed from here, with the fix; "" if one can."""
-        with told():
+        with docker_errors():
             swarm = self.client.info().get("Swarm", {})
         if swarm.get("LocalNodeState") != "active":
             return "this engine is in no Swarm. Type:  docker swarm init"
@@ -77,29 +77,29 @@ class Engine:
         return ""
 
     def my_node(self) -> str:
-        with told():
+        with docker_errors():
             return str(self.client.info()["Swarm"]["NodeID"])
 
     def nodes(self) -> tuple[Node, ...]:
-        with told():
+        with docker_errors():
             return tuple(sorted((_node(one) for one in self.api.nodes()), key=lambda node: node.name))
 
     def services(self, stack: str) -> dict[str, Service]:
         """By their name without the stack's, except one-shot services."""
-        with told():
+        with docker_errors():
             found = self.api.services(filters={"label": f"{STACK_LABEL}={stack}"})
         services = (_service(one, stack) for one in found)
         return {one.name: one for one in services if ONE_SHOT_LABEL not in one.labels}
 
     def tasks(self, service_id: str) -> tuple[SwarmTask, ...]:
         """Newest first."""
-        with told():
+        with docker_errors():
             found = self.api.tasks(filters={"service": service_id})
         return tuple(map(_task, sorted(found, key=lambda one: str(one.get("CreatedAt")), reverse=True)))
 
     def tasks_left(self, stack: str) -> tuple[SwarmTask, ...]:
         """Tasks whose containers still run as far as Swarm knows, also of removed services."""
-        with told():
+        with docker_errors():
             found = self.api.tasks(filters={"label": f"{STACK_LABEL}={stack}"})
         return tuple(task for task in map(_task, found) if task.container and not task.is_over)
 
@@ -120,12 +120,12 @@ class Engine:
         """The part that arrives in time: while a task waits for a lost host, the engine never ends its answer."""
         chunks: list[bytes] = []
         trouble: list[EngineUnavailable] = []
-        with told():
+        with docker_errors():
             found = self.api.service_logs(service_id, stdout=True, stderr=True, tail=lines, timestamps=True)
 
         def read() -> None:
             try:
-                with told():
+                with docker_errors():
                     for chunk in found:
                         chunks.append(chunk)
             except EngineUnavailable as error:
@@ -147,7 +147,7 @@ class Engine:
     def follow(self, service_id: str, lines: int) -> Iterator[str]:
         """The last lines, then new ones as they arrive, until the engine goes away."""
         shown = self._said(service_id, lines)
-        with told():
+        with docker_errors():
             more = self.api.service_logs(service_id, stdout=True, stderr=True, tail=lines, follow=True, timestamps=True)
             last = max((at for at, _ in shown if at != _LAST), default=b"")
             for _, text in chain(shown, (said for said in map(_timed, more) if said[0] > last)):
@@ -157,16 +157,16 @@ class Engine:
 
     def secrets(self, stack: str) -> dict[str, str]:
         """Name -> id of those created for this stack."""
-        with told():
+        with docker_errors():
             found = self.api.secrets(filters={"label": f"{STACK_LABEL}={stack}"})
         return {str(one["Spec"]["Name"]): str(one["ID"]) for one in found}
 
     def make_secret(self, stack: str, name: str, value: str) -> None:
-        with told():
+        with docker_errors():
             self.api.create_secret(name, value.encode(), labels={STACK_LABEL: stack})
 
     def configs(self, stack: str) -> dict[str, str]:
-        with told():
+        with docker_errors():
             found = self.api.configs(filters={"label": f"{STACK_LABEL}={stack}"})
         return {str(one["Spec"]["Name"]): str(one["ID"]) for one in found}
 
@@ -179,30 +179,30 @@ class Engine:
         _remove_unused(self.api.remove_config, ids)
 
     def networks(self, stack: str) -> list[str]:
-        with told():
+        with docker_errors():
             return [str(one["Id"]) for one in self.api.networks(filters={"label": f"{STACK_LABEL}={stack}"})]
 
     def network_owners(self, name: str) -> list[str]:
         """The stack of each network with this name; "" for one outside any stack."""
-        with told():
+        with docker_errors():
             found = self.api.networks(names=[name])
         return [str((one.get("Labels") or {}).get(STACK_LABEL, "")) for one in found if one["Name"] == name]
 
     def guests(self, network: str, stack: str) -> list[str]:
         """Services and containers on it that do not belong to the stack, as far as this host knows."""
-        with told():
+        with docker_errors():
             found = self.api.inspect_network(network, verbose=True).get("Services") or {}
         names = {service or task["Name"] for service, one in found.items() for task in one["Tasks"]}
         return [name for name in names if not name.startswith(f"{stack}_")]
 
     def remove_network(self, network: str) -> None:
-        with told():
+        with docker_errors():
             self.api.remove_network(network)
 
     def image(self, name: str) -> Image | None:
         """None if this host does not have it."""
         try:
-            with told():
+            with docker_errors():
                 found = self.api.inspect_image(name)
         except Missing:
             return None
@@ -236,18 +236,18 @@ class Engine:
 
     def force(self, service: Service) -> None:
         """Restart the service's task, by its own update rules."""
-        with told():
+        with docker_errors():
             spec = self.api.inspect_service(service.id)["Spec"]
             template = {**spec["TaskTemplate"], "ForceUpdate": int(spec["TaskTemplate"].get("ForceUpdate", 0)) + 1}
             self.api.update_service(service.id, service.version, template, fetch_current_spec=True)
 
     def remove_service(self, service_id: str) -> None:
-        with told():
+        with docker_errors():
             self.api.remove_service(service_id)
 
 
 @contextmanager
-def told() -> Iterator[None]:
+def docker_errors() -> Iterator[None]:
     """Translate errors of the SDK, and of the libraries whose errors it passes on."""
     try:
         yield
@@ -275,7 +275,7 @@ def _timed(chunk: bytes) -> tuple[bytes, bytes]:
 def _remove_unused(remove: Any, ids: Sequence[str]) -> None:
     for one in ids:
         try:
-            with told():
+            with docker_errors():
                 remove(one)
         except (InUse, Missing):
             continue

@@ -56,11 +56,11 @@ def complete(target: Path, names: Collection[str]) -> None:
 
 
 def read(path: Path, environment: Mapping[str, str]) -> dict[str, str]:
-    """`look` without its warnings."""
-    return look(path, environment)[0]
+    """`read_with_warnings` without its warnings."""
+    return read_with_warnings(path, environment)[0]
 
 
-def look(path: Path, environment: Mapping[str, str]) -> tuple[dict[str, str], list[str]]:
+def read_with_warnings(path: Path, environment: Mapping[str, str]) -> tuple[dict[str, str], list[str]]:
     """The variables of the stack, the environment first, then the file; and warnings.
 
     Raises ConfigurationError without a file.

@@ -48,14 +48,14 @@ def _repository(name: str) -> str:
 
 
 def choose(
-    variables: Mapping[str, str], look: Callable[[str], Image | None], *, has_tasks: bool = False
+    variables: Mapping[str, str], find_image: Callable[[str], Image | None], *, has_tasks: bool = False
 ) -> tuple[list[Chosen], list[str]]:
     """An image for each variable, and what is missing: `NAME (VARIABLE)`."""
     chosen, missing = [], dict[str, list[str]]()
     for variable, candidates in (CANDIDATES | (OF_TASKS if has_tasks else {})).items():
         wanted = variables.get(variable) or (variables.get("IMAGE") if variable == "WORKER_IMAGE" else None)
         names = (wanted,) if wanted else candidates
-        found = next(((name, image) for name in names if (image := look(name)) is not None), None)
+        found = next(((name, image) for name in names if (image := find_image(name)) is not None), None)
         if found is None:
             missing.setdefault(names[0], []).append(variable)
             continue

@@ -14,7 +14,7 @@ _STACK = re.compile(r"(?=.{1,28}$)[A-Za-z0-9]+([-_]+[A-Za-z0-9]+)*")
 
 
 @dataclass(frozen=True, slots=True)
-class Lack:
+class Prerequisite:
     """Something that is missing, and what to type."""
 
     what: str
@@ -23,9 +23,9 @@ class Lack:
 
 def placements(
     services: Mapping[str, Mapping[str, Any]], nodes: Sequence[Node], *, single_host: bool = False
-) -> list[Lack]:
+) -> list[Prerequisite]:
     """One for every placement that no ready node fulfils; equal ones are reported once."""
-    found: dict[str, Lack] = {}
+    found: dict[str, Prerequisite] = {}
     free = [node.name for node in nodes if node.is_manager and node.is_ready and not node.labels]
     for service in services.values():
         constraints = [str(one) for one in service["deploy"].get("placement", {}).get("constraints", ())]
@@ -36,30 +36,30 @@ def placements(
         if there:
             found[words] = _not_ready(there[0], words)
         elif len(nodes) == 1 and not single_host and _LABEL in words:
-            return [Lack("this Swarm has one host, and the stack is meant for three", "make up SINGLE_HOST=1")]
+            return [Prerequisite("this Swarm has one host, and the stack is meant for three", "make up SINGLE_HOST=1")]
         else:
-            found[words] = Lack(f"no node with {words}", _mend(constraints, free))
+            found[words] = Prerequisite(f"no node with {words}", _fix(constraints, free))
     return list(found.values())
 
 
-def one_host(nodes: Sequence[Node]) -> list[Lack]:
+def one_host(nodes: Sequence[Node]) -> list[Prerequisite]:
     """For SINGLE_HOST: on several managers Swarm spreads the services, and may later start one away from its data."""
     managers = [node.name for node in nodes if node.is_manager]
     if len(managers) < 2:
         return []
     what = f"SINGLE_HOST is for a Swarm with one manager, and this one has {', '.join(managers)}"
-    return [Lack(what, "make up  (without it; or set each …_PLACEMENT in .env)")]
+    return [Prerequisite(what, "make up  (without it; or set each …_PLACEMENT in .env)")]
 
 
-def names(stack: str, network: str, owners: Iterable[str]) -> list[Lack]:
+def names(stack: str, network: str, owners: Iterable[str]) -> list[Prerequisite]:
     """`owners` are the stacks, "" for none, of the networks that have this name already."""
     found = []
     if not _STACK.fullmatch(stack):
         what = f"{stack!r} cannot be the name of a stack: letters and digits, - and _ between them, 28 at the most"
-        found.append(Lack(what, "make up STACK=fog  (and correct it in .env)"))
+        found.append(Prerequisite(what, "make up STACK=fog  (and correct it in .env)"))
     for owner in set(owners) - {stack}:
         what = f"a network {network} already exists, {f'of stack {owner}' if owner else 'created by other means'}"
-        found.append(Lack(what, f"make up FOG_NETWORK={stack}-network  (or set it in .env)"))
+        found.append(Prerequisite(what, f"make up FOG_NETWORK={stack}-network  (or set it in .env)"))
     return found
 
 
@@ -68,7 +68,7 @@ def ports(
     nodes: Sequence[Node],
     held: Mapping[str, Collection[int]],
     answers: Callable[[str, int], bool],
-) -> list[Lack]:
+) -> list[Prerequisite]:
     """One for each port that is taken on every host where its service may run. `held`: ports of the stack itself."""
     found, given = [], set[tuple[str, int]]()
     for name, service in services.items():
@@ -80,17 +80,19 @@ def ports(
             if hosts and not free:
                 where = ", ".join(one.name for one in hosts)
                 what = f"port {port}, which {name} publishes, is taken on {where}"
-                found.append(Lack(what, f"ss -ltnp sport = :{port}  (there; or set another …_PORT for it in .env)"))
+                found.append(
+                    Prerequisite(what, f"ss -ltnp sport = :{port}  (there; or set another …_PORT for it in .env)")
+                )
             if len(free) == 1:
                 given.add((free[0].id, port))
     return found
 
 
-def _not_ready(node: Node, words: str) -> Lack:
+def _not_ready(node: Node, words: str) -> Prerequisite:
     what = f"{node.name} ({words}) is not ready"
     if node.is_up:
-        return Lack(f"{what}: it takes no tasks", f"docker node update --availability active {node.name}")
-    return Lack(f"{what}: it is {node.state}", "docker node ls  (start that host)")
+        return Prerequisite(f"{what}: it takes no tasks", f"docker node update --availability active {node.name}")
+    return Prerequisite(f"{what}: it is {node.state}", "docker node ls  (start that host)")
 
 
 def fulfils(node: Node, constraints: Iterable[str]) -> bool:
@@ -111,7 +113,7 @@ def fulfils(node: Node, constraints: Iterable[str]) -> bool:
     return True
 
 
-def _mend(constraints: Sequence[str], free: list[str]) -> str:
+def _fix(constraints: Sequence[str], free: list[str]) -> str:
     """Add the first missing label, preferably to a manager without one; each manager is suggested once."""
     for constraint in constraints:
         match = _CONSTRAINT.match(constraint)
@@ -121,14 +123,16 @@ def _mend(constraints: Sequence[str], free: list[str]) -> str:
     return "docker node ls  (and fix the placement in .env)"
 
 
-def secrets(names: Sequence[str]) -> list[Lack]:
+def secrets(names: Sequence[str]) -> list[Prerequisite]:
     if not names:
         return []
-    return [Lack(f"no value for {', '.join(names)} in .env", "make env  (it adds random ones), or write them")]
+    return [Prerequisite(f"no value for {', '.join(names)} in .env", "make env  (it adds random ones), or write them")]
 
 
-def images(missing: Sequence[str]) -> list[Lack]:
-    return [Lack(f"this host has no image {one}", "make build  (or docker load, docker pull)") for one in missing]
+def images(missing: Sequence[str]) -> list[Prerequisite]:
+    return [
+        Prerequisite(f"this host has no image {one}", "make build  (or docker load, docker pull)") for one in missing
+    ]
 
 
 def to_load(names: Sequence[str], nodes: Sequence[Node], me: str) -> str:

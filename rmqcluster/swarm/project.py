@@ -12,7 +12,7 @@ from rmqcluster.config.derived import keyed_hash
 from rmqcluster.config.settings import Rights, Secret
 from rmqcluster.config.table import ACCOUNTS, HTTP_TOKEN, accounts_in
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm import environment, rendering
+from rmqcluster.swarm import environment, stack_file
 from rmqcluster.swarm.facts import BROKER_ROLE, ROLE_LABEL
 
 COMPOSE, PUBLISH, TASKS, EXAMPLE = "compose.yml", "compose.publish.yml", "compose.tasks.yml", ".env.example"
@@ -71,16 +71,16 @@ class Project:
         hashes = self._hashes()
         declared = {key: str(one["name"]) for key, one in self._declared("secrets").items()}
         return {
-            rendering.fill(name, {**self.variables, **hashes}, COMPOSE): self.variables[key.upper()]
+            stack_file.fill(name, {**self.variables, **hashes}, COMPOSE): self.variables[key.upper()]
             for key, name in declared.items()
         }
 
-    def render(self) -> rendering.Stack:
+    def render(self) -> stack_file.Stack:
         """The stack with all variables filled in. Raises ConfigurationError."""
         variables = {**(SINGLE_HOST_PLACEMENTS if self.is_single_host else {}), **self.variables, **self._hashes()}
-        stack = rendering.filled(self._described(), variables, str(self.directory / COMPOSE))
+        stack = stack_file.filled(self._described(), variables, str(self.directory / COMPOSE))
         if self.has_tasks:
-            stack = rendering.merged(stack, rendering.load(self.directory / TASKS, variables))
+            stack = stack_file.merged(stack, stack_file.load(self.directory / TASKS, variables))
             named = [one for service in stack["services"].values() for one in service.get("secrets", ())]
             wanted = {one["source"] if isinstance(one, dict) else one for one in named}
             if missing := sorted(one.upper() for one in wanted - stack["secrets"].keys()):
@@ -89,7 +89,7 @@ class Project:
                     f"Take their lines from {EXAMPLE}, then type make env; or set TASKS=no"
                 )
         if self.is_published:
-            stack = rendering.merged(stack, rendering.load(self.directory / PUBLISH, variables))
+            stack = stack_file.merged(stack, stack_file.load(self.directory / PUBLISH, variables))
         return stack
 
     def _hashes(self) -> dict[str, str]:
@@ -103,14 +103,14 @@ class Project:
     def _declared(self, what: str) -> dict[str, Any]:
         return dict(self._described().get(what) or {})
 
-    def _described(self) -> rendering.Stack:
+    def _described(self) -> stack_file.Stack:
         """`compose.yml` as it stands, with the accounts that the variables name, and the token of HTTP if there is one.
 
         What is published needs it: the status page asks for it.
         """
         given = [name for name, x in self.variables.items() if x]
         needed = [HTTP_TOKEN.name] if self.is_published else []
-        return with_given_secrets(rendering.read(self.directory / COMPOSE), [*given, *needed])
+        return with_given_secrets(stack_file.read(self.directory / COMPOSE), [*given, *needed])
 
     def _read(self, name: str) -> bytes:
         try:
@@ -135,13 +135,13 @@ def find(directory: Path, environ: Mapping[str, str]) -> Project:
 
     An older `.env` without a password for Redis' administrator gets one.
     """
-    variables, warnings = environment.look(dotenv(directory, environ), environ)
+    variables, warnings = environment.read_with_warnings(dotenv(directory, environ), environ)
     if not variables.get(REDIS_ADMIN) and (cookie := variables.get("RABBITMQ_ERLANG_COOKIE")):
         variables = {**variables, REDIS_ADMIN: keyed_hash(Secret(cookie), "admin of Redis")}
     return Project(directory, variables, tuple(warnings))
 
 
-def with_given_secrets(stack: rendering.Stack, names: Collection[str]) -> rendering.Stack:
+def with_given_secrets(stack: stack_file.Stack, names: Collection[str]) -> stack_file.Stack:
     """The stack, before variables are filled in, with the secrets that it has only if the variables `names` have them.
 
     These are the password of each account to which one of them belongs, whose name the members get as well, and the
@@ -172,7 +172,7 @@ def amqp_url(project: Project, dotenv: Path, place: str) -> str:
     return f"amqp://{quote(name, safe='')}:$(sed -n s/^{password}=//p {dotenv})@{place}/%2Ffog"
 
 
-def brokers(stack: rendering.Stack) -> list[str]:
+def brokers(stack: stack_file.Stack) -> list[str]:
     """The services that are members of the cluster."""
     services: dict[str, Any] = stack["services"]
     return [name for name, one in services.items() if one["deploy"].get("labels", {}).get(ROLE_LABEL) == BROKER_ROLE]

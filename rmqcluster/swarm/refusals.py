@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from rmqcluster.errors import OperationRefused
-from rmqcluster.swarm import rendering
+from rmqcluster.swarm import stack_file
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import Service
 from rmqcluster.swarm.inside import POSTGRES, Inside, postgres_tool
@@ -34,15 +34,15 @@ def changed_secrets(project: Project, engine: Engine) -> None:
             raise OperationRefused(f"{key.upper()} in .env is not that of the running stack: {why}")
 
 
-def first_start(stack: rendering.Stack, services: Mapping[str, Service], inside: Inside) -> None:
+def first_start(stack: stack_file.Stack, services: Mapping[str, Service], inside: Inside) -> None:
     """PostgreSQL's volume keeps user, password and database of its first start: others have to exist in it already.
 
     Raises OperationRefused, while the old ones still open it.
     """
     if POSTGRES not in services.keys() & stack["services"].keys():
         return
-    found = services[POSTGRES].labels.get(rendering.RENDERED_LABEL)
-    lines = rendering.differences(rendering.described(stack, POSTGRES), found) or ()
+    found = services[POSTGRES].labels.get(stack_file.RENDERED_LABEL)
+    lines = stack_file.differences(stack_file.described(stack, POSTGRES), found) or ()
     changed = [name for name, key in _OF_FIRST_START.items() if any(line.startswith(f"{key}: ") for line in lines)]
     if not changed:
         return
@@ -57,15 +57,15 @@ def first_start(stack: rendering.Stack, services: Mapping[str, Service], inside:
         )
 
 
-def two_halves(stack: rendering.Stack, services: Mapping[str, Service]) -> None:
+def two_halves(stack: stack_file.Stack, services: Mapping[str, Service]) -> None:
     """With another network or prefix, updated members would not find the others.
 
     Raises OperationRefused.
     """
     keys = ("environment.RMQCLUSTER_PREFIX: ", *(f"names.{key}." for key in stack.get("networks", ())))
     for name in sorted(stack["services"].keys() & services.keys()):
-        found = services[name].labels.get(rendering.RENDERED_LABEL)
-        for line in rendering.differences(rendering.described(stack, name), found) or ():
+        found = services[name].labels.get(stack_file.RENDERED_LABEL)
+        for line in stack_file.differences(stack_file.described(stack, name), found) or ():
             if line.startswith(keys):
                 raise OperationRefused(
                     f"{line}: members that differ in this do not find each other. Put the old one back, or accept an "

@@ -7,7 +7,7 @@ from typing import Any
 from rmqcluster.config.load import OWN_PREFIX, load
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.swarm.project import Project, brokers
-from rmqcluster.swarm.rendering import Stack
+from rmqcluster.swarm.stack_file import Stack
 
 SECRETS = PurePosixPath("/run/secrets")
 FILLED_IN_BY_SWARM = "{{"

@@ -8,12 +8,12 @@ from datetime import UTC, datetime
 
 from rmqcluster.errors import Busy
 from rmqcluster.retry import Retry
-from rmqcluster.swarm.engine import Engine, told
+from rmqcluster.swarm.engine import Engine, docker_errors
 from rmqcluster.swarm.facts import EngineUnavailable
 
 LABEL = "rmqcluster.busy"
 GIVE_BACK_SECONDS = 20.0
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 
 
 @contextmanager
@@ -22,7 +22,7 @@ def alone(engine: Engine, stack: str, what: str, say: Callable[[str], None]) -> 
     name = f"{stack}_busy"
     who = f"{what} on {socket.gethostname()} (pid {os.getpid()}) since {datetime.now(UTC):%Y-%m-%d %H:%M:%SZ}"
     try:
-        with told():
+        with docker_errors():
             key = str(engine.api.create_config(name, who.encode(), labels={LABEL: who})["ID"])
     except EngineUnavailable as error:
         key, holder = _holder(engine, name)
@@ -42,14 +42,14 @@ def alone(engine: Engine, stack: str, what: str, say: Callable[[str], None]) -> 
 def _give_back(engine: Engine, name: str, key: str, say: Callable[[str], None]) -> None:
     """Retried, as Swarm's managers may be electing a leader."""
     try:
-        Retry(GIVE_BACK_SECONDS, LOOK_SECONDS, (EngineUnavailable,)).call(lambda: engine.remove_configs([key]))
+        Retry(GIVE_BACK_SECONDS, POLL_SECONDS, (EngineUnavailable,)).call(lambda: engine.remove_configs([key]))
     except EngineUnavailable as error:
         say(f"{name} could not be removed ({error}). Before the next change, type:  docker config rm {name}")
 
 
 def _holder(engine: Engine, name: str) -> tuple[str, str]:
     """The id of the config with that name, "" if there is none, and who created it."""
-    with told():
+    with docker_errors():
         found = engine.api.configs(filters={"name": name})
     for one in found:
         if one["Spec"]["Name"] == name:

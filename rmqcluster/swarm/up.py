@@ -6,15 +6,15 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from rmqcluster.errors import CommandFailed, ConfigurationError
-from rmqcluster.swarm import containers, images, preflight, refusals, rendering, settings
+from rmqcluster.swarm import containers, images, preflight, refusals, settings, stack_file
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import BROKER_ROLE, ROLE_LABEL, Service
 from rmqcluster.swarm.images import Chosen
 from rmqcluster.swarm.inside import POSTGRES, Inside, postgres_tool
 from rmqcluster.swarm.project import Project, brokers
 from rmqcluster.swarm.replacements import replaced
-from rmqcluster.swarm.rolling import await_whole, roll
-from rmqcluster.swarm.waiting import Say, await_running
+from rmqcluster.swarm.rolling_update import await_replication, roll
+from rmqcluster.swarm.service_progress import Say, await_running
 
 RUN_SECONDS = 300.0
 HEALTHY_SECONDS = 300.0
@@ -30,7 +30,7 @@ class Prepared:
 
     project: Project
     chosen: tuple[Chosen, ...]
-    stack: rendering.Stack
+    stack: stack_file.Stack
 
 
 def prepare(project: Project, engine: Engine) -> Prepared:
@@ -55,10 +55,10 @@ def _signs_nothing(service: Service) -> bool:
     """Is this a member of a version that did not sign records? Back then Redis had no separate user for the members."""
     if service.labels.get(ROLE_LABEL) != BROKER_ROLE:
         return False
-    return '"REDIS_USER":' not in service.labels.get(rendering.RENDERED_LABEL, "")
+    return '"REDIS_USER":' not in service.labels.get(stack_file.RENDERED_LABEL, "")
 
 
-def check(project: Project, engine: Engine, missing_images: Sequence[str] = ()) -> rendering.Stack:
+def check(project: Project, engine: Engine, missing_images: Sequence[str] = ()) -> stack_file.Stack:
     """Swarm, secrets, placements, settings; the stack as it would be. Raises ConfigurationError, as `prepare`."""
     trouble = engine.swarm_trouble()
     if trouble:
@@ -98,7 +98,7 @@ def broker_image(project: Project, engine: Engine) -> str:
 
 def up(prepared: Prepared, engine: Engine, inside: Inside, say: Say) -> None:
     """Deploy what differs and wait until all is healthy. Raises NotRunning, NotReplicated, CommandFailed."""
-    project, stack = prepared.project, rendering.marked(prepared.stack)
+    project, stack = prepared.project, stack_file.marked(prepared.stack)
     name, services = project.stack, engine.services(project.stack)
     _say_images(prepared, engine, say)
     if services:
@@ -116,7 +116,7 @@ def up(prepared: Prepared, engine: Engine, inside: Inside, say: Say) -> None:
     at_once = [one for one in everything if one not in rolled]
 
     def deploy(*some: str) -> None:
-        engine.deploy(name, rendering.text(rendering.part(stack, some)), directory)
+        engine.deploy(name, stack_file.text(stack_file.part(stack, some)), directory)
 
     old: dict[str, str] = {}
     together = [*absent, *(one for one in changed if one not in rolled)]
@@ -127,7 +127,7 @@ def up(prepared: Prepared, engine: Engine, inside: Inside, say: Say) -> None:
     await_running(engine, name, at_once, RUN_SECONDS, say, old)
     if rolled:
         roll(engine, name, rolled, deploy, inside, say)
-    await_whole(inside, say, "for the cluster", HEALTHY_SECONDS)
+    await_replication(inside, say, "for the cluster", HEALTHY_SECONDS)
     _remove_old_names(project, stack, engine)
     if POSTGRES in together:
         _log_in_to_postgres(inside)
@@ -148,8 +148,8 @@ def _changes(prepared: Prepared, service: Service, say: Say) -> bool:
     if service.replicas == 0:
         say(f"{name}: was scaled to zero: it is deployed again")
         return True
-    found = service.labels.get(rendering.RENDERED_LABEL)
-    lines = rendering.differences(rendering.described(prepared.stack, name), found)
+    found = service.labels.get(stack_file.RENDERED_LABEL)
+    lines = stack_file.differences(stack_file.described(prepared.stack, name), found)
     if lines is None:
         say(f"{name}: differs, or was deployed by other means: it is deployed again")
         return True
@@ -179,7 +179,7 @@ def _make_secrets(project: Project, engine: Engine) -> None:
             engine.make_secret(project.stack, name, value)
 
 
-def _remove_old_names(project: Project, stack: rendering.Stack, engine: Engine) -> None:
+def _remove_old_names(project: Project, stack: stack_file.Stack, engine: Engine) -> None:
     """Remove old versions of secrets and configs that no service uses any more."""
     secrets = {str(one["name"]) for one in stack["secrets"].values()}
     configs = {str(one["name"]) for one in stack["configs"].values()}

@@ -16,7 +16,7 @@ from rmqcluster.timed_http import TimedSocket, ask
 
 ANSWER_SECONDS = 20.0
 IN_USE_SECONDS = 60.0  # containers of a stack that was just removed may still be stopping
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 IN_USE = 409
 NOT_THERE = 404
 
@@ -37,7 +37,7 @@ def main(stack: str) -> int:
         left[:] = [name for name, state in states.items() if state >= 300 and state != NOT_THERE]
         return IN_USE in states.values()
 
-    Retry(IN_USE_SECONDS, LOOK_SECONDS).until_gone(remove)
+    Retry(IN_USE_SECONDS, POLL_SECONDS).until_gone(remove)
     for name in left:
         sys.stderr.write(f"{name} could not be removed\n")
     return int(bool(left))

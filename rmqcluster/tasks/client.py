@@ -29,7 +29,7 @@ _EXPLAIN = """
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class TaskOutcome:
     """What became of a task. `output` is what it wrote, when it succeeded."""
 
     task: str
@@ -85,7 +85,7 @@ class Tasks:
         with translated():
             return insert(self._connection, definition, data, by=self._by, key=key, priority=priority, **times)
 
-    def wait(self, task: str, timeout: float) -> Outcome:
+    def wait(self, task: str, timeout: float) -> TaskOutcome:
         """Until it has ended. Raises StillRunning, a TimeoutError."""
         with translated():
             if self._listening is None or self._listening.closed:
@@ -101,9 +101,9 @@ class Tasks:
             raise StillRunning(f"task {found.task} has not ended after {timeout:g} s: {self.explain(found.task)}")
         return found
 
-    def outcome(self, task: str) -> Outcome:
+    def outcome(self, task: str) -> TaskOutcome:
         row = self._row(task)
-        return Outcome(row.id.hex, State(row.state), row.result or b"", row.error or "")
+        return TaskOutcome(row.id.hex, State(row.state), row.result or b"", row.error or "")
 
     def cancel(self, task: str) -> None:
         """The leader ends it within a second. Raises OperationRefused for one that has ended."""

@@ -23,12 +23,12 @@ from rmqcluster.tasks.rules import (
     LeaseEnded,
     NotClaimed,
     TimeOver,
+    Transition,
     Undelivered,
-    Verdict,
     decide,
 )
 from rmqcluster.worker.assignments import ahead
-from rmqcluster.worker.messages import Claim, Drop, Grant, Marker, Message, Report, Result, Returned
+from rmqcluster.worker.messages import BarrierMarker, Drop, Grant, Release, Result, TaskClaim, TaskMessage, WorkerReport
 from rmqcluster.worker.queues import TIERS
 
 T = TypeVar("T")
@@ -45,7 +45,7 @@ OFFERED_MAX = 10_000  # tasks at a time
 class Heard:
     """A message from the inbox. The broker has checked the account."""
 
-    message: Message
+    message: TaskMessage
     account: str
     reply_to: str
 
@@ -71,12 +71,12 @@ class Change:
 
     task: Task
     before: State
-    verdict: Verdict
+    verdict: Transition
     actor: str
     result: Result | None = None
 
 
-class Store(Protocol):
+class TaskStore(Protocol):
     """What the leader needs of PostgreSQL. Each method may raise `Deposed`, and what a lost database raises."""
 
     def definitions(self) -> Mapping[str, Definition]:
@@ -102,7 +102,7 @@ class Store(Protocol):
 
 @dataclass(slots=True)
 class _Worker:
-    report: Report
+    report: WorkerReport
     account: str
     reply_to: str
     heard_at: float
@@ -116,7 +116,7 @@ def _random_token() -> str:
 class Leader:
     """One term of office. Times are seconds of any clock that only goes forward."""
 
-    def __init__(self, store: Store, account: str, now: float, token: Callable[[], str] = _random_token) -> None:
+    def __init__(self, store: TaskStore, account: str, now: float, token: Callable[[], str] = _random_token) -> None:
         self._store, self._account, self._token = store, account, token
         self._tasks = {task.id: task for task in store.offered()}
         self._heard_at = dict.fromkeys(self._tasks, now)  # since when nobody has spoken of it
@@ -127,13 +127,13 @@ class Leader:
         self.refused = Counter[tuple[str, str]]()  # messages by account and reason, until the audit trail has them
         self._preempting: dict[str, float] = {}  # since when; the order may have been lost
         self._changes: list[Change] = []
-        self._acts: list[Reply | Dispatch | Marker] = [
+        self._acts: list[Reply | Dispatch | BarrierMarker] = [
             Dispatch(task) for task in self._tasks.values() if task.state is State.DISPATCHED
         ]
 
     def work(
         self, heard: Iterable[Heard], now: float, undelivered: Iterable[Undelivered] = ()
-    ) -> list[Reply | Dispatch | Marker]:
+    ) -> list[Reply | Dispatch | BarrierMarker]:
         """Returns what to send. All of it is recorded already, and may be lost."""
         reports = [one for one in heard if self._hear(one, now)]
         for offer in undelivered:
@@ -156,13 +156,13 @@ class Leader:
     def _hear(self, one: Heard, now: float) -> bool:
         """Is it the report of a worker?"""
         message = one.message
-        if isinstance(message, Marker):
+        if isinstance(message, BarrierMarker):
             self._read_marker(message, one.account, now)
-        elif isinstance(message, Report):
+        elif isinstance(message, WorkerReport):
             for ticket in message.granted:
                 self._decide(self._tasks.get(ticket.task), Held(message.worker, ticket), now, one)
             for ticket in message.claimed:
-                self._decide(self._tasks.get(ticket.task), Claim(message.worker, ticket, message.at), now, one)
+                self._decide(self._tasks.get(ticket.task), TaskClaim(message.worker, ticket, message.at), now, one)
             known = self._workers.get(message.worker)
             may_report = known.account == one.account if known else len(self._workers) < WORKERS_MAX
             if message.tier not in TIERS or not may_report:
@@ -170,42 +170,42 @@ class Leader:
                 return False
             ended_at = known.ended_at if known else deque[float]()
             self._workers[message.worker] = _Worker(message, one.account, one.reply_to, now, ended_at)
-        elif isinstance(message, Claim | Result | Returned):
+        elif isinstance(message, TaskClaim | Result | Release):
             self._decide(self._tasks.get(message.ticket.task), message, now, one)
             if isinstance(message, Result) and message.worker in self._workers:
                 self._workers[message.worker].ended_at.append(now)
-        return isinstance(message, Report)
+        return isinstance(message, WorkerReport)
 
     def _decide(self, task: Task | None, event: Event, now: float, heard: Heard | None = None) -> None:
         verdict = decide(Case(task, event, heard.account if heard else ""))
-        if heard is not None and isinstance(event, Claim | Held | Result | Returned):
-            if verdict.refusal and isinstance(event, Claim | Result):  # the others cross an ending every day
+        if heard is not None and isinstance(event, TaskClaim | Held | Result | Release):
+            if verdict.refusal and isinstance(event, TaskClaim | Result):  # the others cross an ending every day
                 self.refused[heard.account, verdict.refusal] += 1
-            if verdict.refusal and not isinstance(event, Result | Returned):
+            if verdict.refusal and not isinstance(event, Result | Release):
                 self._acts.append(Reply(heard.reply_to, Drop(event.ticket, verdict.refusal)))
-            if verdict.grant and isinstance(event, Claim):
+            if verdict.grant and isinstance(event, TaskClaim):
                 self._acts.append(Reply(heard.reply_to, Grant(event.ticket, event.at)))
         if task is None:
             return
-        if isinstance(event, Claim | Held) and not verdict.refusal:
+        if isinstance(event, TaskClaim | Held) and not verdict.refusal:
             self._heard_at[task.id] = now
         if verdict.state is not None:
             self._change(task, event, verdict, now, heard)
 
-    def _change(self, task: Task, event: Event, verdict: Verdict, now: float, heard: Heard | None) -> None:
+    def _change(self, task: Task, event: Event, verdict: Transition, now: float, heard: Heard | None) -> None:
         assert verdict.state is not None
         if verdict.stop and task.worker in self._workers:
             self._acts.append(Reply(self._workers[task.worker].reply_to, Drop(task.ticket, verdict.stop)))
         result = event if isinstance(event, Result) else None
-        claims = isinstance(event, Claim | Held)
+        claims = isinstance(event, TaskClaim | Held)
         changed = replace(
             task,
             state=verdict.state,
-            worker=event.worker if isinstance(event, Claim | Held) else task.worker,
+            worker=event.worker if isinstance(event, TaskClaim | Held) else task.worker,
             account=heard.account if heard and claims else task.account,
             failures=task.failures + verdict.counts,
             postponed=task.postponed + bool(result and result.again and not verdict.counts),
-            preempted=task.preempted + (isinstance(event, Returned) and event.reason == PREEMPTED),
+            preempted=task.preempted + (isinstance(event, Release) and event.reason == PREEMPTED),
         )
         self._changes.append(Change(changed, task.state, verdict, _actor(event, heard), result))
         self._preempting.pop(task.id, None)
@@ -234,7 +234,7 @@ class Leader:
         present = [one for one in self._workers.values() if now - one.heard_at <= GONE_SECONDS]
         return any(len(one.report.granted) + len(one.report.claimed) < one.report.slots for one in present)
 
-    def _read_marker(self, marker: Marker, account: str, now: float) -> None:
+    def _read_marker(self, marker: BarrierMarker, account: str, now: float) -> None:
         """Nothing that a worker sent before its lease ended is still unread: now the silent ones are lost."""
         sent_at = self._barrier.passed(marker, now) if self._barrier and account == self._account else None
         if sent_at is None:
@@ -287,7 +287,7 @@ class Leader:
             task, state=State.DISPATCHED, attempt=task.attempt + 1, token=self._token(), worker="", account=""
         )
         self._tasks[task.id], self._heard_at[task.id] = offered, now
-        self._changes.append(Change(offered, task.state, Verdict(5, "a worker has room"), "scheduler"))
+        self._changes.append(Change(offered, task.state, Transition(5, "a worker has room"), "scheduler"))
         self._acts.append(Dispatch(offered))
 
     def _preempt(self, waiting: list[Task], now: float) -> None:
@@ -300,5 +300,5 @@ class Leader:
 def _actor(event: Event, heard: Heard | None) -> str:
     if isinstance(event, Cancelled):
         return event.by
-    speaks = heard is not None and isinstance(event, Claim | Held | Result | Returned)
+    speaks = heard is not None and isinstance(event, TaskClaim | Held | Result | Release)
     return f"{heard.account} {event.worker[:8]}".strip() if speaks else "scheduler"  # type: ignore[union-attr]

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from rmqcluster.tasks.model import State, Task
-from rmqcluster.worker.messages import Claim, Result, Returned, Ticket
+from rmqcluster.worker.messages import Release, Result, TaskClaim, Ticket
 
 POSTPONED_MAX = 100
 BACKOFF_SECONDS_MAX = 3600.0
@@ -53,7 +53,7 @@ class Undelivered:
     reason: str
 
 
-Word = Claim | Held | Result | Returned  # of a worker
+Word = TaskClaim | Held | Result | Release  # of a worker
 Event = Word | Undelivered | LeaseEnded | NotClaimed | TimeOver | Cancelled
 
 
@@ -67,7 +67,7 @@ class Case:
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class Transition:
     """`state` None: nothing changes."""
 
     rule: int = 0
@@ -108,7 +108,7 @@ def asks_for_time(c: Case) -> bool:
 
 def was_cut_short(c: Case) -> bool:
     """It may run once, and has done so in part."""
-    return isinstance(c.event, Returned) and c.event.started and c.task is not None and c.task.retries == 0
+    return isinstance(c.event, Release) and c.event.started and c.task is not None and c.task.retries == 0
 
 
 def has_retries(c: Case) -> bool:
@@ -116,7 +116,7 @@ def has_retries(c: Case) -> bool:
 
 
 def _error(c: Case) -> str:
-    if isinstance(c.event, Returned):
+    if isinstance(c.event, Release):
         return f"it was ended before it was done, and may run only once: {c.event.reason}"
     return c.event.error if isinstance(c.event, Result) else "its worker was lost, and the outcome is unknown"
 
@@ -128,86 +128,86 @@ def _backoff(c: Case) -> float:
     return stretch * min(BACKOFF_SECONDS_MAX, c.task.backoff_seconds * 2.0 ** min(c.task.failures, 30))
 
 
-def refuse(c: Case) -> Verdict:
-    return Verdict(refusal="this attempt is over")
+def refuse(c: Case) -> Transition:
+    return Transition(refusal="this attempt is over")
 
 
-def ignore(_: Case) -> Verdict:
-    return Verdict()
+def ignore(_: Case) -> Transition:
+    return Transition()
 
 
-def refuse_second(c: Case) -> Verdict:
-    return Verdict(refusal="another worker has it")
+def refuse_second(c: Case) -> Transition:
+    return Transition(refusal="another worker has it")
 
 
-def grant(c: Case) -> Verdict:
-    return Verdict(state=None if is_claimed(c) else State.RUNNING, grant=isinstance(c.event, Claim))
+def grant(c: Case) -> Transition:
+    return Transition(state=None if is_claimed(c) else State.RUNNING, grant=isinstance(c.event, TaskClaim))
 
 
-def succeed(c: Case) -> Verdict:
-    return Verdict(state=State.SUCCEEDED)
+def succeed(c: Case) -> Transition:
+    return Transition(state=State.SUCCEEDED)
 
 
-def postpone(c: Case) -> Verdict:
+def postpone(c: Case) -> Transition:
     assert c.task is not None
-    return Verdict(reason=_error(c), state=State.WAITING, delay_seconds=c.task.backoff_seconds)
+    return Transition(reason=_error(c), state=State.WAITING, delay_seconds=c.task.backoff_seconds)
 
 
-def retry(c: Case) -> Verdict:
-    return Verdict(reason=_error(c), state=State.WAITING, delay_seconds=_backoff(c), counts=True)
+def retry(c: Case) -> Transition:
+    return Transition(reason=_error(c), state=State.WAITING, delay_seconds=_backoff(c), counts=True)
 
 
-def fail(c: Case) -> Verdict:
-    return Verdict(reason=_error(c), state=State.FAILED, counts=True)
+def fail(c: Case) -> Transition:
+    return Transition(reason=_error(c), state=State.FAILED, counts=True)
 
 
-def give_back(c: Case) -> Verdict:
-    return Verdict(reason=c.event.reason if isinstance(c.event, Returned) else "", state=State.WAITING)
+def give_back(c: Case) -> Transition:
+    return Transition(reason=c.event.reason if isinstance(c.event, Release) else "", state=State.WAITING)
 
 
-def offer_later(c: Case) -> Verdict:
+def offer_later(c: Case) -> Transition:
     reason = c.event.reason if isinstance(c.event, Undelivered) else ""
-    return Verdict(reason=reason, state=State.WAITING, delay_seconds=UNDELIVERED_SECONDS)
+    return Transition(reason=reason, state=State.WAITING, delay_seconds=UNDELIVERED_SECONDS)
 
 
-def cancel(c: Case) -> Verdict:
+def cancel(c: Case) -> Transition:
     by = c.event.by if isinstance(c.event, Cancelled) else ""
-    return Verdict(reason=f"cancelled by {by}", state=State.CANCELLED, stop="it is cancelled")
+    return Transition(reason=f"cancelled by {by}", state=State.CANCELLED, stop="it is cancelled")
 
 
-def expire(c: Case) -> Verdict:
-    return Verdict(state=State.EXPIRED, stop="its deadline has passed")
+def expire(c: Case) -> Transition:
+    return Transition(state=State.EXPIRED, stop="its deadline has passed")
 
 
 @dataclass(frozen=True, slots=True)
-class Rule:
+class TaskRule:
     number: int
     on: tuple[type, ...]
     when: tuple[Callable[[Case], bool], ...]
-    then: Callable[[Case], Verdict]
+    then: Callable[[Case], Transition]
     why: str
 
 
 # fmt: off
 RULES = (
-    Rule(10, (Claim, Held, Result, Returned, Undelivered), (is_over,), refuse, "only the newest attempt counts"),
-    Rule(20, (Claim, Held, Result, Returned), (is_of_another,), refuse_second, "one worker has it"),
-    Rule(30, (Claim, Held), (), grant, "a worker runs it"),
-    Rule(40, (Result,), (succeeded,), succeed, "it is done"),
-    Rule(50, (Result,), (asks_for_time,), postpone, "the task asked for another try later"),
-    Rule(60, (Result, LeaseEnded), (has_retries,), retry, "it is tried again"),
-    Rule(70, (Result, LeaseEnded), (), fail, "no try is left"),
-    Rule(75, (Returned,), (was_cut_short,), fail, "no try is left"),
-    Rule(80, (Returned,), (), give_back, "its worker gave it back"),
-    Rule(85, (Undelivered,), (is_claimed,), ignore, "a worker has claimed it all the same"),
-    Rule(86, (Undelivered,), (), offer_later, "the offer reached no worker"),
-    Rule(90, (NotClaimed,), (), give_back, "no worker took the offer, which may be lost"),
-    Rule(100, (Cancelled,), (), cancel, "it was cancelled"),
-    Rule(110, (TimeOver,), (), expire, "its deadline has passed"),
+    TaskRule(10, (TaskClaim, Held, Result, Release, Undelivered), (is_over,), refuse, "only the newest attempt counts"),
+    TaskRule(20, (TaskClaim, Held, Result, Release), (is_of_another,), refuse_second, "one worker has it"),
+    TaskRule(30, (TaskClaim, Held), (), grant, "a worker runs it"),
+    TaskRule(40, (Result,), (succeeded,), succeed, "it is done"),
+    TaskRule(50, (Result,), (asks_for_time,), postpone, "the task asked for another try later"),
+    TaskRule(60, (Result, LeaseEnded), (has_retries,), retry, "it is tried again"),
+    TaskRule(70, (Result, LeaseEnded), (), fail, "no try is left"),
+    TaskRule(75, (Release,), (was_cut_short,), fail, "no try is left"),
+    TaskRule(80, (Release,), (), give_back, "its worker gave it back"),
+    TaskRule(85, (Undelivered,), (is_claimed,), ignore, "a worker has claimed it all the same"),
+    TaskRule(86, (Undelivered,), (), offer_later, "the offer reached no worker"),
+    TaskRule(90, (NotClaimed,), (), give_back, "no worker took the offer, which may be lost"),
+    TaskRule(100, (Cancelled,), (), cancel, "it was cancelled"),
+    TaskRule(110, (TimeOver,), (), expire, "its deadline has passed"),
 )
 
 
-def decide(case: Case) -> Verdict:
+def decide(case: Case) -> Transition:
     """Of the first row that matches."""
     for rule in RULES:
         if isinstance(case.event, rule.on) and all(condition(case) for condition in rule.when):

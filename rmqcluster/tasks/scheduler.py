@@ -22,20 +22,20 @@ from rmqcluster.client.publisher import BasicProperties, Publisher, Receipt
 from rmqcluster.client.servers import Servers
 from rmqcluster.errors import RmqclusterError, StoreUnavailable
 from rmqcluster.tasks.database import Connection, Deposed, connect, migrate, translated
+from rmqcluster.tasks.housekeeping import Upkeep
 from rmqcluster.tasks.leader import Dispatch, Heard, Leader, Reply
 from rmqcluster.tasks.metrics import served
 from rmqcluster.tasks.model import Task
 from rmqcluster.tasks.rules import Undelivered
 from rmqcluster.tasks.store import WAKE, PostgresStore
-from rmqcluster.tasks.upkeep import Upkeep
-from rmqcluster.worker.messages import Marker, Offer, decode, encode
+from rmqcluster.worker.messages import BarrierMarker, Offer, decode, encode
 from rmqcluster.worker.queues import DEAD, INBOX, OFFERS, routing_key
 
 log = logging.getLogger("rmqcluster.scheduler")
 
 AT_ONCE = 50  # messages that are decided together; each may have a megabyte
 TICK_SECONDS = 0.25
-LOOK_SECONDS = 0.5  # between two tries to lead
+POLL_SECONDS = 0.5  # between two tries to lead
 OFFER_SECONDS = 60.0
 REPLY_SECONDS = 5.0
 CLOSE_SECONDS = 1.0  # what is not sent by then is sent by the next leader
@@ -79,14 +79,14 @@ class Scheduler:
                 if str(error) != trouble:
                     trouble = str(error)
                     log.warning("%s; tasks that run go on, new ones wait", trouble)
-            self._stopping.wait(LOOK_SECONDS)
+            self._stopping.wait(POLL_SECONDS)
 
     def _serve(self) -> None:
         """Lead, as soon as nobody else does."""
         with closing(connect(self._database, "rmqcluster scheduler")) as connection:
             store = PostgresStore(connection, self._me)
             while not store.lead():
-                if self._stopping.wait(LOOK_SECONDS):
+                if self._stopping.wait(POLL_SECONDS):
                     return
             log.info("this scheduler leads now")
             with ExitStack() as ends:
@@ -148,14 +148,16 @@ class Scheduler:
                 one = self._arrived.get_nowait()
         return found, undelivered
 
-    def _send(self, acts: Iterable[Reply | Dispatch | Marker], store: PostgresStore, publisher: Publisher) -> None:
+    def _send(
+        self, acts: Iterable[Reply | Dispatch | BarrierMarker], store: PostgresStore, publisher: Publisher
+    ) -> None:
         offers = [act.task for act in acts if isinstance(act, Dispatch)]
         inputs = store.inputs([task.id for task in offers]) if offers else {}
         for task in offers:
             if task.id in inputs:  # else the database was restored just now
                 self._offer(task, inputs, store, publisher)
         for act in acts:
-            if isinstance(act, Marker):
+            if isinstance(act, BarrierMarker):
                 properties = BasicProperties(type=act.kind, user_id=self._account)
                 publisher.publish("", INBOX, encode(act), properties, timeout=OFFER_SECONDS)
             elif isinstance(act, Reply) and act.to.startswith(REPLIES):

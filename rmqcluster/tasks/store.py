@@ -11,7 +11,7 @@ from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.leader import Change, Heard
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.rules import Cancelled, TimeOver
-from rmqcluster.worker.messages import Report
+from rmqcluster.worker.messages import WorkerReport
 from rmqcluster.worker.queues import PRIORITIES
 
 log = logging.getLogger("rmqcluster.scheduler")
@@ -60,7 +60,7 @@ _WORKER = """
 
 
 class PostgresStore:
-    """`Store` of the leader, and the leadership itself. Every method may raise DatabaseUnavailable."""
+    """`TaskStore` of the leader, and the leadership itself. Every method may raise DatabaseUnavailable."""
 
     def __init__(self, connection: Connection, me: str) -> None:
         self._connection, self._me, self._epoch = connection, me, 0
@@ -209,5 +209,5 @@ def _attempts(changes: Iterable[Change]) -> Iterable[tuple[Any, ...]]:
 
 def _worker(heard: Heard) -> tuple[Any, ...]:
     one = heard.message
-    assert isinstance(one, Report)
+    assert isinstance(one, WorkerReport)
     return one.worker, one.name, heard.account, one.tier, one.slots, len(one.granted), one.protections

@@ -10,7 +10,7 @@ from collections import deque
 from dataclasses import dataclass
 from enum import IntEnum
 
-from rmqcluster.worker.messages import Claim, Drop, Grant, Offer, Result, Returned, Ticket
+from rmqcluster.worker.messages import Drop, Grant, Offer, Release, Result, TaskClaim, Ticket
 
 AHEAD_MAX = 50
 GIVEN_BACK_MAX = 1000  # that are remembered
@@ -24,7 +24,7 @@ STOPPING = "this worker stops"
 class Send:
     """Publish it until it is confirmed."""
 
-    message: Claim | Result | Returned
+    message: TaskClaim | Result | Release
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +51,7 @@ class End:
 Act = Send | Settle | Start | End
 
 
-class Stage(IntEnum):
+class AssignmentStage(IntEnum):
     OFFERED = 1
     CLAIMED = 2
     GRANTED = 3
@@ -62,7 +62,7 @@ class Stage(IntEnum):
 @dataclass(slots=True)
 class _Held:
     offer: Offer
-    stage: Stage
+    stage: AssignmentStage
     since: float  # of the stage
     dropped: str = ""  # why its run was ended
 
@@ -92,14 +92,14 @@ class Assignments:
     @property
     def claimed(self) -> tuple[Ticket, ...]:
         """What waits for a grant. The scheduler answers again when it is told so: its answer may have been lost."""
-        return self._of(Stage.CLAIMED)
+        return self._of(AssignmentStage.CLAIMED)
 
     @property
     def granted(self) -> tuple[Ticket, ...]:
         """What the scheduler must not give to another worker."""
-        return self._of(Stage.GRANTED, Stage.RUNNING, Stage.ENDED)
+        return self._of(AssignmentStage.GRANTED, AssignmentStage.RUNNING, AssignmentStage.ENDED)
 
-    def _of(self, *stages: Stage) -> tuple[Ticket, ...]:
+    def _of(self, *stages: AssignmentStage) -> tuple[Ticket, ...]:
         return tuple(ticket for ticket, one in self._held.items() if one.stage in stages)
 
     def has_room(self, now: float) -> bool:
@@ -108,7 +108,7 @@ class Assignments:
     def offered(self, offer: Offer, now: float) -> list[Act]:
         if offer.ticket in self._held or offer.ticket in self._given_back:
             return [Settle(offer.ticket)]  # delivered again
-        self._held[offer.ticket] = _Held(offer, Stage.OFFERED, now)
+        self._held[offer.ticket] = _Held(offer, AssignmentStage.OFFERED, now)
         return [self._give_back(offer.ticket, STOPPING)] if self._is_stopping else self._claim_next(now)
 
     def heard(self, order: Grant | Drop, now: float) -> list[Act]:
@@ -117,12 +117,14 @@ class Assignments:
         if isinstance(order, Grant):
             if found is None:
                 return [self._give_back(order.ticket, "it was given back already")]
-            if found.stage is Stage.CLAIMED and now - order.at <= GRANT_SECONDS:  # else the next report asks again
-                found.stage, found.since = Stage.GRANTED, now
+            if (
+                found.stage is AssignmentStage.CLAIMED and now - order.at <= GRANT_SECONDS
+            ):  # else the next report asks again
+                found.stage, found.since = AssignmentStage.GRANTED, now
             return self._start_next(now)
-        if found is None or found.stage is Stage.ENDED:
+        if found is None or found.stage is AssignmentStage.ENDED:
             return []
-        if found.stage is Stage.RUNNING:
+        if found.stage is AssignmentStage.RUNNING:
             found.dropped = order.reason
             return [End(order.ticket)]
         return [self._give_back(order.ticket, order.reason)]
@@ -130,55 +132,62 @@ class Assignments:
     def ended(self, result: Result, now: float) -> list[Act]:
         """A run has ended, and its slot is free. What was done before the order to end it came is done."""
         found = self._held[result.ticket]
-        found.stage = Stage.ENDED
+        found.stage = AssignmentStage.ENDED
         self._ended_at.append(now)
         if found.dropped and result.error:
-            return [Send(Returned(self._worker, result.ticket, found.dropped, True)), *self._start_next(now)]
+            return [Send(Release(self._worker, result.ticket, found.dropped, True)), *self._start_next(now)]
         return [Send(result), *self._start_next(now)]
 
-    def confirmed(self, message: Claim | Result | Returned, now: float) -> list[Act]:
+    def confirmed(self, message: TaskClaim | Result | Release, now: float) -> list[Act]:
         """What was sent is safe, so the offer, if it is still there, is acknowledged."""
-        if isinstance(message, Result | Returned) and message.ticket in self._held:
+        if isinstance(message, Result | Release) and message.ticket in self._held:
             del self._held[message.ticket]
         return [Settle(message.ticket), *self._claim_next(now)]
 
     def stop(self) -> list[Act]:
         """Take nothing more, and give back what does not run."""
         self._is_stopping = True
-        return [self._give_back(one, STOPPING) for one in self._of(Stage.OFFERED, Stage.CLAIMED, Stage.GRANTED)]
+        return [
+            self._give_back(one, STOPPING)
+            for one in self._of(AssignmentStage.OFFERED, AssignmentStage.CLAIMED, AssignmentStage.GRANTED)
+        ]
 
     def end_all(self) -> list[Act]:
         """The time of a stop is over: what still runs is given back."""
-        found = [(ticket, one) for ticket, one in self._held.items() if one.stage is Stage.RUNNING and not one.dropped]
+        found = [
+            (ticket, one)
+            for ticket, one in self._held.items()
+            if one.stage is AssignmentStage.RUNNING and not one.dropped
+        ]
         for _, one in found:
             one.dropped = STOPPING
         return [End(ticket) for ticket, _ in found]
 
     def tick(self, now: float) -> list[Act]:
         """Call it a few times a second."""
-        waiting = self._of(Stage.OFFERED, Stage.GRANTED)
+        waiting = self._of(AssignmentStage.OFFERED, AssignmentStage.GRANTED)
         late = [ticket for ticket in waiting if now - self._held[ticket].since > WAIT_SECONDS]
         return [*(self._give_back(ticket, NO_ROOM) for ticket in late), *self._claim_next(now)]
 
     def _claim_next(self, now: float) -> list[Act]:
         """Offers wait unclaimed while there is no room."""
-        waiting = self._of(Stage.OFFERED)
+        waiting = self._of(AssignmentStage.OFFERED)
         room = self.slots + ahead(self._ended_at, now) - (len(self._held) - len(waiting))
         chosen = waiting[: max(0, room)]
         for ticket in chosen:
-            self._held[ticket].stage, self._held[ticket].since = Stage.CLAIMED, now
-        return [Send(Claim(self._worker, ticket, now)) for ticket in chosen]
+            self._held[ticket].stage, self._held[ticket].since = AssignmentStage.CLAIMED, now
+        return [Send(TaskClaim(self._worker, ticket, now)) for ticket in chosen]
 
     def _start_next(self, now: float) -> list[Act]:
-        free = 0 if self._is_stopping else self.slots - len(self._of(Stage.RUNNING))
-        granted = [self._held[ticket] for ticket in self._of(Stage.GRANTED)]
+        free = 0 if self._is_stopping else self.slots - len(self._of(AssignmentStage.RUNNING))
+        granted = [self._held[ticket] for ticket in self._of(AssignmentStage.GRANTED)]
         chosen = [one for one in granted if now - one.since <= WAIT_SECONDS][:free]
         for one in chosen:
-            one.stage, one.since = Stage.RUNNING, now
+            one.stage, one.since = AssignmentStage.RUNNING, now
         return [Start(one.offer) for one in chosen]
 
     def _give_back(self, ticket: Ticket, reason: str) -> Send:
         if ticket in self._held:
-            self._held[ticket].stage = Stage.ENDED
+            self._held[ticket].stage = AssignmentStage.ENDED
         self._given_back.append(ticket)
-        return Send(Returned(self._worker, ticket, reason, False))
+        return Send(Release(self._worker, ticket, reason, False))

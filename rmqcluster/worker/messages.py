@@ -56,14 +56,14 @@ class Limits(Part):
 
 
 @dataclass(frozen=True, slots=True)
-class Message(Part):
+class TaskMessage(Part):
     """Base of all messages. `kind` is their AMQP type."""
 
     kind: ClassVar[str] = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Offer(Message):
+class Offer(TaskMessage):
     """To any worker of a tier: it may be claimed, and nothing is started before the claim is granted."""
 
     kind = "offer"
@@ -76,7 +76,7 @@ class Offer(Message):
 
 
 @dataclass(frozen=True, slots=True)
-class Claim(Message):
+class TaskClaim(TaskMessage):
     kind = "claim"
     worker: str
     ticket: Ticket
@@ -84,7 +84,7 @@ class Claim(Message):
 
 
 @dataclass(frozen=True, slots=True)
-class Report(Message):
+class WorkerReport(TaskMessage):
     """Every few seconds: what a worker can do, and what it holds."""
 
     kind = "report"
@@ -99,7 +99,7 @@ class Report(Message):
 
 
 @dataclass(frozen=True, slots=True)
-class Result(Message):
+class Result(TaskMessage):
     """A run has ended. `error` is "" when it succeeded."""
 
     kind = "result"
@@ -117,7 +117,7 @@ class Result(Message):
 
 
 @dataclass(frozen=True, slots=True)
-class Returned(Message):
+class Release(TaskMessage):
     """Given back without a result: not started, or ended because of an order or a stop of the worker."""
 
     kind = "returned"
@@ -128,7 +128,7 @@ class Returned(Message):
 
 
 @dataclass(frozen=True, slots=True)
-class Grant(Message):
+class Grant(TaskMessage):
     """To one worker: start it now. `at` is that of the claim: to an old one, something else may have happened since."""
 
     kind = "grant"
@@ -137,7 +137,7 @@ class Grant(Message):
 
 
 @dataclass(frozen=True, slots=True)
-class Drop(Message):
+class Drop(TaskMessage):
     """To one worker: do not start it, or end it."""
 
     kind = "drop"
@@ -146,24 +146,24 @@ class Drop(Message):
 
 
 @dataclass(frozen=True, slots=True)
-class Marker(Message):
+class BarrierMarker(TaskMessage):
     """The scheduler to itself: all that was sent before it has been read."""
 
     kind = "marker"
     token: str
 
 
-KINDS: dict[str, type[Message]] = {
-    one.kind: one for one in (Offer, Claim, Report, Result, Returned, Grant, Drop, Marker)
+KINDS: dict[str, type[TaskMessage]] = {
+    one.kind: one for one in (Offer, TaskClaim, WorkerReport, Result, Release, Grant, Drop, BarrierMarker)
 }
 
 
-def encode(message: Message) -> bytes:
+def encode(message: TaskMessage) -> bytes:
     given, data = _plain(message)
     return json.dumps(given, separators=(",", ":")).encode() + b"\n" + data
 
 
-def decode(kind: str | None, body: bytes) -> Message:
+def decode(kind: str | None, body: bytes) -> TaskMessage:
     """Raises ValueError for what is no message of this kind."""
     found = KINDS.get(kind or "")
     if found is None:

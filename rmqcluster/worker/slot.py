@@ -26,7 +26,7 @@ from rmqcluster.worker.messages import PAYLOAD_BYTES_MAX, Limits, Offer, Result,
 
 TRY_AGAIN, CANNOT_RUN = 75, 126  # exit codes, as in sysexits.h and of a shell
 TURN_SECONDS = 0.1
-LOOK_SECONDS = 0.25  # between two looks at what a task uses
+POLL_SECONDS = 0.25  # between two looks at what a task uses
 GRACE_SECONDS = 0.7  # between SIGTERM and SIGKILL: a cancelled task ends within a second
 LOG_CHARACTERS = 8192
 SPARE_THREADS = 1000  # the kernel counts threads as processes, and those of other workers' slots with the same user
@@ -159,7 +159,7 @@ def _watch(pid: int, pipes: Pipes, limits: Limits, connection: Connection) -> tu
             reason = "ended by an order"
         elif len(pipes.stdout) > PAYLOAD_BYTES_MAX:
             reason = _too_long(pipes.stdout)
-        elif now - looked_at > LOOK_SECONDS:
+        elif now - looked_at > POLL_SECONDS:
             collect_orphans(but=pid)
             looked_at, used = now, usage_below(os.getpid())
             memory = max(memory, used.memory_bytes)

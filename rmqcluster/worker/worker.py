@@ -23,14 +23,14 @@ from rmqcluster.client.servers import Servers
 from rmqcluster.worker.assignments import Act, Assignments, End, Send, Settle, Start
 from rmqcluster.worker.disk import is_full
 from rmqcluster.worker.messages import (
-    Claim,
     Drop,
     Grant,
     Offer,
-    Report,
+    Release,
     Result,
-    Returned,
+    TaskClaim,
     Ticket,
+    WorkerReport,
     decode,
     encode,
 )
@@ -65,7 +65,7 @@ class Worker:
         self._assignments = Assignments(self._me, settings.slots)
         self._events: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
         self._deliveries: dict[Ticket, Delivery] = {}
-        self._unsent: list[Result | Returned] = []
+        self._unsent: list[Result | Release] = []
         self._place, self._is_full = Path(tempfile.gettempdir()), False
         self._stopping, self._wants = Event(), Event()
         self._publisher = Publisher(servers, name=f"worker {self._name}", on_reply=self._on_reply)
@@ -93,7 +93,7 @@ class Worker:
                 self._events.get(timeout=TICK_SECONDS)()
             now = time.monotonic()
             if now > ends_at + LAST_WORDS_SECONDS:
-                log.warning("nobody could be told what became of some tasks: they run again, if they may")
+                log.warning("the results of some tasks could not be sent: they run again if their definitions allow it")
                 return
             if self._stopping.is_set() and ends_at == math.inf:
                 ends_at = now + self._settings.stop_seconds
@@ -126,7 +126,7 @@ class Worker:
             elif isinstance(act, End):
                 self._slots.end(act.ticket)
 
-    def _send(self, message: Claim | Result | Returned) -> None:
+    def _send(self, message: TaskClaim | Result | Release) -> None:
         properties = BasicProperties(type=message.kind, reply_to=REPLIES, user_id=self._account)
         if isinstance(message, Result):  # others may read the results, too: the broker routes it by both keys
             outcome = "failed" if message.error else "success"
@@ -134,12 +134,12 @@ class Worker:
         sent = self._publisher.publish(WORDS, f"scheduler.{message.kind}", encode(message), properties)
         sent.add_done_callback(lambda done: self._events.put(partial(self._heard_of, message, done)))
 
-    def _heard_of(self, message: Claim | Result | Returned, sent: "Future[Receipt]") -> None:
+    def _heard_of(self, message: TaskClaim | Result | Release, sent: "Future[Receipt]") -> None:
         """What is not safe is sent again; the scheduler recognises it by its ticket. Reports repeat the claims."""
         error = sent.exception()
         if error is None:
             self._do(self._assignments.confirmed(message, time.monotonic()))
-        elif not isinstance(message, Claim):
+        elif not isinstance(message, TaskClaim):
             log.warning("a result is sent again: %s", error)
             self._unsent.append(message)
 
@@ -154,7 +154,7 @@ class Worker:
         tickets, settings = self._assignments, self._settings
         slots, words = (0, DISK_FULL) if self._is_full else (settings.slots, protections())
         what = settings.tier, slots, tickets.granted, tickets.claimed, time.monotonic(), words
-        one = Report(self._me, self._name, *what)
+        one = WorkerReport(self._me, self._name, *what)
         expires = str(int(1000 * REPORT_LIVES_SECONDS))
         properties = BasicProperties(type=one.kind, reply_to=REPLIES, user_id=self._account, expiration=expires)
         for exchange, key in ((WORDS, "scheduler.report"), (METRICS, f"metrics.node.{self._name}")):

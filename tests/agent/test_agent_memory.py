@@ -127,7 +127,7 @@ def test_a_look_that_succeeds_ends_no_row_of_failed_acts() -> None:
     """An action that fails repeatedly is tried less and less often, though an inspection precedes each attempt."""
     memory = Memory(started_at=0.0)
     memory.failed("grow", 10.0)
-    memory.succeeded("look", only_looked=True)
+    memory.succeeded("look", read_only=True)
     memory.failed("grow", 20.0)
     assert (memory.failures, memory.act_failed_at) == (2, 20.0)
 
@@ -135,7 +135,7 @@ def test_a_look_that_succeeds_ends_no_row_of_failed_acts() -> None:
     assert (memory.failures, memory.act_failed_at) == (0, None)
 
     memory.failed("look", 30.0)
-    memory.succeeded("look", only_looked=True)
+    memory.succeeded("look", read_only=True)
     assert memory.failures == 0
 
 
@@ -176,7 +176,7 @@ def test_what_looks_find_counts_within_one_boot() -> None:
         (210.0, 140.0, APART, 210.0),
     ):
         memory.tables_seen(now, boot, why_not)
-        assert memory.looked == TablesCheck(why_not, since)
+        assert memory.tables_check == TablesCheck(why_not, since)
 
 
 def founding(memory: Memory, now: float, cluster_id: str, said: Announcement | None, listed: set[str]) -> Observation:

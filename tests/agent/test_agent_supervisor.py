@@ -77,7 +77,7 @@ class Mind:
 
     def __init__(self, broker: OneChild) -> None:
         self._broker = broker
-        self.published = None
+        self.snapshot = None
         self.ticks = 0
         self.stop_asked_at: float | None = None
         self.events: list[str] = []

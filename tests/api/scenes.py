@@ -71,7 +71,7 @@ def store() -> StoreView:
     )
 
 
-def published(**changes: Any) -> Snapshot:
+def snapshot(**changes: Any) -> Snapshot:
     """A healthy member; `changes` go to the published record, or to its observation or broker by name."""
     seen = changes.pop("store", store())
     said = replace((seen or store()).announcements.get(ME, store().announcements[ME]), view=changes.get("view", VIEW))
@@ -115,4 +115,4 @@ def post(path: str, redis: Redis | None = None, **headers: str) -> Answer:
     where, _, query = path.partition("?")
     sent = headers or {"authorization": f"Bearer {TOKEN}"}
     request = Request("POST", where, query, {name.replace("_", "-"): text for name, text in sent.items()}, "10.0.0.7")
-    return answer(request, replace(context(published()), reach=Reach(redis or Redis())))
+    return answer(request, replace(context(snapshot()), reach=Reach(redis or Redis())))

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 import schemathesis
 from hypothesis import Phase, assume, given, settings
-from scenes import TOKEN, Redis, published
+from scenes import TOKEN, Redis, snapshot
 from scenes import settings as supervisor_settings
 from schemathesis import BaseSchema, Case, GenerationMode
 
@@ -38,7 +38,7 @@ def described() -> Iterator[BaseSchema]:
     """A supervisor with something to show, whose streams end soon."""
     before, feed.STREAM_SECONDS = feed.STREAM_SECONDS, 0.01
     running = ApiServer(supervisor_settings())
-    seen = published(events=(Event("rabbit@a", "master", "moved", 850, 3, at=1.0, id="1-0"),))
+    seen = snapshot(events=(Event("rabbit@a", "master", "moved", 850, 3, at=1.0, id="1-0"),))
     running.attach(lambda: replace(seen, tick_at=time.monotonic()), Redis(), lookups(ask, ask))
     running.start()
     yield schemathesis.openapi.from_url(f"http://127.0.0.1:{running.port}/openapi.json")

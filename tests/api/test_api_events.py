@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 
 import pytest
-from scenes import ME, NOW, published, settings, store
+from scenes import ME, NOW, settings, snapshot, store
 from support import wait_until
 
 from rmqcluster.api import connections, feed, http_server
@@ -30,7 +30,7 @@ class Supervisor:
 
     def __init__(self) -> None:
         self.now = NOW
-        self.shown = published(events=(event(1),))
+        self.shown = snapshot(events=(event(1),))
         self.http = ApiServer(settings(), lambda: self.shown, lambda: self.now)
 
     def publish(self, shown: Snapshot, *events: Event) -> None:
@@ -83,7 +83,7 @@ def test_a_listener_gets_the_status_and_then_what_happens(running: Supervisor) -
     running.now += 30.0  # all ages change
     running.publish(running.shown)
     running.publish(running.shown, event(2), event(3, "a\nb"))
-    running.publish(published(store=replace(store(), master="rabbit@b")))
+    running.publish(snapshot(store=replace(store(), master="rabbit@b")))
     heard = [listener.next() for _ in range(3)]
     listener.close()
 

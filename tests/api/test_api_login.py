@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
-from scenes import NOW, TOKEN, Redis, published, settings
+from scenes import NOW, TOKEN, Redis, settings, snapshot
 
 from rmqcluster.api.routes import ROUTES
 from rmqcluster.api.server import ApiServer
@@ -20,8 +20,8 @@ def basic(password: str) -> str:
 
 @pytest.fixture
 def server() -> Iterator[ApiServer]:
-    running = ApiServer(replace(settings(), http_login_port=0), published, lambda: NOW)
-    running.attach(published, Redis(), None)  # type: ignore[arg-type] - no queues are counted here
+    running = ApiServer(replace(settings(), http_login_port=0), snapshot, lambda: NOW)
+    running.attach(snapshot, Redis(), None)  # type: ignore[arg-type] - no queues are counted here
     running.start()
     yield running
     running.stop()
@@ -62,7 +62,7 @@ def test_inside_no_password_is_needed(server: ApiServer) -> None:
 
 def test_without_a_token_it_is_closed() -> None:
     """There would be no password."""
-    running = ApiServer(replace(settings(), http_login_port=0, http_token=None), published, lambda: NOW)
+    running = ApiServer(replace(settings(), http_login_port=0, http_token=None), snapshot, lambda: NOW)
     running.start()
     try:
         assert len(running.ports) == 1

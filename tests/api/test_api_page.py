@@ -5,7 +5,7 @@ import hashlib
 import re
 from dataclasses import replace
 
-from scenes import ALL, ME, context, published, store
+from scenes import ALL, ME, context, snapshot, store
 
 from rmqcluster.api.answers import Answer, Request
 from rmqcluster.api.page.words import sentences
@@ -25,7 +25,7 @@ def test_it_keeps_apart_what_must_not_be_typed() -> None:
     """With a lost majority the page has a place of its own for what would destroy the data."""
     alone = View(ALL, frozenset({ME}))
     mine = {ME: replace(store().announcements[ME], view=alone)}
-    shown = published(view=alone, store=replace(store(), announcements=mine, heartbeats={ME: 14.0}))
+    shown = snapshot(view=alone, store=replace(store(), announcements=mine, heartbeats={ME: 14.0}))
     body = page(shown).body
 
     assert "<b>UNAVAILABLE</b>  1 of 3 up" in body
@@ -36,7 +36,7 @@ def test_it_escapes_what_comes_from_outside() -> None:
     """Markup in a value from Redis is text on the page, wherever it is shown."""
     events = tuple(Event(EVIL, kind, f"{EVIL} LOST {EVIL}", operation="o", at=1.0) for kind in ("crash", EVIL))
     said = {**store().announcements, EVIL: replace(store().announcements[ME], node=EVIL, held=EVIL, version=EVIL)}
-    found = page(published(store=replace(store(), paused=EVIL, master=EVIL, announcements=said), events=events))
+    found = page(snapshot(store=replace(store(), paused=EVIL, master=EVIL, announcements=said), events=events))
 
     assert "<script>alert" not in found.body
     assert found.body.count("&lt;script&gt;") > 5
@@ -45,7 +45,7 @@ def test_it_escapes_what_comes_from_outside() -> None:
 
 def test_it_runs_its_own_script_and_no_other() -> None:
     """What the policy allows is what the page has, to the letter; it is complete without it."""
-    found = page(published())
+    found = page(snapshot())
     policy = dict(found.headers)["Content-Security-Policy"]
     for tag in ("script", "style"):
         [text] = re.findall(f"<{tag}>(.*?)</{tag}>", found.body, re.DOTALL)
@@ -57,7 +57,7 @@ def test_it_runs_its_own_script_and_no_other() -> None:
 
 def test_what_is_unknown_is_not_said_to_be_missing() -> None:
     """Without Redis nobody knows the heartbeats; the brokers are still seen to run."""
-    body = page(published(store=None)).body
+    body = page(snapshot(store=None)).body
 
     assert body.count("heartbeat unknown: Redis does not answer") == len(ALL)
     assert "no heartbeat" not in body
@@ -79,8 +79,8 @@ def test_each_command_can_be_copied_as_it_is_typed() -> None:
 
 def test_addresses_are_linked_where_they_can_be_reached() -> None:
     """A member's host name means nothing outside of the cluster's network."""
-    assert 'href="http://a:0/"' in page(published()).body
-    assert 'href="http://' not in page(published(), outside=True).body
+    assert 'href="http://a:0/"' in page(snapshot()).body
+    assert 'href="http://' not in page(snapshot(), outside=True).body
 
 
 def test_who_is_too_early_is_shown_the_page_later() -> None:
@@ -93,12 +93,12 @@ def test_who_is_too_early_is_shown_the_page_later() -> None:
 
 def test_it_is_made_once_for_all_who_look() -> None:
     """Many open pages cost little more than one; what happened is never held back for that."""
-    shown, later = published(), published(events=(Event(ME, "crash", "the broker exited", at=1.0, id="1-0"),))
+    shown, later = snapshot(), snapshot(events=(Event(ME, "crash", "the broker exited", at=1.0, id="1-0"),))
     first = context(shown)
     soon, late, news = (
         replace(first, now=first.now + 0.1),
         replace(first, now=first.now + 1),
-        replace(first, published=later),
+        replace(first, snapshot=later),
     )
     made = [answer(Request("GET", "/"), one) for one in (first, soon, late, news)]
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from scenes import ALL, COOKIE, ME, NOW, TOKEN, context, post, published, store
+from scenes import ALL, COOKIE, ME, NOW, TOKEN, context, post, snapshot, store
 
 from rmqcluster.api.answers import Answer, Request
 from rmqcluster.api.routes import ROUTES, answer
@@ -26,7 +26,7 @@ METHODS = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE", 
 
 def observed(**changes: Any) -> Snapshot:
     """A healthy member that also observes this."""
-    return published(observation=replace(published().observation, **changes))
+    return snapshot(observation=replace(snapshot().observation, **changes))
 
 
 def get(path: str, shown: Snapshot | None, age_seconds: float = 0.1) -> Answer:
@@ -36,11 +36,11 @@ def get(path: str, shown: Snapshot | None, age_seconds: float = 0.1) -> Answer:
 @pytest.mark.parametrize(
     ("shown", "age_seconds", "status"),
     [
-        (published(), 0.1, 200),
-        (published(phase=BrokerPhase.STARTING, mutual=None, registered=False), 0.1, 200),
-        (published(decision=HELD, mutual=False, registered=False), 0.1, 200),
-        (published(store=None, registered=False), 0.1, 200),
-        (published(), 10.5, 503),
+        (snapshot(), 0.1, 200),
+        (snapshot(phase=BrokerPhase.STARTING, mutual=None, registered=False), 0.1, 200),
+        (snapshot(decision=HELD, mutual=False, registered=False), 0.1, 200),
+        (snapshot(store=None, registered=False), 0.1, 200),
+        (snapshot(), 10.5, 503),
         (None, 9.0, 200),
         (None, 10.5, 503),
     ],
@@ -53,16 +53,16 @@ def test_livez_is_green_while_the_loop_turns(shown: Snapshot | None, age_seconds
 @pytest.mark.parametrize(
     ("shown", "age_seconds", "status", "reason"),
     [
-        (published(), 0.1, 200, "ready"),
-        (published(store=None, registered=False), 0.1, 200, "ready"),
-        (published(registered=False), 0.1, 503, "not registered yet"),
-        (published(mutual=None), 0.1, 503, "membership unknown"),
-        (published(mutual=False), 0.1, 503, "membership not confirmed"),
-        (published(phase=BrokerPhase.STARTING), 0.1, 503, "the broker is starting"),
-        (published(decision=HELD), 0.1, 503, "held: foreign volume"),
+        (snapshot(), 0.1, 200, "ready"),
+        (snapshot(store=None, registered=False), 0.1, 200, "ready"),
+        (snapshot(registered=False), 0.1, 503, "not registered yet"),
+        (snapshot(mutual=None), 0.1, 503, "membership unknown"),
+        (snapshot(mutual=False), 0.1, 503, "membership not confirmed"),
+        (snapshot(phase=BrokerPhase.STARTING), 0.1, 503, "the broker is starting"),
+        (snapshot(decision=HELD), 0.1, 503, "held: foreign volume"),
         (observed(drained=True), 0.1, 503, "in maintenance"),
         (observed(stop_asked_at=NOW), 0.1, 503, "stopping"),
-        (published(), 11.0, 503, "the loop is stuck"),
+        (snapshot(), 11.0, 503, "the loop is stuck"),
         (None, 0.1, 503, "starting"),
     ],
 )
@@ -76,7 +76,7 @@ def test_readyz_only_for_a_proven_member(shown: Snapshot | None, age_seconds: fl
 
 def test_status_is_the_contract_document() -> None:
     """/status is the same document as `status --json`, from this supervisor's own observation."""
-    found = json.loads(get("/status", published()).body)
+    found = json.loads(get("/status", snapshot()).body)
 
     assert found["verdict"] == "healthy"
     assert found["redis"] == {"reachable": True, "last_contact_seconds": 0.1, "warnings": []}
@@ -85,7 +85,7 @@ def test_status_is_the_contract_document() -> None:
 
 def test_disk_is_what_a_peer_understands() -> None:
     """/disk tells a supervisor that Redis tells nothing how new this disk is, and what it remembers of the others."""
-    seen = published()
+    seen = snapshot()
     marker = Marker("id-1", Stage.MEMBER, 1, generations=(("rabbit@b", 7),))
     disk = replace(seen.observation.disk, marker=marker, generation=12)
     found = get("/disk", replace(seen, observation=replace(seen.observation, disk=disk))).body
@@ -109,7 +109,7 @@ def test_what_is_no_answer_about_a_disk_is_unknown(answer: object) -> None:
 
 def test_status_without_redis_knows_the_brokers() -> None:
     """Without Redis the document still says who runs, and since when Redis is silent."""
-    shown = published(store=None, store_since=NOW - 30.0, store_trouble="connection refused")
+    shown = snapshot(store=None, store_since=NOW - 30.0, store_trouble="connection refused")
     found = json.loads(get("/status", shown).body)
     me = next(row for row in found["members"] if row["node"] == ME)
 
@@ -122,14 +122,14 @@ def test_status_without_redis_knows_the_brokers() -> None:
 
 def test_redis_that_was_never_there_has_no_last_contact() -> None:
     """Never heard is unknown, not zero."""
-    found = json.loads(get("/status", published(store=None)).body)
+    found = json.loads(get("/status", snapshot(store=None)).body)
 
     assert found["redis"]["last_contact_seconds"] is None
 
 
 def test_metrics_are_well_formed_and_omit_the_unknown() -> None:
     """Every line is a comment or a sample; an unknown value has no sample."""
-    text = get("/metrics", published(mutual=None)).body
+    text = get("/metrics", snapshot(mutual=None)).body
     sample = re.compile(r'[a-z_]+(\{[a-z]+="([^"\\\n]|\\.)*"\})? -?[0-9.e+]+')
 
     assert all(line.startswith("# ") or sample.fullmatch(line) for line in text.splitlines())
@@ -142,7 +142,7 @@ def test_metrics_have_counters_and_histograms() -> None:
     """What never happened is 0, as it counts since the start; a bucket has all that took no longer."""
     seconds = Histogram((0.1, 1.0)).plus(0.1).plus(0.2).plus(5.0)
     counts = {(Counted.ELECTIONS, 0): 12_345_678, (Counted.REFUSALS, 747): 1}
-    lines = get("/metrics", published(counts=counts, redis_seconds=seconds)).body.splitlines()
+    lines = get("/metrics", snapshot(counts=counts, redis_seconds=seconds)).body.splitlines()
     found = [line for line in lines if line.startswith("rmqcluster_redis_read_seconds")]
 
     assert "# TYPE rmqcluster_elections_total counter" in lines
@@ -159,7 +159,7 @@ def test_operation_under_way_is_in_every_answer() -> None:
     """/status, the page and the metrics tell the one operation; it makes nothing less healthy."""
     operation = Operation("o", OperationKind.REBALANCE, "", "", "monitor rabbit@a", 3, 1_700_000_000.0, 120.0)
     read = replace(store(), operation=operation, operation_left_seconds=60.1, operation_age_seconds=59.9)
-    shown = published(store=read)
+    shown = snapshot(store=read)
     found = json.loads(get("/status", shown).body)
     text = get("/metrics", shown).body
 
@@ -169,13 +169,13 @@ def test_operation_under_way_is_in_every_answer() -> None:
     assert "\nrmqcluster_operation_in_progress 1.0\n" in text
     assert 'rmqcluster_operation_seconds_left{kind="rebalance"} 60' in text
     assert "\nrmqcluster_operation_age_seconds 60.0\n" in text
-    assert "\nrmqcluster_operation_in_progress 0.0\n" in get("/metrics", published()).body
-    assert "rmqcluster_operation_in_progress" not in get("/metrics", published(store=None)).body
+    assert "\nrmqcluster_operation_in_progress 0.0\n" in get("/metrics", snapshot()).body
+    assert "rmqcluster_operation_in_progress" not in get("/metrics", snapshot(store=None)).body
 
 
 def test_the_supervisors_own_trouble_is_in_every_answer() -> None:
     """The health check stays green: restarting the container would cost a broker that serves."""
-    shown = published(trouble="a bug in its loop: KeyError (core/x.py:1)", bugs=7)
+    shown = snapshot(trouble="a bug in its loop: KeyError (core/x.py:1)", bugs=7)
     found = json.loads(get("/status", shown).body)
 
     assert found["verdict"] == "degraded"
@@ -187,7 +187,7 @@ def test_the_supervisors_own_trouble_is_in_every_answer() -> None:
 
 def test_lost_members_are_told_since_when_they_are_missed() -> None:
     """By the history; while Redis is silent, by its broker's word. Its disk knows where each was last seen."""
-    seen = published(store=replace(store(), announcements={}, heartbeats={}), view=View(ALL, frozenset({ME})))
+    seen = snapshot(store=replace(store(), announcements={}, heartbeats={}), view=View(ALL, frozenset({ME})))
     seen = replace(seen, said=replace(seen.said, hosts=("rabbit@b manager2",)), past=Past({"rabbit@b": 40.0}))
     blind = replace(
         seen,
@@ -203,7 +203,7 @@ def test_lost_members_are_told_since_when_they_are_missed() -> None:
 def test_only_the_lease_holder_counts_queues() -> None:
     """Its look is the newest; what another member saw when it held the lease is no sample."""
     queue = QueueFacts("/", "tasks", QueueKind.QUORUM, members=ALL, online=frozenset({ME}))
-    seen = published()
+    seen = snapshot()
     looked = replace(seen.observation, queues=QueueReport((queue,), ALL, ALL))
     texts = [
         get("/metrics", replace(seen, observation=replace(looked, store=replace(store(), lease=lease)))).body
@@ -216,7 +216,7 @@ def test_only_the_lease_holder_counts_queues() -> None:
 
 
 @pytest.mark.parametrize("path", ROUTES)
-@pytest.mark.parametrize("shown", [published(), published(decision=HELD), published(store=None), None])
+@pytest.mark.parametrize("shown", [snapshot(), snapshot(decision=HELD), snapshot(store=None), None])
 def test_no_route_tells_a_secret(path: str, shown: Snapshot | None) -> None:
     """Neither the cookie, from which all else comes, nor the token is in any answer."""
     found = repr([get(path, shown), post(path)])
@@ -230,7 +230,7 @@ def test_each_route_has_its_methods(path: str) -> None:
     """What only shows takes GET and HEAD, what changes something takes POST; anything else is a 405 that says so."""
     allowed = ("POST",) if ROUTES[path].changes else ("GET", "HEAD")
     for method in METHODS:
-        found = answer(Request(method, path), context(published()))
+        found = answer(Request(method, path), context(snapshot()))
 
         assert (found.status == 405) is (method not in allowed)
         assert found.status != 405 or ("Allow", ", ".join(allowed)) in found.headers
@@ -239,13 +239,13 @@ def test_each_route_has_its_methods(path: str) -> None:
 def test_unknown_paths_are_404() -> None:
     """No redirect, no guess."""
     for path in ("/status/", "/STATUS", "//", "/nothing", "/..", ""):
-        assert get(path, published()).status == 404
+        assert get(path, snapshot()).status == 404
 
 
 def test_what_happened_is_told() -> None:
     """By /history, for programs."""
     events = (Event("rabbit@a", "master", "master <b>", 850, 3, at=1.0),)
-    assert json.loads(get("/history", published(events=events)).body)[0]["rule"] == 850
+    assert json.loads(get("/history", snapshot(events=events)).body)[0]["rule"] == 850
     assert json.loads(get("/history", None).body) == []
 
 
@@ -260,7 +260,7 @@ def test_config_shows_settings_and_masks_the_rest() -> None:
         "MQ_NODE7_PASS": "canary-password",
     }
     loaded = load(given, None, hostname="h")
-    found = json.loads(answer(Request("GET", "/config"), replace(context(published()), settings=loaded)).body)
+    found = json.loads(answer(Request("GET", "/config"), replace(context(snapshot()), settings=loaded)).body)
 
     assert "canary" not in repr(found)
     assert {found[name] for name in given} == {"5", MASK}

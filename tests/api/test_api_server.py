@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 import pytest
-from scenes import NOW, published, settings
+from scenes import NOW, settings, snapshot
 from support import wait_until
 
 from rmqcluster.api import connections, http_server
@@ -22,7 +22,7 @@ STRANGE_HOSTS = (b"rabbitmq1.evil.example", b"10.0.1.7.evil.example:15680", b"ta
 
 @pytest.fixture
 def server() -> Iterator[ApiServer]:
-    running = ApiServer(replace(settings(), http_hosts=("status.example.org",)), published, lambda: NOW)
+    running = ApiServer(replace(settings(), http_hosts=("status.example.org",)), snapshot, lambda: NOW)
     running.start()
     yield running
     running.stop()
@@ -139,7 +139,7 @@ def test_slow_connections_keep_nobody_out(server: ApiServer, monkeypatch: pytest
 def test_stop_waits_for_no_poll(monkeypatch: pytest.MonkeyPatch) -> None:
     """A supervisor's stop budget is short: its server ends at once, whatever time its next poll is due."""
     monkeypatch.setattr("rmqcluster.api.server.POLL_SECONDS", 60.0)
-    running = ApiServer(settings(), published, lambda: NOW)
+    running = ApiServer(settings(), snapshot, lambda: NOW)
     running.start()
     began = time.monotonic()
     running.stop()
@@ -149,7 +149,7 @@ def test_stop_waits_for_no_poll(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_stop_frees_the_port_and_cuts_connections() -> None:
     """After stop nothing listens, open connections are cut, and a second stop does nothing."""
-    running = ApiServer(settings(), published, lambda: NOW)
+    running = ApiServer(settings(), snapshot, lambda: NOW)
     running.start()
     port = running.port
     with socket.create_connection(("127.0.0.1", port), 5) as connection:
@@ -167,7 +167,7 @@ def test_stop_frees_the_port_and_cuts_connections() -> None:
 def test_taken_port_is_a_configuration_error() -> None:
     """A port that somebody has is named with its variable, before anything else starts."""
     with socket.create_server(("127.0.0.1", 0)) as taken:
-        running = ApiServer(settings(port=taken.getsockname()[1]), published, lambda: NOW)
+        running = ApiServer(settings(port=taken.getsockname()[1]), snapshot, lambda: NOW)
 
         with pytest.raises(ConfigurationError, match="RMQCLUSTER_HTTP_BIND/_PORT"):
             running.start()

@@ -4,7 +4,7 @@ import json
 from dataclasses import replace
 
 import pytest
-from scenes import TOKEN, Redis, context, post, published, store
+from scenes import TOKEN, Redis, context, post, snapshot, store
 
 from rmqcluster.api.answers import Reach, Request
 from rmqcluster.api.routes import ROUTES, answer
@@ -147,7 +147,7 @@ def test_without_a_configured_token_nothing_can_be_changed(path: str) -> None:
     """403 with the setting that is missing, whatever is sent."""
     where, _, query = path.partition("?")
     redis, headers = Redis(), {"authorization": "Bearer "}
-    here = context(published())
+    here = context(snapshot())
     here = replace(here, settings=replace(here.settings, http_token=None), reach=Reach(redis))
     found = answer(Request("POST", where, query, headers), here)
 

@@ -18,7 +18,7 @@ from rmqcluster.retry import Retry
 from rmqcluster.swarm import containers
 from rmqcluster.swarm.facts import SERVICE_LABEL, SwarmTask
 from rmqcluster.swarm.inside import BROKERS, POSTGRES, REDIS, SCHEDULER, Inside
-from rmqcluster.swarm.rolling import await_whole
+from rmqcluster.swarm.rolling_update import await_whole
 from tests.failover.swarm import SwarmTarget
 
 from .load import END_SECONDS, RECORD, SCHEDULERS, Load, Say

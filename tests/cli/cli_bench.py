@@ -44,7 +44,7 @@ class Bench:
         self._stores.append(RedisStore(load(os.environ, None, role="client"), node=node, instance=f"i-{node}"))
         return self._stores[-1]
 
-    def beat(self, node: str, *, registered: bool = True, **changes: Any) -> None:
+    def write_heartbeat(self, node: str, *, registered: bool = True, **changes: Any) -> None:
         """One heartbeat of a healthy member, or of one that is otherwise."""
         view = View(frozenset(NODES), frozenset(NODES))
         said = Announcement(
@@ -60,13 +60,13 @@ class Bench:
             state="running",
             inspected_seconds=10,
         )
-        self.store(node).beat(Heartbeat(replace(said, **changes), registered, False, False))
+        self.store(node).write_heartbeat(Heartbeat(replace(said, **changes), registered, False, False))
         self.raw.set("rabbitmq:cluster:roll_call", time.time() - 60)  # Redis was emptied long ago, if ever
 
     def form(self) -> None:
         """Three healthy members, a record, a master, and a monitor that has inspected the queues."""
         for node in NODES:
-            self.beat(node)
+            self.write_heartbeat(node)
         self.lease()
         self.raw.set("rabbitmq:cluster:master", NODES[0])
         for key, value in (("rabbitmq:cluster:record", Record(CLUSTER_ID, 1, NODES[0])), (EPOCH_KEY, 7)):
@@ -87,7 +87,7 @@ class Bench:
             self.raw.srem("rabbitmq:cluster:members", node)
         left = [node for node in NODES if node not in nodes]
         for node in left:
-            self.beat(node, view=View(frozenset(NODES), frozenset(left)), mutual=len(left) > 1)
+            self.write_heartbeat(node, view=View(frozenset(NODES), frozenset(left)), mutual=len(left) > 1)
 
 
 class Executor:

@@ -28,7 +28,7 @@ def idle(bench: Bench) -> None:
 
 def drained(bench: Bench) -> None:
     healthy(bench)
-    bench.beat(B, drained=True)
+    bench.write_heartbeat(B, drained=True)
 
 
 def lost(bench: Bench) -> None:
@@ -40,23 +40,23 @@ def lost(bench: Bench) -> None:
 def wiped(bench: Bench) -> None:
     """rabbit@c came back without its data."""
     lost(bench)
-    bench.beat(C, registered=False, disk=DiskKind.AMNESIC, broker=BrokerPhase.DOWN, mutual=None, view=None)
+    bench.write_heartbeat(C, registered=False, disk=DiskKind.AMNESIC, broker=BrokerPhase.DOWN, mutual=None, view=None)
 
 
 def forgotten(bench: Bench) -> None:
     """rabbit@c has data, but the others no longer list it."""
     lost(bench)
     for node in (A, B):
-        bench.beat(node, view=View(frozenset((A, B)), frozenset((A, B))))
+        bench.write_heartbeat(node, view=View(frozenset((A, B)), frozenset((A, B))))
     held = "FORGOTTEN: rabbit@a, rabbit@b no longer list rabbit@c, but its disk has data."
-    bench.beat(C, registered=False, broker=BrokerPhase.DOWN, mutual=None, view=None, held=held, state="held")
+    bench.write_heartbeat(C, registered=False, broker=BrokerPhase.DOWN, mutual=None, view=None, held=held, state="held")
 
 
 def restored(bench: Bench) -> None:
     """rabbit@c came back with an old copy of its disk, which Redis alone remembers newer."""
     lost(bench)
     held = "OLD DISK: this volume is an older copy. DO: mount the newest volume; only if: rmqcluster accept rabbit@c"
-    bench.beat(C, registered=False, broker=BrokerPhase.DOWN, mutual=None, view=None, held=held, state="held")
+    bench.write_heartbeat(C, registered=False, broker=BrokerPhase.DOWN, mutual=None, view=None, held=held, state="held")
 
 
 def alone(bench: Bench) -> None:
@@ -68,4 +68,6 @@ def alone(bench: Bench) -> None:
 def pruned(bench: Bench) -> None:
     """An account is there that nobody configures any more."""
     bench.form()
-    bench.beat(A, notes=("1 leftover of an earlier configuration: account worker9 DO: rmqcluster provision --prune",))
+    bench.write_heartbeat(
+        A, notes=("1 leftover of an earlier configuration: account worker9 DO: rmqcluster provision --prune",)
+    )

@@ -38,7 +38,7 @@ def test_status_of_a_lost_member_says_since_when(bench: Bench, run: Run) -> None
     bench.raw.delete("rabbitmq:node:rabbit@c:heartbeat", "rabbitmq:node:rabbit@c:announcement")
     bench.raw.srem("rabbitmq:cluster:members", "rabbit@c")
     for node in NODES[:2]:
-        bench.beat(node, view=View(frozenset(NODES), frozenset(NODES[:2])))
+        bench.write_heartbeat(node, view=View(frozenset(NODES), frozenset(NODES[:2])))
     bench.event("RemoveMember", "LOST rabbit@c: no heartbeat, and the brokers do not see it")
     code, document, _ = run("status", "--json")
     lost = json.loads(document)["reasons"][0]
@@ -135,11 +135,11 @@ def test_wait_for_the_whole_cluster_wants_the_monitors_word(bench: Bench, run: R
     bench.form()
     bench.lease()
     for seen in (frozenset(), runs - {"i-rabbit@c"}, frozenset({*runs, "i-old"}) - {"i-rabbit@b"}):
-        bench.beat(NODES[0], whole=seen)
+        bench.write_heartbeat(NODES[0], whole=seen)
         code, out, said = run("wait", "--whole", "--timeout", "0")
         assert (code, out) == (69, "")
         assert "waiting for full replication: the monitor has not yet seen all replicas caught up" in said
-    bench.beat(NODES[0], whole=runs)
+    bench.write_heartbeat(NODES[0], whole=runs)
 
     assert run("wait", "--whole", "--timeout", "0")[:2] == (0, "3 members: rabbit@a rabbit@b rabbit@c\n")
 
@@ -149,7 +149,7 @@ def test_wait_for_the_whole_cluster_wants_it_healthy(bench: Bench, run: Run) -> 
     bench.form()
     bench.lease()
     bench.lose(NODES[2])
-    bench.beat(
+    bench.write_heartbeat(
         NODES[0], whole=frozenset(f"i-{node}" for node in NODES), view=View(frozenset(NODES), frozenset(NODES[:2]))
     )
     code, _, said = run("wait", "--whole", "--nodes", "2", "--timeout", "0")
@@ -161,8 +161,10 @@ def test_wait_for_the_whole_cluster_wants_it_healthy(bench: Bench, run: Run) -> 
 
 def test_wait_says_what_it_waits_for(bench: Bench, run: Run) -> None:
     """At the deadline it exits 69, having said whom it has and whom it misses."""
-    bench.beat("rabbit@a")
-    bench.beat("rabbit@b", registered=False, mutual=None, view=None, broker=BrokerPhase.STARTING, state="joining")
+    bench.write_heartbeat("rabbit@a")
+    bench.write_heartbeat(
+        "rabbit@b", registered=False, mutual=None, view=None, broker=BrokerPhase.STARTING, state="joining"
+    )
     code, _, said = run("wait", "--nodes", "2", "--timeout", "0.2")
 
     assert code == 69
@@ -213,7 +215,7 @@ def test_clear_identity_wants_the_right_id(bench: Bench, run: Run) -> None:
     for node in NODES:
         bench.raw.delete(f"rabbitmq:node:{node}:heartbeat")
         bench.raw.delete(f"rabbitmq:node:{node}:announcement")
-    bench.beat("rabbit@a", registered=False, disk=DiskKind.BLANK, cluster_id=None, mutual=None, view=None)
+    bench.write_heartbeat("rabbit@a", registered=False, disk=DiskKind.BLANK, cluster_id=None, mutual=None, view=None)
 
     assert run("clear", "--identity", "--yes", "--id", "another")[0] == 1
     assert bench.raw.exists("rabbitmq:cluster:record") == 1
@@ -275,7 +277,7 @@ def test_doctor_of_a_good_redis(bench: Bench, run: Run, monkeypatch: pytest.Monk
 def test_doctor_finds_eviction_and_names_that_do_not_resolve(bench: Bench, run: Run) -> None:
     """An evicting policy and an unknown host are wrong, exit 1, each with its fix."""
     bench.raw.config_set("maxmemory-policy", "allkeys-lru")
-    bench.beat("rabbit@no-such-host.invalid")
+    bench.write_heartbeat("rabbit@no-such-host.invalid")
     try:
         code, document, _ = run("doctor", "--json")
     finally:
@@ -290,10 +292,10 @@ def test_doctor_finds_eviction_and_names_that_do_not_resolve(bench: Bench, run: 
 
 def test_doctor_finds_differing_cookies_and_versions(bench: Bench, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """Who has another cookie is told by the signature, and no cookie is shown; mixed versions are only unwise."""
-    bench.beat("stranger@localhost")
+    bench.write_heartbeat("stranger@localhost")
     monkeypatch.setenv("RABBITMQ_ERLANG_COOKIE", "canary-cookie")
-    bench.beat("rabbit@localhost", version="3.10.8")
-    bench.beat("other@localhost", version="4.0.5")
+    bench.write_heartbeat("rabbit@localhost", version="3.10.8")
+    bench.write_heartbeat("other@localhost", version="4.0.5")
     code, text, said = run("doctor")
 
     assert code == 1
@@ -304,7 +306,7 @@ def test_doctor_finds_differing_cookies_and_versions(bench: Bench, run: Run, mon
 
 def test_doctor_names_a_supervisor_in_trouble(bench: Bench, run: Run) -> None:
     """With where to look for the cause."""
-    bench.beat("rabbit@localhost", trouble="a bug in its loop")
+    bench.write_heartbeat("rabbit@localhost", trouble="a bug in its loop")
     text = run("doctor")[1]
 
     assert "cluster: rabbit@localhost has trouble: a bug in its loop" in text

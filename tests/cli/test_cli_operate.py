@@ -65,7 +65,7 @@ def test_missing_replicas_are_added_on_request(bench: Bench, run: Run) -> None:
     healthy(bench)
     with Executor(bench.store(A), "done") as played:
         code, text, _ = run("queues", "--repair")
-    bench.beat(B, view=View(frozenset(NODES), frozenset(NODES), alarms=("disk alarm on rabbit@b",)))
+    bench.write_heartbeat(B, view=View(frozenset(NODES), frozenset(NODES), alarms=("disk alarm on rabbit@b",)))
     refused = run("queues", "--repair")
 
     assert (code, text, played.seen[0].kind) == (0, "done: so it ended\n", OperationKind.GROW)
@@ -163,7 +163,7 @@ def test_f2_f6_a_guard_refuses_and_nothing_is_written(
 def test_rebalance_is_refused_while_an_alarm_lasts(bench: Bench, run: Run) -> None:
     """Moving leaders frees nothing."""
     healthy(bench)
-    bench.beat(C, view=View(frozenset(NODES), frozenset(NODES), ("disk rabbit@c",)))
+    bench.write_heartbeat(C, view=View(frozenset(NODES), frozenset(NODES), ("disk rabbit@c",)))
     code, _, said = run("rebalance", "--yes")
 
     assert code == 1
@@ -269,7 +269,7 @@ def test_h3_what_dies_with_a_node_is_listed(
     seen = View(frozenset(NODES), frozenset((A, B)))
     monkeypatch.setenv("RABBITMQ_NODENAME", A)
     monkeypatch.setenv("RMQCLUSTER_MANAGEMENT_PORT", str(port))
-    bench.beat(A, view=seen, notes=("412 queues at 2/3 replicas",))
+    bench.write_heartbeat(A, view=seen, notes=("412 queues at 2/3 replicas",))
     code, _, said = run("forget", "c", "--node", C, "--yes")
 
     assert code == 1

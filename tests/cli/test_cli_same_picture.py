@@ -38,13 +38,13 @@ NOW = 1000.0
 
 def found(*findings: str) -> Callable[[Bench], None]:
     """The monitor found this when it looked at the queues."""
-    return lambda bench: bench.beat(A, notes=findings)
+    return lambda bench: bench.write_heartbeat(A, notes=findings)
 
 
 def without_c(bench: Bench, **changes: Any) -> None:
     bench.lose(C)
     if changes:
-        bench.beat(C, **{**DOWN, **changes})
+        bench.write_heartbeat(C, **{**DOWN, **changes})
 
 
 def stopped(bench: Bench) -> None:
@@ -53,7 +53,7 @@ def stopped(bench: Bench) -> None:
 
 
 def uninspected(bench: Bench) -> None:
-    bench.beat(A, inspected_seconds=200)
+    bench.write_heartbeat(A, inspected_seconds=200)
 
 
 STATES: dict[str, Callable[[Bench], None]] = {
@@ -63,13 +63,15 @@ STATES: dict[str, Callable[[Bench], None]] = {
     "queue deleted": found("1 queue of the definitions file DELETED: /fog tasks"),
     "dead letters": found("3 dead letters in /fog dlq DO: see why in /fog dlq"),
     "inspected long ago": uninspected,
-    "growth fails": lambda bench: bench.beat(A, trouble="grow failed 3 times in a row, last: no majority"),
+    "growth fails": lambda bench: bench.write_heartbeat(A, trouble="grow failed 3 times in a row, last: no majority"),
     "host lost": without_c,
     "stopped on request": stopped,
     "paused by RabbitMQ": lambda bench: without_c(bench, broker=BrokerPhase.STARTING, state=NO_MAJORITY),
     "disk full": lambda bench: without_c(bench, trouble="its broker exited 4 times, last: no space left on the volume"),
     "disk blank": lambda bench: without_c(bench, disk=DiskKind.AMNESIC),
-    "alarm": lambda bench: bench.beat(A, view=View(ALL, ALL, (f"disk {B}",)), notes=(f"{B}: 1 GiB free, limit 2 GiB",)),
+    "alarm": lambda bench: bench.write_heartbeat(
+        A, view=View(ALL, ALL, (f"disk {B}",)), notes=(f"{B}: 1 GiB free, limit 2 GiB",)
+    ),
     "paused by the operator": lambda bench: bench.store(A).pause("new switch", 60.0),
 }
 

@@ -23,7 +23,7 @@ def test_an_announced_address_is_not_asked(
         lure = f"127.0.0.1:{trap.getsockname()[1]}"
         bench.lose(C)
         for node in (A, B):
-            bench.beat(node, view=seen, management=lure, http=lure)
+            bench.write_heartbeat(node, view=seen, management=lure, http=lure)
         run(*command)
 
         with pytest.raises(BlockingIOError):

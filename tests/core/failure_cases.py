@@ -26,7 +26,7 @@ from rmqcluster.core.model import (
     View,
 )
 from rmqcluster.core.operations import Operation, OperationKind, deadline_seconds
-from rmqcluster.core.queue_findings import in_words
+from rmqcluster.core.queue_notes import in_words
 from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.records import NO_MAJORITY, Moved, Past
 from rmqcluster.rules.founding import hold_spoiled

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from rmqcluster.core import queues as q
-from rmqcluster.core.queue_findings import full, in_words
+from rmqcluster.core.queue_notes import full, in_words
 from rmqcluster.core.queues import Growth, QueueFacts, QueueKind, QueueReport
 
 A, B, C, D = "rabbit@a", "rabbit@b", "rabbit@c", "rabbit@d"

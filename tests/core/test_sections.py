@@ -6,7 +6,7 @@ from rmqcluster.rules.engine import Condition, Rule
 from rmqcluster.rules.founding import founding_boot
 from rmqcluster.rules.joining import joining_boot
 from rmqcluster.rules.leaving import stop_requested
-from rmqcluster.rules.recovering import recovering
+from rmqcluster.rules.recovery import recovering
 from rmqcluster.rules.shared import (
     broker_down,
     broker_ready,

@@ -12,7 +12,7 @@ from rmqcluster.client.ledger import Ledger, Summary
 
 from .targets import Target, leaders, replicated
 
-LOOK_SECONDS = 0.05
+POLL_SECONDS = 0.05
 QUEUES = 6
 REPLICAS = 3
 WARM_UP_MESSAGES = 200
@@ -186,7 +186,7 @@ def _await(condition: Callable[[], bool], seconds: float, missed: str) -> None:
     while not condition():
         if time.monotonic() > deadline:
             raise Missed(missed)
-        time.sleep(LOOK_SECONDS)
+        time.sleep(POLL_SECONDS)
 
 
 def _master(target: Target, asked: str) -> str | None:

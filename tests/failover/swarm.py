@@ -19,7 +19,7 @@ from rmqcluster.swarm import containers, project
 from rmqcluster.swarm.engine import Engine, told
 from rmqcluster.swarm.facts import Service, SwarmTask
 from rmqcluster.swarm.inside import BROKERS, REDIS, Inside, redis_cli
-from rmqcluster.swarm.rolling import await_whole
+from rmqcluster.swarm.rolling_update import await_whole
 
 from . import gate
 
@@ -27,7 +27,7 @@ AMQP, MANAGEMENT, SUPERVISOR = 5672, 15672, 15680
 HTTP_SECONDS = 3.0
 WELL_SECONDS = 120.0
 KILL_SECONDS = 60.0
-LOOK_SECONDS = 0.2
+POLL_SECONDS = 0.2
 # Beside the engine's socket of the host that has the container: requests to its API, one after the other.
 _ASK = """
 import http.client, json, socket, sys
@@ -106,7 +106,7 @@ class SwarmTarget:
         deadline = time.monotonic() + KILL_SECONDS
         while any(not one.is_over for one in self.engine.tasks(service.id)):
             assert time.monotonic() < deadline, f"{service.name} was not gone within {KILL_SECONDS:g} s"
-            time.sleep(LOOK_SECONDS)
+            time.sleep(POLL_SECONDS)
 
     def _scale(self, service: Service, replicas: int) -> None:
         mode, api = docker.types.ServiceMode("replicated", replicas), self.engine.api

@@ -98,7 +98,7 @@ class DemoTarget:
         if not acts.is_there(own):
             return None
         demo = state.load(own)
-        if demo.size != SIZE or not acts.is_whole(demo):
+        if demo.size != SIZE or not acts.is_running(demo):
             return None
         self._ends.enter_context(acts.exclusive(own))
         say(f"using the demo that runs in {own}")
@@ -153,7 +153,7 @@ class DemoTarget:
 
     def status(self, asked: str) -> Mapping[str, Any] | None:
         report = watch.read_report(self._demo.node(self._number(asked)))
-        return report.whole if report is not None else None
+        return report.document if report is not None else None
 
     def queues(self, asked: str) -> list[Mapping[str, Any]]:
         account, one = self.servers().listed[0], self._demo.node(self._number(asked))

@@ -19,7 +19,7 @@ from rmqcluster.store.actor import Actor
 from rmqcluster.store.acts import carry_out
 from rmqcluster.store.contents import Contents
 from rmqcluster.store.founding import clear_identity
-from rmqcluster.store.heartbeat import beat
+from rmqcluster.store.heartbeat import write_heartbeat
 from rmqcluster.store.keys import EVENTS_KEPT, Keys
 from rmqcluster.store.membership import clear
 from rmqcluster.store.view import view_of
@@ -56,8 +56,8 @@ class MemoryStore:
         self.state = state
         self.actor = Actor(node, instance, policy, lambda digits: f"{state.draw.getrandbits(4 * digits):0{digits}x}")
 
-    def beat(self, told: Heartbeat) -> None:
-        beat(self._reachable(), self.actor, told)
+    def write_heartbeat(self, told: Heartbeat) -> None:
+        write_heartbeat(self._reachable(), self.actor, told)
 
     def snapshot(self) -> StoreView:
         return view_of(self._reachable(), self.actor.node)

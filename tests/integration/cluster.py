@@ -194,7 +194,7 @@ class Cluster:
 
     def status(self, number: int) -> dict[str, Any] | None:
         report = watch.read_report(self.demo.node(number))
-        return dict(report.whole) if report else None
+        return dict(report.document) if report else None
 
     def row(self, number: int, by: int | None = None) -> dict[str, Any]:
         """What `by` (else the member itself) says of `number`; empty when it says nothing."""

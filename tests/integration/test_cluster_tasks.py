@@ -24,7 +24,7 @@ from rmqcluster.tasks.client import Tasks
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.metrics import served
 from rmqcluster.timed_http import ask
-from rmqcluster.worker.messages import Claim, Ticket, encode
+from rmqcluster.worker.messages import TaskClaim, Ticket, encode
 
 LOAD_SECONDS = 20.0
 
@@ -160,7 +160,7 @@ def test_what_workers_and_strangers_say_is_checked(formed: Cluster, trial: Trial
         ):
             properties = pika.BasicProperties(type=kind, user_id="worker2", reply_to="dlq")
             channel.basic_publish("results.topic", "scheduler.x", body, properties)
-        claim = encode(Claim("forger", Ticket("guessed", 1, "guessed"), 0.0))
+        claim = encode(TaskClaim("forger", Ticket("guessed", 1, "guessed"), 0.0))
         for reply_to in (b"\xff", "amq.rabbitmq.reply-to.nobody.there"):
             properties = pika.BasicProperties(type="claim", user_id="worker2", reply_to=reply_to)
             channel.basic_publish("results.topic", "scheduler.claim", claim, properties)

@@ -12,23 +12,23 @@ from rmqcluster.core.model import Observation, TablesCheck, View
 
 def test_634_restarts_the_smaller_side() -> None:
     """634: metadata that stayed apart after a hang comes together when the smaller side boots again."""
-    found = {"looked": TablesCheck(PARTITIONED, NOW - 1.0), "tables_asked_at": NOW - 1.0}
+    found = {"tables_check": TablesCheck(PARTITIONED, NOW - 1.0), "tables_asked_at": NOW - 1.0}
     fires(634, parted({A}, {B, C}, **found), act.StopBroker)
     for other in (None, TablesCheck(STANDING, NOW - 1.0), TablesCheck(PARTITIONED, NOW - 30.0)):
-        fires(640, parted({A}, {B, C}, **{**found, "looked": other}))
+        fires(640, parted({A}, {B, C}, **{**found, "tables_check": other}))
     fires(640, parted({A, C}, {B}, **found, missed_since={B: NOW - 30.0}))
 
 
 def test_634_leaves_a_forgotten_member_to_its_own_rules() -> None:
     """634, 636: peers that do not list me do not miss me either; that is for an operator."""
     without_me = committed(*(member(n, {B, C}) for n in (B, C)))
-    for seen in ({}, {"looked": TablesCheck(PARTITIONED, NOW - 1.0), "tables_asked_at": NOW - 1.0}):
+    for seen in ({}, {"tables_check": TablesCheck(PARTITIONED, NOW - 1.0), "tables_asked_at": NOW - 1.0}):
         assert fires(644, parted({A}, {B, C}, store=without_me, **seen)).held
 
 
 def test_634_restarts_one_side_only() -> None:
     """634: without a majority elsewhere it waits until no report of the other side can be older than what it sees."""
-    found = {"looked": TablesCheck(PARTITIONED, NOW - 1.0), "tables_asked_at": NOW - 1.0, "me": C}
+    found = {"tables_check": TablesCheck(PARTITIONED, NOW - 1.0), "tables_asked_at": NOW - 1.0, "me": C}
     alone, a = View(ALL, frozenset({C})), member(A, view=View(ALL, frozenset({A})))
 
     def since(a_seconds: float, b_seconds: float) -> Observation:

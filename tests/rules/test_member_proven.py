@@ -65,12 +65,12 @@ def unlisted(**changes: Any) -> Observation:
 def test_605_starts_again_what_does_not_resume() -> None:
     """605: a broker that stopped its application, with nothing in it to start that, is restarted, heard or not."""
     standing = replace(broker(STARTING, Purpose.DATA), was_ready=True, since=NOW - 30.0)
-    seen = {"looked": TablesCheck(STANDING, NOW - 10.0), "tables_asked_at": NOW - 10.0}
+    seen = {"tables_check": TablesCheck(STANDING, NOW - 10.0), "tables_asked_at": NOW - 10.0}
     fires(605, observe(DATA, broker=standing, **seen, store=None), act.KillBroker)
     fires(605, observe(DATA, broker=replace(standing, purpose=Purpose.JOIN), **seen), act.KillBroker)
     fires(610, observe(DATA, broker=standing, **seen, busy="join"))
     for other in (None, TablesCheck(APART, NOW - 10.0), TablesCheck(STANDING, NOW - 40.0)):
-        fires(610, observe(DATA, broker=standing, **{**seen, "looked": other}))
+        fires(610, observe(DATA, broker=standing, **{**seen, "tables_check": other}))
     fires(610, observe(DATA, broker=replace(standing, was_ready=False), **seen))
 
 
@@ -90,20 +90,22 @@ def test_607_starts_again_what_never_gets_to_its_peers() -> None:
     booting = replace(broker(STARTING, Purpose.DATA), since=NOW - 130.0)
     asked = {"broker": booting, "tables_asked_at": NOW - 10.0}
 
-    fires(607, observe(DATA, **asked, looked=TablesCheck(APART, NOW - 61.0), store=committed()), act.KillBroker)
+    fires(607, observe(DATA, **asked, tables_check=TablesCheck(APART, NOW - 61.0), store=committed()), act.KillBroker)
     for other in (
         TablesCheck(APART, NOW - 59.0),
         None,
         TablesCheck(APART, NOW - 140.0),
         TablesCheck(STANDING, NOW - 61.0),
     ):
-        fires(610, observe(DATA, **asked, looked=other, store=committed()))
-    fires(610, observe(DATA, **asked, looked=TablesCheck(APART, NOW - 61.0), busy="load tables", store=committed()))
+        fires(610, observe(DATA, **asked, tables_check=other, store=committed()))
+    fires(
+        610, observe(DATA, **asked, tables_check=TablesCheck(APART, NOW - 61.0), busy="load tables", store=committed())
+    )
     resumes = replace(booting, was_ready=True, purpose=Purpose.JOIN)
-    seen = {**asked, "broker": resumes, "looked": TablesCheck(APART, NOW - 61.0)}
+    seen = {**asked, "broker": resumes, "tables_check": TablesCheck(APART, NOW - 61.0)}
     fires(607, observe(DATA, **seen, store=committed()), act.KillBroker)
     nobody_runs = stored(member(B, ALL, view=View(ALL, frozenset({B}))))
-    fires(610, observe(DATA, **asked, looked=TablesCheck(APART, NOW - 61.0), store=nobody_runs))
+    fires(610, observe(DATA, **asked, tables_check=TablesCheck(APART, NOW - 61.0), store=nobody_runs))
 
 
 def test_608_stops_a_forgotten_one_that_boots() -> None:
@@ -147,10 +149,13 @@ def test_609_looks_whether_a_stopped_application_resumes() -> None:
     """609: whatever it was booted for, a broker that was ready and is not any more is looked into, and again."""
     stopped = replace(broker(STARTING, Purpose.JOIN), was_ready=True, since=NOW - 16.0)
 
-    looked = fires(609, observe(DATA, broker=stopped), act.LoadTables)
-    assert looked.actions == (act.LoadTables({}),), "what has not waited for a minute was to be loaded"
+    tables_check = fires(609, observe(DATA, broker=stopped), act.LoadTables)
+    assert tables_check.actions == (act.LoadTables({}),), "what has not waited for a minute was to be loaded"
     fires(609, observe(DATA, broker=replace(stopped, since=NOW - 60.0), tables_asked_at=NOW - 21.0), act.LoadTables)
-    waits = {"broker": replace(stopped, since=NOW - 90.0), "looked": TablesCheck("no answer from rabbit@b", NOW - 60.0)}
+    waits = {
+        "broker": replace(stopped, since=NOW - 90.0),
+        "tables_check": TablesCheck("no answer from rabbit@b", NOW - 60.0),
+    }
     assert fires(609, observe(DATA, **waits), act.LoadTables).actions != (act.LoadTables({}),), "it waits for ever"
     fires(610, observe(DATA, broker=stopped, tables_asked_at=NOW - 19.0))
     fires(610, observe(DATA, broker=stopped, busy="join"))

@@ -172,7 +172,7 @@ class Checker:
         asked = process.agent.memory.stop_asked_at is not None
         if marker is None or marker.stage is not Stage.MEMBER or db is None or asked or process.broker.stands:
             return
-        said = process.agent.published
+        said = process.agent.snapshot
         if said is not None and said.decision.state == "recovering":
             self.acts.gives_up_others(process)
             return
@@ -212,18 +212,18 @@ class Checker:
         if not text.strip():
             raise Violation("S10", f"{process.instance} said nothing")
 
-    def decided(self, process: "SimProcess", published: Snapshot) -> None:
-        decision = published.decision
+    def decided(self, process: "SimProcess", snapshot: Snapshot) -> None:
+        decision = snapshot.decision
         if not decision.reason or not decision.state:
             raise Violation("S10", f"{process.instance}: rule {decision.rule} gives no reason or state")
         if decision.held is not None and "DO: " not in decision.held:
             raise Violation("S10", f"{process.instance}: held without one thing to do: {decision.held}")
-        self._starts_in_time(process, published)
-        self.status.shows(process, published)
+        self._starts_in_time(process, snapshot)
+        self.status.shows(process, snapshot)
 
-    def _starts_in_time(self, process: "SimProcess", published: Snapshot) -> None:
+    def _starts_in_time(self, process: "SimProcess", snapshot: Snapshot) -> None:
         """A node with data starts, whatever Redis does."""
-        o, decision = published.observation, published.decision
+        o, decision = snapshot.observation, snapshot.decision
         down = o.broker.phase is BrokerPhase.DOWN and o.disk.kind is DiskKind.DATA
         if not down or decision.held or o.stop_asked_at is not None or o.broker.exits:
             self._down_since.pop(process.instance, None)
@@ -268,7 +268,7 @@ class Checker:
         """
         for node in self.world.names:
             process = self.world.processes[node]
-            said = process.agent.published if not process.dead else None
+            said = process.agent.snapshot if not process.dead else None
             if said is None or (said.decision.held is None and process.disk.db is None):
                 return f"{node} says nothing to do: {said.decision.reason if said else 'it is not running'}"
         return ""
@@ -278,7 +278,7 @@ class Checker:
         if process is None or process.dead:
             return "its supervisor is not running"
         if process.broker.phase is not BrokerPhase.READY:
-            said = process.agent.published
+            said = process.agent.snapshot
             return f"its broker is {process.broker.phase}: {said.decision.reason if said else 'no decision yet'}"
         db, marker = process.disk.db, process.disk.marker
         if db is None or db.cluster is not cluster or not db.is_member:
@@ -297,7 +297,7 @@ class Checker:
         The volume of a name that another volume bore in the cluster waits for a cluster that is gone.
         """
         process = self.world.processes.get(node)
-        said = process.agent.published if process is not None and not process.dead else None
+        said = process.agent.snapshot if process is not None and not process.dead else None
         if said is None or process is None:
             return False
         rule, held, disk = said.decision.rule, said.decision.held, self.world.disks[node]

@@ -62,7 +62,7 @@ class ActChecker:
         queues, now = self.world.queues, self.world.kernel.now
         critical = {n: queues.critical_without(cluster, n, process.node) for n in sorted(cluster.members)}
         only_on = {n: queues.only_on(cluster, n) for n in sorted(cluster.members)}
-        process.looked = Look(now, critical, only_on)
+        process.inspection = Look(now, critical, only_on)
 
     # ---- one at a time (S5) ----
     def begin(self, process: "SimProcess", kind: str, subject: str, forced: bool = False) -> Act:
@@ -98,7 +98,7 @@ class ActChecker:
     # ---- under a valid right (S12) ----
     def performs(self, process: "SimProcess", kind: str, subject: str) -> Operation:
         """Record and lease are the executor's when its command starts, as far as it can know."""
-        held, said, state = process.agent.memory.held, process.agent.published, self.world.state
+        held, said, state = process.agent.memory.held, process.agent.snapshot, self.world.state
         seen = said.observation.store.operation if said is not None and said.observation.store is not None else None
         operation = held[0] if held is not None else seen
         if operation is None:
@@ -150,15 +150,17 @@ class ActChecker:
             raise Violation("S2", f"{process.instance} forgets {node} within {operation}")
         if operation.kind is OperationKind.FORGET and not operation.by.startswith("operator"):
             raise Violation("S2", f"{process.instance} forgets {node} without the operator's consent")
-        looked = process.looked
-        if looked is None or (self.world.kernel.now - looked.at > FENCE_SECONDS and process.paused_last < looked.at):
+        inspection = process.inspection
+        if inspection is None or (
+            self.world.kernel.now - inspection.at > FENCE_SECONDS and process.paused_last < inspection.at
+        ):
             raise Violation("S4", f"{process.instance} forgets {node} without having looked at its queues")
-        critical = looked.critical.get(node, [])
+        critical = inspection.critical.get(node, [])
         if critical:
             raise Violation("S4", f"{process.instance} forgets {node}, which {', '.join(critical)} needs")
         if operation.consent:
             return
-        only = looked.only_on.get(node, [])
+        only = inspection.only_on.get(node, [])
         if only:
             raise Violation("S4", f"{process.instance} forgets {node}, which alone holds {', '.join(only)}")
         good, here = self.world.disks[node].good_host, self.world.hosts[node]
@@ -181,7 +183,7 @@ class ActChecker:
     # ---- stops and maintenance (S6) ----
     def stops(self, process: "SimProcess") -> Act:
         """A member with a broker that serves ends it: prepared, or in one of the cases that may not wait."""
-        memory, said = process.agent.memory, process.agent.published
+        memory, said = process.agent.memory, process.agent.snapshot
         assert said is not None
         asked = memory.stop_asked_at is not None
         forced = not memory.stop_prepared or (asked and self._is_late(process, said.observation))
@@ -200,7 +202,7 @@ class ActChecker:
             raise Violation("S6", f"{process.instance} goes into maintenance beside {away[0]}")
 
     def _spares(self, process: "SimProcess", what: str) -> None:
-        critical = process.looked.critical.get(process.node, []) if process.looked is not None else ["?"]
+        critical = process.inspection.critical.get(process.node, []) if process.inspection is not None else ["?"]
         if critical:
             raise Violation("S6", f"{process.instance} {what}, which {', '.join(critical)} needs")
 

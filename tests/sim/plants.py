@@ -112,10 +112,10 @@ class UnfencedStore(MemoryStore):
 class KeepingStore(MemoryStore):
     """Any member's heartbeat keeps the lease alive, whoever holds it."""
 
-    def beat(self, beat: Heartbeat) -> None:
+    def write_heartbeat(self, beat: Heartbeat) -> None:
         if beat.keep_lease and (lease := self.state.lease) is not None:
             self.state.put(self.state.keys.lease, lease, self.actor.policy.ttl_seconds)
-        super().beat(beat)
+        super().write_heartbeat(beat)
 
 
 class TrustingStore(MemoryStore):

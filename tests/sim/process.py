@@ -115,10 +115,10 @@ class SimStore:
             raise StoreUnavailable("Redis did not answer (reply lost)")
         return answer
 
-    def beat(self, beat: Heartbeat) -> None:
+    def write_heartbeat(self, beat: Heartbeat) -> None:
         def act() -> None:
             left = self._world.state.seconds_left(self._world.state.keys.lease) or 0.0
-            self._inner.beat(beat)
+            self._inner.write_heartbeat(beat)
             self._world.checker.beats(self._process, left)
 
         self._call("store.beat", act)
@@ -188,7 +188,7 @@ class SimApi:
     def peer_disk(self, address: str) -> DiskReport:
         self._process.step("api.peer_disk")
         found = next((p for p in self._world.running() if p.node == _at(address)), None)
-        said = found.agent.published if found is not None else None
+        said = found.agent.snapshot if found is not None else None
         if said is None or not self._world.reachable(_at(address), self._process.node):
             raise BrokerUnavailable(f"the supervisor of {address} did not answer (simulated)")
         disk = said.observation.disk
@@ -238,7 +238,7 @@ class SimProcess:
         self.calls = 0
         self.beat_at = -1e9  # when Redis last confirmed a heartbeat
         self.fence_read_at = -1e9  # when it last read the operation record
-        self.looked: Look | None = None
+        self.inspection: Look | None = None
         self._planned: dict[int, Callable[[], None]] = {}
         self._next_planned = -1
         self.clock = ProcessClock(world)
@@ -285,7 +285,7 @@ class SimProcess:
     def _connect(self) -> None:
         self.worker.wake, self.prober.wake = self._storing.wake, self._probing.wake
         self.worker.on_reading = self.prober.on_answer = self.loop.wake
-        self.agent.on_published = lambda published: self.world.checker.decided(self, published)
+        self.agent.on_snapshot = lambda snapshot: self.world.checker.decided(self, snapshot)
         for thread in (self.loop, self._storing, self._probing):
             thread.wake()
 
@@ -359,8 +359,8 @@ class SimProcess:
             self.worker.step()
             self._end(int(leaving.code), leaving.reason)
             return float("inf")
-        published = self.agent.published
-        settled = published is not None and published.registered and published.decision.rule >= 630
+        snapshot = self.agent.snapshot
+        settled = snapshot is not None and snapshot.registered and snapshot.decision.rule >= 630
         return 4.0 if settled else 1.0
 
     def _end(self, code: int, reason: str) -> None:

@@ -9,7 +9,7 @@ from .plants import NOTHING, Plant
 from .world import World
 
 CONVERGE_SECONDS = 120.0
-LOOK_SECONDS = 2.0
+POLL_SECONDS = 2.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,7 @@ def converge(world: World) -> float:
         limit = max(limit, world.open_until() + CONVERGE_SECONDS)
         if world.kernel.now > limit:
             raise Violation("L2", f"not whole {world.kernel.now - began:.0f} s after the last fault: {missing}")
-        world.kernel.run_until(world.kernel.now + LOOK_SECONDS)
+        world.kernel.run_until(world.kernel.now + POLL_SECONDS)
     return world.kernel.now - began
 
 
@@ -70,7 +70,7 @@ def lose_majority(world: World) -> None:
     while unsaid := world.checker.unsaid():
         if world.kernel.now > deadline:
             raise Violation("L2", f"a majority of the disks is lost, and {unsaid}")
-        world.kernel.run_until(world.kernel.now + LOOK_SECONDS)
+        world.kernel.run_until(world.kernel.now + POLL_SECONDS)
     world.kernel.run_until(deadline)
     if unsaid := world.checker.unsaid():
         raise Violation("L2", f"a majority of the disks is lost, it was said, and now {unsaid}")

@@ -28,7 +28,7 @@ class StatusChecker:
         self._looked_at = -LOOKS_SECONDS
         self._read_at: dict[str, float] = {}
 
-    def shows(self, process: "SimProcess", published: Snapshot) -> None:
+    def shows(self, process: "SimProcess", snapshot: Snapshot) -> None:
         now = self._world.kernel.now
         if now - self._looked_at >= LOOKS_SECONDS:
             self._looked_at = now
@@ -37,7 +37,7 @@ class StatusChecker:
         if not lasting or now - self._read_at.get(process.instance, -READS_SECONDS) < READS_SECONDS:
             return
         self._read_at[process.instance] = now
-        if status_of(published, process.clock.monotonic(), SETTINGS).verdict is Verdict.HEALTHY:
+        if status_of(snapshot, process.clock.monotonic(), SETTINGS).verdict is Verdict.HEALTHY:
             still = [what for what, _ in self._troubles() if what in lasting]
             if still:
                 raise Violation("L6", f"{process.instance} shows HEALTHY, and {still[0]}")

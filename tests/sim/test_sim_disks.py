@@ -70,7 +70,7 @@ def test_an_old_copy_that_heard_nobody_is_stopped_when_it_does() -> None:
     assert world.processes[node].broker.phase is BrokerPhase.STARTING
     world._cut(frozenset())
     world.kernel.run_until(world.kernel.now + 30.0)
-    said = world.processes[node].agent.published
+    said = world.processes[node].agent.snapshot
     assert world.processes[node].broker.phase is BrokerPhase.DOWN
     assert said is not None
     assert said.observation.disk.kind is DiskKind.AMNESIC
@@ -92,7 +92,7 @@ def test_an_old_copy_that_redis_alone_knows_waits_for_the_operator() -> None:
     world.kernel.run_until(world.kernel.now + 30.0)
     world.start(node)
     world.kernel.run_until(world.kernel.now + 60.0)
-    said = world.processes[node].agent.published
+    said = world.processes[node].agent.snapshot
     assert said is not None
     assert said.decision.rule == 280
     assert world.operator.ask(OperationKind.ACCEPT, node)

@@ -72,7 +72,7 @@ def follower(world: World) -> str:
 
 def held(world: World, node: str) -> str:
     """The words of a held member; empty while it is not held."""
-    said = world.processes[node].agent.published
+    said = world.processes[node].agent.snapshot
     return (said.decision.held or "") if said is not None else ""
 
 

@@ -77,9 +77,9 @@ class HeldStore(MemoryStore):
         self.actor = replace(self.actor, draw=drawn)
         self._real._actor = replace(self.actor, draw=lambda _: self._lots.pop())
 
-    def beat(self, told: Heartbeat) -> None:
-        super().beat(told)
-        self._real.beat(told)
+    def write_heartbeat(self, told: Heartbeat) -> None:
+        super().write_heartbeat(told)
+        self._real.write_heartbeat(told)
 
     def apply(self, action: StoreAction) -> bool:
         done = super().apply(action)

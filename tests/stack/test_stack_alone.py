@@ -72,7 +72,7 @@ def test_a_name_is_given_back_when_swarm_has_a_leader_again(
     server: EngineServer, engine: Engine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A manager that was lost during the roll leaves nobody busy."""
-    monkeypatch.setattr(busy, "LOOK_SECONDS", 0.001)
+    monkeypatch.setattr(busy, "POLL_SECONDS", 0.001)
     answers = iter([(503, {"message": "The swarm does not have a leader"}), (204, b"")])
     server.answers |= {"POST /configs/create": (201, {"ID": "k"}), "DELETE /configs/k": lambda: next(answers)}
     said: list[str] = []
@@ -88,7 +88,7 @@ def test_a_name_that_cannot_be_given_back_is_told(
 ) -> None:
     """What was done is done; the command for later is said."""
     monkeypatch.setattr(busy, "GIVE_BACK_SECONDS", 0.0)
-    monkeypatch.setattr(busy, "LOOK_SECONDS", 0.001)
+    monkeypatch.setattr(busy, "POLL_SECONDS", 0.001)
     lost = (503, {"message": "The swarm does not have a leader"})
     server.answers |= {"POST /configs/create": (201, {"ID": "k"}), "DELETE /configs/k": lost}
     said: list[str] = []

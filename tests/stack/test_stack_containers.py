@@ -407,7 +407,7 @@ def test_down_takes_away_everything_but_volumes(
     server: EngineServer, engine: Engine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Services with those of other askers, network, configs and secrets go; nothing else is asked for."""
-    monkeypatch.setattr(acts, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(acts, "POLL_SECONDS", 0.01)
     server.answers |= {
         "GET /services": (200, [service_of("redis"), service_of("one-shot-1", Labels={"rmqcluster.one-shot": "x"})]),
         "GET /configs": (200, [{"ID": "c1", "Spec": {"Name": "fog_c"}}]),
@@ -450,7 +450,7 @@ def test_down_waits_for_containers_that_stop(
     server: EngineServer, engine: Engine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Secrets stay until the last container has ended; when it does not, the error says where to look."""
-    monkeypatch.setattr(acts, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(acts, "POLL_SECONDS", 0.01)
     monkeypatch.setattr(acts, "DOWN_SECONDS", 0.1)
     server.answers |= {
         "GET /nodes": (200, [node_of()]),

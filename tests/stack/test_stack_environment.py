@@ -138,7 +138,7 @@ def test_what_is_odd_is_told(tmp_path: Path) -> None:
         "POSTGRES_PASS=canary #1\nMQ_APP2_PASSWORD=x\nMQ_ADMIN_PASS='a #b' # fine\nSTACK=a # fine\n"
     )
     (tmp_path / ".env").chmod(0o644)
-    warnings = environment.look(tmp_path / ".env", {})[1]
+    warnings = environment.read_with_warnings(tmp_path / ".env", {})[1]
 
     assert [words for words in warnings if "canary" in words] == []
     assert len(warnings) == 3

@@ -12,7 +12,7 @@ from urllib.parse import unquote
 import pytest
 from engine_server import EngineServer
 
-from rmqcluster.swarm import contents, purge, volumes
+from rmqcluster.swarm import broker_listing, purge, volumes
 
 LOGIN = f"Basic {base64.b64encode(b'admin:the-password ').decode()}"  # a space at its end is part of it
 
@@ -91,7 +91,7 @@ def test_queues_and_rights_are_shown(management: Management, capsys: pytest.Capt
     rights = {"user": "worker1", "configure": "", "write": "^x$", "read": ".*"}
     management.queues = [queue("a", **counts, **quorum, **rights), queue("b", "classic", arguments={}, **rights)]
 
-    assert contents.main() == 0
+    assert broker_listing.main() == 0
     assert [line.split() for line in capsys.readouterr().out.splitlines()] == [
         [],
         ["QUEUE", "READY", "UNACKED", "LIMIT", "CONSUMERS", "REPLICAS"],
@@ -156,7 +156,7 @@ def test_nobody_to_ask_is_told(management: Management, capsys: pytest.CaptureFix
 def host(server: EngineServer, monkeypatch: pytest.MonkeyPatch) -> EngineServer:
     """One host's engine, with two volumes of the stack."""
     monkeypatch.setattr(volumes, "SOCKET", str(server.socket))
-    monkeypatch.setattr(volumes, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(volumes, "POLL_SECONDS", 0.01)
     server.answers |= {
         "GET /volumes": (200, {"Volumes": [{"Name": "fog_a"}, {"Name": "fog_b"}]}),
         "DELETE /volumes/fog_a": (204, b""),

@@ -7,7 +7,7 @@ import pytest
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.swarm.facts import BROKER_ROLE, ROLE_LABEL
-from rmqcluster.swarm.rendering import RENDERED_LABEL
+from rmqcluster.swarm.stack_file import RENDERED_LABEL
 from rmqcluster.swarm.up import prepare
 
 

@@ -7,7 +7,7 @@ from stack_fakes import node
 
 from rmqcluster.swarm import images, preflight
 from rmqcluster.swarm.facts import Image
-from rmqcluster.swarm.preflight import Lack
+from rmqcluster.swarm.preflight import Prerequisite
 
 MASTER, REP1, REP2 = "manager-master", "manager-rep1", "manager-rep2"
 THREE = (
@@ -122,7 +122,7 @@ def test_one_host_with_the_variable_is_told_of_its_labels() -> None:
     found = preflight.placements(services("node.labels.zone == a"), (node("manager1"),), single_host=True)
 
     assert found == [
-        Lack("no node with node.labels.zone == a", "docker node update --label-add zone=a manager1"),
+        Prerequisite("no node with node.labels.zone == a", "docker node update --label-add zone=a manager1"),
     ]
 
 
@@ -147,7 +147,7 @@ def test_a_placement_without_a_label_is_mended_in_dotenv() -> None:
     """A host name that no host has is no label to add."""
     (lack,) = preflight.placements(services("node.hostname == gone"), THREE)
 
-    assert lack == Lack("no node with node.hostname == gone", "docker node ls  (and fix the placement in .env)")
+    assert lack == Prerequisite("no node with node.hostname == gone", "docker node ls  (and fix the placement in .env)")
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm import environment, project, rendering, settings
+from rmqcluster.swarm import environment, project, settings, stack_file
 from rmqcluster.swarm.project import Project, brokers
 
 TOP = Path(__file__).parent.parent.parent
@@ -43,7 +43,7 @@ def checkout(tmp_path: Path) -> Path:
 
 
 @pytest.fixture(scope="module")
-def stack() -> rendering.Stack:
+def stack() -> stack_file.Stack:
     """The stack of this checkout with default settings."""
     return Project(TOP, CANARIES).render()
 
@@ -128,10 +128,10 @@ def test_secrets_are_named_in_the_stack_as_they_are_made() -> None:
 def test_no_secret_is_in_what_is_deployed(more: dict[str, str]) -> None:
     """Neither the file for `docker stack deploy` nor any label holds a secret, or a variable that nobody asked for."""
     mine = Project(TOP, {**CANARIES, "UNRELATED": "canary", **more})
-    text = rendering.text(rendering.absolute(rendering.marked(mine.render()), TOP))
+    text = stack_file.text(stack_file.absolute(stack_file.marked(mine.render()), TOP))
 
     assert "canary" not in text
-    assert "canary" not in json.dumps(rendering.marked(mine.render()))
+    assert "canary" not in json.dumps(stack_file.marked(mine.render()))
 
 
 def test_a_token_for_http_is_a_secret_of_the_members() -> None:
@@ -192,11 +192,11 @@ def test_an_env_of_before_gets_an_administrator_of_redis(checkout: Path) -> None
     assert len(set(first.secrets().values())) == len(SECRETS)
 
 
-def placements(found: rendering.Stack) -> dict[str, str]:
+def placements(found: stack_file.Stack) -> dict[str, str]:
     return {name: one["deploy"]["placement"]["constraints"][0] for name, one in found["services"].items()}
 
 
-def test_placements_are_the_three_labels(stack: rendering.Stack) -> None:
+def test_placements_are_the_three_labels(stack: stack_file.Stack) -> None:
     """Each broker and PostgreSQL stay with their data; Redis may go to any manager."""
     assert placements(stack) == {
         "rabbitmq1": "node.labels.manager-master == true",
@@ -231,7 +231,7 @@ def test_an_explicit_placement_wins() -> None:
     assert placements(Project(TOP, mine).render())["rabbitmq2"] == "node.hostname == b"
 
 
-def published(found: rendering.Stack) -> dict[str, list[tuple[int, int]]]:
+def published(found: stack_file.Stack) -> dict[str, list[tuple[int, int]]]:
     services = found["services"].items()
     return {name: [(p["target"], p["published"]) for p in one.get("ports", ())] for name, one in services}
 
@@ -249,12 +249,12 @@ def test_publishing_is_on_request() -> None:
     }
 
 
-def test_members_are_known_by_their_label(stack: rendering.Stack) -> None:
+def test_members_are_known_by_their_label(stack: stack_file.Stack) -> None:
     """Who is rolled one by one is whoever is labelled as a broker."""
     assert brokers(stack) == ["rabbitmq1", "rabbitmq2", "rabbitmq3"]
 
 
-def test_nothing_is_left_to_fill_in(stack: rendering.Stack) -> None:
+def test_nothing_is_left_to_fill_in(stack: stack_file.Stack) -> None:
     """Swarm's own templates stay; no variable of ours does."""
     text = json.dumps(stack)
 
@@ -262,19 +262,19 @@ def test_nothing_is_left_to_fill_in(stack: rendering.Stack) -> None:
     assert "{{.Node.ID}}" in text
 
 
-def test_what_is_rendered_twice_does_not_differ(stack: rendering.Stack) -> None:
+def test_what_is_rendered_twice_does_not_differ(stack: stack_file.Stack) -> None:
     """The same files and variables are the same stack, service by service."""
-    marked = rendering.marked(Project(TOP, CANARIES).render())
+    marked = stack_file.marked(Project(TOP, CANARIES).render())
 
     assert differing(stack, marked) == {}
 
 
-def differing(now: rendering.Stack, marked: rendering.Stack) -> dict[str, tuple[str, ...]]:
+def differing(now: stack_file.Stack, marked: stack_file.Stack) -> dict[str, tuple[str, ...]]:
     """Services that differ from those that were marked, with what differs."""
     found = {}
     for name in now["services"]:
-        label = marked["services"][name]["deploy"]["labels"][rendering.RENDERED_LABEL]
-        lines = rendering.differences(rendering.described(now, name), label)
+        label = marked["services"][name]["deploy"]["labels"][stack_file.RENDERED_LABEL]
+        lines = stack_file.differences(stack_file.described(now, name), label)
         assert lines is not None
         found[name] = lines
     return {name: lines for name, lines in found.items() if lines}
@@ -294,20 +294,20 @@ MEMBERS = {"rabbitmq1", "rabbitmq2", "rabbitmq3"}
         ({"REDIS_PLACEMENT": "node.hostname == a"}, {"redis"}),
     ],
 )
-def test_who_uses_what_changed_differs(stack: rendering.Stack, changes: dict[str, str], services: set[str]) -> None:
+def test_who_uses_what_changed_differs(stack: stack_file.Stack, changes: dict[str, str], services: set[str]) -> None:
     """A new secret, network or setting concerns the services that use it, and is reported; no value of a secret is."""
-    found = differing(Project(TOP, {**CANARIES, **changes}).render(), rendering.marked(stack))
+    found = differing(Project(TOP, {**CANARIES, **changes}).render(), stack_file.marked(stack))
 
     assert found.keys() == services
     assert "canary" not in str(found)
     assert all(len(lines) == 1 for lines in found.values())
 
 
-def test_who_uses_a_changed_file_differs(checkout: Path, stack: rendering.Stack) -> None:
+def test_who_uses_a_changed_file_differs(checkout: Path, stack: stack_file.Stack) -> None:
     """An edited configuration file is deployed to those that read it."""
     with (checkout / "rabbitmq.conf").open("a") as conf:
         conf.write("\n# one line more\n")
-    found = differing(Project(checkout, CANARIES).render(), rendering.marked(stack))
+    found = differing(Project(checkout, CANARIES).render(), stack_file.marked(stack))
 
     assert found.keys() == MEMBERS
     assert found["rabbitmq1"][0].startswith("names.rabbitmq_conf: fog_rabbitmq_conf_")

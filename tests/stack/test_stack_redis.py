@@ -72,7 +72,9 @@ def test_members_have_the_least_and_nobody_else_has_anything(start: Callable[[],
     port = mine.connection_pool.connection_kwargs["port"]
     access = RedisSettings("127.0.0.1", port, "rmqcluster", Secret(PASSWORDS["REDIS_PASS"]))
     store = RedisStore(Settings("rabbit@a", Secret("c"), access), node="rabbit@a", instance="i")
-    store.beat(Heartbeat(Announcement("rabbit@a", "i", DiskKind.DATA, BrokerPhase.READY), True, False, False))
+    store.write_heartbeat(
+        Heartbeat(Announcement("rabbit@a", "i", DiskKind.DATA, BrokerPhase.READY), True, False, False)
+    )
 
     assert store.snapshot().members == {"rabbit@a"}
     store.close()

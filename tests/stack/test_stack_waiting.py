@@ -4,9 +4,9 @@ import pytest
 from stack_fakes import STACK, FakeEngine, task
 
 from rmqcluster.errors import ExitCode, NotRunning
-from rmqcluster.swarm import waiting
+from rmqcluster.swarm import service_progress
 from rmqcluster.swarm.facts import EngineUnavailable, SwarmTask
-from rmqcluster.swarm.waiting import FAILURES_MAX, await_running, in_words
+from rmqcluster.swarm.service_progress import FAILURES_MAX, await_running, in_words
 
 HOSTS = {"id-manager1": "manager1"}
 
@@ -14,7 +14,7 @@ HOSTS = {"id-manager1": "manager1"}
 @pytest.fixture(autouse=True)
 def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Looks follow each other without a pause."""
-    monkeypatch.setattr(waiting, "LOOK_SECONDS", 0.001)
+    monkeypatch.setattr(service_progress, "POLL_SECONDS", 0.001)
 
 
 def awaited(engine: FakeEngine, *names: str, seconds: float = 5.0, old: dict[str, str] | None = None) -> list[str]:

@@ -203,7 +203,7 @@ class Member:
         self._bench.age_roll_call(30)
         return self.store.apply(action)
 
-    def beat(
+    def write_heartbeat(
         self,
         disk: DiskKind = DiskKind.BLANK,
         *,
@@ -216,4 +216,6 @@ class Member:
     ) -> None:
         self.sequence += 1
         said = announcement(self.node, self.instance, disk, beat_sequence=self.sequence, **more)
-        self.store.beat(Heartbeat(said, registered, keep_lease, keep_claim, operation, operation_left_seconds))
+        self.store.write_heartbeat(
+            Heartbeat(said, registered, keep_lease, keep_claim, operation, operation_left_seconds)
+        )

@@ -60,15 +60,15 @@ def live(settings: Settings) -> tuple[str, ...]:
     try:
         assert store.apply(a.StartOperation(OperationKind.FORGET, "rabbit@b", 60.0, "test"))  # not during a roll call
         for one, name, instance in ((store, "rabbit@a", "i"), (other, "rabbit@b", "j")):
-            one.beat(Heartbeat(announcement(name, instance), True, False, False))
+            one.write_heartbeat(Heartbeat(announcement(name, instance), True, False, False))
         assert store.apply(a.ClaimFounding())
-        store.beat(Heartbeat(announcement("rabbit@a", "i", beat_sequence=2), True, False, True))
+        store.write_heartbeat(Heartbeat(announcement("rabbit@a", "i", beat_sequence=2), True, False, True))
         assert store.apply(a.OfferFounder("rabbit@a"))
         assert store.apply(a.AbandonClaim("test"))
         assert store.apply(a.RestoreRecord("c1", 1, None))
         assert store.apply(a.TakeOwnership("i"))
         assert store.apply(a.TakeLease(0))
-        store.beat(Heartbeat(announcement("rabbit@a", "i", beat_sequence=3), True, True, False))
+        store.write_heartbeat(Heartbeat(announcement("rabbit@a", "i", beat_sequence=3), True, True, False))
         epoch = store.snapshot().epoch
         assert store.apply(a.SetMaster("rabbit@a", "rabbit@a", epoch, "test"))
         assert other.apply(a.Leave(final=True))

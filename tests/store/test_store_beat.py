@@ -40,13 +40,13 @@ def test_an_announcement_comes_back_whole(a: Member, b: Member):
         generation=12,
         generations=((b.node, 9),),
     )
-    a.store.beat(Heartbeat(said, registered=True, keep_lease=False, keep_claim=False))
+    a.store.write_heartbeat(Heartbeat(said, registered=True, keep_lease=False, keep_claim=False))
     assert b.store.snapshot().announcements == {a.node: said}
 
 
 def test_a_registered_beat_writes_heartbeat_and_membership(a: Member, b: Member):
     """A registered member is in `members` and its heartbeat lives for the TTL."""
-    a.beat(registered=True)
+    a.write_heartbeat(registered=True)
     view = b.store.snapshot()
     assert view.members == {a.node}
     assert view.heartbeats[a.node] == pytest.approx(POLICY.ttl_seconds, abs=2)
@@ -56,7 +56,7 @@ def test_the_generation_of_a_disk_outlives_its_member(bench: Bench, a: Member, b
     """The highest one that a registered member announced stays, whatever comes later, and whoever leaves."""
     for generation, registered in ((12, True), (40, False), (7, True)):
         said = announcement(a.node, a.instance, DiskKind.DATA, generation=generation)
-        a.store.beat(Heartbeat(said, registered=registered, keep_lease=False, keep_claim=False))
+        a.store.write_heartbeat(Heartbeat(said, registered=registered, keep_lease=False, keep_claim=False))
     assert b.store.snapshot().generations == {a.node: 12}
     bench.expire("announcement", a.node)
     bench.expire("heartbeat", a.node)
@@ -65,39 +65,39 @@ def test_the_generation_of_a_disk_outlives_its_member(bench: Bench, a: Member, b
 
 def test_an_unregistered_beat_only_announces(a: Member):
     """An unregistered write gives no heartbeat and no membership."""
-    a.beat()
+    a.write_heartbeat()
     view = a.store.snapshot()
     assert (view.members, view.heartbeats, set(view.announcements)) == (frozenset(), {}, {a.node})
 
 
 def test_a_beat_takes_a_free_name(a: Member):
     """The first heartbeat owns the name, with its sequence."""
-    a.beat()
-    a.beat()
+    a.write_heartbeat()
+    a.write_heartbeat()
     assert a.store.snapshot().owner == NameOwner(a.instance, 2)
 
 
 def test_a_twin_writes_nothing(bench: Bench, a: Member):
     """A heartbeat under a name that another instance owns changes nothing, and does not fail."""
-    a.beat(registered=True)
+    a.write_heartbeat(registered=True)
     before = a.store.snapshot()
     twin = Member(bench, "a", "twin")
-    twin.beat(DiskKind.DATA, registered=True)
+    twin.write_heartbeat(DiskKind.DATA, registered=True)
     after = twin.store.snapshot()
     assert (after.owner, after.announcements) == (before.owner, before.announcements)
 
 
 def test_a_twin_does_not_revive_a_lost_heartbeat(bench: Bench, a: Member):
     """While the owner's heartbeat is missing, a twin's heartbeat does not stand in for it."""
-    a.beat(registered=True)
+    a.write_heartbeat(registered=True)
     bench.expire("heartbeat", a.node)
-    Member(bench, "a", "twin").beat(registered=True)
+    Member(bench, "a", "twin").write_heartbeat(registered=True)
     assert a.store.snapshot().heartbeats == {}
 
 
 def test_ownership_moves_only_from_the_one_that_was_read(bench: Bench, a: Member):
     """TakeOwnership compares the owner with the instance that was read."""
-    a.beat()
+    a.write_heartbeat()
     twin = Member(bench, "a", "twin")
     assert not twin.store.apply(TakeOwnership(None))
     assert not twin.store.apply(TakeOwnership("somebody"))
@@ -114,10 +114,10 @@ def test_absent_ownership_is_taken_as_absent(bench: Bench, a: Member):
 
 def test_a_kept_lease_lives_on_for_its_holder_alone(bench: Bench, a: Member, b: Member):
     """keep_lease extends my lease and never makes one."""
-    b.beat(keep_lease=True)
+    b.write_heartbeat(keep_lease=True)
     assert b.store.snapshot().lease is None
     assert a.store.apply(TakeLease(0))
-    b.beat(keep_lease=True)
+    b.write_heartbeat(keep_lease=True)
     lease = a.store.snapshot().lease
     assert lease is not None
     assert lease.node == a.node
@@ -126,7 +126,7 @@ def test_a_kept_lease_lives_on_for_its_holder_alone(bench: Bench, a: Member, b: 
 
 def test_the_next_expiry_is_the_soonest_end(bench: Bench, a: Member):
     """next_expiry_seconds speaks of heartbeats, claim, lease and operation; announcements do not count."""
-    a.beat()
+    a.write_heartbeat()
     assert a.store.snapshot().next_expiry_seconds is None
     a.start(StartOperation(OperationKind.GROW, "", 60.0, "ann"))
     assert a.store.snapshot().next_expiry_seconds == pytest.approx(60, abs=2)
@@ -136,37 +136,37 @@ def test_the_next_expiry_is_the_soonest_end(bench: Bench, a: Member):
 
 def test_the_roll_call_lasts_while_somebody_is_announced(bench: Bench, a: Member, b: Member):
     """The roll call's age counts from the first announcement, not from later ones."""
-    a.beat()
+    a.write_heartbeat()
     bench.age_roll_call(30)
-    b.beat()
+    b.write_heartbeat()
     assert b.store.snapshot().roll_call_seconds == pytest.approx(30, abs=2)
 
 
 def test_a_new_roll_call_begins_when_nobody_was_left(bench: Bench, a: Member, b: Member):
     """After all announcements are gone the next beat begins a new roll call."""
-    a.beat()
+    a.write_heartbeat()
     bench.age_roll_call(30)
     bench.expire("announcement", a.node)
-    b.beat()
+    b.write_heartbeat()
     assert b.store.snapshot().roll_call_seconds == pytest.approx(0, abs=2)
 
 
 def test_a_roll_call_of_the_future_begins_again(bench: Bench, a: Member):
     """A Redis whose clock went back does not hold a founding up until that time has come."""
-    a.beat()
+    a.write_heartbeat()
     bench.age_roll_call(-1000)
-    a.beat()
+    a.write_heartbeat()
     assert 0 <= a.store.snapshot().roll_call_seconds < 2
     assert bench.roll_call_age() == pytest.approx(0, abs=2)
 
 
 def test_a_flush_begins_a_new_roll_call(bench: Bench, a: Member):
     """A flushed store is empty, and the next beat begins the roll call again."""
-    a.beat(registered=True)
+    a.write_heartbeat(registered=True)
     bench.age_roll_call(30)
     bench.flush()
     assert a.store.snapshot() == StoreView()
-    a.beat(registered=True)
+    a.write_heartbeat(registered=True)
     view = a.store.snapshot()
     assert view.members == {a.node}
     assert view.roll_call_seconds == pytest.approx(0, abs=2)
@@ -174,8 +174,8 @@ def test_a_flush_begins_a_new_roll_call(bench: Bench, a: Member):
 
 def test_members_without_heartbeat_stay_members(bench: Bench, a: Member, b: Member):
     """A reading prunes nothing: a lost heartbeat leaves the membership."""
-    a.beat(registered=True)
+    a.write_heartbeat(registered=True)
     bench.expire("heartbeat", a.node)
-    b.beat()
+    b.write_heartbeat()
     view = b.store.snapshot()
     assert (view.members, view.heartbeats) == ({a.node}, {})

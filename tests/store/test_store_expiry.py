@@ -72,7 +72,7 @@ def test_a_lost_heartbeat_wakes(telling: RedisServer, make_store):
     """The end of a member's heartbeat is such an event."""
     settings = settings_for(telling.port, policy=Policy(heartbeat_seconds=5, ttl_seconds=0.3))
     store = listening(make_store(settings))
-    store.beat(Heartbeat(announcement("rabbit@a", "i"), True, False, False))
+    store.write_heartbeat(Heartbeat(announcement("rabbit@a", "i"), True, False, False))
     assert store.wait_for_expiry(20)
 
 
@@ -182,7 +182,7 @@ def test_trouble_elsewhere_renews_the_listener(telling: RedisServer, make_store)
         assert connected() == before
         admin.config_set("maxmemory", 1)
         with pytest.raises(StoreUnavailable):
-            store.beat(Heartbeat(announcement("rabbit@a", "i"), True, False, False))
+            store.write_heartbeat(Heartbeat(announcement("rabbit@a", "i"), True, False, False))
         admin.config_set("maxmemory", 0)
         assert not store.wait_for_expiry(0.05)
         assert connected() != before

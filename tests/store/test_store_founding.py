@@ -18,8 +18,8 @@ from rmqcluster.core.model import Claim, DiskKind, Record
 @pytest.fixture
 def claim(a: Member, b: Member) -> Claim:
     """`a` has claimed the founding in company of `b`."""
-    a.beat()
-    b.beat()
+    a.write_heartbeat()
+    b.write_heartbeat()
     assert a.store.apply(ClaimFounding())
     return claim_of(a)
 
@@ -32,9 +32,9 @@ def claim_of(member: Member) -> Claim:
 
 def test_a_claim_needs_a_blank_majority(a: Member, b: Member):
     """Alone among three nobody founds; with a second one a founding can be claimed."""
-    a.beat()
+    a.write_heartbeat()
     assert not a.store.apply(ClaimFounding())
-    b.beat(DiskKind.UNCOMMITTED)
+    b.write_heartbeat(DiskKind.UNCOMMITTED)
     assert a.store.apply(ClaimFounding())
     assert claim_of(b).node == a.node
 
@@ -42,9 +42,9 @@ def test_a_claim_needs_a_blank_majority(a: Member, b: Member):
 @pytest.mark.parametrize("disk", [DiskKind.DATA, DiskKind.UNMARKED, DiskKind.AMNESIC])
 def test_a_claim_respects_announced_data(a: Member, b: Member, c: Member, disk: DiskKind):
     """One announced identity forbids the claim."""
-    a.beat()
-    b.beat()
-    c.beat(disk)
+    a.write_heartbeat()
+    b.write_heartbeat()
+    c.write_heartbeat(disk)
     assert not a.store.apply(ClaimFounding())
 
 
@@ -56,32 +56,32 @@ def test_only_one_claims(claim: Claim, b: Member):
 
 def test_a_claim_respects_the_record(a: Member, b: Member):
     """With a record there is nothing to found."""
-    a.beat()
-    b.beat()
+    a.write_heartbeat()
+    b.write_heartbeat()
     assert b.store.apply(RestoreRecord("c1", 1, None))
     assert not a.store.apply(ClaimFounding())
 
 
 def test_a_claim_needs_my_own_announcement(bench: Bench, a: Member, b: Member, c: Member):
     """Who is not announced, or whose name another instance announced, cannot claim."""
-    a.beat()
-    b.beat()
+    a.write_heartbeat()
+    b.write_heartbeat()
     assert not c.store.apply(ClaimFounding())
     assert not Member(bench, "a", "twin").store.apply(ClaimFounding())
 
 
 def test_expired_announcements_are_no_company(bench: Bench, a: Member, b: Member):
     """Who is no longer announced is not counted."""
-    a.beat()
-    b.beat()
+    a.write_heartbeat()
+    b.write_heartbeat()
     bench.expire("announcement", b.node)
     assert not a.store.apply(ClaimFounding())
 
 
 def test_each_claim_draws_its_own_id(a: Member, b: Member):
     """One that was given up leaves nothing that the next one could be taken for."""
-    a.beat()
-    b.beat()
+    a.write_heartbeat()
+    b.write_heartbeat()
     ids = set()
     for _ in range(3):
         assert a.store.apply(ClaimFounding())
@@ -94,8 +94,8 @@ def test_each_claim_draws_its_own_id(a: Member, b: Member):
 
 def test_epochs_rise_above_everything_known(bench: Bench, a: Member, b: Member):
     """A claim's epoch is above the stored one and above what any announced disk has seen."""
-    a.beat(epoch_high=4)
-    b.beat(epoch_high=41)
+    a.write_heartbeat(epoch_high=4)
+    b.write_heartbeat(epoch_high=41)
     assert a.store.apply(ClaimFounding())
     assert claim_of(a).epoch == 42
     assert a.store.apply(AbandonClaim("test"))
@@ -114,7 +114,7 @@ def test_a_claim_is_abandoned_by_its_holder_alone(claim: Claim, a: Member, b: Me
 def test_a_kept_claim_is_kept_by_its_holder_alone(bench: Bench, claim: Claim, a: Member, b: Member):
     """keep_claim never brings an expired claim back."""
     bench.expire("founding")
-    a.beat(keep_claim=True)
+    a.write_heartbeat(keep_claim=True)
     assert a.store.snapshot().claim is None
 
 
@@ -145,14 +145,14 @@ def test_a_commit_needs_the_claim(bench: Bench, claim: Claim, a: Member, b: Memb
 def test_a_commit_respects_announced_data(bench: Bench, claim: Claim, a: Member, c: Member, cluster_id: str | None):
     """Data that is not of this founding forbids the commit."""
     bench.age_roll_call(30)
-    c.beat(DiskKind.DATA, cluster_id=cluster_id)
+    c.write_heartbeat(DiskKind.DATA, cluster_id=cluster_id)
     assert not a.store.apply(CommitFounding(claim.cluster_id))
 
 
 def test_data_of_this_founding_does_not_forbid_its_commit(bench: Bench, claim: Claim, a: Member, c: Member):
     """Members that carry the founding's own id do not stand in its way."""
     bench.age_roll_call(30)
-    c.beat(DiskKind.DATA, cluster_id=claim.cluster_id)
+    c.write_heartbeat(DiskKind.DATA, cluster_id=claim.cluster_id)
     assert a.store.apply(CommitFounding(claim.cluster_id))
 
 

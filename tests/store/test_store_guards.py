@@ -18,44 +18,44 @@ from rmqcluster.core.operations import OperationKind
 
 def test_nobody_keeps_the_lease_of_another_alive(bench: Bench, a: Member, b: Member):
     """A heartbeat of b leaves the time that a's lease still has."""
-    a.beat()
+    a.write_heartbeat()
     assert a.store.apply(TakeLease(0))
     bench.shorten_lease()
-    b.beat(keep_lease=True)
+    b.write_heartbeat(keep_lease=True)
     assert (b.store.snapshot().next_expiry_seconds or 99) <= 1
 
 
 def test_a_claim_is_kept_by_its_holder_who_asks_for_it(bench: Bench, a: Member, b: Member):
     """Neither another's beat nor one that does not ask extends it."""
-    a.beat()
-    b.beat()
+    a.write_heartbeat()
+    b.write_heartbeat()
     assert a.store.apply(ClaimFounding())
     bench.shorten("founding")
-    a.beat()
-    b.beat(keep_claim=True)
+    a.write_heartbeat()
+    b.write_heartbeat(keep_claim=True)
     assert (a.store.snapshot().next_expiry_seconds or 99) <= 1
-    a.beat(keep_claim=True)
+    a.write_heartbeat(keep_claim=True)
     assert a.store.snapshot().next_expiry_seconds == pytest.approx(POLICY.ttl_seconds, abs=2)
 
 
 def test_a_name_is_known_while_somebody_owns_it(bench: Bench, a: Member, b: Member):
     """Who has lost his announcement is forgotten only some beats later."""
-    a.beat(registered=True)
-    b.beat()
+    a.write_heartbeat(registered=True)
+    b.write_heartbeat()
     bench.expire("announcement", a.node)
     bench.expire("heartbeat", a.node)
     bench.expire("members")
-    b.beat()
+    b.write_heartbeat()
     assert a.node in bench.known()
     bench.expire("owner", a.node)
-    b.beat()
+    b.write_heartbeat()
     assert a.node not in bench.known()
 
 
 def test_what_is_committed_ends_every_founding(bench: Bench, a: Member, b: Member):
     """Beside a record that was restored a claim commits nothing and offers nobody as master."""
-    a.beat()
-    b.beat()
+    a.write_heartbeat()
+    b.write_heartbeat()
     assert a.store.apply(ClaimFounding())
     claim = a.store.snapshot().claim
     assert claim is not None
@@ -67,8 +67,8 @@ def test_what_is_committed_ends_every_founding(bench: Bench, a: Member, b: Membe
 
 def test_a_restored_record_keeps_its_founder(bench: Bench, a: Member, b: Member):
     """As long as it is the record of the same cluster."""
-    a.beat()
-    b.beat()
+    a.write_heartbeat()
+    b.write_heartbeat()
     assert a.store.apply(ClaimFounding())
     claim = a.store.snapshot().claim
     assert claim is not None
@@ -83,19 +83,19 @@ def test_a_restored_record_keeps_its_founder(bench: Bench, a: Member, b: Member)
 
 def test_only_a_registered_member_becomes_master(bench: Bench, a: Member, b: Member):
     """A heartbeat alone, of one that was taken out, is not enough."""
-    a.beat(registered=True)
+    a.write_heartbeat(registered=True)
     assert b.store.apply(TakeLease(0))
     epoch = b.store.snapshot().epoch
     bench.expire("members")
     assert not b.store.apply(SetMaster(a.node, None, epoch, "test"))
-    a.beat(registered=True)
+    a.write_heartbeat(registered=True)
     assert b.store.apply(SetMaster(a.node, None, epoch, "test"))
 
 
 def test_an_operation_carries_the_epoch_of_the_lease_that_began_it(a: Member, b: Member):
     """And who claims it under an epoch must hold the lease of that one."""
-    a.beat()
-    b.beat()
+    a.write_heartbeat()
+    b.write_heartbeat()
     assert a.store.apply(TakeLease(6))
     epoch = a.store.snapshot().epoch
     assert b.store.apply(ClaimFounding())  # has the next one

@@ -266,7 +266,7 @@ def test_printable_keeps_what_people_write():
 def test_garbage_values_are_left_out_with_a_warning(bench: RedisBench, raw: str):
     """Every JSON and number key may hold garbage: the reading goes on and names each key."""
     member, keys = Member(bench, "a"), bench.keys
-    member.beat(registered=True)
+    member.write_heartbeat(registered=True)
     spoiled = [keys.record, keys.founding, keys.lease, keys.epoch, keys.roll_call, keys.announcement("rabbit@a")]
     spoiled.append(keys.operation)
     for key in spoiled:
@@ -281,7 +281,7 @@ def test_garbage_values_are_left_out_with_a_warning(bench: RedisBench, raw: str)
 
 def test_bytes_that_are_no_text_do_not_end_a_reading(bench: RedisBench):
     """Bytes outside UTF-8 are garbage like any other."""
-    Member(bench, "a").beat()
+    Member(bench, "a").write_heartbeat()
     bench.raw.set(bench.keys.record, b"\xff\xfe\x00")
     bench.raw.sadd(bench.keys.members, b"rabbit@\xff")
     view = Member(bench, "a").store.snapshot()
@@ -292,7 +292,7 @@ def test_bytes_that_are_no_text_do_not_end_a_reading(bench: RedisBench):
 def test_keys_of_another_type_do_not_end_a_reading(bench: RedisBench):
     """A list where a value or a set belongs is left out with a warning."""
     member, keys = Member(bench, "a"), bench.keys
-    member.beat()
+    member.write_heartbeat()
     spoiled = [keys.members, keys.master, keys.record, keys.founding, keys.lease, keys.epoch, keys.roll_call]
     spoiled += [keys.operation, keys.paused, keys.owner("rabbit@a"), keys.announcement("rabbit@a")]
     for key in spoiled:
@@ -307,7 +307,7 @@ def test_keys_of_another_type_do_not_end_a_reading(bench: RedisBench):
 def test_hostile_names_reach_nobody(bench: RedisBench):
     """Names that are no node names are left out of members, master and announcements; the next beat removes them."""
     member, keys = Member(bench, "a"), bench.keys
-    member.beat()
+    member.write_heartbeat()
     evil = "rabbit@x\r\n\x1b[2J"
     bench.raw.sadd(keys.members, evil)
     bench.raw.sadd(keys.known, evil)
@@ -317,7 +317,7 @@ def test_hostile_names_reach_nobody(bench: RedisBench):
     assert (view.members, view.master, set(view.announcements)) == (frozenset(), None, {"rabbit@a"})
     assert view.warnings
     assert all(warning.isprintable() for warning in view.warnings)
-    member.beat()
+    member.write_heartbeat()
     assert not any(bench.raw.sismember(key, evil) for key in (keys.members, keys.known))
 
 
@@ -332,7 +332,7 @@ def test_a_crowd_of_names_is_bounded(bench: RedisBench):
 def test_an_announcement_of_somebody_else_is_left_out(bench: RedisBench):
     """The name in the value must be the name in the key."""
     member = Member(bench, "a")
-    member.beat()
+    member.write_heartbeat()
     bench.sign(bench.keys.announcement("rabbit@b"), announcement("rabbit@b", "i"))
     bench.raw.rename(bench.keys.announcement("rabbit@b"), bench.keys.announcement("rabbit@a"))
     view = member.store.snapshot()
@@ -343,7 +343,7 @@ def test_an_announcement_of_somebody_else_is_left_out(bench: RedisBench):
 def test_a_heartbeat_without_end_counts_and_is_told(bench: RedisBench):
     """A hand-made heartbeat that never ends is no reason to judge the member lost."""
     member = Member(bench, "a")
-    member.beat(registered=True)
+    member.write_heartbeat(registered=True)
     bench.raw.persist(bench.keys.heartbeat("rabbit@a"))
     view = member.store.snapshot()
     assert view.heartbeats == {"rabbit@a": 15.0}
@@ -353,8 +353,8 @@ def test_a_heartbeat_without_end_counts_and_is_told(bench: RedisBench):
 def test_a_later_format_forbids_founding(bench: RedisBench):
     """What only a later rmqcluster can read may be a disk with data: no claim, and no commit of an earlier one."""
     a, b = Member(bench, "a"), Member(bench, "b")
-    a.beat()
-    b.beat()
+    a.write_heartbeat()
+    b.write_heartbeat()
     later = signed_later(bench.keys.announcement("rabbit@c"), disk="new kind")
     bench.raw.sadd(bench.keys.known, "rabbit@c")
     bench.raw.set(bench.keys.announcement("rabbit@c"), later)
@@ -378,7 +378,7 @@ def signed_later(key: str, **fields: object) -> str:
 def test_a_later_format_is_never_overwritten(bench: RedisBench):
     """Older members read of it what they can, write nothing there, and every reading says so."""
     a, keys = Member(bench, "a"), bench.keys
-    a.beat(registered=True)
+    a.write_heartbeat(registered=True)
     bench.raw.set(keys.record, signed_later(keys.record, id={"cluster": "c"}))
     before = bench.raw.get(keys.record)
     assert not a.store.apply(RestoreRecord("c1", 2, None))
@@ -389,7 +389,7 @@ def test_a_later_format_is_never_overwritten(bench: RedisBench):
 def test_what_is_put_back_after_its_time_is_nothing(bench: RedisBench):
     """A lease, a claim, an operation or an announcement carries its own end: a copy of it gives no right later."""
     a, b, keys = Member(bench, "a"), Member(bench, "b"), bench.keys
-    a.beat(registered=True)
+    a.write_heartbeat(registered=True)
     assert a.store.apply(TakeLease(0))
     lease, said = a.store.snapshot().lease, announcement("rabbit@a", a.instance)
     assert lease is not None
@@ -404,8 +404,8 @@ def test_what_is_put_back_after_its_time_is_nothing(bench: RedisBench):
 def test_another_cluster_forbids_founding(bench: RedisBench, version: int):
     """A record or a disk with data under another cookie, or of an unsigned rmqcluster: nobody founds beside it."""
     a, b, keys = Member(bench, "a"), Member(bench, "b"), bench.keys
-    a.beat()
-    b.beat()
+    a.write_heartbeat()
+    b.write_heartbeat()
     for key, value in (
         (keys.record, Record("c1", 1, "rabbit@x")),
         (keys.announcement("rabbit@x"), announcement("rabbit@x", "i", DiskKind.DATA)),
@@ -434,8 +434,8 @@ def test_what_a_stranger_wrote_blocks_nobody(bench: RedisBench, raw: str):
     shared = [keys.lease, keys.operation, keys.record, keys.founding, keys.roll_call, keys.epoch, keys.written(a.node)]
     for key in (*shared, keys.owner(a.node), keys.announcement(a.node)):
         bench.raw.set(key, raw)
-    a.beat()
-    b.beat()
+    a.write_heartbeat()
+    b.write_heartbeat()
     assert a.store.apply(ClaimFounding())
     bench.age_roll_call(30)
     claim = b.store.snapshot().claim
@@ -451,7 +451,7 @@ def test_keys_of_another_type_block_nobody(bench: RedisBench):
     a, keys = Member(bench, "a"), bench.keys
     for key in (keys.members, keys.known, keys.lease, keys.events, keys.owner(a.node), keys.heartbeat(a.node)):
         bench.raw.rpush(key, "x")
-    a.beat(registered=True)
+    a.write_heartbeat(registered=True)
     assert a.store.apply(TakeLease(0))
     a.store.record_event(Event("rabbit@a", "k", "t"))
     view = a.store.snapshot()
@@ -462,8 +462,8 @@ def test_keys_of_another_type_block_nobody(bench: RedisBench):
 def test_strange_names_do_not_hide_the_members(bench: RedisBench):
     """However many names somebody adds, those that have proven themselves are read first."""
     a, b = Member(bench, "z1"), Member(bench, "z2")
-    a.beat(registered=True)
-    b.beat(registered=True)
+    a.write_heartbeat(registered=True)
+    b.write_heartbeat(registered=True)
     assert len(a.store.snapshot().announcements) == 2
     bench.raw.sadd(bench.keys.members, *(f"rabbit@n{i:05}" for i in range(1000)))
     assert len(a.store.snapshot().announcements) == 2
@@ -472,7 +472,7 @@ def test_strange_names_do_not_hide_the_members(bench: RedisBench):
 def test_spoiled_epochs_never_bring_epochs_down(bench: RedisBench):
     """A garbage counter is counted as lost: record and announcements still hold epochs up."""
     a = Member(bench, "a")
-    a.beat(DiskKind.DATA, epoch_high=20)
+    a.write_heartbeat(DiskKind.DATA, epoch_high=20)
     bench.raw.set(bench.keys.epoch, "-5 apples")
     assert a.store.apply(TakeLease(3))
     assert a.store.snapshot().epoch == 21
@@ -505,31 +505,31 @@ def test_a_stream_that_is_at_its_end_begins_again(real_bench: RedisBench):
 def test_names_that_nobody_bore_leave_the_members(bench: RedisBench):
     """A heartbeat takes them out, so that they hold up no judgement on the others."""
     a, b = Member(bench, "a"), Member(bench, "b")
-    b.beat(registered=True)
+    b.write_heartbeat(registered=True)
     for key in ("announcement", "heartbeat", "owner"):
         bench.expire(key, b.node)
     bench.raw.sadd(bench.keys.members, "ghost@nowhere")
     bench.raw.set(bench.keys.heartbeat("ghost@nowhere"), 1)
-    a.beat(registered=True)
+    a.write_heartbeat(registered=True)
     assert a.store.snapshot().members == {a.node, b.node}
 
 
 def test_an_empty_value_blocks_nobody(bench: RedisBench):
     """Redis has it, and it says nothing: as a heartbeat, an announcement or a lease it is as absent."""
     a, b, keys = Member(bench, "a"), Member(bench, "b"), bench.keys
-    b.beat(registered=True)
+    b.write_heartbeat(registered=True)
     assert a.store.apply(TakeLease(0))
     for key in (keys.announcement(b.node), keys.heartbeat(b.node), keys.owner(b.node), keys.operation):
         bench.raw.set(key, "")
-    a.beat(keep_lease=True)
+    a.write_heartbeat(keep_lease=True)
     assert a.store.apply(RemoveMember(b.node, a.store.snapshot().epoch, "test"))
-    b.beat()
+    b.write_heartbeat()
 
 
 def test_a_heartbeat_that_never_ends_keeps_no_member(bench: RedisBench):
     """Beside it nothing else tells of the member."""
     a, b = Member(bench, "a"), Member(bench, "b")
-    b.beat(registered=True)
+    b.write_heartbeat(registered=True)
     assert a.store.apply(TakeLease(0))
     bench.raw.persist(bench.keys.heartbeat(b.node))
     assert not a.store.apply(RemoveMember(b.node, a.store.snapshot().epoch, "test"))
@@ -543,8 +543,8 @@ def test_strange_names_do_not_keep_a_new_supervisor_from_beating(bench: RedisBen
     bench.raw.sadd(bench.keys.members, *(f"rabbit@a{i:03}" for i in range(300)))
     bench.raw.sadd(bench.keys.known, *(f"a{i:03}" for i in range(300)), *(f"rabbit@b{i:03}" for i in range(300)))
     z = Member(bench, "z")
-    z.beat(registered=True)
-    z.beat(registered=True)
+    z.write_heartbeat(registered=True)
+    z.write_heartbeat(registered=True)
     assert z.node in z.store.snapshot().members
 
 
@@ -552,7 +552,7 @@ def test_nothing_lies_outside_the_named_keys(bench: RedisBench):
     """Every key that a life of two members leaves behind is one of the documented ones."""
     a, b = Member(bench, "a"), Member(bench, "b")
     for member in (a, b):
-        member.beat(registered=True)
+        member.write_heartbeat(registered=True)
     assert a.store.apply(ClaimFounding())
     assert a.store.apply(TakeLease(0))
     assert a.start(StartOperation(OperationKind.STOP, "rabbit@a", 20.0, "rabbit@a"))

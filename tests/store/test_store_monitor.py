@@ -21,8 +21,8 @@ from rmqcluster.core.records import Event
 @pytest.fixture
 def epoch(a: Member, b: Member) -> int:
     """`a` and `b` are registered, `a` holds the lease in this epoch."""
-    a.beat(registered=True)
-    b.beat(registered=True)
+    a.write_heartbeat(registered=True)
+    b.write_heartbeat(registered=True)
     assert a.store.apply(TakeLease(0))
     return a.store.snapshot().epoch
 
@@ -46,7 +46,7 @@ def test_the_lease_epoch_is_above_the_floor(a: Member):
 
 def test_a_twin_takes_no_lease(bench: Bench, a: Member):
     """Who does not own its name may not act for the cluster."""
-    a.beat()
+    a.write_heartbeat()
     assert not Member(bench, "a", "twin").store.apply(TakeLease(0))
 
 
@@ -103,7 +103,7 @@ def test_the_master_has_a_heartbeat(bench: Bench, epoch: int, a: Member, b: Memb
 
 def test_the_master_is_a_member(bench: Bench, epoch: int, a: Member, b: Member, c: Member):
     """A stranger is never made master."""
-    c.beat()
+    c.write_heartbeat()
     assert not a.store.apply(SetMaster(c.node, None, epoch, "test"))
 
 
@@ -157,7 +157,7 @@ def test_clear_keeps_identity_and_epoch(epoch: int, a: Member, b: Member):
     assert [event.kind for event in a.store.recent_events(5)] == ["test", "operation"]
     assert view.operation is not None
     assert view.operation == a.store.read_operation()
-    a.beat(registered=True)
+    a.write_heartbeat(registered=True)
     assert a.store.snapshot().members == {a.node}
 
 
@@ -177,9 +177,9 @@ def test_the_identity_stays_while_anybody_is_there(bench: Bench, epoch: int, a: 
     assert a.store.clear_identity("c1") == (a.node, b.node)
     for member in (a, b):
         member.store.apply(Leave(final=True))
-    c.beat(DiskKind.DATA)
+    c.write_heartbeat(DiskKind.DATA)
     assert a.store.clear_identity("c1") == (c.node,)
-    c.beat(DiskKind.BLANK)
+    c.write_heartbeat(DiskKind.BLANK)
     assert a.store.clear_identity("c1") == ()
 
 

@@ -26,8 +26,8 @@ FORGET = StartOperation(OperationKind.FORGET, "rabbit@b", 120.0, BY)
 @pytest.fixture
 def epoch(a: Member, b: Member) -> int:
     """`a` and `b` are registered, `a` holds the lease in this epoch."""
-    a.beat(registered=True)
-    b.beat(registered=True)
+    a.write_heartbeat(registered=True)
+    b.write_heartbeat(registered=True)
     assert a.store.apply(TakeLease(6))
     return a.store.snapshot().epoch
 
@@ -190,11 +190,11 @@ def test_ending_touches_nothing_else(epoch: int, a: Member, b: Member):
 
 def test_an_emptied_store_gets_the_operation_back(bench: Bench, a: Member, b: Member):
     """Who carries it out writes it down again after a flush, with what is left of its time."""
-    a.beat()
+    a.write_heartbeat()
     found = started(a)
     bench.flush()
     assert b.store.read_operation() is None
-    a.beat(operation=found, operation_left_seconds=40.0)
+    a.write_heartbeat(operation=found, operation_left_seconds=40.0)
     view = b.store.snapshot()
     assert view.operation == found
     assert view.operation_left_seconds == pytest.approx(40, abs=2)
@@ -202,12 +202,12 @@ def test_an_emptied_store_gets_the_operation_back(bench: Bench, a: Member, b: Me
 
 def test_an_operation_written_after_a_flush_is_kept(bench: Bench, a: Member, b: Member):
     """Whose operation came first into the emptied store keeps its place, deadline included."""
-    a.beat()
+    a.write_heartbeat()
     old = started(a)
     bench.flush()
-    b.beat()
+    b.write_heartbeat()
     new = started(b, replace(FORGET, subject="rabbit@c", seconds=50.0))
-    a.beat(operation=old, operation_left_seconds=100.0)
+    a.write_heartbeat(operation=old, operation_left_seconds=100.0)
     view = a.store.snapshot()
     assert view.operation == new
     assert view.operation_left_seconds == pytest.approx(50, abs=2)
@@ -218,19 +218,19 @@ def test_an_ended_operation_does_not_come_back(bench: Bench, a: Member):
 
     That holds in a young cluster too, whose roll call has only just begun.
     """
-    a.beat()
+    a.write_heartbeat()
     found = started(a)
     assert a.store.apply(EndOperation(found, "done", ""))
-    a.beat(operation=found)
+    a.write_heartbeat(operation=found)
     assert a.store.read_operation() is None
     bench.age_roll_call(1000)
-    a.beat(operation=found)
+    a.write_heartbeat(operation=found)
     assert a.store.read_operation() is None
 
 
 def test_nothing_begins_during_a_roll_call(bench: Bench, a: Member):
     """What Redis has lost is written down again within a heartbeat: before that, something may be under way unseen."""
-    a.beat()
+    a.write_heartbeat()
     bench.age_roll_call(5.5)
     assert not a.store.apply(FORGET)
     bench.age_roll_call(6.5)
@@ -239,42 +239,42 @@ def test_nothing_begins_during_a_roll_call(bench: Bench, a: Member):
 
 def test_an_operation_comes_back_only_soon_after_a_flush(bench: Bench, a: Member):
     """Two TTLs after the store was emptied it counts as ended: by then everybody has said what he carries out."""
-    a.beat()
+    a.write_heartbeat()
     found = started(a)
     early = replace(found, since=found.since - 1000)
     bench.flush()
-    a.beat()
+    a.write_heartbeat()
     bench.age_roll_call(31)
-    a.beat(operation=early)
+    a.write_heartbeat(operation=early)
     assert a.store.read_operation() is None
     bench.age_roll_call(28)
-    a.beat(operation=early)
+    a.write_heartbeat(operation=early)
     assert a.store.read_operation() == early
 
 
 @pytest.mark.parametrize("left", [0.0, -5.0])
 def test_an_operation_past_its_deadline_does_not_come_back(bench: Bench, a: Member, left: float):
     """Nothing is written for no time."""
-    a.beat()
+    a.write_heartbeat()
     found = started(a)
     bench.flush()
-    a.beat(operation=found, operation_left_seconds=left)
+    a.write_heartbeat(operation=found, operation_left_seconds=left)
     assert a.store.read_operation() is None
 
 
 def test_a_twin_brings_no_operation_back(bench: Bench, a: Member):
     """Who does not own its name writes nothing, an operation neither."""
-    a.beat()
+    a.write_heartbeat()
     found = started(a)
     bench.flush()
-    a.beat()
-    Member(bench, "a", "twin").beat(operation=found)
+    a.write_heartbeat()
+    Member(bench, "a", "twin").write_heartbeat(operation=found)
     assert a.store.read_operation() is None
 
 
 def test_a_final_leave_ends_my_stop(a: Member, b: Member):
     """With the leaver its stop is over: the next member need not wait for the deadline."""
-    a.beat(registered=True)
+    a.write_heartbeat(registered=True)
     started(a, StartOperation(OperationKind.STOP, a.node, 20.0, a.node, executor=a.node))
     assert a.store.apply(Leave(final=False))
     assert b.store.read_operation() is not None
@@ -294,7 +294,7 @@ def test_a_leave_ends_no_other_operation(a: Member, kind: OperationKind, subject
 
 def test_a_twin_that_leaves_ends_no_stop(bench: Bench, a: Member):
     """The stop is that of the name's owner."""
-    a.beat()
+    a.write_heartbeat()
     found = started(a, StartOperation(OperationKind.STOP, a.node, 20.0, a.node))
     Member(bench, "a", "twin").store.apply(Leave(final=True))
     assert a.store.read_operation() == found

@@ -28,7 +28,7 @@ def went_back(bench: Bench, a: Member, b: Member) -> float:
     Returns the time of a's last write; of b's none is missing.
     """
     for one in (a, b):
-        one.beat(DiskKind.DATA, registered=True)
+        one.write_heartbeat(DiskKind.DATA, registered=True)
     assert a.store.apply(TakeLease(0))
     assert a.start(FORGET)
     copy = bench.copy()
@@ -41,9 +41,9 @@ def went_back(bench: Bench, a: Member, b: Member) -> float:
 def test_every_write_that_counts_is_noted(a: Member, b: Member) -> None:
     """A beat, an epoch, an operation begun and ended: each is missed in a copy from before, by whoever knew of it."""
     times = [0.0]
-    for write in (a.beat, lambda: a.store.apply(TakeLease(0)), lambda: claimed(a), lambda: end(a)):
+    for write in (a.write_heartbeat, lambda: a.store.apply(TakeLease(0)), lambda: claimed(a), lambda: end(a)):
         write()
-        b.beat()
+        b.write_heartbeat()
         times.append(b.store.snapshot().written[a.node])
 
     assert times == sorted(set(times))
@@ -56,8 +56,8 @@ def claimed(member: Member) -> bool:
 
 def test_an_older_copy_takes_no_beat_of_whose_write_is_missing(went_back: float, a: Member, b: Member) -> None:
     """Else that heartbeat would hide that Redis went back. Who misses nothing goes on, and hides nothing either."""
-    b.beat(DiskKind.DATA, registered=True)
-    a.store.beat(Heartbeat(announcement(a.node, a.instance), False, False, False, written_at=went_back))
+    b.write_heartbeat(DiskKind.DATA, registered=True)
+    a.store.write_heartbeat(Heartbeat(announcement(a.node, a.instance), False, False, False, written_at=went_back))
     assert b.store.snapshot().written[a.node] < went_back
 
 
@@ -66,7 +66,7 @@ def test_who_is_not_in_the_copy_may_beat(bench: Bench, went_back: float, a: Memb
     bench.expire("known")
     bench.expire("members")
     said = announcement(a.node, a.instance, DiskKind.DATA)
-    a.store.beat(Heartbeat(said, True, False, False, written_at=went_back))
+    a.store.write_heartbeat(Heartbeat(said, True, False, False, written_at=went_back))
     assert a.store.snapshot().members == {a.node}
 
 
@@ -85,7 +85,7 @@ def test_starting_over_drops_what_gives_rights(went_back: float, a: Member, b: M
 def test_nothing_begins_before_the_epoch_has_risen(went_back: float, a: Member) -> None:
     """An operation waits for a new lease, which needs a majority; continuing alone needs none."""
     assert start_over(a, went_back)
-    a.beat(DiskKind.DATA, registered=True)
+    a.write_heartbeat(DiskKind.DATA, registered=True)
     assert not a.start(FORGET)
 
     assert a.store.apply(TakeLease(0))
@@ -102,13 +102,13 @@ def test_an_emptied_store_is_no_older_copy(bench: Bench, went_back: float, a: Me
     """A flush has its own way back: nothing of the past is in it."""
     bench.flush()
     assert not start_over(a, went_back)
-    a.beat(DiskKind.DATA, registered=True)
+    a.write_heartbeat(DiskKind.DATA, registered=True)
     assert a.store.snapshot().members == {a.node}
 
 
 def test_a_present_store_is_not_started_over(a: Member) -> None:
     """Only a write that Redis does not know any more proves that it went back."""
-    a.beat(DiskKind.DATA, registered=True)
+    a.write_heartbeat(DiskKind.DATA, registered=True)
     assert not start_over(a, a.store.snapshot().written[a.node])
     assert a.store.snapshot().members == {a.node}
 

@@ -52,7 +52,7 @@ def test_values_end_with_their_time(server: RedisServer, make_store):
     settings = settings_for(server.port, policy=Policy(heartbeat_seconds=5, ttl_seconds=2))
     raw = server.admin()
     member = Member(RedisBench(raw, settings, None), "a")
-    member.beat(registered=True)
+    member.write_heartbeat(registered=True)
     assert member.store.apply(TakeLease(0))
     assert member.store.snapshot().next_expiry_seconds <= 2
     wait_until(lambda: member.store.snapshot().lease is None, 10, "the lease has ended")
@@ -73,7 +73,7 @@ def test_beats_extend_only_what_is_kept(server: RedisServer):
     until = time.monotonic() + 2.0
 
     def kept() -> bool:
-        member.beat(keep_lease=True)
+        member.write_heartbeat(keep_lease=True)
         assert member.store.read_lease() is not None
         return time.monotonic() > until
 

@@ -15,7 +15,16 @@ from rmqcluster.tasks.leader import Change, Dispatch, Heard, Leader, Reply
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.rules import Cancelled, TimeOver, Undelivered
 from rmqcluster.worker.assignments import Act, Assignments, End, Send, Settle, Start
-from rmqcluster.worker.messages import Claim, Limits, Marker, Message, Offer, Report, Result, Ticket
+from rmqcluster.worker.messages import (
+    BarrierMarker,
+    Limits,
+    Offer,
+    Result,
+    TaskClaim,
+    TaskMessage,
+    Ticket,
+    WorkerReport,
+)
 
 TERM_SECONDS = 3.0
 FAULTS_SECONDS = 120.0
@@ -121,7 +130,7 @@ class World:
 
 
 class SimStore:
-    """`Store` for one scheduler."""
+    """`TaskStore` for one scheduler."""
 
     def __init__(self, world: World, name: str) -> None:
         self._world, self._name = world, name
@@ -207,7 +216,7 @@ class SimScheduler:
         for act in acts:
             if isinstance(act, Dispatch):
                 self._offer(act.task)
-            elif isinstance(act, Marker):
+            elif isinstance(act, BarrierMarker):
                 world.soon(lambda act=act: world.inbox.append(Heard(act, "scheduler", "")))
             elif isinstance(act, Reply) and world.random.random() < 0.97:
                 worker = next((one for one in world.workers if one.address == act.to), None)
@@ -274,9 +283,9 @@ class SimWorker:
         if world.now >= self._report_at:
             self._report_at = world.now + 2
             tickets = self._assignments.granted, self._assignments.claimed
-            self._say(Report(self.address, self._account, "small", 2, *tickets, world.now, ""))
+            self._say(WorkerReport(self.address, self._account, "small", 2, *tickets, world.now, ""))
 
-    def _say(self, message: Message) -> None:
+    def _say(self, message: TaskMessage) -> None:
         self._world.inbox.append(Heard(message, self._account, self.address))
 
     def hear(self, reply: Reply) -> None:
@@ -296,7 +305,7 @@ class SimWorker:
 
     def _publish(self, act: Send) -> None:
         self._say(act.message)
-        if isinstance(act.message, Claim) and self.pause_after_claim:
+        if isinstance(act.message, TaskClaim) and self.pause_after_claim:
             self.paused_until, self.pause_after_claim = self._world.now + self.pause_after_claim, 0.0
 
         def confirm() -> None:

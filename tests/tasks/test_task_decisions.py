@@ -11,7 +11,18 @@ from rmqcluster.tasks.capacity import Capacity, Room, Turns, to_preempt
 from rmqcluster.tasks.definition import read
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.rules import JITTER, RULES, Case, Event, LeaseEnded, Undelivered, decide
-from rmqcluster.worker.messages import Claim, Drop, Limits, Offer, Report, Result, Returned, Ticket, decode, encode
+from rmqcluster.worker.messages import (
+    Drop,
+    Limits,
+    Offer,
+    Release,
+    Result,
+    TaskClaim,
+    Ticket,
+    WorkerReport,
+    decode,
+    encode,
+)
 
 TASK = Task("id", "report", "small", "normal", 2, 5.0, State.RUNNING, 1, "token", "me", "worker1")
 
@@ -39,8 +50,8 @@ def test_the_table_is_in_order() -> None:
         (replace(TASK, failures=2, postponed=100), result("exit code 75", again=True), 70, State.FAILED, 0),
         (TASK, LeaseEnded(), 60, State.WAITING, 5),
         (replace(TASK, retries=0), LeaseEnded(), 70, State.FAILED, 0),
-        (TASK, Returned("me", TASK.ticket, "it stops", True), 80, State.WAITING, 0),
-        (replace(TASK, retries=0), Returned("me", TASK.ticket, "it stops", True), 75, State.FAILED, 0),
+        (TASK, Release("me", TASK.ticket, "it stops", True), 80, State.WAITING, 0),
+        (replace(TASK, retries=0), Release("me", TASK.ticket, "it stops", True), 75, State.FAILED, 0),
         (replace(TASK, worker="", state=State.DISPATCHED), Undelivered(TASK.ticket, "returned"), 86, State.WAITING, 5),
         (TASK, Undelivered(TASK.ticket, "returned"), 85, None, 0),
         (TASK, Undelivered(Ticket("id", 0, "token"), "returned"), 10, None, 0),
@@ -116,12 +127,12 @@ def test_messages_survive_their_way_and_strangers_do_not() -> None:
     ticket = Ticket("id", 3, "token")
     for message in (
         Offer(ticket, "report", "run", "key", Limits(), bytes(range(256))),
-        Report("me", "host", "small", 2, (ticket, ticket), (), 1.5, "none"),
+        WorkerReport("me", "host", "small", 2, (ticket, ticket), (), 1.5, "none"),
         result("failed"),
         Drop(ticket, "over"),
     ):
         assert decode(message.kind, encode(message)) == message
-    good = encode(Claim("me", ticket, 1.5))
+    good = encode(TaskClaim("me", ticket, 1.5))
     for kind, body in (
         (None, good),
         ("offer", good),

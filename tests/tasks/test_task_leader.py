@@ -2,25 +2,25 @@
 
 from unittest.mock import Mock
 
-from rmqcluster.tasks.leader import Heard, Leader, Reply, Store
+from rmqcluster.tasks.leader import Heard, Leader, Reply, TaskStore
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.rules import Cancelled
-from rmqcluster.worker.messages import Drop, Marker, Report
+from rmqcluster.worker.messages import BarrierMarker, Drop, WorkerReport
 
 TASK = Task("id", "once", "small", "normal", 0, 5.0, State.RUNNING, 1, "token", "me", "worker1")
-REPORT = Heard(Report("me", "host", "small", 1, (TASK.ticket,), (), 0.0, ""), "worker1", "its address")
+REPORT = Heard(WorkerReport("me", "host", "small", 1, (TASK.ticket,), (), 0.0, ""), "worker1", "its address")
 
 
 class Term:
     """A leader that finds one running task at time 0."""
 
     def __init__(self) -> None:
-        self.store = Mock(Store, offered=lambda: [TASK], endings=list, definitions=dict)
+        self.store = Mock(TaskStore, offered=lambda: [TASK], endings=list, definitions=dict)
         self.leader = Leader(self.store, "scheduler", 0.0)
 
     def pass_marker(self, sent_at: float, back_at: float) -> None:
         [marker] = self.leader.work([], sent_at)
-        assert isinstance(marker, Marker)
+        assert isinstance(marker, BarrierMarker)
         self.leader.work([Heard(marker, "scheduler", "")], back_at)
 
     def states(self) -> list[State]:

@@ -8,7 +8,7 @@ from task_world import Broken, run_seed
 from rmqcluster.tasks import rules
 from rmqcluster.tasks.leader import Leader
 from rmqcluster.worker import assignments
-from rmqcluster.worker.assignments import Assignments, Stage
+from rmqcluster.worker.assignments import Assignments, AssignmentStage
 
 SEEDS = 1000
 
@@ -37,7 +37,7 @@ def starts_without_a_grant(monkeypatch: pytest.MonkeyPatch) -> None:
     def start_at_once(self: Assignments, now: float) -> list[object]:
         acts = claim_next(self, now)
         for one in self._held.values():
-            one.stage = Stage.GRANTED if one.stage is Stage.CLAIMED else one.stage
+            one.stage = AssignmentStage.GRANTED if one.stage is AssignmentStage.CLAIMED else one.stage
         return [*acts, *self._start_next(now)]
 
     monkeypatch.setattr(Assignments, "_claim_next", start_at_once)

@@ -42,7 +42,7 @@ def _row(node: str, spans: Sequence[Span], since: float, now: float) -> str:
     """Before `since` nothing is known: there is no line."""
     seen = [span for span in sorted(spans, key=lambda span: span.begin) if (span.end or now) >= now - SECONDS]
     label = escape(short_name(name(node))) if node != CLUSTER else "cluster"
-    words = "; ".join(map(_told, seen)) or "nothing happened"
+    words = "; ".join(map(_describe, seen)) or "nothing happened"
     x = _place(since, now)
     line = f'<line x1="{x}%" x2="100%" y1="50%" y2="50%"/>'
     return (
@@ -55,7 +55,7 @@ def _drawn(span: Span, now: float) -> str:
     begin, end = _place(span.begin, now), _place(span.end or now, now)
     bar = f'<rect x="{begin}%" width="{end - begin:.1f}%" y="25%" height="50%"/>' if end > begin else ""
     sign = f'<use href="#{span.mark}" x="{begin}%" y="11"/>'
-    return f'<g class="{span.mark}"><title>{escape(_told(span))}</title>{bar}{sign}</g>'
+    return f'<g class="{span.mark}"><title>{escape(_describe(span))}</title>{bar}{sign}</g>'
 
 
 def _place(at: float, now: float) -> float:
@@ -63,7 +63,7 @@ def _place(at: float, now: float) -> float:
     return round(min(100.0, max(0.0, 100 * (1 - (now - at) / SECONDS))), 1)
 
 
-def _told(span: Span) -> str:
+def _describe(span: Span) -> str:
     until = " until now" if span.end is None else "" if span.end == span.begin else f" to {clock(span.end)}"
     return f"{clock(span.begin)}{until} {NAMES[span.mark]}: {span.words}"
 

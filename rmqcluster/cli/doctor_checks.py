@@ -14,7 +14,7 @@ from rmqcluster.broker.decided_keys import sift
 from rmqcluster.broker.desired import vhosts
 from rmqcluster.broker.http import resolved
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.cli.gather import NoAnswer, fetch
+from rmqcluster.cli.status_sources import NoAnswer, fetch
 from rmqcluster.config import parse
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.model import StoreView

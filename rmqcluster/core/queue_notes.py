@@ -1,6 +1,6 @@
 """The result of one queue inspection as text for the operator. Pure.
 
-A finding may end in ` DO: ` and what to type. A deliberate choice, or mere information, is no trouble.
+A note may end in ` DO: ` and what to type. A deliberate choice, or mere information, is no trouble.
 """
 
 import re
@@ -22,17 +22,17 @@ PRUNE = "rmqcluster provision --prune"
 UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
 
 
-def is_leftover(finding: str) -> bool:
-    return re.match(r"\d+ leftovers?\b", finding) is not None
+def is_leftover(note: str) -> bool:
+    return re.match(r"\d+ leftovers?\b", note) is not None
 
 
-def is_trouble(finding: str) -> bool:
-    return HARMLESS.match(finding) is None
+def is_trouble(note: str) -> bool:
+    return HARMLESS.match(note) is None
 
 
-def what_follows(finding: str) -> str:
+def what_follows(note: str) -> str:
     """What the monitor does about it as soon as it can; "" if it is up to the operator."""
-    return next((words for pattern, words in FIXED if pattern.match(finding)), "")
+    return next((words for pattern, words in FIXED if pattern.match(note)), "")
 
 
 def full(report: QueueReport, before: frozenset[str]) -> frozenset[str]:

@@ -7,7 +7,7 @@ from rmqcluster.retry import Retry
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import EngineUnavailable, Service, SwarmTask
 
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 FAILURES_MAX = 3  # failed tasks of one service after which waiting ends
 LOG_LINES = 15
 Say = Callable[[str], None]
@@ -35,7 +35,7 @@ def await_running(
     A task counts as running once its health check has succeeded.
     """
     watch = _Watch(engine, stack, names, say, old_tasks or {})
-    for name in Retry(seconds, LOOK_SECONDS).until_gone(watch.look):
+    for name in Retry(seconds, POLL_SECONDS).until_gone(watch.poll):
         raise NotRunning(watch.trouble(name, seconds))
 
 
@@ -47,10 +47,10 @@ class _Watch:
     ) -> None:
         self._engine, self._stack, self._names, self._say, self._old = engine, stack, names, say, old_tasks
         self._hosts = {node.id: node.name for node in engine.nodes()}
-        self._told: dict[str, str] = {}
+        self._reported: dict[str, str] = {}
         self._failed_before: dict[str, set[str]] = {}
 
-    def look(self) -> list[str]:
+    def poll(self) -> list[str]:
         """The services that are still waited for. Raises NotRunning for one that fails repeatedly."""
         try:
             services = self._engine.services(self._stack)
@@ -81,9 +81,9 @@ class _Watch:
         return False
 
     def _tell(self, name: str, words: str) -> None:
-        if self._told.get(name) != words:
+        if self._reported.get(name) != words:
             self._say(f"  {name:<10} {words}")
-            self._told[name] = words
+            self._reported[name] = words
 
 
 def in_words(task: SwarmTask | None, hosts: Mapping[str, str]) -> str:

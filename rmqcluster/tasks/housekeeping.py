@@ -24,7 +24,7 @@ TICK_SECONDS = 1.0
 REFUSALS_SECONDS = 10.0  # they are summed up, so that no flood of messages fills the audit trail
 AGAIN_SECONDS = 5.0  # for a dead letter that is sent again
 MISSED_SECONDS = 60.0  # later than that a run counts as missed
-REMOVED_AT_ONCE = 500  # every second; a term must not end meanwhile
+REMOVED_AT_ONCE = 500  # every second; a term must not end during the removal
 DEAD_LETTER = "it was dead-lettered"
 
 

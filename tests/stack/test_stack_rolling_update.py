@@ -10,13 +10,13 @@ import pytest
 from stack_fakes import STACK, WHOLE, FakeEngine, FakeInside, node, service, task
 
 from rmqcluster.errors import CommandFailed, ExitCode, NotRunning, OperationRefused
-from rmqcluster.swarm import acts, rendering, report, rolling, up, waiting
+from rmqcluster.swarm import acts, report, rolling_update, service_progress, stack_file, up
 from rmqcluster.swarm.containers import Said
 from rmqcluster.swarm.facts import EngineUnavailable
 from rmqcluster.swarm.project import Project
 from rmqcluster.swarm.refusals import first_start
 from rmqcluster.swarm.replacements import replaced
-from rmqcluster.swarm.rolling import NotReplicated, await_whole, in_order, is_member, roll
+from rmqcluster.swarm.rolling_update import NotReplicated, await_replication, in_order, is_member, roll
 
 BROKERS = ["rabbitmq1", "rabbitmq2", "rabbitmq3"]
 NOT_YET = Said(int(ExitCode.UNREACHABLE), "", "waiting for full replication: c is missed\nnot within 0 s\n")
@@ -25,8 +25,8 @@ NOT_YET = Said(int(ExitCode.UNREACHABLE), "", "waiting for full replication: c i
 @pytest.fixture(autouse=True)
 def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Looks follow each other without a pause."""
-    monkeypatch.setattr(rolling, "LOOK_SECONDS", 0.001)
-    monkeypatch.setattr(waiting, "LOOK_SECONDS", 0.001)
+    monkeypatch.setattr(rolling_update, "POLL_SECONDS", 0.001)
+    monkeypatch.setattr(service_progress, "POLL_SECONDS", 0.001)
 
 
 @pytest.fixture
@@ -130,7 +130,7 @@ def test_a_cluster_that_does_not_get_whole_ends_the_roll(
     engine: FakeEngine, inside: FakeInside, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After the deadline nothing further is restarted, and the error says what the cluster waits for."""
-    monkeypatch.setattr(rolling.await_whole, "__defaults__", (0.02,))
+    monkeypatch.setattr(rolling_update.await_replication, "__defaults__", (0.02,))
     inside.answers = [Said(0, "", ""), *[NOT_YET] * 10000]
     done: list[str] = []
 
@@ -144,7 +144,7 @@ def test_waiting_tells_each_reason_once(engine: FakeEngine, inside: FakeInside) 
     """Progress in the cluster's own words, without repeating them."""
     inside.answers = [NOT_YET, NOT_YET, Said(69, "", ""), Said(69, "", "\n"), NOT_YET]
     said: list[str] = []
-    await_whole(inside, said.append, "for the cluster")  # type: ignore[arg-type]
+    await_replication(inside, said.append, "for the cluster")  # type: ignore[arg-type]
 
     waits = "  for the cluster: waiting for full replication: c is missed"
     assert said == [waits, "  for the cluster: rmqcluster wait exited with 69", waits]
@@ -172,7 +172,7 @@ def test_a_broker_that_does_not_start_ends_the_roll(
     engine: FakeEngine, inside: FakeInside, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The others keep the description that works."""
-    monkeypatch.setattr(rolling, "RUN_SECONDS", 0.02)
+    monkeypatch.setattr(rolling_update, "RUN_SECONDS", 0.02)
     done: list[str] = []
 
     def renew(name: str) -> None:
@@ -252,7 +252,7 @@ def brought_up(wanted: up.Prepared, engine: FakeEngine, inside: FakeInside) -> s
 
 def deployed_as(engine: FakeEngine, wanted: up.Prepared) -> None:
     """The stack runs as it is described."""
-    for name, one in rendering.marked(wanted.stack)["services"].items():
+    for name, one in stack_file.marked(wanted.stack)["services"].items():
         engine.start(name, labels=one["deploy"]["labels"])
 
 
@@ -442,13 +442,13 @@ def test_up_refuses_what_postgres_would_not_open_with(
 ) -> None:
     """Its volume keeps the first password, user and database: others are refused until they have been changed there."""
 
-    def described_by(**given: str) -> rendering.Stack:
+    def described_by(**given: str) -> stack_file.Stack:
         environment = {name: given.get(name, "old") for name in ("POSTGRES_USER", "POSTGRES_DB")}
         service = {"image": given.get("image", "old"), "environment": environment, "secrets": ["postgres_pass"]}
         names = {"postgres_pass": {"name": given.get("POSTGRES_PASS", "old")}}
         return {**prepared(tmp_path).stack, "services": {"postgres": service}, "secrets": names}
 
-    labels = rendering.marked(described_by())["services"]["postgres"]["deploy"]["labels"]
+    labels = stack_file.marked(described_by())["services"]["postgres"]["deploy"]["labels"]
     inside.logged_in = answer
     with pytest.raises(OperationRefused, match=f"{changed} in .env differs") if refused else nullcontext():
         first_start(described_by(**{changed: "new"}), {"postgres": service("postgres", labels=labels)}, inside)  # type: ignore[arg-type]

@@ -2,12 +2,12 @@
 
 import click
 
-from rmqcluster.cli.gather import read_status
-from rmqcluster.cli.operate import Mode, carry_out, nothing_to_do, operation_options
+from rmqcluster.cli.operation_commands import Mode, carry_out, nothing_to_do, operation_options
 from rmqcluster.cli.session import Session, echo_json
+from rmqcluster.cli.status_sources import read_status
 from rmqcluster.control.request import OperationRequest
 from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.queue_findings import is_leftover
+from rmqcluster.core.queue_notes import is_leftover
 from rmqcluster.errors import ExitCode
 
 

@@ -1,4 +1,4 @@
-"""`python3 -m rmqcluster.swarm.contents` inside the stack: its queues and permissions, for the administrator."""
+"""`python3 -m rmqcluster.swarm.broker_listing` inside the stack: its queues and permissions, for the administrator."""
 
 import sys
 from typing import Any

@@ -10,11 +10,11 @@ from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import EngineUnavailable
 from rmqcluster.swarm.inside import Inside
 from rmqcluster.swarm.replacements import replaced
-from rmqcluster.swarm.waiting import Say, await_running
+from rmqcluster.swarm.service_progress import Say, await_running
 
 RUN_SECONDS = 180.0
-WHOLE_SECONDS = 600.0
-LOOK_SECONDS = 1.0
+REPLICATION_SECONDS = 600.0
+POLL_SECONDS = 1.0
 Status = Mapping[str, Any]
 
 
@@ -36,12 +36,12 @@ def roll(
         status, idle = inside.status(), _idle(engine, stack, left)
         name = in_order(left, status, idle)[0]
         if name not in idle and is_member(status, name):
-            await_whole(inside, say, f"before {name} is restarted")
+            await_replication(inside, say, f"before {name} is restarted")
         old = replaced(engine, stack, [name], partial(renew, name))
         await_running(engine, stack, [name], RUN_SECONDS, say, old)
         left.discard(name)
         say(f"{name}: restarted ({len(names) - len(left)} of {len(names)})")
-    await_whole(inside, say, "for the last one")
+    await_replication(inside, say, "for the last one")
 
 
 def _idle(engine: Engine, stack: str, names: Collection[str]) -> set[str]:
@@ -66,10 +66,10 @@ def is_member(status: Status | None, name: str) -> bool:
     return any(row["mutual"] is not False and row["running"] is not False for row in rows)
 
 
-def await_whole(inside: Inside, say: Say, when: str, seconds: float = WHOLE_SECONDS) -> None:
+def await_replication(inside: Inside, say: Say, when: str, seconds: float = REPLICATION_SECONDS) -> None:
     """Wait until every member is confirmed and registered, the cluster is healthy, and all replicas have caught up."""
     tell = changes(lambda words: say(f"  {when}: {words}"))
-    words = Retry(seconds, LOOK_SECONDS).until_gone(lambda: tell(_lacking(inside)))
+    words = Retry(seconds, POLL_SECONDS).until_gone(lambda: tell(_lacking(inside)))
     if words:
         raise NotReplicated(
             f"not within {seconds:g} s, {when}: {words}. Nothing further was restarted. See: make status; then make up"
