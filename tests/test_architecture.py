@@ -28,6 +28,10 @@ CLIENT_ROOMS = {
     "tenacity": {"retry"},
     "prometheus_client": {"api"},
     "rich": {"cli"},
+    "psycopg": {"tasks"},
+    "sqlalchemy": {"tasks"},
+    "alembic": {"tasks"},
+    "cronsim": {"tasks"},
 }
 PURE_MODULES_ALLOWED = {
     "collections",
