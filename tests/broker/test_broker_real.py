@@ -1,6 +1,8 @@
 """Real brokers: what is promised of booting, reading, provisioning and failing, on the RabbitMQ installed here."""
 
+import os
 import shutil
+import signal
 import socket
 from contextlib import ExitStack
 from dataclasses import replace
@@ -233,7 +235,10 @@ def test_second_node_joins_while_booting() -> None:
         assert not port_is_open(two.settings.amqp_port)
         assert not two.volume.read().has_data
 
+        # A join during the target's first boot can end that boot (3.10); a founder offers itself only after it.
+        os.kill(two.process.pid, signal.SIGSTOP)
         one.start_ready()
+        os.kill(two.process.pid, signal.SIGCONT)
         two.until(BrokerPhase.READY)  # before anything is provisioned: 3.10 may refuse a join during that
         view = two.api.facts().view
 
