@@ -5,6 +5,7 @@ import os
 import pty
 import re
 import select
+import signal
 import struct
 import subprocess
 import sys
@@ -21,7 +22,9 @@ SECONDS = 20.0
 class Terminal:
     """Runs `python …`; what it wrote is in `text`. Ended with the block."""
 
-    def __init__(self, *arguments: str, columns: int = 160, **variables: str) -> None:
+    def __init__(
+        self, *arguments: str, columns: int = 160, sigint: signal.Handlers = signal.SIG_DFL, **variables: str
+    ) -> None:
         self.text = ""
         self._ours, self._theirs = pty.openpty()
         self.size(columns)
@@ -34,7 +37,7 @@ class Terminal:
             stdout=self._theirs,
             stderr=self._theirs,
             start_new_session=True,
-            preexec_fn=lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0),
+            preexec_fn=lambda: (signal.signal(signal.SIGINT, sigint), fcntl.ioctl(0, termios.TIOCSCTTY, 0)),
         )
 
     def __enter__(self) -> "Terminal":

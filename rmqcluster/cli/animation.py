@@ -88,6 +88,7 @@ def _q_ends() -> Iterator[None]:
                 return
 
     listener = threading.Thread(target=listen, name="keys", daemon=True)
+    handler = signal.signal(signal.SIGINT, signal.default_int_handler)  # a parent may have left it ignored
     try:
         tty.setcbreak(keyboard)
         now = termios.tcgetattr(keyboard)
@@ -98,3 +99,4 @@ def _q_ends() -> Iterator[None]:
     finally:
         over.set()
         termios.tcsetattr(keyboard, termios.TCSAFLUSH, before)
+        signal.signal(signal.SIGINT, handler)

@@ -92,6 +92,15 @@ def test_the_full_screen_says_that_nothing_answers() -> None:
         assert screen.is_restored
 
 
+def test_q_ends_the_full_screen_where_sigint_is_ignored() -> None:
+    """A script that starts it in the background leaves the signal ignored."""
+    with Terminal("-c", SLOW, sigint=signal.SIG_IGN) as screen:
+        screen.until("NO ANSWER")
+        screen.type("q")
+
+        assert screen.end() == 0
+
+
 def test_an_operation_shows_that_it_is_waited_for(bench: Bench) -> None:
     """The line is below all others while it lasts, and gone afterwards."""
     healthy(bench)
