@@ -22,7 +22,7 @@ from rmqcluster.broker.erlang import quoted
 from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
 
-POLL_SECONDS = 40.0  # two rounds of 10 s for nodes that hang, the tool itself, a long list on a slow machine
+DEADLINE_SECONDS = 40.0  # two rounds of 10 s for nodes that hang, the tool itself, a long list on a slow machine
 
 _ON_NODE = """
 _ = code:ensure_loaded(ra),

@@ -28,7 +28,7 @@ SHRINK_SECONDS = 100.0
 DRAIN_SECONDS = 100.0  # replicas are stopped one after the other
 MOVE_SECONDS = 60.0
 NAMES_AT_ONCE = 200  # what one command can do within its time
-_LOOK_AGAIN_SECONDS = 0.5
+_POLL_SECONDS = 0.5
 _PROGRESS_SECONDS = 20.0  # replicas that are catching up delay the next ones (4.3)
 
 _MOVE = """
@@ -163,9 +163,9 @@ class Replicas:
     ) -> None:
         self._tools, self._node, self._default = tools, node, default_target
         self._sleep, self._monotonic = sleep, monotonic
-        self._within = partial(Retry, every=_LOOK_AGAIN_SECONDS, sleep=sleep, monotonic=monotonic)
+        self._within = partial(Retry, every=_POLL_SECONDS, sleep=sleep, monotonic=monotonic)
 
-    def queues(self, deadline_seconds: float = inspection.POLL_SECONDS) -> QueueReport:
+    def queues(self, deadline_seconds: float = inspection.DEADLINE_SECONDS) -> QueueReport:
         """All queues with their replicas, leaders, and which have caught up; one process, whatever their number."""
         answer = self._tools.read_json(inspection.EXPRESSION, deadline_seconds=deadline_seconds)
         return inspection.parse(answer, self._node)
@@ -192,7 +192,7 @@ class Replicas:
                 self._take_off(report, node, delete=False)
             for growth in q.missing(report, usable, self._default):
                 self._add(growth)
-            self._sleep(_LOOK_AGAIN_SECONDS)
+            self._sleep(_POLL_SECONDS)
 
     def rebalance(self, seen: QueueReport | None = None) -> None:
         """Spread the leaders of quorum queues over the running members that are not drained.
@@ -260,7 +260,7 @@ class Replicas:
 
     def _listing(self, node: str) -> list[str]:
         """Who lists `node`: running members, including those that did not answer, and the stream coordinator."""
-        answer = self._tools.read_json(_WHO_LISTS % as_json(node), deadline_seconds=inspection.POLL_SECONDS)
+        answer = self._tools.read_json(_WHO_LISTS % as_json(node), deadline_seconds=inspection.DEADLINE_SECONDS)
         return [str(name) for name in answer] if isinstance(answer, list) else [self._node]
 
     def _take_off(self, report: QueueReport, node: str, delete: bool) -> None:

@@ -64,7 +64,7 @@ def _show(here: Inside, part: str) -> int:
     say("\n".join(_histories(here, PARTS[part])))
     click.echo("")
     if part == "rabbitmq":
-        codes = say_status(here), _print_result(here.member("python3", "-m", "rmqcluster.swarm.broker_listing"))
+        codes = say_status(here), _print_result(here.member("python3", "-m", "rmqcluster.swarm.contents"))
         return codes[0] or codes[1]
     if part == REDIS:
         return _show_redis(here)

@@ -24,7 +24,7 @@ from rmqcluster.client.topology import suppress_missing, through_any
 from rmqcluster.errors import ConfigurationError
 
 UNSENT_SECONDS = 1.0  # without a connection, until another server is tried
-POLL_SECONDS = 5.0
+INSPECT_SECONDS = 5.0
 REFUSED_SECONDS = 1.0  # until a server that refuses is asked again
 TRY_SECONDS = 5.0  # of one server, with a message that it refuses or does not answer to
 
@@ -172,7 +172,7 @@ def look_at(servers: Servers, queue: str | None = None) -> list[ServerState]:
                     found.append(channel.queue_declare(queue, passive=True).method.message_count)
 
         try:
-            through_any(servers.but([server]), count, "no answer", POLL_SECONDS)
+            through_any(servers.but([server]), count, "no answer", INSPECT_SECONDS)
         except (TimeoutError, Refused) as error:
             return ServerState(server, str(error), None)
         return ServerState(

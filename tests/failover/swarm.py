@@ -16,10 +16,10 @@ from rmqcluster.client import Server, Servers
 from rmqcluster.core.model import Policy
 from rmqcluster.errors import OperationRefused
 from rmqcluster.swarm import containers, project
-from rmqcluster.swarm.engine import Engine, told
+from rmqcluster.swarm.engine import Engine, docker_errors
 from rmqcluster.swarm.facts import Service, SwarmTask
 from rmqcluster.swarm.inside import BROKERS, REDIS, Inside, redis_cli
-from rmqcluster.swarm.rolling_update import await_whole
+from rmqcluster.swarm.rolling_update import await_replication
 
 from . import gate
 
@@ -64,7 +64,7 @@ class SwarmTarget:
             self._inside = self._ends.enter_context(Inside(self.engine, self._stack))
             if not set(BROKERS) <= self.engine.services(self._stack).keys():
                 raise OperationRefused(f"stack {self._stack} is not deployed. Type:  make up")
-            await_whole(self._inside, say, "before the test", WELL_SECONDS)
+            await_replication(self._inside, say, "before the test", WELL_SECONDS)
             self._host, self._ports = self._open_gate(further)
             unfinished.pop_all()
         variables = self.project.variables
@@ -79,7 +79,7 @@ class SwarmTarget:
         container = self._ends.enter_context(
             containers.one_shot(self.engine, self._stack, BROKERS[0], argv=argv, ports=inner)
         )
-        with told():
+        with docker_errors():
             bound = self.engine.api.inspect_container(container)["NetworkSettings"]["Ports"]
         outer = {int(name.partition("/")[0]): int(places[0]["HostPort"]) for name, places in bound.items() if places}
         me = self.engine.my_node()

@@ -12,7 +12,7 @@ from urllib.parse import unquote
 import pytest
 from engine_server import EngineServer
 
-from rmqcluster.swarm import broker_listing, purge, volumes
+from rmqcluster.swarm import contents, purge, volumes
 
 LOGIN = f"Basic {base64.b64encode(b'admin:the-password ').decode()}"  # a space at its end is part of it
 
@@ -91,7 +91,7 @@ def test_queues_and_rights_are_shown(management: Management, capsys: pytest.Capt
     rights = {"user": "worker1", "configure": "", "write": "^x$", "read": ".*"}
     management.queues = [queue("a", **counts, **quorum, **rights), queue("b", "classic", arguments={}, **rights)]
 
-    assert broker_listing.main() == 0
+    assert contents.main() == 0
     assert [line.split() for line in capsys.readouterr().out.splitlines()] == [
         [],
         ["QUEUE", "READY", "UNACKED", "LIMIT", "CONSUMERS", "REPLICAS"],

@@ -1,4 +1,7 @@
-"""`python3 -m rmqcluster.swarm.broker_listing` inside the stack: its queues and permissions, for the administrator."""
+"""`python3 -m rmqcluster.swarm.contents` inside the stack: its queues and permissions, for the administrator.
+
+The command line runs it by this name in containers of other versions, too.
+"""
 
 import sys
 from typing import Any
