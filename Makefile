@@ -12,7 +12,7 @@ SEEDS ?= 1000
 .DEFAULT_GOAL := help
 .PHONY: help setup client all up down render restart clean build env status health rabbitmq redis postgres rabbitmq-cli redis-cli \
 	postgres-cli logs logs-follow tasks workers submit debug monitor rabbitmq-ui rabbitmq-purge redis-flush redis-clear-cluster \
-	postgres-create-db postgres-drop-db demo demo-status demo-kill demo-start demo-down test test-failover test-swarm \
+	postgres-create-db postgres-drop-db demo demo-status demo-kill demo-start demo-down test test-slow test-failover test-swarm \
 	test-matrix test-page lint bench sim chaos mutants docs
 
 help: ## show this list
@@ -135,13 +135,17 @@ demo-down: setup ## stop the demo and remove its data
 
 ##@ tests and tools
 
-test: setup ## run all tests, those with real brokers beside the fast ones (TESTS=tests/core for some)
+test: setup ## run the tests, those with real brokers beside the fast ones (TESTS=tests/core for some)
+	@$(PYTHON) -m compileall -q rmqcluster # once, not in each of the hundreds of commands that the tests start
 	@$(PYTHON) $(if $(TESTS),-m pytest $(TESTS),scripts/test.py)
+
+test-slow: setup ## what make test leaves out: more schedules, and variants that take long and rarely break
+	@$(PYTHON) -m pytest -m slow
 
 test-failover: setup ## kill the master under load; exit 1 on a lost message or a missed deadline (TARGET=demo|swarm)
 	@$(PYTHON) -m tests.failover --target '$(or $(TARGET),demo)'
 
-test-matrix: setup ## the failure matrix, row by row, on real brokers; network partitions need root (ROW=d3)
+test-matrix: setup $(if $(ROW),,test-slow) ## test-slow, then the failure matrix on real brokers; network partitions need root (ROW=d3)
 	@scripts/setup.sh matrix
 	@$(PYTHON) -m pytest tests/matrix $(if $(ROW),-k '_$(ROW)_')
 

@@ -1,11 +1,13 @@
 """Help that tests of every room share."""
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
 from typing import TypeVar
+
+import pytest
 
 from rmqcluster.demo import node, proc
 from rmqcluster.demo.state import DemoState
@@ -26,6 +28,12 @@ def wait_until(condition: Callable[[], T], seconds: float, what: str) -> T:
             raise AssertionError(f"not within {seconds:g} s: {what}")
         time.sleep(POLL_SECONDS)
     return answer
+
+
+def slow_after_first(cases: Iterable[object]) -> list[object]:
+    """Parameters of which `make test` runs the first, and `make test-slow` the others."""
+    first, *others = cases
+    return [first, *(pytest.param(case, marks=pytest.mark.slow) for case in others)]
 
 
 def arguments_of(process: ProcessId) -> list[str]:

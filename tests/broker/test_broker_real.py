@@ -235,7 +235,7 @@ def test_second_node_joins_while_booting() -> None:
         assert not port_is_open(two.settings.amqp_port)
         assert not two.volume.read().has_data
 
-        # A join during the target's first boot can end that boot (3.10); a founder offers itself only after it.
+        # A join during the target's first boot can end that boot on 3.10, where `join_target` waits for its end.
         os.kill(two.process.pid, signal.SIGSTOP)
         one.start_ready()
         os.kill(two.process.pid, signal.SIGCONT)

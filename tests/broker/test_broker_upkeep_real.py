@@ -180,6 +180,7 @@ def test_leaders_leave_before_a_stop_and_return_from_maintenance() -> None:
         )
 
 
+@pytest.mark.slow
 def test_a_stopped_application_is_told_from_one_that_waits_for_its_peers() -> None:
     """Without a majority it stops and comes back by itself; stopped by a command, or a failed start, it does not."""
     with three() as (one, two, other):
@@ -201,6 +202,7 @@ def test_a_stopped_application_is_told_from_one_that_waits_for_its_peers() -> No
         )
 
 
+@pytest.mark.slow
 def test_the_last_member_goes_on_alone() -> None:
     """The disks of two of three are gone: the third serves every confirmed message alone, and still after a restart."""
     with three() as (one, two, other):

@@ -202,6 +202,7 @@ def test_work_that_ends_after_its_connection_is_not_done_twice(formed: Cluster) 
         await_ready(channel, QUEUE, 0)
 
 
+@pytest.mark.slow
 def test_a_drill_counts_through_a_kill(formed: Cluster) -> None:
     """`rmqcluster drill`: an operator kills a member meanwhile; nothing is lost, and no queue stays behind."""
     command = [sys.executable, "-m", "rmqcluster", "drill", "--seconds", "15", "--json"]

@@ -181,6 +181,7 @@ def test_each_order_is_worked_on_by_one_of_the_runners(formed: Cluster, tmp_path
         channel.exchange_delete("app1.orders.slices")
 
 
+@pytest.mark.slow
 def test_celery_survives_the_loss_of_a_member(formed: Cluster, tmp_path: Path) -> None:
     """Each task that was sent is executed, with the arguments that the example names."""
     code = example("# An application, with Celery")

@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 import pytest
 from cluster import Cluster
-from support import PATIENCE_SECONDS, wait_until
+from support import PATIENCE_SECONDS, slow_after_first, wait_until
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", slow_after_first(range(4)))
 def test_a1_cold_start_race(cluster: Cluster, seed: int) -> None:
     """Three blank nodes and Redis start in a random order with random delays: exactly one cluster."""
     chooser = random.Random(seed)
@@ -40,6 +40,7 @@ def test_a_cluster_of_one(make_cluster: Callable[..., Cluster]) -> None:
     cluster.assert_one()
 
 
+@pytest.mark.slow
 def test_joining_by_rabbitmqctl(make_cluster: Callable[..., Cluster]) -> None:
     """RMQCLUSTER_JOIN=rabbitmqctl forms the same cluster by stop_app, join_cluster, start_app."""
     cluster = make_cluster(3, {"RMQCLUSTER_JOIN": "rabbitmqctl"})
@@ -60,6 +61,7 @@ def test_a11_the_founder_dies_while_founding(cluster: Cluster) -> None:
     cluster.assert_one()
 
 
+@pytest.mark.slow
 def test_a11_the_founder_hangs_while_founding_and_wakes_later(cluster: Cluster) -> None:
     """A founder that is paused beyond its claim founds nothing on waking: one cluster in the end."""
     cluster.redis_start()

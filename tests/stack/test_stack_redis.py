@@ -10,6 +10,8 @@ from typing import Any
 
 import pytest
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 from support import wait_until
 
 from rmqcluster.config.settings import RedisSettings, Secret, Settings
@@ -19,6 +21,7 @@ from rmqcluster.store.redis_store import RedisStore
 
 TOP = Path(__file__).parents[2]
 PASSWORDS = {"REDIS_PASS": 'mem"bers \\ pass', "REDIS_ADMIN_PASS": "canary-admin"}
+NO_RETRY = Retry(NoBackoff(), 0)  # by default a refused login is repeated for seconds
 Connect = Callable[..., Any]
 pytestmark = pytest.mark.redis
 
@@ -45,7 +48,9 @@ def start(tmp_path: Path) -> Iterator[Callable[[], Connect]]:
             ends.callback(process.terminate)
 
             def connect(user: str | None = None, password: str | None = None) -> Any:
-                client = redis.Redis("127.0.0.1", port, username=user, password=password, decode_responses=True)
+                client = redis.Redis(
+                    "127.0.0.1", port, username=user, password=password, decode_responses=True, retry=NO_RETRY
+                )
                 return ends.enter_context(client)
 
             wait_until(lambda: answers(connect()), 20, "Redis answers")

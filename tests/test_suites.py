@@ -1,0 +1,82 @@
+"""How the tests are run: `scripts/test.py`, and the suites that it leaves out."""
+
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import pytest
+from support import wait_until
+
+ROOT = Path(__file__).parent.parent
+PARTS = ("fast", "sim", "integration")
+SECONDS = 60.0
+ENDLESS_TEST = """
+import pathlib, time
+
+def test_until_told_to_fail():
+    here = pathlib.Path(__file__).parent
+    try:
+        (here / "started").touch()
+        while True:
+            assert not (here / "fail").exists()
+            time.sleep(0.02)
+    finally:
+        time.sleep(0.3)  # a clean-up that takes its time
+        (here / "cleaned").touch()
+"""
+
+
+@contextmanager
+def running(project: Path) -> Iterator["subprocess.Popen[bytes]"]:
+    """The runner, with one test under way in each part."""
+    for part in PARTS:
+        (project / "tests" / part).mkdir(parents=True)
+        (project / "tests" / part / "test_it.py").write_text(ENDLESS_TEST)
+    with subprocess.Popen(
+        [sys.executable, ROOT / "scripts/test.py"],
+        cwd=project,
+        env={"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+        start_new_session=True,
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
+    ) as runner:
+        try:
+            wait_until(lambda: all_have(project, "started"), SECONDS, "all parts run")
+            yield runner
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(runner.pid, signal.SIGKILL)
+
+
+def all_have(project: Path, name: str) -> bool:
+    return all((project / "tests" / part / name).exists() for part in PARTS)
+
+
+@pytest.mark.parametrize("part", PARTS)
+def test_a_failure_of_any_part_ends_the_run(tmp_path: Path, part: str) -> None:
+    """The exit code is 1, and the other parts have cleaned up."""
+    with running(tmp_path) as runner:
+        (tmp_path / "tests" / part / "fail").touch()
+
+        assert runner.wait(SECONDS) == 1
+        assert all_have(tmp_path, "cleaned")
+
+
+def test_ctrl_c_lets_every_part_clean_up(tmp_path: Path) -> None:
+    """No second signal cuts the clean-up short and leaves brokers running."""
+    with running(tmp_path) as runner:
+        os.killpg(runner.pid, signal.SIGINT)
+
+        assert runner.wait(SECONDS) == 128 + signal.SIGINT
+        assert all_have(tmp_path, "cleaned")
+
+
+@pytest.mark.parametrize(
+    "command", ["pytest --collect-only tests/matrix", "pytest --collect-only tests/swarm", "tests.chaos --help"]
+)
+def test_the_long_suites_can_be_imported(command: str) -> None:
+    """A rename that breaks one of them shows in `make test`."""
+    subprocess.run([sys.executable, "-m", *command.split()], cwd=ROOT, timeout=SECONDS, check=True)
