@@ -9,20 +9,26 @@ import subprocess
 import sys
 import tempfile
 from contextlib import ExitStack
+from pathlib import Path
 from typing import IO
 
 PYTEST = [sys.executable, "-m", "pytest", "-m", "not slow"]
-IN_BACKGROUND = ("tests/sim", "tests/integration")  # their output is shown when they have ended
+SIMULATION, CLUSTERS = "tests/sim", "tests/integration"  # their output is shown when they have ended
+# These share no cluster with others, and run in front so that both parts with brokers take about as long.
+IN_FRONT = (f"{CLUSTERS}/test_federation.py", f"{CLUSTERS}/test_cluster_ledger.py")
+# The port of a killed member looks free, so parts that run at once must not draw from the same range.
+FRONT_PORTS, BACKGROUND_PORTS = "20000-25999", "26000-32000"
 CLEAN_UP_SECONDS = 120.0
 
 
 def main() -> int:
     with ExitStack() as stack:
-        parts = [_start(stack, [f"--ignore={path}" for path in IN_BACKGROUND], None)]
-        for path in IN_BACKGROUND:
+        elsewhere = {str(path) for path in Path(CLUSTERS).glob("test_*.py")} - set(IN_FRONT)
+        parts = [_start(stack, _without(SIMULATION, *elsewhere), FRONT_PORTS, None)]
+        for path in (SIMULATION, CLUSTERS):
             output = stack.enter_context(tempfile.TemporaryFile())
             stack.callback(_show, output)
-            parts.append(_start(stack, [path], output))
+            parts.append(_start(stack, [path, *_without(*IN_FRONT)], BACKGROUND_PORTS, output))
         try:
             return _first_failure(parts)
         except KeyboardInterrupt:  # the terminal has interrupted them too; a second signal would end their clean-up
@@ -42,9 +48,14 @@ def _first_failure(parts: "list[subprocess.Popen[bytes]]") -> int:
     return 0
 
 
-def _start(stack: ExitStack, arguments: list[str], output: IO[bytes] | None) -> "subprocess.Popen[bytes]":
+def _without(*paths: str) -> list[str]:
+    return [f"--ignore={path}" for path in paths]
+
+
+def _start(stack: ExitStack, arguments: list[str], ports: str, output: IO[bytes] | None) -> "subprocess.Popen[bytes]":
     part = subprocess.Popen(
         [*PYTEST, *arguments],
+        env={**os.environ, "TEST_PORTS": ports},
         stdout=output,
         stderr=subprocess.STDOUT,
         preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # a shell's `&` leaves it ignored

@@ -1,6 +1,16 @@
 """Makes `support` and `fakes` importable for the tests of every room, and puts the slow tests last."""
 
+import os
+
 import pytest
+
+from rmqcluster.demo import tcp_ports
+
+
+def pytest_configure() -> None:
+    """`TEST_PORTS=first-last` keeps the clusters of this run apart from those of a run beside it."""
+    if ports := os.environ.get("TEST_PORTS"):
+        tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT = map(int, ports.split("-"))
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
