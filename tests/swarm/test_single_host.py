@@ -16,6 +16,7 @@ from support import wait_until
 from swarms import Swarm
 
 from rmqcluster.client import Consumer, Publisher
+from rmqcluster.client.ledger import Ledger
 
 STOP_SECONDS = 9.0  # rmqcluster leaves in 8, and docker stop kills after 10
 COMES_BACK_SECONDS = 120.0
@@ -183,20 +184,25 @@ def test_what_a_dead_members_consumer_held_comes_soon_again(stack: Stack) -> Non
     """A message that a lost member's client holds is with another consumer in seconds, not in RabbitMQ's minute."""
     with stack.target() as target:
         first, second, _ = target.servers().listed
+        ledger = Ledger(target.servers(), queues=1, publishers=1, prefix="held")
+        ledger.declare()
+        [queue] = ledger.queues  # of its own: the stack's workers read the task queues
+        stack.await_whole()
         with Publisher(target.servers()) as publisher:
-            publisher.publish("tasks.direct", "normal", b"held").result()
-        holder = Consumer("tasks.normal", target.servers().but([first]))
+            publisher.publish("", queue, b"held").result()
+        holder = Consumer(queue, target.servers().but([first]))
         held = holder.get(HELD_SECONDS)
         target.kill(target.nodes()[0])
         try:
-            with Consumer("tasks.normal", target.servers().but([second])) as other:
+            with Consumer(queue, target.servers().but([second])) as other:
                 again = other.get(HELD_SECONDS)
                 again.ack()
         finally:
             holder.close(0)
             target.start(target.nodes()[0])
+        stack.await_whole()
+        ledger.delete()
     assert (held.body, again.body) == (b"held", b"held")
-    stack.await_whole()
 
 
 def test_a_service_of_another_stack_connects_as_documented(stack: Stack, tmp_path: Path) -> None:
