@@ -8,7 +8,8 @@ from rmqcluster.core.operations import KINDS, Operation
 
 WAITS = "waits for"  # how a blocker begins that resolves without the operator
 MISSING_MOUNT = "the empty directory may be a missing mount"
-POLL_SECONDS_MIN, POLL_SECONDS_MAX = 2.0, 30.0  # status calls no cluster healthy whose last inspection is a minute old
+# `status` calls no cluster healthy whose last inspection is a minute old.
+INSPECT_SECONDS_MIN, INSPECT_SECONDS_MAX = 2.0, 30.0
 REBALANCE_AGAIN_SECONDS = (60.0, 600.0)
 FAILED_SECONDS, FAILED_SECONDS_MAX = 10.0, 300.0  # after a command that failed, and after many
 
@@ -55,9 +56,9 @@ def is_current(o: Observation) -> bool:
     return o.queues is not None and o.queues_at >= o.members_changed_at
 
 
-def look_again_seconds(o: Observation) -> float:
+def inspect_again_seconds(o: Observation) -> float:
     """The interval between inspections while something is unfinished: short after a change, then longer."""
-    return min(POLL_SECONDS_MAX, max(POLL_SECONDS_MIN, (o.now - o.members_changed_at) / 4))
+    return min(INSPECT_SECONDS_MAX, max(INSPECT_SECONDS_MIN, (o.now - o.members_changed_at) / 4))
 
 
 def missing_replicas(o: Observation) -> int:

@@ -225,9 +225,9 @@ def candidates(o: Observation) -> list[str]:
 
 def joiner_inspection_due(o: Observation) -> bool:
     """A join is inspected even before anything was provisioned: provisioning may wait for its end."""
-    if o.busy is not None or u.failed_lately(o, u.POLL_SECONDS_MAX):
+    if o.busy is not None or u.failed_lately(o, u.INSPECT_SECONDS_MAX):
         return False
-    again = u.look_again_seconds(o) if u.is_unfinished(o) else u.POLL_SECONDS_MAX
+    again = u.inspect_again_seconds(o) if u.is_unfinished(o) else u.INSPECT_SECONDS_MAX
     return not u.is_current(o) or o.waited(o.queues_at, again)
 
 

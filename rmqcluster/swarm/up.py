@@ -64,14 +64,14 @@ def check(project: Project, engine: Engine, missing_images: Sequence[str] = ()) 
     if trouble:
         raise ConfigurationError(f"not ready: {trouble}")
     stack, nodes = project.render(), engine.nodes()
-    lacks = [*preflight.secrets(project.without_secrets()), *preflight.images(missing_images)]
-    lacks += preflight.placements(stack["services"], nodes, single_host=project.is_single_host)
-    lacks += preflight.one_host(nodes) if project.is_single_host else []
-    lacks += preflight.names(project.stack, project.network, engine.network_owners(project.network))
+    missing = [*preflight.secrets(project.without_secrets()), *preflight.images(missing_images)]
+    missing += preflight.placements(stack["services"], nodes, single_host=project.is_single_host)
+    missing += preflight.one_host(nodes) if project.is_single_host else []
+    missing += preflight.names(project.stack, project.network, engine.network_owners(project.network))
     held = {name: one.ports.values() for name, one in engine.services(project.stack).items()}
-    lacks += preflight.ports(stack["services"], nodes, held, answers)
-    if lacks:
-        raise ConfigurationError("\n".join(["not ready:", *(f"  {lack.what}. Type:  {lack.fix}" for lack in lacks)]))
+    missing += preflight.ports(stack["services"], nodes, held, answers)
+    if missing:
+        raise ConfigurationError("\n".join(["not ready:", *(f"  {one.what}. Type:  {one.fix}" for one in missing)]))
     settings.check(project, stack)
     return stack
 

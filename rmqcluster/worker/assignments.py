@@ -117,9 +117,8 @@ class Assignments:
         if isinstance(order, Grant):
             if found is None:
                 return [self._give_back(order.ticket, "it was given back already")]
-            if (
-                found.stage is AssignmentStage.CLAIMED and now - order.at <= GRANT_SECONDS
-            ):  # else the next report asks again
+            # A late grant is ignored: the next report asks again.
+            if found.stage is AssignmentStage.CLAIMED and now - order.at <= GRANT_SECONDS:
                 found.stage, found.since = AssignmentStage.GRANTED, now
             return self._start_next(now)
         if found is None or found.stage is AssignmentStage.ENDED:

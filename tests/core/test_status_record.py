@@ -69,7 +69,7 @@ def test_healthy_document() -> None:
 RUNS = frozenset(f"i-{node}" for node in ALL)
 
 
-def tables_check(whole: frozenset[str], **changes: object) -> StoreView:
+def inspected(whole: frozenset[str], **changes: object) -> StoreView:
     """The lease holder A has seen all replicas with these runs of the members."""
     known = {node: said(node, whole=whole if node == A else frozenset()) for node in ALL}
     return replace(store({**known}, lease=Lease(A, f"i-{A}", 14)), **changes)  # type: ignore[arg-type]
@@ -81,12 +81,12 @@ NOT_SEEN = "the monitor has not yet seen all replicas caught up"
 @pytest.mark.parametrize(
     ("reading", "lacking"),
     [
-        (tables_check(RUNS), ""),
-        (tables_check(RUNS | {"i-of-before"}), ""),
-        (tables_check(RUNS - {f"i-{C}"}), NOT_SEEN),
-        (tables_check(frozenset()), NOT_SEEN),
-        (tables_check(RUNS, lease=None), "the queues have not been inspected yet"),
-        (tables_check(RUNS, lease=Lease(B, f"i-{B}", 14)), NOT_SEEN),
+        (inspected(RUNS), ""),
+        (inspected(RUNS | {"i-of-before"}), ""),
+        (inspected(RUNS - {f"i-{C}"}), NOT_SEEN),
+        (inspected(frozenset()), NOT_SEEN),
+        (inspected(RUNS, lease=None), "the queues have not been inspected yet"),
+        (inspected(RUNS, lease=Lease(B, f"i-{B}", 14)), NOT_SEEN),
     ],
 )
 def test_whole_is_what_the_coordinator_saw_with_these_instances(reading: StoreView, lacking: str) -> None:

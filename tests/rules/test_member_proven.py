@@ -149,8 +149,8 @@ def test_609_looks_whether_a_stopped_application_resumes() -> None:
     """609: whatever it was booted for, a broker that was ready and is not any more is looked into, and again."""
     stopped = replace(broker(STARTING, Purpose.JOIN), was_ready=True, since=NOW - 16.0)
 
-    tables_check = fires(609, observe(DATA, broker=stopped), act.LoadTables)
-    assert tables_check.actions == (act.LoadTables({}),), "what has not waited for a minute was to be loaded"
+    decision = fires(609, observe(DATA, broker=stopped), act.LoadTables)
+    assert decision.actions == (act.LoadTables({}),), "what has not waited for a minute was to be loaded"
     fires(609, observe(DATA, broker=replace(stopped, since=NOW - 60.0), tables_asked_at=NOW - 21.0), act.LoadTables)
     waits = {
         "broker": replace(stopped, since=NOW - 90.0),

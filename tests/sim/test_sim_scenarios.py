@@ -57,6 +57,7 @@ def strike_at_call(node: str, call: int, strike: Callable[[World], None]) -> Wor
 
 def each(cases: range, run: Callable[[int], None]) -> None:
     """Run every case; tell which of them failed, and how."""
+    assert cases, "there is no case to run"
     failed = []
     for case in cases:
         try:

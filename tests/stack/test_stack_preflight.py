@@ -73,7 +73,7 @@ def test_three_fresh_hosts_get_a_label_each() -> None:
     """The commands that are told, typed as they stand, put one label on each host; equal lacks are reported once."""
     fresh = tuple(map(node, ("manager1", "manager2", "manager3")))
 
-    assert [lack.fix for lack in preflight.placements(LABELS, fresh)] == [
+    assert [prerequisite.fix for prerequisite in preflight.placements(LABELS, fresh)] == [
         "docker node update --label-add manager-master=true manager1",
         "docker node update --label-add manager-rep1=true manager2",
         "docker node update --label-add manager-rep2=true manager3",
@@ -84,7 +84,10 @@ def test_a_label_is_for_a_host_that_has_none() -> None:
     """Workers, hosts that are not ready and hosts with a label are not named; when nobody is left, a person chooses."""
     hosts = (THREE[0], node("manager2", state="down"), node("worker1", is_manager=False), node("manager3"))
 
-    assert [lack.fix.rpartition(" ")[2] for lack in preflight.placements(LABELS, hosts)] == ["manager3", "HOST"]
+    assert [prerequisite.fix.rpartition(" ")[2] for prerequisite in preflight.placements(LABELS, hosts)] == [
+        "manager3",
+        "HOST",
+    ]
 
 
 @pytest.mark.parametrize(
@@ -98,9 +101,9 @@ def test_a_host_that_is_there_and_not_ready_is_named(changes: dict[str, Any], wh
     """A host that is down, or drained, is reported with what brings it back: its label is not missing."""
     hosts = (THREE[0], node("manager2", labels={REP1: "true"}, **changes), THREE[2])
 
-    (lack,) = preflight.placements(LABELS, hosts)
-    assert lack.what == f"manager2 (node.labels.{REP1} == true) is not ready: {what}"
-    assert lack.fix == fix
+    (prerequisite,) = preflight.placements(LABELS, hosts)
+    assert prerequisite.what == f"manager2 (node.labels.{REP1} == true) is not ready: {what}"
+    assert prerequisite.fix == fix
 
 
 def test_one_ready_host_is_enough() -> None:
@@ -112,9 +115,9 @@ def test_one_ready_host_is_enough() -> None:
 
 def test_one_host_is_told_of_its_variable() -> None:
     """On a Swarm of one host without labels the fix is SINGLE_HOST=1, and nothing else is reported."""
-    (lack,) = preflight.placements(LABELS, (node("manager1"),))
+    (prerequisite,) = preflight.placements(LABELS, (node("manager1"),))
 
-    assert lack.fix == "make up SINGLE_HOST=1"
+    assert prerequisite.fix == "make up SINGLE_HOST=1"
 
 
 def test_one_host_with_the_variable_is_told_of_its_labels() -> None:
@@ -130,24 +133,26 @@ def test_one_host_is_one_manager() -> None:
     """With several the services would be on several, and not stay where their data is; workers take none of them."""
     assert preflight.one_host((node("manager1"), node("worker1", is_manager=False))) == []
 
-    (lack,) = preflight.one_host(THREE)
-    assert lack.what.endswith("this one has manager1, manager2, manager3")
+    (prerequisite,) = preflight.one_host(THREE)
+    assert prerequisite.what.endswith("this one has manager1, manager2, manager3")
 
 
 def test_one_host_that_is_drained_is_told_so() -> None:
     """One host with the labels that takes no tasks needs no variable, but to take tasks."""
     drained = node("manager1", takes_tasks=False, labels=dict.fromkeys((MASTER, REP1, REP2), "true"))
 
-    assert {lack.fix for lack in preflight.placements(LABELS, (drained,))} == {
+    assert {prerequisite.fix for prerequisite in preflight.placements(LABELS, (drained,))} == {
         "docker node update --availability active manager1"
     }
 
 
 def test_a_placement_without_a_label_is_mended_in_dotenv() -> None:
     """A host name that no host has is no label to add."""
-    (lack,) = preflight.placements(services("node.hostname == gone"), THREE)
+    (prerequisite,) = preflight.placements(services("node.hostname == gone"), THREE)
 
-    assert lack == Prerequisite("no node with node.hostname == gone", "docker node ls  (and fix the placement in .env)")
+    assert prerequisite == Prerequisite(
+        "no node with node.hostname == gone", "docker node ls  (and fix the placement in .env)"
+    )
 
 
 @pytest.mark.parametrize(
@@ -164,7 +169,9 @@ def test_a_placement_without_a_label_is_mended_in_dotenv() -> None:
 )
 def test_names_that_docker_would_refuse_are_told(stack: str, owners: list[str], fixes: list[str]) -> None:
     """The stack's, where a service or a secret could not be called so, and the network's, when another one has it."""
-    assert [lack.fix.partition("  ")[0] for lack in preflight.names(stack, "fog-network", owners)] == fixes
+    assert [
+        prerequisite.fix.partition("  ")[0] for prerequisite in preflight.names(stack, "fog-network", owners)
+    ] == fixes
 
 
 @pytest.mark.parametrize(
@@ -182,7 +189,7 @@ def test_a_port_that_is_taken_is_told(second_port: int, held: Any, taken: Any, l
     two = {name: {"deploy": one_host, "ports": [{"published": port}]} for name, port in (("a", 1), ("b", second_port))}
 
     found = preflight.ports(two, THREE, held, lambda host, port: (host, port) in taken)
-    assert [lack.what for lack in found] == lacks
+    assert [prerequisite.what for prerequisite in found] == lacks
 
 
 def test_a_port_that_is_free_somewhere_is_no_lack() -> None:
@@ -198,7 +205,7 @@ def test_secrets_and_images_are_told_with_their_mends() -> None:
     """All secrets are told at once; each image with the command that makes it."""
     assert preflight.secrets([]) == []
     assert "A_PASS, B_PASS" in preflight.secrets(["A_PASS", "B_PASS"])[0].what
-    assert [lack.fix.split("  ")[0] for lack in preflight.images(["a (IMAGE)", "b (REDIS_IMAGE)"])] == [
+    assert [prerequisite.fix.split("  ")[0] for prerequisite in preflight.images(["a (IMAGE)", "b (REDIS_IMAGE)"])] == [
         "make build"
     ] * 2
 
