@@ -1,6 +1,7 @@
 """Makes `support` and `fakes` importable for the tests of every room, and puts the slow tests last."""
 
 import os
+import signal
 
 import pytest
 
@@ -11,6 +12,11 @@ def pytest_configure() -> None:
     """`TEST_PORTS=first-last` keeps the clusters of this run apart from those of a run beside it."""
     if ports := os.environ.get("TEST_PORTS"):
         tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT = map(int, ports.split("-"))
+
+
+def pytest_sessionstart() -> None:
+    """A shell's `&` leaves SIGINT ignored, and every command that a test interrupts would inherit that."""
+    signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -41,7 +41,6 @@ def running(project: Path) -> Iterator["subprocess.Popen[bytes]"]:
         cwd=project,
         env={"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
         start_new_session=True,
-        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
     ) as runner:
         try:
             wait_until(lambda: all_have(project, "started"), SECONDS, "all parts run")
