@@ -15,9 +15,10 @@ from cluster import Cluster
 from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client import Bus, BusSettings, KeyStopped, Receipt, Slices
+from rmqcluster.client.slices import owners, slice_of
 from rmqcluster.errors import ConfigurationError
 
-KEYS = [f"customer-{number}" for number in range(20)]
+KEYS = [f"customer-{number}" for number in range(40)]  # enough for some in every slice
 WAVE = 200
 RUNNER = """
 import sys
@@ -69,10 +70,17 @@ class Runners:
         lines = [line.split() for name in names for line in (self._place / name).read_text().splitlines(keepends=True)]
         return sorted((float(line[0]), line[1], int(line[2])) for line in lines if len(line) == 3)
 
+    def processed(self, *names: str) -> set[int]:
+        """The numbers that came to any of these."""
+        return {number for _, _, number in self.seen(*names)}
+
 
 def test_every_key_keeps_its_order_through_the_loss_of_runners(formed: Cluster, slices: Slices, tmp_path: Path) -> None:
     """One is killed, one hangs until others have taken over and goes on, a member is killed: nothing is lost."""
     runners, sent = Runners(formed, slices, tmp_path), list[Future[Receipt]]()
+    shares = owners(slices.queues, ("a", "b", "c"))
+    owner_of = {key: shares[slices.queues[slice_of(key, slices.count)]] for key in KEYS}
+    assert set(owner_of.values()) == {"a", "b", "c"}, "the loss of a runner without keys would prove nothing"
 
     def publish(count: int) -> set[int]:
         numbers = range(len(sent), len(sent) + count)
@@ -80,23 +88,25 @@ def test_every_key_keeps_its_order_through_the_loss_of_runners(formed: Cluster, 
         return set(numbers)
 
     def each_has_its_share() -> bool:
-        publish(len(KEYS))  # the first runner may have processed all before the last one is there
-        return all(runners.seen(name) for name in "abc")
+        wave = publish(len(KEYS))  # a slice moves only after a message
+        wait_until(lambda: wave <= runners.processed(*"abc"), PATIENCE_SECONDS, "each key is processed")
+        return all(owner_of[key] == name for name in "abc" for _, key, number in runners.seen(name) if number in wave)
 
     with ExitStack() as ends:
         killed, hung, _ = (runners.start(name, ends) for name in ("a", "b", "c"))
         wait_until(each_has_its_share, PATIENCE_SECONDS, "each has its share")
+        publish(WAVE)  # under way when the runners are lost
         killed.kill()
         os.kill(hung.pid, signal.SIGSTOP)
         wave = publish(WAVE)
-        wait_until(lambda: wave <= {one[2] for one in runners.seen("c")}, PATIENCE_SECONDS, "one does it all")
+        wait_until(lambda: wave <= runners.processed("c"), PATIENCE_SECONDS, "one does it all")
         os.kill(hung.pid, signal.SIGCONT)
         formed.kill(2)
         publish(WAVE)
         assert not wait(sent, PATIENCE_SECONDS).not_done
 
         everything = set(range(len(sent)))
-        wait_until(lambda: {one[2] for one in runners.seen(*"abc")} == everything, PATIENCE_SECONDS, "all is processed")
+        wait_until(lambda: runners.processed(*"abc") == everything, PATIENCE_SECONDS, "all is processed")
     assert [future.exception() for future in sent if future.exception()] == []
     first = {(key, number): None for _, key, number in runners.seen(*"abc")}  # without repeats
     assert [number for key in KEYS for one, number in first if one == key] == [
