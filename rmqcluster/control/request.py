@@ -1,6 +1,7 @@
 """The one way to request an operation: its record in Redis, written only if no other operation is under way."""
 
 import uuid
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Protocol
@@ -15,6 +16,7 @@ from rmqcluster.status.format import shown
 
 ID_DIGITS = 12  # as the store draws them
 SENTENCE_CHARACTERS = 1000
+EVENTS_SEARCHED = 200  # far more than are written while one reply is awaited
 JUST_NOW = "busy: an operation has just ended, or Redis has lost what it knew and all register. Try again"
 
 
@@ -26,6 +28,8 @@ class OperatorStore(Protocol):
     def apply(self, action: StoreAction) -> bool: ...
 
     def record_event(self, event: Event) -> None: ...
+
+    def recent_events(self, count: int) -> Sequence[Event]: ...
 
     def pause(self, why: str, seconds: float | None) -> None: ...
 
@@ -97,11 +101,12 @@ def submit(store: OperatorStore, wanted: OperationRequest, by: str, seconds: flo
 
 
 def _write(store: OperatorStore, start: StartOperation, wanted: OperationRequest) -> bool:
-    """Is the record mine? If a reply was lost, a record with my id shows that it was written."""
+    """Was the record written? After a lost reply the history tells: the record of a quick operation is gone by then."""
     with suppress(StoreUnavailable):
         return store.apply(start)
     try:
-        return store.apply(start)
+        has_arrived = any(event.operation == start.id for event in store.recent_events(EVENTS_SEARCHED))
+        return has_arrived or store.apply(start)
     except StoreUnavailable as error:
         words = (
             f"{error}. {wanted.words} may have been requested all the same: see rmqcluster status before you try again"

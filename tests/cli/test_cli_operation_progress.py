@@ -287,6 +287,25 @@ def test_a_lost_reply_is_no_lost_request(bench: Bench, run: Run, monkeypatch: py
     assert (lost, len(played.seen)) == ([True], 1)
 
 
+@pytest.mark.parametrize("arrives", [True, False], ids=["the reply is lost", "the request is lost"])
+def test_an_operation_is_requested_once(bench: Bench, run: Run, monkeypatch: pytest.MonkeyPatch, arrives: bool) -> None:
+    """Also if it has ended, and its record is gone, before the command gives up waiting for Redis' reply."""
+    healthy(bench)
+    apply, witness = RedisStore.apply, bench.store(B)
+
+    def time_out(store: RedisStore, action: StartOperation) -> bool:
+        monkeypatch.setattr(RedisStore, "apply", apply)
+        if arrives:
+            assert apply(store, action)
+            wait_until(lambda: witness.read_operation() is None, 10, "the operation ends")
+        raise StoreUnavailable("no reply")
+
+    monkeypatch.setattr(RedisStore, "apply", time_out)
+    with Executor(bench.store(A), "done"):
+        assert run("rebalance", "--yes")[0] == 0
+    assert [event.kind for event in witness.recent_events(100)].count("operation") == 1
+
+
 def test_silence_right_after_the_request_is_borne_too(
     bench: Bench, run: Run, quick: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
