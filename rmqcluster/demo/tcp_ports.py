@@ -2,30 +2,29 @@
 
 import random
 import socket
+from itertools import islice
 
 FIRST_PORT = 20000
 LAST_PORT = 32000  # below the range from which the kernel takes ports for outgoing connections
-TRIES = 2000
+
+_given: set[int] = set()  # the port of a server that still boots, or was killed, looks free
 
 
 def free_ports(count: int) -> list[int]:
-    """`count` different ports that are free now on all addresses. Raises OSError if there are too few."""
-    found: list[int] = []
-    held: list[socket.socket] = []
-    chooser = random.SystemRandom()
-    try:
-        for _ in range(TRIES):
-            if len(found) == count:
-                return found
-            listener = socket.socket()
-            held.append(listener)  # kept until the end, so that no port is returned twice
-            port = chooser.randint(FIRST_PORT, LAST_PORT)
-            try:
-                listener.bind(("", port))
-            except OSError:
-                continue  # taken
-            found.append(port)
-    finally:
-        for listener in held:
-            listener.close()
-    raise OSError(f"found {len(found)} of {count} free ports between {FIRST_PORT} and {LAST_PORT}")
+    """`count` ports that are free on all addresses, and new to this process. Raises OSError if there are too few."""
+    unused = [port for port in range(FIRST_PORT, LAST_PORT + 1) if port not in _given]
+    random.Random().shuffle(unused)
+    found = list(islice(filter(_is_free, unused), count))
+    if len(found) < count:
+        raise OSError(f"found {len(found)} of {count} free ports between {FIRST_PORT} and {LAST_PORT}")
+    _given.update(found)
+    return found
+
+
+def _is_free(port: int) -> bool:
+    with socket.socket() as listener:
+        try:
+            listener.bind(("", port))
+        except OSError:
+            return False
+    return True

@@ -68,6 +68,11 @@ def test_no_port_is_given_twice_and_taken_ones_are_not_given() -> None:
             listener.bind(("127.0.0.1", port))
 
 
+def test_a_port_is_not_given_again_while_its_server_boots() -> None:
+    """Nobody listens on it yet. Two independent draws of this size would have some in common."""
+    assert set(free_ports(400)).isdisjoint(free_ports(400))
+
+
 def test_the_record_survives_writing_and_reading(demo: state.DemoState, place: Path) -> None:
     """What runs is read back as it was written, process identities included."""
     me = identify(os.getpid())
