@@ -4,14 +4,14 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from threading import Event
 
 import pika
 import pytest
 from cluster import Cluster
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client import Bus, BusSettings, Cache, Message, Peer, Refused
 from rmqcluster.client.letters import sealed
@@ -47,6 +47,29 @@ def all_know_each_other(instances: list[Bus]) -> bool:
     return all({peer.instance for peer in one.peers()} == everybody for one in instances)
 
 
+def port_of(instance: Bus) -> int | None:
+    """Of the member through which it hears the others."""
+    server = instance._post._connection.server
+    return server.port if server and instance.is_connected else None
+
+
+@contextmanager
+def recovering(instances: list[Bus], lost_port: int) -> Iterator[None]:
+    """After the fault in this block, all meet on other members, and a change reaches every copy."""
+    store = Store()
+    caches = [Cache(one, "value", lambda: store.value) for one in instances]
+
+    def have_met_again() -> bool:
+        return all(port_of(one) not in (None, lost_port) for one in instances) and all_know_each_other(instances)
+
+    yield
+    wait_until(have_met_again, KNOWN_SECONDS, "all have left that member, and know each other")
+    assert {one.get() for one in caches} == {0}
+    store.value = 1
+    caches[0].changed()
+    wait_until(lambda: {one.get() for one in caches} == {1}, 5, "every copy is right")
+
+
 def test_what_one_says_reaches_all_or_the_one_it_is_for(instances: list[Bus]) -> None:
     """Published, sent and asked; whoever has no answer says why."""
     first, second, *others = instances
@@ -78,21 +101,23 @@ def test_what_a_short_program_changes_is_heard(formed: Cluster, instances: list[
     wait_until(lambda: all(cache.get() == 2 for cache in caches), 5, "everybody has read the new value")
 
 
-def test_all_know_each_other_again_after_every_fault(formed: Cluster, instances: list[Bus]) -> None:
-    """Each member is killed, or hangs, and returns: peers and copies are right again within 15 s."""
-    store = Store()
-    caches = [Cache(one, "value", lambda: store.value) for one in instances]
-    for turn, number in enumerate(formed.numbers):
-        if turn == 1:
-            formed.pause(number)
-        else:
+def test_all_know_each_other_again_after_each_kill(formed: Cluster, instances: list[Bus]) -> None:
+    """Each member is killed, and returns: peers and copies are right again within 15 s."""
+    for number in formed.numbers:
+        with recovering(instances, formed.demo.node(number).amqp_port):
             formed.kill(number)
-        wait_until(lambda: all(one.is_connected for one in instances), KNOWN_SECONDS, "all are connected")
-        wait_until(lambda: all_know_each_other(instances), KNOWN_SECONDS, "all know each other")
-        store.value += 1
-        caches[turn].changed()
-        wait_until(lambda: {one.get() for one in caches} == {store.value}, 5, "every copy is right")
         formed.heal()
+
+
+@pytest.mark.slow
+def test_all_know_each_other_again_once_a_hung_member_is_given_up(formed: Cluster, instances: list[Bus]) -> None:
+    """Until then Mnesia lets nobody declare a queue, which an instance needs on its new connection."""
+    hung, other, _ = sorted(formed.demo.nodes, key=lambda node: node.amqp_port != port_of(instances[0]))
+    with recovering(instances, hung.amqp_port):
+        formed.pause(hung.number)
+        wait_until(lambda: len(formed.seen_by(other.number)) == 2, PATIENCE_SECONDS, "its peers give it up")
+    formed.kill(hung.number)  # resumed, it would be restarted in the middle of the next test
+    formed.heal()
 
 
 def test_a_flood_does_not_silence_the_others(instances: list[Bus]) -> None:
