@@ -119,7 +119,8 @@ def _takeover(cluster: Cluster, say: Say) -> float:
         runners[0].kill()
         until(lambda: victims <= _since(began, worked[1:]).keys(), "slices that are worked on again")
         publishing.join()
-    took = max(_since(began, worked[1:])[name] for name in victims) - began if victims else 0.0
+    assert victims, "the killed runner had no slice, so there is no takeover to measure"
+    took = max(_since(began, worked[1:])[name] for name in victims) - began
     say(f"{len(victims)} slices were worked on again after {took:.2f} s")
     return took
 

@@ -29,11 +29,13 @@ from rmqcluster.core.model import Policy
 from rmqcluster.demo import acts, layout, node, proc, services, state, watch
 from rmqcluster.demo.state import DemoState
 from rmqcluster.errors import ExitCode
+from rmqcluster.process.procfs import read_file
 
 HOST = "127.0.0.1"
 COMMAND_SECONDS = 90.0
 FAST = {"RMQCLUSTER_SETTLE_SECONDS": "2"}
 TTL_SECONDS = Policy().ttl_seconds
+PERSISTENT = pika.BasicProperties(delivery_mode=2)
 PROJECT = Path(__file__).parents[2]
 CLOSED = Path(__file__).parent / "closed"  # its `sitecustomize` watches what supervisors import late
 
@@ -460,7 +462,7 @@ class Cluster:
         for number in self.numbers:
             for process in node.processes(self.demo, number):
                 texts += arguments_of(process)
-                texts.append(Path(f"/proc/{process.pid}/environ").read_bytes().decode("utf-8", "replace"))
+                texts.append(read_file(process.pid, "environ").decode("utf-8", "replace"))
         return "\n".join(texts)
 
     def describe(self) -> str:
@@ -478,6 +480,24 @@ def never(condition: Callable[[], bool], seconds: float, what: str) -> None:
     while time.monotonic() < deadline:
         assert not condition(), what
         time.sleep(0.05)
+
+
+def publish_confirmed(cluster: Cluster, number: int, bodies: list[bytes]) -> None:
+    """Publish until each body is confirmed. A refusal is no promise: RabbitMQ 3.10 goes on refusing on a channel
+    that was opened while the queue had no leader, so every try has a connection of its own."""
+    left = list(bodies)
+
+    def all_confirmed() -> bool:
+        try:
+            with cluster.channel(number) as channel:
+                while left:
+                    channel.basic_publish("tasks.direct", "normal", left[0], PERSISTENT, mandatory=True)
+                    left.pop(0)
+        except pika.exceptions.NackError:
+            return False
+        return True
+
+    wait_until(all_confirmed, PATIENCE_SECONDS, f"{left!r} are confirmed")
 
 
 def get_message(channel: BlockingChannel, queue: str) -> tuple[Any, Any, bytes] | None:

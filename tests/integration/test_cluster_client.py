@@ -190,9 +190,9 @@ def test_work_that_ends_after_its_connection_is_not_done_twice(formed: Cluster) 
     with Publisher(formed.servers()) as publisher, Consumer(QUEUE, formed.servers()) as consumer:
         publisher.publish("", QUEUE, b"1").result(PATIENCE_SECONDS)
         first = consumer.get(PATIENCE_SECONDS)
-        formed.ctl(1, "close_all_connections", "a test")
+        formed.ctl(1, "close_all_connections", "--vhost", "/fog", "a test")
+        wait_until(lambda: not consumer._arrived.empty(), PATIENCE_SECONDS, "the message comes again")
         second = publisher.publish("", QUEUE, b"2").result(PATIENCE_SECONDS)
-        wait_until(lambda: consumer.server, PATIENCE_SECONDS, "it is connected again")
         first.ack()
 
         found = consumer.get(PATIENCE_SECONDS)

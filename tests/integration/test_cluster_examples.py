@@ -136,6 +136,11 @@ def test_flags_that_one_instance_changes_hold_in_all(formed: Cluster, tmp_path: 
         assert instance.stdin
         print(line, file=instance.stdin, flush=True)
 
+    def all_show(flags: str) -> bool:
+        for instance in instances:
+            say(instance, "")
+        return all(flags in log.read_text().splitlines() for log in logs)
+
     with ExitStack() as ends:
         logs = [tmp_path / name for name in "abc"]
         instances = [
@@ -145,11 +150,9 @@ def test_flags_that_one_instance_changes_hold_in_all(formed: Cluster, tmp_path: 
             for log in logs
         ]
         wait_until(lambda: all(log.read_text().count("is there") == 2 for log in logs), 15, "all know each other")
+        wait_until(lambda: all_show("old"), 5, "all have a copy")
         say(instances[0], "new")
-        wait_until(lambda: "new" in logs[0].read_text(), 5, "they are changed")
-        for instance in instances[1:]:
-            say(instance, "")
-        wait_until(lambda: all(log.read_text().endswith("new\n") for log in logs), 5, "all have the new ones")
+        wait_until(lambda: all_show("new"), 5, "all have the new ones")
 
 
 def test_instances_share_a_rate(formed: Cluster, tmp_path: Path) -> None:

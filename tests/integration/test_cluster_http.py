@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from cluster import Cluster
-from support import PATIENCE_SECONDS
+from support import PATIENCE_SECONDS, wait_until
 
 ENDS = ("done", "failed", "refused")
 SEEN_SECONDS = 2.0  # from the death of a broker to the status that says so, at every member
@@ -54,11 +54,21 @@ def post(cluster: Cluster, number: int, path: str) -> tuple[int, str]:
         connection.close()
 
 
+def post_in_turn(cluster: Cluster, number: int, path: str) -> tuple[int, str]:
+    """The first answer other than "busy": the monitor may be spreading queue leaders."""
+
+    def answered() -> tuple[int, str] | None:
+        status, body = post(cluster, number, path)
+        return None if status == http.client.CONFLICT and "busy" in body else (status, body)
+
+    return wait_until(answered, PATIENCE_SECONDS, f"{path} gets its turn")
+
+
 def test_maintenance_is_requested_at_any_member(formed: Cluster) -> None:
     """One member is asked, another carries it out, and who listens to a third hears how it ends."""
     with listening(formed, 3) as following:
         for verb in ("drain", "revive"):
-            status, body = post(formed, 1, f"/{verb}?node={formed.name(2)}")
+            status, body = post_in_turn(formed, 1, f"/{verb}?node={formed.name(2)}")
             assert status == 202, body
             wanted = json.loads(body)["operation"]
             ends = iter(lambda: following("history"), None)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pika
 import pytest
-from cluster import TTL_SECONDS, Cluster, drain, get_message
+from cluster import TTL_SECONDS, Cluster, drain, get_message, publish_confirmed
 from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.cli.main import run
@@ -16,7 +16,6 @@ from rmqcluster.config.settings import Account, Rights, Secret
 from rmqcluster.demo.layout import shipped
 from rmqcluster.status.format import short_name
 
-PERSISTENT = pika.BasicProperties(delivery_mode=2)
 RESUMES = "rabbit_outside_app_process"  # in a minority that RabbitMQ paused: starts it again when the peers are back
 STANDS_BY = f"is_pid(whereis({RESUMES})) andalso whereis(rabbit) =:= undefined."
 QUEUES = {one["name"] for one in json.loads(shipped("definitions.json"))["queues"]}
@@ -151,9 +150,9 @@ def test_e8_confirmed_messages_survive_the_loss_of_the_master(formed: Cluster) -
     number = next(number for number in formed.numbers if formed.name(number) == lost)
     other = number % 3 + 1
     bodies = [f"{number} {when} {i}".encode() for when in ("before", "during") for i in range(5)]
-    _publish(formed, number, bodies[:5])
+    publish_confirmed(formed, number, bodies[:5])
     formed.kill(number)
-    _publish(formed, other, bodies[5:])
+    publish_confirmed(formed, other, bodies[5:])
     wait_until(
         lambda: lost not in formed.redis_dump()["members"] and formed.redis_dump()["master"] not in (lost, None),
         TTL_SECONDS + 5,
@@ -228,24 +227,6 @@ def test_no_secret_shows(formed: Cluster) -> None:
     shown += "\n".join("\n".join(formed.log(number, 5000)) for number in formed.numbers)
     assert formed.name(1) in shown
     assert not [secret for secret in secrets if secret in shown]
-
-
-def _publish(cluster: Cluster, number: int, bodies: list[bytes]) -> None:
-    """Publish until each body is confirmed. A refusal is no promise: RabbitMQ 3.10 goes on refusing on a channel
-    that was opened while the queue had no leader, so every try has a connection of its own."""
-    left = list(bodies)
-
-    def all_confirmed() -> bool:
-        try:
-            with cluster.channel(number) as channel:
-                while left:
-                    channel.basic_publish("tasks.direct", "normal", left[0], PERSISTENT, mandatory=True)
-                    left.pop(0)
-        except pika.exceptions.NackError:
-            return False
-        return True
-
-    wait_until(all_confirmed, PATIENCE_SECONDS, f"{left!r} are confirmed")
 
 
 def _may_enter(cluster: Cluster, password: str) -> bool:

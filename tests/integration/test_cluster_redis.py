@@ -1,7 +1,7 @@
 """Redis is a coordinator that may go, lie or come back empty: brokers are never touched for it."""
 
 import pytest
-from cluster import TTL_SECONDS, Cluster, never
+from cluster import TTL_SECONDS, Cluster, drain, never, publish_confirmed
 from support import PATIENCE_SECONDS, wait_until
 
 
@@ -71,14 +71,13 @@ def test_b3_all_down_in_order_and_up_without_redis(formed: Cluster) -> None:
     formed.redis_kill()
     formed.start()
     wait_until(lambda: all(formed.amqp_is_open(number) for number in formed.numbers), PATIENCE_SECONDS, "all serve")
-    wait_until(lambda: len(formed.member_names(1)) == 3, PATIENCE_SECONDS, "they are one cluster")
-    with formed.channel(3) as channel:
-        channel.basic_publish("tasks.direct", "normal", b"no redis at all", mandatory=True)
+    wait_until(formed.is_united, PATIENCE_SECONDS, "they are one cluster")
+    publish_confirmed(formed, 3, [b"no redis at all"])
     formed.redis_start()
     formed.await_members()
     assert {(formed.marker(n) or {})["cluster_id"] for n in formed.numbers} == {(marker or {})["cluster_id"]}
     with formed.channel(1) as channel:
-        assert channel.basic_get("tasks.normal", auto_ack=True)[2] == b"no redis at all"
+        assert set(drain(channel, "tasks.normal")) == {b"no redis at all"}
 
 
 def test_b4_power_loss_of_everything(formed: Cluster) -> None:

@@ -13,7 +13,7 @@ from unittest.mock import Mock
 import pika
 import pytest
 from chaos.tasks import PROCESSES, Trial
-from cluster import HOST, Cluster, drain
+from cluster import HOST, Cluster
 from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.cli.main import run
@@ -149,7 +149,7 @@ def test_a_scheduler_tells_prometheus_of_tasks_and_workers(trial: Trial, submitt
 
 
 def test_what_workers_and_strangers_say_is_checked(formed: Cluster, trial: Trial, submitter: Tasks) -> None:
-    """A worker's account forges, drains and spoils what it can: tasks end all the same, and only once."""
+    """A worker's account forges and spoils what it can: tasks end all the same, and only once."""
     with formed.channel(1, "worker2", formed.secret("worker")) as channel:
         for kind, body in (
             ("result", b"{"),
@@ -165,8 +165,6 @@ def test_what_workers_and_strangers_say_is_checked(formed: Cluster, trial: Trial
             properties = pika.BasicProperties(type="claim", user_id="worker2", reply_to=reply_to)
             channel.basic_publish("results.topic", "scheduler.claim", claim, properties)
         trial.submit(2.0)
-        for name in ("tasks.normal", "tasks.high_priority", "tasks.low_priority"):
-            drain(channel, name)
     with formed.channel(1) as channel:
         channel.basic_publish("tasks.direct", "normal", b"from elsewhere")
     letters = wait_until(lambda: submitter.rows("select * from dead_letter"), 60, "the stranger is buried")

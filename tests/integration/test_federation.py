@@ -65,10 +65,11 @@ def test_nothing_is_lost_while_any_broker_is_away(brokers: list[Cluster]) -> Non
     with Federation(servers(brokers)) as federation, federation.consume(QUEUE, prefetch=10) as consumer:
         worker = Thread(target=work, args=(iter(consumer),))
         worker.start()
-        sent = [federation.publish("", QUEUE, str(number)) for number in range(JOBS)]
+        wait_until(lambda: all(federation.connected().values()), PATIENCE_SECONDS, "all can be given jobs")
+        sent = [federation.publish("", QUEUE, str(number), timeout=PATIENCE_SECONDS) for number in range(JOBS)]
         for one in brokers[:2]:
             one.kill()
-        sent += [federation.publish("", QUEUE, str(number)) for number in range(JOBS)]
+        sent += [federation.publish("", QUEUE, str(number), timeout=PATIENCE_SECONDS) for number in range(JOBS)]
         wait_until(lambda: sum(federation.connected().values()) == 1, PATIENCE_SECONDS, "two are missed")
         for one in brokers[:2]:
             one.start()
@@ -82,19 +83,21 @@ def test_nothing_is_lost_while_any_broker_is_away(brokers: list[Cluster]) -> Non
 
 def test_a_long_queue_does_not_keep_the_others_waiting(brokers: list[Cluster]) -> None:
     """One broker has many jobs and another few: both get their turn."""
-    for one, jobs in zip(brokers, (200, 5, 5), strict=True):
+    queue = "admin.turns"  # repeats of another test's jobs may wait in QUEUE
+    for one, jobs in zip(brokers, (200, 6, 6), strict=True):
         one.heal()
         with one.channel(1) as channel:
+            channel.queue_declare(queue, durable=True)
             for _ in range(jobs):
-                channel.basic_publish("", QUEUE, str(jobs))
-    with Federation(servers(brokers)) as federation, federation.consume(QUEUE) as consumer:
-        wait_until(lambda: len(consumer._offers) == 3, PATIENCE_SECONDS, "each has a message to offer")
+                channel.basic_publish("", queue, str(jobs))
+    with Federation(servers(brokers)) as federation, federation.consume(queue) as consumer:
         came = []
-        for _ in range(40):
+        for _ in range(15):
+            wait_until(lambda: len(consumer._offers) == 3, PATIENCE_SECONDS, "each has a message to offer")
             job = consumer.get(PATIENCE_SECONDS)
             came.append(job.body)
             job.ack()
-    assert came.count(b"5") == 10
+    assert Counter(came) == {b"200": 5, b"6": 10}
 
 
 def test_an_operator_sees_which_broker_works(brokers: list[Cluster]) -> None:
