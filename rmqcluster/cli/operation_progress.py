@@ -127,7 +127,7 @@ class _Following:
             return found
 
     def _judge(self, present: Operation | None) -> OperationOutcome | None:
-        """The record is deleted before its end is reported, so a failure reported while it exists will be retried."""
+        """The record is deleted as its end is reported, so a failure reported while it exists will be retried."""
         if present is not None and present.id == self._id:
             self._gone_at = self._end = None
             return self._overdue() if self._elapsed > self._seconds + self._patience else None
