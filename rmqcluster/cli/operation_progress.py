@@ -33,7 +33,7 @@ DROPPED = StartOver.__name__  # Redis went back: its executor writes it down aga
 class OperationOutcome:
     """How it ended. `word` is done, failed, refused, asked (not waited for) or unknown."""
 
-    operation: str
+    operation: str | None
     wanted: OperationRequest
     by: str
     word: str
@@ -61,7 +61,11 @@ def ask(session: Session, wanted: OperationRequest, *, follow: bool, say: Say) -
     store, by = session.store, operator()
     seconds = deadline_seconds(wanted.kind, session.settings.policy)
     last = store.recent_events(1)
-    drawn = submit(store, wanted, by, seconds)
+    try:
+        drawn = submit(store, wanted, by, seconds)
+    except KeyboardInterrupt:
+        text = f"no longer waiting for Redis, but {wanted.words} may have been requested. See: rmqcluster status"
+        return OperationOutcome(None, wanted, by, "unknown", text, ExitCode.UNAVAILABLE)
     try:
         if not follow:
             return OperationOutcome(drawn, wanted, by, "asked", f"{wanted.words} was requested", ExitCode.OK)

@@ -306,6 +306,19 @@ def test_an_operation_is_requested_once(bench: Bench, run: Run, monkeypatch: pyt
     assert [event.kind for event in witness.recent_events(100)].count("operation") == 1
 
 
+def test_ctrl_c_before_the_reply_leaves_it_unknown(bench: Bench, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The record may be written by then, so the command does not say that nothing was done."""
+    healthy(bench)
+
+    def interrupted(store: RedisStore, action: StartOperation) -> bool:
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(RedisStore, "apply", interrupted)
+    code, _, said = run("rebalance", "--yes")
+    assert code == 2
+    assert "rebalance may have been requested" in said
+
+
 def test_silence_right_after_the_request_is_borne_too(
     bench: Bench, run: Run, quick: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
