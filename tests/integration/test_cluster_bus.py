@@ -55,19 +55,23 @@ def port_of(instance: Bus) -> int | None:
 
 @contextmanager
 def recovering(instances: list[Bus], lost_port: int) -> Iterator[None]:
-    """After the fault in this block, all meet on other members, and a change reaches every copy."""
+    """After the fault in this block, all meet on other members, and a change by any of them reaches every copy."""
     store = Store()
     caches = [Cache(one, "value", lambda: store.value) for one in instances]
 
     def have_met_again() -> bool:
         return all(port_of(one) not in (None, lost_port) for one in instances) and all_know_each_other(instances)
 
+    def are_right() -> bool:
+        return {cache.get() for cache in caches} == {store.value}
+
+    assert are_right()
     yield
-    wait_until(have_met_again, KNOWN_SECONDS, "all have left that member, and know each other")
-    assert {one.get() for one in caches} == {0}
-    store.value = 1
-    caches[0].changed()
-    wait_until(lambda: {one.get() for one in caches} == {1}, 5, "every copy is right")
+    for cache in caches:  # the first change may come before they have met again
+        store.value += 1
+        cache.changed()
+        wait_until(have_met_again, KNOWN_SECONDS, "all have left that member, and know each other")
+        wait_until(are_right, 5, "every copy is right")
 
 
 def test_what_one_says_reaches_all_or_the_one_it_is_for(instances: list[Bus]) -> None:

@@ -225,7 +225,7 @@ def test_no_secret_shows(formed: Cluster) -> None:
         held += [str(client.hgetall(key)) for key in keys if client.type(key) == "hash"]
     shown = formed.process_text() + "\n".join(str(value) for value in held)
     shown += "\n".join("\n".join(formed.log(number, 5000)) for number in formed.numbers)
-    assert formed.name(1) in shown
+    assert f"RABBITMQ_NODENAME={formed.name(1)}" in shown
     assert not [secret for secret in secrets if secret in shown]
 
 
