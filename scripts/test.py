@@ -15,7 +15,7 @@ from typing import IO
 PYTEST = [sys.executable, "-m", "pytest", "-m", "not slow"]
 SIMULATION, CLUSTERS = "tests/sim", "tests/integration"  # their output is shown when they have ended
 # These share no cluster with others, and run in front so that both parts with brokers take about as long.
-IN_FRONT = (f"{CLUSTERS}/test_federation.py", f"{CLUSTERS}/test_cluster_ledger.py")
+IN_FRONT = [f"{CLUSTERS}/test_{name}.py" for name in ("federation", "cluster_ledger", "cluster_growth")]
 # The port of a killed member looks free, so parts that run at once must not draw from the same range.
 FRONT_PORTS, BACKGROUND_PORTS = "20000-25999", "26000-32000"
 CLEAN_UP_SECONDS = 120.0
