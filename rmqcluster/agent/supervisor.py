@@ -21,7 +21,7 @@ from rmqcluster.core.model import Exit
 from rmqcluster.errors import ConfigurationError, ExitCode, IdentityRefused, RmqclusterError
 from rmqcluster.process.children import Children
 from rmqcluster.process.notify import NotifySocket
-from rmqcluster.process.reserve import Reserve
+from rmqcluster.process.reserve import VITAL_PORTIONS, Reserve, shortage_in_words
 from rmqcluster.process.signals import Wakeup
 
 STEADY_TURN_SECONDS = 2.0
@@ -51,7 +51,7 @@ class Supervisor:
         self._wakeup, self._notify, self._worker = wakeup, notify, worker
         self._steppers, self._journal, self._budget = steppers, journal, budget
         self._fallback = Fallback(agent, worker, broker, budget)
-        self._reserve = Reserve(RESERVED_DESCRIPTORS)
+        self._reserve = Reserve(RESERVED_DESCRIPTORS, VITAL_PORTIONS)
         self._has_ticked = False
         self._logged_exit: Exit | None = None
         self._selector = selectors.DefaultSelector()
@@ -92,9 +92,9 @@ class Supervisor:
     def _tick(self) -> ExitProcess | None:
         for stepper in self._steppers:
             stepper.start()
-        with self._reserve.lent() as cause:
-            if cause:
-                self._agent.report_trouble(cause)
+        with self._reserve.lent() as is_short:
+            if is_short:
+                self._agent.report_trouble(shortage_in_words())
             leaving = self._agent.tick()
         self._fallback.rest()
         self._has_ticked = True

@@ -15,7 +15,7 @@ from typing import Any
 from rmqcluster.api.answers import TEXT, Answer, Request, not_now
 from rmqcluster.api.connections import Connections
 from rmqcluster.config.parse import is_ip_address
-from rmqcluster.process.reserve import Reserve
+from rmqcluster.process.reserve import VITAL_PORTIONS, Reserve
 
 REQUEST_SECONDS = 5.0
 RESERVED_DESCRIPTORS = 4  # for health checks while this process has used up all others
@@ -36,7 +36,7 @@ class HttpServer(ThreadingHTTPServer):
             self.address_family = socket.AF_INET6
         self.respond, self._names = respond, None if names is None else {name.lower() for name in names}
         self.connections = Connections()
-        self._reserve = Reserve(RESERVED_DESCRIPTORS)
+        self._reserve = Reserve(RESERVED_DESCRIPTORS, VITAL_PORTIONS)
         super().__init__(address, Handler)
 
     def server_bind(self) -> None:

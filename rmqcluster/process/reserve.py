@@ -12,6 +12,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 WANTED, ENOUGH = 65_536, 4_096  # as RabbitMQ's documentation recommends for production and for development
+VITAL_PORTIONS = 8  # for the supervisor's loop and its health check
 
 
 def raise_limit() -> list[str]:
@@ -26,47 +27,56 @@ def raise_limit() -> list[str]:
 
 
 class Reserve:
-    """Descriptors held open until they are needed; for any thread."""
+    """Descriptors held open until they are needed; for any thread.
 
-    def __init__(self, count: int) -> None:
-        self._count, self._lock = count, threading.Lock()
+    A step gets a portion of `count`. A leak may take what is lent, so steps that must not fail have several `portions`.
+    """
+
+    def __init__(self, count: int, portions: int = 1) -> None:
+        self._count, self._total, self._lock = count, count * portions, threading.Lock()
         self._held: list[int] = []
-        self._is_full()
+        self._fill(self._total)
 
     @contextmanager
-    def lent(self) -> Iterator[str]:
-        """Release the reserve for the current step if too few others are left; yields the cause then, else ""."""
+    def lent(self) -> Iterator[bool]:
+        """Release a portion for the current step if too few others are left; yields whether that is so.
+
+        In a shortage it takes back no more than it had: the rest is what other reserves have lent.
+        """
         with self._lock:
-            if not self._is_full():
-                self.close()
+            had = len(self._held)
+            if not self._fill(self._total + self._count):
+                self._release(keep=min(had, max(0, len(self._held) - self._count)))
                 try:
-                    yield _cause()
+                    yield True
                 finally:
-                    self._is_full()
+                    self._fill(had)
                 return
-        yield ""
+            self._release(keep=self._total)
+        yield False
 
     def close(self) -> None:
-        while self._held:
-            os.close(self._held.pop())
+        self._release(keep=0)
 
-    def _is_full(self) -> bool:
-        """Fill it as far as possible. Are as many again still free?"""
+    def _fill(self, count: int) -> bool:
+        """As far as possible. Does it hold so many now?"""
         with suppress(OSError):  # none is left
-            while len(self._held) < 2 * self._count:
+            while len(self._held) < count:
                 self._held.append(os.open(os.devnull, os.O_RDONLY))
-        are_there = len(self._held) == 2 * self._count
-        while len(self._held) > self._count:
+        return len(self._held) == count
+
+    def _release(self, keep: int) -> None:
+        while len(self._held) > keep:
             os.close(self._held.pop())
-        return are_there
 
 
-def _cause() -> str:
+def shortage_in_words() -> str:
+    """What to do about it, and what most descriptors are used for, if one is left to find that out."""
     kinds: Counter[str] = Counter()
-    for entry in Path("/proc/self/fd").iterdir():
-        try:
-            kinds[str(entry.readlink()).partition(":")[0]] += 1
-        except OSError:
-            continue  # closed since
-    limit, most = resource.getrlimit(resource.RLIMIT_NOFILE)[0], kinds.most_common(1)[0][0]
-    return f"nearly all {limit} file descriptors are used up, most by {most}: raise the nofile limit of its container"
+    with suppress(OSError):
+        for entry in Path("/proc/self/fd").iterdir():
+            with suppress(OSError):  # closed since
+                kinds[str(entry.readlink()).partition(":")[0]] += 1
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    most = f", most by {kinds.most_common(1)[0][0]}" if kinds else ""
+    return f"nearly all {limit} file descriptors are used up{most}: raise the nofile limit of its container"
