@@ -40,7 +40,6 @@ def queue(networked: NetCluster) -> str:
 
 def declare(cluster: Cluster, queue: str) -> None:
     with cluster.channel(1) as channel:
-        channel.queue_delete(queue)
         channel.queue_declare(queue, durable=True, arguments={"x-queue-type": "quorum"})
 
 
@@ -132,13 +131,16 @@ def test_k32_an_alarm_is_reported_and_is_no_loss(networked: NetCluster, queue: s
 
 
 def test_k32_a_consumer_reads_a_queue_that_was_declared_again(networked: NetCluster, queue: str) -> None:
-    """The broker cancels it when the queue is deleted."""
+    """The broker cancels it when the queue is deleted; 3.10.8 does not if it is back at once (docs/applications.md)."""
     with Consumer(queue, networked.servers()) as consumer, Publisher(networked.servers()) as publisher:
         for body in (b"before", b"after"):
             publisher.publish("", queue, body).result()
             delivery = consumer.get(PATIENCE_SECONDS)
             delivery.ack()
             assert delivery.body == body
+            with networked.channel(1) as channel:
+                channel.queue_delete(queue)
+            wait_until(lambda: consumer.server is None, PATIENCE_SECONDS, "it is cancelled, and finds no queue")
             declare(networked, queue)
 
 
