@@ -3,6 +3,7 @@
 import signal
 import socket
 import subprocess
+from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -73,7 +74,16 @@ def redis_server(
         server.stop()
 
 
+_recent_ports: deque[int] = deque(maxlen=100)  # more than any one test draws
+
+
 def free_port() -> int:
-    with socket.socket() as one:
-        one.bind(("127.0.0.1", 0))
-        return int(one.getsockname()[1])
+    """Not one that was just given: while nobody listens there, the kernel may offer it again."""
+    for _ in range(100):
+        with socket.socket() as one:
+            one.bind(("127.0.0.1", 0))
+            port = int(one.getsockname()[1])
+        if port not in _recent_ports:
+            _recent_ports.append(port)
+            return port
+    raise OSError("the kernel offers only ports that were just given")
