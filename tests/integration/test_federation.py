@@ -66,10 +66,10 @@ def test_nothing_is_lost_while_any_broker_is_away(brokers: list[Cluster]) -> Non
         worker = Thread(target=work, args=(iter(consumer),))
         worker.start()
         wait_until(lambda: all(federation.connected().values()), PATIENCE_SECONDS, "all can be given jobs")
-        sent = [federation.publish("", QUEUE, str(number), timeout=PATIENCE_SECONDS) for number in range(JOBS)]
+        sent = [federation.publish("", QUEUE, str(number)) for number in range(JOBS)]
         for one in brokers[:2]:
             one.kill()
-        sent += [federation.publish("", QUEUE, str(number), timeout=PATIENCE_SECONDS) for number in range(JOBS)]
+        sent += [federation.publish("", QUEUE, str(number)) for number in range(JOBS)]
         wait_until(lambda: sum(federation.connected().values()) == 1, PATIENCE_SECONDS, "two are missed")
         for one in brokers[:2]:
             one.start()

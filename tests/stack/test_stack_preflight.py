@@ -70,7 +70,7 @@ def test_labelled_hosts_lack_nothing() -> None:
 
 
 def test_three_fresh_hosts_get_a_label_each() -> None:
-    """The commands that are told, typed as they stand, put one label on each host; equal lacks are reported once."""
+    """The commands that are told, typed as they stand, put one label on each host; equal problems are reported once."""
     fresh = tuple(map(node, ("manager1", "manager2", "manager3")))
 
     assert [prerequisite.fix for prerequisite in preflight.placements(LABELS, fresh)] == [
@@ -175,7 +175,7 @@ def test_names_that_docker_would_refuse_are_told(stack: str, owners: list[str], 
 
 
 @pytest.mark.parametrize(
-    ("second_port", "held", "taken", "lacks"),
+    ("second_port", "held", "taken", "missing"),
     [
         (2, {}, {}, []),
         (2, {}, {("10.0.0.1", 2)}, ["port 2, which b publishes, is taken on manager1"]),
@@ -183,13 +183,13 @@ def test_names_that_docker_would_refuse_are_told(stack: str, owners: list[str], 
         (1, {}, {}, ["port 1, which b publishes, is taken on manager1"]),
     ],
 )
-def test_a_port_that_is_taken_is_told(second_port: int, held: Any, taken: Any, lacks: list[str]) -> None:
+def test_a_port_that_is_taken_is_told(second_port: int, held: Any, taken: Any, missing: list[str]) -> None:
     """By anybody but the service itself, also by another one of the stack on the same host."""
     one_host = {"placement": {"constraints": ["node.hostname == manager1"]}}
     two = {name: {"deploy": one_host, "ports": [{"published": port}]} for name, port in (("a", 1), ("b", second_port))}
 
     found = preflight.ports(two, THREE, held, lambda host, port: (host, port) in taken)
-    assert [prerequisite.what for prerequisite in found] == lacks
+    assert [prerequisite.what for prerequisite in found] == missing
 
 
 def test_a_port_that_is_free_somewhere_is_no_lack() -> None:
