@@ -35,7 +35,8 @@ def find_scripts(environment: Mapping[str, str]) -> Scripts:
     candidates = [_DEBIAN_SCRIPTS / "rabbitmq-server"]
     on_path = shutil.which("rabbitmq-server", path=environment.get("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"))
     if on_path:
-        candidates.append(Path(on_path))
+        is_wrapper = Path(on_path).resolve().parent == _DEBIAN_SCRIPTS
+        candidates.insert(1 if is_wrapper else 0, Path(on_path))
     for candidate in candidates:
         if candidate.exists():
             directory = candidate.resolve().parent
