@@ -56,6 +56,7 @@ class Policy:
     stop_seconds: float = 8.0
     settle_seconds: float = 10.0
     join: JoinMode = JoinMode.BOOT
+    frozen_seconds: float = 60.0  # 0: a frozen broker is never restarted
 
     @property
     def roll_call_seconds(self) -> float:
