@@ -1,0 +1,49 @@
+"""Why members disagree about what to provision. Pure.
+
+They announce one hash, which covers the cluster size and version-dependent policies as well as accounts and
+definitions. Accounts are to blame only where members of the same size and release series disagree.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from rmqcluster.core.model import Announcement, DiskKind
+
+
+class Difference(NamedTuple):
+    what: str
+    fix: str
+
+
+ACCOUNTS = Difference(
+    "the members are configured with different accounts, passwords or definitions, or run different rmqcluster builds",
+    "give all members the same MQ_* settings, definitions file and image, and restart them one after another",
+)
+
+
+def differences(announcements: Iterable[Announcement]) -> list[Difference]:
+    """Empty when all members with data want the same."""
+    members = [one for one in announcements if one.wanted and one.disk is DiskKind.DATA]
+    if len({one.wanted for one in members}) <= 1:
+        return []
+    found = []
+    sizes = {one.node: str(one.size) for one in members if one.size}
+    if len(set(sizes.values())) > 1:
+        fix = "give all members the same RMQCLUSTER_SIZE, and restart them one after another"
+        found.append(Difference(f"RMQCLUSTER_SIZE differs ({_by_node(sizes)})", fix))
+    versions = {one.node: one.version for one in members if one.version}
+    if len(set(map(_series, versions.values()))) > 1:
+        fix = "finish the upgrade, so that all members run the same RabbitMQ"
+        found.append(Difference(f"the RabbitMQ versions differ ({_by_node(versions)})", fix))
+    wanted = {(one.size, _series(one.version), one.wanted) for one in members}
+    if not found or len(wanted) > len({row[:2] for row in wanted}):
+        found.append(ACCOUNTS)
+    return found
+
+
+def _series(version: str | None) -> tuple[str, ...]:
+    return tuple((version or "").split(".")[:2])
+
+
+def _by_node(values: Mapping[str, str]) -> str:
+    return ", ".join(f"{value} on {node}" for node, value in sorted(values.items()))
