@@ -6,6 +6,7 @@ SWARM := $(RMQCLUSTER) swarm
 ASKED := $(if $(filter 1 yes,$(YES)),--yes)
 SITE := NO_MKDOCS_2_WARNING=1 $(PYTHON) -m mkdocs build --strict
 SEEDS ?= 1000
+export RABBITMQ ?= auto
 # What is given to make (STACK=, SINGLE_HOST=, any variable of .env.example) is in the environment of what it runs, and
 # wins over .env.
 
@@ -118,7 +119,7 @@ postgres-drop-db: client ## delete a database with everything in it (DB=schedule
 
 ##@ the demo: a real cluster on this machine, no Docker
 
-demo: setup ## form it (NODES=1|3|5; TASKS=1 with a scheduler and workers)
+demo: setup ## form it (NODES=1|3|5; RABBITMQ=3.13|4.1|4.2|system; TASKS=1 with a scheduler and workers)
 	@$(RMQCLUSTER) demo up $(if $(NODES),--nodes '$(NODES)') $(if $(TASKS),--tasks)
 
 demo-status: setup ## its members, master and verdict
@@ -135,7 +136,7 @@ demo-down: setup ## stop the demo and remove its data
 
 ##@ tests and tools
 
-test: setup ## run the tests, those with real brokers beside the fast ones (TESTS=tests/core for some)
+test: setup ## run the tests, those with real brokers beside the fast ones (TESTS=tests/core for some; RABBITMQ=)
 	@$(PYTHON) -m compileall -q rmqcluster # once, not in each of the hundreds of commands that the tests start
 	@$(PYTHON) $(if $(TESTS),-m pytest $(TESTS),scripts/test.py)
 

@@ -28,6 +28,17 @@ say() { printf 'setup: %s\n' "$*" >&2; }
 die() { say "$1"; exit "${2:-1}"; }
 
 has_brokers() { [[ -x /usr/lib/rabbitmq/bin/rabbitmq-server ]] || command -v rabbitmq-server >/dev/null; }
+has_conda() { command -v micromamba mamba conda "${MAMBA_EXE:-}" "${CONDA_EXE:-}" >/dev/null; }
+# The demo and the tests get any other RabbitMQ themselves (rmqcluster/demo/rabbitmq.py).
+needs_debians_broker() {
+  [[ -z ${RMQCLUSTER_RABBITMQ_DIR:-} ]] || return 1
+  case ${RABBITMQ:-auto} in
+    auto) ! has_conda && ! has_brokers ;;
+    system) ! has_brokers ;;
+    3.10) [[ ! -x /usr/lib/rabbitmq/bin/rabbitmq-server ]] ;;
+    *) return 1 ;;
+  esac
+}
 has_postgres() { compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || command -v initdb >/dev/null; }
 has_redis() { command -v redis-server >/dev/null || [[ -x /usr/bin/redis-server ]]; }
 
@@ -63,7 +74,7 @@ matrix_packages() {
 }
 
 wanted_packages() {
-  [[ $what == client ]] || has_brokers || echo rabbitmq-server
+  [[ $what == client ]] || ! needs_debians_broker || echo rabbitmq-server
   [[ $what == client ]] || has_redis || echo redis-server
   [[ $what == client ]] || has_postgres || echo postgresql
   [[ $what != page ]] || command -v chromium >/dev/null || echo chromium
@@ -130,7 +141,7 @@ install_packages() {
   mapfile -t wanted < <(wanted_packages | sort -u)
   ((${#wanted[@]})) || return 0
   command -v apt-get >/dev/null || die "missing: ${wanted[*]}. This is no Debian system; install them, then run again."
-  ((EUID == 0)) || die "missing Debian packages: ${wanted[*]}. Type:  sudo $PWD/scripts/setup.sh packages${swarm:+ swarm}${matrix:+ matrix}"
+  ((EUID == 0)) || die "missing Debian packages: ${wanted[*]}. Type:  sudo RABBITMQ=${RABBITMQ:-auto} $PWD/scripts/setup.sh packages${swarm:+ swarm}${matrix:+ matrix}"
   (
     flock -w "$LOCK_WAIT_SECONDS" 9 || die "another set-up is running for ${LOCK_WAIT_SECONDS} s"
     say "installing ${wanted[*]} (their services stay off)"
@@ -144,6 +155,14 @@ install_packages() {
     rm -f "$log"
     disable_new_services "${wanted[@]}"
   ) 9>"$LOCK"
+}
+
+# Started by root, brokers run as this user. Debian's package accepts it if that is installed later.
+add_broker_user() {
+  if ((EUID != 0)) || id rabbitmq >/dev/null 2>&1; then return 0; fi
+  say "adding the system user rabbitmq"
+  PATH=$PATH:/usr/sbin:/sbin useradd --system --user-group --no-create-home --home-dir /var/lib/rabbitmq \
+    --shell /usr/sbin/nologin rabbitmq || die "could not add the user rabbitmq; add it, or run this as another user than root"
 }
 
 make_venv() {
@@ -204,6 +223,7 @@ for word in "$@"; do
 done
 
 install_packages
+[[ $what == client ]] || add_broker_user
 case $what in
   all) make_venv && install_project ;;
   client) make_venv && install_client ;;

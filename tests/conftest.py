@@ -5,13 +5,23 @@ import signal
 
 import pytest
 
-from rmqcluster.demo import tcp_ports
+from rmqcluster.broker.version import find_scripts
+from rmqcluster.demo import rabbitmq, tcp_ports
+from rmqcluster.errors import RmqclusterError
 
 
 def pytest_configure() -> None:
     """`TEST_PORTS=first-last` keeps the clusters of this run apart from those of a run beside it."""
     if ports := os.environ.get("TEST_PORTS"):
         tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT = map(int, ports.split("-"))
+    try:
+        rabbitmq.activate()
+    except RmqclusterError as error:
+        raise pytest.UsageError(str(error)) from error
+
+
+def pytest_report_header() -> str:
+    return str(find_scripts(os.environ))
 
 
 def pytest_sessionstart() -> None:

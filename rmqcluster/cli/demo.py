@@ -31,11 +31,18 @@ def demo(directory: Path | None) -> None:
 @demo.command()
 @click.option("--nodes", metavar="1|3|5", help="How many members; 3 when the demo is new.")
 @click.option("--tasks", is_flag=True, help="With PostgreSQL, a scheduler and two workers.")
-def up(nodes: str | None, tasks: bool) -> None:
+@click.option(
+    "--rabbitmq",
+    envvar="RABBITMQ",
+    show_envvar=True,
+    metavar="3.13|4.1|4.2|system|auto",
+    help="For a new demo: a series from conda-forge, the installed RabbitMQ (default), or auto: 4.2 if possible.",
+)
+def up(nodes: str | None, tasks: bool, rabbitmq: str | None) -> None:
     """Form the cluster, or start its missing members; ends when all members are confirmed and registered."""
     link = layout.default_directory()
     with acts.exclusive(link), waiting_for("all members", say) as tell:
-        found = acts.up(link, None if nodes is None else acts.size_of(nodes), tell, with_tasks=tasks)
+        found = acts.up(link, None if nodes is None else acts.size_of(nodes), tell, with_tasks=tasks, choice=rabbitmq)
     with waiting_for("the first inspection of the queues", say):
         watch.await_healthy(found, HEALTHY_SECONDS)  # the status reports what is missing
     code = _status(as_json=False)

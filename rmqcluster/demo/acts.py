@@ -9,9 +9,9 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from rmqcluster.broker.version import find_scripts
+from rmqcluster.broker.version import Scripts, find_scripts
 from rmqcluster.config.table import SCHEDULER_ADDRESS
-from rmqcluster.demo import layout, node, proc, services, state, tasks, watch
+from rmqcluster.demo import layout, node, proc, rabbitmq, services, state, tasks, watch
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoState, NodeState, ServiceState
 from rmqcluster.demo.tcp_ports import free_ports
@@ -59,22 +59,27 @@ def is_there(link: Path) -> bool:
     return (link / layout.STATE_FILE).exists()
 
 
-def up(link: Path, size: int | None, say: Say, *, with_tasks: bool = False) -> DemoState:
+def up(link: Path, size: int | None, say: Say, *, with_tasks: bool = False, choice: str | None = None) -> DemoState:
     """Form the cluster, or start the missing parts of an existing one; returns when all members are back.
 
     One that runs is left alone. `size` None means what is there, else 3. Raises NotRunning naming what did not come up.
+    `choice` is that of `rabbitmq.choose`; None means what the demo has, else the installed one.
     """
     owner = layout.find_owner()
     if is_there(link):
         demo = state.load(link)
         if size is not None and size != demo.size:
             raise OperationRefused(f"a demo of {demo.size} nodes exists already. Type: make demo-down, then try again")
+        scripts = rabbitmq.of_demo(demo, say)
+        rabbitmq.check_same(scripts, choice or rabbitmq.AUTO)
+        say(f"this demo runs {scripts}")
         if is_running(demo) and (not with_tasks and not demo.tasks):
             say("the demo is already running")
             return demo
     else:
-        demo = create(link, size or 3, owner, {})
-        say(f"a new demo of {demo.size} nodes in {demo.directory}")
+        scripts = rabbitmq.choose(choice or rabbitmq.SYSTEM, say)
+        demo = create(link, size or 3, owner, {}, scripts)
+        say(f"a new demo of {demo.size} nodes in {demo.directory}, with {scripts}")
     demo = start_missing(demo, owner, say)
     watch.await_members(demo, [one.number for one in demo.nodes], say, READY_SECONDS)
     return tasks.start(demo, owner, say) if with_tasks or demo.tasks else demo
@@ -85,9 +90,13 @@ def is_running(demo: DemoState) -> bool:
     return demo.redis.is_up and demo.epmd.is_up and all(one.is_up for one in demo.nodes)
 
 
-def create(link: Path, size: int, owner: Owner, settings: Mapping[str, str]) -> DemoState:
+def create(
+    link: Path, size: int, owner: Owner, settings: Mapping[str, str], scripts: Scripts | None = None
+) -> DemoState:
     """Lay out the directory of a new demo: ports, secrets, copies of the shipped files. Nothing is started."""
-    find_scripts(os.environ)
+    scripts = scripts or find_scripts(os.environ)
+    if not layout.is_reachable(scripts.directory, owner):
+        raise OperationRefused(f"user {owner.name} cannot read {scripts}: install it outside of a private directory")
     services.find_program(services.REDIS, services.REDIS)
     shipped = {name: layout.shipped(name) for name in ("rabbitmq.conf", "definitions.json")}
     directory = layout.create(link, owner)
@@ -100,6 +109,8 @@ def create(link: Path, size: int, owner: Owner, settings: Mapping[str, str]) -> 
         redis=ServiceState(next(ports)),
         epmd=ServiceState(next(ports)),
         settings={SCHEDULER_ADDRESS.name: f"{state.HOST}:{next(ports)}", **settings},
+        rabbitmq_directory=str(scripts.directory),
+        rabbitmq_series=scripts.series,
     )
     state.save(demo)
     layout.make_directory(directory / "secrets", owner, 0o700)

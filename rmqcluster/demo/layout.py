@@ -52,8 +52,8 @@ def find_owner() -> Owner:
         entry = pwd.getpwnam(BROKER_USER)
     except KeyError:
         raise NotRunning(
-            f"there is no user {BROKER_USER}: RabbitMQ is not installed. Type as root: "
-            "apt-get install rabbitmq-server redis-server"
+            f"there is no user {BROKER_USER}, and brokers do not run as root. Run this as another user, or type: "
+            f"useradd --system --user-group {BROKER_USER}"
         ) from None
     return Owner(BROKER_USER, entry.pw_uid, entry.pw_gid)
 
@@ -65,7 +65,7 @@ def create(link: Path, owner: Owner) -> Path:
         raise OperationRefused(f"{link} exists but holds no demo: check it, remove it, then try again")
     link.parent.mkdir(parents=True, exist_ok=True)
     real = link
-    if not _is_reachable(link.parent, owner):
+    if not is_reachable(link.parent, owner):
         digest = hashlib.sha256(str(link).encode()).hexdigest()[:8]
         real = OPEN_PARENT / f"{LINKED_PREFIX}{digest}"
         if real.is_symlink() or real.exists():
@@ -125,7 +125,7 @@ def tail(path: Path, lines: int = 15, most_bytes: int = 64 * 1024) -> list[str]:
     return text.splitlines()[-lines:]
 
 
-def _is_reachable(directory: Path, owner: Owner) -> bool:
+def is_reachable(directory: Path, owner: Owner) -> bool:
     """May `owner` pass through every directory on the way? Judged by owner, group and mode; ACLs are not read."""
     if owner.name is None:
         return True

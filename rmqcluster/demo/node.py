@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import rmqcluster
-from rmqcluster.demo import layout, proc, services
+from rmqcluster.demo import layout, proc, rabbitmq, services
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import HOST, MARKER, DemoState, NodeState, common_environment
 from rmqcluster.process.procfs import ProcessId
@@ -42,7 +42,7 @@ def environment(state: DemoState, node: NodeState) -> dict[str, str]:
     home, token = state.node_directory(node.number), state.secret_file("http")
     return {
         **({"RMQCLUSTER_HTTP_TOKEN_FILE": str(token)} if token.exists() else {}),  # not in a demo of an older version
-        "PATH": os.environ.get("PATH", services.SYSTEM_PATH),
+        "PATH": rabbitmq.of_demo(state).first_on_path(os.environ)["PATH"],
         "LANG": "C.UTF-8",
         "HOME": str(home),
         "PYTHONPATH": str(Path(rmqcluster.__file__).parent.parent),

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from rmqcluster.demo import layout, proc
+from rmqcluster.demo import layout, proc, rabbitmq
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import HOST, MARKER, DemoState
 from rmqcluster.errors import NotRunning
@@ -21,9 +21,9 @@ REDIS = "redis-server"
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
-def find_program(name: str, package: str) -> str:
+def find_program(name: str, package: str, path: str | None = None) -> str:
     """Absolute path. Raises NotRunning naming the Debian package that has it."""
-    found = shutil.which(name) or shutil.which(name, path=SYSTEM_PATH)
+    found = shutil.which(name, path=path) or shutil.which(name, path=SYSTEM_PATH)
     if found is None:
         raise NotRunning(f"{name} is not installed. Type as root: apt-get install {package}")
     return found
@@ -69,8 +69,8 @@ def start_redis(state: DemoState, owner: Owner) -> DemoState:
 
 def start_epmd(state: DemoState, owner: Owner) -> DemoState:
     """Start the Erlang port mapper that only the demo's brokers use."""
-    environment = _environment(state, "epmd")
-    argv = [find_program("epmd", "erlang-base"), "-address", HOST, "-port", str(state.epmd.port)]
+    environment = rabbitmq.of_demo(state).first_on_path(_environment(state, "epmd"))
+    argv = [find_program("epmd", "erlang-base", environment["PATH"]), "-address", HOST, "-port", str(state.epmd.port)]
     log = _log(state.directory / "epmd.log", owner)
     process = spawn(argv, environment, log, state.directory, owner)
     await_port(state.epmd.port, process, "epmd", log)

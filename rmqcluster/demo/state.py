@@ -65,6 +65,8 @@ class DemoState:
     epmd: ServiceState
     settings: Mapping[str, str] = field(default_factory=dict)
     tasks: Mapping[str, ServiceState] = field(default_factory=dict)  # PostgreSQL, scheduler and workers, if wanted
+    rabbitmq_directory: str | None = None  # of its scripts
+    rabbitmq_series: str | None = None
 
     def node(self, number: int) -> NodeState:
         """Raises WrongArgument when there is no such node."""
@@ -147,7 +149,8 @@ def _parse(record: Any) -> DemoState:
     redis, epmd = (_part(ServiceState, record[name], "process") for name in ("redis", "epmd"))
     tasks = {name: _part(ServiceState, one, "process") for name, one in record.get("tasks", {}).items()}
     directory, settings = Path(record["directory"]), record["settings"]
-    return DemoState(record["id"], directory, record["size"], nodes, redis, epmd, settings, tasks)
+    rabbitmq = record.get("rabbitmq_directory"), record.get("rabbitmq_series")
+    return DemoState(record["id"], directory, record["size"], nodes, redis, epmd, settings, tasks, *rabbitmq)
 
 
 def _part(kind: type[T], record: dict[str, Any], process: str) -> T:

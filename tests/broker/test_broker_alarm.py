@@ -1,7 +1,6 @@
 """What a real broker tells of its messages: full queues, dead letters, and what stands behind a resource alarm."""
 
 import json
-import shutil
 import urllib.request
 from base64 import b64encode
 
@@ -12,13 +11,7 @@ from support import PATIENCE_SECONDS, wait_until
 from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.core.queue_notes import full, in_words
 
-pytestmark = [
-    pytest.mark.broker,
-    pytest.mark.skipif(
-        shutil.which("rabbitmq-server", path="/usr/lib/rabbitmq/bin:/usr/sbin:/usr/bin") is None,
-        reason="RabbitMQ is not installed",
-    ),
-]
+pytestmark = pytest.mark.broker
 USER, PASSWORD = "admin", "admin-password"
 DEFINITIONS = {
     "vhosts": [{"name": "/fog"}],

@@ -1,7 +1,6 @@
 """Real brokers: what is promised of booting, reading, provisioning and failing, on the RabbitMQ installed here."""
 
 import os
-import shutil
 import signal
 import socket
 from contextlib import ExitStack
@@ -27,13 +26,7 @@ from rmqcluster.core.queues import missing_count
 from rmqcluster.core.records import Boot
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed
 
-pytestmark = [
-    pytest.mark.broker,
-    pytest.mark.skipif(
-        shutil.which("rabbitmq-server", path="/usr/lib/rabbitmq/bin:/usr/sbin:/usr/bin") is None,
-        reason="RabbitMQ is not installed",
-    ),
-]
+pytestmark = pytest.mark.broker
 
 ADMIN = Account("admin", Secret("canary-admin-password"), rights=Rights.ADMINISTRATOR)
 WORKER = Account("worker1", Secret("canary-worker-password"), rights=Rights.WORKER)

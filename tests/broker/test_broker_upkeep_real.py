@@ -19,13 +19,7 @@ from rmqcluster.core.model import BrokerPhase, Purpose
 from rmqcluster.core.records import Boot
 from rmqcluster.errors import CommandFailed
 
-pytestmark = [
-    pytest.mark.broker,
-    pytest.mark.skipif(
-        shutil.which("rabbitmq-server", path="/usr/lib/rabbitmq/bin:/usr/sbin:/usr/bin") is None,
-        reason="RabbitMQ is not installed",
-    ),
-]
+pytestmark = pytest.mark.broker
 
 # Clients choose names: none may stop what is done for the others.
 QUEUES = ("q0", "q1", "q2", "q3", "q\0$(id)' .*[", "é" * 127)

@@ -1,7 +1,7 @@
 """The operator's configuration files are read as RabbitMQ reads them, and each setting is reported with its place."""
 
+import os
 import random
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -100,7 +100,6 @@ def test_the_main_file_is_found_as_the_broker_finds_it(tmp_path: Path) -> None:
 
 
 @pytest.mark.broker
-@pytest.mark.skipif(shutil.which("erl") is None, reason="Erlang is not installed")
 def test_many_files_are_read_as_the_broker_reads_them(tmp_path: Path) -> None:
     """Hundreds of odd files, given to RabbitMQ's own reader as well: the same settings, or both refuse."""
     draw = random.Random(310)
@@ -139,7 +138,7 @@ def _line(draw: random.Random) -> str:
 
 
 def _libraries() -> list[str]:
-    scripts = Path(find_scripts({}).path("rabbitmqctl")).resolve().parent.parent
+    scripts = Path(find_scripts(os.environ).path("rabbitmqctl")).resolve().parent.parent
     return [str(path) for path in scripts.glob("plugins/cuttlefish-*/ebin")]
 
 

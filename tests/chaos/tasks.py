@@ -1,5 +1,6 @@
 """The demo as the target of faults under a load of tasks."""
 
+import os
 import random
 import signal
 import time
@@ -80,7 +81,7 @@ class Trial(Load):
 def on_demo(drawn: random.Random, say: Say) -> Iterator[Load]:
     """One of its own."""
     with TemporaryDirectory() as place:
-        demo = acts.up(Path(place) / "demo", 3, say)
+        demo = acts.up(Path(place) / "demo", 3, say, choice=os.environ.get("RABBITMQ"))
         try:
             yield Trial(demo, layout.find_owner(), drawn, say)
         finally:

@@ -1,7 +1,6 @@
 """What two real brokers tell of the queues that go with one of them."""
 
 import json
-import shutil
 import sys
 from pathlib import Path
 from types import SimpleNamespace
@@ -19,13 +18,7 @@ from rmqcluster.cli.losses import UNSEEN, losses
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Purpose, StoreView, View
 from rmqcluster.core.records import Boot
 
-pytestmark = [
-    pytest.mark.broker,
-    pytest.mark.skipif(
-        shutil.which("rabbitmq-server", path="/usr/lib/rabbitmq/bin:/usr/sbin:/usr/bin") is None,
-        reason="RabbitMQ is not installed",
-    ),
-]
+pytestmark = pytest.mark.broker
 
 
 def queue(name: str, vhost: str, **arguments: object) -> dict[str, object]:

@@ -3,6 +3,7 @@
 import base64
 import http.client
 import json
+import os
 import shutil
 import signal
 import tempfile
@@ -108,7 +109,7 @@ class DemoTarget:
         top = Path(tempfile.mkdtemp(prefix="rmqcluster-failover-"))
         self._ends.callback(_remove, top)
         top.chmod(0o755)
-        acts.up(top / DEMO, SIZE, say)
+        acts.up(top / DEMO, SIZE, say, choice=os.environ.get("RABBITMQ"))
         return top / DEMO
 
     def nodes(self) -> list[str]:

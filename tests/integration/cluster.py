@@ -26,7 +26,7 @@ from rmqcluster.client import Server, Servers
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.config.settings import Secret
 from rmqcluster.core.model import Policy
-from rmqcluster.demo import acts, layout, node, proc, services, state, watch
+from rmqcluster.demo import acts, layout, node, proc, rabbitmq, services, state, watch
 from rmqcluster.demo.state import DemoState
 from rmqcluster.errors import ExitCode
 from rmqcluster.process.procfs import read_file
@@ -45,11 +45,13 @@ class Cluster:
 
     living: ClassVar[list["Cluster"]] = []
 
-    def __init__(self, size: int = 3, settings: Mapping[str, str] | None = None) -> None:
+    def __init__(self, size: int = 3, settings: Mapping[str, str] | None = None, series: str | None = None) -> None:
+        scripts = rabbitmq.choose(series, print) if series else None
+        self._paths: dict[int, dict[str, str]] = {}
         self._top = Path(tempfile.mkdtemp(prefix="rmqcluster-test-"))
         self._top.chmod(0o755)
         self.owner = layout.find_owner()
-        self.demo: DemoState = acts.create(self._top / "d", size, self.owner, FAST | dict(settings or {}))
+        self.demo: DemoState = acts.create(self._top / "d", size, self.owner, FAST | dict(settings or {}), scripts)
         self.demo = services.start_epmd(self.demo, self.owner)
         self.numbers = tuple(one.number for one in self.demo.nodes)
         self._exit_codes: dict[int, int] = {}
@@ -87,11 +89,16 @@ class Cluster:
     def name(self, number: int) -> str:
         return self.demo.node(number).name
 
+    def use_series(self, series: str, *numbers: int) -> None:
+        """From their next start on, these members run another RabbitMQ, like `4.1`."""
+        path = rabbitmq.choose(series, print).first_on_path(os.environ)["PATH"]
+        self._paths |= {number: {"PATH": path} for number in numbers or self.numbers}
+
     def start(self, *numbers: int, extra: Mapping[str, str] | None = None) -> None:
         """Start supervisors and return at once."""
         for number in numbers or self.numbers:
             self._exit_codes.pop(number, None)
-            watched = {"PYTHONPATH": f"{CLOSED}{os.pathsep}{PROJECT}"}
+            watched = {"PYTHONPATH": f"{CLOSED}{os.pathsep}{PROJECT}"} | self._paths.get(number, {})
             self.demo = acts.start_supervisor(self.demo, number, self.owner, watched | dict(extra or {}))
 
     def await_members(self, *numbers: int, seconds: float = PATIENCE_SECONDS, provisioned: bool = True) -> None:
@@ -217,7 +224,7 @@ class Cluster:
 
     def environment(self, number: int) -> dict[str, str]:
         """What everything on that member's side is started with."""
-        return node.environment(self.demo, self.demo.node(number))
+        return node.environment(self.demo, self.demo.node(number)) | self._paths.get(number, {})
 
     def cli(self, number: int, *arguments: str, answer: str = "") -> subprocess.CompletedProcess[str]:
         """`rmqcluster …` as typed beside that member; `answer` is what the person types when asked.
@@ -245,7 +252,7 @@ class Cluster:
 
     def ctl(self, number: int, *arguments: str, tool: str = "rabbitmqctl") -> str:
         """RabbitMQ's own tool, as its user, beside that member; what it said. Fails the test when it fails."""
-        done = self._run(number, [find_scripts(os.environ).path(tool), *arguments], owner=self.owner)
+        done = self._run(number, [find_scripts(self.environment(number)).path(tool), *arguments], owner=self.owner)
         assert done.returncode == 0, f"{tool} {' '.join(arguments)}: exit {done.returncode}: {done.stdout}{done.stderr}"
         return done.stdout
 

@@ -1,16 +1,11 @@
 """Clusters for the tests."""
 
-import shutil
 from collections.abc import Callable, Iterator, Mapping
 
 import pytest
 from cluster import Cluster
 from shared import pytest_runtest_makereport, shared  # noqa: F401 - the first is a hook
 
-HAS_SERVERS = bool(
-    shutil.which("rabbitmq-server", path="/usr/lib/rabbitmq/bin:/usr/sbin:/usr/bin:/opt/rabbitmq/sbin")
-    and shutil.which("redis-server")
-)
 Make = Callable[..., Cluster]
 
 
@@ -18,8 +13,6 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if item.path.parent.name == "integration":
             item.add_marker(pytest.mark.broker)
-            if not HAS_SERVERS:
-                item.add_marker(pytest.mark.skip(reason="RabbitMQ or Redis is not installed"))
 
 
 @pytest.fixture
@@ -32,11 +25,11 @@ def cluster() -> Iterator[Cluster]:
 
 @pytest.fixture
 def make_cluster() -> Iterator[Make]:
-    """Like `cluster`, of another size or with other settings."""
+    """Like `cluster`, of another size, or with other settings or another RabbitMQ."""
     made: list[Cluster] = []
 
-    def make(size: int = 3, settings: Mapping[str, str] | None = None) -> Cluster:
-        made.append(Cluster(size, settings))
+    def make(size: int = 3, settings: Mapping[str, str] | None = None, series: str | None = None) -> Cluster:
+        made.append(Cluster(size, settings, series))
         return made[-1]
 
     yield make

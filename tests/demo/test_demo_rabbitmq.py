@@ -1,0 +1,153 @@
+"""Which RabbitMQ is found, chosen and kept, on a machine made of directories."""
+
+import json
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+from rmqcluster.broker import version
+from rmqcluster.broker.version import DIRECTORY_VARIABLE, find_scripts
+from rmqcluster.demo import acts, conda, layout, node, rabbitmq, state
+from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused, WrongArgument
+
+ME = layout.Owner(None, os.geteuid(), os.getegid())
+MICROMAMBA = """
+PATH=/usr/bin:/bin
+echo "$@" >>{root}/calls
+for word; do [ "$before" = --prefix ] && prefix=$word; before=$word; done
+cp -a {root}/channel/"${{word#*=}}" "$prefix" || exit 1
+if [ -e {root}/offline ]; then echo "connection lost"; exit 1; fi
+"""
+
+
+def program(path, text=""):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(f"#!/bin/sh\n{text}")
+    path.chmod(0o755)
+
+
+def link(path, target):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.symlink_to(target)
+
+
+def like_conda(prefix, number):
+    for name in ("server", "env", "script-wrapper"):
+        program(prefix / f"lib/rabbitmq/sbin/rabbitmq-{name}")
+    (prefix / f"lib/rabbitmq/plugins/rabbit-{number}").mkdir(parents=True)
+    program(prefix / "lib/erlang/bin/erl")
+    link(prefix / "bin/rabbitmq-server", "../lib/rabbitmq/sbin/rabbitmq-script-wrapper")
+
+
+def like_debian(usr):
+    for name in ("rabbitmq-server", "rabbitmq-env"):
+        program(usr / "lib/rabbitmq/lib/rabbitmq_server-3.10.8/sbin" / name)
+        link(usr / "lib/rabbitmq/bin" / name, f"../lib/rabbitmq_server-3.10.8/sbin/{name}")
+    program(usr / "lib/rabbitmq/bin/rabbitmq-script-wrapper")
+    program(usr / "lib/erlang/bin/erl")
+    link(usr / "sbin/rabbitmq-server", "../lib/rabbitmq/bin/rabbitmq-script-wrapper")
+    link(usr / "sbin/erl", "../lib/erlang/bin/erl")
+
+
+@pytest.fixture(autouse=True)
+def root(tmp_path, monkeypatch):
+    """Has Debian's 3.10, and a micromamba whose channel has 4.1 and 4.2."""
+    like_debian(tmp_path / "usr")
+    like_conda(tmp_path / "channel/4.1", "4.1.3")
+    like_conda(tmp_path / "channel/4.2", "4.2.5")
+    program(tmp_path / "tools/micromamba", MICROMAMBA.format(root=tmp_path))
+    program(tmp_path / "tools/redis-server")
+    for module in (version, rabbitmq):
+        monkeypatch.setattr(module, "DEBIAN_SCRIPTS", tmp_path / "usr/lib/rabbitmq/bin")
+    monkeypatch.setattr(conda, "cache", lambda: tmp_path / "cache")
+    monkeypatch.setattr(layout, "find_owner", lambda: ME)
+    monkeypatch.setenv("PATH", f"{tmp_path}/tools:{tmp_path}/usr/sbin")
+    for name in ("MAMBA_EXE", "CONDA_EXE"):
+        monkeypatch.delenv(name, raising=False)
+    return tmp_path
+
+
+def version_of_member(directory):
+    demo = state.load(directory)
+    return find_scripts(node.environment(demo, demo.node(1))).version
+
+
+@pytest.mark.parametrize("place", ["bin", "lib/rabbitmq/sbin"])
+def test_one_on_path_wins_over_debians(root, place):
+    found = find_scripts({"PATH": f"{root}/channel/4.2/{place}:{root}/usr/sbin"})
+    assert (found.directory, found.version) == (root / "channel/4.2/lib/rabbitmq/sbin", "4.2.5")
+
+
+@pytest.mark.parametrize("place", ["usr/sbin", "copied", "nowhere"])
+def test_a_packages_wrapper_is_never_run(root, place):
+    program(root / "copied/rabbitmq-server")
+    assert find_scripts({"PATH": str(root / place)}).directory.match("rabbitmq_server-3.10.8/sbin")
+
+
+@pytest.mark.parametrize("place", ["", "bin", "lib/rabbitmq", "lib/rabbitmq/sbin"])
+def test_the_setting_wins_over_path_and_brings_its_erlang(root, place):
+    environment = {"PATH": f"{root}/usr/sbin", DIRECTORY_VARIABLE: f"{root}/channel/4.1/{place}"}
+    found = find_scripts(environment)
+    assert found.version == "4.1.3"
+    path = found.first_on_path(environment)["PATH"]
+    assert shutil.which("erl", path=path) == f"{root}/channel/4.1/lib/erlang/bin/erl"
+
+
+def test_a_wrong_setting_does_not_fall_back_to_another_version(root):
+    with pytest.raises(ConfigurationError, match=f"{DIRECTORY_VARIABLE}: there is no readable RabbitMQ in {root}"):
+        find_scripts(os.environ, root)
+
+
+@pytest.mark.parametrize(("choice", "found"), [("auto", "4.2"), ("4.1", "4.1"), ("system", "3.10"), ("3.10", "3.10")])
+def test_choices(choice, found):
+    assert rabbitmq.choose(choice, print).series == found
+
+
+@pytest.mark.parametrize("choice", ["4", "4.2.5", "3.9", "../4.2", "latest"])
+def test_other_choices_are_usage_errors(choice):
+    with pytest.raises(WrongArgument, match="system"):
+        rabbitmq.choose(choice, print)
+
+
+def test_a_series_is_downloaded_once_and_from_conda_forge_only(root):
+    assert rabbitmq.choose("4.2", print) == rabbitmq.choose("auto", print)
+    [call] = (root / "calls").read_text().splitlines()
+    assert call.endswith("--override-channels --channel conda-forge rabbitmq-server=4.2")
+
+
+def test_without_conda_only_auto_falls_back_and_says_so(root):
+    (root / "tools/micromamba").unlink()
+    said = []
+    assert rabbitmq.choose("auto", said.append).series == "3.10"
+    assert "using the installed RabbitMQ instead" in said[-1]
+    with pytest.raises(NotRunning, match="needs micromamba"):
+        rabbitmq.choose("4.2", print)
+
+
+def test_an_interrupted_installation_is_repeated(root):
+    (root / "offline").touch()
+    with pytest.raises(NotRunning, match="connection lost"):
+        rabbitmq.choose("4.2", print)
+    (root / "offline").unlink()
+    assert rabbitmq.choose("4.2", print).series == "4.2"
+    assert len((root / "calls").read_text().splitlines()) == 2
+
+
+def test_a_demo_keeps_its_series(root, monkeypatch):
+    acts.create(root / "demo", 1, ME, {}, rabbitmq.choose("4.1", print))
+    monkeypatch.setenv("PATH", f"{root}/channel/4.2/bin", prepend=":")
+    assert version_of_member(root / "demo") == "4.1.3"
+    shutil.rmtree(root / "cache")
+    assert version_of_member(root / "demo") == "4.1.3"
+    with pytest.raises(OperationRefused, match=r"keeps RabbitMQ 4\.1\.3 .* make demo-down"):
+        acts.up(root / "demo", None, print, choice="4.2")
+
+
+def test_a_demo_that_recorded_no_series_keeps_debians(root, monkeypatch):
+    monkeypatch.setenv("PATH", f"{root}/channel/4.2/bin", prepend=":")
+    file = Path(acts.create(root / "demo", 1, ME, {}).directory, layout.STATE_FILE)
+    record = {key: value for key, value in json.loads(file.read_text()).items() if not key.startswith("rabbitmq")}
+    file.write_text(json.dumps(record))
+    assert version_of_member(root / "demo") == "3.10.8"
