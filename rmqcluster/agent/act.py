@@ -12,6 +12,7 @@ from rmqcluster.agent.prober import Prober
 from rmqcluster.agent.store_worker import StoreWorker
 from rmqcluster.core import actions as a
 from rmqcluster.core import evidence as e
+from rmqcluster.core import versions
 from rmqcluster.core.destructive import is_destructive
 from rmqcluster.core.founding_facts import BrokerContents
 from rmqcluster.core.generations import at_boot
@@ -133,6 +134,8 @@ class Executor:
             assert act.cluster_id is not None, "a founding or a join always has an id"
             stage = Stage.FOUNDING if act.purpose is Purpose.FOUND else Stage.JOINING
             self._volume.write_marker(Marker(act.cluster_id, stage, act.epoch, self._identity.host))
+        if untested := versions.warning(o.broker.version):
+            self.event("warning", untested, d.rule)
         self._memory.count(Counted.STARTS)
         self._broker.start(Boot(act.purpose, act.cluster_id, act.target, e.committed_id(o) is not None))
         self._record("boot", d.reason, d.rule, act.epoch)

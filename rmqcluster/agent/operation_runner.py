@@ -30,6 +30,7 @@ from rmqcluster.core.operations import (
     step,
 )
 from rmqcluster.core.records import Identity
+from rmqcluster.core.versions import join_refusal
 from rmqcluster.errors import CommandFailed, OperationRefused, RmqclusterError, StoreUnavailable
 
 Tell = Callable[[str, str, str], None]  # kind, text, id of the operation
@@ -262,6 +263,8 @@ class OperationRunner:
         if said is None or said.disk not in (DiskKind.BLANK, DiskKind.AMNESIC):
             words = "it is not heard" if said is None else f"it announces a disk that is not blank ({said.disk})"
             raise OperationRefused(f"{node} cannot be replaced: {words}; start it with an empty volume first")
+        if words := join_refusal(node, view.announcements.values()):
+            raise OperationRefused(f"{node} cannot be replaced: {words}")
         if not operation.consent and (words := u.disk_may_return(o, node, said)):
             raise OperationRefused(f"{node} is not replaced by itself any more: {words}")
 

@@ -30,6 +30,7 @@ from itertools import count
 from pathlib import Path
 
 from rmqcluster.broker.atomic import sync_directory, write_file
+from rmqcluster.broker.feature_flags import read_flags
 from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core.model import Disk, DiskKind, Marker, Stage
 from rmqcluster.errors import ConfigurationError, IdentityRefused
@@ -55,6 +56,7 @@ class DataVolume:
         self.data_dir = base / settings.node
         self.state_dir = base / "rmqcluster" / settings.node
         self._marker_path = self.state_dir / "marker.json"
+        self._flags_path = base / f"{settings.node}-feature_flags"
         self._epoch_path = self.state_dir / "epoch"
         self._generation_path = self.state_dir / "generation"
         self._aside_path = self.state_dir / "aside"  # names the target directory while data is being moved aside
@@ -72,7 +74,8 @@ class DataVolume:
         marker, has_data = self._read_marker(), self._has_data()
         epoch_high = max(self._read_epoch(), marker.epoch if marker else 0)
         others = () if has_data or marker else tuple(one._node for one in self._others())
-        return Disk(has_data, marker, epoch_high, self._read_generation(), others=others)
+        flags = read_flags(self._flags_path) if has_data else None
+        return Disk(has_data, marker, epoch_high, self._read_generation(), others=others, flags=flags)
 
     def _others(self) -> list["DataVolume"]:
         """Other node names with valuable data here. A copy of a broker's directory does not count."""
@@ -275,6 +278,7 @@ def _parse_marker(content: bytes, node: str) -> Marker:
         missed=None if record.get("missed") is None else tuple(str(member) for member in record["missed"]),
         generations=tuple((str(name), int(value)) for name, value in record.get("generations", [])),
         supervisors=_pairs(record.get("supervisors", [])),
+        version=None if record.get("version") is None else str(record["version"]),
     )
 
 

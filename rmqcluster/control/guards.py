@@ -11,6 +11,7 @@ from rmqcluster.core.evidence import majority_of
 from rmqcluster.core.model import BrokerPhase, DiskKind, StoreView
 from rmqcluster.core.operations import in_words
 from rmqcluster.core.records import FORGOTTEN
+from rmqcluster.core.versions import join_refusal
 from rmqcluster.status.format import duration, shown, utc
 from rmqcluster.status.model import Verdict
 
@@ -113,7 +114,7 @@ def replace(view: StoreView, node: str) -> str | None:
         return f"{node} announces a disk that is not blank ({said.disk}): there is nothing to give up"
     if node not in m.listed(view):
         return f"no broker lists {node}: it joins by itself"
-    return _majority_without(view, node)
+    return join_refusal(node, view.announcements.values()) or _majority_without(view, node)
 
 
 def rejoin(view: StoreView, node: str) -> str | None:
@@ -122,6 +123,8 @@ def rejoin(view: StoreView, node: str) -> str | None:
     said = view.announcements.get(node)
     if said is None:
         return f"the supervisor of {node} is not heard: it could not carry this out"
+    if refusal := join_refusal(node, view.announcements.values()):
+        return refusal
     if said.disk is DiskKind.RENAMED:
         return f"{node} is listed: mount its own volume" if node in m.listed(view) else None
     if said.held is None or not said.held.startswith(FORGOTTEN):

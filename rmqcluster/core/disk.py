@@ -37,6 +37,7 @@ class Marker:
     missed: tuple[str, ...] | None = None  # members that did not run when its broker last ran with a majority
     generations: tuple[tuple[str, int], ...] = ()  # (node name, the highest generation heard of its disk)
     supervisors: tuple[tuple[str, str], ...] = ()  # (node name, address of its HTTP) last known, like `peers`
+    version: str | None = None  # of the RabbitMQ that last finished a boot on this disk
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +53,7 @@ class Disk:
     generation: int | None = None
     went_back: bool = False  # another disk remembers this one newer: it is an old copy
     others: tuple[str, ...] = ()  # node names that this volume belongs to, when it holds nothing of mine
+    flags: frozenset[str] | None = None  # RabbitMQ's enabled feature flags; None unknown
 
     @property
     def kind(self) -> DiskKind:

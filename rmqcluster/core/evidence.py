@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from rmqcluster.core.generations import is_current
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, Stage, View, once
 from rmqcluster.core.operations import Operation, OperationKind
+from rmqcluster.core.versions import series
 
 
 @once
@@ -315,8 +316,7 @@ def waits_for_founder(version: str | None) -> bool:
     Measured on 4.3.6 (Khepri). On 3.10.8 (Mnesia) a joiner that finds the founder before its feature flags are
     all enabled copies tables that do not fit and dies with `schema_integrity_check_failed`.
     """
-    numbers = [int(part) for part in (version or "").split(".")[:2] if part.isdecimal()]
-    return len(numbers) == 2 and numbers >= [4, 3]
+    return (series(version) or (0, 0)) >= (4, 3)
 
 
 def target_cluster_id(o: Observation) -> str | None:
@@ -325,12 +325,6 @@ def target_cluster_id(o: Observation) -> str | None:
     if committed is not None or o.store is None or o.store.claim is None:
         return committed
     return o.store.claim.cluster_id
-
-
-def series(version: str | None) -> str | None:
-    """`3.10` of `3.10.8`: brokers of different major versions cannot form one cluster."""
-    parts = (version or "").split(".")
-    return parts[0] if parts[0].isdigit() else None
 
 
 def stands_alone(o: Observation) -> bool:

@@ -119,6 +119,7 @@ class Announcement:
     beat_sequence: int = 0  # rises with every heartbeat: if it stops, the owner is dead
     generation: int | None = None  # of its disk; None unknown
     generations: tuple[tuple[str, int], ...] = ()  # what its disk remembers of the others' disks
+    flags: frozenset[str] | None = None  # RabbitMQ's feature flags that are enabled on its disk; None unknown
 
     @property
     def has_identity(self) -> bool:

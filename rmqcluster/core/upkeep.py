@@ -5,6 +5,7 @@ from rmqcluster.core import generations as g
 from rmqcluster.core import queues as q
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, StoreView
 from rmqcluster.core.operations import KINDS, Operation
+from rmqcluster.core.versions import join_refusal
 
 WAITS = "waits for"  # how a blocker begins that resolves without the operator
 MISSING_MOUNT = "the empty directory may be a missing mount"
@@ -138,6 +139,8 @@ def replacement_blocker(o: Observation, node: str) -> str:
         return f"{WAITS} the monitor to inspect its queues"
     if o.view is not None and node not in o.view.members:
         return _stray(o.queues, node)
+    if refusal := join_refusal(node, o.store.announcements.values() if o.store is not None else ()):
+        return refusal
     may_return = disk_may_return(o, node, e.others(o).get(node))
     if may_return:
         return may_return

@@ -67,6 +67,7 @@ def announcement(
         generation=o.disk.generation,
         generations=marker.generations if marker else (),
         size=o.policy.size,
+        flags=o.disk.flags,
     )
 
 
@@ -132,7 +133,9 @@ def marker_due(o: Observation) -> Marker | None:
     marker = o.disk.marker
     if marker is None:
         return None
-    fresh = replace(marker, generations=memory(o))
+    # Not before the boot: after one that failed, the previous version has to be able to open the disk again.
+    version = o.broker.version if o.broker.phase is BrokerPhase.READY else marker.version
+    fresh = replace(marker, generations=memory(o), version=version)
     if o.view is None or (marker.stage is Stage.MEMBER and e.membership_confirmed(o) is not True):
         return fresh
     return replace(

@@ -41,12 +41,6 @@ def cookie_differs(o: Observation) -> bool:
     return o.store.record_is_foreign or len(o.store.strangers) > len(e.others(o))
 
 
-def version_differs(o: Observation) -> bool:
-    target = e.join_target(o)
-    theirs, mine = e.series(target.version if target else None), e.series(o.broker.version)
-    return theirs is not None and mine is not None and theirs != mine
-
-
 def cluster_exists(o: Observation) -> bool:
     return e.committed_id(o) is not None or bool(e.identities(o))
 
@@ -121,15 +115,6 @@ def hold_different_cookie(o: Observation) -> Outcome:
     )
 
 
-def hold_different_version(o: Observation) -> Outcome:
-    target = e.join_target(o)
-    theirs = target.version if target else "?"
-    return holding(
-        f"RabbitMQ {o.broker.version} here cannot join RabbitMQ {theirs}.",
-        "use the image of the running members, or upgrade the cluster first",
-    )
-
-
 def hold_all_blank(o: Observation) -> Outcome:
     record = o.store.record if o.store else None
     return holding(
@@ -179,7 +164,6 @@ RULES = section(broker_down,
     Rule(420, (redis_silent,), wait_for_redis, "a blank node does nothing without Redis"),
     Rule(430, (cookie_differs,), hold_different_cookie,
          "brokers with different cookies cannot connect, and a second cluster must not start beside theirs"),
-    Rule(440, (target_known, version_differs), hold_different_version, "major versions do not mix"),
     Rule(443, (target_known, no_place_left), hold_surplus,
          "each surplus member makes the loss of the majority more likely"),
     Rule(445, (target_known, join_not_granted, no_operation), request_join, "one disruptive operation at a time"),

@@ -13,6 +13,7 @@ from rmqcluster.rules import (
     partition,
     proven,
     recovery,
+    upgrades,
 )
 from rmqcluster.rules.engine import Rule, render
 
@@ -27,6 +28,7 @@ MEMBER_RULES = _in_order(
     identity.RULES,
     lost_disks.RULES,
     boot_with_data.RULES,
+    upgrades.RULES,
     blank_disk.RULES,
     founding.RULES,
     joining.RULES,

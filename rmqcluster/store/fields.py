@@ -134,7 +134,7 @@ _ANNOUNCEMENT = record(
         each(counted): "generations",
         _remarks: "notes findings",
         _short: "hosts",
-        lambda value: frozenset(_short(value)): "whole",
+        lambda value: frozenset(_short(value)): "whole flags",
     },
 )
 

@@ -1,0 +1,168 @@
+"""Which RabbitMQ may open which disk, and run beside which peers. Pure.
+
+RabbitMQ does not always refuse by itself: one 4.3 node among 4.1 nodes migrates their metadata, after which they
+confirm messages and drop them. The tables follow its upgrade guide and the feature flags that its source requires.
+"""
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind
+
+Series = tuple[int, int]
+Flags = frozenset[str]
+
+NEWEST: Series = (4, 3)
+_SKIPS: dict[Series, tuple[Series, ...]] = {(3, 13): ((4, 0), (4, 1), (4, 2)), (4, 0): ((4, 1), (4, 2))}
+_REQUIRED_SINCE: dict[Series, str] = {
+    (3, 11): "implicit_default_bindings maintenance_mode_status quorum_queue user_limits virtual_host_metadata",
+    (3, 12): "classic_mirrored_queue_version classic_queue_type_delivery_support direct_exchange_routing_v2 "
+    "feature_flags_v2 listener_records_in_ets stream_queue stream_single_active_consumer tracking_records_in_ets",
+    (4, 0): "message_containers restart_streams stream_filtering stream_sac_coordinator_unblock_group "
+    "stream_update_config_command",
+    (4, 3): "khepri_db message_containers_deaths_v2 quorum_queue_non_voters rabbitmq_4.0.0 rabbitmq_4.1.0 "
+    "rabbitmq_4.2.0",
+    (4, 4): "rabbitmq_4.3.0",  # assumed of every series after the newest
+}
+# From 4.0 on, each series has a flag with its number.
+_INTRODUCED: dict[str, Series] = {
+    "feature_flags_v2": (3, 11),
+    "restart_streams": (3, 12),
+    "message_containers": (3, 13),
+}
+_ENABLE = "rabbitmqctl enable_feature_flag all"
+
+
+@dataclass(frozen=True, slots=True)
+class Refusal:
+    """Why a version may not start, and the supported way."""
+
+    why: str
+    fix: str
+
+
+def series(version: str | None) -> Series | None:
+    """(major, minor), for comparing; None when the version is unknown."""
+    match = re.match(r"(\d+)\.(\d+)", version or "")
+    return (int(match[1]), int(match[2])) if match else None
+
+
+def warning(version: str | None) -> str:
+    """Of a series that the tables do not know; "" otherwise."""
+    if (series(version) or NEWEST) <= NEWEST:
+        return ""
+    return (
+        f"RabbitMQ {version} is newer than {_name(NEWEST)}, the newest series that this rmqcluster knows: an upgrade "
+        "by one series is allowed, but its requirements are not checked. Read its release notes, and update rmqcluster"
+    )
+
+
+def disk_refusal(version: str | None, last_version: str | None, flags: Flags | None) -> Refusal | None:
+    """May `version` open a disk with these enabled flags, on which `last_version` last served? Unknown passes.
+
+    Flags alone give only the oldest series that can have written the disk, as an upgrade enables none.
+    """
+    mine, recorded = series(version), series(last_version)
+    theirs = max(filter(None, (recorded, _oldest_with(flags))), default=None)
+    if mine is None or theirs is None or mine == theirs:
+        return None
+    exact = theirs == recorded
+    what = f"RabbitMQ {version} cannot open this volume, which " + (
+        f"RabbitMQ {last_version} wrote" if exact else f"has the feature flags of RabbitMQ {_name(theirs)}"
+    )
+    if mine < theirs:
+        return Refusal(f"{what}: there is no downgrade", f"start it with RabbitMQ {_name(theirs)} again")
+    if not exact and mine <= NEWEST and not _missing(mine, flags):
+        return None
+    back = f"RabbitMQ {_name(theirs)}" if exact else "its previous RabbitMQ"
+    return _upgrade_refusal(what, back, theirs, mine, flags)
+
+
+def peer_refusal(version: str | None, peers: Iterable[Announcement], *, joins: bool) -> Refusal | None:
+    """May `version` start beside these running members? A node that `joins` has no disk to tell it their flags."""
+    mine = series(version)
+    running = sorted(((found, peer) for peer in peers if (found := series(peer.version))), key=lambda pair: pair[0])
+    if mine is None:
+        return None
+    # A member that runs my series shows that the cluster's flags suit it.
+    needs_flags = joins and all(theirs != mine for theirs, _ in running)
+    for theirs, peer in running:
+        if theirs != mine and (refusal := _beside(f"RabbitMQ {version}", mine, theirs, peer, needs_flags)):
+            return refusal
+    return None
+
+
+def join_refusal(node: str, announced: Iterable[Announcement]) -> str:
+    """Why `node` could not join the running members with the version that it announces; "" if it could."""
+    everybody = {one.node: one for one in announced}
+    said = everybody.pop(node, None)
+    refusal = peer_refusal(said.version if said else None, filter(is_running_member, everybody.values()), joins=True)
+    return f"{refusal.why}; {refusal.fix}" if refusal else ""
+
+
+def is_running_member(peer: Announcement) -> bool:
+    return peer.broker is BrokerPhase.READY and peer.disk in (DiskKind.DATA, DiskKind.UNMARKED) and peer.held is None
+
+
+def _beside(me: str, mine: Series, theirs: Series, peer: Announcement, needs_flags: bool) -> Refusal | None:
+    what, back = f"{me} cannot join RabbitMQ {peer.version} on {peer.node}", f"RabbitMQ {_name(theirs)}"
+    flags = peer.flags
+    if mine > theirs:
+        certain = _required(theirs) if flags is None and needs_flags else flags
+        return _upgrade_refusal(what, back, theirs, mine, certain)
+    oldest = _oldest_with(flags) or (theirs if needs_flags else mine)
+    if theirs in _next(mine) and oldest <= mine:
+        return None
+    blank = "" if theirs in _next(mine) else " and a blank volume"
+    return Refusal(f"{what}: it is too old for that cluster", f"start it with {back}{blank}")
+
+
+def _upgrade_refusal(what: str, back: str, old: Series, new: Series, flags: Flags | None) -> Refusal | None:
+    if old == (3, 13) and "khepri_db" in (flags or ()):
+        fix = f"start it with {back}, and move definitions and messages to a new cluster"
+        return Refusal(f"{what}: the experimental Khepri of 3.13 cannot be upgraded", fix)
+    if new not in _next(old):
+        path = " -> ".join(map(_name, _path(old, new)))
+        fix = f"start it with {back}, then upgrade all members step by step, {path}; before each step run: {_ENABLE}"
+        return Refusal(f"{what}: that upgrade skips a series", fix)
+    if missing := _missing(new, flags):
+        fix = f"start it with {back}; when all members serve, run: {_ENABLE}; then upgrade again"
+        return Refusal(f"{what}: it requires the feature flags {', '.join(missing)}", fix)
+    return None
+
+
+def _next(old: Series) -> tuple[Series, ...]:
+    """The series that a rolling upgrade reaches in one step."""
+    major, minor = old
+    if old >= NEWEST:
+        return (major, minor + 1), (major + 1, 0)
+    return _SKIPS.get(old, ((major, minor + 1),))
+
+
+def _path(old: Series, new: Series) -> list[Series]:
+    """The fewest steps; at most 20, whatever number a version has."""
+    path = [old]
+    while path[-1] < new and len(path) < 20:
+        path.append(max((step for step in _next(path[-1]) if step <= new), default=new))
+    return path
+
+
+def _required(wanted: Series) -> Flags:
+    return frozenset(flag for since, flags in _REQUIRED_SINCE.items() if since <= wanted for flag in flags.split())
+
+
+def _missing(wanted: Series, flags: Flags | None) -> list[str]:
+    return [] if flags is None else sorted(_required(wanted) - flags)
+
+
+def _oldest_with(flags: Flags | None) -> Series | None:
+    """The oldest series that knows all these flags."""
+    if not flags:
+        return None
+    found = (_INTRODUCED.get(flag) or series(flag.removeprefix("rabbitmq_")) for flag in flags)
+    return max(filter(None, found), default=(3, 10))
+
+
+def _name(one: Series) -> str:
+    return f"{one[0]}.{one[1]}"
