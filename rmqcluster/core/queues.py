@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 METADATA_STORE = "the metadata store"
+LASTING_SECONDS = 60.0  # how long evidence must last before anything destructive is advised
 
 
 class QueueKind(StrEnum):
@@ -37,6 +38,10 @@ class QueueFacts:
     size_bytes: int = 0  # of all its messages
     limit: int | None = None  # x-max-length, if publishers are refused beyond it
     dead_letters: bool = False  # another queue's dead letters are routed here
+    behind: frozenset[tuple[str, int]] = frozenset()  # replicas that lag or do not answer, each with its position
+    unresponsive: frozenset[str] = frozenset()  # those of them that did not answer, or as leader committed nothing
+    stuck: frozenset[str] = frozenset()  # replicas on running members that stood still over several inspections
+    stays_leaderless: bool = False  # for LASTING_SECONDS, though a majority of its members runs
 
     @property
     def label(self) -> str:
@@ -188,6 +193,12 @@ def short(report: QueueReport, default: int = 3) -> tuple[QueueFacts, ...]:
 
 def leaderless(report: QueueReport) -> tuple[QueueFacts, ...]:
     return tuple(q for q in report.queues if q.is_replicated and q.leader is None)
+
+
+def stalled(report: QueueReport) -> tuple[QueueFacts, ...]:
+    """Queues that have a leader and confirm nothing: it is stuck, or too many of its followers are."""
+    stuck = (q for q in sorted(report.queues, key=_order) if q.stuck)
+    return tuple(q for q in stuck if q.leader in q.stuck or len(q.online - q.stuck) <= len(q.members) // 2)
 
 
 def _order(queue: QueueFacts) -> tuple[str, str]:
