@@ -1,5 +1,6 @@
 """Help that tests of every room share."""
 
+import os
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -9,8 +10,10 @@ from typing import TypeVar
 
 import pytest
 
-from rmqcluster.demo import node, proc
+from rmqcluster.broker.version import Scripts, as_numbers, find_scripts
+from rmqcluster.demo import conda, node, proc, rabbitmq
 from rmqcluster.demo.state import DemoState
+from rmqcluster.errors import NotRunning
 from rmqcluster.process.procfs import ProcessId
 
 T = TypeVar("T")
@@ -28,6 +31,21 @@ def wait_until(condition: Callable[[], T], seconds: float, what: str) -> T:
             raise AssertionError(f"not within {seconds:g} s: {what}")
         time.sleep(POLL_SECONDS)
     return answer
+
+
+def rabbitmq_of(series: str) -> Scripts:
+    """For a test about one series. Only a machine without conda skips it, and the summary names it."""
+    try:
+        return rabbitmq.choose(series, print)
+    except NotRunning:
+        if conda.find_program() is None:
+            pytest.skip(f"needs RabbitMQ {series}: install micromamba, mamba or conda")
+        raise
+
+
+def series_with_mnesia() -> str:
+    """The one under test if its new clusters use Mnesia, else the last series that does."""
+    return rabbitmq.SYSTEM if as_numbers(find_scripts(os.environ).version) < (4, 2) else "4.1"
 
 
 def slow_after_first(cases: Iterable[object]) -> list[object]:

@@ -18,7 +18,7 @@ from typing import Any, ClassVar, Self
 import pika
 import redis
 from pika.adapters.blocking_connection import BlockingChannel
-from support import PATIENCE_SECONDS, arguments_of, broker_of, wait_until
+from support import PATIENCE_SECONDS, arguments_of, broker_of, rabbitmq_of, wait_until
 
 from rmqcluster.broker.account import MONITOR_USER, monitor_password
 from rmqcluster.broker.version import find_scripts
@@ -26,7 +26,7 @@ from rmqcluster.client import Server, Servers
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.config.settings import Secret
 from rmqcluster.core.model import Policy
-from rmqcluster.demo import acts, layout, node, proc, rabbitmq, services, state, watch
+from rmqcluster.demo import acts, layout, node, proc, services, state, watch
 from rmqcluster.demo.state import DemoState
 from rmqcluster.errors import ExitCode
 from rmqcluster.process.procfs import read_file
@@ -46,7 +46,7 @@ class Cluster:
     living: ClassVar[list["Cluster"]] = []
 
     def __init__(self, size: int = 3, settings: Mapping[str, str] | None = None, series: str | None = None) -> None:
-        scripts = rabbitmq.choose(series, print) if series else None
+        scripts = rabbitmq_of(series) if series else None
         self._paths: dict[int, dict[str, str]] = {}
         self._top = Path(tempfile.mkdtemp(prefix="rmqcluster-test-"))
         self._top.chmod(0o755)
@@ -91,7 +91,7 @@ class Cluster:
 
     def use_series(self, series: str, *numbers: int) -> None:
         """From their next start on, these members run another RabbitMQ, like `4.1`."""
-        path = rabbitmq.choose(series, print).first_on_path(os.environ)["PATH"]
+        path = rabbitmq_of(series).first_on_path(os.environ)["PATH"]
         self._paths |= {number: {"PATH": path} for number in numbers or self.numbers}
 
     def start(self, *numbers: int, extra: Mapping[str, str] | None = None) -> None:

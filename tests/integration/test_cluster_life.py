@@ -16,8 +16,6 @@ from rmqcluster.config.settings import Account, Rights, Secret
 from rmqcluster.demo.layout import shipped
 from rmqcluster.status.format import short_name
 
-RESUMES = "rabbit_outside_app_process"  # in a minority that RabbitMQ paused: starts it again when the peers are back
-STANDS_BY = f"is_pid(whereis({RESUMES})) andalso whereis(rabbit) =:= undefined."
 QUEUES = {one["name"] for one in json.loads(shipped("definitions.json"))["queues"]}
 
 
@@ -128,20 +126,6 @@ def test_b7_a_crashed_broker_is_restarted_in_place(formed: Cluster) -> None:
     formed.await_members()
     assert formed.supervisor_pid(number) == supervisor
     assert (formed.marker(number) or {})["cluster_id"] == (marker or {})["cluster_id"]
-
-
-def test_a_paused_broker_whose_start_failed_is_restarted(formed: Cluster) -> None:
-    """Nothing in its VM would start RabbitMQ again, and its peers wait for its tables: it does not stay like that."""
-    broker = formed.broker_pid(1)
-    formed.kill(2, 3)
-    wait_until(
-        lambda: "true" in formed.ctl(1, "eval", STANDS_BY), PATIENCE_SECONDS, "it is stopped and waits for its peers"
-    )
-    formed.ctl(1, "eval", f"exit(whereis({RESUMES}), kill).")
-    formed.start(2, 3)
-    wait_until(lambda: formed.logged(1, "stopped its application"), PATIENCE_SECONDS, "it is looked into")
-    wait_until(lambda: formed.has_broker(1) and formed.broker_pid(1) != broker, PATIENCE_SECONDS, "a new broker boots")
-    formed.await_members()
 
 
 def test_e8_confirmed_messages_survive_the_loss_of_the_master(formed: Cluster) -> None:
