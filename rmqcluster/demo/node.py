@@ -61,6 +61,7 @@ def environment(state: DemoState, node: NodeState) -> dict[str, str]:
         "RABBITMQ_CONF_ENV_FILE": str(home / "rabbitmq-env.conf"),
         "RABBITMQ_ENABLED_PLUGINS_FILE": str(home / "enabled_plugins"),
         "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": LOOPBACK_ONLY,
+        "RABBITMQ_SCHEDULER_BIND_TYPE": "u",  # unbound: else every broker does most of its work on the first core
         "RABBITMQ_CTL_ERL_ARGS": LOOPBACK_ONLY,
         "RMQCLUSTER_MANAGEMENT_PORT": str(node.management_port),
         "RMQCLUSTER_HTTP_BIND": HOST,

@@ -78,6 +78,7 @@ class Rig:
             "RABBITMQ_DIST_PORT": str(dist),
             "RABBITMQ_LOG_BASE": str(base / "log"),
             "RABBITMQ_CONF_ENV_FILE": "/dev/null",
+            "RABBITMQ_SCHEDULER_BIND_TYPE": "u",  # as in the demo
         }
         settings = Settings(f"{name}@{host}", Secret("RIGCOOKIE"), paths=paths, epmd_port=epmd_port)
         self.settings = replace(
