@@ -9,7 +9,7 @@ import click
 from rmqcluster.cli.hints import say
 from rmqcluster.cli.status import status as cluster_status
 from rmqcluster.cli.terminal import waiting_for
-from rmqcluster.demo import acts, layout, state, watch
+from rmqcluster.demo import acts, layout, state, upgrade, watch
 from rmqcluster.demo.state import ADMIN_USER, HOST, DemoState
 
 HEALTHY_SECONDS = 30.0
@@ -100,11 +100,13 @@ def _addresses(found: DemoState) -> list[str]:
     url = f"amqp://app1:$(cat {secrets / 'application'})@{HOST}:{port}/%2Ffog"
     account = f"RMQCLUSTER_USER=app1 RMQCLUSTER_PASSWORD_FILE={secrets / 'application'}"
     servers = ",".join(f"amqp://{HOST}:{one.amqp_port}" for one in found.nodes)
+    members = [
+        f"{one.name}  http://{HOST}:{one.management_port}/  amqp://{HOST}:{one.amqp_port}/%2Ffog" for one in found.nodes
+    ]
+    if upgrade.is_needed(found):
+        return [*members, f"accounts {ADMIN_USER} and worker1 to worker3; their passwords are in {secrets}"]
     return [
-        *(
-            f"{one.name}  http://{HOST}:{one.management_port}/  amqp://{HOST}:{one.amqp_port}/%2Ffog"
-            for one in found.nodes
-        ),
+        *members,
         f"accounts {ADMIN_USER}, scheduler, worker1 to worker3 and app1; their passwords are in {secrets}",
         f'connect:  export AMQP_URL="{url}"',
         f"client library:  export RMQCLUSTER_SERVERS={servers} {account}",

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from rmqcluster.broker.version import Scripts, find_scripts
 from rmqcluster.config.table import SCHEDULER_ADDRESS
-from rmqcluster.demo import layout, node, proc, rabbitmq, services, state, tasks, watch
+from rmqcluster.demo import layout, node, proc, rabbitmq, services, state, tasks, upgrade, watch
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoState, NodeState, ServiceState
 from rmqcluster.demo.tcp_ports import free_ports
@@ -73,6 +73,12 @@ def up(link: Path, size: int | None, say: Say, *, with_tasks: bool = False, choi
         scripts = rabbitmq.of_demo(demo, say)
         rabbitmq.check_same(scripts, choice or rabbitmq.AUTO)
         say(f"this demo runs {scripts}")
+        demo = upgrade.apply(demo, owner)
+        if with_tasks and upgrade.is_needed(demo):
+            raise OperationRefused(
+                "this demo is older than tasks, and gets their accounts when all members start together. "
+                "Type make demo-kill NODE=1 for each member, then try again; the data stays"
+            )
         if is_running(demo) and (not with_tasks and not demo.tasks):
             say("the demo is already running")
             return demo

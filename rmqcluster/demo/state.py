@@ -1,6 +1,7 @@
 """The demo's own record: which nodes, ports and processes belong to it. Written atomically, without any secret."""
 
 import json
+import os
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields, replace
 from pathlib import Path
@@ -132,14 +133,18 @@ def common_environment(state: DemoState) -> dict[str, str]:
         "RMQCLUSTER_DEFINITIONS": str(state.directory / "definitions.json"),
         "MQ_ADMIN_USER": ADMIN_USER,
         "MQ_ADMIN_PASS_FILE": str(state.secret_file("admin")),
-        "MQ_SCHEDULER_USER": "scheduler",
-        "MQ_SCHEDULER_PASS_FILE": str(state.secret_file("scheduler")),
-        "MQ_APP1_USER": "app1",
-        "MQ_APP1_PASS_FILE": str(state.secret_file("application")),
+        **_account(state, "MQ_SCHEDULER", "scheduler", "scheduler"),
+        **_account(state, "MQ_APP1", "app1", "application"),
         **{f"MQ_NODE{number}_WORKER": f"worker{number}" for number in (1, 2, 3)},
         **{f"MQ_NODE{number}_PASS_FILE": str(state.secret_file("worker")) for number in (1, 2, 3)},
         **state.settings,
     }
+
+
+def _account(state: DemoState, stem: str, user: str, secret: str) -> dict[str, str]:
+    """Empty for an older demo that does not have this account yet."""
+    file = state.secret_file(secret)
+    return {f"{stem}_USER": user, f"{stem}_PASS_FILE": str(file)} if os.access(file, os.F_OK) else {}
 
 
 def _parse(record: Any) -> DemoState:

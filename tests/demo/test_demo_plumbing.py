@@ -1,5 +1,6 @@
 """The demo's parts that need no broker: numbers, ports, directories, records, and ending what was started."""
 
+import json
 import os
 import signal
 import socket
@@ -17,7 +18,7 @@ from support import arguments_of, wait_until
 from rmqcluster.broker.env import tool_environment
 from rmqcluster.cli.demo import _addresses
 from rmqcluster.config.load import load
-from rmqcluster.demo import acts, layout, node, proc, services, state
+from rmqcluster.demo import acts, layout, node, proc, services, state, upgrade
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.errors import Busy, OperationRefused, WrongArgument
 from rmqcluster.process.procfs import ProcessId, identify
@@ -169,6 +170,41 @@ def test_the_supervisor_accepts_its_environment(demo: state.DemoState) -> None:
     assert not member.warnings
     client = load(state.client_environment(demo.directory), None, role="client")
     assert client.redis.port == demo.redis.port
+
+
+@pytest.fixture
+def old_demo(demo: state.DemoState) -> state.DemoState:
+    """As the first release left it, with a queue that its user has changed."""
+    for name in ("scheduler", "application", "http"):
+        demo.secret_file(name).unlink()
+    queue = {"name": "dlq", "vhost": "/fog", "arguments": {"x-max-length": 7}}
+    (demo.directory / "definitions.json").write_text(json.dumps({"queues": [queue]}))
+    state.save(replace(demo, settings={}))
+    return state.load(demo.directory)
+
+
+def test_a_running_old_demo_keeps_its_accounts(old_demo: state.DemoState) -> None:
+    """A member that restarts agrees with the others, and commands work."""
+    running = old_demo.with_node(replace(old_demo.node(1), supervisor=identify(os.getpid())))
+    assert upgrade.apply(running, layout.find_owner()) == running
+    member = load(node.environment(running, running.node(2)), None)
+    assert [account.name for account in member.accounts] == ["admin", "worker1", "worker2", "worker3"]
+    assert load(state.client_environment(running.directory), None, role="client").redis.port == running.redis.port
+    assert "app1" not in str(_addresses(running))
+    state.save(running)
+    with pytest.raises(OperationRefused, match="make demo-kill"):
+        acts.up(running.directory, None, print, with_tasks=True)
+
+
+def test_a_stopped_old_demo_gains_accounts_and_task_queues(old_demo: state.DemoState) -> None:
+    """Its secrets and its user's changes stay."""
+    cookie = old_demo.secret_file("cookie").read_text()
+    demo = upgrade.apply(old_demo, layout.find_owner())
+    assert {"scheduler", "app1"} <= {one.name for one in load(node.environment(demo, demo.node(1)), None).accounts}
+    queues = {one["name"]: one for one in json.loads((demo.directory / "definitions.json").read_text())["queues"]}
+    assert "scheduler.inbox" in queues
+    assert queues["dlq"]["arguments"] == {"x-max-length": 7}
+    assert demo.secret_file("cookie").read_text() == cookie
 
 
 @pytest.mark.redis

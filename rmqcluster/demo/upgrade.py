@@ -1,0 +1,50 @@
+"""Adds to the directory of an older demo what the demo has gained since: accounts, task queues, a metrics port."""
+
+import json
+import secrets
+from dataclasses import replace
+from typing import Any
+
+from rmqcluster.config.table import SCHEDULER_ADDRESS
+from rmqcluster.demo import layout, state
+from rmqcluster.demo.layout import Owner
+from rmqcluster.demo.state import DemoState
+from rmqcluster.demo.tcp_ports import free_ports
+from rmqcluster.errors import ConfigurationError
+
+_ADDED_SECRETS = ("application", "http", "scheduler")  # the last one marks the upgrade as complete
+_IDENTITY = ("vhost", "name", "source", "destination", "routing_key")
+
+
+def is_needed(demo: DemoState) -> bool:
+    return not demo.secret_file(_ADDED_SECRETS[-1]).exists()
+
+
+def apply(demo: DemoState, owner: Owner) -> DemoState:
+    """Only while all members are down, since they must agree on accounts and definitions. The user's edits stay."""
+    if not is_needed(demo) or any(one.is_up for one in demo.nodes):
+        return demo
+    file = demo.directory / "definitions.json"
+    try:
+        merged = _merged(json.loads(file.read_bytes()), json.loads(layout.shipped(file.name)))
+    except (OSError, ValueError, TypeError, AttributeError) as error:
+        raise ConfigurationError(f"{file} cannot be read as definitions ({error}). Correct it.") from error
+    layout.write(file.with_suffix(".new"), json.dumps(merged, indent=1) + "\n", owner).replace(file)
+    taken = {demo.redis.port, demo.epmd.port}
+    taken |= {port for one in demo.nodes for port in (one.amqp_port, one.management_port, one.dist_port, one.http_port)}
+    port = min(set(free_ports(len(taken) + 1)) - taken)
+    demo = replace(demo, settings={SCHEDULER_ADDRESS.name: f"{state.HOST}:{port}", **demo.settings})
+    state.save(demo)
+    for name in _ADDED_SECRETS:
+        if not demo.secret_file(name).exists():
+            layout.write(demo.secret_file(name), secrets.token_urlsafe(24) + "\n", owner, 0o600)
+    return demo
+
+
+def _merged(existing: dict[str, Any], shipped: dict[str, Any]) -> dict[str, Any]:
+    merged = dict(existing)
+    for kind in ("vhosts", "exchanges", "queues", "bindings"):
+        kept = existing.get(kind, [])
+        known = {tuple(map(one.get, _IDENTITY)) for one in kept}
+        merged[kind] = kept + [one for one in shipped[kind] if tuple(map(one.get, _IDENTITY)) not in known]
+    return merged
