@@ -60,6 +60,7 @@ class Executor:
             a.WriteMarker: self._write_marker,
             a.RaiseEpoch: lambda act, _o, _d: self._volume.raise_epoch(act.epoch),
             a.RaiseGeneration: lambda act, _o, _d: self._volume.raise_generation(act.generation),
+            a.GiveUpDisks: self._give_up_disks,
             a.StartBroker: self._start,
             a.StopBroker: self._stop,
             a.KillBroker: self._kill,
@@ -121,6 +122,13 @@ class Executor:
         self._volume.write_marker(marker)
         self._volume.raise_epoch(act.epoch)
         self._record("member" if act.stage is Stage.MEMBER else str(act.stage), d.reason, d.rule, act.epoch)
+
+    def _give_up_disks(self, act: a.GiveUpDisks, o: Observation, d: Decision) -> None:
+        if (marker := o.disk.marker) is not None:
+            known = dict(marker.generations) | dict(act.generations)
+            self._volume.write_marker(replace(marker, generations=tuple(sorted(known.items()))))
+        self._memory.begun(act.operation.id)
+        self._record("report", d.reason, d.rule)
 
     def _start(self, act: a.StartBroker, o: Observation, d: Decision) -> None:
         if act.fresh and o.disk.went_back:

@@ -147,13 +147,20 @@ rejoin = _of_member(
     "{N} joins as a new, empty member. Data that only its old disk holds is missing afterwards;",
     "the old directory is kept beside the new one and is never deleted by rmqcluster.",
 )
-accept = _of_member(
-    OperationKind.ACCEPT,
-    guards.accept,
-    "Let N continue with an old copy of its disk if the newest state is gone for good.",
-    "{N} continues with an OLD COPY of its disk. Messages confirmed after the copy was made may be lost,",
-    "even if another member that is down has them: if it can be started with its disk, do that instead.",
-)
+
+
+@click.command()
+@click.argument("node", metavar="N")
+@click.option("--lost", metavar="NAME", multiple=True, help="A member whose newer disk is given up; repeatable.")
+@operation_options()
+def accept(session: Session, mode: Mode, node: str, lost: tuple[str, ...]) -> int:
+    """Go back to the old copy of N's disk, and give up what is newer.
+
+    Where the copies make a majority, all of them are accepted. The other members' disks never vote again: each is
+    replaced, and its data is kept aside. One that is present has to be named with --lost.
+    """
+    view = session.store.snapshot()
+    return _carry_out_plan(session, mode, view, plans.accept(view, node, lost))
 
 
 def _carry_out_plan(session: Session, mode: Mode, view: StoreView, plan: Plan) -> int:

@@ -1,4 +1,4 @@
-"""What can be requested by a name alone, as nothing is lost by it: each with its guard and what follows from it. Pure.
+"""What can be requested by names alone: each with its guard and what follows from it. Pure.
 
 `node` and `to` are what an operator typed; WrongArgument if that is no known node.
 """
@@ -10,7 +10,8 @@ from rmqcluster.control.names import resolve
 from rmqcluster.control.request import OperationRequest
 from rmqcluster.core.model import StoreView
 from rmqcluster.core.operations import OperationKind
-from rmqcluster.status.format import name
+from rmqcluster.core.restores import rollback
+from rmqcluster.status.format import name, names
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,3 +49,25 @@ def drain(view: StoreView, node: str) -> Plan:
 def revive(view: StoreView, node: str) -> Plan:
     node = resolve(node, members.known(view))
     return Plan(OperationRequest(OperationKind.REVIVE, node), guards.revive(view, node))
+
+
+def accept(view: StoreView, node: str, lost: tuple[str, ...]) -> Plan:
+    node = resolve(node, members.known(view))
+    named, back = {resolve(one, members.known(view)) for one in lost}, rollback(view, node)
+    request = OperationRequest(OperationKind.ACCEPT, node, consent=True, lost=back.given_up if back else None)
+    refusal = guards.accept(view, node)
+    if back is None:
+        follows = (
+            f"{name(node)} continues with an OLD COPY of its disk. Messages confirmed after the copy may be lost,",
+            "even if another member that is down has them: if it can be started with its disk, do that instead.",
+        )
+        too_few = "the old copies that are heard cannot outvote the other disks: start all restored members first"
+        return Plan(request, refusal or (too_few if named else None), follows)
+    given_up = sorted(back.given_up)
+    if (named or back.newer) and named != back.given_up:
+        refusal = refusal or f"these disks would be given up; name each of them: --lost {' --lost '.join(given_up)}"
+    follows = (
+        f"The cluster goes back to the OLD COPY on {names(sorted(back.old))}. What was confirmed after it is LOST.",
+        f"Given up: the disk of {names(given_up)}. It never votes again, and its data is kept aside.",
+    )
+    return Plan(request, refusal, follows)

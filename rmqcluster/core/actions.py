@@ -195,6 +195,14 @@ class RaiseGeneration:
 
 
 @dataclass(frozen=True, slots=True)
+class GiveUpDisks:
+    """Remember these generations, which the members' disks never had: each then counts as an old copy."""
+
+    operation: Operation
+    generations: tuple[tuple[str, int], ...]
+
+
+@dataclass(frozen=True, slots=True)
 class StartBroker:
     """Write the generated configuration and boot.
 

@@ -44,7 +44,7 @@ class Marker:
 class Disk:
     """What is on this member's volume. `epoch_high` is the highest epoch this volume ever saw.
 
-    `generation` counts the boots and the minutes of the broker; None: no counter was written yet.
+    `generation` counts the boots and the seconds of the broker; None: no counter was written yet.
     """
 
     has_data: bool

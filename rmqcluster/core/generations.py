@@ -1,15 +1,16 @@
 """Whether a data volume is as new as it ever was: a counter on each disk, compared with what others remember. Pure.
 
 A copy of a volume that is put back looks like the disk itself, and can outvote newer ones. So each disk counts
-the boots and the minutes of its broker (its generation), which is announced once it is on the disk, and each member
+the boots and the seconds of its broker (its generation), which is announced once it is on the disk, and each member
 remembers the highest of every other. A disk that is behind what another disk remembers went back in time.
 It counts on only after it was compared: a copy that hears no other member never catches up with what they remember.
 """
 
 from rmqcluster.core.model import Announcement, DiskKind, DiskReport, Observation, Stage, once
 
-COUNT_SECONDS = 60.0
-NEW_DISK_STEP = 1_000_000  # minutes, two years: above what an absent member may remember of a name that gets a new disk
+COUNT_SECONDS = 60.0  # while every member has what is confirmed; otherwise every heartbeat
+LATE_HEARTBEATS = 1.25
+NEW_DISK_STEP = 100_000_000  # three years: above what an absent member may remember of a name that gets a new disk
 
 
 @once
@@ -69,26 +70,31 @@ def went_back(o: Observation) -> bool:
 
 
 def all_restored(o: Observation) -> bool:
-    """Is a majority of the disks older than Redis remembers? No fault causes that: an operator restored old copies."""
-    hints = o.store.generations if o.store is not None else {}
-    cluster = {n for n, r in reports(o) if r.cluster_id == o.disk.cluster_id} | {o.me}
-    return sum(_is_below(generation_of(o, n), hints.get(n)) for n in cluster) > _members(o) // 2
+    """Is every member's disk older than Redis remembers? No fault causes that: an operator restored old copies.
+
+    A member that is not heard, or has a blank volume, may have a newer disk.
+    """
+    announced = o.store.announcements if o.store is not None else {}
+    cluster = {n for n, said in announced.items() if said.cluster_id == o.disk.cluster_id} | {o.me}
+    return sum(_is_behind_redis(o, node) for node in cluster) >= _members(o)
 
 
 def restored_on_purpose(o: Observation) -> bool:
     """Is my disk one of those?"""
-    hint = o.store.generations.get(o.me) if o.store is not None else None
-    return _is_below(o.disk.generation, hint) and all_restored(o)
+    return _is_behind_redis(o, o.me) and all_restored(o)
 
 
 def only_redis_objects(o: Observation) -> bool:
     """Does Redis remember my disk newer, while too few other disks are heard to know better?
 
     Confirmed data is on a majority of the disks: enough other disks to overlap each such majority outrank Redis.
+    Those that may be old copies themselves count only when every member is heard.
     """
-    hint = o.store.generations.get(o.me) if o.store is not None else None
+    if not _is_behind_redis(o, o.me):
+        return False
     others, count = remembered(o, o.me).keys() - {o.me}, _members(o)
-    return _is_below(o.disk.generation, hint) and len(others) < count - count // 2 and not all_restored(o)
+    current = sum(not _is_behind_redis(o, node) for node in others)
+    return current < count - count // 2 and len(others) < count - 1 and not all_restored(o)
 
 
 def memory(o: Observation) -> tuple[tuple[str, int], ...]:
@@ -117,8 +123,8 @@ def at_boot(o: Observation, new_disk: bool) -> int | None:
         return (generation or 0) + 1 if known is None else known + NEW_DISK_STEP
     if generation is None or not restored_on_purpose(o):
         return None
-    # Above the disks, not above Redis: the others still have to see a majority of old ones.
-    return 1 + max(generation, *remembered(o, o.me).values())
+    # Level with the disks, not with Redis: the others still have to see that all are old.
+    return max([generation, *remembered(o, o.me).values()])
 
 
 def while_running(o: Observation, counted_at: float) -> int | None:
@@ -129,11 +135,33 @@ def while_running(o: Observation, counted_at: float) -> int | None:
     """
     generation, known = o.disk.generation, newest(o, o.me)
     lacks = generation is None or _is_below(generation, known)
-    if o.disk.went_back or o.now - counted_at < (o.policy.heartbeat_seconds if lacks else COUNT_SECONDS):
+    urgent = lacks or _member_is_away(o)
+    if o.disk.went_back or o.now - counted_at < (o.policy.heartbeat_seconds if urgent else COUNT_SECONDS):
         return None
     heard = {n for n, _ in reports(o)} | {o.me}
     compared = is_current(o, o.me) or (o.view is not None and o.view.running <= heard)
-    return 1 + max(generation or 0, known or 0) if compared else None
+    # At one pace in both cases, or a copy that counts every heartbeat would soon overtake its original.
+    step = 1 if urgent else int(COUNT_SECONDS)
+    return step + max(generation or 0, known or 0) if compared else None
+
+
+def _member_is_away(o: Observation) -> bool:
+    """May a member miss what is confirmed now? With an old copy of my disk it would be a majority without that.
+
+    A silent host shows first in its heartbeat, and one that has just returned still has to catch up.
+    """
+    if o.view is None or not o.view.members <= o.view.running:
+        return True
+    if o.store is None:
+        return False
+    least = o.policy.ttl_seconds - LATE_HEARTBEATS * o.policy.heartbeat_seconds
+    late = any(o.store.heartbeats.get(node, 0.0) < least for node in o.view.members - {o.me})
+    drained = any(said.drained for said in o.store.announcements.values())
+    return late or drained or o.now - o.members_changed_at < o.policy.settle_seconds
+
+
+def _is_behind_redis(o: Observation, node: str) -> bool:
+    return o.store is not None and _is_below(generation_of(o, node), o.store.generations.get(node))
 
 
 def _members(o: Observation) -> int:

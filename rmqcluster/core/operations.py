@@ -54,7 +54,7 @@ class Operation:
     target: str | None = None  # the new master of a failover
     why: str = ""
     ready: bool = False  # for a join: nothing lists the subject's old self any more, so it may boot
-    lost: frozenset[str] | None = None  # for a recover: the members that the operator named as lost for good
+    lost: frozenset[str] | None = None  # for a recover or an accept: the members whose disks the operator gave up
 
 
 class By(Enum):

@@ -4,10 +4,11 @@ from dataclasses import replace
 
 from rmqcluster.core import evidence as e
 from rmqcluster.core import generations as g
-from rmqcluster.core.actions import EndOperation, RaiseGeneration, StopBroker
-from rmqcluster.core.model import DiskKind, Observation, Stage
+from rmqcluster.core.actions import EndOperation, StopBroker
+from rmqcluster.core.model import BrokerPhase, DiskKind, Observation, Stage
 from rmqcluster.core.operations import JOINS, OperationKind
 from rmqcluster.core.records import OLD_DISK, RESTORED
+from rmqcluster.core.restores import rollback
 from rmqcluster.core.upkeep import WAITS
 from rmqcluster.rules.engine import Outcome, Rule, section
 from rmqcluster.rules.shared import (
@@ -66,11 +67,6 @@ def no_blocker(o: Observation) -> bool:
     return not e.blocker(o)
 
 
-def accepting(o: Observation) -> bool:
-    """The operator accepted this disk, though a newer one is remembered."""
-    return e.operation_on_me(o, OperationKind.ACCEPT) is not None
-
-
 def was_never_committed(o: Observation) -> bool:
     """Was the founding on my disk certainly not committed? All expected members report that they have no data."""
     if o.store is None or e.stage(o) not in (Stage.FOUNDING, Stage.JOINING) or e.is_committed(o):
@@ -90,6 +86,8 @@ def hold_lost_disk(o: Observation) -> Outcome:
         what = _old_disk(o)
         if o.store is None:
             return Outcome(text=f"{what}{WAITS} Redis, to be replaced", state=OLD_DISK)
+        if not serves and _majority_boots(o):
+            return Outcome(text=f"{what}{WAITS} the other members to serve, to be replaced", state=OLD_DISK)
         if not serves:
             return hold_old_disk(o)
     if not serves:
@@ -106,19 +104,32 @@ def hold_lost_disk(o: Observation) -> Outcome:
     return holding(f"{what}Nothing was done: {found}", do)
 
 
+def _majority_boots(o: Observation) -> bool:
+    up = [a for a in e.others(o).values() if a.disk is DiskKind.DATA and a.broker is not BrokerPhase.DOWN]
+    return len(up) >= o.policy.majority
+
+
 def _old_disk(o: Observation) -> str:
     who = "the members' disks remember" if o.disk.went_back else "Redis remembers"
+    superseded = (g.newest(o, o.me) or 0) - (o.disk.generation or 0) > g.NEW_DISK_STEP // 2
+    what = f"of {o.me} was given up, or is an older copy" if superseded else f"is an older copy of that of {o.me}"
     return (
-        f"OLD DISK: this volume is an older copy of that of {o.me}: it has generation {o.disk.generation}, {who} "
+        f"OLD DISK: this volume {what}: it has generation {o.disk.generation}, {who} "
         f"{g.newest(o, o.me)}; client ports CLOSED. "
     )
 
 
 def hold_old_disk(o: Observation) -> Outcome:
-    do = (
-        "mount the newest volume, or start the other members; only if what is newer is gone for good: "
-        f"rmqcluster accept {o.me}"
-    )
+    back = rollback(o.store, o.me) if o.store is not None else None
+    if back is None:
+        do = "mount the newest volume, or start the other members; only if what is newer is gone for good: "
+        return holding(f"{_old_disk(o)}Nothing was done.", f"{do}rmqcluster accept {o.me}")
+    lost = sorted(back.given_up)
+    keep = f"start {', '.join(lost)} with the newest volume"
+    if back.newer:
+        keep = f"rmqcluster recover --from {min(back.newer)} --accept-data-loss"
+    accept = f"rmqcluster accept {min(back.old)} --lost {' --lost '.join(lost)}"
+    do = f"to keep the newer data: {keep}; to go back to the copy and lose all that came after it: {accept}"
     return holding(f"{_old_disk(o)}Nothing was done.", do)
 
 
@@ -128,7 +139,7 @@ def stop_old_disk(o: Observation) -> Outcome:
 
 
 def boot_restored(o: Observation) -> Outcome:
-    return replace(boot_with_data(o), text=f"{RESTORED}, as was a majority of the disks; later data is gone")
+    return replace(boot_with_data(o), text=f"{RESTORED}, as were all other disks; later data is gone")
 
 
 def wait_for_forget(o: Observation) -> Outcome:
@@ -143,15 +154,8 @@ def end_join(o: Observation) -> Outcome:
     return Outcome((EndOperation(under_way(o), "failed", text),), text, "waiting")
 
 
-def accept(o: Observation) -> Outcome:
-    text = f"{o.me} continues with its present disk: the newer one is given up"
-    count = RaiseGeneration(1 + max(o.disk.generation or 0, g.newest(o, o.me) or 0))
-    return Outcome((count, EndOperation(under_way(o), "done", text)), text, "starting")
-
-
 # fmt: off
 RULES = (
-    Rule(232, (accepting,), accept, "the operator gave up the newer disk"),
     *section(broker_down,
         Rule(233, (data_lost, join_is_granted, not_listed, target_known), join,
              "its old membership is forgotten: it joins as a new member"),
@@ -166,7 +170,7 @@ RULES = (
         Rule(255, (founded_under_known_name,), hold_lost_disk, "the members list this name for another disk"),
         Rule(280, (was_a_member, g.only_redis_objects), hold_old_disk,
              "Redis may be wrong, but an old copy of a disk would outvote members with newer data"),
-        Rule(335, (has_member_data, g.restored_on_purpose), boot_restored, "a deliberate restore is not a fault"),
+        Rule(335, (has_member_data, g.restored_on_purpose), boot_restored, "no member has a newer disk"),
     ),
     Rule(505, (broker_up, old_copy_confirmed), stop_old_disk, "an old copy would outvote members with newer data"),
 )

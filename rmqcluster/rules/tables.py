@@ -1,6 +1,7 @@
 """The two rule tables. First match wins; the number of a row is its place, whichever section it is written in."""
 
 from rmqcluster.rules import (
+    accepting,
     blank_disk,
     boot_with_data,
     founding,
@@ -26,6 +27,7 @@ MEMBER_RULES = _in_order(
     leaving.RULES,
     recovery.RULES,
     identity.RULES,
+    accepting.RULES,
     lost_disks.RULES,
     boot_with_data.RULES,
     upgrades.RULES,

@@ -32,6 +32,7 @@ def seen(generation: int | None, *announced: Any, hints: dict[str, int] | None =
 
 PEER = {"store": None, "peer_disks": {B: DiskReport(ID, 3, ((A, 9),))}}
 STALE_JOIN = Disk(True, Marker(OTHER_ID, Stage.JOINING, 1), 1, 8)
+ALL_RESTORED = seen(8, booting(B, 3, (A, 10)), booting(C, 3), hints=dict.fromkeys(ALL, 50))
 WENT_BACK = {
     "a peer announces that it remembers more": (seen(8, booting(B, 3, (A, 9))), True),
     "one of two remembers more": (seen(8, booting(B, 3, (A, 7)), booting(C, 3, (A, 9))), True),
@@ -49,14 +50,15 @@ WENT_BACK = {
     "a joiner's, whom nobody there lists": (observe(STALE_JOIN, store=stored(booting(B, 3, (A, 9)))), False),
     "Redis alone": (seen(8, hints={A: 9}), False),
     "no data, no old copy": (replace(observe(BLANK), store=stored(booting(B, 3, (A, 9)))), False),
-    "a majority is older than Redis knows": (seen(8, booting(B, 3, (A, 9)), hints={A: 50, B: 50}), False),
+    "a majority is older than Redis knows": (seen(8, booting(B, 3, (A, 9)), hints={A: 50, B: 50}), True),
+    "all are older than Redis knows": (ALL_RESTORED, False),
     "one other is older than Redis knows": (seen(8, booting(B, 3, (A, 9)), hints={A: 8, B: 50}), True),
 }
 
 
 @pytest.mark.parametrize(("o", "expected"), WENT_BACK.values(), ids=WENT_BACK)
 def test_a_disk_behind_another_disks_memory_went_back(o: Observation, expected: bool) -> None:
-    """S4: known, and by a disk of the same cluster; where a majority went back together it was done on purpose."""
+    """S4: known, and by a disk of the same cluster; where all went back together it was done on purpose."""
     assert g.went_back(o) is expected
     assert (replace(o.disk, went_back=g.went_back(o)).kind is DiskKind.AMNESIC) is expected
 
@@ -93,7 +95,7 @@ AT_BOOT = {
     "nobody was heard": (seen(9), False, None),
     "no counter": (seen(None, booting(B, 3, (A, 9))), False, None),
     "behind Redis": (seen(8, hints={A: 9}), False, None),
-    "restored on purpose": (seen(8, booting(B, 3, (A, 10)), hints={A: 50, B: 50}), False, 11),
+    "restored on purpose": (ALL_RESTORED, False, 10),
     "the first disk of a name": (observe(BLANK), True, 1),
     "a new disk of a known name": (
         replace(observe(), store=committed(generations={A: 40})),
@@ -126,7 +128,11 @@ def running(generation: int | None, *announced: Any, **changes: Any) -> Observat
 
 KNOWS = {"generation": 3, "generations": ((A, 9),)}
 RUNNING = {
-    "a minute has passed": (running(9, member(B, **KNOWS)), NOW - 60.0, 10),
+    "a minute has passed": (running(9, member(B, **KNOWS)), NOW - 60.0, 69),
+    "my broker misses a member": (running(9, member(B, **KNOWS)).but(view=View(ALL, ALL - {C})), NOW - 5.0, 10),
+    "a member's heartbeat is late": (running(9, member(B, **KNOWS), heartbeats={B: 10.0, C: 8.0}), NOW - 5.0, 10),
+    "a member is drained": (running(9, member(B, **KNOWS), member(C, drained=True)), NOW - 5.0, 10),
+    "a member has just returned": (running(9, member(B, **KNOWS)).but(members_changed_at=NOW), NOW - 5.0, 10),
     "not yet": (running(9, member(B, **KNOWS)), NOW - 59.0, None),
     "no counter, all who run are heard": (running(None, member(B), member(C)), NOW - 59.0, 1),
     "no counter, others remember one": (running(None, member(B, **KNOWS), member(C)), NOW - 59.0, 10),
@@ -140,7 +146,7 @@ RUNNING = {
 
 @pytest.mark.parametrize(("o", "counted_at", "expected"), RUNNING.values(), ids=RUNNING)
 def test_the_minutes_of_a_broker_are_counted(o: Observation, counted_at: float, expected: int | None) -> None:
-    """Every minute; a disk without a counter, as after an upgrade, gets one as soon as it was compared."""
+    """Every minute, or heartbeat while a member is away; a disk without a counter gets one once it was compared."""
     assert g.while_running(o, counted_at) == expected
 
 

@@ -189,12 +189,29 @@ def test_280_holds_a_disk_that_redis_alone_remembers_newer() -> None:
 
 
 def test_335_boots_what_was_restored_on_purpose() -> None:
-    """335: a majority of the disks is older than Redis remembers: they start, and the reason says what it cost."""
-    old = replace(KNOWS_ALL, generation=5)
-    store = stored(says(B, cluster_id=ID, generation=5, generations=((A, 7),)), generations={A: 50, B: 50})
+    """335: all disks are older than Redis remembers: they start, and the reason says what it cost."""
+    old, hints = replace(KNOWS_ALL, generation=5), {A: 50, B: 50, C: 50}
+    b, c = (says(n, cluster_id=ID, generation=5, generations=((A, 7),)) for n in (B, C))
 
-    assert "restored from an older copy" in fires(335, observe(old, store=store), act.StartBroker).reason
-    fires(280, observe(old, store=replace(store, generations={A: 50, B: 5}, announcements={})))
+    restored = fires(335, observe(old, store=stored(b, c, generations=hints)), act.StartBroker)
+    assert "restored from an older copy" in restored.reason
+    for heard in ((), (b,), (b, says(C))):
+        fires(280, observe(old, store=stored(*heard, generations=hints)))
+
+
+def test_280_takes_no_old_copy_for_a_witness() -> None:
+    """280: four of five are restored, and agree with each other."""
+    five = (A, B, C, "rabbit@d", "rabbit@e")
+    disk = Disk(True, Marker(ID, Stage.MEMBER, 1, members=five), 1, 5)
+    copies = (says(n, cluster_id=ID, generation=5, generations=((A, 5),)) for n in five[1:4])
+
+    fires(280, observe(disk, store=stored(*copies, generations=dict.fromkeys(five, 50))))
+
+
+def test_240_offers_nothing_destructive_while_a_majority_boots() -> None:
+    booting = (member(n, broker=STARTING, mutual=None, view=None) for n in (B, C))
+
+    assert fires(240, observe(OLD, store=stored(*booting))).held is None
 
 
 def test_505_stops_an_old_copy_that_is_found_late() -> None:

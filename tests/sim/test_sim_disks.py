@@ -1,5 +1,7 @@
 """Old copies of volumes, and counters that fail, under the production supervisor."""
 
+from dataclasses import replace
+
 import pytest
 
 from rmqcluster.core.model import BrokerPhase, DiskKind, Marker, Stage
@@ -86,7 +88,9 @@ def test_an_old_copy_that_redis_alone_knows_waits_for_the_operator() -> None:
     node = world.names[2]
     assert not world.operator.ask(OperationKind.ACCEPT, node)
     restart(world, node)
-    for name in world.names:
+    world.processes[node].kill()
+    world.kernel.run_until(world.kernel.now + 30.0)  # both others get every message: the copy's vote can lose none
+    for name in world.names[:2]:
         world.processes[name].kill()
     world.put_back(node)
     world.kernel.run_until(world.kernel.now + 30.0)
@@ -122,6 +126,55 @@ def test_what_was_restored_together_starts() -> None:
 
     assert set(events(world, "boot", "restored from an older copy")) == set(world.names)
     assert world.checker.acts.aside == []
+
+
+def run(world: World, seconds: float) -> None:
+    world.kernel.run_until(world.kernel.now + seconds)
+
+
+def snapshot(world: World, *nodes: str) -> None:
+    """Of the volumes of running members."""
+    for node in nodes:
+        world.copies[node] = replace(world.disks[node]), dict(world.disks[node].db.logs)
+
+
+@pytest.mark.parametrize("offset", [0.0, 0.3, 0.6])
+def test_a_snapshot_is_recognised_two_heartbeats_after_a_member_left(offset: float) -> None:
+    """With the member that left, it would be a majority without the messages that were confirmed since (S8)."""
+    world = running_cluster(heartbeat_seconds=1.0)
+    first, second, third = world.names
+    run(world, offset)
+    snapshot(world, third)
+    world.processes[first].kill()
+    run(world, 2 * world.policy.heartbeat_seconds)
+    for node in (second, third):
+        world.processes[node].kill()
+    world.put_back(third)
+    for node in (first, third):
+        world.start(node)
+    run(world, 20.0)
+    assert world.processes[third].broker.phase is BrokerPhase.DOWN
+    converge(world)
+
+    assert world.checker.acts.aside == [third]
+
+
+def test_two_restored_volumes_stay_down_before_and_after_the_newer_disk_returns() -> None:
+    world = running_cluster()
+    *restored, newer = world.names
+    snapshot(world, *restored)
+    run(world, 90.0)
+    for node in world.names:
+        world.processes[node].kill()
+    for node in restored:
+        world.put_back(node)
+        world.start(node)
+    for advice in (f"start {newer}", f"rmqcluster recover --from {newer}"):
+        run(world, 40.0)
+        for node in restored:
+            assert world.processes[node].broker.phase is BrokerPhase.DOWN
+            assert advice in world.processes[node].agent.snapshot.decision.held
+        world.start(newer)
 
 
 def test_a_counter_that_cannot_be_written_stops_no_boot(monkeypatch: pytest.MonkeyPatch) -> None:
