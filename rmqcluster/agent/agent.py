@@ -48,6 +48,7 @@ class Agent:
         self.snapshot: Snapshot | None = None
         self.on_snapshot: Callable[[Snapshot], None] = lambda _snapshot: None
         self.sign_of_life: Callable[[str], None] = lambda _words: None  # until the first snapshot exists
+        self.name_trouble: Callable[[], str] = lambda: ""
         self.member_rules: tuple[Rule, ...] = MEMBER_RULES
         self.monitor_rules: tuple[Rule, ...] = MONITOR_RULES
 
@@ -157,7 +158,7 @@ class Agent:
     def _announce(self, o: Observation, decision: Decision) -> Announcement:
         memory, parts = self.memory, self._parts
         memory.was_registered = registered = e.registers(o)
-        troubles = say.troubles(o, decision, [self.trouble, *memory.failing_acts(o.now)])
+        troubles = say.troubles(o, decision, [self.trouble, self.name_trouble(), *memory.failing_acts(o.now)])
         said = say.announcement(o, decision, self._identity, self._notes(o), troubles)
         held = say.held_operation(o, memory.held, memory.left_open)
         if held != memory.held:

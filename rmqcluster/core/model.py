@@ -120,6 +120,7 @@ class Announcement:
     generation: int | None = None  # of its disk; None unknown
     generations: tuple[tuple[str, int], ...] = ()  # what its disk remembers of the others' disks
     flags: frozenset[str] | None = None  # RabbitMQ's feature flags that are enabled on its disk; None unknown
+    restart_seconds: int | None = None  # until its frozen broker is restarted, rounded up; None: no restart is coming
 
     @property
     def has_identity(self) -> bool:
@@ -260,6 +261,8 @@ class Observation(_Answered):
     store_trouble: str = ""
     store_refused: bool = False  # Redis answers, but not to us: a wrong password or missing permission
     view: View | None = None  # whom my own broker lists; None unknown
+    probe_failed: bool = False  # the last request to my own broker got no answer
+    frozen_since: float | None = None  # since when every tick has found my broker frozen
     peer_views: Mapping[str, View] = field(default_factory=dict)  # asked of peers directly, when Redis is silent
     peer_disks: Mapping[str, DiskReport] = field(default_factory=dict)  # the same of their supervisors
     silence: Silence | None = None  # of the members that the operator gave up; None: not asked yet, or not possible

@@ -11,6 +11,7 @@ from rmqcluster.core.operations import Operation, OperationKind
 
 STOPPING = "stopping"  # state of a member whose stop was requested
 NO_MAJORITY = "without majority"  # state of a member whose broker paused (pause_minority)
+FROZEN = "frozen"  # state of a member whose broker does not answer, and was given up by a serving majority
 OLD_DISK = "old disk"  # state of a member that waits to be replaced, as its data is an old copy
 STOP_REQUESTED = "stop requested"  # why a broker is stopped that may be started again at any time
 FORGOTTEN = "FORGOTTEN"  # begins the reason of a held member that its peers no longer list
@@ -141,6 +142,8 @@ class Past:
     restored_seconds: Mapping[str, float] = field(default_factory=dict)  # since it booted from an older copy
     minority_seconds: float | None = None  # since when no broker has seen a majority
     moved: Moved | None = None
+    failed: Mapping[str, tuple[float, str]] = field(default_factory=dict)  # age and cause of a supervisor's failure
+    retrying: frozenset[str] = frozenset()  # those of `failed` that were started again since
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,6 +23,7 @@ from rmqcluster.core.model import (
 from rmqcluster.core.node_address import own_address
 from rmqcluster.core.operations import JOINS, Operation, OperationKind
 from rmqcluster.core.records import Heartbeat, Identity
+from rmqcluster.core.stalls import stall
 from rmqcluster.rules.lost_disks import founded_under_known_name
 from rmqcluster.rules.monitor_operations import cannot_act
 from rmqcluster.rules.recovery import lost, recovered_already, recovering
@@ -103,6 +104,8 @@ def troubles(o: Observation, decision: Decision, known: Iterable[str]) -> str:
         found.append(f"its broker exited {len(ends)} times, last: {ends[-1].reason}")
     elif waits and fix_of(decision.reason):
         found.append(decision.reason)
+    else:
+        found.append(stall(o, decision))
     return "; ".join(text for text in found if text)
 
 

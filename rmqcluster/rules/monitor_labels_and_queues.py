@@ -162,8 +162,8 @@ def provision(o: Observation) -> Outcome:
 
 def report_differences(o: Observation) -> Outcome:
     return Outcome(
-        text=f"provisioning waits: {', '.join(differing_members(o))} and I are configured with different accounts, "
-        "passwords or definitions; give all members the same and restart them",
+        text=f"provisioning waits: {', '.join(differing_members(o))} and I differ in settings or version; "
+        "rmqcluster status says how",
         state="waiting",
     )
 

@@ -23,6 +23,7 @@ from rmqcluster.agent.act import Parts
 from rmqcluster.agent.agent import Agent
 from rmqcluster.agent.budget import StopBudget
 from rmqcluster.agent.journal import Journal
+from rmqcluster.agent.name_check import NameCheck
 from rmqcluster.agent.prober import Prober
 from rmqcluster.agent.store_worker import StoreWorker
 from rmqcluster.agent.supervisor import Supervisor
@@ -51,6 +52,7 @@ from rmqcluster.process.notify import NotifySocket
 from rmqcluster.process.privileges import BROKER_USER, confine, step_down
 from rmqcluster.process.reserve import raise_limit
 from rmqcluster.process.signals import Wakeup
+from rmqcluster.run.failed_start import failure_recorded
 from rmqcluster.store.redis_store import RedisStore
 
 JOURNAL_SECONDS = 0.4  # a part of `supervisor.RESERVE_SECONDS`
@@ -90,7 +92,8 @@ def run_entrypoint(environ: Mapping[str, str] | None = None) -> int:
             step_down(BROKER_USER, [settings.paths.home, settings.paths.mnesia_base])
             confine()
             raise_if_stopped(wakeup, "before anything was started")
-            return _supervise(settings, environment, journal, wakeup)
+            with failure_recorded(settings):
+                return _supervise(settings, environment, journal, wakeup)
         except RmqclusterError as error:
             for line in str(error).splitlines():
                 journal.say(line, kind="stopped" if error.exit_code == ExitCode.OK else "refused")
@@ -189,6 +192,9 @@ def _run(site: Site) -> int:
     agent = Agent(_identity(site, wanted_stamp(settings, definitions)), policy, parts)
     watcher = Watcher(store, policy, lambda: worker.wake())
     steppers = _steppers(site, store, worker, prober, watcher)
+    names = NameCheck(lambda: agent.snapshot)
+    agent.name_trouble = names.trouble
+    steppers.append(Stepper("names", names.step, site.journal))
 
     def snapshot() -> Snapshot | None:
         found = agent.snapshot

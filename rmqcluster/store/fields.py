@@ -130,7 +130,7 @@ _ANNOUNCEMENT = record(
     {
         flag: "drained",
         text: "trouble",
-        number: "size inspected_seconds generation",
+        number: "size inspected_seconds generation restart_seconds",
         each(counted): "generations",
         _remarks: "notes findings",
         _short: "hosts",
