@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Literal
+from urllib.parse import unquote, urlsplit
 
 from rmqcluster.config import parse, table, variables
 from rmqcluster.config.masking import masked
@@ -26,6 +27,7 @@ RESERVED_USERS = {
 # An application owns what begins with its name and a dot: none may own shared queues or those of another one.
 SHARED_PREFIXES = ("amq", "bus", "metrics", "results", "rmqcluster", "scheduler", "system", "tasks")
 HEARTBEATS_PER_TTL = 3
+TOKEN_CHARACTERS_MIN = 16
 
 
 def load(
@@ -59,19 +61,19 @@ def load(
         scheduler=reader.optional(table.SCHEDULER_ADDRESS),
         http_login_port=reader.optional(table.HTTP_LOGIN_PORT),
         http_hosts=reader.optional(table.HTTP_HOSTS) or (),
-        http_token=reader.secret(table.HTTP_TOKEN),
+        http_token=_http_token(reader),
         management_port=reader.value(table.MANAGEMENT_PORT),
         amqp_port=reader.value(table.NODE_PORT),
         epmd_port=reader.value(table.EPMD_PORT),
         host_id=reader.optional(table.HOST_ID),
         log=reader.value(table.LOG),
         variables=variables.passed_on(reader),
-        effective=masked(reader.values),
     )
     _check_ports(reader, settings)
     if reader.problems:
         raise ConfigurationError("\n".join(reader.problems))
-    return replace(settings, warnings=tuple(reader.warnings))
+    effective = masked({table.TTL.name: f"{settings.policy.ttl_seconds:g}", **reader.values})
+    return replace(settings, effective=effective, warnings=tuple(reader.warnings))
 
 
 def _check_names(reader: Reader) -> None:
@@ -105,9 +107,11 @@ def _node(reader: Reader, hostname: str) -> str:
             table.NODENAME, f'"{printable(node, SHOWN_MAX)}" (from this host\'s name) is not allowed; give {allowed}'
         )
         return f"{name}@localhost"
-    if is_long not in (None, "." in node):
-        wanted = "a host with a dot" if is_long else "a host without a dot"
-        reader.problem(table.USE_LONGNAME, f"does not fit the node name {node}; give {wanted} in RABBITMQ_NODENAME")
+    if is_long and "." not in node:
+        wanted = "a host with a dot in RABBITMQ_NODENAME"
+        reader.problem(table.USE_LONGNAME, f"does not fit the node name {node}; give {wanted}")
+    elif is_long is False and "." in node:
+        reader.warnings.append(f"{table.USE_LONGNAME.name}: not used, the dot in {node} makes it a long name")
     return node
 
 
@@ -122,12 +126,19 @@ def _cookie(reader: Reader) -> Secret:
     return reader.secret(table.ERLANG_COOKIE) or Secret("")
 
 
+def _http_token(reader: Reader) -> Secret | None:
+    token = reader.secret(table.HTTP_TOKEN)
+    if token and len(token.value) < TOKEN_CHARACTERS_MIN:
+        reader.warnings.append(
+            f"{table.HTTP_TOKEN.name}: not used, it is short enough to be guessed; operations over HTTP and the "
+            f"published status page stay off until it has {TOKEN_CHARACTERS_MIN} characters or more"
+        )
+        return None
+    return token
+
+
 def _redis(reader: Reader) -> RedisSettings:
-    if reader.given(table.REDIS_URL):
-        for setting in (table.REDIS_HOST, table.REDIS_PORT):
-            if reader.given(setting):
-                reader.warnings.append(f"{setting.name}: not used, REDIS_URL is given and wins")
-    return RedisSettings(
+    redis = RedisSettings(
         host=reader.value(table.REDIS_HOST),
         port=reader.value(table.REDIS_PORT),
         user=reader.optional(table.REDIS_USER),
@@ -135,6 +146,18 @@ def _redis(reader: Reader) -> RedisSettings:
         password_file=reader.file_of(table.REDIS_PASS),
         url=reader.secret(table.REDIS_URL),
     )
+    if redis.url is None:
+        return redis
+    unused = [setting.name for setting in (table.REDIS_HOST, table.REDIS_PORT) if reader.given(setting)]
+    url = urlsplit(redis.url.value)
+    if url.username and redis.user not in (None, unquote(url.username)):
+        unused.append(table.REDIS_USER.name)
+        redis = replace(redis, user=None)
+    if url.password and redis.password not in (None, Secret(unquote(url.password))):
+        unused.append(table.REDIS_PASS.name)
+        redis = replace(redis, password=None, password_file=None)
+    reader.warnings += [f"{name}: not used, REDIS_URL is given and wins" for name in unused]
+    return redis
 
 
 def _policy(reader: Reader) -> Policy:
@@ -149,7 +172,9 @@ def _policy(reader: Reader) -> Policy:
         join=JoinMode(reader.value(table.JOIN)),
     )
     least = HEARTBEATS_PER_TTL * policy.heartbeat_seconds
-    if policy.ttl_seconds < least - 1e-9:
+    if not reader.given(table.TTL):
+        policy = replace(policy, ttl_seconds=max(policy.ttl_seconds, round(least, 6)))
+    elif policy.ttl_seconds < least - 1e-9:
         reader.problem(
             table.TTL,
             f'"{policy.ttl_seconds:g}" is not allowed; give at least {HEARTBEATS_PER_TTL} heartbeats, '

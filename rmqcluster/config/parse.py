@@ -19,8 +19,8 @@ _LABEL = r"[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,62})"
 HOST = re.compile(rf"{_LABEL}(?:\.{_LABEL})*", re.ASCII)
 # RabbitMQ allows more, but a node name also becomes a Redis key, a file name and an argument of rabbitmqctl.
 NODE_NAME = re.compile(rf"[a-z0-9_][a-z0-9_-]*@{HOST.pattern}", re.ASCII)
-# Not visible ASCII, a fragment, a percent sign that encodes nothing, or an @ after the host.
-_AMBIGUOUS = re.compile(r"[^!-~]|#|%(?![0-9A-Fa-f]{2})|^[^/]*//[^/?]*[/?].*@")
+# A space or control character, a fragment, or an @ after the host.
+_AMBIGUOUS = re.compile(r"[\s\x00-\x1f\x7f]|#|^[^/]*//[^/?]*[/?].*@")
 REDIS_SCHEMES = ("redis", "rediss", "redis+sentinel")
 
 

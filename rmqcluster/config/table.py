@@ -125,7 +125,7 @@ HEARTBEAT = Setting(
 TTL = Setting(
     "RMQCLUSTER_TTL_SECONDS",
     "3",
-    "life of a heartbeat in Redis, at least 3 heartbeats",
+    "life of a heartbeat in Redis, at least 3 heartbeats; the default rises to that",
     parse.seconds(0.3, 86400),
 )
 REDIS_WAIT = Setting(
@@ -182,8 +182,8 @@ HTTP_HOSTS = Setting(
 HTTP_TOKEN = Setting(
     "RMQCLUSTER_HTTP_TOKEN",
     None,
-    "with this secret, the same on all members, operations can be requested over HTTP; without it they cannot",
-    parse.pattern(r"[\x21-\x7e]{16,255}", "16 to 255 visible ASCII characters, no spaces"),
+    "with this secret of 16 characters or more, the same on all members, operations can be requested over HTTP",
+    parse.pattern(r"[\x21-\x7e]{1,255}", _VISIBLE),
     secret=True,
     member_only=True,
 )

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from pathlib import PurePosixPath
 from typing import Any
 
-from rmqcluster.config.load import OWN_PREFIX, load
+from rmqcluster.config.load import OWN_PREFIX, TOKEN_CHARACTERS_MIN, load
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.swarm.project import Project, brokers
 from rmqcluster.swarm.stack_file import Stack
@@ -23,10 +23,15 @@ def check(project: Project, stack: Stack) -> None:
         service = stack["services"][name]
         environment = {**given, **_of_member(service.get("environment") or {}, project.variables)}
         try:
-            load(environment, None, hostname=str(service.get("hostname") or name))
+            member = load(environment, None, hostname=str(service.get("hostname") or name))
         except ConfigurationError as error:
             lines = [f"  {line}" for line in str(error).splitlines()]
             raise ConfigurationError("\n".join(["not ready: the members would refuse:", *lines])) from error
+        if project.is_published and member.http_token is None:
+            raise ConfigurationError(
+                "not ready: RMQCLUSTER_HTTP_TOKEN is the password of the published status page; "
+                f"give {TOKEN_CHARACTERS_MIN} characters or more"
+            )
 
 
 def _of_member(environment: Mapping[str, Any], variables: Mapping[str, str]) -> dict[str, str]:

@@ -158,7 +158,7 @@ def test_no_character_of_a_password_leads_to_another_host(character: str):
     """As it is, it is either taken as the password that it is or refused unseen; percent-encoded it always works."""
     for password in (f"12{character}xy", f"{character}xy", f"12{character}"):
         given = {"REDIS_URL": f"redis://fog:{password}@redis:6380/0"}
-        if character in "%#/?[] é\uff0f\u2100":
+        if character in "#/?[] \uff0f\u2100":
             text = refused(given)
             assert "percent-encode" in text
             assert not re.search("12|xy", text)

@@ -154,7 +154,6 @@ def test_long_names_are_those_with_a_dot() -> None:
         ConfigurationError, match="RABBITMQ_USE_LONGNAME: does not fit the node name rabbit@box; give a"
     ):
         load(long, None, hostname="box")
-    assert "does not fit" in refused({"RABBITMQ_USE_LONGNAME": "no", "RABBITMQ_NODENAME": "mq@a.b"})
     assert accepted({"RABBITMQ_USE_LONGNAME": "1", "RABBITMQ_NODENAME": "mq@a.b"}).warnings == ()
 
 

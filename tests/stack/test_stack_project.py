@@ -146,7 +146,7 @@ def test_a_token_for_http_is_a_secret_of_the_members() -> None:
         assert "rmqcluster_http_token" in service["secrets"]
     assert "rmqcluster_http_token" not in names_of(TOP)
     settings.check(mine, found)
-    short = mine.having({"RMQCLUSTER_HTTP_TOKEN": "short"})
+    short = mine.having({"RMQCLUSTER_HTTP_TOKEN": "short", "PUBLISH": "1"})
     with pytest.raises(ConfigurationError, match="RMQCLUSTER_HTTP_TOKEN"):
         settings.check(short, short.render())
 
@@ -343,7 +343,7 @@ def test_each_stack_may_have_its_own_file(tmp_path: Path) -> None:
     ("changes", "words"),
     [
         ({"RMQCLUSTER_TTL_SECONDS": "soon"}, 'RMQCLUSTER_TTL_SECONDS: "soon" is not allowed'),
-        ({"RMQCLUSTER_HEARTBEAT_SECONDS": "10"}, "RMQCLUSTER_TTL_SECONDS: .* at least 3 heartbeats"),
+        ({"RMQCLUSTER_TTL_SECONDS": "2"}, "RMQCLUSTER_TTL_SECONDS: .* at least 3 heartbeats"),
         ({"RMQCLUSTER_SETLE_SECONDS": "5"}, "RMQCLUSTER_SETLE_SECONDS: no such setting; did you mean"),
         ({"RABBITMQ_ERLANG_COOKIE": "canary of two"}, "RABBITMQ_ERLANG_COOKIE: the value .not shown. is not allowed"),
         ({"REDIS_PASS": "canary\nrest"}, "a line end or another control character is in REDIS_PASS"),
