@@ -9,7 +9,7 @@ x-deploy: &deploy
 
 x-service: &service
   networks: [fog-network]
-  healthcheck: {test: [CMD, "true"], interval: 5s, timeout: 4s} # who lives so long has started
+  healthcheck: {test: [CMD, "true"], interval: 5s, timeout: 60s, retries: 10} # who lives so long has started
   stop_grace_period: 15s
   read_only: true
   cap_drop: [ALL]

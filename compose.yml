@@ -47,6 +47,8 @@ x-broker: &broker
     RMQCLUSTER_MASTER_WAIT_SECONDS: ${RMQCLUSTER_MASTER_WAIT_SECONDS:-}
     RMQCLUSTER_SETTLE_SECONDS: ${RMQCLUSTER_SETTLE_SECONDS:-}
     RMQCLUSTER_STOP_SECONDS: ${RMQCLUSTER_STOP_SECONDS:-}
+    RMQCLUSTER_FROZEN_SECONDS: ${RMQCLUSTER_FROZEN_SECONDS:-}
+    RMQCLUSTER_PEER_TIMEOUT_SECONDS: ${RMQCLUSTER_PEER_TIMEOUT_SECONDS:-}
     RMQCLUSTER_JOIN: ${RMQCLUSTER_JOIN:-}
     RMQCLUSTER_HTTP_LOGIN_PORT: 15681 # compose.publish.yml publishes it: the other one, 15680, asks for no password
     RMQCLUSTER_HTTP_HOSTS: ${RMQCLUSTER_HTTP_HOSTS:-}
@@ -130,7 +132,7 @@ services:
     healthcheck:
       test: ["CMD-SHELL", "redis-cli ping 2>&1 | grep -qE 'PONG|NOAUTH|LOADING'"]
       interval: 5s
-      timeout: 4s
+      timeout: 30s # Swarm kills what fails its check, and a slow host is no reason for that
       retries: 6
       start_period: 5s
     stop_grace_period: 30s
@@ -164,11 +166,11 @@ services:
       - {type: volume, target: /var/run/postgresql} # its socket: a volume keeps the directory's owner, a tmpfs does not
       - *tmp
     healthcheck:
-      test: ["CMD", "pg_isready", "-q", "-h", "127.0.0.1"]
+      test: ["CMD", "pg_isready", "-q", "-h", "127.0.0.1", "-t", "25"]
       interval: 5s
-      timeout: 4s
-      retries: 6
-      start_period: 60s # the first start makes the database
+      timeout: 60s
+      retries: 12
+      start_period: 600s # the first start makes the database, and crash recovery can take minutes
     stop_grace_period: 45s
     stop_signal: SIGINT # its "fast" shutdown
     read_only: true

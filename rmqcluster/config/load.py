@@ -8,10 +8,10 @@ from typing import Literal
 from urllib.parse import unquote, urlsplit
 
 from rmqcluster.config import parse, table, variables
+from rmqcluster.config.accounts import AccountSettings, accounts_in, general
 from rmqcluster.config.masking import masked
 from rmqcluster.config.settings import MONITOR_USER, Account, Paths, RedisSettings, Rights, Secret, Settings
 from rmqcluster.config.sources import SHOWN_MAX, Reader
-from rmqcluster.config.table import AccountSettings
 from rmqcluster.core.model import JoinMode, Policy
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.text import printable
@@ -65,6 +65,8 @@ def load(
         management_port=reader.value(table.MANAGEMENT_PORT),
         amqp_port=reader.value(table.NODE_PORT),
         epmd_port=reader.value(table.EPMD_PORT),
+        peer_timeout_seconds=reader.value(table.PEER_TIMEOUT),
+        rabbitmq_dir=reader.optional(table.RABBITMQ_DIR),
         host_id=reader.optional(table.HOST_ID),
         log=reader.value(table.LOG),
         variables=variables.passed_on(reader),
@@ -87,8 +89,8 @@ def misspelt(names: Iterable[str], prefix: str) -> list[str]:
     found, known = [], sorted(table.KNOWN_NAMES)
     for name in sorted(set(names)):
         if name.startswith(prefix) and not table.is_known(name):
-            general, number = table.general(name)
-            hint = parse.meant(general, known).replace("<n>", number) or "remove it; .env.example lists all settings"
+            listed, number = general(name)
+            hint = parse.meant(listed, known).replace("<n>", number) or "remove it; .env.example lists all settings"
             found.append(f"{printable(name, SHOWN_MAX)}: no such setting; {hint}")
     return found
 
@@ -169,6 +171,7 @@ def _policy(reader: Reader) -> Policy:
         master_wait_seconds=reader.value(table.MASTER_WAIT),
         stop_seconds=reader.value(table.STOP),
         settle_seconds=reader.value(table.SETTLE),
+        frozen_seconds=reader.value(table.FROZEN),
         join=JoinMode(reader.value(table.JOIN)),
     )
     least = HEARTBEATS_PER_TTL * policy.heartbeat_seconds
@@ -203,7 +206,7 @@ def _paths(reader: Reader) -> Paths:
 
 def _accounts(reader: Reader) -> tuple[Account, ...]:
     accounts: dict[str, Account] = {}
-    for row in table.accounts_in(reader.values):
+    for row in accounts_in(reader.values):
         account = _account(reader, row)
         if account is None:
             continue

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 
 from rmqcluster.config import table
+from rmqcluster.config.accounts import general
 from rmqcluster.text import printable
 
 MASK = "****"
@@ -10,10 +11,10 @@ VALUE_CHARACTERS = 400
 HARMLESS = frozenset(
     setting.name
     for setting in (
-        *(table.REDIS_HOST, table.REDIS_PORT, table.NODENAME, table.USE_LONGNAME),
+        *(table.REDIS_HOST, table.REDIS_PORT, table.NODENAME, table.USE_LONGNAME, table.RABBITMQ_DIR),
         *(table.SIZE, table.PREFIX, table.HEARTBEAT, table.TTL, table.REDIS_WAIT, table.MASTER_WAIT, table.SETTLE),
         *(table.STOP, table.JOIN, table.HTTP_BIND, table.HTTP_PORT, table.HTTP_LOGIN_PORT),
-        *(table.HTTP_HOSTS, table.SCHEDULER_ADDRESS, table.MANAGEMENT_PORT),
+        *(table.HTTP_HOSTS, table.SCHEDULER_ADDRESS, table.MANAGEMENT_PORT, table.FROZEN, table.PEER_TIMEOUT),
         *(table.DEFINITIONS, table.HOST_ID, table.LOG, table.NODE_PORT, table.EPMD_PORT, table.MNESIA_BASE),
         *(table.CONFIG_FILE, table.CONFIG_FILES, table.ADVANCED_CONFIG_FILE, table.ENABLED_PLUGINS),
     )
@@ -26,7 +27,7 @@ def masked(given: Mapping[str, str]) -> tuple[tuple[str, str | None], ...]:
     `given` are the variables with their texts. Accounts are listed if they are given.
     """
     rows = {one.name: one for one in table.SETTINGS if "<n>" not in one.name}
-    accounts = {name.removesuffix("_FILE") for name in given if table.general(name)[0] != name and table.is_known(name)}
+    accounts = {name.removesuffix("_FILE") for name in given if general(name)[0] != name and table.is_known(name)}
     names = (*rows, *sorted(accounts))
     return tuple((name, _value(name, given, rows[name].default if name in rows else None)) for name in names)
 

@@ -33,11 +33,12 @@ def whole_number(low: int, high: int) -> Parser[int]:
     return parse
 
 
-def seconds(low: float, high: float) -> Parser[float]:
+def seconds(low: float, high: float, *, or_zero: bool = False) -> Parser[float]:
     def parse(text: str) -> float:
-        if not re.fullmatch(r"[0-9]{1,9}(\.[0-9]{1,6})?", text) or not low <= float(text) <= high:
-            raise ValueError(f"a number of seconds from {low:g} to {high:g}, like 5 or 0.5")
-        return float(text)
+        is_number = re.fullmatch(r"[0-9]{1,9}(\.[0-9]{1,6})?", text)
+        if is_number and (low <= float(text) <= high or (or_zero and float(text) == 0)):
+            return float(text)
+        raise ValueError(f"{'0 or ' if or_zero else ''}a number of seconds from {low:g} to {high:g}, like 5 or 0.5")
 
     return parse
 
@@ -70,6 +71,7 @@ def pattern(expression: str, allowed: str) -> Parser[str]:
 
 
 port = whole_number(1, 65535)
+user = pattern(r"[A-Za-z0-9_][A-Za-z0-9_.@-]{0,127}", "up to 128 of A-Z a-z 0-9 _ . @ -, not starting with . @ or -")
 
 
 def password(text: str) -> str:

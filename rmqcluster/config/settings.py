@@ -3,10 +3,28 @@
 from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
+from typing import Generic
 
+from rmqcluster.config.parse import Parser, T
 from rmqcluster.core.model import Policy
 
 MONITOR_USER = "rmqcluster-monitor"  # the supervisors' own account in the broker
+
+
+@dataclass(frozen=True, slots=True)
+class Setting(Generic[T]):
+    """One variable. `default` is text as in a configuration file; None if there is none."""
+
+    name: str
+    default: str | None
+    meaning: str
+    parse: Parser[T]
+    secret: bool = False
+    member_only: bool = False  # not needed by commands that only read the cluster's state
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        return (self.name, f"{self.name}_FILE") if self.secret else (self.name,)
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +115,8 @@ class Settings:
     variables: tuple[tuple[str, str], ...] = ()  # RabbitMQ's and Erlang's own, passed on as they are
     effective: tuple[tuple[str, str | None], ...] = field(default=(), compare=False)  # by variable, for anybody to see
     warnings: tuple[str, ...] = ()  # shown at start and by doctor
+    peer_timeout_seconds: float = 1.5  # of the sockets between brokers; 0 for none
+    rabbitmq_dir: Path | None = None  # the installation to run
 
     @property
     def host(self) -> str:

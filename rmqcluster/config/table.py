@@ -4,41 +4,19 @@
 also be given as `NAME_FILE`, the path of a file that holds it.
 """
 
-import re
-from collections.abc import Collection, Iterator
-from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Generic
+from typing import Any
 
 from rmqcluster.config import parse
-from rmqcluster.config.parse import Parser, T
-from rmqcluster.config.settings import Rights
+from rmqcluster.config.accounts import ACCOUNTS, general
+from rmqcluster.config.parse import Parser
+from rmqcluster.config.settings import Setting as Setting
 
-
-@dataclass(frozen=True, slots=True)
-class Setting(Generic[T]):
-    """One variable. `default` is text as in a configuration file; None if there is none."""
-
-    name: str
-    default: str | None
-    meaning: str
-    parse: Parser[T]
-    secret: bool = False
-    member_only: bool = False  # not needed by commands that only read the cluster's state
-
-    @property
-    def names(self) -> tuple[str, ...]:
-        return (self.name, f"{self.name}_FILE") if self.secret else (self.name,)
-
-
-_USER = parse.pattern(
-    r"[A-Za-z0-9_][A-Za-z0-9_.@-]{0,127}", "up to 128 of A-Z a-z 0-9 _ . @ -, not starting with . @ or -"
-)
 _VISIBLE = "up to 255 visible ASCII characters, no spaces"
 
 REDIS_HOST = Setting("REDIS_HOST", "redis", "host name or address of Redis", parse.host)
 REDIS_PORT = Setting("REDIS_PORT", "6379", "port of Redis", parse.port)
-REDIS_USER = Setting("REDIS_USER", None, "ACL user of Redis, if not the default one", _USER)
+REDIS_USER = Setting("REDIS_USER", None, "ACL user of Redis, if not the default one", parse.user)
 REDIS_PASS = Setting(
     "REDIS_PASS", None, "password of Redis; from a file it is read again at every reconnect", parse.password, True
 )
@@ -77,30 +55,6 @@ def _path(name: str, default: str, meaning: str, parser: Parser[Path] = parse.ab
     return Setting(name, default, meaning, parser, member_only=True)
 
 
-@dataclass(frozen=True, slots=True)
-class AccountSettings:
-    """Name and password of one account, or of any number of them: `<n>` stands for 1, 2, …"""
-
-    user: Setting[str]
-    password: Setting[str]
-    rights: Rights
-
-
-def _account(stem: str, user: str, whose: str, rights: Rights) -> AccountSettings:
-    return AccountSettings(
-        Setting(f"{stem}_{user}", None, f"the account of {whose}", _USER, member_only=True),
-        Setting(f"{stem}_PASS", None, f"password of {whose}", parse.password, secret=True, member_only=True),
-        rights,
-    )
-
-
-ACCOUNTS = (
-    _account("MQ_ADMIN", "USER", "the administrator of the brokers", Rights.ADMINISTRATOR),
-    _account("MQ_SCHEDULER", "USER", "the scheduler", Rights.SCHEDULER),
-    _account("MQ_NODE<n>", "WORKER", "worker 1, 2, …", Rights.WORKER),
-    _account("MQ_APP<n>", "USER", "application 1, 2, …", Rights.APPLICATION),
-)
-_NUMBERED = re.compile(r"(?P<stem>MQ_(?:NODE|APP))(?P<number>[1-9][0-9]{0,5})(?=_)", re.ASCII)
 SIZE = Setting(
     "RMQCLUSTER_SIZE",
     "3",
@@ -151,6 +105,20 @@ STOP = Setting(
     "8",
     "budget of a clean stop, including moving leaders; below the container's stop grace period",
     parse.seconds(0.5, 600),
+)
+FROZEN = Setting(
+    "RMQCLUSTER_FROZEN_SECONDS",
+    "60",
+    "how long a broker may stay unresponsive after a serving majority has given it up, before it is restarted; "
+    "0: never",
+    parse.seconds(0, 86400),
+)
+PEER_TIMEOUT = Setting(
+    "RMQCLUSTER_PEER_TIMEOUT_SECONDS",
+    "1.5",
+    "how long a host may acknowledge nothing before the other brokers drop it and elect new queue leaders; "
+    "0: only net_ticktime applies",
+    parse.seconds(0.5, 600, or_zero=True),
 )
 JOIN = Setting(
     "RMQCLUSTER_JOIN",
@@ -206,6 +174,13 @@ HOST_ID = Setting(
     parse.pattern(r"[A-Za-z0-9_.:-]{1,128}", "up to 128 of A-Z a-z 0-9 _ . : -"),
     member_only=True,
 )
+RABBITMQ_DIR = Setting(
+    "RMQCLUSTER_RABBITMQ_DIR",
+    None,
+    "the RabbitMQ to run: its installation directory, or a conda environment; default: the one on PATH, else Debian's",
+    parse.absolute_path,
+    member_only=True,
+)
 LOG = Setting("RMQCLUSTER_LOG", "text", "form of the log: text or json", parse.choice("text", "json"))
 NODE_PORT = Setting("RABBITMQ_NODE_PORT", "5672", "AMQP port of the broker", parse.port, member_only=True)
 EPMD_PORT = Setting(
@@ -240,7 +215,7 @@ SERVERS = Setting(
     str,
     secret=True,
 )
-CLIENT_USER = Setting("RMQCLUSTER_USER", "guest", "the account, where an address has none", _USER)
+CLIENT_USER = Setting("RMQCLUSTER_USER", "guest", "the account, where an address has none", parse.user)
 CLIENT_PASSWORD = Setting("RMQCLUSTER_PASSWORD", None, "its password", parse.password, secret=True)
 CLIENT_VHOST = Setting("RMQCLUSTER_VHOST", "/fog", "the virtual host, where an address has none", str)
 SILENCE = Setting(
@@ -329,9 +304,9 @@ SETTINGS: tuple[Setting[Any], ...] = (
     *(REDIS_HOST, REDIS_PORT, REDIS_USER, REDIS_PASS, REDIS_URL),
     *(NODENAME, USE_LONGNAME, ERLANG_COOKIE),
     *(setting for one in ACCOUNTS for setting in (one.user, one.password)),
-    *(SIZE, PREFIX, HEARTBEAT, TTL, REDIS_WAIT, MASTER_WAIT, SETTLE, STOP, JOIN),
+    *(SIZE, PREFIX, HEARTBEAT, TTL, REDIS_WAIT, MASTER_WAIT, SETTLE, STOP, FROZEN, PEER_TIMEOUT, JOIN),
     *(HTTP_BIND, HTTP_PORT, HTTP_LOGIN_PORT, HTTP_HOSTS, HTTP_TOKEN, SCHEDULER_ADDRESS),
-    *(MANAGEMENT_PORT, DEFINITIONS, HOST_ID, LOG),
+    *(MANAGEMENT_PORT, DEFINITIONS, HOST_ID, RABBITMQ_DIR, LOG),
     *(NODE_PORT, EPMD_PORT, MNESIA_BASE, CONFIG_FILE, CONFIG_FILES, ADVANCED_CONFIG_FILE, ENABLED_PLUGINS),
 )
 KNOWN_NAMES: frozenset[str] = frozenset(
@@ -339,23 +314,6 @@ KNOWN_NAMES: frozenset[str] = frozenset(
 )
 
 
-def general(name: str) -> tuple[str, str]:
-    """The name as in the table, and the number that `<n>` stands for; "1" if there is none."""
-    found = _NUMBERED.match(name)
-    return (f"{found['stem']}<n>{name[found.end() :]}", found["number"]) if found else (name, "1")
-
-
 def is_known(name: str) -> bool:
     """Is there such a setting?"""
     return general(name)[0] in KNOWN_NAMES
-
-
-def accounts_in(names: Collection[str]) -> Iterator[AccountSettings]:
-    """The accounts that one of `names` belongs to, in the order of the table and of their numbers."""
-    numbers = sorted({(int(found["number"]), found["stem"]) for name in names if (found := _NUMBERED.match(name))})
-    for one in ACCOUNTS:
-        stem, is_numbered, _ = one.user.name.partition("<n>")
-        for number in [str(n) for n, of in numbers if of == stem] if is_numbered else [""]:
-            user, password = (replace(x, name=x.name.replace("<n>", number)) for x in (one.user, one.password))
-            if not set(names).isdisjoint((*user.names, *password.names)):
-                yield AccountSettings(user, password, one.rights)

@@ -8,9 +8,10 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+from rmqcluster.config.accounts import ACCOUNTS, accounts_in
 from rmqcluster.config.derived import keyed_hash
 from rmqcluster.config.settings import Rights, Secret
-from rmqcluster.config.table import ACCOUNTS, HTTP_TOKEN, accounts_in
+from rmqcluster.config.table import HTTP_TOKEN
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.swarm import environment, stack_file
 from rmqcluster.swarm.facts import BROKER_ROLE, ROLE_LABEL

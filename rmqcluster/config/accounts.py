@@ -1,0 +1,51 @@
+"""The settings of accounts, of which there can be any number: `MQ_APP1_USER`, `MQ_APP2_USER`, …"""
+
+import re
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, replace
+
+from rmqcluster.config import parse
+from rmqcluster.config.settings import Rights, Setting
+
+
+@dataclass(frozen=True, slots=True)
+class AccountSettings:
+    """Name and password of one account, or of any number of them: `<n>` stands for 1, 2, …"""
+
+    user: Setting[str]
+    password: Setting[str]
+    rights: Rights
+
+
+def _account(stem: str, user: str, whose: str, rights: Rights) -> AccountSettings:
+    return AccountSettings(
+        Setting(f"{stem}_{user}", None, f"the account of {whose}", parse.user, member_only=True),
+        Setting(f"{stem}_PASS", None, f"password of {whose}", parse.password, secret=True, member_only=True),
+        rights,
+    )
+
+
+ACCOUNTS = (
+    _account("MQ_ADMIN", "USER", "the administrator of the brokers", Rights.ADMINISTRATOR),
+    _account("MQ_SCHEDULER", "USER", "the scheduler", Rights.SCHEDULER),
+    _account("MQ_NODE<n>", "WORKER", "worker 1, 2, …", Rights.WORKER),
+    _account("MQ_APP<n>", "USER", "application 1, 2, …", Rights.APPLICATION),
+)
+_NUMBERED = re.compile(r"(?P<stem>MQ_(?:NODE|APP))(?P<number>[1-9][0-9]{0,5})(?=_)", re.ASCII)
+
+
+def general(name: str) -> tuple[str, str]:
+    """The name as in the table, and the number that `<n>` stands for; "1" if there is none."""
+    found = _NUMBERED.match(name)
+    return (f"{found['stem']}<n>{name[found.end() :]}", found["number"]) if found else (name, "1")
+
+
+def accounts_in(names: Collection[str]) -> Iterator[AccountSettings]:
+    """The accounts that one of `names` belongs to, in the order of the table and of their numbers."""
+    numbers = sorted({(int(found["number"]), found["stem"]) for name in names if (found := _NUMBERED.match(name))})
+    for one in ACCOUNTS:
+        stem, is_numbered, _ = one.user.name.partition("<n>")
+        for number in [str(n) for n, of in numbers if of == stem] if is_numbered else [""]:
+            user, password = (replace(x, name=x.name.replace("<n>", number)) for x in (one.user, one.password))
+            if not set(names).isdisjoint((*user.names, *password.names)):
+                yield AccountSettings(user, password, one.rights)
