@@ -33,6 +33,16 @@ _PATTERNS = {
     Rights.APPLICATION: (r"^(bus\.)?NAME\.", *[r"^((bus\.)?NAME\.|system\.fanout$)"] * 2),
 }
 DISCONNECTED_MILLISECONDS = 1000
+# What a dead member's consumers held goes to others after a second, not a minute (measured on 4.3.6). Older versions
+# refuse this policy. Any policy of the operator's for the same queues overrides it.
+_DISCONNECTED_TIMEOUT: dict[str, object] = {
+    "name": PARAMETER,
+    "pattern": _EVERYTHING,
+    "apply-to": "quorum_queues",
+    "priority": -1,
+    "definition": {"consumer-disconnected-timeout": DISCONNECTED_MILLISECONDS},
+}
+DELIVERY_LIMIT = 1_000_000_000
 CONNECTIONS_MAX = 256  # of one account in the whole cluster; each costs a broker 100 KB and a descriptor
 
 
@@ -41,17 +51,31 @@ def vhosts(definitions: Definitions | None) -> list[str]:
     return [str(row["name"]) for row in (definitions or {}).get("vhosts", [])] or [_DEFAULT_VHOST]
 
 
-def with_policies(definitions: Definitions | None, version: str | None) -> Definitions | None:
-    """From RabbitMQ 4.3 on, what a dead member's consumers held goes to others after a second, not a minute.
+def with_policies(definitions: Definitions | None, version: str | None) -> Definitions:
+    """The definitions, plus our policies for this version of RabbitMQ in each virtual host."""
+    numbers = as_numbers(version)
+    ours = {"parameters": _delivery_limit(numbers)}
+    if numbers is not None and numbers >= (4, 3):
+        ours["policies"] = _DISCONNECTED_TIMEOUT
+    filled = dict(definitions or {})
+    for section, row in ours.items():
+        # A file that was exported from a cluster has our rows already.
+        same = (row["name"], row.get("component"))
+        given = [one for one in filled.get(section, []) if (one.get("name"), one.get("component")) != same]
+        filled[section] = [*given, *({**row, "vhost": vhost} for vhost in vhosts(definitions))]
+    return filled
 
-    Measured on 4.3.6; older versions refuse the policy. Any policy of the operator's for the same queues overrides it.
+
+def _delivery_limit(version: tuple[int, ...] | None) -> dict[str, object]:
+    """Lifts RabbitMQ 4's default limit of 20 deliveries, after which a quorum queue drops a message.
+
+    An operator policy is merged with a queue's arguments and its policy, and the lowest limit wins. It is not -1, at
+    which 3.x drops on the first return. 3.13 gets it to be ready for an upgrade. Older versions need it only for
+    slices: without any limit a returned message goes to the back of its queue.
     """
-    if (as_numbers(version) or (0, 0)) < (4, 3):
-        return definitions
-    definition = {"consumer-disconnected-timeout": DISCONNECTED_MILLISECONDS}
-    row = {"name": PARAMETER, "pattern": ".*", "apply-to": "quorum_queues", "priority": -1, "definition": definition}
-    given = definitions or {}
-    return {**given, "policies": [*given.get("policies", []), *({**row, "vhost": one} for one in vhosts(definitions))]}
+    pattern = _EVERYTHING if version is None or version >= (3, 13) else r"\.(slice\.\d\d|slices\.dead)$"
+    value = {"pattern": pattern, "apply-to": "queues", "priority": -1, "definition": {"delivery-limit": DELIVERY_LIMIT}}
+    return {"component": "operator_policy", "name": PARAMETER, "value": value}
 
 
 def document(settings: Settings, definitions: Definitions | None) -> dict[str, object]:

@@ -83,7 +83,22 @@ def test_what_a_dead_consumer_held_comes_soon_again() -> None:
         ("/fog", {"consumer-disconnected-timeout": 1000}, -1),
     ]
     for version in ("4.2.9", "3.10.8", None):
-        assert with_policies(given, version) is given
+        assert with_policies(given, version)["policies"] == [own]
+
+
+@pytest.mark.parametrize("given", [DEFINITIONS, None, {"vhosts": [{"name": "a"}, {"name": "b"}]}])
+@pytest.mark.parametrize("version", ["3.10.8", "3.13.7", "4.2.5", "4.3.6", None])
+def test_the_default_delivery_limit_is_lifted_in_every_vhost(given, version):
+    """Whatever the definitions file is, and once only if that file was exported from a cluster."""
+    filled = with_policies(given, version)
+    made = document(SETTINGS, filled)
+    assert [row["vhost"] for row in made["parameters"]] == [row["name"] for row in made["vhosts"]]
+    for row in made["parameters"]:
+        assert (row["component"], row["value"]["definition"]) == ("operator_policy", {"delivery-limit": 10**9})
+        assert re.search(row["value"]["pattern"], "app1.orders.slice.07")
+        assert bool(re.search(row["value"]["pattern"], "dlq")) == (version != "3.10.8")
+    assert with_policies(filled, version) == filled
+    assert wanted_stamp(SETTINGS, filled) != wanted_stamp(SETTINGS, given)
 
 
 def test_accounts_get_exactly_their_rights() -> None:
