@@ -221,8 +221,20 @@ CLIENT_VHOST = Setting("RMQCLUSTER_VHOST", "/fog", "the virtual host, where an a
 SILENCE = Setting(
     "RMQCLUSTER_SILENCE_SECONDS",
     "2.5",
-    "after so long without a byte a server is given up; brokers send every second",
+    "a server that sends nothing for so long is given up; the client pings it every second",
     parse.seconds(1.5, 600),
+)
+CLIENT_HEARTBEAT = Setting(
+    "RMQCLUSTER_AMQP_HEARTBEAT_SECONDS",
+    "10",
+    "the AMQP heartbeat timeout: a broker drops a client that is silent for two to three times as long",
+    parse.whole_number(1, 3600),
+)
+CLIENT_CONNECT = Setting(
+    "RMQCLUSTER_CONNECT_SECONDS",
+    "10",
+    "how long connecting and logging in may take when no other server is left to try",
+    parse.seconds(0.1, 600),
 )
 TLS_CA = Setting(
     "RMQCLUSTER_TLS_CA",
@@ -296,7 +308,7 @@ TASK_SETTINGS: tuple[Setting[Any], ...] = (
     *(RETENTION, METRICS_PORT, TASKS_DIRECTORY, WORKER_TIER, WORKER_SLOTS),
 )
 CLIENT_SETTINGS: tuple[Setting[Any], ...] = (
-    *(SERVERS, CLIENT_USER, CLIENT_PASSWORD, CLIENT_VHOST, SILENCE),
+    *(SERVERS, CLIENT_USER, CLIENT_PASSWORD, CLIENT_VHOST, SILENCE, CLIENT_HEARTBEAT, CLIENT_CONNECT),
     *(TLS_CA, TLS_CERT, TLS_KEY),
     *(BUS_URL, BUS_EXCHANGE, BUS_INTERVAL),
 )
