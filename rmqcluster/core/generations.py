@@ -75,13 +75,15 @@ def all_restored(o: Observation) -> bool:
     A member that is not heard, or has a blank volume, may have a newer disk.
     """
     announced = o.store.announcements if o.store is not None else {}
-    cluster = {n for n, said in announced.items() if said.cluster_id == o.disk.cluster_id} | {o.me}
-    return sum(_is_behind_redis(o, node) for node in cluster) >= _members(o)
+    peers = [said for node, said in announced.items() if node != o.me and said.cluster_id == o.disk.cluster_id]
+    restored = sum(_is_behind_redis(o, said.node) or _boots_restored(o, said) for said in peers)
+    return _is_behind_redis(o, o.me) and restored + 1 >= _members(o)
 
 
-def restored_on_purpose(o: Observation) -> bool:
-    """Is my disk one of those?"""
-    return _is_behind_redis(o, o.me) and all_restored(o)
+def _boots_restored(o: Observation, said: Announcement) -> bool:
+    """A restored disk boots far above its past, which Redis learns only when the member registers."""
+    hint = o.store.generations.get(said.node) if o.store is not None else None
+    return said.disk is DiskKind.DATA and hint is not None and (said.generation or 0) >= hint + NEW_DISK_STEP
 
 
 def only_redis_objects(o: Observation) -> bool:
@@ -121,10 +123,7 @@ def at_boot(o: Observation, new_disk: bool) -> int | None:
         return generation + 1
     if new_disk:
         return (generation or 0) + 1 if known is None else known + NEW_DISK_STEP
-    if generation is None or not restored_on_purpose(o):
-        return None
-    # Level with the disks, not with Redis: the others still have to see that all are old.
-    return max([generation, *remembered(o, o.me).values()])
+    return known + NEW_DISK_STEP if known is not None and all_restored(o) else None
 
 
 def while_running(o: Observation, counted_at: float) -> int | None:

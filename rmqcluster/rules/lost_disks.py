@@ -170,7 +170,7 @@ RULES = (
         Rule(255, (founded_under_known_name,), hold_lost_disk, "the members list this name for another disk"),
         Rule(280, (was_a_member, g.only_redis_objects), hold_old_disk,
              "Redis may be wrong, but an old copy of a disk would outvote members with newer data"),
-        Rule(335, (has_member_data, g.restored_on_purpose), boot_restored, "no member has a newer disk"),
+        Rule(335, (has_member_data, g.all_restored), boot_restored, "no member has a newer disk"),
     ),
     Rule(505, (broker_up, old_copy_confirmed), stop_old_disk, "an old copy would outvote members with newer data"),
 )

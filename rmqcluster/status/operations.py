@@ -44,12 +44,12 @@ def operation(picture: Picture) -> Iterator[Note]:
 
 
 def restored(picture: Picture) -> Iterator[Note]:
-    """A majority of old volumes is a deliberate restore: it serves, and the status says what was lost."""
+    """Old copies of all volumes are a deliberate restore: it serves, and the status says what was lost."""
     lately = {node: age for node, age in picture.sources.past.restored_seconds.items() if age < RESTORED_SHOWN_SECONDS}
     if lately:
         yield Note(
             f"RESTORED {duration(max(lately.values()))} ago: {names(sorted(lately))} started from older copies of "
-            "their volumes, a majority; messages confirmed after those copies are lost",
+            "their volumes; messages confirmed after those copies are lost",
             harmless=True,
         )
 

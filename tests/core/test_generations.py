@@ -95,7 +95,7 @@ AT_BOOT = {
     "nobody was heard": (seen(9), False, None),
     "no counter": (seen(None, booting(B, 3, (A, 9))), False, None),
     "behind Redis": (seen(8, hints={A: 9}), False, None),
-    "restored on purpose": (ALL_RESTORED, False, 10),
+    "restored on purpose": (ALL_RESTORED, False, 50 + g.NEW_DISK_STEP),
     "the first disk of a name": (observe(BLANK), True, 1),
     "a new disk of a known name": (
         replace(observe(), store=committed(generations={A: 40})),

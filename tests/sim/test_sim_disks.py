@@ -177,6 +177,24 @@ def test_two_restored_volumes_stay_down_before_and_after_the_newer_disk_returns(
         world.start(newer)
 
 
+def test_restoring_the_last_volume_too_releases_the_held_ones() -> None:
+    """They have heard the newest generations by then, and the first to boot must not pass for a newer disk."""
+    world = running_cluster()
+    snapshot(world, *world.names)
+    run(world, 90.0)
+    for queue in world.clusters[0].queues.values():
+        queue.destroyed = True  # what came after the copies is gone, and was to be
+    for nodes in (world.names[:2], world.names[2:]):
+        for node in nodes:
+            world.processes[node].kill()
+            world.put_back(node)
+            world.start(node)
+        run(world, 40.0)
+    converge(world)
+
+    assert set(events(world, "boot", "restored from an older copy")) == set(world.names)
+
+
 def test_a_counter_that_cannot_be_written_stops_no_boot(monkeypatch: pytest.MonkeyPatch) -> None:
     """The cluster forms and survives restarts without it, and each member reports it."""
 
