@@ -29,37 +29,37 @@ markdown_extensions:
       custom_fences: [{name: mermaid, class: mermaid}]
 
 nav:
-  - Start:
-      - index.md
-      - swarm.md
-      - connect.md
-      - comparison.md
-  - Concepts:
-      - concepts.md
-      - glossary.md
-      - decisions.md
-      - design-notes.md
-      - rules.md
-      - promises.md
-  - Use:
-      - applications.md
-      - tasks.md
+  - index.md
   - Operate:
+      - swarm.md
+      - versions.md
+      - restore-volumes.md
       - status-page.md
+      - metrics.md
       - troubleshooting.md
       - failure-cases.md
-      - metrics.md
       - security.md
+  - Use:
+      - connect.md
+      - applications.md
+      - tasks.md
+  - Understand:
+      - concepts.md
+      - glossary.md
+      - promises.md
+      - testing.md
+      - comparison.md
+      - benchmarks.md
+      - architecture.md
+      - decisions.md
+      - design-notes.md
   - Reference:
       - commands.md
       - settings.md
       - http.md
+      - rules.md
       - redis.md
       - changelog.md
   - Develop:
       - contributing.md
-      - architecture.md
       - adding-an-operation.md
-      - swarm-tests.md
-      - benchmarks.md
-      - track-record.md

@@ -2,7 +2,7 @@
 
 Of every row of the rule tables each condition is left out and turned round; of every function in `GUARDED` each guard
 (an `if` that only returns or raises) and each operand of an `and` or `or` is left out. What no test notices is looked
-for in the simulation. Whatever lives has to be named, with the reason why it cannot matter, in `docs/track-record.md`.
+for in the simulation. Whatever lives has to be named, with the reason why it cannot matter, in `equivalent_mutants.md`.
 """
 
 import argparse
@@ -28,7 +28,7 @@ from rmqcluster.rules import engine
 from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 
 ROOT = Path(__file__).resolve().parent.parent
-ARGUED = ROOT / "docs" / "track-record.md"
+ARGUED = ROOT / "tests" / "equivalent_mutants.md"
 RULE_TESTS = ("tests/rules", *(f"tests/core/test_{name}.py" for name in ("nearly", "sections", "unknowns")))
 SIGNED = "fakeredis and (later_format or another_cluster)"
 IN_MEMORY = ("tests/store", "-k", f"memory or ({SIGNED})")  # of the contract that all stores keep

@@ -69,13 +69,3 @@ def test_make_targets_in_the_documents_exist() -> None:
 
     assert set(re.findall(r"[`\n]make ([a-z]+(?:-[a-z]+)*)", pages)) <= targets
     assert readme.index("make demo") < readme.index("make test") < 400
-
-
-def test_track_record_names_tests_that_exist() -> None:
-    """What catches a bug now can be looked up."""
-    text = (TOP / "docs" / "track-record.md").read_text()
-    files = {path.name: path.read_text() for path in (TOP / "tests").rglob("*.py")}
-    named = set(re.findall(r"`(test_\w+(?:\.py)?)`", text))
-
-    assert named
-    assert [n for n in sorted(named) if n not in files and not any(f"def {n}(" in f for f in files.values())] == []
