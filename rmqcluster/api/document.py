@@ -6,6 +6,8 @@ from rmqcluster.core.records import Past, Snapshot
 from rmqcluster.status.model import Sources, Status
 from rmqcluster.status.summary import summarise
 
+FROM_MONITOR = "from_monitor"  # marks the /status of `rmqcluster monitor`, which is not a member's own report
+
 
 def status_of(snapshot: Snapshot, now: float, settings: Settings) -> Status:
     """The cluster as this supervisor's newest observation shows it; `now` is monotonic seconds."""

@@ -4,7 +4,6 @@ import os
 import sys
 from collections.abc import Sequence
 from importlib import import_module
-from typing import cast
 
 import click
 
@@ -15,42 +14,85 @@ from rmqcluster.cli.session import DEMO_KEY
 from rmqcluster.errors import ConfigurationError, ExitCode, RmqclusterError
 
 TASKS_EXTRA = ("alembic", "cronsim", "psycopg")
-MODULES = {  # of this package, and the commands in each
-    "status": ("status", "health", "wait"),
-    "queues": ("queues",),
-    "history": ("history",),
-    "logs": ("logs",),
-    "explain": ("explain",),
-    "doctor": ("doctor",),
-    "bundle": ("bundle",),
-    "operation_commands": ("failover", "rebalance", "drain", "revive", "replace", "rejoin", "accept"),
-    "destructive_commands": ("forget", "recover"),
-    "leftovers": ("provision",),
-    "pause": ("pause", "resume"),
-    "clear": ("clear",),
-    "bus": ("bus", "slices", "federation"),
-    "services": ("scheduler", "worker"),
-    "tasks": ("task",),
-    "drill": ("drill",),
-    "demo": ("demo",),
-    "completion": ("completion",),
-    "swarm": ("swarm",),
+JOBS = {  # the sections of --help: each command with its module in this package, and its summary
+    "Set up": {
+        "demo": ("demo", "Run a real cluster on this machine, without containers."),
+        "swarm": ("swarm", "Deploy and manage the stack on Docker Swarm."),
+        "completion": ("completion", "Print the completion script for a shell."),
+    },
+    "Watch": {
+        "status": ("status", "Show the cluster's state, what happens next and what to do."),
+        "health": ("status", "Show one line of health for each service."),
+        "queues": ("queues", "List the queues with their replicas and problems."),
+        "history": ("history", "Show what happened, oldest first."),
+        "monitor": ("monitor", "Follow and log the cluster's health, without a broker."),
+        "wait": ("status", "Wait until the members are up."),
+    },
+    "Diagnose": {
+        "doctor": ("doctor", "Check settings, Redis, DNS, cookie, ports, clock and versions."),
+        "explain": ("explain", "Show which rule each supervisor follows, and why."),
+        "logs": ("logs", "Show the logs of the demo's members, merged by time."),
+        "bundle": ("bundle", "Write an archive for support, without secrets."),
+        "drill": ("drill", "Count every message while you kill members or pull cables."),
+    },
+    "Maintain": {
+        "drain": ("operation_commands", "Take a member into maintenance."),
+        "revive": ("operation_commands", "Bring a member back from maintenance."),
+        "failover": ("operation_commands", "Move the master label to another member."),
+        "rebalance": ("operation_commands", "Spread the queue leaders over the members."),
+        "pause": ("pause", "Stop automatic actions for a while."),
+        "resume": ("pause", "End a pause."),
+        "provision": ("leftovers", "Show or remove accounts and queues no longer configured."),
+    },
+    "Repair": {
+        "replace": ("operation_commands", "Give up the old disk of a member that came back blank."),
+        "rejoin": ("operation_commands", "Let a forgotten member join again."),
+        "accept": ("operation_commands", "Let a member continue with an old copy of its disk."),
+        "forget": ("destructive_commands", "Remove a member that is down for good."),
+        "recover": ("destructive_commands", "Continue with one member after the majority was lost."),
+        "clear": ("clear", "Delete members, master and heartbeats from Redis."),
+    },
+    "Applications": {
+        "task": ("tasks", "Submit, follow and define tasks."),
+        "bus": ("bus", "List and message the instances on the bus."),
+        "slices": ("bus", "Inspect queues that divide work by key."),
+        "federation": ("bus", "Inspect independent brokers that are used as one."),
+    },
+    "Run as a service": {
+        "entrypoint": ("main", "Run and supervise one member, as PID 1 of its container."),
+        "healthcheck": ("main", "Check that the local supervisor is alive."),
+        "scheduler": ("services", "Offer tasks to the workers and record their results."),
+        "worker": ("services", "Run the tasks that the scheduler offers."),
+    },
 }
+MODULES = {name: module for commands in JOBS.values() for name, (module, _) in commands.items()}
 
 
 class _Commands(click.Group):
     """Only the command that is typed is imported: all of them take longer than most take to run."""
 
-    def list_commands(self, context: click.Context) -> list[str]:
-        return sorted([*super().list_commands(context), *(name for names in MODULES.values() for name in names)])
+    def list_commands(self, _context: click.Context) -> list[str]:
+        return sorted(MODULES)
 
-    def get_command(self, context: click.Context, name: str) -> click.Command | None:
-        if name == "swarm":
-            return _swarm()
-        for module, names in MODULES.items():
-            if name in names:
-                return cast(click.Command, getattr(import_module(f"rmqcluster.cli.{module}"), name))
-        return super().get_command(context, name)
+    def get_command(self, _context: click.Context, name: str) -> click.Command | None:
+        if name not in MODULES:
+            return None
+        command = _swarm() if name == "swarm" else getattr(import_module(f"rmqcluster.cli.{MODULES[name]}"), name)
+        _summarise_subcommands(command)
+        return command
+
+    def format_commands(self, _context: click.Context, formatter: click.HelpFormatter) -> None:
+        width = max(map(len, MODULES))
+        for job, commands in JOBS.items():
+            with formatter.section(job):
+                formatter.write_dl([(name.ljust(width), summary) for name, (_, summary) in commands.items()])
+
+
+def _summarise_subcommands(command: click.Command) -> None:
+    """Give each its whole first sentence, which click would cut off at the end of the line."""
+    for below in command.commands.values() if isinstance(command, click.Group) else ():
+        below.short_help = below.get_short_help_str(limit=sys.maxsize)
+        _summarise_subcommands(below)
 
 
 def _swarm() -> click.Command:
@@ -82,7 +124,7 @@ def cli(context: click.Context, use_demo: bool) -> None:
     context.obj = {DEMO_KEY: use_demo}
 
 
-@cli.command()
+@click.command()
 def entrypoint() -> int:
     """PID 1 of a container: broker, bootstrap, heartbeat, monitor, HTTP."""
     from rmqcluster.run.member import run_entrypoint
@@ -90,7 +132,7 @@ def entrypoint() -> int:
     return run_entrypoint()
 
 
-@cli.command()
+@click.command()
 def healthcheck() -> int:
     """The container's HEALTHCHECK: is the supervisor's loop alive?"""
     return check(os.environ)

@@ -11,8 +11,10 @@ from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any, TypeVar
 
+from rmqcluster.api.document import FROM_MONITOR
 from rmqcluster.broker.management import ManagementApi
 from rmqcluster.cli.postgres import WELL, postgres_word
 from rmqcluster.cli.session import Session
@@ -40,6 +42,26 @@ class NoAnswer(RmqclusterError):
 
 def read_status(session: Session, stack: bool = False) -> Status:
     """One reading of all that can be reached; with `stack` also PostgreSQL. Raises ConfigurationError only."""
+    sources = _read(session, partial(_directly, session, session.supervisors, session.brokers))
+    word = postgres_word(os.environ) if stack else ""
+    return summarise(replace(sources, postgres="" if word in WELL else word))
+
+
+def read_status_again(session: Session, seen: Mapping[str, str | None]) -> Status:
+    """The same for a process without a broker, which remembers the members: node name -> its supervisor's address.
+
+    These addresses came from Redis, so no broker is asked: that would send a password there.
+    """
+
+    def directly(store: StoreView | None, trouble: str) -> Sources:
+        known = {address: node for node, address in seen.items() if address} or session.supervisors
+        sources = _directly(session, known, {}, store, trouble)
+        return replace(sources, named=sources.named.union(seen))
+
+    return summarise(_read(session, directly))
+
+
+def _read(session: Session, directly: Callable[[StoreView | None, str], Sources]) -> Sources:
     started_at = time.monotonic()
     try:
         store: StoreView | None = session.store.snapshot()
@@ -47,11 +69,8 @@ def read_status(session: Session, stack: bool = False) -> Status:
     except StoreUnavailable as error:
         store, trouble = None, str(error)
     if store is not None and any(said.view for said in store.announcements.values()):
-        sources = _from_store(session, store, started_at)
-    else:
-        sources = _directly(session, store, trouble)
-    word = postgres_word(os.environ) if stack else ""
-    return summarise(replace(sources, postgres="" if word in WELL else word))
+        return _from_store(session, store, started_at)
+    return directly(store, trouble)
 
 
 def _from_store(session: Session, store: StoreView, started_at: float) -> Sources:
@@ -74,12 +93,14 @@ def _past(session: Session) -> Past:
     return read_past(events, datetime.now(UTC).timestamp())
 
 
-def _directly(session: Session, store: StoreView | None, trouble: str) -> Sources:
+def _directly(
+    session: Session, known: dict[str, str], brokers: Mapping[str, str], store: StoreView | None, trouble: str
+) -> Sources:
     """Redis is silent, or holds no broker's view: ask all that can be found.
 
     A Redis that can be read but not written is out of date: the supervisors know more.
     """
-    settings, known = session.settings, session.supervisors
+    settings = session.settings
     if store is not None and not session.demo:
         known = {f"{node.partition('@')[2]}:{settings.http_port}": node for node in store.members} | known
     documents = ask_supervisors(known)
@@ -97,9 +118,9 @@ def _directly(session: Session, store: StoreView | None, trouble: str) -> Source
         store_address=settings.redis.address,
         store_trouble=trouble,
         last_contact_seconds=min(contacts, default=None),
-        views=ask_brokers(settings, session.brokers),
+        views=ask_brokers(settings, brokers),
         reports={node: report for node, document in documents.items() if (report := _report(node, document))},
-        management=session.brokers,
+        management=brokers,
         named=frozenset(node for row in rows if (node := _part(row, "node", str))),
         cluster_id=ids.pop() if len(ids) == 1 else None,
     )
@@ -113,7 +134,11 @@ def ask_supervisors(known: Mapping[str, str]) -> dict[str, dict[str, Any]]:
     while wave and len(asked) < ADDRESSES_MAX:
         asked |= set(wave)
         answers = _all_at_once(lambda address: parse_json(fetch(address, "/status")), wave)
-        found |= {wave[address]: found_here for address, found_here in answers.items() if isinstance(found_here, dict)}
+        found |= {
+            wave[address]: document
+            for address, document in answers.items()
+            if isinstance(document, dict) and FROM_MONITOR not in document
+        }
         named = {
             address: node
             for document in answers.values()

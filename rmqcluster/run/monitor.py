@@ -1,0 +1,94 @@
+"""`rmqcluster monitor`: follows the cluster's health without a broker of its own. It writes nothing to Redis."""
+
+import socket
+from collections.abc import Callable, Mapping
+from contextlib import nullcontext, suppress
+from signal import SIGINT, SIGTERM
+
+from rmqcluster.agent.journal import Journal
+from rmqcluster.agent.threads import Stepper
+from rmqcluster.api.feed import PASSING
+from rmqcluster.api.monitor import MonitorApi
+from rmqcluster.config.settings import Settings
+from rmqcluster.core.records import Event
+from rmqcluster.errors import ConfigurationError, StoreUnavailable
+from rmqcluster.process.signals import Wakeup
+from rmqcluster.status.format import shown
+from rmqcluster.status.history import EVENTS_READ
+from rmqcluster.status.model import DONT, Status
+from rmqcluster.store.redis_store import RedisStore
+
+READ_SECONDS = 2.0
+Read = Callable[[Mapping[str, str | None]], Status]  # is given the members seen last, with their HTTP addresses
+
+
+class HealthLog:
+    """Logs the status when it changes, and each new event once."""
+
+    def __init__(self, journal: Journal) -> None:
+        self._journal = journal
+        self._status = ""
+        self._event_ids: set[str] | None = None
+
+    def status(self, status: Status) -> None:
+        to_do, donts = status.to_do
+        lines = [
+            status.headline + (f" The master is {status.master}." if status.master else ""),
+            *status.reasons,
+            *(f"NEXT {text}" for text in status.next),
+            *(f"DO {text}" for text in to_do),
+            *(DONT + text for text in donts),
+        ]
+        without_durations = PASSING.sub("", "\n".join(lines))
+        if without_durations != self._status:
+            self._status = without_durations
+            for line in lines:
+                self._journal.say(line, kind="monitor", epoch=status.epoch or 0)
+
+    def events(self, events: tuple[Event, ...]) -> None:
+        """The first call brings the history from before the start, which is no news."""
+        for event in events:
+            if self._event_ids is not None and event.id not in self._event_ids:
+                text = f"{event.actor}: {event.text}"
+                self._journal.say(text, kind=shown(event.kind, 40), rule=event.rule, epoch=event.epoch)
+        self._event_ids = {event.id for event in events}
+
+
+class _Follower:
+    def __init__(self, read: Read, store: RedisStore, log: HealthLog, api: MonitorApi) -> None:
+        self._read, self._store, self._log, self._api = read, store, log, api
+        self._members: dict[str, str | None] = {}
+        self._events: tuple[Event, ...] = ()
+
+    def step(self) -> float:
+        status = self._read(self._members)
+        self._members = {row.node: row.http or self._members.get(row.node) for row in status.members}
+        if status.redis_reachable:
+            with suppress(StoreUnavailable):  # the next status reports it
+                self._events = tuple(self._store.recent_events(EVENTS_READ))
+                self._log.events(self._events)
+        self._api.show(status, self._events)
+        self._log.status(status)
+        return READ_SECONDS
+
+
+def run_monitor(settings: Settings, store: RedisStore, read: Read, *, http: bool) -> None:
+    """Follow the cluster until SIGTERM or SIGINT. Raises ConfigurationError."""
+    if not settings.cookie:
+        raise ConfigurationError("RABBITMQ_ERLANG_COOKIE: required to verify the records in Redis; give the members'")
+    name = f"monitor@{socket.gethostname()}"
+    journal, api = Journal(name, settings.log), MonitorApi(settings, name)
+    # On a thread, so that a reading that hangs never delays a stop.
+    follower = Stepper("monitor", _Follower(read, store, HealthLog(journal), api).step, journal)
+    with Wakeup() as wakeup, api.listening() if http else nullcontext():
+        journal.start()
+        for warning in settings.warnings:
+            journal.say(warning, kind="warning")
+        serving = f"; HTTP on {settings.http_bind}:{settings.http_port}" if http else ""
+        journal.say(f"following the cluster through Redis at {settings.redis.address}{serving}")
+        follower.start()
+        while not {SIGTERM, SIGINT} & wakeup.drain():
+            wakeup.wait(READ_SECONDS)
+        follower.stop(0.0)
+        journal.say("stopped on request", kind="stopped")
+        journal.stop()
