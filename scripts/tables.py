@@ -4,6 +4,8 @@ import inspect
 import json
 import re
 import tomllib
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -12,7 +14,7 @@ import click
 
 from rmqcluster.api import metrics
 from rmqcluster.api.routes import TABLE as ROUTES
-from rmqcluster.cli.main import cli
+from rmqcluster.cli.main import JOBS, cli
 from rmqcluster.config.table import CLIENT_SETTINGS, SETTINGS, TASK_SETTINGS, Setting
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.rules.engine import Rule
@@ -23,6 +25,7 @@ from rmqcluster.tasks import metrics as task_metrics
 from rmqcluster.tasks.rules import RULES as TASK_RULES
 
 TOP = Path(__file__).parent.parent
+SHARED_BY = 4  # a flag with the same help in so many commands is explained once
 
 
 def settings(table: tuple[Setting[Any], ...] = SETTINGS) -> str:
@@ -75,22 +78,49 @@ def task_rules() -> str:
     return "\n".join(lines)
 
 
-def commands(command: click.Command = cli, above: click.Context | None = None) -> str:
-    """The help of this command and of all below it."""
-    here = click.Context(command, parent=above, info_name=command.name if above else "rmqcluster")
-    usage = " ".join([here.command_path, *command.collect_usage_pieces(here)]).replace(" [OPTIONS]", "")
+def commands() -> str:
+    """The flags that many commands share, then the help of every command, by job."""
+    top = click.Context(cli, info_name="rmqcluster")
+    jobs = {job: [one for name in names for one in _with_subcommands(top, name)] for job, names in JOBS.items()}
+    uses = Counter(record for found in jobs.values() for one in found for record in _options(one))
+    shared: dict[str, str] = {}
+    for (flag, text), count in uses.most_common():
+        if count >= SHARED_BY:
+            shared.setdefault(flag, text)
+    parts = [_help(top, {}), "## Shared flags", "A command's usage line names those that it takes."]
+    parts.append(_listed(shared.items()))
+    for job, found in jobs.items():
+        parts += [f"## {job}", *(_help(one, shared) for one in found)]
+    return "\n\n".join(parts)
+
+
+def _with_subcommands(above: click.Context, name: str) -> Iterator[click.Context]:
+    here = click.Context(above.command.get_command(above, name), parent=above, info_name=name)
+    yield here
+    for below in here.command.list_commands(here) if isinstance(here.command, click.Group) else ():
+        yield from _with_subcommands(here, below)
+
+
+def _options(here: click.Context) -> list[tuple[str, str]]:
+    options = [one for one in here.command.params if isinstance(one, click.Option)]
+    return [record for one in options if (record := one.get_help_record(here))]
+
+
+def _listed(options: Iterable[tuple[str, str]]) -> str:
+    return "\n".join(f"- `{flag}`: {text}".rstrip(": ") for flag, text in options)
+
+
+def _help(here: click.Context, shared: dict[str, str]) -> str:
+    usage = " ".join([here.command_path, *here.command.collect_usage_pieces(here)]).replace(" [OPTIONS]", "")
     level = "#" * min(here.command_path.count(" ") + 2, 4)
-    lines = [
-        f"{level} `{usage.removeprefix('rmqcluster ') if above else usage}`",
-        "",
-        inspect.cleandoc(command.help or ""),
-        "",
+    options = _options(here)
+    parts = [
+        f"{level} `{usage.removeprefix('rmqcluster ') if here.parent else usage}`",
+        f"`{usage} {' '.join(f'[{flag}]' for flag, _ in options)}`" if shared.items() & set(options) else "",
+        inspect.cleandoc(here.command.help or ""),
+        _listed(record for record in options if record not in shared.items()),
     ]
-    for option in command.params:
-        if isinstance(option, click.Option) and (record := option.get_help_record(here)):
-            lines.append(f"- `{record[0]}`: {record[1]}".rstrip(": "))
-    below = command.list_commands(here) if isinstance(command, click.Group) else []
-    return "\n\n".join(["\n".join(lines).strip(), *(commands(command.get_command(here, one), here) for one in below)])
+    return "\n\n".join(filter(None, parts))
 
 
 def status() -> str:
