@@ -132,8 +132,8 @@ def status() -> str:
         verdict=Verdict.DEGRADED,
         headline="",
         reasons=("rabbit@rabbitmq2 LOST 2m41s: no heartbeat, 2 of 2 peers do not see it",),
-        next=("nothing is forgotten: rabbit@rabbitmq2 rejoins by itself with its disk",),
-        do=(),
+        next=("nothing is forgotten: rabbit@rabbitmq2 keeps its place until it returns with its disk",),
+        do=("start the host or container of rabbit@rabbitmq2",),
         cluster_id="b93b8c7d248e4518bea5b2e60d65156a",
         size=3,
         epoch=14,
@@ -150,7 +150,7 @@ def status() -> str:
 def measured() -> str:
     """All metrics of a supervisor, with the label that tells their samples apart."""
     found = [(*metrics.BUILD, "version"), (*metrics.TICK, ""), (*metrics.VERDICT, "verdict")]
-    found += [(name, text, "") for name, text, _ in metrics.SINGLE]
+    found += [(name, text, "") for name, text, _ in (*metrics.OF_CLUSTER, *metrics.SINGLE)]
     found += [
         (*metrics.OPERATION, "kind"),
         (*metrics.REFUSALS, "rule"),

@@ -5,20 +5,23 @@ from collections.abc import Callable
 from rmqcluster import __version__
 from rmqcluster.api.exposition import Scrape, Value
 from rmqcluster.core.model import BrokerPhase, Observation
-from rmqcluster.core.queues import leaderless, short
+from rmqcluster.core.queues import leaderless, short, stalled
 from rmqcluster.core.records import Counted, Snapshot
 from rmqcluster.status.model import MemberStatus, Status, Verdict
 
 Read = Callable[[Status, Snapshot], Value]
+ReadOfCluster = Callable[[Status, Snapshot | None], Value]
 
 
-def _alarms(_: Status, mine: Snapshot) -> Value:
+def _alarms(status: Status, mine: Snapshot | None) -> Value:
+    if mine is None:  # a monitor learns of alarms only through Redis
+        return len(status.alarms) if status.proven else None
     return None if mine.observation.view is None else len(mine.observation.view.alarms)
 
 
-def _with_redis(read: Callable[[Status], Value]) -> Read:
+def _with_redis(read: Callable[[Status], Value]) -> ReadOfCluster:
     """Unknown without a reading of Redis."""
-    return lambda status, mine: None if mine.observation.store is None else read(status)
+    return lambda status, _: read(status) if status.redis_reachable else None
 
 
 def _as_lease_holder(read: Callable[[Observation], Value]) -> Read:
@@ -38,6 +41,10 @@ def _short(seen: Observation) -> Value:
 
 def _leaderless(seen: Observation) -> Value:
     return None if seen.queues is None else len(leaderless(seen.queues))
+
+
+def _stalled(seen: Observation) -> Value:
+    return None if seen.queues is None else len(stalled(seen.queues))
 
 
 def _counted(what: Counted) -> Read:
@@ -67,15 +74,20 @@ RECOVERIES = (
     "From a loss until all members served, fully replicated; told by the lease holder.",
 )
 # fmt: off
-SINGLE: tuple[tuple[str, str, Read], ...] = (
+OF_CLUSTER: tuple[tuple[str, str, ReadOfCluster], ...] = (
     ("rmqcluster_size", "Expected members.", lambda status, _: status.size),
     ("rmqcluster_epoch", "Newest epoch.", lambda status, _: status.epoch),
     ("rmqcluster_redis_reachable", "Does Redis answer?", lambda status, _: status.redis_reachable),
     ("rmqcluster_redis_last_contact_seconds", "Since Redis last answered.",
      lambda status, _: status.redis_last_contact_seconds),
+    ("rmqcluster_alarms", "Resource alarms, each of which blocks publishers on all members.", _alarms),
+    ("rmqcluster_operation_in_progress", "Is a disruptive operation under way?",
+     _with_redis(lambda status: status.operation is not None)),
+    ("rmqcluster_paused", "Are automatic actions paused?", _with_redis(lambda status: status.paused is not None)),
+)
+SINGLE: tuple[tuple[str, str, Read], ...] = (
     ("rmqcluster_broker_ready", "Is my own broker up?",
      lambda _, mine: mine.observation.broker.phase is BrokerPhase.READY),
-    ("rmqcluster_alarms", "Resource alarms, each of which blocks publishers on all members.", _alarms),
     ("rmqcluster_broker_unexpected_exits", "Recent unexpected exits of my broker.",
      lambda _, mine: len(mine.observation.broker.exits)),
     ("rmqcluster_mutual", "Is my membership confirmed?", lambda _, mine: mine.said.mutual),
@@ -83,18 +95,17 @@ SINGLE: tuple[tuple[str, str, Read], ...] = (
     ("rmqcluster_held", "Am I held for the operator?", lambda _, mine: mine.decision.held is not None),
     ("rmqcluster_bugs", "Unexpected errors since the start.", lambda _, mine: mine.bugs),
     ("rmqcluster_decision_rule", "Number of the rule that decided last.", lambda _, mine: mine.decision.rule),
-    ("rmqcluster_operation_in_progress", "Is a disruptive operation under way?",
-     _with_redis(lambda status: status.operation is not None)),
     ("rmqcluster_operation_age_seconds", "Since that operation was requested.", _operation_age),
     ("rmqcluster_elections_total", "Times that I moved the master label.", _counted(Counted.ELECTIONS)),
     ("rmqcluster_removals_total", "Members that I called lost.", _counted(Counted.REMOVALS)),
     ("rmqcluster_rebalances_total", "Times that I spread the queue leaders.", _counted(Counted.REBALANCES)),
     ("rmqcluster_broker_starts_total", "Times that I started my broker.", _counted(Counted.STARTS)),
-    ("rmqcluster_paused", "Are automatic actions paused?", _with_redis(lambda status: status.paused is not None)),
     ("rmqcluster_queues_short_of_replicas",
      "Queues with fewer running replicas than their target; told by the lease holder.", _as_lease_holder(_short)),
     ("rmqcluster_queues_leaderless",
      "Queues and streams without a leader; told by the lease holder.", _as_lease_holder(_leaderless)),
+    ("rmqcluster_queues_stuck",
+     "Queues that have a leader and confirm nothing; told by the lease holder.", _as_lease_holder(_stalled)),
 )
 # fmt: on
 OF_MEMBERS: tuple[tuple[str, str, Callable[[MemberStatus], Value]], ...] = (
@@ -109,20 +120,23 @@ OF_MEMBERS: tuple[tuple[str, str, Callable[[MemberStatus], Value]], ...] = (
 
 
 def metrics_text(status: Status | None, snapshot: Snapshot | None, tick_age_seconds: float) -> str:
-    """All metrics of one supervisor; before the first tick only its version and the age of the loop."""
+    """Before the first tick only the version and the age of the loop. `rmqcluster monitor` has no `snapshot`."""
     scrape = Scrape()
     scrape.labelled(*BUILD, "version", {__version__: 1})
     scrape.single(*TICK, tick_age_seconds)
-    if status is not None and snapshot is not None:
-        for name, text, value in SINGLE:
-            scrape.single(name, text, value(status, snapshot))
+    if status is not None:
+        for name, text, of_cluster in OF_CLUSTER:
+            scrape.single(name, text, of_cluster(status, snapshot))
         scrape.labelled(*VERDICT, "verdict", {one.value: one is status.verdict for one in Verdict})
         if status.operation is not None:
             scrape.labelled(*OPERATION, "kind", {status.operation.kind: status.operation.seconds_left})
-        refusals = {str(rule): count for (what, rule), count in snapshot.counts.items() if what is Counted.REFUSALS}
-        scrape.labelled(*REFUSALS, "rule", refusals)
         for name, text, read in OF_MEMBERS:
             scrape.labelled(name, text, "node", {row.node: read(row) for row in status.members})
+    if status is not None and snapshot is not None:
+        for name, text, value in SINGLE:
+            scrape.single(name, text, value(status, snapshot))
+        refusals = {str(rule): count for (what, rule), count in snapshot.counts.items() if what is Counted.REFUSALS}
+        scrape.labelled(*REFUSALS, "rule", refusals)
         scrape.histogram(*REDIS, snapshot.redis_seconds)
         scrape.histogram(*RECOVERIES, snapshot.recovery_seconds)
     return scrape.text()

@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from threading import Event
@@ -137,7 +138,7 @@ def formed_by(release: Path, program: str, ports_module: str) -> Iterator[Cluste
         try:
             python(release, os.environ, "-c", program.format(directory=str(directory), settings=FAST, **ports))
         finally:
-            cluster.demo = state.load(directory)
+            cluster.demo = replace(state.load(directory), rabbitmq_directory=cluster.demo.rabbitmq_directory)
         for name in ("rabbitmq.conf", "definitions.json"):  # an update brings them; a member reads them as it starts
             layout.write(directory / name, layout.shipped(name), cluster.owner)
         yield cluster
