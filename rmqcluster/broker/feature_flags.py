@@ -20,7 +20,7 @@ def read_flags(path: Path) -> frozenset[str] | None:
 
 @lru_cache(maxsize=1)
 def _parse(content: bytes) -> frozenset[str] | None:
-    text = "".join(re.sub(r"%.*", "", content.decode("utf-8-sig", "replace")).split())
+    text = "".join(re.sub(r"%.*", "", content.decode(errors="replace").removeprefix("\ufeff")).split())
     if not (text.startswith("[") and text.endswith("].")):
         return None
     atoms = [_ATOM.fullmatch(atom) for atom in text[1:-2].split(",") if atom]
