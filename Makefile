@@ -14,7 +14,7 @@ export RABBITMQ ?= auto
 .PHONY: help setup client all up down render restart clean build env status health rabbitmq redis postgres rabbitmq-cli redis-cli \
 	postgres-cli logs logs-follow tasks workers submit debug monitor rabbitmq-ui rabbitmq-purge redis-flush redis-clear-cluster \
 	postgres-create-db postgres-drop-db demo demo-status demo-kill demo-start demo-down test test-slow test-failover test-swarm \
-	test-matrix test-page lint bench sim chaos mutants docs
+	test-versions test-matrix test-page lint bench sim chaos mutants docs
 
 help: ## show this list
 	@printf 'usage: make TARGET\n'
@@ -141,7 +141,12 @@ test: setup ## run the tests, those with real brokers beside the fast ones (TEST
 	@$(PYTHON) $(if $(TESTS),-m pytest $(TESTS),scripts/test.py)
 
 test-slow: setup ## what make test leaves out: more schedules, and variants that take long and rarely break
+	@RABBITMQ=3.10 scripts/setup.sh packages # earlier releases of rmqcluster run Debian's
 	@$(PYTHON) -m pytest -m slow
+
+test-versions: setup ## form, fail over, replace a disk, run client and tasks on each RabbitMQ (VERSIONS="3.10 3.13 4.1 4.2")
+	@$(if $(filter 3.10,$(or $(VERSIONS),3.10)),RABBITMQ=3.10 scripts/setup.sh packages)
+	@$(PYTHON) -m pytest -v tests/versions
 
 test-failover: setup ## kill the master under load; exit 1 on a lost message or a missed deadline (TARGET=demo|swarm)
 	@$(PYTHON) -m tests.failover --target '$(or $(TARGET),demo)'

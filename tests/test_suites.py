@@ -74,7 +74,8 @@ def test_ctrl_c_lets_every_part_clean_up(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "command", ["pytest --collect-only tests/matrix", "pytest --collect-only tests/swarm", "tests.chaos --help"]
+    "command",
+    [*(f"pytest --collect-only tests/{name}" for name in ("matrix", "swarm", "versions")), "tests.chaos --help"],
 )
 def test_the_long_suites_can_be_imported(command: str) -> None:
     """A rename that breaks one of them shows in `make test`."""
