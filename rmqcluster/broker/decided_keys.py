@@ -51,7 +51,7 @@ DECIDED = (
         "only the side with a majority may continue: remove it",
     ),
     Decided(
-        r"raft\.data_dir",
+        r"(raft|stream)\.data_dir",
         frozenset({"mnesia.dir", "ra.data_dir", "osiris.data_dir"}),
         "all data has to be on the member's volume: use RABBITMQ_MNESIA_BASE",
         moves_data=True,
