@@ -17,7 +17,7 @@ from rmqcluster.errors import NotRunning
 from rmqcluster.process.procfs import ProcessId
 
 T = TypeVar("T")
-POLL_SECONDS = 0.02
+POLL_SECONDS, LONGEST_POLL_SECONDS = 0.02, 0.2
 # For what is promised to happen, but not how soon. Rule 607 alone takes two minutes: it first tells brokers that wait
 # for each other from a slow boot.
 PATIENCE_SECONDS = 200.0
@@ -25,11 +25,13 @@ PATIENCE_SECONDS = 200.0
 
 def wait_until(condition: Callable[[], T], seconds: float, what: str) -> T:
     """The first true answer of `condition`; fails the test with `what` when none came in so many seconds."""
-    deadline = time.monotonic() + seconds
+    began = time.monotonic()
     while not (answer := condition()):
-        if time.monotonic() > deadline:
+        waited = time.monotonic() - began
+        if waited > seconds:
             raise AssertionError(f"not within {seconds:g} s: {what}")
-        time.sleep(POLL_SECONDS)
+        # Most conditions ask a server, and take the processor from the very boot that they wait for.
+        time.sleep(min(max(POLL_SECONDS, waited / 20), LONGEST_POLL_SECONDS))
     return answer
 
 

@@ -3,6 +3,7 @@
 import os
 import signal
 import socket
+from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -78,20 +79,6 @@ def test_blank_boot_then_restart(monkeypatch: pytest.MonkeyPatch) -> None:
         rig.start_ready(Boot(Purpose.DATA, "c1"))
 
         assert rig.ctl.broker_facts(rig.settings.node) == of_command
-
-
-def test_broker_environment_holds_no_secret() -> None:
-    """No secret of the supervisor is in the environment or the arguments of the running broker."""
-    with rigs() as [rig]:
-        rig.start_ready()
-        environment = rig.environment_of_broker()
-        arguments = Path(f"/proc/{rig.process.pid}/cmdline").read_text()
-
-        assert not [name for name, value in environment.items() if "canary" in value or "RIGCOOKIE" in value]
-        assert environment["RABBITMQ_NODENAME"] == rig.settings.node
-        assert "canary" not in arguments
-        generated = rig.volume.state_dir / "conf.d" / "90-rmqcluster.conf"
-        assert generated.stat().st_mode & 0o777 == 0o600
 
 
 def provisioner(rig: Rig, *accounts: Account) -> Provisioner:
@@ -260,16 +247,6 @@ def test_join_by_command(host: str) -> None:
         assert two.ctl.view().running == {one.settings.node, two.settings.node}
 
 
-def test_refused_join_says_why_and_leaves_the_broker_running() -> None:
-    """A join that fails gives the tool's own words, and the broker's application is up again."""
-    with rigs() as [rig]:
-        rig.start_ready()
-        with pytest.raises(CommandFailed, match="join_cluster"):
-            rig.ctl.join("absent@localhost")
-
-        assert rig.ctl.view().members == {rig.settings.node}
-
-
 @pytest.mark.parametrize(
     ("line", "said"),
     [("no.such.key = 1", "no setting named no.such.key"), ("this is not a line", "syntax error in")],
@@ -280,7 +257,7 @@ def test_bad_configuration_is_told(line: str, said: str) -> None:
         (rig.settings.paths.config_files / "50-operator.conf").write_text(line + "\n")
         rig.own()
         rig.start()
-        rig.until(BrokerPhase.DOWN, 20)
+        rig.until(BrokerPhase.DOWN)
         [ended] = rig.process.state().exits
 
         assert said in ended.reason
@@ -291,29 +268,53 @@ def test_port_in_use_is_told() -> None:
     """A broker whose AMQP port is taken says so; it may be free the next time, so it is no configuration error."""
     with rigs() as [rig], socket.create_server(("", rig.settings.amqp_port)):
         rig.start()
-        rig.until(BrokerPhase.DOWN, 40)
+        rig.until(BrokerPhase.DOWN)
         [ended] = rig.process.state().exits
 
         assert ended.reason == f"AMQP port {rig.settings.amqp_port} is in use by another process"
         assert not ended.configuration
 
 
-def test_killed_broker_is_noticed() -> None:
-    """An end that nobody asked for is on record with its signal."""
-    with rigs() as [rig]:
-        rig.start_ready()
+@pytest.fixture(scope="class")
+def rig() -> Iterator[Rig]:
+    with rigs() as [one]:
+        one.start_ready()
+        yield one
+
+
+class TestOnOneBlankBroker:
+    """They share its boot; the last one ends it."""
+
+    def test_broker_environment_holds_no_secret(self, rig: Rig) -> None:
+        """No secret of the supervisor is in the environment or the arguments of the running broker."""
+        environment = rig.environment_of_broker()
+        arguments = Path(f"/proc/{rig.process.pid}/cmdline").read_text()
+
+        assert not [name for name, value in environment.items() if "canary" in value or "RIGCOOKIE" in value]
+        assert environment["RABBITMQ_NODENAME"] == rig.settings.node
+        assert "canary" not in arguments
+        generated = rig.volume.state_dir / "conf.d" / "90-rmqcluster.conf"
+        assert generated.stat().st_mode & 0o777 == 0o600
+
+    def test_refused_join_says_why_and_leaves_the_broker_running(self, rig: Rig) -> None:
+        """A join that fails gives the tool's own words, and the broker's application is up again."""
+        with pytest.raises(CommandFailed, match="join_cluster"):
+            rig.ctl.join("absent@localhost")
+
+        assert rig.ctl.view().members == {rig.settings.node}
+
+    def test_a_broker_that_does_not_serve_tells_nothing(self, rig: Rig) -> None:
+        """Asked for its accounts while it begins to boot, 3.10.8 deadlocks: such a question is refused."""
+        assert rig.ctl.broker_facts("").view is not None
+        rig.ctl.run("rabbitmqctl", "stop_app", deadline_seconds=30)
+        with pytest.raises(BrokerUnavailable, match="badmatch,false"):
+            rig.ctl.broker_facts("")
+        rig.ctl.run("rabbitmqctl", "start_app", deadline_seconds=60)
+
+    def test_killed_broker_is_noticed(self, rig: Rig) -> None:
+        """An end that nobody asked for is on record with its signal."""
         rig.spawner.spawned[-1].signal(SIGKILL)
         rig.until(BrokerPhase.DOWN)
 
         [ended] = rig.process.state().exits
         assert "SIGKILL" in ended.reason
-
-
-def test_a_broker_that_does_not_serve_tells_nothing() -> None:
-    """Asked for its accounts while it begins to boot, 3.10.8 waits for itself forever: such a question is refused."""
-    with rigs() as [rig]:
-        rig.start_ready()
-        assert rig.ctl.broker_facts("").view is not None
-        rig.ctl.run("rabbitmqctl", "stop_app", deadline_seconds=30)
-        with pytest.raises(BrokerUnavailable, match="badmatch,false"):
-            rig.ctl.broker_facts("")

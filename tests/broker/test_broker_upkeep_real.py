@@ -93,9 +93,46 @@ def look(rig: Rig) -> dict[str, q.QueueFacts]:
     return {queue.name: queue for queue in rig.ctl.replicas.queues().queues}
 
 
-def test_a_member_dies_is_forgotten_and_comes_back_blank() -> None:
-    """Nothing lists it after the forget; grown replicas respect every queue's own target; then leaders are even."""
-    with three() as (one, two, other):
+@pytest.fixture(scope="class")
+def trio() -> Iterator[tuple[Rig, Rig, Rig]]:
+    with three() as members:
+        yield members
+
+
+class TestOnOneCluster:
+    """They share its formation; the last one deletes queues."""
+
+    def test_leaders_leave_before_a_stop_and_return_from_maintenance(self, trio: tuple[Rig, Rig, Rig]) -> None:
+        """A hand-over leaves only sole replicas, and no statistics, whose end would hold up the stop for five seconds;
+        maintenance is seen in the report, and all replicas run after it."""
+        one, two, _ = trio
+        one.ctl.replicas.prepare_stop(30.0)
+        me = one.settings.node
+        handlers = "lists:member(rabbit_mgmt_db_handler, gen_event:which_handlers(rabbit_event))"
+        assert one.ctl.eval_json(f"base64:encode(iolist_to_binary(rabbit_json:encode({handlers}))).") is False
+
+        def left() -> list[str]:
+            return [name for name, queue in look(two).items() if queue.leader == me and len(queue.members) == 3]
+
+        wait_until(lambda: set(left()) <= {"log"}, PATIENCE_SECONDS, "the leaders of queues are away")
+
+        two.ctl.replicas.drain()
+        drained = one.ctl.replicas.queues()
+        assert drained.drained == {two.settings.node}
+        assert two.settings.node not in {queue.leader for queue in drained.queues if queue.kind is q.QueueKind.QUORUM}
+        assert q.missing_count(drained, drained.running - drained.drained) == 0
+
+        two.ctl.replicas.revive()
+        assert one.ctl.replicas.queues().drained == frozenset()
+        wait_until(
+            lambda: q.all_caught_up(r := one.ctl.replicas.queues(), r.running),
+            PATIENCE_SECONDS,
+            "all replicas run again",
+        )
+
+    def test_a_member_dies_is_forgotten_and_comes_back_blank(self, trio: tuple[Rig, Rig, Rig]) -> None:
+        """Nothing lists it after the forget; grown replicas respect every queue's own target; then leaders are even."""
+        one, two, other = trio
         replicas, gone = one.ctl.replicas, two.settings.node
         publish(one)
         wait_until(
@@ -143,35 +180,6 @@ def test_a_member_dies_is_forgotten_and_comes_back_blank() -> None:
         assert not q.rebalance_moves(replicas.queues(), frozenset({*survivors, gone}))
 
         assert delivered(two) == len(QUEUES) * MESSAGES
-
-
-def test_leaders_leave_before_a_stop_and_return_from_maintenance() -> None:
-    """A hand-over leaves only sole replicas, and no statistics, whose end would hold up the stop for five seconds;
-    maintenance is seen in the report, and all replicas run after it."""
-    with three() as (one, two, _):
-        one.ctl.replicas.prepare_stop(30.0)
-        me = one.settings.node
-        handlers = "lists:member(rabbit_mgmt_db_handler, gen_event:which_handlers(rabbit_event))"
-        assert one.ctl.eval_json(f"base64:encode(iolist_to_binary(rabbit_json:encode({handlers}))).") is False
-
-        def left() -> list[str]:
-            return [name for name, queue in look(two).items() if queue.leader == me and len(queue.members) == 3]
-
-        wait_until(lambda: set(left()) <= {"log"}, PATIENCE_SECONDS, "the leaders of queues are away")
-
-        two.ctl.replicas.drain()
-        drained = one.ctl.replicas.queues()
-        assert drained.drained == {two.settings.node}
-        assert two.settings.node not in {queue.leader for queue in drained.queues if queue.kind is q.QueueKind.QUORUM}
-        assert q.missing_count(drained, drained.running - drained.drained) == 0
-
-        two.ctl.replicas.revive()
-        assert one.ctl.replicas.queues().drained == frozenset()
-        wait_until(
-            lambda: q.all_caught_up(r := one.ctl.replicas.queues(), r.running),
-            PATIENCE_SECONDS,
-            "all replicas run again",
-        )
 
 
 @pytest.mark.slow

@@ -486,7 +486,7 @@ def never(condition: Callable[[], bool], seconds: float, what: str) -> None:
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
         assert not condition(), what
-        time.sleep(0.05)
+        time.sleep(0.2)
 
 
 def publish_confirmed(cluster: Cluster, number: int, bodies: list[bytes]) -> None:
