@@ -97,18 +97,20 @@ def _status(as_json: bool) -> int:
 def _addresses(found: DemoState) -> list[str]:
     secrets, port = found.directory / "secrets", found.nodes[0].amqp_port
     page, token = f"http://{HOST}:{found.nodes[0].http_port}", secrets / "http"
-    url = f"amqp://app1:$(cat {secrets / 'application'})@{HOST}:{port}/%2Ffog"
+    url = f"amqp://app1:$(cat {secrets / 'application'})@{HOST}:{port}"
+    own = [found.settings[name] for name in state.OWN_VHOST if name in found.settings]
     account = f"RMQCLUSTER_USER=app1 RMQCLUSTER_PASSWORD_FILE={secrets / 'application'}"
     servers = ",".join(f"amqp://{HOST}:{one.amqp_port}" for one in found.nodes)
     members = [
         f"{one.name}  http://{HOST}:{one.management_port}/  amqp://{HOST}:{one.amqp_port}/%2Ffog" for one in found.nodes
     ]
-    if upgrade.is_needed(found):
+    if upgrade.lacks_accounts(found):
         return [*members, f"accounts {ADMIN_USER} and worker1 to worker3; their passwords are in {secrets}"]
     return [
         *members,
         f"accounts {ADMIN_USER}, scheduler, worker1 to worker3 and app1; their passwords are in {secrets}",
-        f'connect:  export AMQP_URL="{url}"',
+        f'connect:  export AMQP_URL="{url}/%2Ffog"',
+        *(f'own virtual host, for Celery:  export CELERY_BROKER_URL="{url}/{vhost}"' for vhost in own),
         f"client library:  export RMQCLUSTER_SERVERS={servers} {account}",
         f"live page:  {page}/",
         f'request:  curl -X POST -H "Authorization: Bearer $(cat {token})" {page}/rebalance',

@@ -74,7 +74,7 @@ def up(link: Path, size: int | None, say: Say, *, with_tasks: bool = False, choi
         rabbitmq.check_same(scripts, choice or rabbitmq.AUTO)
         say(f"this demo runs {scripts}")
         demo = upgrade.apply(demo, owner)
-        if with_tasks and upgrade.is_needed(demo):
+        if with_tasks and upgrade.lacks_accounts(demo):
             raise OperationRefused(
                 "this demo is older than tasks, and gets their accounts when all members start together. "
                 "Type make demo-kill NODE=1 for each member, then try again; the data stays"
@@ -114,7 +114,7 @@ def create(
         nodes=tuple(NodeState(i + 1, next(ports), next(ports), next(ports), next(ports)) for i in range(size)),
         redis=ServiceState(next(ports)),
         epmd=ServiceState(next(ports)),
-        settings={SCHEDULER_ADDRESS.name: f"{state.HOST}:{next(ports)}", **settings},
+        settings={SCHEDULER_ADDRESS.name: f"{state.HOST}:{next(ports)}", **state.OWN_VHOST, **settings},
         rabbitmq_directory=str(scripts.directory),
         rabbitmq_series=scripts.series,
     )

@@ -19,6 +19,7 @@ MARKER = "RABBITMQ_DEMO"  # the broker's tools only pass on variables that begin
 SECRETS = ("cookie", "redis", "admin", "scheduler", "worker", "application", "http")
 ADMIN_USER = "admin"
 PREFIX = "rabbitmq"
+OWN_VHOST = {"MQ_APP1_VHOST": "app1"}  # stored in `settings`: the running members of an older demo do not have it
 T = TypeVar("T")
 
 

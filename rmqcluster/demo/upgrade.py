@@ -16,14 +16,22 @@ _ADDED_SECRETS = ("application", "http", "scheduler")  # the last one marks the 
 _IDENTITY = ("vhost", "name", "source", "destination", "routing_key")
 
 
-def is_needed(demo: DemoState) -> bool:
+def lacks_accounts(demo: DemoState) -> bool:
     return not demo.secret_file(_ADDED_SECRETS[-1]).exists()
 
 
 def apply(demo: DemoState, owner: Owner) -> DemoState:
     """Only while all members are down, since they must agree on accounts and definitions. The user's edits stay."""
-    if not is_needed(demo) or any(one.is_up for one in demo.nodes):
+    if any(one.is_up for one in demo.nodes):
         return demo
+    if lacks_accounts(demo):
+        demo = _add_accounts_and_tasks(demo, owner)
+    demo = replace(demo, settings={**state.OWN_VHOST, **demo.settings})
+    state.save(demo)
+    return demo
+
+
+def _add_accounts_and_tasks(demo: DemoState, owner: Owner) -> DemoState:
     file = demo.directory / "definitions.json"
     try:
         merged = _merged(json.loads(file.read_bytes()), json.loads(layout.shipped(file.name)))

@@ -110,7 +110,7 @@ def test_provisioning() -> None:
         assert [(row["destination"], row["routing_key"]) for row in bindings] == [("dlq", "#")]
         permission = rows(ask(rig, ADMIN, "/api/users/worker1/permissions"))[0]
         assert (permission["configure"], permission["write"], permission["read"]) == (
-            *("^$", r"^(results|metrics)\.topic$", r"^tasks\.(high_priority|normal|low_priority|(medium|large)\..+)$"),
+            *("^$", r"^(results|metrics)\.topic$", r"^tasks\.(?!direct$)"),
         )
         assert missing_count(first.queues(), frozenset({rig.settings.node})) == 0
 
@@ -191,10 +191,10 @@ def test_clients_that_name_no_virtual_host_find_the_lasting_one() -> None:
         rig.start_ready()
         assert rig.ctl.facts()["vhosts"] == [rig.ctl.eval_json(ask_default)] == [FOUNDING_VHOST]
         provisioner(rig, ADMIN).provision("c1")
-        assert rig.ctl.eval_json(ask_default) == "/"
+        assert rig.ctl.eval_json(ask_default) == "/fog"
         rig.ctl.run("rabbitmqctl", "stop_app", deadline_seconds=60)
         rig.ctl.run("rabbitmqctl", "start_app", deadline_seconds=60)
-        assert rig.ctl.eval_json(ask_default) == "/"
+        assert rig.ctl.eval_json(ask_default) == "/fog"
         assert rig.ctl.facts()["vhosts"] == ["/fog"]
 
 

@@ -205,6 +205,7 @@ def test_a_stopped_old_demo_gains_accounts_and_task_queues(old_demo: state.DemoS
     assert "scheduler.inbox" in queues
     assert queues["dlq"]["arguments"] == {"x-max-length": 7}
     assert demo.secret_file("cookie").read_text() == cookie
+    assert "CELERY_BROKER_URL" in str(_addresses(state.load(demo.directory)))
 
 
 @pytest.mark.redis

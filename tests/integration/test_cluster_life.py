@@ -54,7 +54,7 @@ def test_accounts(formed: Cluster) -> None:
     assert (worker["configure"], worker["write"], worker["read"]) == (
         "^$",
         r"^(results|metrics)\.topic$",
-        r"^tasks\.(high_priority|normal|low_priority|(medium|large)\..+)$",
+        r"^tasks\.(?!direct$)",
     )
     assert formed.api(1, "/api/whoami", "guest", "guest")[0] == 401
     with pytest.raises(pika.exceptions.AMQPConnectionError), formed.channel(1, "guest", "guest"):
