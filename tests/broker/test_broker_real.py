@@ -207,11 +207,12 @@ def test_second_node_joins_while_booting() -> None:
     """A joiner keeps its ports closed until its target answers, then is a member, and queues grow onto it."""
     with rigs(2) as [one, two]:
         two.start(Boot(Purpose.JOIN, "c1", target=one.settings.node))
-        waiting = wait_until(
-            lambda: (two.turn(), two.process.waits_for())[1], PATIENCE_SECONDS, "joiner says what it waits for"
+        wait_until(
+            lambda: one.settings.node in (two.turn(), two.process.waits_for())[1],
+            PATIENCE_SECONDS,
+            "the joiner names the member that it waits for",
         )
 
-        assert one.settings.node in waiting
         assert not port_is_open(two.settings.amqp_port)
         assert not two.volume.read().has_data
 

@@ -63,7 +63,8 @@ def are_on_disk(cluster: Cluster, names: list[str]) -> bool:
 
 def is_in_metadata(directory: Path, name: str) -> bool:
     """Do the tables of this node, or their log, name it?"""
-    files = [path for path in directory.glob("*") if path.is_file()]
+    places = ("*", "coordination/**/*", "rabbitmq_metadata/**/*")  # Mnesia's, and Khepri's
+    files = [path for place in places for path in directory.glob(place) if path.is_file()]
     return any(name.encode() in path.read_bytes() for path in files)
 
 

@@ -176,6 +176,8 @@ class Checker:
         if said is not None and said.decision.state == "recovering":
             self.acts.gives_up_others(process)
             return
+        if how == "kill" and process.broker.silent:  # frozen, and given up by its peers
+            return
         markers = [d.marker for d in self.world.disks.values() if d.marker and d.marker.stage is Stage.MEMBER]
         elsewhere = sum(1 for m in markers if m.cluster_id != marker.cluster_id) >= self.world.policy.majority
         booting = process.broker.phase is BrokerPhase.STARTING
