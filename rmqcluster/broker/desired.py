@@ -3,7 +3,7 @@
 import hashlib
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from rmqcluster.broker import leftovers
 from rmqcluster.broker.account import HASHING_ALGORITHM, MONITOR_TAGS, MONITOR_USER, monitor_password, password_hash
@@ -28,7 +28,7 @@ _PATTERNS = {
     Rights.WORKER: (
         _NOTHING,
         r"^(results|metrics)\.topic$",
-        r"^tasks\.(high_priority|normal|low_priority|(medium|large)\..+)$",
+        r"^tasks\.(?!direct$)",  # reading the exchange would allow binding it to one that workers write
     ),
     Rights.APPLICATION: (r"^(bus\.)?NAME\.", *[r"^((bus\.)?NAME\.|system\.fanout$)"] * 2),
 }
@@ -49,6 +49,22 @@ CONNECTIONS_MAX = 256  # of one account in the whole cluster; each costs a broke
 def vhosts(definitions: Definitions | None) -> list[str]:
     """The virtual hosts that accounts may use."""
     return [str(row["name"]) for row in (definitions or {}).get("vhosts", [])] or [_DEFAULT_VHOST]
+
+
+def with_own_vhosts(definitions: Definitions | None, accounts: Collection[Account]) -> Definitions | None:
+    """The definitions, plus the applications' own virtual hosts that they do not list."""
+    missing = sorted({one.vhost for one in accounts if one.vhost} - set(vhosts(definitions)))
+    if not missing:
+        return definitions
+    given = definitions or {}
+    added: list[dict[str, object]] = [{"name": name} for name in missing]
+    return {**given, "vhosts": [*(given.get("vhosts") or [{"name": _DEFAULT_VHOST}]), *added]}
+
+
+def admitted(accounts: Collection[Account], vhost: str) -> list[Account]:
+    """Who has rights in a virtual host: all accounts, or in an application's own only it and the administrator."""
+    is_shared = all(one.vhost != vhost for one in accounts)
+    return [one for one in accounts if is_shared or one.vhost == vhost or one.rights is Rights.ADMINISTRATOR]
 
 
 def with_policies(definitions: Definitions | None, version: str | None) -> Definitions:
@@ -88,9 +104,7 @@ def document(settings: Settings, definitions: Definitions | None) -> dict[str, o
     for one in settings.accounts:
         limits = {} if one.rights is Rights.ADMINISTRATOR else {"max-connections": CONNECTIONS_MAX}
         users.append(_user(one.name, one.password, (str(one.rights),), limits))
-    for vhost in vhosts(definitions):
-        permissions.append(_permission(MONITOR_USER, vhost, (_NOTHING, _NOTHING, _NOTHING)))
-        permissions += [_permission(account.name, vhost, _patterns(account)) for account in settings.accounts]
+    permissions += _permissions(settings.accounts, definitions)
     filled: dict[str, object] = {name: rows for name, rows in given.items() if name != "global_parameters"}
     filled["global_parameters"] = [row for row in given.get("global_parameters", []) if row.get("name") != PARAMETER]
     filled |= {"vhosts": given.get("vhosts") or [{"name": _DEFAULT_VHOST}], "users": users, "permissions": permissions}
@@ -104,7 +118,7 @@ def wanted_stamp(settings: Settings, definitions: Definitions | None) -> str:
         for account in settings.accounts
     ]
     content = {"format": 3, "accounts": accounts, "definitions": definitions, "size": settings.policy.size}
-    content |= {"connections": CONNECTIONS_MAX}
+    content |= {"connections": CONNECTIONS_MAX, "permissions": _permissions(settings.accounts, definitions)}
     canonical = json.dumps(content, sort_keys=True, separators=(",", ":")).encode()
     return keyed_hash(settings.cookie, "provisioning stamp", hashlib.sha256(canonical).digest())[:32]
 
@@ -125,11 +139,21 @@ def _with_ours(tags: object) -> list[str]:
     return [*(str(tag) for tag in given if tag), leftovers.TAG]
 
 
+def _permissions(accounts: Collection[Account], definitions: Definitions | None) -> list[dict[str, object]]:
+    rows = []
+    for vhost in vhosts(definitions):
+        rows.append(_permission(MONITOR_USER, vhost, (_NOTHING, _NOTHING, _NOTHING)))
+        rows += [_permission(one.name, vhost, _patterns(one, vhost)) for one in admitted(accounts, vhost)]
+    return rows
+
+
 def _permission(user: str, vhost: str, patterns: tuple[str, str, str]) -> dict[str, object]:
     configure, write, read = patterns
     return {"user": user, "vhost": vhost, "configure": configure, "write": write, "read": read}
 
 
-def _patterns(account: Account) -> tuple[str, str, str]:
+def _patterns(account: Account, vhost: str) -> tuple[str, str, str]:
+    if vhost == account.vhost:
+        return _EVERYTHING, _EVERYTHING, _EVERYTHING
     configure, write, read = (one.replace("NAME", re.escape(account.name)) for one in _PATTERNS[account.rights])
     return configure, write, read

@@ -8,6 +8,7 @@ from pathlib import Path
 from rmqcluster.broker import definitions, plugins
 from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.broker.definitions import Definitions
+from rmqcluster.broker.desired import with_own_vhosts
 from rmqcluster.broker.operator_conf import advanced_file, read_text
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config.settings import Settings
@@ -34,7 +35,7 @@ def check(settings: Settings, scripts: Scripts) -> Definitions | None:
     if found is not None:
         accounts = {MONITOR_USER, "guest", *(one.name for one in settings.accounts)}
         definitions.check_references(file, found, accounts, plugins.listed(settings.paths.enabled_plugins))
-    return found
+    return with_own_vhosts(found, settings.accounts)
 
 
 def check_terms(settings: Settings, runner: Children, environment: Mapping[str, str]) -> None:

@@ -15,21 +15,34 @@ class AccountSettings:
     user: Setting[str]
     password: Setting[str]
     rights: Rights
+    vhost: Setting[str] | None = None
+
+    @property
+    def settings(self) -> tuple[Setting[str], ...]:
+        return tuple(one for one in (self.user, self.password, self.vhost) if one is not None)
 
 
-def _account(stem: str, user: str, whose: str, rights: Rights) -> AccountSettings:
+def _account(stem: str, user: str, whose: str, rights: Rights, vhost: Setting[str] | None = None) -> AccountSettings:
     return AccountSettings(
         Setting(f"{stem}_{user}", None, f"the account of {whose}", parse.user, member_only=True),
         Setting(f"{stem}_PASS", None, f"password of {whose}", parse.password, secret=True, member_only=True),
         rights,
+        vhost,
     )
 
 
+_OWN_VHOST = Setting(
+    "MQ_APP<n>_VHOST",
+    None,
+    "a virtual host of its own, in which that application has full rights",
+    parse.pattern(r"[A-Za-z0-9_/][A-Za-z0-9_./-]{0,127}", "up to 128 of A-Z a-z 0-9 _ / . -, not starting with . or -"),
+    member_only=True,
+)
 ACCOUNTS = (
     _account("MQ_ADMIN", "USER", "the administrator of the brokers", Rights.ADMINISTRATOR),
     _account("MQ_SCHEDULER", "USER", "the scheduler", Rights.SCHEDULER),
     _account("MQ_NODE<n>", "WORKER", "worker 1, 2, …", Rights.WORKER),
-    _account("MQ_APP<n>", "USER", "application 1, 2, …", Rights.APPLICATION),
+    _account("MQ_APP<n>", "USER", "application 1, 2, …", Rights.APPLICATION, _OWN_VHOST),
 )
 _NUMBERED = re.compile(r"(?P<stem>MQ_(?:NODE|APP))(?P<number>[1-9][0-9]{0,5})(?=_)", re.ASCII)
 
@@ -46,6 +59,7 @@ def accounts_in(names: Collection[str]) -> Iterator[AccountSettings]:
     for one in ACCOUNTS:
         stem, is_numbered, _ = one.user.name.partition("<n>")
         for number in [str(n) for n, of in numbers if of == stem] if is_numbered else [""]:
-            user, password = (replace(x, name=x.name.replace("<n>", number)) for x in (one.user, one.password))
-            if not set(names).isdisjoint((*user.names, *password.names)):
-                yield AccountSettings(user, password, one.rights)
+            numbered = [replace(x, name=x.name.replace("<n>", number)) for x in one.settings]
+            if any(name in names for setting in numbered for name in setting.names):
+                user, password, *vhost = numbered
+                yield AccountSettings(user, password, one.rights, *vhost)

@@ -24,6 +24,10 @@ RESERVED_USERS = {
     MONITOR_USER: "is the supervisors' own account",
     "guest": "is removed from every cluster",
 }
+RESERVED_VHOSTS = {
+    "/fog": "is shared by all accounts",
+    "rmqcluster-founding": "is removed from every cluster",
+}
 # An application owns what begins with its name and a dot: none may own shared queues or those of another one.
 SHARED_PREFIXES = ("amq", "bus", "metrics", "results", "rmqcluster", "scheduler", "system", "tasks")
 HEARTBEATS_PER_TTL = 3
@@ -220,8 +224,10 @@ def _account(reader: Reader, row: AccountSettings) -> Account | None:
     user, password = row.user, row.password
     if reader.given(user) and not reader.given(password):
         reader.problem(user, f"has no password; give {password.name} or {password.name}_FILE too")
-    if reader.given(password) and not reader.given(user):
-        reader.problem(password, f"belongs to no account; give {user.name} too")
+    for setting in row.settings:
+        if reader.given(setting) and not reader.given(user):
+            reader.problem(setting, f"belongs to no account; give {user.name} too")
+    vhost = _own_vhost(reader, row)
     name, word = reader.optional(user), reader.secret(password)
     if name in RESERVED_USERS:
         reader.problem(user, f'"{name}" {RESERVED_USERS[name]}; give another name')
@@ -230,7 +236,17 @@ def _account(reader: Reader, row: AccountSettings) -> Account | None:
         taken = f"no dot, and not {', '.join(SHARED_PREFIXES)}"
         reader.problem(user, f'"{name}" would own queues that are not its own; give a name with {taken}')
         return None
-    return Account(name, word, row.rights) if name and word else None
+    return Account(name, word, row.rights, vhost) if name and word else None
+
+
+def _own_vhost(reader: Reader, row: AccountSettings) -> str | None:
+    if row.vhost is None:
+        return None
+    vhost = reader.optional(row.vhost)
+    if vhost in RESERVED_VHOSTS:
+        reader.problem(row.vhost, f'"{vhost}" {RESERVED_VHOSTS[vhost]}; give another name')
+        return None
+    return vhost
 
 
 def _check_ports(reader: Reader, settings: Settings) -> None:

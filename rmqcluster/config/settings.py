@@ -56,6 +56,7 @@ class Account:
     name: str
     password: Secret
     rights: Rights
+    vhost: str | None = None  # an application's own
 
 
 @dataclass(frozen=True, slots=True)

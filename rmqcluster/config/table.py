@@ -315,7 +315,7 @@ CLIENT_SETTINGS: tuple[Setting[Any], ...] = (
 SETTINGS: tuple[Setting[Any], ...] = (
     *(REDIS_HOST, REDIS_PORT, REDIS_USER, REDIS_PASS, REDIS_URL),
     *(NODENAME, USE_LONGNAME, ERLANG_COOKIE),
-    *(setting for one in ACCOUNTS for setting in (one.user, one.password)),
+    *(setting for one in ACCOUNTS for setting in one.settings),
     *(SIZE, PREFIX, HEARTBEAT, TTL, REDIS_WAIT, MASTER_WAIT, SETTLE, STOP, FROZEN, PEER_TIMEOUT, JOIN),
     *(HTTP_BIND, HTTP_PORT, HTTP_LOGIN_PORT, HTTP_HOSTS, HTTP_TOKEN, SCHEDULER_ADDRESS),
     *(MANAGEMENT_PORT, DEFINITIONS, HOST_ID, RABBITMQ_DIR, LOG),

@@ -145,11 +145,14 @@ def find(directory: Path, environ: Mapping[str, str]) -> Project:
 def with_given_secrets(stack: stack_file.Stack, names: Collection[str]) -> stack_file.Stack:
     """The stack, before variables are filled in, with the secrets that it has only if the variables `names` have them.
 
-    These are the password of each account to which one of them belongs, whose name the members get as well, and the
-    token for requests over HTTP.
+    These are the password of each account to which one of them belongs, whose name and own virtual host the members
+    get as well, and the token for requests over HTTP.
     """
     services, secrets = dict(stack["services"]), dict(stack.get("secrets") or {})
-    wanted = {one.password.name: {one.user.name: f"${{{one.user.name}}}"} for one in accounts_in(names)}
+    wanted = {}
+    for one in accounts_in(names):
+        passed = [one.user, one.vhost] if one.vhost and one.vhost.name in names else [one.user]
+        wanted[one.password.name] = {setting.name: f"${{{setting.name}}}" for setting in passed}
     if HTTP_TOKEN.name in names:
         wanted[HTTP_TOKEN.name] = {}
     for secret, beside in wanted.items():

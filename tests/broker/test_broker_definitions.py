@@ -11,12 +11,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from broker_given import ADMIN, DEFINITIONS, SETTINGS, WORKER
+from broker_given import ADMIN, DEFINITIONS, REPOSITORY, SETTINGS, WORKER
 
 from rmqcluster.broker import definitions
 from rmqcluster.broker.account import MONITOR_USER, password_hash
+from rmqcluster.broker.conf import default_vhost
 from rmqcluster.broker.definitions import check, load
-from rmqcluster.broker.desired import document, wanted_stamp, with_policies
+from rmqcluster.broker.desired import document, wanted_stamp, with_own_vhosts, with_policies
 from rmqcluster.config.load import SHARED_PREFIXES
 from rmqcluster.config.settings import Account, Paths, Rights, Secret, Settings
 from rmqcluster.errors import ConfigurationError
@@ -118,7 +119,7 @@ def test_accounts_get_exactly_their_rights() -> None:
         ("worker1", "/fog"): (
             "^$",
             r"^(results|metrics)\.topic$",
-            r"^tasks\.(high_priority|normal|low_priority|(medium|large)\..+)$",
+            r"^tasks\.(?!direct$)",
         ),
     }
     assert "canary" not in json.dumps(made)
@@ -150,6 +151,31 @@ def test_an_application_has_its_own_and_the_bus(name: str) -> None:
     )
     assert not [other for other in others for right in ("configure", "write", "read") if allowed(account, right, other)]
     assert [allowed(account, right, "system.fanout") for right in ("configure", "write", "read")] == [False, True, True]
+
+
+@pytest.mark.parametrize("given", [DEFINITIONS, None, {"vhosts": [{"name": "own"}, {"name": "/fog"}]}])
+def test_an_own_vhost_is_closed_to_other_accounts(given):
+    """Its application has full rights there and no more than before elsewhere; the supervisors can inspect it."""
+    shop, other = (Account(name, Secret("x"), Rights.APPLICATION) for name in ("shop", "other"))
+    before = replace(SETTINGS, accounts=(ADMIN, WORKER, other, shop))
+    after = replace(SETTINGS, accounts=(ADMIN, WORKER, other, replace(shop, vhost="own")))
+    filled = with_policies(with_own_vhosts(given, after.accounts), "4.2.5")
+    made = document(after, filled)
+
+    def rights(made, vhost):
+        return {x["user"]: (x["configure"], x["write"], x["read"]) for x in made["permissions"] if x["vhost"] == vhost}
+
+    assert rights(made, "own") == {MONITOR_USER: ("^$",) * 3, "admin": (".*",) * 3, "shop": (".*",) * 3}
+    assert rights(made, "/fog") == rights(document(before, given), "/fog")
+    assert sorted(row["name"] for row in made["vhosts"]) == ["/fog", "own"]
+    assert sorted(row["vhost"] for row in made["parameters"]) == ["/fog", "own"]
+    assert wanted_stamp(after, filled) != wanted_stamp(before, filled)
+
+
+def test_the_shipped_default_vhost_exists():
+    """AMQP 1.0 clients that name none are refused otherwise."""
+    paths = Paths(config_file=REPOSITORY / "rabbitmq.conf", config_files=Path("/none"), advanced_config=Path("/none"))
+    assert {"name": default_vhost(replace(SETTINGS, paths=paths))} in DEFINITIONS["vhosts"]
 
 
 def test_the_scheduler_hands_out_tasks_and_reads_what_comes_back() -> None:

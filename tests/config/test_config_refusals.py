@@ -6,6 +6,8 @@ from pathlib import Path
 import pytest
 from config_rig import CANARY, accepted, refused
 
+from rmqcluster.broker.conf import FOUNDING_VHOST
+
 BAD = [
     ("RMQCLUSTER_SIZE", "0"),
     ("RMQCLUSTER_SIZE", "three"),
@@ -179,3 +181,15 @@ def test_an_application_cannot_own_what_is_not_its_own(name: str):
 def test_member_needs_a_cookie():
     """Without a cookie nothing starts, and the message says where to put it."""
     assert "RABBITMQ_ERLANG_COOKIE_FILE" in refused({"RABBITMQ_ERLANG_COOKIE": ""})
+
+
+@pytest.mark.parametrize("vhost", ["/fog", FOUNDING_VHOST, "a b", "a:b", "-p", ".."])
+def test_an_application_cannot_own_a_reserved_or_malformed_vhost(vhost):
+    """With full rights in the shared one it could read every task."""
+    text = refused({"MQ_APP2_USER": "shop", "MQ_APP2_PASS": CANARY, "MQ_APP2_VHOST": vhost})
+    assert text.startswith(f'MQ_APP2_VHOST: "{vhost}" is ')
+
+
+def test_an_own_vhost_needs_its_account():
+    """A wrong number would otherwise go unnoticed."""
+    assert refused({"MQ_APP2_VHOST": "shop"}) == "MQ_APP2_VHOST: belongs to no account; give MQ_APP2_USER too"

@@ -79,6 +79,7 @@ def test_each_account_that_is_named_reaches_the_members() -> None:
         "MQ_NODE12_WORKER": "w12",
         "MQ_NODE12_PASS": "canary-12",
         "MQ_APP2_USER": "shop",
+        "MQ_APP2_VHOST": "own",
         "MQ_APP2_PASS": "canary-2",
     }
     mine = Project(TOP, {**CANARIES, **USERS, **more})
@@ -89,6 +90,7 @@ def test_each_account_that_is_named_reaches_the_members() -> None:
         service = found["services"][name]
         assert (service["environment"]["MQ_NODE12_WORKER"], service["environment"]["MQ_APP2_USER"]) == ("w12", "shop")
         assert service["environment"]["MQ_APP2_PASS_FILE"] == "/run/secrets/mq_app2_pass"
+        assert (service["environment"]["MQ_APP2_VHOST"], service["environment"].get("MQ_APP1_VHOST")) == ("own", None)
         assert {"mq_node12_pass", "mq_app2_pass"} <= set(service["secrets"])
     assert mine.secrets()[found["secrets"]["mq_app2_pass"]["name"]] == "canary-2"
     assert found["services"]["postgres"]["secrets"] == ["postgres_pass"]
