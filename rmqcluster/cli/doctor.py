@@ -4,11 +4,15 @@ import click
 
 from rmqcluster.cli import doctor_checks
 from rmqcluster.cli.doctor_checks import Finding, Level
+from rmqcluster.cli.doctor_queues import delivery_limits
+from rmqcluster.cli.management import ask_a_broker
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.status_sources import read_status
 from rmqcluster.cli.terminal import echo
 from rmqcluster.core.model import StoreView
 from rmqcluster.errors import ConfigurationError, ExitCode, StoreUnavailable
+
+READ_SECONDS = 10.0
 
 
 @click.command()
@@ -39,14 +43,16 @@ def doctor(session: Session, connect: bool, account: str | None, at: str | None,
 def _run_checks(session: Session) -> list[Finding]:
     settings = session.settings
     found = [*doctor_checks.configuration(settings), *doctor_checks.redis_server(session.store, settings)]
-    found += [*doctor_checks.cluster(read_status(session)), *doctor_checks.peers(_view(session), settings)]
+    view = _view(session)
+    found += [*doctor_checks.cluster(read_status(session)), *doctor_checks.peers(view, settings)]
+    found += delivery_limits(lambda path: ask_a_broker(session, view, path, READ_SECONDS))
     if not session.demo:  # the demo's members have their own directories and ports, all checked when it starts
         found += [
             *doctor_checks.broker_files(settings),
             *doctor_checks.cookie_file(settings),
             *doctor_checks.ports(settings),
         ]
-    return [*found, *doctor_checks.versions(local_broker=not session.demo)]
+    return [*found, *doctor_checks.versions(settings, local_broker=not session.demo)]
 
 
 def _view(session: Session) -> StoreView | None:

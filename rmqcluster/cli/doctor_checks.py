@@ -11,7 +11,7 @@ from enum import StrEnum
 
 from rmqcluster.broker import definitions, operator_files
 from rmqcluster.broker.decided_keys import sift
-from rmqcluster.broker.desired import vhosts
+from rmqcluster.broker.desired import admitted, vhosts
 from rmqcluster.broker.http import resolved
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cli.status_sources import NoAnswer, fetch
@@ -62,7 +62,7 @@ def broker_files(settings: Settings) -> Iterator[Finding]:
     try:
         _, found = sift(settings.paths)
         if settings.paths.enabled_plugins.exists():  # a member's files are here, and so is RabbitMQ
-            operator_files.check(settings, find_scripts(os.environ))
+            operator_files.check(settings, find_scripts(os.environ, settings.rabbitmq_dir))
     except ConfigurationError as error:
         yield from (Finding("broker files", Level.WRONG, line) for line in str(error).splitlines())
         return
@@ -234,7 +234,8 @@ def client(settings: Settings, name: str | None, at: str | None) -> Iterator[Fin
     except ValueError as allowed:
         yield Finding("client", Level.WRONG, f"{shown(str(at))} is not an address", f"use {allowed}")
         return
-    vhost = vhosts(definitions.load(settings.paths.definitions))[0]
+    listed = vhosts(definitions.load(settings.paths.definitions))
+    vhost = next((one for one in listed if account in admitted(settings.accounts, one)), account.vhost or listed[0])
     who = f"{account.name} at {host}:{port}, virtual host {shown(vhost)}"
     try:
         RoundTrip(host, port, vhost, account).check()
@@ -244,12 +245,12 @@ def client(settings: Settings, name: str | None, at: str | None) -> Iterator[Fin
         yield Finding("client", Level.OK, f"{who}: a confirmed message went through a quorum queue and came back")
 
 
-def versions(*, local_broker: bool) -> Iterator[Finding]:
+def versions(settings: Settings, *, local_broker: bool) -> Iterator[Finding]:
     yield Finding("python", Level.OK, platform.python_version())
     if not local_broker:
         return
     try:
-        version = find_scripts(os.environ).version
+        version = find_scripts(os.environ, settings.rabbitmq_dir).version
     except ConfigurationError as error:
         yield Finding("rabbitmq here", Level.UNKNOWN, str(error))
         return

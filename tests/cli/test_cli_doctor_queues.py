@@ -1,0 +1,68 @@
+"""Which queues `doctor` names as dropping messages."""
+
+import pytest
+
+from rmqcluster.cli.doctor_queues import EXCHANGES, OVERVIEW, QUEUES, VHOSTS, delivery_limits
+
+LIFTED = {"delivery-limit": 10**9}
+
+
+def finding(version="4.2.5", arguments=None, policy=LIFTED, answers=(), **more):
+    queue = {"vhost": "/fog", "name": "q", "type": "quorum", "arguments": arguments}
+    broker = {
+        OVERVIEW: {"rabbitmq_version": version},
+        VHOSTS: [{"name": "/fog"}],
+        EXCHANGES: [{"vhost": "/fog", "name": name} for name in ("", "dlx")],
+        QUEUES: [{**queue, "effective_policy_definition": policy, **more}],
+    }
+    [found] = delivery_limits((broker | dict(answers)).get)
+    return found
+
+
+@pytest.mark.parametrize(
+    "queue",
+    [
+        {},
+        {"policy": {}, "type": "classic"},
+        {"policy": [], "version": "3.10.8"},
+        {"policy": {}, "arguments": {"x-delivery-limit": -1}},
+        {"arguments": {"x-delivery-limit": 10**6}},
+        {"arguments": {"x-delivery-limit": 3, "x-dead-letter-exchange": ""}},
+        {"policy": {"delivery-limit": 3, "dead-letter-exchange": "dlx"}},
+    ],
+)
+def test_a_queue_that_keeps_its_messages_is_not_named(queue):
+    """It has no limit, or somewhere to put them."""
+    assert finding(**queue).level == "ok"
+
+
+@pytest.mark.parametrize(
+    ("queue", "limit", "fix"),
+    [
+        ({"policy": {}}, 20, "set_operator_policy -p /fog"),
+        ({"policy": {"max-length": 5}, "operator_policy": "caps"}, 20, "to the operator policy caps"),
+        ({"arguments": {"x-delivery-limit": 3}}, 3, "set a dead-letter-exchange"),
+        ({"arguments": {"x-delivery-limit": -1}, "policy": {"delivery-limit": 5}}, 5, "set a dead-letter-exchange"),
+        ({"arguments": {"x-delivery-limit": -1}, "version": "3.13.7"}, 0, "remove its delivery limit"),
+        ({"arguments": {"x-delivery-limit": 3, "x-dead-letter-exchange": "typo"}}, 3, "dead-letter exchange typo"),
+    ],
+)
+def test_a_queue_that_would_drop_is_named_with_its_fix(queue, limit, fix):
+    """The fix depends on where the limit comes from."""
+    found = finding(**queue)
+    assert found.level == "warn"
+    assert found.found == f"/fog q: a message that is returned more than {limit} times is dropped"
+    assert fix in found.fix
+
+
+def test_a_vhost_that_was_not_provisioned_is_named():
+    """Its queues cannot be seen, and its name is a stranger's text."""
+    found = finding(answers={VHOSTS: [{"name": "/fog"}, {"name": "mine\x1b"}]})
+    assert found.found.startswith("virtual host mine")
+    assert found.found.isprintable()
+
+
+@pytest.mark.parametrize("broker", [{"policy": None}, *({"answers": {x: 1}} for x in (OVERVIEW, VHOSTS, QUEUES))])
+def test_a_missing_answer_is_unknown(broker):
+    """Neither safe nor dropping."""
+    assert finding(**broker).level == "unknown"
