@@ -6,6 +6,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -13,9 +14,18 @@ import pytest
 from cluster import HOST, Cluster, await_ready, drain, get_message
 from support import PATIENCE_SECONDS, wait_until
 
+from rmqcluster.client.topology import messages_in, through_any
+
 ROOT = Path(__file__).parents[2]
 DOCUMENTS = ("README.md", "docs/connect.md", "docs/applications.md")
-SENDER = "import shop, sys\nfor line in sys.stdin: shop.upper.delay(line.strip())"
+SENDER = "import shop, sys\nfor line in sys.stdin: eval(line, vars(shop))"
+RETRYING_TASK = """
+@app.task(bind=True, max_retries=None)
+def retrying(self, times, countdown):
+    if self.request.retries < times:
+        raise self.retry(countdown=countdown)
+    return f"{self.request.retries} retries"
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -184,36 +194,60 @@ def test_each_order_is_worked_on_by_one_of_the_runners(formed: Cluster, tmp_path
         channel.exchange_delete("app1.orders.slices")
 
 
-@pytest.mark.slow
-def test_celery_survives_the_loss_of_a_member(formed: Cluster, tmp_path: Path) -> None:
-    """Each task that was sent is executed, with the arguments that the example names."""
+@pytest.fixture
+def celery(formed, tmp_path):
+    """The example's worker is running. Yields a function that sends a task, and one that reads the worker's log."""
     code = example("# An application, with Celery")
-    (tmp_path / "shop.py").write_text(code)
+    (tmp_path / "shop.py").write_text(code + RETRYING_TASK)
     [arguments] = re.findall(r"^# celery (.*)$", code, re.MULTILINE)
     worker = [sys.executable, "-m", "celery", *arguments.split(), "--concurrency=1", "--loglevel=INFO"]
-    place: dict[str, Any] = {"cwd": tmp_path, "env": settings(formed, "app1", "application")}
-
-    def done() -> set[str]:
-        return set(re.findall(r"succeeded in .*'(JOB\d)'", (tmp_path / "log").read_text()))
-
+    told = settings(formed, "app1", "application")
+    place = {"cwd": tmp_path, "env": {**told, "CELERY_BROKER_URL": told["AMQP_URL"].replace("%2Ffog", "app1")}}
+    log = tmp_path / "log"
     with (
-        (tmp_path / "log").open("w") as log,
-        running(worker, stdout=log, stderr=log, **place),
+        log.open("w") as said,
+        running(worker, stdout=said, stderr=said, **place),
         running([sys.executable, "-c", SENDER], stdin=subprocess.PIPE, **place) as sender,
     ):
-        assert sender.stdin
-        print("job1", file=sender.stdin, flush=True)
-        wait_until(lambda: done() == {"JOB1"}, PATIENCE_SECONDS, "the first task is executed")
-        formed.kill(2)
-        print("job2\njob3", file=sender.stdin, flush=True)
-        wait_until(lambda: done() == {"JOB1", "JOB2", "JOB3"}, PATIENCE_SECONDS, "the others are executed")
+        wait_until(lambda: " ready." in log.read_text(), 3 * PATIENCE_SECONDS, "the worker has declared its queues")
+        yield partial(print, file=sender.stdin, flush=True), log.read_text
+        print(log.read_text())
         sender.stdin.close()
         assert sender.wait(PATIENCE_SECONDS) == 0
-    formed.start(2)
-    formed.await_members()
-    with formed.channel(1) as channel:
-        channel.queue_delete("app1.tasks")
-        channel.exchange_delete("app1.tasks")
+    formed.heal()
+    queues = ["celery", "celery.rejected", *(f"celery_delayed_{level}" for level in range(28))]
+    through_any(formed.servers(vhost="app1"), lambda channel: list(map(channel.queue_delete, queues)), "not deleted")
+
+
+def await_results(log, *wanted):
+    results = re.compile(r"succeeded in .*: '(.*)'")
+    wait_until(lambda: set(results.findall(log())) == set(wanted), 2 * PATIENCE_SECONDS, f"the results are {wanted}")
+
+
+def test_celery_delays_and_retries(formed, celery):
+    """A retry that Celery cannot publish is kept, and a task for tomorrow waits in the broker."""
+    send, log = celery
+    send("upper.apply_async(['tomorrow'], countdown=86400)")
+    send("upper.apply_async(['soon'], countdown=2)")
+    send("retrying.delay(times=3, countdown=1)")
+    send("retrying.delay(times=1, countdown=0.5)")
+    await_results(log, "SOON", "3 retries")
+    own = formed.servers(user="app1", secret="application", vhost="app1")
+    wait_until(lambda: messages_in(own, "celery.rejected") == 1, PATIENCE_SECONDS, "the rejected task is kept")
+    assert messages_in(own, "celery_delayed_16") == 1
+
+
+@pytest.mark.slow
+def test_celery_survives_the_loss_of_a_member(formed, celery):
+    """Each task that was sent is executed, also one that was waiting for its countdown."""
+    send, log = celery
+    send("upper.apply_async(['delayed'], countdown=8)")
+    send("upper.delay('before')")
+    wait_until(lambda: "'BEFORE'" in log(), PATIENCE_SECONDS, "the first task is executed")
+    formed.kill(2)
+    send("upper.delay('after')")
+    send("retrying.delay(times=6, countdown=1)")
+    await_results(log, "DELAYED", "BEFORE", "AFTER", "6 retries")
 
 
 def test_a_task_that_always_fails_ends_in_the_dead_letter_queue(formed: Cluster) -> None:
