@@ -19,6 +19,10 @@ case rpc:call(Node, erl_eval, exprs, [Parsed, []]) of
     {value, Value, _} -> io:format("~tp~n", [Value]), halt(0);
     {badrpc, Why} -> Fail("~0tp", [Why]) end."""
 
+# A broker drops a node that is silent for its own `net_ticktime`, and Erlang's default is a tick every 15 s. Four ticks
+# a second suit every broker. The caller's deadline ends the wait for a silent one.
+_TICKS = ("-kernel", "net_ticktime", "250", "net_tickintensity", "1000")
+
 
 def evaluator(host: str, flags: str) -> list[str]:
     """The command that evaluates its standard input on the node in RABBITMQ_NODENAME, and prints the value.
@@ -27,7 +31,8 @@ def evaluator(host: str, flags: str) -> list[str]:
     the operator's, for distribution over TLS.
     """
     name = ["-name", f"undefined@{host}"] if "." in host else ["-sname", "undefined"]
-    return ["erl", "-noshell", "-boot", "start_clean", *name, *flags.split(), "-eval", " ".join(_EVALUATE.split())]
+    program = " ".join(_EVALUATE.split())
+    return ["erl", "-noshell", "-boot", "start_clean", *name, *_TICKS, *flags.split(), "-eval", program]
 
 
 def quoted(text: str) -> str:
