@@ -40,4 +40,6 @@ ENTRYPOINT ["rmqcluster", "entrypoint"]
 CMD []
 # Liveness of the supervisor alone: green while it waits, boots or is held. Swarm publishes the name of a task only
 # once it is green, so a long interval would keep the members from finding each other.
-HEALTHCHECK --interval=5s --timeout=4s --start-period=5s --retries=6 CMD ["rmqcluster", "healthcheck"]
+# Swarm kills an unhealthy task, so only a loop that makes no turn for five minutes is unhealthy: each check waits 25 s
+# for one. The timeout leaves a starved host time to start the check at all.
+HEALTHCHECK --interval=5s --timeout=120s --start-period=300s --retries=11 CMD ["rmqcluster", "healthcheck"]

@@ -1,15 +1,19 @@
 """The container's health check, as a process of its own."""
 
 import os
+import re
 import socket
 import subprocess
 import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import pytest
 from redis_server import free_port
+
+from rmqcluster.cli import healthcheck
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 HEAVY = {"click", "redis", "json", "ssl", "http", "http.client", "email", "asyncio", "logging", "dotenv", "pika"}
@@ -21,16 +25,18 @@ code = main()
 print("loaded", *sys.modules)
 sys.exit(code)
 """
-Serve = Callable[[bytes], int]
+ALIVE = b"HTTP/1.0 200 OK\r\n\r\nfine\n"
+Serve = Callable[..., int]
 
 
 @pytest.fixture
 def serve() -> Iterator[Serve]:
-    """Starts listeners that give each caller the same bytes; empty bytes mean silence."""
+    """Starts listeners that give these answers in turn, and repeat the last; empty bytes mean silence."""
     listening: list[socket.socket] = []
     kept: list[socket.socket] = []
 
-    def start(answer: bytes) -> int:
+    def start(*answers: bytes, after_seconds: float = 0.0) -> int:
+        left = list(answers)
         server = socket.create_server(("127.0.0.1", 0))
         listening.append(server)
 
@@ -40,11 +46,13 @@ def serve() -> Iterator[Serve]:
                     connection, _ = server.accept()
                 except OSError:
                     return
+                answer = left.pop(0) if len(left) > 1 else left[0]
                 if not answer:
                     kept.append(connection)
                     continue
                 with connection:
                     connection.recv(1000)
+                    time.sleep(after_seconds)
                     connection.sendall(answer)
 
         threading.Thread(target=loop, daemon=True).start()
@@ -56,6 +64,10 @@ def serve() -> Iterator[Serve]:
         server.close()
     for connection in kept:
         connection.close()
+
+
+def patched(assignment: str) -> str:
+    return f"from rmqcluster.cli import healthcheck; healthcheck.{assignment}\n{PROBE}"
 
 
 def check(port: object, *command: str) -> tuple[int, str]:
@@ -78,7 +90,7 @@ def check(port: object, *command: str) -> tuple[int, str]:
 )
 def test_the_answer_decides(serve: Serve, answer: bytes, code: int, words: str) -> None:
     """200 is 0, everything else is 1, and one line says why."""
-    found, text = check(serve(answer))
+    found, text = check(serve(answer), "-c", patched("RETRY_SECONDS = 1000"))
 
     assert found == code
     assert text.startswith(words)
@@ -95,7 +107,7 @@ def test_nobody_listens() -> None:
 
 def test_silence_ends_at_the_deadline(serve: Serve) -> None:
     """A supervisor that accepts and says nothing is not alive, and the check ends by itself."""
-    code, text = check(serve(b""))
+    code, text = check(serve(b""), "-c", patched("DEADLINE_SECONDS = 0.2"))
 
     assert code == 1
     assert "does not answer" in text
@@ -109,7 +121,7 @@ def test_a_port_that_is_none(port: str) -> None:
 
 def test_nothing_big_is_loaded(serve: Serve) -> None:
     """The check runs every few seconds in every container: it loads a socket and nothing heavy."""
-    port = serve(b"HTTP/1.0 200 OK\r\n\r\nfine\n")
+    port = serve(ALIVE)
     started_at = time.monotonic()
     code, text = check(port, "-I", "-S", "-c", f"import sys; sys.path.insert(0, {ROOT!r})\n{PROBE}")
     print(f"health check: {time.monotonic() - started_at:.3f} s")
@@ -117,3 +129,22 @@ def test_nothing_big_is_loaded(serve: Serve) -> None:
 
     assert code == 0
     assert not loaded & HEAVY
+
+
+def test_a_slow_answer_is_healthy(serve):
+    assert check(serve(ALIVE, after_seconds=2.5)) == (0, "fine\n")
+
+
+def test_a_loop_that_turns_late_is_healthy(serve):
+    assert check(serve(b"HTTP/1.0 503 No\r\n\r\nstuck\n", ALIVE)) == (0, "fine\n")
+
+
+def test_the_image_allows_five_minutes_without_a_turn():
+    """Docker counts its own timeout as a failure, so that must leave the check time to start."""
+    line = Path(ROOT, "Dockerfile").read_text().partition("\nHEALTHCHECK")[2]
+    option = {name: int(number) for name, number in re.findall(r"--([a-z-]+)=(\d+)", line)}
+    one_failure = option["interval"] + healthcheck.DEADLINE_SECONDS - healthcheck.RETRY_SECONDS
+
+    assert option["retries"] * one_failure >= 300
+    assert option["start-period"] >= 300
+    assert option["timeout"] >= healthcheck.DEADLINE_SECONDS + 60
