@@ -1,7 +1,7 @@
 """Is this member alive, may clients connect to it, and why does it do what it does?"""
 
 from rmqcluster.api.answers import TEXT, Answer, Context, starting
-from rmqcluster.core.model import BrokerPhase
+from rmqcluster.core.model import BrokerPhase, Decision
 from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 from rmqcluster.rules.why_not import why_not
 from rmqcluster.status.format import shown
@@ -16,7 +16,9 @@ def livez(context: Context) -> Answer:
         return Answer(503, TEXT, f"the loop has been stuck for {age:.1f} s\n")
     if context.snapshot is None:
         return Answer(200, TEXT, f"{_starting_words(context)}\n")
-    return Answer(200, TEXT, f"the last tick was {age:.1f} s ago\n")
+    decisions = {"member": context.snapshot.decision, "monitor": context.snapshot.monitor}
+    rules = "".join(f"{_rule_line(table, one)}\n" for table, one in decisions.items() if one is not None)
+    return Answer(200, TEXT, f"the last tick was {age:.1f} s ago\n{rules}")
 
 
 def readyz(context: Context) -> Answer:
@@ -36,9 +38,13 @@ def explain(context: Context) -> Answer:
         ("monitor", MONITOR_RULES, seen.monitor),
     ):
         if decision is not None:
-            lines.append(f"{table} rule {decision.rule} {shown(decision.state or '-')}: {shown(decision.reason)}")
+            lines.append(_rule_line(table, decision))
             lines += [f"  {shown(str(row))}" for row in why_not(rules, seen.observation)]
     return Answer(200, TEXT, "\n".join(lines) + "\n")
+
+
+def _rule_line(table: str, decision: Decision) -> str:
+    return f"{table} rule {decision.rule} {shown(decision.state or '-')}: {shown(decision.reason)}"
 
 
 def _not_ready(context: Context) -> str:
