@@ -3,6 +3,7 @@
 Peers are asked directly when Redis does not hold what they list. A broker that does not answer is unknown; its
 last answer counts for two heartbeats, and for at least some seconds while Redis has nothing newer.
 My broker and the peers have a thread each: waiting for a lost peer must not make my own broker unknown.
+A healthy broker is slow to list its peers while one of them is frozen, so answers do not age during that wait.
 """
 
 import threading
@@ -20,7 +21,9 @@ PEERS_SECONDS = 2.0
 READ_AGAIN_SECONDS = 5.0  # after a command that failed: each one starts a virtual machine
 LOST_SECONDS = 1.0  # between two rounds of requests to members that are taken for lost
 GAP_SECONDS = 10.0  # longest gap within one silence; a process that was paused starts again
-ANSWER_SECONDS_MIN = 8.0  # how long an answer counts at least: beside a paused peer the next one takes 5 s
+ANSWER_SECONDS_MIN = 8.0  # how long an answer counts at least
+SLOW_SECONDS = 2.0  # a request that takes longer has waited for a peer
+WAITING_SECONDS_MAX = 25.0  # how much longer an answer may count because of such requests
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +59,7 @@ class Prober:
         self._asked: dict[str, float] = {}
         self._provisioned_since: float | None = None
         self._read_at = float("-inf")
+        self._waiting = (0.0, float("-inf"))  # from when until when answers do not age
         self.unread = ""  # why the provisioning state could not be read; meanwhile nothing is provisioned
         self.active = False  # the broker is up and can be asked
         self.settled = False
@@ -107,8 +111,10 @@ class Prober:
     def answers(self, not_before: float) -> ProbeAnswers:
         """The newest answers; the facts are None when they are older than `not_before` or than an answer counts."""
         with self._lock:
-            answers = self._answers
-        limit = self._clock.monotonic() - max(2 * self._policy.heartbeat_seconds, ANSWER_SECONDS_MIN)
+            answers, (since, until) = self._answers, self._waiting
+        now = self._clock.monotonic()
+        aged_until = max(since, now - WAITING_SECONDS_MAX) if now < until and not answers.trouble else now
+        limit = aged_until - max(2 * self._policy.heartbeat_seconds, ANSWER_SECONDS_MIN)
         if answers.at < max(not_before, limit):
             answers = replace(answers, facts=None)
         heard = {node: (view, at) for node, (view, at) in answers.peers.items() if at >= limit}
@@ -118,17 +124,25 @@ class Prober:
         """Ask my own broker. Returns the seconds until the next request is due."""
         if not self.active:
             self._of_last_run = self._answers.facts
+            with self._lock:
+                self._answers = replace(self._answers, trouble="")  # it says nothing about the next boot
             return self._policy.heartbeat_seconds
-        asked_at = self._clock.monotonic()
+        asked_at, (since, until) = self._clock.monotonic(), self._waiting
+        since = since if asked_at < until and not self._answers.trouble else asked_at
+        self._waiting = (since, float("inf"))
         try:
             facts, trouble = self._api.facts(), ""
         except BrokerUnavailable as error:
             facts, trouble = None, str(error)
+        now = self._clock.monotonic()
         with self._lock:
+            # The peers' brokers have waited too, and need time for their next answers.
+            self._waiting = (since, now + ANSWER_SECONDS_MIN if facts and now - asked_at > SLOW_SECONDS else until)
             old = self._answers
             fresh = facts is not None and facts is not self._of_last_run
             self._answers = replace(old, facts=facts or old.facts, at=asked_at if fresh else old.at, trouble=trouble)
-        self.on_answer()
+        if not self.settled or (facts, trouble) != (old.facts, old.trouble) or now - old.at > ANSWER_SECONDS_MIN:
+            self.on_answer()  # at rest, the same answer again is not worth a tick
         return self._pause()
 
     def step_peers(self) -> float:

@@ -1,8 +1,8 @@
 """What brokers report over their management API: membership and alarms.
 
 Reads ask for `disable_stats`: with statistics the answer waits for every member, and one paused peer (SIGSTOP,
-a hanging disk) makes it take 20 s or more; without, 5 s for the first request and no time for the next ones
-(measured on 3.10.8). Hence the deadline of a view is above those 5 s; all others are 2 s.
+a hanging disk) makes it take 20 s or more. Without, the list of nodes still takes 5 s once on 3.10.8, and 10 s on 4.2.5
+until that peer is given up. Alarms need no peer and are asked first, so a broker that is itself frozen fails early.
 """
 
 import time
@@ -18,7 +18,8 @@ from rmqcluster.core.node_address import own_address
 from rmqcluster.core.records import BrokerFacts
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable
 
-VIEW_SECONDS = 6.0
+OWN_VIEW_SECONDS = 20.0
+VIEW_SECONDS = 6.0  # of a peer: others wait for their turn
 READ_SECONDS = 2.0
 _COMMAND_PAUSE_SECONDS = 5.0  # a command is a process
 _NAME_CHARACTERS_MAX = 255
@@ -50,7 +51,7 @@ class ManagementApi:
         if last is not None and self._monotonic() - last[0] < _COMMAND_PAUSE_SECONDS:
             return last[1]
         try:
-            return BrokerFacts(self._view(self._own))
+            return BrokerFacts(self._view(self._own, OWN_VIEW_SECONDS))
         except BrokerUnavailable as error:
             if self._by_command is None or not _is_closed(error):
                 raise
@@ -67,7 +68,7 @@ class ManagementApi:
     def peer_view(self, node: str, address: str) -> View:
         """Whom another member's broker lists; of `address`, "host:port" of its management API, only the port counts."""
         try:
-            return self._view(own_address(node, address) or "")
+            return self._view(own_address(node, address) or "", VIEW_SECONDS)
         except BrokerUnavailable as error:
             if self._by_command is None or not _is_closed(error):
                 raise
@@ -88,9 +89,9 @@ class ManagementApi:
         """What still answers of members that are taken for lost; `life` defines what counts as an answer."""
         return signs_of_life(lost, self._epmd_port)
 
-    def _view(self, address: str) -> View:
-        nodes = self._get(address, "/api/nodes?disable_stats=true&columns=name,running", VIEW_SECONDS)
+    def _view(self, address: str, seconds: float) -> View:
         alarms = self._get(address, "/api/health/checks/alarms", READ_SECONDS, also_accept=503)
+        nodes = self._get(address, "/api/nodes?disable_stats=true&columns=name,running", seconds)
         return parse_view(nodes, alarms)
 
     def _get(self, address: str, path: str, seconds: float, also_accept: int = 200) -> object:

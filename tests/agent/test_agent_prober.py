@@ -198,3 +198,58 @@ def test_a_peers_disk_is_asked_for_before_my_broker_boots(brokers: Brokers) -> N
 
     assert prober.answers(0.0).disks == {PEER: DiskReport("id", 7)}
     assert woken == [True]
+
+
+def known_during(brokers, *requests):
+    """For each second of these requests (duration, whether it is answered): are my broker and the peer known?"""
+    clock, known = Clock(), []
+    prober = Prober(brokers, Policy(), clock)
+    prober.active = True
+    prober.want_peers({PEER: "two:15672"})
+    brokers.end.set()
+    prober.step()
+    prober.step_peers()
+
+    def wait(seconds):
+        for _ in range(seconds):
+            clock.now += 1.0
+            known.append((prober.answers(0.0).facts is not None, PEER in prober.answers(0.0).peers))
+
+    def facts():
+        wait(seconds)
+        if not answered:
+            raise BrokerUnavailable("timed out")
+        return replace(MINE)
+
+    brokers.facts = facts
+    for request in requests:
+        seconds, answered = request
+        prober.step()
+        wait(1)
+    return known
+
+
+def test_answers_last_while_my_broker_waits_for_a_frozen_peer(brokers):
+    assert set(known_during(brokers, (10, True), (4, True), (0, True))) == {(True, True)}
+
+
+def test_answers_age_again_after_that_wait(brokers):
+    assert known_during(brokers, (10, True), *[(0, True)] * 9)[-1] == (True, False)
+
+
+def test_a_broker_that_fails_its_requests_is_unknown_in_time(brokers):
+    assert known_during(brokers, *[(2, False)] * 5) == [(True, True)] * 8 + [(False, False)] * 7
+
+
+def test_a_request_that_never_ends_keeps_no_answer_for_ever(brokers):
+    assert known_during(brokers, (40, False))[35] == (False, False)
+
+
+def test_at_rest_only_a_new_answer_wakes_the_loop(brokers):
+    prober, woken = Prober(brokers, Policy(), Clock()), []
+    prober.active = prober.settled = True
+    prober.on_answer = lambda: woken.append(prober.answers(0.0).facts)
+    for brokers.kept in (MINE, MINE, PROVISIONED, PROVISIONED):
+        prober.step()
+
+    assert woken == [MINE, PROVISIONED]
