@@ -7,7 +7,7 @@ import threading
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 
-from rmqcluster.agent.prober import ProbeAnswers
+from rmqcluster.agent.prober import GAP_SECONDS, ProbeAnswers
 from rmqcluster.agent.store_worker import Reading
 from rmqcluster.core import evidence as e
 from rmqcluster.core import upkeep as u
@@ -30,6 +30,7 @@ from rmqcluster.core.operations import Operation
 from rmqcluster.core.queues import QueueReport
 from rmqcluster.core.records import BrokerFacts, Counted, Counts, Identity
 from rmqcluster.rules.founding import remembered
+from rmqcluster.rules.frozen import broker_frozen
 from rmqcluster.rules.lost_disks import was_never_committed
 
 RECOVERY_SECONDS = (5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0)
@@ -80,6 +81,8 @@ class Memory:
     members_changed_at: float = 0.0
     rebalanced_at: float = 0.0
     missed_since: Mapping[str, float] = field(default_factory=dict)
+    observed_at: float = 0.0
+    frozen_since: float | None = None
     drained: bool = False
     stop_prepared: bool = False
     hopeless_since: float = 0.0
@@ -213,6 +216,9 @@ def observe(
     memory.watch(now, facts.view if facts else None)
     if broker.phase is not BrokerPhase.READY:
         memory.drained = False  # maintenance does not outlive the broker's run
+    if now - memory.observed_at > GAP_SECONDS:
+        memory.frozen_since = None  # this process stood still too, so the broker had no chance to answer
+    memory.observed_at = now
     o = Observation(
         now=now,
         policy=policy,
@@ -224,6 +230,7 @@ def observe(
         store_trouble=reading.trouble,
         store_refused=reading.refused,
         view=facts.view if facts else None,
+        probe_failed=bool(answers.trouble),
         peer_views=_heard(answers, reading, now - 2 * policy.heartbeat_seconds, memory.missed_since),
         peer_disks=answers.disks,
         silence=answers.silence,
@@ -255,6 +262,7 @@ def _conclude(memory: Memory, o: Observation) -> Observation:
     if o.broker.phase is not BrokerPhase.DOWN or e.join_target(o) is not None or (o.store and o.store.claim):
         memory.hopeless_since = o.now
     memory.founding = remembered(o)
+    memory.frozen_since = (memory.frozen_since or o.now) if broker_frozen(o) else None
     if e.strayed(o):
         memory.strayed = True
     elif e.stage(o) is Stage.MEMBER:

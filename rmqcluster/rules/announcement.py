@@ -22,8 +22,9 @@ from rmqcluster.core.model import (
 )
 from rmqcluster.core.node_address import own_address
 from rmqcluster.core.operations import JOINS, Operation, OperationKind
-from rmqcluster.core.records import Heartbeat, Identity
+from rmqcluster.core.records import FROZEN, Heartbeat, Identity
 from rmqcluster.core.stalls import stall
+from rmqcluster.rules.frozen import seconds_until_restart
 from rmqcluster.rules.lost_disks import founded_under_known_name
 from rmqcluster.rules.monitor_operations import cannot_act
 from rmqcluster.rules.recovery import lost, recovered_already, recovering
@@ -68,6 +69,7 @@ def announcement(
         generation=o.disk.generation,
         generations=marker.generations if marker else (),
         size=o.policy.size,
+        restart_seconds=_in_steps(seconds_until_restart(o)),
         flags=o.disk.flags,
     )
 
@@ -83,9 +85,12 @@ def announced_id(o: Observation) -> str | None:
 
 
 def inspected_seconds(o: Observation) -> int | None:
-    """In steps, as each change is a write; rounded up, so that no inspection seems newer than it is."""
-    known = u.holds_lease(o) and o.queues_at > 0
-    return AGE_STEP_SECONDS * math.ceil((o.now - o.queues_at) / AGE_STEP_SECONDS) if known else None
+    return _in_steps(o.now - o.queues_at) if u.holds_lease(o) and o.queues_at > 0 else None
+
+
+def _in_steps(seconds: float | None) -> int | None:
+    """In steps, as each change is a write; rounded up, so that nothing seems newer or nearer than it is."""
+    return None if seconds is None else AGE_STEP_SECONDS * math.ceil(seconds / AGE_STEP_SECONDS)
 
 
 def fully_replicated_with(o: Observation) -> frozenset[str]:
@@ -100,7 +105,9 @@ def troubles(o: Observation, decision: Decision, known: Iterable[str]) -> str:
     """What keeps this member from working, including repeated failures and waits that have a known fix."""
     found, ends = [*known], o.broker.exits
     waits = decision.held is None and decision.state in ("waiting", "unproven") and o.store is not None
-    if len(ends) > 1:
+    if decision.state == FROZEN:
+        found.append(decision.reason)
+    elif len(ends) > 1:
         found.append(f"its broker exited {len(ends)} times, last: {ends[-1].reason}")
     elif waits and fix_of(decision.reason):
         found.append(decision.reason)

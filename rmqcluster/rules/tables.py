@@ -5,6 +5,7 @@ from rmqcluster.rules import (
     blank_disk,
     boot_with_data,
     founding,
+    frozen,
     identity,
     joining,
     leaving,
@@ -36,6 +37,7 @@ MEMBER_RULES = _in_order(
     joining.RULES,
     proven.RULES,
     partition.RULES,
+    frozen.RULES,
 )
 MONITOR_RULES = _in_order(monitor_operations.RULES, monitor_labels_and_queues.RULES)
 
