@@ -11,14 +11,7 @@ from rmqcluster.broker import conf
 from rmqcluster.config.settings import Settings
 from rmqcluster.config.variables import HARMLESS, SERVER_ONLY
 
-# A host without power closes no connection. Its peers give it up when it acknowledges nothing for so long, and elect
-# new leaders of its queues; RabbitMQ's own means take 6 to 16 s (measured). The kernel of a broker that hangs still
-# acknowledges, until its buffers are full.
-UNACKNOWLEDGED_MILLISECONDS = 1500
 _TCP, _TCP_USER_TIMEOUT = 6, 18  # as Linux numbers them
-_SOCKETS = f"[{{raw,{_TCP},{_TCP_USER_TIMEOUT},<<{UNACKNOWLEDGED_MILLISECONDS}:32/native>>}}]"
-PEERS = f"-kernel inet_dist_listen_options {_SOCKETS} inet_dist_connect_options {_SOCKETS}"
-
 _OF_EVERY_PROGRAM = re.compile(r"^(PATH|LANG|LC_[A-Z]+|TZ|TMPDIR|SSL_CERT_(FILE|DIR))$")
 
 
@@ -47,13 +40,24 @@ def broker_environment(
     """
     environment = tool_environment(settings, inherited)
     environment |= {name: value for name, value in settings.variables if name in SERVER_ONLY}
+    flags = environment.get("ERL_AFLAGS", ""), _peer_timeout(settings)  # of two, Erlang takes the first
     environment |= {
         **conf.variables(conf_directory, settings),
         "RABBITMQ_ENABLED_PLUGINS_FILE": str(settings.paths.enabled_plugins),
         "RABBITMQ_NODE_PORT": str(settings.amqp_port),
         "RUNNING_UNDER_SYSTEMD": "true",
-        "ERL_AFLAGS": " ".join([environment.get("ERL_AFLAGS", ""), PEERS]).strip(),  # of two, Erlang takes the first
+        "ERL_AFLAGS": " ".join(flags).strip(),
     }
     if notify_socket is not None:
         environment["NOTIFY_SOCKET"] = notify_socket
     return environment
+
+
+def _peer_timeout(settings: Settings) -> str:
+    """Erlang flags that close the connection to a peer whose host acknowledges nothing. Linux takes 0 as no limit.
+
+    A host without power closes no connection, and RabbitMQ's own means take 6 to 16 s to notice it. The kernel of a
+    frozen broker still acknowledges, until its buffers are full.
+    """
+    options = f"[{{raw,{_TCP},{_TCP_USER_TIMEOUT},<<{round(settings.peer_timeout_seconds * 1000)}:32/native>>}}]"
+    return f"-kernel inet_dist_listen_options {options} inet_dist_connect_options {options}"
