@@ -8,6 +8,7 @@ from pathlib import Path
 from bench import browsers, bus, client, failover, hostloss, life, outage, pause, scan, tasks
 from bench.rivals import Say
 from bench.table import report
+from rmqcluster.demo import rabbitmq
 
 REPORT = Path(__file__).parent.parent / "docs" / "benchmarks.md"
 
@@ -43,6 +44,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("--only", nargs="+", choices=list(GROUPS), default=list(GROUPS), help="measure these tables")
     parser.add_argument("--dry", action="store_true", help="show the rows and leave the report as it is")
     asked = parser.parse_args(arguments)
+    rabbitmq.activate()
     titles = [group.title for group in GROUPS.values()]
     for name in asked.only:
         group, times = GROUPS[name], max(1, getattr(asked, name))

@@ -167,7 +167,8 @@ def lock_directory(settings: Settings, journal: Journal, wakeup: Wakeup, lock: D
 
 def _run(site: Site) -> int:
     settings, policy = site.settings, site.settings.policy
-    scripts = find_scripts(site.environment)
+    scripts = find_scripts(site.environment, settings.rabbitmq_dir)
+    site = replace(site, environment=scripts.first_on_path(site.environment))
     ctl = Ctl(settings, site.children, scripts, site.environment)
     api = ManagementApi(settings, by_command=ctl.broker_facts)
     operator_files.check_terms(settings, site.children, tool_environment(settings, site.environment))
