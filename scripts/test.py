@@ -12,12 +12,14 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import IO
 
-PYTEST = [sys.executable, "-m", "pytest", "-m", "not slow"]
+PYTEST = [sys.executable, "-m", "pytest", "-m", "not slow", "--durations=15"]
 SIMULATION, CLUSTERS = "tests/sim", "tests/integration"  # their output is shown when they have ended
 # These share no cluster with others, and run in front so that both parts with brokers take about as long.
 IN_FRONT = [f"{CLUSTERS}/test_{name}.py" for name in ("federation", "cluster_ledger", "cluster_growth")]
 # The port of a killed member looks free, so parts that run at once must not draw from the same range.
 FRONT_PORTS, BACKGROUND_PORTS = "20000-25999", "26000-32000"
+# The parts with brokers take longest, so the simulation gets the time in which they wait.
+WHEN_IDLE = ["nice", "-n", "10", "env", "PYTEST_TIMEOUT=1200"]
 CLEAN_UP_SECONDS = 120.0
 
 
@@ -54,7 +56,7 @@ def _without(*paths: str) -> list[str]:
 
 def _start(stack: ExitStack, arguments: list[str], ports: str, output: IO[bytes] | None) -> "subprocess.Popen[bytes]":
     part = subprocess.Popen(
-        [*PYTEST, *arguments],
+        [*(WHEN_IDLE if SIMULATION in arguments else []), *PYTEST, *arguments],
         env={**os.environ, "TEST_PORTS": ports},
         stdout=output,
         stderr=subprocess.STDOUT,

@@ -3,7 +3,7 @@
 import os
 import time
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, replace
+from dataclasses import fields, is_dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -97,13 +97,16 @@ class HeldStore(MemoryStore):
     def snapshot(self) -> StoreView:
         view = super().snapshot()
         real = replace(self._real.snapshot(), warnings=())
-        assert list(differences(asdict(view), asdict(real))) == []
+        assert list(differences(view, real)) == []
         return view
 
 
 def differences(one: Any, other: Any, where: str = "") -> Iterable[str]:
     """Where two readings differ by more than the milliseconds in which Redis counts."""
-    if isinstance(one, Mapping) and isinstance(other, Mapping) and one.keys() == other.keys():
+    if is_dataclass(one) and type(one) is type(other):
+        for field in fields(one):
+            yield from differences(getattr(one, field.name), getattr(other, field.name), f"{where}.{field.name}")
+    elif isinstance(one, Mapping) and isinstance(other, Mapping) and one.keys() == other.keys():
         for key in one:
             yield from differences(one[key], other[key], f"{where}.{key}")
     elif isinstance(one, float) and isinstance(other, float):

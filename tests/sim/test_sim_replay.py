@@ -31,7 +31,7 @@ def test_hash_order_does_not_matter() -> None:
     def trace(hash_seed: str) -> bytes:
         environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
         command = [sys.executable, "-m", "tests.sim", "--digest", "40"]
-        return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, timeout=120, check=True).stdout
+        return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, timeout=600, check=True).stdout
 
     assert trace("1") == trace("2") != b""
 

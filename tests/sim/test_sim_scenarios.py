@@ -1,7 +1,8 @@
 """Named schedules beside the random ones: each is one sentence of what must be survived."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import permutations
+from unittest.mock import patch
 
 import pytest
 
@@ -17,6 +18,9 @@ from .world import World
 SEED = 5
 COLD_START_SECONDS = 30.0
 WHOLE_AFTER_HANG_SECONDS = 60.0
+LOCAL_READS = ("volume.read", "broker.state")
+# Neighbouring steps often differ in nothing but a fraction of a second; `make test-slow` runs those too.
+STEPS = pytest.mark.parametrize("every", [False, pytest.param(True, marks=pytest.mark.slow)], ids=["distinct", "every"])
 
 
 def new_world(**options: object) -> World:
@@ -42,6 +46,25 @@ def founder_of_a_quiet_start() -> tuple[str, int]:
     return done[0].node, done[0].calls
 
 
+def calls_of_a_quiet_start(seconds: float) -> list[tuple[str, int, str]]:
+    """Each port call: whose it is, in which event, and its name."""
+    calls, step = [], SimProcess.step
+
+    def record(process: SimProcess, call: str) -> None:
+        calls.append((process.node, process.world.kernel.events, call))
+        step(process, call)
+
+    with patch.object(SimProcess, "step", record):
+        new_world().kernel.run_until(seconds)
+    return calls
+
+
+def places_to_die(node: str, count: int, every: bool) -> list[int]:
+    """Among its first port calls. A process that dies before a local read leaves the same as one that dies after it."""
+    calls = [call for whose, _, call in calls_of_a_quiet_start(COLD_START_SECONDS) if whose == node]
+    return [number for number in range(1, count) if every or calls[number - 1] not in LOCAL_READS]
+
+
 def is_member(world: World, node: str) -> bool:
     marker = world.disks[node].marker
     return marker is not None and marker.stage is Stage.MEMBER
@@ -55,7 +78,7 @@ def strike_at_call(node: str, call: int, strike: Callable[[World], None]) -> Wor
     return world
 
 
-def each(cases: range, run: Callable[[int], None]) -> None:
+def each(cases: Sequence[int], run: Callable[[int], None]) -> None:
     """Run every case; tell which of them failed, and how."""
     assert cases, "there is no case to run"
     failed = []
@@ -110,7 +133,8 @@ def test_redis_late() -> None:
     assert world.checker.missing() == ""
 
 
-def test_founder_killed_at_each_port_call() -> None:
+@STEPS
+def test_founder_killed_at_each_port_call(every: bool) -> None:
     """A founder that dies at any step of its founding leaves something that heals (S1, L2)."""
     node, calls = founder_of_a_quiet_start()
 
@@ -121,7 +145,7 @@ def test_founder_killed_at_each_port_call() -> None:
 
         converge(strike_at_call(node, call, strike))
 
-    each(range(1, calls + 20), killed)
+    each(places_to_die(node, calls + 20, every), killed)
 
 
 @pytest.mark.parametrize("broker_too", [False, True])
@@ -135,7 +159,8 @@ def test_founder_paused_at_each_port_call(broker_too: bool) -> None:
     each(range(1, calls + 20), paused)
 
 
-def test_joiner_killed_at_each_port_call() -> None:
+@STEPS
+def test_joiner_killed_at_each_port_call(every: bool) -> None:
     """A joiner that dies at any step joins again, ghost or not (B11)."""
     founder, calls = founder_of_a_quiet_start()
     node = next(n for n in new_world().names if n != founder)
@@ -147,14 +172,16 @@ def test_joiner_killed_at_each_port_call() -> None:
 
         converge(strike_at_call(node, call, strike))
 
-    each(range(1, calls + 20), killed)
+    each(places_to_die(node, calls + 20, every), killed)
 
 
 @pytest.mark.parametrize("down_seconds", [0.0, 4.0])
-def test_redis_emptied_at_each_step_of_the_cold_start(down_seconds: float) -> None:
+@STEPS
+def test_redis_emptied_at_each_step_of_the_cold_start(down_seconds: float, every: bool) -> None:
     """Redis flushed, or restarted empty, between any two events of a cold start: one cluster (S1, C2, C3)."""
     quiet = new_world()
     quiet.kernel.run_until(12.0)
+    noticing = {event for _, event, call in calls_of_a_quiet_start(12.0) if call.startswith("store.")}
 
     def emptied(event: int) -> None:
         world = new_world()
@@ -168,7 +195,7 @@ def test_redis_emptied_at_each_step_of_the_cold_start(down_seconds: float) -> No
         world.kernel.run_until(COLD_START_SECONDS)
         converge(world)
 
-    each(range(1, quiet.kernel.events), emptied)
+    each(range(1, quiet.kernel.events) if every else sorted(noticing), emptied)
 
 
 @pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
