@@ -35,6 +35,10 @@ class Closed(RmqclusterError):
     """This publisher or consumer was closed."""
 
 
+class Forked(RmqclusterError):
+    """A forked child used a consumer, a bus or a pending publish of its parent. Create a new one after the fork."""
+
+
 class Refused(BrokerUnavailable):
     """The brokers answer, and do not let this client do it: a wrong login, virtual host, permission or message."""
 

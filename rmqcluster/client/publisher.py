@@ -6,24 +6,28 @@ import uuid
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
+from contextlib import suppress
 from copy import copy, deepcopy
 from dataclasses import dataclass
-from threading import Semaphore
+from threading import Lock, Semaphore
 from typing import Any, Self
 
 import pika
 from pika import BasicProperties as BasicProperties
 from pika import spec
 from pika.channel import Channel
-from pika.exceptions import ChannelClosed, ChannelClosedByBroker
+from pika.exceptions import ChannelClosed
 
-from rmqcluster.client.connection import ACCESS_REFUSED, PRECONDITION_FAILED, Connection
-from rmqcluster.client.errors import Closed, Full, Nacked, Refused, Returned, Unknown, Unsent
+from rmqcluster.client.connection import NOT_FOUND, Connection
+from rmqcluster.client.errors import Closed, Full, Refused, Returned, Unknown
+from rmqcluster.client.lifecycle import PublishFuture, on_fork
+from rmqcluster.client.outgoing import Outgoing, upload_seconds
+from rmqcluster.client.refusals import REPLIES as REPLIES
+from rmqcluster.client.refusals import Objection, objection_in, why_invalid
 from rmqcluster.client.server import Server
-from rmqcluster.client.servers import Servers, configured
+from rmqcluster.client.servers import SILENCE_SECONDS, Servers, configured
 
 PERSISTENT = 2
-REPLIES = "amq.rabbitmq.reply-to"
 TIMEOUT_SECONDS = 30.0
 TRY_HEADER = "x-rmqcluster-try"  # from the second try on
 AGAIN_SECONDS, AGAIN_SECONDS_MAX = 0.05, 1.0  # after a nack
@@ -31,6 +35,8 @@ ANSWER_SECONDS = 8.0  # an election takes 6; a member may go on waiting for a le
 WORD_SECONDS = 4.0  # without a word on any message, while some wait for theirs
 NACKED_SECONDS = 2.0  # without a confirm: 3.10 refuses all on a channel that was opened while a queue had no leader
 ELECTION_SECONDS = 2.0  # after a lost connection that is the likely cause, so the first nack replaces the channel
+STORED_BYTES_PER_SECOND = 5_000_000  # a large message takes longer to replicate
+CRASHES_MAX = 3  # a single one may have another cause than the message
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,33 +47,12 @@ class Receipt:
     tries: int
 
 
-@dataclass(slots=True, eq=False)
-class _Message:
-    exchange: str
-    routing_key: str
-    body: bytes
-    properties: pika.BasicProperties
-    ends_at: float
-    future: "Future[Receipt]"
-    send_by: float
-    mandatory: bool = True
-    tries: int = 0
-    nacked: bool = False  # the last word on it
-    unanswered: bool = False  # there was a try that nobody answered: it may be in its queue
-    suspect: bool = False  # the broker closed a channel for it or for one beside it: it is sent alone
-    returned: str = ""
-    not_before: float = 0.0
-    sent_at: float = 0.0
-
-    def is_late(self, now: float) -> bool:
-        return now >= (self.ends_at if self.tries else self.send_by)
-
-
 class Publisher:
     """Keeps publishing through every loss that the cluster survives. All methods may be called from any thread.
 
     A message is sent again under the same `message_id` until it is confirmed or its time is over, so a consumer may see
-    it twice. At most `in_flight` messages wait for their confirm; beyond that `publish` waits.
+    it twice. At most `in_flight` messages wait for their confirm; beyond that `publish` waits. In a forked child it
+    opens a connection of its own at the first use; what was published before the fork stays with the parent.
     """
 
     def __init__(
@@ -84,27 +69,44 @@ class Publisher:
         `on_reply` is called, on the connection's thread, with what is sent back to a message whose `reply_to` is
         `REPLIES`. A reply is lost when the connection is.
         """
-        self._on_reply = on_reply
-        self._in_flight, self._room, self._closed = in_flight, Semaphore(in_flight), False
-        self._unsent_seconds = unsent_seconds
-        self._new: deque[_Message] = deque()  # the only thing that threads share
-        self._waiting: deque[_Message] = deque()
-        self._sent: dict[int, _Message] = {}  # delivery tag -> message, in the order of their tags
+        self._servers, self._name, self._on_reply = servers or configured(), name, on_reply
+        self._in_flight, self._unsent_seconds, self._closed = in_flight, unsent_seconds, False
+        self._reset()
+        on_fork(self._reset)
+        self._connect()
+
+    def _reset(self) -> None:
+        self._room, self._connecting = Semaphore(self._in_flight), Lock()
+        self._started: Connection | None = None
+        self._new: deque[Outgoing] = deque()  # the only thing that threads share
+        self._waiting: deque[Outgoing] = deque()
+        self._sent: dict[int, Outgoing] = {}  # delivery tag -> message, in the order of their tags
         self._channel: Channel | None = None
-        self._tag, self._nacked_since, self._word_at, self._blocked_at = 0, math.inf, 0.0, 0.0
-        self._election_ends_at, self._is_stale = 0.0, False
+        self._tag, self._nacked_since, self._word_at = 0, math.inf, 0.0
+        self._advanced_at = self._uploaded_at = 0.0  # when the oldest message became the oldest, and when it arrived
+        self._window = math.inf  # messages in flight: one after a refusal, and one more with each answer
+        self._expired = False  # a message on this channel was given up without an answer
+        self._election_ends_at = self._stale_until = 0.0
         self._refused: Refused | None = None
-        self._connection = Connection(servers or configured(), self, name)
+
+    def _connect(self) -> Connection:
+        with self._connecting:
+            self._started = self._started or Connection(self._servers, self, self._name)
+            return self._started
+
+    @property
+    def _connection(self) -> Connection:
+        return self._started or self._connect()
 
     @property
     def server(self) -> Server | None:
         """Where it is connected to now."""
-        return self._connection.server
+        return None if self._closed and self._started is None else self._connection.server
 
     @property
     def is_ready(self) -> bool:
         """Is it connected, and does that server take messages now?"""
-        return self._connection.server is not None and not self._connection.is_blocked
+        return self.server is not None and not self._connection.is_blocked
 
     def publish(
         self,
@@ -135,9 +137,9 @@ class Publisher:
         if not has_room:
             raise Full(f"no room within {timeout:g} s: too many messages wait for their confirm")
         properties.delivery_mode = properties.delivery_mode or PERSISTENT
-        future: Future[Receipt] = Future()
+        future: Future[Receipt] = PublishFuture()
         send_by = min(ends_at, time.monotonic() + self._unsent_seconds)
-        self._new.append(_Message(exchange, routing_key, content, properties, ends_at, future, send_by, mandatory))
+        self._new.append(Outgoing(exchange, routing_key, content, properties, ends_at, future, send_by, mandatory))
         self._connection.wake()
         return future
 
@@ -147,7 +149,10 @@ class Publisher:
         ends_at = time.monotonic() + timeout
         for _ in range(self._in_flight):  # all the room is free once nothing is under way
             self._room.acquire(timeout=max(0.0, ends_at - time.monotonic()))
-        self._connection.close(max(0.1, ends_at - time.monotonic()))
+        if self._started is not None:
+            self._started.close(max(0.1, ends_at - time.monotonic()))
+        for message in self._sent.copy().values():
+            message.unanswered = True
         for message in (*self._new, *self._waiting, *self._sent.values()):
             if not message.future.done():
                 self._fail(message, "the publisher was closed before an answer came")
@@ -172,18 +177,21 @@ class Publisher:
 
     def lost(self, reason: BaseException) -> None:
         """What had no answer is sent again first, in its order; but not what the broker closed the channel for."""
-        self._channel, self._is_stale = None, False
         if not isinstance(reason, ChannelClosed):
             self._election_ends_at = time.monotonic() + ELECTION_SECONDS
+        sent, objection = list(self._sent.values()), objection_in(reason)
+        is_alone = len(sent) == 1 and not self._expired
+        self._channel, self._stale_until, self._expired = None, 0.0, False
+        self._window = 1 if objection and sent else math.inf  # so the cause ends up alone, if the text does not name it
+        if objection and sent and (objection.is_final or self._tag > 1):
+            self._connection.hurry()
         again = []
-        for message in self._sent.values():
-            message.unanswered = True
-            words = _objection(reason, message)
-            if words is None:
-                message.suspect |= _is_about_a_message(reason)
-                again.append(message)
+        for message in sent:
+            message.unanswered, message.returned = True, ""
+            if objection and (error := _blame(message, objection, is_alone)):
+                self._end(message, error)
             else:
-                self._end(message, words)
+                again.append(message)
         self._waiting.extendleft(reversed(again))
         self._sent.clear()
 
@@ -196,41 +204,54 @@ class Publisher:
         if self._channel is None or not self._channel.is_open or self._connection.is_blocked:
             return
         now = time.monotonic()
-        if self._is_stale and now < self._election_ends_at:
+        if now < self._stale_until:
             if not self._sent:  # closed earlier, it would leave messages without their answer
                 self._channel.close()
             return
-        for _ in range(len(self._waiting)):
-            message = self._waiting.popleft()
-            if message.not_before > now or self._awaits_suspect:
-                self._waiting.append(message)
-            else:
-                self._send(message)
-
-    @property
-    def _awaits_suspect(self) -> bool:
-        return len(self._sent) == 1 and next(iter(self._sent.values())).suspect
+        postponed = []
+        while self._waiting and len(self._sent) < self._window:
+            if self._waiting[0].not_before > now:
+                postponed.append(self._waiting.popleft())
+                continue
+            if self._waiting[0].crashes:  # it must take no others with it
+                self._window = 1
+                if self._sent:
+                    break
+            self._send(self._waiting.popleft())
+        self._waiting.extendleft(reversed(postponed))
 
     def tick(self) -> None:
-        now, alarm = time.monotonic(), ""
-        if self._connection.is_blocked:
-            self._blocked_at, alarm = now, f"a memory or disk alarm blocks publishers on {self.server}"
+        now = time.monotonic()
+        alarm = f"a memory or disk alarm blocks publishers on {self.server}" if self._connection.is_blocked else ""
         for tag in [tag for tag, message in self._sent.items() if message.ends_at <= now]:
             message = self._sent.pop(tag)
-            message.unanswered = True
+            message.unanswered = self._expired = True
             self._fail(message, alarm or "no answer came in time")
         late = [message for message in self._waiting if message.is_late(now) or self._refused is not None]
         for message in late:
             self._waiting.remove(message)
             self._fail(message, alarm or "no server could be reached in time")
-        oldest = next(iter(self._sent.values()), None)
-        waits_seconds = now - max(oldest.sent_at, self._blocked_at) if oldest is not None else 0.0
-        if waits_seconds > ANSWER_SECONDS or min(waits_seconds, now - self._word_at) > WORD_SECONDS:
-            self._connection.leave(f"no answer to a publish for {waits_seconds:.0f} s")
+        if self._sent:
+            self._watch(next(iter(self._sent.values())), now)
         self.serve()
 
-    def _send(self, message: _Message) -> None:
+    def _watch(self, oldest: Outgoing, now: float) -> None:
+        """Leave a server that does not answer. Time that the message spends on a slow link does not count."""
+        began_at = max(oldest.sent_at, self._advanced_at, self._connection.delayed_at)
+        may_travel = now < began_at + upload_seconds(len(oldest.body), oldest.tries)
+        if may_travel and not self._connection.has_read(oldest.sent_at):
+            self._uploaded_at = now
+            self._connection.note_upload()
+        waited = now - max(began_at, self._uploaded_at)
+        extra = max(0.0, self._servers.silence_seconds - SILENCE_SECONDS) + len(oldest.body) / STORED_BYTES_PER_SECOND
+        if waited > ANSWER_SECONDS + extra or min(waited, now - self._word_at) > WORD_SECONDS + extra:
+            self._connection.leave(f"no answer to a publish for {waited:.0f} s")
+
+    def _send(self, message: Outgoing) -> None:
         assert self._channel is not None, "guarded by serve"
+        if why := why_invalid(message.properties, self._on_reply is not None):
+            self._end(message, Refused(why))
+            return
         message.tries, message.sent_at = message.tries + 1, time.monotonic()
         if message.tries > 1:
             message.properties.headers = {**(message.properties.headers or {}), TRY_HEADER: message.tries}
@@ -238,15 +259,16 @@ class Publisher:
         try:
             self._channel.basic_publish(*where, message.body, message.properties, mandatory=message.mandatory)
         except Exception as error:  # what pika raises for a value that AMQP cannot express; nothing was sent
-            self._end(message, error)
+            refused = Refused(f"AMQP cannot carry this body, name or property: {error!r:.300}")
+            refused.__cause__ = error
+            self._end(message, message.failure(str(refused), refused))
             return
         self._tag += 1
         self._sent[self._tag] = message
 
     def _on_return(self, channel: Channel, method: Any, properties: pika.BasicProperties, body: bytes) -> None:
         """Comes right before the confirm of the same message."""
-        returned = (properties.message_id, method.exchange, method.routing_key)
-        found = (m for m in self._sent.values() if (m.properties.message_id, m.exchange, m.routing_key) == returned)
+        found = (one for one in self._sent.values() if one.matches(method, properties, body))
         message = next((one for one in found if not one.returned), None)
         if message is not None:
             message.returned = f"{method.reply_text} for exchange {method.exchange!r}, key {method.routing_key!r}"
@@ -262,44 +284,38 @@ class Publisher:
                     break
                 tags.append(tag)
         acked = isinstance(method, spec.Basic.Ack)
-        held_others_back = self._awaits_suspect
+        held_others_back = len(self._sent) >= self._window
+        self._window += len(tags)
+        if next(iter(self._sent), None) in tags:
+            self._advanced_at = self._word_at
         for tag in tags:
             message = self._sent.pop(tag, None)  # None: its time was over
             if message is not None:
                 self._settle(message, acked)
-        if held_others_back or self._is_stale:
+        if held_others_back or self._word_at < self._stale_until:
             self.serve()
 
-    def _settle(self, message: _Message, acked: bool) -> None:
+    def _settle(self, message: Outgoing, acked: bool) -> None:
         if acked and not message.returned:
             self._nacked_since = math.inf
             self._end(message, Receipt(message.properties.message_id, message.tries))
         elif acked:
             self._end(message, Returned(message.properties.message_id, f"returned: {message.returned}"))
         else:
-            message.nacked, message.suspect, message.returned = True, False, ""
+            message.nacked, message.returned = True, ""
             now = time.monotonic()
-            self._is_stale = now < self._election_ends_at
-            doublings = 0 if self._is_stale else min(message.tries, 10)
+            self._stale_until = max(self._stale_until, self._election_ends_at)
+            doublings = 0 if now < self._election_ends_at else min(message.tries, 10)
             message.not_before = now + min(AGAIN_SECONDS * 2**doublings, AGAIN_SECONDS_MAX)
             self._waiting.append(message)
             self._nacked_since = min(self._nacked_since, now)
-            if now - self._nacked_since > NACKED_SECONDS and self._channel is not None and self._channel.is_open:
-                self._nacked_since = math.inf
-                self._channel.close()
+            if now - self._nacked_since > NACKED_SECONDS:
+                self._nacked_since, self._stale_until = math.inf, now + NACKED_SECONDS
 
-    def _fail(self, message: _Message, why: str) -> None:
-        message_id = message.properties.message_id
-        if self._refused is not None and not message.unanswered:
-            self._end(message, self._refused)
-        elif message.nacked and not message.unanswered:
-            self._end(message, Nacked(message_id, f"refused by its queue {message.tries} times; is it full?"))
-        elif message.tries == 0:
-            self._end(message, Unsent(message_id, why))
-        else:
-            self._end(message, Unknown(message_id, f"{why} (tried {message.tries} times)"))
+    def _fail(self, message: Outgoing, why: str) -> None:
+        self._end(message, message.failure(why, self._refused))
 
-    def _end(self, message: _Message, outcome: Receipt | Exception) -> None:
+    def _end(self, message: Outgoing, outcome: Receipt | Exception) -> None:
         self._room.release()
         settle(message.future, outcome)
 
@@ -309,7 +325,8 @@ def identified(properties: pika.BasicProperties | None) -> pika.BasicProperties:
     if properties is None:
         return pika.BasicProperties(message_id=uuid.uuid4().hex)
     mine, message_id = copy(properties), properties.message_id or uuid.uuid4().hex
-    mine.headers = deepcopy(properties.headers)
+    with suppress(TypeError, RecursionError):  # what cannot be copied cannot be encoded either, and is refused then
+        mine.headers = deepcopy(properties.headers)
     mine.message_id = message_id.decode(errors="backslashreplace") if isinstance(message_id, bytes) else message_id
     return mine
 
@@ -324,18 +341,15 @@ def settle(future: "Future[Receipt]", outcome: Receipt | BaseException) -> None:
         future.set_exception(outcome)
 
 
-def _is_about_a_message(reason: BaseException) -> bool:
-    """Did the broker close the channel for one message (too large, a bad property)? It does not say for which."""
-    return isinstance(reason, ChannelClosedByBroker) and reason.reply_code in (ACCESS_REFUSED, PRECONDITION_FAILED)
-
-
-def _objection(reason: BaseException, message: _Message) -> Returned | Refused | None:
-    """Why the broker closed the channel, if that was for this message or for its exchange."""
-    if not isinstance(reason, ChannelClosedByBroker):
+def _blame(message: Outgoing, objection: Objection, is_alone: bool) -> Exception | None:
+    """The outcome of a message that was in flight when the broker objected; None if it is to be sent again."""
+    message_id, size = message.properties.message_id, len(message.body)
+    if not is_alone and not objection.applies_to(message.exchange, message.routing_key, message.properties, size):
         return None
-    words = f"{reason.reply_text} (code {reason.reply_code})"
-    exchange = f"exchange '{message.exchange or 'amq.default'}'"
-    if f"no {exchange}" in words:
-        return Returned(message.properties.message_id, words)
-    is_meant = f"access to {exchange}" in words or (message.suspect and _is_about_a_message(reason))
-    return Refused(words) if is_meant else None
+    if objection.is_final:
+        return Returned(message_id, str(objection)) if objection.code == NOT_FOUND else Refused(str(objection))
+    message.crashes += 1
+    message.not_before = time.monotonic() + message.crashes * AGAIN_SECONDS_MAX
+    if message.crashes < CRASHES_MAX:
+        return None
+    return Unknown(message_id, f"the broker failed on it {message.crashes} times: {objection}; see the broker's log")

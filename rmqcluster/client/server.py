@@ -3,8 +3,9 @@
 import http.client
 import socket
 from dataclasses import dataclass, field, replace
-from urllib.parse import unquote, urlsplit
+from urllib.parse import parse_qsl, unquote, urlsplit
 
+from rmqcluster.config.parse import whole_number
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.strict_json import parse_json
 from rmqcluster.text import printable
@@ -13,11 +14,26 @@ from rmqcluster.timed_http import TimedConnection, ask
 PORTS = {"amqp": 5672, "amqps": 5671}
 SUPERVISOR_PORT = 15680
 ASK_SECONDS = 1.0
+HEARTBEAT_SECONDS_MAX = 3600
 ANSWER_BYTES_MAX = 1024 * 1024
 LEAVING = ("drained", "stopping")  # states of members that run but take no clients
 ALLOWED = (
     "amqp://user@host:port/vhost, amqps://…, dns+amqp://name or http://supervisor; special characters percent-encoded"
 )
+OPTIONS = "?heartbeat=SECONDS (1 to 3600) and &connection_timeout=MILLISECONDS (100 to 600000)"
+
+
+@dataclass(frozen=True, slots=True)
+class ConnectionTimeouts:
+    """The limits of one attempt to connect, and of the connection that follows."""
+
+    silence_seconds: float = 2.5
+    heartbeat_seconds: int = 10
+    connect_seconds: float = 10.0  # TCP, TLS and login together
+    tcp_seconds: float = 2.5
+
+
+DEFAULT_TIMEOUTS = ConnectionTimeouts()
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,10 +49,26 @@ class Server:
     every: bool = False  # stands for all addresses of its name
     supervisor_port: int = 0  # stands for all members that the supervisor there lists
     name: str = ""  # that `host` is an address of, for its certificate
+    heartbeat_seconds: int | None = None  # these two override what `Servers` has
+    connect_seconds: float | None = None
+
+    def __post_init__(self) -> None:
+        check_timeouts(self.heartbeat_seconds, connect_seconds=self.connect_seconds)
 
     def __str__(self) -> str:
         host = f"[{self.host}]" if ":" in self.host else self.host
         return f"{'amqps' if self.tls else 'amqp'}://{self.user}@{host}:{self.port}"
+
+
+def check_timeouts(heartbeat_seconds: int | None, **others: float | None) -> None:
+    """Raises ConfigurationError for what pika would only refuse on the connection's thread."""
+    if heartbeat_seconds is not None and not (
+        isinstance(heartbeat_seconds, int) and 1 <= heartbeat_seconds <= HEARTBEAT_SECONDS_MAX
+    ):
+        raise ConfigurationError(f"heartbeat_seconds is {heartbeat_seconds!r}; give a whole number from 1 to 3600")
+    for name, seconds in others.items():
+        if seconds is not None and not (isinstance(seconds, int | float) and seconds > 0):
+            raise ConfigurationError(f"{name} is {seconds!r}; give a number above 0")
 
 
 def parse_server(url: str, fallback: Server) -> Server:
@@ -45,12 +77,13 @@ def parse_server(url: str, fallback: Server) -> Server:
         parts = urlsplit(url.strip())
         every, scheme = parts.scheme.startswith("dns+"), parts.scheme.removeprefix("dns+")
         asks = parts.scheme == "http"
-        if (scheme not in PORTS and not asks) or not parts.hostname or parts.query or parts.fragment:
+        if (scheme not in PORTS and not asks) or not parts.hostname or parts.fragment:
             raise ValueError
-        port = parts.port
+        port, fallback = parts.port, _with_options(fallback, parts.query)
     except ValueError:
         shown = printable(url.rpartition("@")[2], 80)
-        raise ConfigurationError(f'"{shown}" is not the address of a server; give {ALLOWED}') from None
+        options = f"; the only options are {OPTIONS}" if "?" in url else ""
+        raise ConfigurationError(f'"{shown}" is not the address of a server; give {ALLOWED}{options}') from None
     return replace(
         fallback,
         host=parts.hostname,
@@ -64,10 +97,22 @@ def parse_server(url: str, fallback: Server) -> Server:
     )
 
 
-def look_up(server: Server) -> list[Server]:
+def _with_options(server: Server, query: str) -> Server:
+    """Names and units are those of RabbitMQ's URI query parameters. Raises ValueError."""
+    for name, value in parse_qsl(query, keep_blank_values=True):
+        if name == "heartbeat":
+            server = replace(server, heartbeat_seconds=whole_number(1, HEARTBEAT_SECONDS_MAX)(value))
+        elif name == "connection_timeout":
+            server = replace(server, connect_seconds=whole_number(100, 600_000)(value) / 1000)
+        else:
+            raise ValueError(name)
+    return server
+
+
+def look_up(server: Server, seconds: float = ASK_SECONDS) -> list[Server]:
     """The brokers that it stands for now, itself when it is one. Raises OSError when nobody says."""
     if server.supervisor_port:
-        return [replace(server, host=host, supervisor_port=0) for host in _members(server)]
+        return [replace(server, host=host, supervisor_port=0) for host in _members(server, seconds)]
     if not server.every:
         return [server]
     found = socket.getaddrinfo(server.host, server.port, type=socket.SOCK_STREAM)
@@ -75,10 +120,10 @@ def look_up(server: Server) -> list[Server]:
     return [replace(server, host=host, every=False, name=server.host) for host in hosts]
 
 
-def _members(server: Server) -> list[str]:
+def _members(server: Server, seconds: float) -> list[str]:
     """Hosts of the members that take clients; of all when none is known to."""
     try:
-        connection = TimedConnection(server.host, server.supervisor_port, timeout=ASK_SECONDS)
+        connection = TimedConnection(server.host, server.supervisor_port, timeout=seconds)
         _, text = ask(connection, "GET", "/status", most_bytes=ANSWER_BYTES_MAX)
         rows = {str(row["node"]).partition("@")[2]: row for row in parse_json(text)["members"]}
     except (http.client.HTTPException, ValueError, LookupError, TypeError) as error:

@@ -10,14 +10,24 @@ from pathlib import Path
 from threading import Lock
 
 from rmqcluster.client.errors import Refused
+from rmqcluster.client.lifecycle import on_fork
 from rmqcluster.client.pika_errors import why_refused
-from rmqcluster.client.server import Server, look_up, parse_server
+from rmqcluster.client.server import (
+    ASK_SECONDS,
+    DEFAULT_TIMEOUTS,
+    ConnectionTimeouts,
+    Server,
+    check_timeouts,
+    look_up,
+    parse_server,
+)
 from rmqcluster.config import table
 from rmqcluster.config.sources import Reader
 from rmqcluster.errors import ConfigurationError
 
 DOTENV = Path(".env")
-SILENCE_SECONDS = 2.5
+SILENCE_SECONDS = DEFAULT_TIMEOUTS.silence_seconds
+TCP_SHARE = 0.4  # of `silence_seconds`, for the one round trip of a TCP handshake
 SKIPPED_SECONDS_MAX = 30.0  # after 1, 2, 4, … s
 
 
@@ -57,10 +67,13 @@ def _servers(reader: Reader, addresses: str, account: tuple[str, str] | None) ->
     user, secret = own if account is None or reader.given(table.CLIENT_USER) else account
     fallback = Server("", user=user, password=secret, vhost=reader.value(table.CLIENT_VHOST))
     silence_seconds, tls = reader.value(table.SILENCE), _tls(reader)
+    heartbeat, connect = reader.value(table.CLIENT_HEARTBEAT), reader.value(table.CLIENT_CONNECT)
     if reader.problems:
         raise ConfigurationError("\n".join(reader.problems))
     found = [parse_server(url, fallback) for url in addresses.split(",")]
-    return Servers(found, silence_seconds=silence_seconds, tls=tls)
+    return Servers(
+        found, silence_seconds=silence_seconds, heartbeat_seconds=heartbeat, connect_seconds=connect, tls=tls
+    )
 
 
 def _tls(reader: Reader) -> ssl.SSLContext | None:
@@ -87,7 +100,9 @@ class _Record:
 class Servers:
     """A list that may change while clients use it. All methods may be called from any thread.
 
-    A server that sends nothing for `silence_seconds` is given up; brokers send at least every second.
+    A server that sends nothing for `silence_seconds` is given up; it is pinged every second. A broker drops a client
+    that is silent for two to three times `heartbeat_seconds`. Connecting may take `silence_seconds` while there are
+    other servers to try, and `connect_seconds` after that.
     """
 
     def __init__(
@@ -95,19 +110,47 @@ class Servers:
         servers: Iterable[Server],
         *,
         silence_seconds: float = SILENCE_SECONDS,
+        heartbeat_seconds: int = DEFAULT_TIMEOUTS.heartbeat_seconds,
+        connect_seconds: float = DEFAULT_TIMEOUTS.connect_seconds,
         tls: ssl.SSLContext | None = None,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
+        check_timeouts(heartbeat_seconds, silence_seconds=silence_seconds, connect_seconds=connect_seconds)
+        self.heartbeat_seconds, self.connect_seconds = heartbeat_seconds, connect_seconds
         self.silence_seconds, self.tls = silence_seconds, tls
         self._lock, self._monotonic = Lock(), monotonic
         self._servers: tuple[Server, ...] = ()
         self._records: dict[Server, _Record] = {}
         self._found: dict[Server, list[Server]] = {}  # what was looked up last
         self.set(servers)
+        on_fork(self._replace_lock)
+
+    def _replace_lock(self) -> None:
+        self._lock = Lock()
 
     def but(self, servers: Iterable[Server]) -> "Servers":
         """Another list, used in the same way."""
-        return Servers(servers, silence_seconds=self.silence_seconds, tls=self.tls)
+        return Servers(
+            servers,
+            silence_seconds=self.silence_seconds,
+            heartbeat_seconds=self.heartbeat_seconds,
+            connect_seconds=self.connect_seconds,
+            tls=self.tls,
+        )
+
+    def with_heartbeat(self, seconds: int) -> "Servers":
+        """A copy with this heartbeat timeout, whatever settings and addresses say."""
+        return self.but(replace(one, heartbeat_seconds=seconds) for one in self.listed)
+
+    def timeouts(self, server: Server) -> ConnectionTimeouts:
+        """For the next attempt: short while another server may do better, and long once all others have failed."""
+        with self._lock:
+            has_choice = any(not self._record(one).failures for one in self.found - {server})
+        silence, heartbeat = self.silence_seconds, server.heartbeat_seconds or self.heartbeat_seconds
+        connect = server.connect_seconds or self.connect_seconds
+        if has_choice:
+            return ConnectionTimeouts(silence, heartbeat, min(connect, silence), min(connect, TCP_SHARE * silence))
+        return ConnectionTimeouts(silence, heartbeat, connect, min(connect, silence))
 
     def set(self, servers: Iterable[Server]) -> None:
         """Use these from now on. A connection to another one stays until it ends."""
@@ -150,8 +193,9 @@ class Servers:
 
     def _look_up(self, server: Server) -> list[Server]:
         """When nobody says: what was found last, or whatever listens under that name."""
+        seconds = ASK_SECONDS if server in self._found else min(self.silence_seconds, self.connect_seconds)
         try:
-            found = self._found[server] = look_up(server)
+            found = self._found[server] = look_up(server, seconds)
         except (OSError, UnicodeError):  # the latter: a malformed name
             return self._found.get(server) or [replace(server, every=False, supervisor_port=0)]
         return found

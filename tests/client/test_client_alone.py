@@ -41,7 +41,7 @@ def servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
         listener.bind(("127.0.0.1", 0))
         if request.param == "silent":
             listener.listen()
-        yield Servers([Server("127.0.0.1", listener.getsockname()[1])])
+        yield Servers([Server("127.0.0.1", listener.getsockname()[1])], connect_seconds=1)
 
 
 @pytest.fixture(autouse=True)
@@ -67,7 +67,7 @@ def test_each_publish_ends_by_its_deadline(servers: Servers) -> None:
 
 def test_a_publish_without_an_answer_is_sent_elsewhere(monkeypatch: pytest.MonkeyPatch) -> None:
     """A member may wait without end for a queue's leader that hangs, and goes on sending heartbeats."""
-    connection, channel = MagicMock(is_blocked=False), MagicMock(is_open=True)
+    connection, channel = MagicMock(is_blocked=False, delayed_at=0.0), MagicMock(is_open=True)
     monkeypatch.setattr(publishing, "Connection", lambda *_: connection)
     publisher = Publisher(Servers([Server("127.0.0.1")]))
     publisher.publish("", "q", b"x")
@@ -81,6 +81,7 @@ def test_a_publish_without_an_answer_is_sent_elsewhere(monkeypatch: pytest.Monke
     publisher.lost(ConnectionError())
     publisher.opened(channel)
     assert channel.basic_publish.call_count == 2
+    publisher.close(0)
 
 
 @pytest.mark.parametrize("after_a_loss", [True, False])
@@ -99,6 +100,7 @@ def test_a_nack_right_after_a_loss_replaces_the_channel(monkeypatch: pytest.Monk
     assert not channel.close.called
     answer(pika.frame.Method(1, pika.spec.Basic.Ack(2)))
     assert channel.close.called is after_a_loss
+    publisher.close(0)
 
 
 def test_there_is_room_for_so_many_and_no_more(servers: Servers) -> None:

@@ -8,7 +8,7 @@ from threading import Thread
 
 import pytest
 
-from rmqcluster.client.server import Server, parse_server
+from rmqcluster.client.server import ConnectionTimeouts, Server, parse_server
 from rmqcluster.client.servers import Servers, configured
 from rmqcluster.errors import ConfigurationError
 
@@ -170,3 +170,40 @@ def test_a_malformed_name_leaves_the_others_usable() -> None:
     """Python's resolver raises no OSError for it."""
     servers = Servers([Server("a..b", every=True), Server("good")])
     assert "good" in {servers.choose()[0].host for _ in range(100)}
+
+
+def test_timeouts_come_from_the_address_or_the_environment() -> None:
+    environment = {
+        "RMQCLUSTER_SERVERS": "amqp://a,amqp://b/v?heartbeat=60&connection_timeout=4500",
+        "RMQCLUSTER_AMQP_HEARTBEAT_SECONDS": "30",
+        "RMQCLUSTER_CONNECT_SECONDS": "20",
+        "RMQCLUSTER_SILENCE_SECONDS": "7",
+    }
+    servers = configured(environment, None)
+    found = [servers.but([one]).timeouts(one) for one in servers.listed]
+    assert found == [ConnectionTimeouts(7, 30, 20, 7), ConnectionTimeouts(7, 60, 4.5, 4.5)]
+    brief = servers.with_heartbeat(2)
+    assert [brief.timeouts(one).heartbeat_seconds for one in brief.listed] == [2, 2]
+    assert configured({}, None).timeouts(A) == Servers([A]).timeouts(A) == ConnectionTimeouts()
+
+
+@pytest.mark.parametrize("query", ["heartbeat=0", "heartbeat=", "heartbeat=1.5", "connection_timeout=5", "other=1"])
+def test_a_bad_option_is_refused(query: str) -> None:
+    with pytest.raises(ConfigurationError, match="heartbeat=SECONDS"):
+        parse_server(f"amqp://h?{query}", A)
+
+
+@pytest.mark.parametrize("given", [{"heartbeat_seconds": 0}, {"heartbeat_seconds": 2.5}, {"connect_seconds": -1}])
+def test_a_bad_timeout_is_refused(given) -> None:
+    for make in (lambda: Servers([A], **given), lambda: Server("a", **given)):
+        with pytest.raises(ConfigurationError, match=next(iter(given))):
+            make()
+
+
+def test_connecting_may_take_long_only_when_no_other_server_is_left() -> None:
+    """So a hung member costs little, and a slow link still connects."""
+    servers = Servers([A, B])
+    servers.choose()
+    assert servers.timeouts(A) == ConnectionTimeouts(connect_seconds=2.5, tcp_seconds=1)
+    servers.failed(B)
+    assert (servers.timeouts(A).connect_seconds, servers.timeouts(B).connect_seconds) == (10, 2.5)

@@ -141,28 +141,6 @@ def test_a_server_that_refuses_the_login_is_skipped(formed: Cluster) -> None:
         assert future.result(PATIENCE_SECONDS).tries == 1
 
 
-@pytest.mark.parametrize(
-    ("exchange", "properties", "words"),
-    [
-        ("", {}, "amq.default"),
-        ("system.fanout", {"expiration": "soon"}, "invalid expiration"),
-        ("system.fanout", {"user_id": "admin"}, "user_id"),
-    ],
-)
-def test_a_message_that_closes_its_channel_fails_alone(
-    formed: Cluster, exchange: str, properties: dict[str, str], words: str
-) -> None:
-    """It is refused with the broker's reason; those before and behind it are confirmed."""
-    with Publisher(formed.servers(user="app1", secret="application")) as publisher:
-        good = [publisher.publish("system.fanout", "", b"x", mandatory=False) for _ in range(50)]
-        bad = publisher.publish(exchange, QUEUE, b"x", pika.BasicProperties(**properties))
-        good += [publisher.publish("system.fanout", "", b"x", mandatory=False) for _ in range(50)]
-
-    assert [future.exception() for future in good] == [None] * 100
-    with pytest.raises(Refused, match=words):
-        bad.result()
-
-
 def test_a_return_is_matched_with_its_own_message(formed: Cluster) -> None:
     """Also where one id, given as bytes, goes to a queue and to nowhere."""
     properties = pika.BasicProperties(message_id=b"1")

@@ -1,0 +1,61 @@
+"""pika's connection, with the changes that need its internals."""
+
+import logging
+import struct
+import time
+from collections.abc import Sequence
+from typing import Any
+
+import pika
+from pika import exceptions as amqp
+from pika.adapters.select_connection import SelectConnection
+from pika.heartbeat import HeartbeatChecker
+
+log = logging.getLogger("rmqcluster.client")
+
+
+class _HeartbeatSender(HeartbeatChecker):  # type: ignore[misc]  # pika has no types
+    connection_is_idle = False  # pika counts only whole frames, and takes a stall of this process for silence
+
+
+class PikaConnection(SelectConnection):  # type: ignore[misc]
+    """Leaves it to its owner to decide when the server is silent."""
+
+    has_heard = False  # since the owner last reset it
+    downloaded_at = 0.0  # when a part of a frame last arrived
+
+    def give_up(self, why: str) -> None:
+        """End it without a word to a server that would not hear it."""
+        self._terminate_stream(amqp.StreamLostError(why))
+
+    def release_socket(self) -> None:
+        """Close this process's descriptor. Unlike a shutdown, that leaves the connection to the parent process."""
+        if sock := getattr(self._transport, "_sock", None):
+            sock.close()
+
+    def _create_heartbeat_checker(self) -> HeartbeatChecker:
+        return _HeartbeatSender(self, self.params.heartbeat)
+
+    def _on_data_available(self, data_in: bytes) -> None:
+        super()._on_data_available(data_in)
+        self.has_heard = True
+        if self._frame_buffer:
+            self.downloaded_at = time.monotonic()
+
+    def _output_marshaled_frames(self, marshaled_frames: Sequence[bytes]) -> None:
+        """Properties cannot be split over frames, and the broker ends a connection that sends too large a frame."""
+        if (size := max(map(len, marshaled_frames))) > self.params.frame_max:
+            raise ValueError(f"properties and headers take {size} bytes, but frame_max is {self.params.frame_max}")
+        super()._output_marshaled_frames(marshaled_frames)
+
+    def _read_frame(self) -> Any:
+        """A message whose properties pika cannot decode arrives without them, or it would end every connection."""
+        try:
+            return super()._read_frame()
+        except (RecursionError, ValueError, OverflowError, OSError, amqp.InvalidFieldTypeException) as error:
+            if self._frame_buffer[0] != pika.spec.FRAME_HEADER:
+                raise
+            log.warning("the properties of a message cannot be read, and are left out: %r", error)
+            _, channel, size, _, body_size = struct.unpack_from(">BHLLQ", self._frame_buffer)
+            consumed = pika.spec.FRAME_HEADER_SIZE + size + pika.spec.FRAME_END_SIZE
+            return consumed, pika.frame.Header(channel, body_size, pika.BasicProperties())

@@ -1,0 +1,137 @@
+"""When a client gives up a server or a message, on a clock that the test moves."""
+
+from types import SimpleNamespace
+from unittest.mock import MagicMock
+
+import pika
+import pytest
+from pika.exceptions import ChannelClosedByBroker, ConnectionClosedByBroker
+from pika.spec import Basic
+
+from rmqcluster.client import Nacked, Publisher, Refused, Server, Servers, Unknown
+from rmqcluster.client import publisher as publishing
+from rmqcluster.client.liveness import Liveness
+from rmqcluster.client.server import ConnectionTimeouts
+
+
+@pytest.mark.parametrize(("can_answer", "seconds"), [(True, 2.5), (False, 12.5)])
+def test_a_silent_server_is_given_up(can_answer, seconds):
+    """Behind an upload or an alarm it cannot answer pings, and only a missing heartbeat counts."""
+    liveness = Liveness(ConnectionTimeouts())
+    ticks = next(n for n in range(1000) if liveness.tick(0.125, heard=False, can_answer=can_answer))
+    assert ticks * 0.125 == seconds
+
+
+def test_a_stall_of_the_client_is_not_silence():
+    assert not Liveness(ConnectionTimeouts()).tick(60, heard=False, can_answer=True)
+
+
+def test_an_answer_proves_only_what_was_sent_before_its_ping():
+    liveness = Liveness(ConnectionTimeouts())
+    assert (liveness.ping(1), liveness.ping(9)) == (True, False)
+    liveness.pong()
+    assert liveness.read_until == 1
+    assert (liveness.ping(1.5), liveness.ping(1.5, wanted_at=1.4)) == (False, True)
+
+
+class Rig:
+    """A publisher whose connection, channel and clock are the test's."""
+
+    def __init__(self, monkeypatch):
+        self.now, self.channel = 1000.0, MagicMock(is_open=True)
+        self.connection = MagicMock(is_blocked=False, delayed_at=0.0)
+        self.connection.has_read.return_value = False
+        monkeypatch.setattr(publishing, "Connection", lambda *_: self.connection)
+        monkeypatch.setattr(publishing, "time", SimpleNamespace(monotonic=lambda: self.now))
+        self.publisher = Publisher(Servers([Server("127.0.0.1")]))
+        self.publisher.opened(self.channel)
+
+    def publish(self, body=b"x", timeout=300):
+        future = self.publisher.publish("x", "", body, timeout=timeout)
+        self.publisher.serve()
+        return future
+
+    def wait(self, seconds):
+        for _ in range(round(seconds * 10)):
+            self.now += 0.1
+            self.publisher.tick()
+
+    def answer(self, method):
+        self.channel.confirm_delivery.call_args.args[0](pika.frame.Method(1, method))
+
+    def reopen(self, reason):
+        self.publisher.lost(reason)
+        self.publisher.opened(self.channel)
+
+
+@pytest.fixture
+def rig(monkeypatch):
+    made = Rig(monkeypatch)
+    yield made
+    made.publisher.close(0)
+
+
+def test_the_wait_for_a_confirm_begins_when_the_message_has_arrived(rig):
+    rig.publish(bytes(6_000_000))
+    rig.wait(20)
+    assert not rig.connection.leave.called
+    assert rig.connection.note_upload.called
+    rig.connection.has_read.return_value = True
+    rig.wait(6)
+    assert rig.connection.leave.called
+
+
+def test_a_small_message_excuses_no_silence(rig):
+    rig.publish()
+    rig.wait(4.2)
+    assert (rig.connection.leave.called, rig.connection.note_upload.called) == (True, False)
+
+
+def test_confirms_that_keep_coming_are_progress(rig):
+    for _ in range(20):
+        rig.publish()
+    for tag in range(1, 21):
+        rig.wait(1)
+        rig.answer(Basic.Ack(tag))
+    assert not rig.connection.leave.called
+
+
+def test_a_message_is_not_blamed_for_one_that_timed_out_before_it(rig):
+    objection = ChannelClosedByBroker(406, "PRECONDITION_FAILED - something new")
+    _, good = rig.publish(timeout=1), rig.publish()
+    rig.reopen(objection)
+    rig.wait(2)
+    rig.reopen(objection)
+    assert not good.done()
+
+
+def test_the_size_in_a_refusal_names_its_message(rig):
+    """So it is not uploaded a second time."""
+    small, large = rig.publish(bytes(10)), rig.publish(bytes(11))
+    rig.reopen(
+        ChannelClosedByBroker(406, "PRECONDITION_FAILED - message size 11 is larger than configured max size 10")
+    )
+    assert (small.done(), type(large.exception(0))) == (False, Refused)
+
+
+@pytest.mark.parametrize(("code", "is_given_up"), [(541, True), (320, False)])
+def test_only_repeated_errors_of_a_connection_end_a_message(rig, code, is_given_up):
+    future = rig.publish()
+    for _ in range(3):
+        assert not future.done()
+        rig.reopen(ConnectionClosedByBroker(code, "closed"))
+        rig.wait(3)
+    assert (future.done() and isinstance(future.exception(), Unknown)) is is_given_up
+
+
+def test_a_channel_that_only_nacks_is_replaced_after_its_last_answer(rig):
+    """Closed earlier, it would turn `Nacked` into `Unknown`."""
+    futures = [rig.publish(timeout=4) for _ in range(3)]
+    rig.answer(Basic.Nack(3, multiple=True))
+    rig.wait(3)
+    rig.answer(Basic.Nack(4))
+    assert not rig.channel.close.called
+    rig.answer(Basic.Nack(6, multiple=True))
+    assert rig.channel.close.called
+    rig.wait(1.1)
+    assert [type(future.exception(0)) for future in futures] == [Nacked] * 3
