@@ -13,11 +13,11 @@ _TELLING = re.compile(
     r"BOOT FAILED|Error during startup|^ERROR: | ERROR: |eaddrinuse|enospc|eacces|erofs"
     r"|unknown variable|Syntax error in|Error transforming datatype|Error preparing configuration"
     r"|Error (parsing|validating)|accessible by owner only|no_reg_reply_from_epmd|register/listen error"
-    r"|rabbitmq-server: |Invalid value for"
+    r"|rabbitmq-server: |Invalid value for|disabled_required_feature_flag|incompatible_feature_flags"
     r"|inconsistent_cluster|timeout_waiting_for|Cookie file|Failed to (create|write)|eheap_alloc|cannot allocate"
 )
 _MEMBERSHIP = re.compile(r"> (?:rabbit on )?node '?[\w.-]+@[\w.-]+'? (?:up|down)\b")
-_REASON_CHARACTERS_MAX = 400
+_REASON_CHARACTERS_MAX = 900  # an event of the history holds 1000
 
 
 def is_telling(line: str) -> bool:
@@ -82,10 +82,12 @@ def _with_port_name(sentence: str, ports: Mapping[int, str]) -> str:
 def _startup_error(messages: Sequence[str]) -> str:
     """The text after "BOOT FAILED", joined up to the next empty line."""
     for start, message in enumerate(messages):
-        if message.startswith(("Error during startup:", "ERROR: ")):
+        if message.startswith(("Error during startup:", "Exception during startup:", "ERROR: ")):
             block: list[str] = []
             for following in messages[start : start + 12]:
-                if not following.strip() or following.startswith("BOOT FAILED"):
+                if (not following.strip() and block != ["Exception during startup:"]) or following.startswith(
+                    "BOOT FAILED"
+                ):
                     break
                 block.append(following.strip())
             return " ".join(block).removeprefix("Error during startup: ").removeprefix("ERROR: ")
@@ -147,6 +149,13 @@ _RULES = (
         False,
         "epmd does not register this node: is something else on its port (ERL_EPMD_PORT)?",
     ),
+    (r"epmd error for host (\S+): nxdomain", False, r"the host name \1 does not resolve"),
+    (
+        r"disabled_required_feature_flag,\s*(\w+)",
+        False,
+        r"this RabbitMQ version requires the feature flag \1, which is not enabled in its data",
+    ),
+    (r"incompatible_feature_flags", False, "its feature flags are incompatible with those of its peers"),
     (r'inconsistent_cluster,\s*"([^"]+)"', False, r"its peers no longer list this node: \1"),
     (
         r"timeout_waiting_for_leader",
@@ -167,6 +176,11 @@ _RULES = (
     (r"eheap_alloc: Cannot allocate|[Cc]annot allocate \d+ bytes", False, r"the broker ran out of memory: \g<0>"),
 )
 _WAITS = (
+    (r"Successfully synced tables from a peer|Khepri leader elected", ""),  # the wait before this line is over
+    (
+        r"list of nodes does not contain the local node \['?([\w.-]+@[\w.-]+)",
+        r"joins through \1; if this lasts, it is down, unreachable, or has another cookie",
+    ),
     (
         r"Could not auto-cluster with node (\S+): (.+)",
         r"cannot join through \1 yet (\2): it is down, unreachable, or has another cookie",

@@ -3,7 +3,11 @@
 import re
 
 SEE_LOG = "see its log for the cause"
-FIXES = {
+FIXES = {  # the first match wins
+    "broker configuration: ": "correct its configuration",
+    "requires the feature flag": "run its previous RabbitMQ version, enable all feature flags, then upgrade",
+    "feature flags are incompatible": "run the same RabbitMQ version as the other members",
+    "host name .* does not resolve": "make that name resolve on every member (DNS, network alias or /etc/hosts)",
     "no space left|enospc": "free space on its volume",
     "read-only": "make its volume writable",
     "permission denied": "give its volume to the user that runs it",

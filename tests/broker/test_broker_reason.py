@@ -135,7 +135,7 @@ def test_a_reason_is_one_bounded_line() -> None:
     """However much the broker says."""
     reason, _ = explain(["Error during startup: " + "x" * 5000], 1)
 
-    assert len(reason) <= 400
+    assert len(reason) <= 900
 
 
 def test_a_waiting_joiner_is_understood() -> None:
@@ -193,3 +193,12 @@ def test_the_supervisors_own_logins_are_not_passed_on() -> None:
 def test_lines_about_other_nodes_are_recognised(line: str, told: bool) -> None:
     """Recorded lines of both generations wake the supervisor; one line per event is enough."""
     assert tells_of_membership(line) is told
+
+
+def test_a_wait_that_has_ended_is_not_reported():
+    """A joiner on 4.2 first waits for its own empty tables, and then names its target only in a warning."""
+    lines = ["Waiting for Mnesia tables for 30000 ms, 9 retries left", "Successfully synced tables from a peer"]
+    warning = "Classic peer discovery backend: list of nodes does not contain the local node [n1@localhost]"
+
+    assert progress(lines) == ""
+    assert progress([*lines, warning]).startswith("joins through n1@localhost;")
