@@ -19,10 +19,10 @@ from rmqcluster.worker.queues import TIERS
 
 SHOWN_MAX = 1000  # bytes of an input or output
 _EXPLAIN = """
-    select d.enabled, d.content->>'tier' as tier, (d.content->>'most_at_once')::int as most,
+    select d.enabled,
         (select until < now() from scheduler) as leader_silent,
         (select coalesce(sum(slots), 0) from worker where seen_at > now() - interval '10 seconds'
-            and array_position(%(tiers)s, tier) >= array_position(%(tiers)s, d.content->>'tier')) as slots,
+            and tier = any(%(tiers)s)) as slots,
         (select count(*) from task where definition = d.name and state in ('dispatched', 'running')) as active,
         (select count(*) from task where state = 'waiting' and ready_at < t.ready_at) as before
     from task t join definition d on d.name = t.definition where t.id = %(id)s"""
@@ -185,14 +185,16 @@ class Tasks:
         state, last = State(row.state), self.look(task)["history"][-1]
         if state is not State.WAITING:
             return f"{state} since {last['at']:%H:%M:%S}: {last['reason']}"
-        [found] = self.rows(_EXPLAIN, {"id": row.id, "tiers": list(TIERS)})
-        able = ", ".join(TIERS[TIERS.index(found["tier"]) :])
+        definition = self.definition(row.definition)  # the stored content may leave defaults out
+        tiers, most = TIERS[TIERS.index(definition.tier) :], definition.most_at_once
+        [found] = self.rows(_EXPLAIN, {"id": row.id, "tiers": list(tiers)})
+        able = ", ".join(tiers)
         for is_so, words in (
             (found["leader_silent"], "no scheduler works: start one"),
             (not found["enabled"], f"its definition is disabled: rmqcluster task definitions enable {row.definition}"),
             (row.ready_at > self.now(), f"not before {row.ready_at:%Y-%m-%d %H:%M:%S}: {last['reason']}"),
             (not found["slots"], f"no worker of tier {able} was heard of within ten seconds"),
-            (found["most"] and found["active"] >= found["most"], f"{found['most']} of its definition run already"),
+            (most and found["active"] >= most, f"{most} of its definition run already"),
         ):
             if is_so:
                 return f"waits: {words}"

@@ -13,8 +13,8 @@ WORKERS = """
     select name, tier, slots, running, account, protections, now() - seen_at as silent from worker
     where seen_at > now() - interval '1 minute' order by tier, name"""
 DEFINITIONS = """
-    select name, version, enabled, content->>'run' as run, content->>'tier' as tier, next_run from definition
-    order by name"""
+    select name, version, enabled, content->>'run' as run, coalesce(content->>'tier', 'small') as tier, next_run
+    from definition order by name"""
 DEAD_LETTERS = """
     select number, at, exchange, routing_key, reason, length(body) as bytes, requeued from dead_letter
     order by number"""
