@@ -39,6 +39,7 @@ POLL_SECONDS = 0.5  # between two tries to lead
 OFFER_SECONDS = 60.0
 REPLY_SECONDS = 5.0
 CLOSE_SECONDS = 1.0  # what is not sent by then is sent by the next leader
+HEARTBEAT_SECONDS = 2  # the barrier relies on the broker taking the inbox back from a hung leader within seconds
 REPLIES = "amq.rabbitmq.reply-to."  # nothing else is answered: any queue could be named there
 
 
@@ -94,7 +95,8 @@ class Scheduler:
                 publisher = Publisher(self._servers, in_flight=10_000, name="scheduler")
                 ends.callback(publisher.close, CLOSE_SECONDS)
                 for name in (INBOX, DEAD):
-                    consumer = Consumer(name, self._servers, prefetch=AT_ONCE, name=f"scheduler {name}")
+                    servers = self._servers.with_heartbeat(HEARTBEAT_SECONDS)
+                    consumer = Consumer(name, servers, prefetch=AT_ONCE, name=f"scheduler {name}")
                     ends.callback(consumer.close, CLOSE_SECONDS)
                     Thread(target=self._take, args=(consumer, self._arrived), name=name, daemon=True).start()
                 listening = ends.enter_context(closing(connect(self._database, "rmqcluster scheduler listens")))
