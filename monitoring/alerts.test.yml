@@ -18,7 +18,7 @@ tests:
           - exp_labels: {severity: warning, node: rabbit@c}
             exp_annotations:
               summary: rabbit@c LOST
-              description: "It rejoins by itself with its disk. Its disk gone for good: start it with a blank one and, if it is then held, rmqcluster replace rabbit@c. Never to return: rmqcluster forget rabbit@c"
+              description: "Its broker is down, frozen or cut off. The cause, and what to type: rmqcluster status"
               runbook: docs/failure-cases.md#a-host-or-container-is-lost
       - eval_time: 4m
         alertname: RabbitMQOneLossFromNoMajority
@@ -62,6 +62,7 @@ tests:
       - {series: 'rmqcluster_redis_reachable{instance="a"}', values: 1 0x300}
       - {series: 'rmqcluster_paused{instance="a"}', values: 0 1x300}
       - {series: 'up{job="rmqcluster", instance="a"}', values: 1 0x300}
+      - {series: 'up{job="rmqcluster", instance="b"}', values: 1x300}
       - {series: 'rmqcluster_tasks_oldest_seconds{instance="s"}', values: 0+60x300}
     promql_expr_test: # each alert that fires
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -87,3 +88,91 @@ tests:
         eval_time: 242m
         exp_samples:
           - {labels: '{alertname="RabbitMQPausedForLong"}', value: 1}
+
+  - name: Discovery drops all members, and finds them again
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rmqcluster", instance="a"}', values: 1x3 stale _x5 1x5}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{labels: '{alertname="RabbitMQAllMembersSilent"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 11m
+        exp_samples: []
+
+  - name: Prometheus starts during a total outage
+    interval: 1m
+    input_series: []
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{labels: '{alertname="RabbitMQAllMembersSilent"}', value: 1}]
+
+  - name: The only one who answers cannot read any broker
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rmqcluster", instance="a"}', values: 1x5}
+      - {series: 'rmqcluster_verdict{instance="a", verdict="unknown"}', values: 1x5}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{labels: '{alertname="RabbitMQAllMembersSilent"}', value: 1}]
+
+  - name: A stack without tasks misses no scheduler
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rmqcluster", instance="a"}', values: 1x60}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 60m
+        exp_samples: []
+
+  - name: Discovery drops all schedulers; a new one has another address
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rmqcluster", instance="a"}', values: 1x130}
+      - {series: 'up{job="rmqcluster-tasks", instance="s"}', values: 1x3 stale}
+      - {series: 'rmqcluster_scheduler_leads{instance="s"}', values: 1x3 stale}
+      - {series: 'up{job="rmqcluster-tasks", instance="t"}', values: _x125 1x5}
+      - {series: 'rmqcluster_scheduler_leads{instance="t"}', values: _x125 1x5}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{labels: '{alertname="RabbitMQNoScheduler"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 120m
+        exp_samples: [{labels: '{alertname="RabbitMQNoScheduler"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 127m
+        exp_samples: []
+
+  - name: A scheduler runs and does not lead
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rmqcluster", instance="a"}', values: 1x5}
+      - {series: 'up{job="rmqcluster-tasks", instance="s"}', values: 1x5}
+      - {series: 'rmqcluster_scheduler_leads{instance="s"}', values: 0x5}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{labels: '{alertname="RabbitMQNoScheduler"}', value: 1}]
+
+  - name: A queue confirms nothing
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rmqcluster", instance="a"}', values: 1x5}
+      - {series: 'rmqcluster_queues_stuck{instance="a"}', values: 0 1x5}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{labels: '{alertname="RabbitMQQueueStuck"}', value: 1}]

@@ -12,13 +12,23 @@ groups:
           description: "Data on the disks is kept. Which hosts to power on: rmqcluster status"
           runbook: docs/failure-cases.md#the-majority-is-lost-two-of-three
 
+      # DNS discovery drops the target of a dead container, so its `up` is absent rather than 0.
+      - alert: RabbitMQAllMembersSilent
+        expr: absent(up{job="rmqcluster"} == 1) or min(rmqcluster_verdict{verdict="unknown"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No member reports a serving cluster: all are down, or cannot be reached"
+          description: "Check the hosts and their network, then: rmqcluster swarm status"
+          runbook: docs/failure-cases.md#power-cut-of-all-members
+
       - alert: RabbitMQMemberLost
         expr: max by (node) (rmqcluster_member_running) == 0
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} LOST"
-          description: "It rejoins by itself with its disk. Its disk gone for good: start it with a blank one and, if it is then held, rmqcluster replace {{ $labels.node }}. Never to return: rmqcluster forget {{ $labels.node }}"
+          description: "Its broker is down, frozen or cut off. The cause, and what to type: rmqcluster status"
           runbook: docs/failure-cases.md#a-host-or-container-is-lost
 
       - alert: RabbitMQOneLossFromNoMajority
@@ -50,13 +60,22 @@ groups:
           description: "Which ones, and what they wait for: rmqcluster queues --problems"
           runbook: docs/failure-cases.md#the-majority-is-lost-two-of-three
 
+      - alert: RabbitMQQueueStuck
+        expr: max(rmqcluster_queues_stuck) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} queues have a leader and confirm nothing"
+          description: "Which ones, and which members to restart: rmqcluster status"
+          runbook: docs/troubleshooting.md#a-queue-is-stuck
+
       - alert: RabbitMQQueuesShortOfReplicas
         expr: max(rmqcluster_queues_short_of_replicas) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} queues have lacked replicas for a quarter of an hour"
-          description: "They grow by themselves as soon as their members run. What that waits for: rmqcluster status"
+          description: "A member is away, or a replica does not start. The cause: rmqcluster status"
           runbook: docs/failure-cases.md#a-host-or-container-is-lost
 
       - alert: RabbitMQMemberHeld
@@ -102,6 +121,16 @@ groups:
           summary: "The supervisor at {{ $labels.instance }} does not answer, or its loop is stuck"
           description: "Its broker may run all the same. Compare with what its peers see: rmqcluster status"
           runbook: docs/failure-cases.md#a-supervisor-cannot-do-its-work
+
+      # A stack counts as one with tasks if a scheduler was discovered in the last week.
+      - alert: RabbitMQNoScheduler
+        expr: count(last_over_time(up{job="rmqcluster-tasks"}[7d])) unless max(rmqcluster_scheduler_leads) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No scheduler leads: no task is started"
+          description: "The schedulers are down, or cannot reach PostgreSQL or the brokers. See: rmqcluster swarm status"
+          runbook: docs/failure-cases.md#tasks-wait-for-workers
 
       - alert: RabbitMQTasksStuck
         expr: max(rmqcluster_tasks_oldest_seconds) > 900

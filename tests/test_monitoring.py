@@ -25,12 +25,12 @@ def test_alerts_and_dashboard_name_metrics_that_exist() -> None:
 
 def test_every_alert_leads_to_a_chapter() -> None:
     """Anchors are made as GitHub makes them."""
-    chapters = re.findall(r"^## (.*)$", (TOP / "docs" / "failure-cases.md").read_text(), re.MULTILINE)
-    anchors = {re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-") for title in chapters}
     alerts = (MONITORING / "alerts.yml").read_text()
-    named = re.findall(r"runbook: docs/failure-cases\.md#(\S+)", alerts)
+    named = re.findall(r"runbook: (docs/\S+)#(\S+)", alerts)
     assert len(named) == alerts.count("- alert: ") > 5
-    assert set(named) <= anchors
+    for page, anchor in named:
+        chapters = re.findall(r"^## (.*)$", (TOP / page).read_text(), re.MULTILINE)
+        assert anchor in {re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-") for title in chapters}
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="type: scripts/setup.sh matrix")
