@@ -14,6 +14,7 @@ from typing import Protocol, TypeVar
 from rmqcluster.broker import inspection
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.core import queues as q
+from rmqcluster.core.queue_history import QueueHistory
 from rmqcluster.core.queues import Growth, Move, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
 from rmqcluster.retry import Retry
@@ -28,6 +29,7 @@ SHRINK_SECONDS = 100.0
 DRAIN_SECONDS = 100.0  # replicas are stopped one after the other
 MOVE_SECONDS = 60.0
 NAMES_AT_ONCE = 200  # what one command can do within its time
+GROWN_AT_ONCE = 25  # they grow one after the other, and a command that times out blocks all operations for minutes
 _POLL_SECONDS = 0.5
 _PROGRESS_SECONDS = 20.0  # replicas that are catching up delay the next ones (4.3)
 
@@ -164,11 +166,12 @@ class Replicas:
         self._tools, self._node, self._default = tools, node, default_target
         self._sleep, self._monotonic = sleep, monotonic
         self._within = partial(Retry, every=_POLL_SECONDS, sleep=sleep, monotonic=monotonic)
+        self._history = QueueHistory()
 
     def queues(self, deadline_seconds: float = inspection.DEADLINE_SECONDS) -> QueueReport:
         """All queues with their replicas, leaders, and which have caught up; one process, whatever their number."""
         answer = self._tools.read_json(inspection.EXPRESSION, deadline_seconds=deadline_seconds)
-        return inspection.parse(answer, self._node)
+        return self._history.judge(inspection.parse(answer, self._node), self._monotonic())
 
     def grow(self) -> None:
         """Bring every queue to its own target on the running members that are not drained.
@@ -284,7 +287,7 @@ class Replicas:
             self._tools.eval_json(expression, deadline_seconds=SHRINK_SECONDS)
 
     def _add(self, growth: Growth) -> None:
-        for names in _chunks(sorted(growth.names), NAMES_AT_ONCE):
+        for names in _chunks(sorted(growth.names), GROWN_AT_ONCE):
             template = _ADD_MEMBERS if growth.kind is QueueKind.QUORUM else _ADD_STREAMS
             expression = template % (as_json(growth.node), as_json(growth.vhost), as_json(names))
             self._tools.eval_json(expression, deadline_seconds=GROW_COMMAND_SECONDS)

@@ -17,7 +17,8 @@ class Difference(NamedTuple):
 
 ACCOUNTS = Difference(
     "the members are configured with different accounts, passwords or definitions, or run different rmqcluster builds",
-    "give all members the same MQ_* settings, definitions file and image, and restart them one after another",
+    "finish the update, if one is under way; otherwise "
+    "give all members the same MQ_* settings and definitions file, and restart them one after another",
 )
 
 

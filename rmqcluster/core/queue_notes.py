@@ -17,6 +17,8 @@ FIXED = (  # what the monitor does by itself
     (re.compile(r"\d+ replicas? still listed"), "replicas on other nodes are removed automatically"),
     (re.compile(r"\d+ queues? of the definitions file"), "deleted queues are declared again, empty"),
 )
+DISRUPTIVE = ("no leader ", "STUCK")  # how notes begin that advise a restart or a deletion
+LIST_CHARACTERS = 180  # a note is cut at 400, and its command comes last
 BIGGEST_SHOWN = 2
 PRUNE = "rmqcluster provision --prune"
 UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
@@ -28,6 +30,10 @@ def is_leftover(note: str) -> bool:
 
 def is_trouble(note: str) -> bool:
     return HARMLESS.match(note) is None
+
+
+def is_disruptive(note: str) -> bool:
+    return note.startswith(DISRUPTIVE)
 
 
 def what_follows(note: str) -> str:
@@ -49,7 +55,28 @@ def in_words(
     report: QueueReport, default: int = 3, refusing: frozenset[str] = frozenset(), alarms: Iterable[str] = ()
 ) -> tuple[str, ...]:
     """What an operator has to know about the queues, worst first; () when there is nothing to report."""
-    return (*_room(report, frozenset(alarms)), *_replicas(report, default), *_messages(report, refusing))
+    return (
+        *_room(report, frozenset(alarms)),
+        *_stuck(report),
+        *_replicas(report, default),
+        *_messages(report, refusing),
+    )
+
+
+def _stuck(report: QueueReport) -> Iterator[str]:
+    stalled = q.stalled(report)
+    stopped = set(stalled)
+    lagging = tuple(one for one in _sorted(report) if one.stuck and one not in stopped)
+    for queues, words in ((stalled, "STUCK, nothing is confirmed"), (lagging, "STUCK replicas, a majority confirms")):
+        if queues:
+            nodes = sorted({node for one in queues for node in _suspects(one)})
+            fix = f"restart {', then '.join(nodes)}" + (", one at a time, until it clears" if len(nodes) > 1 else "")
+            yield f"{words}: {_listed(one.label for one in queues)} DO: {fix}"
+
+
+def _suspects(queue: QueueFacts) -> frozenset[str]:
+    """A leader that commits nothing may only be waiting for its followers."""
+    return frozenset(node for node in queue.stuck if node != queue.leader) or queue.members
 
 
 def _replicas(report: QueueReport, default: int) -> list[str]:
@@ -58,10 +85,10 @@ def _replicas(report: QueueReport, default: int) -> list[str]:
     words = [f"{_many(n, 'queue')} at {have}/{want} replicas" for (have, want), n in sorted(by_state.items())]
     if words or lost:
         words[:1] = [f"{words[0] if words else 'all replicas present'}, {len(lost)} leaderless"]
-    stuck = [one.label for one in lost if len(one.members & report.running) > len(one.members) // 2]
-    if stuck:
+    if lasting := [one.label for one in lost if one.stays_leaderless]:
         words.append(
-            f"no leader though a majority of their members runs: {_listed(stuck)} DO: if it lasts, declare them again"
+            f"no leader for over a minute though a majority of their members runs: {_listed(lasting)} DO: restart the "
+            "members one after another. Last resort, which loses their messages: delete and declare these queues again"
         )
     classic = [one for one in _sorted(report) if not one.is_replicated and one.durable]
     for node in sorted({one.leader for one in classic if one.leader is not None} - report.running):
@@ -113,12 +140,15 @@ def _many(number: int, thing: str) -> str:
 
 def _listed(labels: Iterable[str], limit: int = 4) -> str:
     """`/fog audit, mail, tmp`: a virtual host is named only where it changes."""
-    words, before, all_labels = [], None, list(labels)
+    words: list[str] = []
+    before, all_labels = None, list(labels)
     for label in all_labels[:limit]:
+        if words and len(", ".join((*words, label))) > LIST_CHARACTERS:
+            break
         vhost, _, name = label.partition(" ")
         words.append(name if vhost == before else label)
         before = vhost
-    rest = f" and {len(all_labels) - limit} more" if len(all_labels) > limit else ""
+    rest = f" and {len(all_labels) - len(words)} more" if len(all_labels) > len(words) else ""
     return ", ".join(words) + rest
 
 

@@ -5,7 +5,6 @@ from rmqcluster.core.model import BrokerPhase, Decision, Observation
 from rmqcluster.core.records import NO_MAJORITY, STOPPING
 
 STALLED_SECONDS = 60.0
-STALLED = "not ready after more than a minute"
 EXPLAINED = (STOPPING, NO_MAJORITY, "twin")  # states for which the status has its own advice
 
 
@@ -16,4 +15,5 @@ def stall(o: Observation, decision: Decision) -> str:
     if o.broker.phase is BrokerPhase.DOWN and e.operation(o) is not None:
         return ""  # it waits for its turn, and an operation has a deadline
     is_long = o.waited(max(o.started_at, o.broker.since), STALLED_SECONDS)
-    return f"{STALLED}: {decision.reason}" if is_long else ""
+    what = "not registered" if o.broker.phase is BrokerPhase.READY else "not ready after more than a minute"
+    return f"{what}: {decision.reason}" if is_long else ""

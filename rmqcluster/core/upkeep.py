@@ -11,6 +11,7 @@ WAITS = "waits for"  # how a blocker begins that resolves without the operator
 MISSING_MOUNT = "the empty directory may be a missing mount"
 # `status` calls no cluster healthy whose last inspection is a minute old.
 INSPECT_SECONDS_MIN, INSPECT_SECONDS_MAX = 2.0, 30.0
+SUSPECT_SECONDS = 6.0  # between inspections while a replica does not respond
 REBALANCE_AGAIN_SECONDS = (60.0, 600.0)
 FAILED_SECONDS, FAILED_SECONDS_MAX = 10.0, 300.0  # after a command that failed, and after many
 
@@ -59,7 +60,13 @@ def is_current(o: Observation) -> bool:
 
 def inspect_again_seconds(o: Observation) -> float:
     """The interval between inspections while something is unfinished: short after a change, then longer."""
+    if _may_be_stuck(o):
+        return SUSPECT_SECONDS
     return min(INSPECT_SECONDS_MAX, max(INSPECT_SECONDS_MIN, (o.now - o.members_changed_at) / 4))
+
+
+def _may_be_stuck(o: Observation) -> bool:
+    return o.queues is not None and any(queue.unresponsive for queue in o.queues.queues)
 
 
 def missing_replicas(o: Observation) -> int:
@@ -89,7 +96,7 @@ def is_unfinished(o: Observation) -> bool:
     """Is anything pending that only another inspection can show to be done? A rebalance only waits for quiet."""
     joins = e.operation(o)
     joining = joins is not None and KINDS[joins.kind].joins
-    return joining or not is_fully_replicated(o) or bool(wiped(o))
+    return joining or not is_fully_replicated(o) or bool(wiped(o)) or _may_be_stuck(o)
 
 
 def is_quiet(o: Observation) -> bool:
@@ -162,12 +169,19 @@ def disk_may_return(o: Observation, node: str, announced: Announcement | None) -
 
 def _stray(report: q.QueueReport, node: str) -> str:
     """What keeps replicas of a forgotten node listed: they are removed where the queue has a leader."""
-    listing = set(q.replicas_on(report, node))
-    able = {queue.label for queue, stray in q.strays(report) if stray == node}
-    if listing <= able:
-        return f"{WAITS} its old replicas to be removed"
-    stuck = listed(tuple(sorted(listing - able)))
-    return f"it was forgotten, but {stuck} still list it and have no leader: restore other replicas, or delete them"
+    if node in report.members:  # the inspection is older than the forget
+        return f"{WAITS} the monitor to inspect its queues"
+    waiting = [queue for queue in q.leaderless(report) if node in queue.members]
+    hopeless = (
+        queue.label
+        for queue in waiting
+        if queue.stays_leaderless or len(queue.members & report.members) <= len(queue.members) // 2
+    )
+    if stuck := listed(tuple(sorted(hopeless))):
+        return f"it was forgotten, but {stuck} still list it and have no leader: restore other replicas, or delete them"
+    if waiting:
+        return f"{WAITS} {listed(tuple(sorted(queue.label for queue in waiting)))} to elect a leader"
+    return f"{WAITS} its old replicas to be removed"
 
 
 def _endangered(o: Observation, report: q.QueueReport, node: str) -> str:

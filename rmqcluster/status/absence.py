@@ -2,14 +2,16 @@
 
 from collections.abc import Iterator
 
+from rmqcluster.core.causes import fix_of
 from rmqcluster.core.model import BrokerPhase, DiskKind
-from rmqcluster.core.records import NO_MAJORITY, STOPPING
-from rmqcluster.status.format import duration, name, names
+from rmqcluster.core.records import FROZEN, NO_MAJORITY, STOPPING
+from rmqcluster.status.format import duration, in_full, name, names
 from rmqcluster.status.members import known_views
 from rmqcluster.status.model import DONT, MemberStatus
 from rmqcluster.status.picture import Note, Picture
 
 TWIN = "twin"
+STRANGER_SECONDS = 600.0  # how long the failed start of a node that is not a member is shown
 
 
 def held(picture: Picture) -> Iterator[Note]:
@@ -21,7 +23,53 @@ def held(picture: Picture) -> Iterator[Note]:
             f"{member.node} HELD: {words}",
             f"{member.node} stays held until an operator decides; its data is not touched",
             f"{member.node}: {command}" if command else f"{member.node}: decide as its HELD line says",
+            essential=True,
         )
+
+
+def failed(picture: Picture) -> Iterator[Note]:
+    """Supervisors that exited with an error, also while their container is started over and over."""
+    members = {member.node: member for member in picture.members}
+    for node, (age, cause) in sorted(picture.sources.past.failed.items()):
+        member = members.get(node)
+        if member is None and (age > STRANGER_SECONDS or len(members) >= picture.total):
+            continue
+        if member is not None and (member.running or member.held or member.heartbeat_age_seconds is not None):
+            continue
+        fix = fix_of(cause) or "fix the cause on its FAILED line"
+        reason = f"{name(node)} FAILED {duration(age)} ago{picture.place(node)}: {in_full(cause)}"
+        if picture.failure(node) is not None:
+            yield Note(reason, "", f"{name(node)}: {fix}, then start it again", essential=True)
+        elif _retries(picture, node):
+            yield Note(reason, f"{node} is trying again", f"{node}: unless already done, {fix}", essential=True)
+
+
+def _retries(picture: Picture, node: str) -> bool:
+    said = picture.said(node)
+    boots = said is not None and said.state in ("starting", "waiting", "booting", "joining", "founding")
+    return boots and node in picture.sources.past.retrying
+
+
+def unresponsive(picture: Picture) -> Iterator[Note]:
+    """Brokers that have booted and no longer answer their own supervisor."""
+    for member in picture.members:
+        node, said = member.node, picture.said(member.node)
+        if said is None or member.held is not None:
+            continue
+        if said.state == FROZEN:
+            due = said.restart_seconds
+            yield Note(
+                f"{node} FROZEN{picture.place(node)}: {in_full(said.trouble) or 'its broker does not answer'}",
+                "" if due is None else f"the supervisor of {node} restarts its broker within {duration(due)}",
+                f"restart {node}" if due is None else f"check the load and the disk of {node}, or restart it now",
+                essential=True,
+            )
+        elif said.broker is BrokerPhase.READY and said.view is None and member.heartbeat_age_seconds is not None:
+            yield Note(
+                f"{node} UNRESPONSIVE{picture.place(node)}: its broker runs, but does not answer its supervisor",
+                do=f"check the load and the disk of {node}; restart it if this lasts",
+                essential=True,
+            )
 
 
 def majority(picture: Picture) -> Iterator[Note]:
@@ -37,7 +85,8 @@ def majority(picture: Picture) -> Iterator[Note]:
     useful = [node for node in absent if node not in gone]
     survivor = picture.up[0] if picture.up else None
     asked = f"rmqcluster recover --from {survivor or 'NODE'}"
-    recover = f". All these disks gone for good: {asked}" if picture.sources.store is not None else ""
+    lasts = picture.sources.store is not None and all(picture.may_be_gone(node) for node in useful)
+    recover = f". All these disks gone for good: {asked}" if lasts else ""
     dont = f"{DONT}docker volume rm, make clean, forget"
     places = [name(node) + picture.place(node) for node in useful]
     if len(useful) < wanted:
@@ -48,7 +97,7 @@ def majority(picture: Picture) -> Iterator[Note]:
         )
     else:
         whom = _some(wanted, places)
-        off = [name(node) + picture.place(node) for node in useful if picture.said(node) is None]
+        off = [name(node) + picture.place(node) for node in useful if not (picture.said(node) or picture.failure(node))]
         power = f"power on {' OR '.join(off) if wanted == 1 else _some(wanted, off)}, or fix the network there{recover}"
         for node in picture.up:
             yield Note(f"{node} WAITING for {whom}")
@@ -87,6 +136,10 @@ def absent(picture: Picture) -> Iterator[Note]:
         if picture.is_wiped(member.node) or picture.is_replaced(member.node):
             continue  # reported as a blank disk
         said = picture.said(member.node)
+        if said is not None and said.state == FROZEN:
+            continue
+        if not member.running and (picture.failure(member.node) or _retries(picture, member.node)):
+            continue  # reported with its cause
         leaving = _leaving(member, said.broker) if said is not None else None
         if leaving is not None:
             yield leaving
@@ -140,17 +193,16 @@ def _lost(picture: Picture, member: MemberStatus) -> Note:
         return Note(reason, f"started again, {node} rejoins by itself with its disk", f"start {node} when it is needed")
     peers = {other: view for other, view in known_views(picture.sources).items() if other != node}
     blind = sum(1 for view in peers.values() if node not in view.running)
-    since = picture.sources.past.lost_seconds.get(node)
+    since = picture.lost_seconds(node)
     lost = "LOST" if since is None else f"LOST {duration(since)}"
     seen = f", {blind} of {len(peers)} peers do not see it" if peers else ""
     reason = f"{node} {lost}{picture.place(node)}: no heartbeat{seen}"
     if picture.majority_lost:
         return Note(reason)  # what to do is reported once for all of them
-    if picture.serving < picture.needed:
-        return Note(reason, f"{node} rejoins by itself with its disk", f"start the host or container of {node} again")
-    return Note(
-        reason,
-        f"nothing is forgotten: {node} rejoins by itself with its disk",
-        f"nothing now. Its disk gone for good: start {node} with a blank one and, if it is then held, "
-        f"rmqcluster replace {node}. Never to return: rmqcluster forget {node}",
-    )
+    do = f"start the host or container of {node}; if it runs or keeps exiting, check its log and its network"
+    if picture.serving >= picture.needed and picture.may_be_gone(node):
+        do += (
+            f". Its disk gone for good: start {node} with a blank one and, if it is then held, "
+            f"rmqcluster replace {node}. Never to return: rmqcluster forget {node}"
+        )
+    return Note(reason, f"nothing is forgotten: {node} keeps its place until it returns with its disk", do)

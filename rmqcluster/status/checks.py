@@ -6,8 +6,10 @@ Each check covers one kind of trouble and yields notes: fact, what happens by it
 from collections.abc import Iterator
 
 from rmqcluster.core.causes import SEE_LOG, fix_of
+from rmqcluster.core.differences import differences
 from rmqcluster.core.model import DiskKind
-from rmqcluster.status.format import name, shown
+from rmqcluster.core.records import FROZEN
+from rmqcluster.status.format import in_full, name, shown
 from rmqcluster.status.members import known_views
 from rmqcluster.status.picture import Note, Picture
 
@@ -71,12 +73,13 @@ def troubled(picture: Picture) -> Iterator[Note]:
     """Supervisors that cannot do their work. A restart, or another version, is usually the fix."""
     for member in picture.members:
         said = picture.said(member.node)
-        if said is not None and said.trouble:
+        if said is not None and said.trouble and said.state != FROZEN:
             yield Note(
-                f"{member.node} has trouble: {shown(said.trouble)}",
+                f"{member.node} has trouble: {in_full(said.trouble)}",
                 f"running brokers are not touched; {member.node} retries",
                 f"{member.node}: {fix_of(said.trouble) or SEE_LOG}",
                 restarts_fix=True,
+                essential=True,
             )
 
 
@@ -110,7 +113,7 @@ def forming(picture: Picture) -> Iterator[Note]:
 def strays(picture: Picture) -> Iterator[Note]:
     for member in picture.members:
         has_heartbeat = member.heartbeat_age_seconds is not None
-        if has_heartbeat and member.mutual is False and member.held is None:
+        if has_heartbeat and member.running and member.mutual is False and member.held is None:
             yield Note(
                 f"{member.node} has a heartbeat, but its membership is not confirmed",
                 f"{member.node} is confirmed when it and a majority of the members list each other",
@@ -148,13 +151,10 @@ def identity(picture: Picture) -> Iterator[Note]:
                 f"{shown(store.record.cluster_id, 60)}",
                 "a majority of the disks decides which id is right",
             )
-    if len({one.wanted for one in said if one.wanted and one.disk is DiskKind.DATA}) > 1:
-        yield Note(
-            "the members are configured with different accounts, passwords or definitions: nothing is provisioned",
-            "provisioning continues when all live members are configured alike",
-            "give all members the same MQ_* settings and definitions file, and restart them one after another",
-            restarts_fix=True,
-        )
+    if differing := differences(said):
+        then = "provisioning continues when all live members are configured alike"
+        for what, fix in differing:
+            yield Note(f"{what}: nothing is provisioned", then, fix, restarts_fix=True)
     elif (
         (coordinator := picture.coordinator)
         and coordinator.stamp is not None

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from rmqcluster.text import printable
+from rmqcluster.text import TEXT_LIMIT, printable
 
 SHOWN_CHARACTERS = 400
 NAME_CHARACTERS = 120
@@ -12,6 +12,11 @@ NAME_CHARACTERS = 120
 def shown(text: str, limit: int = SHOWN_CHARACTERS) -> str:
     """Text made safe for a terminal, a log or a page."""
     return printable(text, limit)
+
+
+def in_full(text: str) -> str:
+    """Like `shown`, with room for the longest text that a member can announce and the words around it."""
+    return printable(text, TEXT_LIMIT + SHOWN_CHARACTERS)
 
 
 def name(node: str) -> str:

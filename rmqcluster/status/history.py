@@ -4,17 +4,19 @@ The times are those of Redis and of this machine: good enough for people, never 
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from rmqcluster.core.records import RESTORED, STOP_REQUESTED, Event, Moved, Past
 
 EVENTS_READ = 200  # how far back to look
 LOST = re.compile(r"LOST ([^\s:]+):")
+REMOVED_SECONDS = 60.0  # a member that is removed later than this has outlived the failure
 MOVED = re.compile(r"master (\S+) \(was (\S+)\)")
 
 
 def read_past(events: Iterable[Event], unix_seconds: float) -> Past:
     """`events` oldest first, as the store gives them; what cannot be understood is left out."""
+    events = tuple(events)
     lost: dict[str, float] = {}
     stopped: dict[str, float] = {}
     restored: dict[str, float] = {}
@@ -22,13 +24,17 @@ def read_past(events: Iterable[Event], unix_seconds: float) -> Past:
     moved: Moved | None = None
     for event in events:
         age = max(0.0, unix_seconds - event.at)
+        if event.actor in lost:
+            lost[event.actor] = age  # it has been back since
         if event.kind == "RemoveMember" and (found := LOST.match(event.text)):
             lost[found[1]] = age
         elif event.kind == "SetMaster" and (found := MOVED.match(event.text)):
             moved = Moved(found[2], found[1], event.at, event.epoch)
         elif event.kind == "stop" and event.text == STOP_REQUESTED:
             stopped[event.actor] = age
-        elif event.kind == "boot":
+        elif event.kind == "stopped":  # the only trace of a stop while the broker was down
+            stopped.setdefault(event.actor, age)
+        elif event.kind in ("start", "boot"):
             stopped.pop(event.actor, None)
             if event.text.startswith(RESTORED):
                 restored[event.actor] = age
@@ -36,4 +42,22 @@ def read_past(events: Iterable[Event], unix_seconds: float) -> Past:
             minority = age
         elif event.kind == "TakeLease":
             minority = None
-    return Past(lost, stopped, restored, minority, moved)
+    return Past(lost, stopped, restored, minority, moved, *_failures(events, unix_seconds))
+
+
+def _failures(events: Sequence[Event], unix_seconds: float) -> tuple[dict[str, tuple[float, str]], frozenset[str]]:
+    """Why supervisors exited, and which were started again. A failure counts until the next attempt is over."""
+    failed: dict[str, tuple[Event, set[str]]] = {}  # with the steps of the next attempt
+    for event in events:
+        removed = LOST.match(event.text) if event.kind == "RemoveMember" else None
+        node = removed[1] if removed else event.actor
+        if event.kind == "exit":
+            failed[node] = (event, set())
+        elif node in failed:
+            failure, steps = failed[node]
+            if event.kind in (*steps, "stop", "stopped") or (removed and event.at - failure.at > REMOVED_SECONDS):
+                del failed[node]
+            elif event.kind in ("start", "boot"):
+                steps.add(event.kind)
+    causes = {node: (max(0.0, unix_seconds - event.at), event.text) for node, (event, _) in failed.items()}
+    return causes, frozenset(node for node, (_, steps) in failed.items() if steps)

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from rmqcluster.core.model import Announcement, BrokerPhase, Policy, View
 from rmqcluster.core.node_address import own_address
-from rmqcluster.status.format import name, shown
+from rmqcluster.status.format import in_full, name, shown
 from rmqcluster.status.model import MemberStatus, Sources
 
 
@@ -83,7 +83,7 @@ def _describe_member(node: str, sources: Sources, views: Mapping[str, View]) -> 
         version=_optional(said.version if said else None),
         http=_optional(own_address(node, said.http if said else None)),
         management=_optional(own_address(node, (said.management if said else None) or sources.management.get(node))),
-        held=_optional(said.held if said else None),
+        held=in_full(said.held) if said and said.held else None,
         drained=said.drained if said else None,
     )
 

@@ -128,6 +128,7 @@ class Status:
     inspected_seconds: float | None = None  # since the queues were last inspected
     alarms: tuple[str, ...] = ()  # "disk rabbit@a"
     lacking: str = ""  # why no member may be stopped now; "" when all queues are fully replicated
+    essential: frozenset[str] = frozenset()  # reasons and commands that the text never leaves out
 
     @property
     def exit_code(self) -> ExitCode:

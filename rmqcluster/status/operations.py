@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from rmqcluster.core.model import Announcement, BrokerPhase
 from rmqcluster.core.operations import KINDS, in_words
-from rmqcluster.core.queue_notes import is_trouble, what_follows
+from rmqcluster.core.queue_notes import is_disruptive, is_trouble, what_follows
 from rmqcluster.core.records import OLD_DISK
 from rmqcluster.core.upkeep import WAITS
 from rmqcluster.status.format import clock, duration, names, shown
@@ -124,14 +124,21 @@ def uninspected(picture: Picture) -> Iterator[Note]:
     age = picture.inspected_seconds
     if age is None or age > INSPECTED_SECONDS:
         since = "have not been inspected yet" if age is None else f"were last inspected {duration(age)} ago"
-        yield Note(f"the queues {since}", "the monitor inspects the queues as soon as it is free")
+        holder = picture.coordinator if age is not None and picture.operation is None else None
+        do = f"see the log of {holder.node}: its inspection is overdue" if holder is not None else ""
+        yield Note(f"the queues {since}", "the monitor inspects the queues as soon as it is free", do)
 
 
 def queues(picture: Picture) -> Iterator[Note]:
     """The result of the last queue inspection. A deliberate single replica is shown, and degrades nothing."""
     everybody = all(member.proven for member in picture.members)
     by_itself = picture.operation is None and everybody and not picture.alarms
-    for note in picture.coordinator.notes if picture.coordinator is not None else ():
+    notes = picture.coordinator.notes if picture.coordinator is not None else ()
+    age = picture.inspected_seconds
+    is_fresh = age is not None and age <= INSPECTED_SECONDS
+    for note in notes:
         words, _, command = note.partition(" DO: ")
-        then = what_follows(note) if by_itself else ""
+        if is_disruptive(note) and not (everybody and is_fresh):
+            command = "check these queues again once all members are back" if is_fresh else ""
+        then = what_follows(note) if by_itself and not any(map(is_disruptive, notes)) else ""
         yield Note(shown(words), then, shown(command), harmless=not is_trouble(note), by_monitor=True)

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind
 from rmqcluster.core.operations import Operation, OperationKind
+from rmqcluster.core.queues import LASTING_SECONDS
 from rmqcluster.status.format import name, shown
 from rmqcluster.status.members import describe_members, known_views
 from rmqcluster.status.model import MemberStatus, Sources
@@ -14,7 +15,8 @@ class Note:
     """One thing to report. A `harmless` one is shown and degrades nothing.
 
     `restarts_fix` it: no reason against restarting members one after another. `by_monitor`: what comes next is an
-    automatic action, which happens only while a majority serves and automatic actions are not paused.
+    automatic action, which happens only while a majority serves and automatic actions are not paused. An
+    `essential` one is a cause that the operator has to act on: it is never left out for brevity.
     """
 
     reason: str
@@ -23,6 +25,7 @@ class Note:
     harmless: bool = False
     restarts_fix: bool = False
     by_monitor: bool = False
+    essential: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +90,27 @@ class Picture:
         """The announcement of this member's supervisor."""
         store = self.sources.store
         return self.sources.reports.get(node) or (store.announcements.get(node) if store else None)
+
+    def lost_seconds(self, node: str) -> float | None:
+        """How long its present absence has lasted. The history may only know of an earlier one."""
+        store, recorded = self.sources.store, self.sources.past.lost_seconds.get(node)
+        if store is None or node not in store.written:
+            return recorded
+        ages = [] if recorded is None or node in store.members else [recorded]
+        newest = max((at for other, at in store.written.items() if other in store.announcements), default=None)
+        if newest is not None and node not in store.announcements:
+            ages.append(max(0.0, newest - store.written[node]))
+        return min(ages, default=None)
+
+    def may_be_gone(self, node: str) -> bool:
+        """May giving it up be mentioned? Not while a restart or a failed start explains its absence."""
+        seconds = self.lost_seconds(node)
+        return self.failure(node) is None and (seconds is None or seconds >= LASTING_SECONDS)
+
+    def failure(self, node: str) -> tuple[float, str] | None:
+        """Age and cause of its supervisor's failure, unless it has been started again."""
+        past = self.sources.past
+        return None if node in past.retrying else past.failed.get(node)
 
     def is_wiped(self, node: str) -> bool:
         """Is it present without the data that the cluster expects, and not merely joining?"""

@@ -11,6 +11,7 @@ from rmqcluster.status.format import short_name
 COLUMNS = (
     *("vhost", "name", "type", "leader", "node", "members", "online", "durable", "exclusive", "consumers"),
     *("messages_ready", "messages_unacknowledged", "messages_details.rate"),
+    *("arguments", "effective_policy_definition"),
 )
 PATH = f"/api/queues?columns={','.join(COLUMNS)}"
 NAMED_MAX = 5
@@ -41,6 +42,7 @@ class Queue:
     unacknowledged: int | None
     consumers: int | None
     growth_per_second: float | None
+    ring_buffer: bool = False  # declared to keep only its newest messages, so it needs no consumer
 
     @property
     def problem(self) -> str:
@@ -61,7 +63,7 @@ class Queue:
             yield Problem.SINGLE_REPLICA, f"one copy only: it stands still, or is lost, with {where}"
         if self.consumers == 0 and self.unacknowledged:
             yield Problem.UNACKNOWLEDGED, "messages were handed out, and no consumer is connected"
-        if self.consumers == 0 and (self.growth_per_second or 0.0) > 0.0:
+        if self.consumers == 0 and (self.growth_per_second or 0.0) > 0.0 and not self.ring_buffer:
             yield Problem.GROWING, f"grows by {self.growth_per_second:.3g} messages/s, and has no consumer"
 
 
@@ -114,7 +116,16 @@ def _queue(row: Mapping[str, object]) -> Queue:
         unacknowledged=_count(row.get("messages_unacknowledged")),
         consumers=_count(row.get("consumers")),
         growth_per_second=float(rate) if isinstance(rate, int | float) else None,
+        ring_buffer=_is_ring_buffer(row),
     )
+
+
+def _is_ring_buffer(row: Mapping[str, object]) -> bool:
+    """A stream with retention, or a bounded queue that asks for `drop-head`: a limit alone may be a safety net."""
+    parts = (row.get("effective_policy_definition"), row.get("arguments"))
+    given = {key.removeprefix("x-"): one for part in parts if isinstance(part, Mapping) for key, one in part.items()}
+    bounded = bool(given.keys() & {"max-length", "max-length-bytes", "max-age"})
+    return bounded and (row.get("type") == "stream" or given.get("overflow") == "drop-head")
 
 
 def _count(value: object) -> int | None:

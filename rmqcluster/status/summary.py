@@ -10,8 +10,8 @@ from rmqcluster.core.records import Moved
 from rmqcluster.status import absence as absence
 from rmqcluster.status import checks as checks
 from rmqcluster.status import operations as acts
-from rmqcluster.status.format import duration, name, short_name, shown
-from rmqcluster.status.model import OperationStatus, Sources, Status, Verdict
+from rmqcluster.status.format import duration, in_full, name, short_name, shown
+from rmqcluster.status.model import DONT, OperationStatus, Sources, Status, Verdict
 from rmqcluster.status.picture import Note, Picture, picture_of
 
 # In the order in which they are read.
@@ -23,6 +23,8 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     checks.alarm,
     absence.majority,
     absence.held,
+    absence.failed,
+    absence.unresponsive,
     checks.troubled,
     acts.blank,
     acts.restored,
@@ -54,7 +56,7 @@ def summarise(sources: Sources) -> Status:
         headline=_headline(picture, verdict),
         reasons=_unique(note.reason for note in bad),
         next=_unique(note.next for note in (*found, *bad)),
-        do=_unique(note.do for note in found),
+        do=_unique(note.do for note in (*found, *bad, *_unexplained(found, bad))),
         cluster_id=_cluster_id(sources, record.cluster_id if record else None),
         size=sources.policy.size,
         epoch=store.epoch if store else None,
@@ -67,11 +69,19 @@ def summarise(sources: Sources) -> Status:
         operation=_operation(picture),
         moved=_moved(sources),
         notes=_unique(note.reason for note in found if note.harmless),
-        findings=tuple((shown(note.reason), shown(note.do)) for note in bad if note.reason),
+        findings=tuple((in_full(note.reason), in_full(note.do)) for note in bad if note.reason),
         inspected_seconds=picture.inspected_seconds,
         alarms=picture.alarms,
         lacking=_lacking(picture, verdict, bad),
+        essential=frozenset(in_full(text) for note in bad if note.essential for text in (note.reason, note.do)),
     )
+
+
+def _unexplained(found: list[Note], bad: list[Note]) -> Iterator[Note]:
+    """There is never nothing to do while something is wrong and nothing is under way."""
+    advised = any(note.do and not note.do.startswith(DONT) for note in bad)
+    if bad and not advised and not any(note.next for note in (*found, *bad)):
+        yield Note("", do="see what each member waits for: rmqcluster explain")
 
 
 def _verdict(picture: Picture, has_reasons: bool) -> Verdict:
@@ -129,7 +139,8 @@ def _unavailable(picture: Picture) -> str:
 def _unavailable_seconds(picture: Picture) -> float | None:
     """Since the majority was lost: the time of the loss that broke it."""
     past = picture.sources.past
-    losses = sorted(past.lost_seconds.values(), reverse=True)
+    ages = (picture.lost_seconds(node) for node in picture.listed.difference(picture.up))
+    losses = sorted((age for age in ages if age is not None), reverse=True)
     decisive = len(picture.listed) - picture.needed
     return losses[decisive] if picture.majority_lost and len(losses) > decisive else past.minority_seconds
 
@@ -167,4 +178,4 @@ def _moved(sources: Sources) -> Moved | None:
 
 
 def _unique(texts: Iterable[str]) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(shown(text) for text in texts if text))
+    return tuple(dict.fromkeys(in_full(text) for text in texts if text))

@@ -13,16 +13,19 @@ COLUMNS = ("MEMBER", "ROLE", "STATE", "RUNNING", "MUTUAL", "REGISTERED", "HEARTB
 
 
 def status_text(status: Status, unix_seconds: float | None = None) -> str:
-    """Headline, facts, master, NEXT, DO, DON'T: under ten lines. `unix_seconds` is when it was read; shown in UTC."""
+    """Headline, facts, master, NEXT, DO, DON'T: under ten lines, unless the essential facts need more.
+
+    `unix_seconds` is when it was read; shown in UTC.
+    """
     rest = [_identity_line(status, unix_seconds)]
     if status.redis_warnings:
         rest.append("WARN " + "; ".join(status.redis_warnings))
     rest.append("NEXT " + _joined(status.next))
     to_do, donts = status.to_do
-    rest.append("DO   " + _joined(to_do))
+    rest.append("DO   " + _joined(to_do, status.essential))
     if donts:
         rest.append(DONT + _joined(donts))
-    facts = _first((*status.reasons, *status.notes), LINES_MAX - 1 - len(rest), "facts, see --json")
+    facts = _first((*status.reasons, *status.notes), LINES_MAX - 1 - len(rest), "facts, see --json", status.essential)
     return "\n".join([status.headline, *facts, *rest])
 
 
@@ -111,14 +114,18 @@ def _move(status: Status, unix_seconds: float | None) -> str:
     return f" (was {moved.was}, moved {clock(moved.at)}, epoch {moved.epoch})"
 
 
-def _joined(sentences: Sequence[str]) -> str:
-    return "; ".join(_first(sentences, SENTENCES_SHOWN, "")) or "nothing"
+def _joined(sentences: Sequence[str], essential: frozenset[str] = frozenset()) -> str:
+    return "; ".join(_first(sentences, SENTENCES_SHOWN, "", essential)) or "nothing"
 
 
-def _first(texts: Sequence[str], count: int, rest: str) -> list[str]:
-    if len(texts) <= count:
+def _first(texts: Sequence[str], count: int, rest: str, essential: frozenset[str]) -> list[str]:
+    """All essential texts, and as many of the others as fit into `count` with a remark on the rest."""
+    others = [text for text in texts if text not in essential]
+    room = max(0, count - 1 - (len(texts) - len(others)))
+    dropped = set(others[room:])
+    if len(dropped) <= 1:
         return list(texts)
-    return [*texts[: count - 1], f"and {len(texts) - count + 1} more {rest}".rstrip()]
+    return [*(text for text in texts if text not in dropped), f"and {len(dropped)} more {rest}".rstrip()]
 
 
 def _members_word(status: Status, registered: Sequence[str]) -> str:

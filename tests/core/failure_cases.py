@@ -354,7 +354,13 @@ def founding_spoiled() -> Status:
     return status(replace(store, announcements={**store.announcements, M1: mine}))
 
 
+def start_failed() -> Status:
+    pair, cause = ALL - {M2}, "broker configuration: there is no setting named heartbaet"
+    return status(reading(said(M1, pair), said(M3, pair)), past=Past(failed={M2: (4.0, cause)}))
+
+
 CASES: dict[str, Callable[[], Status]] = {
+    "start failed": start_failed,
     "host lost": host_lost,
     "broker crashed": broker_crashed,
     "power cut of all": power_cut_of_all,

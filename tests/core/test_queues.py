@@ -192,10 +192,7 @@ def test_what_dies_with_a_disk() -> None:
         ),
         (
             report(quorum("1", leader=None)),
-            (
-                "all replicas present, 1 leaderless",
-                "no leader though a majority of their members runs: / 1 DO: if it lasts, declare them again",
-            ),
+            ("all replicas present, 1 leaderless",),
         ),
         (
             report(classic("audit", "b"), classic("mail", "b"), classic("temporary", "b", durable=False), running="ac"),

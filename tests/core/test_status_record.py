@@ -222,8 +222,9 @@ def test_status_text_of_a_lost_host() -> None:
         "2 of 3 members are confirmed and registered\n"
         "master rabbit@a (was rabbit@c, moved 22:11:20Z, epoch 14), cluster id-1, epoch 14, queues inspected 10s ago, "
         "2023-11-14 22:13:20Z\n"
-        "NEXT nothing is forgotten: rabbit@c rejoins by itself with its disk\n"
-        "DO   nothing now. Its disk gone for good: start rabbit@c with a blank one and, if it is then held, "
+        "NEXT nothing is forgotten: rabbit@c keeps its place until it returns with its disk\n"
+        "DO   start the host or container of rabbit@c; if it runs or keeps exiting, check its log and its network. "
+        "Its disk gone for good: start rabbit@c with a blank one and, if it is then held, "
         "rmqcluster replace rabbit@c. Never to return: rmqcluster forget rabbit@c"
     )
 

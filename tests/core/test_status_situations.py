@@ -44,9 +44,10 @@ SITUATIONS: dict[str, tuple[Status, Verdict, str, str, str]] = {
         status(without_c(), past=Past(lost_seconds={C: 161.0})),
         Verdict.DEGRADED,
         "rabbit@c LOST 2m41s: no heartbeat, 2 of 2 peers do not see it",
-        "nothing is forgotten: rabbit@c rejoins by itself with its disk",
+        "nothing is forgotten: rabbit@c keeps its place until it returns with its disk",
         (
-            "nothing now. Its disk gone for good: start rabbit@c with a blank one and, if it is then held, "
+            "start the host or container of rabbit@c; if it runs or keeps exiting, check its log and its network. "
+            "Its disk gone for good: start rabbit@c with a blank one and, if it is then held, "
             "rmqcluster replace rabbit@c. Never to return: rmqcluster forget rabbit@c"
         ),
     ),
@@ -54,8 +55,8 @@ SITUATIONS: dict[str, tuple[Status, Verdict, str, str, str]] = {
         status(without_c(members=ALL)),
         Verdict.DEGRADED,
         "rabbit@c LOST: no heartbeat",
-        "rejoins by itself",
-        "nothing now",
+        "keeps its place",
+        "start the host",
     ),
     "broker runs without its supervisor": (
         status(store({node: said(node) for node in (A, B)})),
@@ -99,7 +100,7 @@ SITUATIONS: dict[str, tuple[Status, Verdict, str, str, str]] = {
         status(store({}, members=ALL)),
         Verdict.UNKNOWN,
         "rabbit@a LOST",
-        "rejoins",
+        "keeps its place",
         "start the host",
     ),
     "member held": (
@@ -172,7 +173,7 @@ SITUATIONS: dict[str, tuple[Status, Verdict, str, str, str]] = {
         Verdict.DEGRADED,
         "the master rabbit@c is not a live member",
         "the monitor moves the label",
-        "nothing now",
+        "start the host",
     ),
     "paused": (
         status(store(paused="upgrade, until 03:40:00Z")),

@@ -95,7 +95,7 @@ STATES: dict[str, tuple[Status, Verdict, str, str, str]] = {
         Verdict.DEGRADED,
         "the queues were last inspected 1m01s ago",
         "the monitor inspects the queues",
-        "",
+        "see the log of rabbit@a",
     ),
     "a broker that RabbitMQ paused does not boot": (
         status(

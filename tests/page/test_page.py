@@ -120,11 +120,12 @@ def test_a_lost_member_is_shown_until_it_returns(page: Page, formed: Cluster) ->
     assert took < LOST_SECONDS
 
     expect(page.locator("header")).to_contain_text(f"{formed.name(2)} LOST", timeout=PATIENCE_MS)
-    expect(page.locator(".next")).to_contain_text("rejoins by itself with its disk", timeout=PATIENCE_MS)
+    expect(page.locator(".next")).to_contain_text("keeps its place", timeout=PATIENCE_MS)
     assert "lost" in card(page, formed, 2)
     row = page.get_by_role("img", name=re.compile(f"^{short_name(formed.name(2))}:"))
     expect(row).to_have_attribute("aria-label", re.compile("until now member away"))
     expect(page.locator(".members")).to_contain_text("replicas do not run", timeout=PATIENCE_MS)
+    expect(page.locator(".do")).to_contain_text("rmqcluster replace", timeout=60_000 + PATIENCE_MS)  # once it lasts
     picture(page, "lost-member")
     assert_everybody_can_use(page)
 

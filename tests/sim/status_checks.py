@@ -37,7 +37,10 @@ class StatusChecker:
         if not lasting or now - self._read_at.get(process.instance, -READS_SECONDS) < READS_SECONDS:
             return
         self._read_at[process.instance] = now
-        if status_of(snapshot, process.clock.monotonic(), SETTINGS).verdict is Verdict.HEALTHY:
+        status = status_of(snapshot, process.clock.monotonic(), SETTINGS)
+        if status.reasons and not (status.next or status.to_do[0]):
+            raise Violation("L6", f"{process.instance} expects nothing and advises nothing, and {status.reasons[0]}")
+        if status.verdict is Verdict.HEALTHY:
             still = [what for what, _ in self._troubles() if what in lasting]
             if still:
                 raise Violation("L6", f"{process.instance} shows HEALTHY, and {still[0]}")

@@ -1,0 +1,45 @@
+"""What only successive inspections show: replicas that stand still, and queues that stay without a leader. Pure.
+
+One inspection cannot tell either from a busy replica or an election.
+"""
+
+from dataclasses import replace
+
+from rmqcluster.core.queues import LASTING_SECONDS, QueueFacts, QueueReport
+
+STUCK_SECONDS = 10.0
+GAP_SECONDS = 90.0  # inspections further apart say nothing about the time between them
+
+
+class QueueHistory:
+    """Remembers since when each symptom has been seen in every inspection."""
+
+    def __init__(self) -> None:
+        self._since: dict[tuple[object, ...], float] = {}
+        self._last_at = 0.0
+        self._nodes: tuple[frozenset[str], ...] = ()
+
+    def judge(self, report: QueueReport, now: float) -> QueueReport:
+        """The report with `stuck` and `stays_leaderless` filled in. A change of the members restarts every clock."""
+        nodes = (report.members, report.running, report.drained)
+        before = self._since if nodes == self._nodes and now - self._last_at <= GAP_SECONDS else {}
+        since: dict[tuple[object, ...], float] = {}
+        usable = report.running - report.drained
+
+        def lasts(seconds: float, *symptom: object) -> bool:
+            since[symptom] = before.get(symptom, now)
+            return now - since[symptom] >= seconds
+
+        def judged(queue: QueueFacts) -> QueueFacts:
+            name = (queue.vhost, queue.name)
+            if len(queue.members & usable) <= len(queue.members) // 2:
+                return queue  # it waits for an absent member, or is not replicated
+            if queue.leader is None:
+                return replace(queue, stays_leaderless=lasts(LASTING_SECONDS, name))
+            stuck = {node for node, index in queue.behind if lasts(STUCK_SECONDS, name, node, index)}
+            stuck |= {node for node in queue.members & usable - queue.online if lasts(LASTING_SECONDS, name, node)}
+            return replace(queue, stuck=frozenset(stuck), caught_up=queue.caught_up - stuck) if stuck else queue
+
+        queues = tuple(map(judged, report.queues))
+        self._since, self._last_at, self._nodes = since, now, nodes
+        return replace(report, queues=queues)

@@ -1,0 +1,63 @@
+"""Stuck and leaderless queues are told apart from busy ones and from elections."""
+
+from dataclasses import replace
+
+import pytest
+from status_builder import ALL, A, B, C
+
+from rmqcluster.core.queue_history import QueueHistory
+from rmqcluster.core.queue_notes import in_words
+from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport, critical_without
+from rmqcluster.store.fields import REMARK_LIMIT
+
+WELL = QueueFacts("/", "q", QueueKind.QUORUM, True, A, ALL, ALL, ALL)
+ELECTING = replace(WELL, leader=None)
+
+
+def behind(*nodes, index=7):
+    return replace(WELL, behind=frozenset((node, index) for node in nodes))
+
+
+def judged(*queues, every=30.0, running=ALL):
+    history = QueueHistory()
+    return [history.judge(QueueReport((one,), ALL, running), n * every) for n, one in enumerate(queues)][-1]
+
+
+@pytest.mark.parametrize(
+    ("queue", "words"),
+    [
+        (behind(B, C), f"STUCK, nothing is confirmed: / q DO: restart {B}, then {C}, one at a time"),
+        (behind(A, B, C), f"STUCK, nothing is confirmed: / q DO: restart {B}, then {C}, one at a time"),
+        (behind(A), f"STUCK, nothing is confirmed: / q DO: restart {A}, then {B}, then {C}"),
+        (behind(C), f"STUCK replicas, a majority confirms: / q DO: restart {C}"),
+        (replace(WELL, online=ALL - {C}), f"STUCK replicas, a majority confirms: / q DO: restart {C}"),
+        (ELECTING, "delete and declare these queues again"),
+    ],
+)
+def test_advice_needs_the_same_symptom_for_long_enough(queue, words):
+    """Not one inspection, nor quick ones, nor with a recovery or a long gap between them."""
+    assert any(words in note for note in in_words(judged(queue, queue, queue)))
+    brief = judged(queue), judged(queue, queue, every=2), judged(queue, WELL, queue), judged(queue, queue, every=900)
+    assert not [note for report in brief for note in in_words(report) if " DO: " in note]
+
+
+def test_a_replica_that_lags_and_advances_is_not_stuck():
+    """Under load some always lag."""
+    assert in_words(judged(behind(B, C), behind(B, C, index=8), behind(B, C, index=9))) == ()
+
+
+def test_a_leader_without_its_members_is_not_to_blame():
+    """Restarting it would not help."""
+    assert not judged(behind(A), behind(A), running=frozenset({A})).queues[0].stuck
+
+
+def test_a_stuck_replica_does_not_count_towards_a_majority():
+    """Even where its counters equal those of the leader."""
+    assert critical_without(judged(behind(C), behind(C)), B) == ("/ q",)
+
+
+def test_long_names_do_not_cut_off_the_command():
+    """An announced note has a limited length."""
+    queues = tuple(replace(WELL, name=str(n) * 150, stuck=frozenset({C})) for n in range(5))
+    [note] = in_words(QueueReport(queues, ALL, ALL))
+    assert note[:REMARK_LIMIT].endswith(f"and 4 more DO: restart {C}")
