@@ -15,6 +15,7 @@ from stack import BROKERS, MAKE_SECONDS, NAME, POSTGRES, REDIS, SERVICES, Stack,
 from support import wait_until
 from swarms import Swarm
 
+from rmqcluster.broker.version import as_numbers
 from rmqcluster.client import Consumer, Publisher
 from rmqcluster.client.ledger import Ledger
 
@@ -45,6 +46,19 @@ def test_up_ends_healthy_with_the_report_and_the_consoles(stack: Stack) -> None:
     assert "Members: rabbit@rabbitmq1 rabbit@rabbitmq2 rabbit@rabbitmq3" in said
     assert re.search(r"rabbitmq3 +http://[\d.]+:15674/", said)
     assert "the running stack is up to date" in said
+
+
+@pytest.mark.smoke
+def test_the_brokers_are_as_new_as_their_suite(
+    stack: Stack, images: Images, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Debian unstable is the only source of RabbitMQ 4.3 for these tests."""
+    host = stack.swarm.manager
+    found = host.docker("exec", stack.container("rabbitmq1", host), "rabbitmqctl", "version").split()[-1]
+    with capsys.disabled():
+        print(f" RabbitMQ {found} ", end="")
+
+    assert as_numbers(found) >= ((4, 3) if images.suite == "sid" else (3, 10))
 
 
 @pytest.mark.smoke
