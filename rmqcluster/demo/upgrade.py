@@ -11,6 +11,7 @@ from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoState
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.strict_json import parse_json
 
 _ADDED_SECRETS = ("application", "http", "scheduler")  # the last one marks the upgrade as complete
 _IDENTITY = ("vhost", "name", "source", "destination", "routing_key")
@@ -34,7 +35,7 @@ def apply(demo: DemoState, owner: Owner) -> DemoState:
 def _add_accounts_and_tasks(demo: DemoState, owner: Owner) -> DemoState:
     file = demo.directory / "definitions.json"
     try:
-        merged = _merged(json.loads(file.read_bytes()), json.loads(layout.shipped(file.name)))
+        merged = _merged(parse_json(file.read_bytes()), parse_json(layout.shipped(file.name)))
     except (OSError, ValueError, TypeError, AttributeError) as error:
         raise ConfigurationError(f"{file} cannot be read as definitions ({error}). Correct it.") from error
     layout.write(file.with_suffix(".new"), json.dumps(merged, indent=1) + "\n", owner).replace(file)
