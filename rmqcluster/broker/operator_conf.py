@@ -2,7 +2,8 @@
 
 RabbitMQ reads the main file first and the others in the order of their names; if a key is set twice, the last one
 wins. A file may `include` others, and a value `$(<FILE)` stands for the content of a file; both are relative to the
-file that contains them. Measured on 3.10.8; later versions also accept values in single quotes.
+file that contains them. Measured on 3.10.8; later versions also accept values in single quotes, and 4.2
+accepts several lines between triple quotes.
 """
 
 import re
@@ -15,8 +16,10 @@ from rmqcluster.config.settings import Paths
 from rmqcluster.errors import ConfigurationError
 
 _WORD = r"(?:\\\.|[A-Za-z0-9_-])+"
+_MULTILINE = r"'''(?:(?!''').)*'''"
+_ENTRY = re.compile(rf"(?:[^\n#=]*=[ \t]*{_MULTILINE})?[^\n]*\n", re.DOTALL)
 _LINE = re.compile(
-    rf"[ \t]*(?:(?P<key>{_WORD}(?:\.{_WORD})*)[ \t]*=[ \t]*(?P<text>'[^']*'|[^ \t#](?:[^#]*[^ \t#])?)"
+    rf"[ \t]*(?:(?P<key>{_WORD}(?:\.{_WORD})*)[ \t]*=[ \t]*(?P<text>{_MULTILINE}|'[^']*'|[^ \t#](?:[^#]*[^ \t#])?)"
     r"|include[ \t]*(?P<include>[A-Za-z0-9_.*/-]+))?[ \t]*(?:#.*)?",
     re.DOTALL,
 )
@@ -35,6 +38,8 @@ class ConfSetting:
 
     @property
     def value(self) -> str:
+        if re.fullmatch(_MULTILINE, self.text, re.DOTALL):
+            return self.text.strip("'\r\n")
         quoted = len(self.text) > 1 and self.text[0] == self.text[-1] == "'"
         return self.text[1:-1] if quoted else self.text
 
@@ -105,10 +110,18 @@ def _matching(directory: Path, pattern: str) -> list[Path]:
         raise ConfigurationError(f"{directory}: {error.strerror}. Its files could not be listed.") from error
 
 
+def _entries(text: str) -> Iterator[tuple[int, str]]:
+    """Each line with its number; a multiline value continues its first line."""
+    number = 1
+    for entry in _ENTRY.findall(text + "\n"):
+        yield number, entry[:-1]
+        number += entry.count("\n")
+
+
 def _settings(file: Path, within: tuple[Path, ...]) -> Iterator[ConfSetting]:
     if file in within:
         raise ConfigurationError(f"{within[-1]}: includes {file}, which includes it. Remove one of the two.")
-    for number, line in enumerate(read_text(file).split("\n"), 1):
+    for number, line in _entries(read_text(file)):
         found = _LINE.fullmatch(line.removesuffix("\r"))
         if found is None:  # the line itself may hold a password
             raise ConfigurationError(f"{file}: syntax error in line {number}, which is not `key = value`. Correct it.")

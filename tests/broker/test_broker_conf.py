@@ -1,5 +1,6 @@
 """The generated configuration, by purpose, version and size; the environment; the scripts' version."""
 
+import os
 import subprocess
 from dataclasses import replace
 from pathlib import Path
@@ -191,7 +192,7 @@ def test_the_operators_erlang_flags_win() -> None:
     """Erlang itself is asked which of two values for the sockets between brokers it uses."""
     given = replace(settings(), variables=(("ERL_AFLAGS", "-kernel inet_dist_listen_options []"),))
     ask = "io:write(application:get_env(kernel, inet_dist_listen_options)), halt()."
-    environment = broker_environment(given, {}, Path("/c"), None)
+    environment = broker_environment(given, os.environ, Path("/c"), None)
 
     assert subprocess.check_output(["erl", "-noshell", "-eval", ask], env=environment, timeout=60) == b"{ok,[]}"
 

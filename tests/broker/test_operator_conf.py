@@ -8,16 +8,22 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.broker.operator_conf import find, read
-from rmqcluster.broker.version import find_scripts
+from rmqcluster.broker.version import as_numbers, find_scripts
 from rmqcluster.config.settings import Paths
 from rmqcluster.errors import ConfigurationError
 
 CASES = 400
 SPACE = ["", " ", "\t ", "  "]
 KEYS = ["a", "b.c", "default_user", "x\\.y.z", "include", "1-2", "a..b", "ü"]
-VALUES = ["1", "a b", "'q'", "a=b", "$(<value)", "$(< value)", "ü", "[", "\\", "a\rb", "", "'"]
+VALUES = ["1", "a b", "'q'", "a=b", "$(<value)", "$(< value)", "ü", "[", "\\", "a\rb", ""]
 ENDS = ["", "#", " # b", "\r", " \t"]
-OTHERS = ["", "#", "include d/*.conf", "include one.conf # b", "includeone.conf", "include", "a"]
+OTHERS = ["", "#", "include d/*.conf", "include one.conf # b", "include", "a"]
+# The grammar has grown: quotes, and then values of several lines. An unpaired quote was an ordinary character before.
+SERIES = as_numbers(find_scripts(os.environ).version)
+HAS_QUOTES = SERIES >= (3, 13)
+VALUES += ["'a # b'"] if HAS_QUOTES else ["'"]
+VALUES += ["'''\nit's # one\nb.c = 2\n'''", "'''a'''"] if SERIES >= (4, 2) else []
+OTHERS += [] if HAS_QUOTES else ["includeone.conf"]
 # As the broker's own prelaunch does it: per case the settings that count, or `error`.
 READ = r"""
 [begin
@@ -80,6 +86,14 @@ def test_a_syntax_error_is_told_with_its_line_and_without_its_words(tmp_path: Pa
     with pytest.raises(ConfigurationError, match=r"50\.conf: syntax error in line 2") as refused:
         read(given)
     assert "SECRET" not in str(refused.value)
+
+
+def test_a_value_may_have_several_lines(tmp_path: Path) -> None:
+    """It reaches the broker as written, and later settings keep their line numbers."""
+    text = "'''\n{for, # all\n  b = 2}\n'''"
+    found = read(lay_out(tmp_path, {"rabbitmq.conf": f"# x = '''\na = {text} # why\nc = 3"}))
+
+    assert [(one.line, one.key, one.text) for one in found] == [(2, "a", text), (6, "c", "3")]
 
 
 def test_files_that_include_each_other_are_refused(tmp_path: Path) -> None:
@@ -152,7 +166,7 @@ def _read(directory: Path) -> dict[str, str] | str:
         found = read(paths(directory))
     except ConfigurationError:
         return "error"
-    return {one.key.replace("\\.", "."): _content(one.text).hex().upper() for one in found}
+    return {one.key.replace("\\.", "."): _content(one.value if HAS_QUOTES else one.text).hex().upper() for one in found}
 
 
 def _content(text: str) -> bytes:
