@@ -9,6 +9,7 @@ from cluster import HOST, Cluster
 from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.cli.status_sources import fetch
+from rmqcluster.demo.state import MARKER
 from rmqcluster.demo.tcp_ports import free_ports
 
 
@@ -16,6 +17,7 @@ from rmqcluster.demo.tcp_ports import free_ports
 def test_the_monitor_follows_a_total_outage_and_the_recovery(formed: Cluster, tmp_path: Path) -> None:
     log, port = tmp_path / "monitor.log", free_ports(1)[0]
     environment = formed.environment(1) | {"RABBITMQ_NODENAME": "watcher@localhost", "RMQCLUSTER_HTTP_PORT": str(port)}
+    del environment[MARKER]  # or it is killed as a part of member 1
     argv = [sys.executable, "-m", "rmqcluster", "monitor", "--http"]
     formed.heal()
     with (
