@@ -20,7 +20,9 @@ from rmqcluster.core.records import Boot, BrokerFacts, Event, Heartbeat
 class Store(Protocol):
     """Redis, bound to one node name and instance. Raises StoreUnavailable (or StoreRefused)."""
 
-    def write_heartbeat(self, heartbeat: Heartbeat) -> None: ...
+    def write_heartbeat(self, heartbeat: Heartbeat) -> StoreView | None:
+        """Returns the reading that the write was based on, with its changes; None if there is none to use."""
+        ...
 
     def snapshot(self) -> StoreView:
         """Everything under the prefix in at most two round trips; `at` is left 0 for the caller to fill."""

@@ -1,4 +1,4 @@
-"""Queries brokers over their own ports, off the loop: mine every heartbeat, peers only while they are needed.
+"""Queries brokers over their own ports, off the loop: mine regularly, peers only while they are needed.
 
 Peers are asked directly when Redis does not hold what they list. A broker that does not answer is unknown; its
 last answer counts for two heartbeats, and for at least some seconds while Redis has nothing newer.
@@ -17,6 +17,8 @@ from rmqcluster.core.records import BrokerFacts
 from rmqcluster.errors import BrokerUnavailable
 
 UNSETTLED_SECONDS = 0.3
+CALM_SECONDS = 2.5  # between requests while nothing changes; the broker's log announces a peer that comes or goes
+CALM_AFTER_SECONDS = 10.0
 PEERS_SECONDS = 2.0
 READ_AGAIN_SECONDS = 5.0  # after a command that failed: each one starts a virtual machine
 LOST_SECONDS = 1.0  # between two rounds of requests to members that are taken for lost
@@ -60,6 +62,7 @@ class Prober:
         self._provisioned_since: float | None = None
         self._read_at = float("-inf")
         self._waiting = (0.0, float("-inf"))  # from when until when answers do not age
+        self._due_at = self._calm_at = 0.0
         self.unread = ""  # why the provisioning state could not be read; meanwhile nothing is provisioned
         self.active = False  # the broker is up and can be asked
         self.settled = False
@@ -141,9 +144,14 @@ class Prober:
             old = self._answers
             fresh = facts is not None and facts is not self._of_last_run
             self._answers = replace(old, facts=facts or old.facts, at=asked_at if fresh else old.at, trouble=trouble)
-        if not self.settled or (facts, trouble) != (old.facts, old.trouble) or now - old.at > ANSWER_SECONDS_MIN:
-            self.on_answer()  # at rest, the same answer again is not worth a tick
-        return self._pause()
+        is_news = not self.settled or (facts, trouble) != (old.facts, old.trouble) or now - old.at > ANSWER_SECONDS_MIN
+        if is_news:  # at rest, the same answer again is not worth a tick
+            self.on_answer()
+        if is_news or trouble or asked_at < self._due_at:  # woken early: the list may change only after the log line
+            self._calm_at = now + CALM_AFTER_SECONDS
+        pause = max(self._pause(), CALM_SECONDS) if now >= self._calm_at else self._pause()
+        self._due_at = now + pause
+        return pause
 
     def step_peers(self) -> float:
         """One round of requests to the wanted peers. Returns the seconds until the next one is due."""

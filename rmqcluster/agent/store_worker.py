@@ -127,10 +127,12 @@ class StoreWorker:
         """One round with the store. Returns the seconds until the next one is due."""
         asked_at = self._clock.monotonic()
         try:
-            self._write_heartbeat()  # first: an event wakes the others, which then read the announcement
-            self._carry_out()
-            reads_at = self._clock.monotonic()
-            view = replace(self._store.snapshot(), at=asked_at)
+            # The heartbeat comes first: an event wakes the others, which then read the announcement.
+            view, reads_at = self._write_heartbeat(), asked_at
+            if view is None or self._acts or not self.settled:  # at rest the heartbeat's own reading is enough
+                self._carry_out()
+                reads_at, view = self._clock.monotonic(), self._store.snapshot()
+            view = replace(view, at=asked_at)
             self.latency = self.latency.plus(self._clock.monotonic() - reads_at)
             if missed := self._missed_writes(view):
                 self._start_over(view, missed[0])
@@ -176,18 +178,18 @@ class StoreWorker:
                 return False
         return True
 
-    def _write_heartbeat(self) -> None:
+    def _write_heartbeat(self) -> StoreView | None:
         with self._lock:
             heartbeat = self._heartbeat
         if heartbeat is None or (heartbeat == self._written and self._clock.monotonic() < self._next_heartbeat_at):
-            return
+            return None
         self._sequence += 1
         started_at = self._clock.monotonic()
         if started_at - self._announced_at > max(LOOP_DEAD_SECONDS, 2 * self._policy.heartbeat_seconds):
             heartbeat = replace(heartbeat, registered=False, keep_lease=False, keep_claim=False)  # the loop is silent
         said = heartbeat.announcement
         numbered = replace(said, beat_sequence=self._sequence)
-        self._store.write_heartbeat(
+        view = self._store.write_heartbeat(
             replace(heartbeat, announcement=numbered, written_at=self._known_writes.get(said.node, 0.0))
         )
         self._written = heartbeat
@@ -196,6 +198,7 @@ class StoreWorker:
             with self._lock:
                 safe = started_at + self._policy.ttl_seconds - 1.0
                 self._reading = replace(self._reading, claim_safe_until=safe)
+        return view
 
     def _missed_writes(self, view: StoreView) -> list[str]:
         """Members whose last known write Redis no longer has. An emptied Redis has none at all."""

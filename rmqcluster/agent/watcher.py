@@ -10,6 +10,7 @@ from rmqcluster.errors import StoreUnavailable
 from rmqcluster.status.history import EVENTS_READ, read_past
 
 RETRY_SECONDS = 2.0
+LISTEN_HEARTBEATS = 5  # an expiry ends the wait at once, so a long one only saves wake-ups
 
 
 class ExpiryWatcher:
@@ -20,7 +21,7 @@ class ExpiryWatcher:
 
     def step(self) -> float:
         try:
-            if self._store.wait_for_expiry(self._seconds):
+            if self._store.wait_for_expiry(LISTEN_HEARTBEATS * self._seconds):
                 self._wake()
         except StoreUnavailable:
             return RETRY_SECONDS  # the store worker reports the trouble; this only listens

@@ -17,7 +17,7 @@ from rmqcluster.errors import ConfigurationError
 from rmqcluster.status.model import Status
 
 STOP_SECONDS = 2.0
-POLL_SECONDS = 0.25  # how soon a slow connection is cut
+POLL_SECONDS = 2.0  # how soon a slow connection is cut
 
 
 class ApiServer:

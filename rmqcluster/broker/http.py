@@ -12,6 +12,7 @@ from rmqcluster.strict_json import parse_json
 from rmqcluster.timed_http import TimedSocket, ask, login
 
 REPLY_BYTES_MAX = 4 * 1024 * 1024
+LOOPBACK = "127.0.0.1"
 
 
 def get_json(
@@ -60,6 +61,8 @@ def connect(host: str, port: int, seconds: float) -> socket.socket:
 
 def resolved(host: str, port: int, seconds: float) -> list[tuple[str, int]]:
     """Resolve within a time limit, as the resolver itself may wait long for a dead name server. Raises OSError."""
+    if host == LOOPBACK:  # asked all the time, and needs no thread
+        return [(host, port)]
     answers: SimpleQueue[list[tuple[str, int]] | OSError] = SimpleQueue()
 
     def ask() -> None:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from rmqcluster.broker.account import MONITOR_USER, earlier_monitor_password, monitor_password
-from rmqcluster.broker.http import get_json
+from rmqcluster.broker.http import LOOPBACK, get_json
 from rmqcluster.broker.life import signs_of_life
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.model import DiskReport, View
@@ -39,7 +39,7 @@ class ManagementApi:
         by_command: Callable[[str], BrokerFacts] | None = None,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._own = f"127.0.0.1:{settings.management_port}"
+        self._own = f"{LOOPBACK}:{settings.management_port}"
         self._passwords = monitor_password(settings.cookie), earlier_monitor_password(settings.cookie)
         self._by_command, self._node = by_command, settings.node
         self._monotonic, self._epmd_port = monotonic, settings.epmd_port

@@ -62,7 +62,7 @@ class Reserve:
         """As far as possible. Does it hold so many now?"""
         with suppress(OSError):  # none is left
             while len(self._held) < count:
-                self._held.append(os.open(os.devnull, os.O_RDONLY))
+                self._held.append(os.dup(self._held[0]) if self._held else os.open(os.devnull, os.O_RDONLY))
         return len(self._held) == count
 
     def _release(self, keep: int) -> None:

@@ -8,7 +8,7 @@ back after its end is ignored. A reader ignores unknown fields, so a newer membe
 
 import hmac
 import json
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from rmqcluster.config.derived import keyed_hash
@@ -86,9 +86,15 @@ def _remarks(texts: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def _dump(value: Signed, until: float | None) -> str:
-    content = {"value": value} if isinstance(value, int | float | str) else asdict(value)
+    content = {"value": value} if isinstance(value, int | float | str) else _plain(value)
     ends = {} if until is None else {"until": round(until, 3)}
-    return json.dumps({"v": VERSION, **content, **ends}, separators=(",", ":"), default=sorted)
+    return json.dumps({"v": VERSION, **content, **ends}, separators=(",", ":"), default=_plain)
+
+
+def _plain(value: Any) -> Any:
+    """One level of a record or set for JSON; `asdict` would deep-copy all of it at every heartbeat."""
+    names = getattr(value, "__dataclass_fields__", None)
+    return sorted(value) if names is None else {name: getattr(value, name) for name in names}
 
 
 def parsed(raw: str) -> dict[str, Any]:

@@ -72,6 +72,7 @@ class Contents:
         self.newer: frozenset[str] = frozenset()  # written by a later rmqcluster: not ours to change
         self.foreign: dict[str, Any] = {}  # unsigned, or signed with another cookie: never trusted, but not ignored
         self.strange: list[Remove] = []  # invalid node names, to be removed from the sets of names
+        self.warnings: tuple[str, ...] = ()  # about values that could not be used
         self.begin()
 
     def begin(self) -> None:

@@ -57,7 +57,8 @@ def flag(value: object) -> bool:
 
 
 def one_of(kind: type[StrEnum]) -> Part:
-    return lambda value: kind(_checked(value, isinstance(value, str) and value in list(kind), f"one of {list(kind)}"))
+    known, what = {one.value: one for one in kind}, f"one of {list(kind)}"
+    return lambda value: known[_checked(value, isinstance(value, str) and value in known, what)]
 
 
 def each(part: Part, most: int = NAMES_LIMIT) -> Callable[[Any], tuple[Any, ...]]:
@@ -144,7 +145,9 @@ def announcement(given: Any) -> Announcement:
     said: Announcement = _ANNOUNCEMENT(given)
     management, http = (own_address(said.node, address) for address in (said.management, said.http))
     _checked(given, (management is None, http is None) == (said.management is None, said.http is None), "with a port")
-    return replace(said, management=management, http=http)
+    return (
+        said if (management, http) == (said.management, said.http) else replace(said, management=management, http=http)
+    )
 
 
 claim = record(Claim, {word: "cluster_id instance", node: "node", number: "epoch"})

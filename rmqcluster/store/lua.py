@@ -88,7 +88,11 @@ for _, name in ipairs(wanted) do
     table.insert(texts, {{key, text(key)}})
   end
 end
-for _, found in ipairs(texts) do table.insert(found, found[3] == '' and -2 or redis.call('PTTL', found[1])) end
+-- One string for each key, the value last: the client's cost grows with the number of elements.
+for index, found in ipairs(texts) do
+  local key, value, print = found[1], found[2], found[3]
+  texts[index] = key .. '\\n' .. print .. '\\n' .. (print == '' and -2 or redis.call('PTTL', key)) .. '\\n' .. value
+end
 return {{redis.call('TIME'), sets, texts}}
 """)
 

@@ -55,7 +55,8 @@ class ReplyReader:
 
     def contents(self, reply: list[Any]) -> tuple[Contents, dict[str, str]]:
         """Also the fingerprint of each value, "" if absent. Never raises because of a foreign value."""
-        (seconds, micros), sets, texts = reply
+        (seconds, micros), sets, rows = reply
+        texts = [row.split("\n", 3) for row in rows]
         now = int(seconds) + int(micros) / 1e6
         found, prints, newer = Contents(self.keys, lambda: now), {}, set()
         self.warnings, before = [], self._opened
@@ -65,7 +66,7 @@ class ReplyReader:
             prints[key] = fingerprint
             found.values[key] = (self._names(key, names, fingerprint) & looked_at, None)
             found.strange += [Remove(key, name) for name in names if not is_node_name(name)][:STRANGE_LIMIT]
-        for key, raw, fingerprint, left_ms in texts:
+        for key, fingerprint, left_ms, raw in texts:
             prints[key] = fingerprint
             name = key.rpartition(":")[2]
             if fingerprint == ANOTHER_TYPE:
@@ -77,8 +78,8 @@ class ReplyReader:
                 if one.foreign is not None:
                     found.foreign[key] = one.foreign
             elif fingerprint:
-                found.values[key] = self._plain(key, name, raw, left_ms, now)
-        found.newer = frozenset(newer)
+                found.values[key] = self._plain(key, name, raw, float(left_ms), now)
+        found.newer, found.warnings = frozenset(newer), tuple(self.warnings)
         return found, prints
 
     def _node(self, key: str) -> str:
@@ -98,7 +99,7 @@ class ReplyReader:
         self._opened[key] = (raw, opened)
         return opened
 
-    def _plain(self, key: str, name: str, raw: str, left_ms: int, now: float) -> tuple[Any, float | None]:
+    def _plain(self, key: str, name: str, raw: str, left_ms: float, now: float) -> tuple[Any, float | None]:
         """The master's name, the time of the roll call, or a heartbeat, of which only the TTL counts."""
         if name == "master":
             return next(iter(self._names(key, [raw], "")), None), None

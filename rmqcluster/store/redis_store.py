@@ -84,23 +84,26 @@ class RedisStore:
         self._server_warnings: tuple[str, ...] = ()
         self._server_checked_at: float | None = None
 
-    def write_heartbeat(self, heartbeat: Heartbeat) -> None:
+    def write_heartbeat(self, heartbeat: Heartbeat) -> StoreView | None:
         """Write announcement and owner, and keep alive what is due; nothing if the name belongs to another instance, or
-        Redis went back to an older copy.
+        Redis went back to an older copy. Returns what was read for it with its changes, None if nothing was written.
 
         Without an announcement only the lease is kept alive. An operation is written again only when Redis was
         emptied after it had begun.
         """
-        self._act(lambda contents: write_heartbeat(contents, self._actor, heartbeat))
+        written = self._act(lambda contents: write_heartbeat(contents, self._actor, heartbeat) and contents)
+        return self._view(written) if written else None
 
     def snapshot(self) -> StoreView:
         """Everything under the prefix, read in one step; now and then also the server's configuration."""
+        return self._view(self._read()[0])
+
+    def _view(self, contents: Contents) -> StoreView:
         self._check_server()
-        contents, _, warnings = self._read()
         view = view_of(contents, self._node)
         self._names |= view.announcements.keys()
         unsigned = () if self._settings.cookie else (UNSIGNED,)
-        return replace(view, warnings=(*unsigned, *self._server_warnings, *warnings))
+        return replace(view, warnings=(*unsigned, *self._server_warnings, *contents.warnings))
 
     def apply(self, action: a.StoreAction) -> bool:
         """Carry out one action in one step; False when its condition did not hold."""
@@ -172,16 +175,16 @@ class RedisStore:
     def _events(self, rows: Iterable[events.Row]) -> list[Event]:
         return [events.from_row(row, self._keys.events, self._settings.cookie or None) for row in rows]
 
-    def _read(self, about: frozenset[str] = frozenset()) -> tuple[Contents, dict[str, str], tuple[str, ...]]:
+    def _read(self, about: frozenset[str] = frozenset()) -> tuple[Contents, dict[str, str]]:
         reply = self._run(lua.READ, self._reader.arguments(self._names | about))
         with self._reading:
-            return *self._reader.contents(reply), tuple(self._reader.warnings)
+            return self._reader.contents(reply)
 
     def _act(self, act: Callable[[Contents], T], about: frozenset[str] = frozenset()) -> T:
         """Let `act` change what was read, and write its changes if what it read is unchanged."""
 
         def once() -> T:
-            contents, prints, _ = self._read(about)
+            contents, prints = self._read(about)
             try:
                 done = act(contents)
             except NewerFormat as key:
@@ -190,7 +193,10 @@ class RedisStore:
                 return done
             raise Overtaken(f"Redis at {self._address}: other clients keep changing the same keys; find out which")
 
-        return self._racing.call(once)
+        try:
+            return once()  # nearly always succeeds, and setting up a retry is a noticeable part of a heartbeat
+        except Overtaken:
+            return self._racing.call(once)
 
     def _write(self, contents: Contents, prints: Mapping[str, str]) -> bool:
         """False if anything that was read has changed."""

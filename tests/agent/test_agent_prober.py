@@ -253,3 +253,18 @@ def test_at_rest_only_a_new_answer_wakes_the_loop(brokers):
         prober.step()
 
     assert woken == [MINE, PROVISIONED]
+
+
+def test_a_calm_broker_is_asked_less_often_until_there_is_a_hint(brokers):
+    clock = Clock()
+    prober = Prober(brokers, Policy(), clock)
+    prober.active = prober.settled = True
+    pauses = []
+    for _ in range(12):
+        pauses.append(prober.step())
+        clock.now += pauses[-1]
+    prober.step()
+    clock.now += 0.1
+
+    assert pauses == [1.0] * 10 + [2.5] * 2
+    assert prober.step() == 1.0
