@@ -24,7 +24,8 @@ class Group:
 
 
 GROUPS = {
-    "life": Group("Start, crash, rest", life.measure, 3, "rounds"),
+    "life": Group("Start and crash", life.measure, 3, "rounds"),
+    "rest": Group("At rest", life.measure_rest, 2, "minutes"),
     "failover": Group("Failover", failover.measure, 2, "rounds of each kind"),
     "pause": Group("What a publisher sees", pause.measure, 10, "kills of each"),
     "outage": Group("One publisher, its member lost", outage.measure, 10, "kills"),

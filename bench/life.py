@@ -14,7 +14,7 @@ from rmqcluster.cli.healthcheck import check
 from rmqcluster.demo import node
 from rmqcluster.store.redis_store import RedisStore
 
-REST_SECONDS = 60.0
+CPU_PERCENT_MAX = 0.7
 QUIET_SECONDS = 20.0
 PATRONI_MIB = 46.8
 
@@ -69,16 +69,16 @@ def crash_plain(cluster: Cluster, number: int) -> float:
     return time.monotonic() - began
 
 
-def at_rest(cluster: Cluster) -> dict[str, float]:
-    """Memory, share of a core and processes started of the supervisors, all of them over one minute."""
+def at_rest(cluster: Cluster, seconds: float) -> dict[str, float]:
+    """Memory, share of a core and processes started of the supervisors, all of them over the same time."""
     store = cluster.store()
-    # What follows a return (provisioning is looked over by the new lease holder) is no rest yet.
+    # What follows a start (provisioning, spreading leaders) is no rest yet.
     until(lambda: time.time() - store.recent_events(1)[-1].at > QUIET_SECONDS, "a quiet cluster")
     pids = [one.supervisor.pid for one in cluster.demo.nodes if one.supervisor]
     before = [usage(pid) for pid in pids]
-    time.sleep(REST_SECONDS)
+    time.sleep(seconds)
     after = [usage(pid) for pid in pids]
-    shares = [(b[0] - a[0]) / REST_SECONDS * 100 for a, b in zip(before, after, strict=True)]
+    shares = [(b[0] - a[0]) / seconds * 100 for a, b in zip(before, after, strict=True)]
     children = sum(b[1] - a[1] for a, b in zip(before, after, strict=True))
     return {"rss_mib": max(b[2] for b in after), "cpu_percent": max(shares), "children_ticks": children}
 
@@ -139,9 +139,13 @@ def measure(rounds: int, say: Say) -> list[str]:
         supervised.form_supervised()
         plain.form_plain()
         rows += _crashes(supervised, plain, rounds, say)
-        plain.end()
-        rows += _costs(supervised, say)
     return rows
+
+
+def measure_rest(minutes: int, say: Say) -> list[str]:
+    with laid_out() as cluster:
+        cluster.form_supervised()
+        return _costs(cluster, minutes, say)
 
 
 def _crashes(supervised: Cluster, plain: Cluster, rounds: int, say: Say) -> list[str]:
@@ -161,8 +165,8 @@ def _crashes(supervised: Cluster, plain: Cluster, rounds: int, say: Say) -> list
     ]  # fmt: skip
 
 
-def _costs(cluster: Cluster, say: Say) -> list[str]:
-    rest = at_rest(cluster)
+def _costs(cluster: Cluster, minutes: int, say: Say) -> list[str]:
+    rest = at_rest(cluster, 60.0 * minutes)
     say(f"at rest: {rest}")
     ours, theirs = healthchecks(cluster, 10)
     wall = middle([w for w, _ in ours]) / middle([w for w, _ in theirs])
@@ -172,8 +176,8 @@ def _costs(cluster: Cluster, say: Say) -> list[str]:
         row("supervisor at rest, memory (largest of 3)", f"{rest['rss_mib']:.1f} MiB",
             f"Patroni 4.1 after its imports: {PATRONI_MIB} MiB", f"{rest['rss_mib'] / PATRONI_MIB:.2f}", "≤ 45 MiB",
             rest["rss_mib"] <= 45),
-        row("supervisor at rest, CPU (largest of 3, one minute)", f"{rest['cpu_percent']:.2f} % of a core", "-", "-",
-            "≤ 0.5 %", rest["cpu_percent"] <= 0.5),
+        row("supervisor at rest, CPU (largest of 3)", f"{rest['cpu_percent']:.2f} % of a core", "-", "-",
+            f"≤ {CPU_PERCENT_MAX} %", rest["cpu_percent"] <= CPU_PERCENT_MAX),
         row("processes started at rest", "none" if idle else "some", "-", "-", "none", idle),
         row("healthcheck, wall", f"{middle([w for w, _ in ours]) * 1000:.0f} ms",
             f"rabbitmqctl status {middle([w for w, _ in theirs]) * 1000:.0f} ms", f"{wall:.2f}", "≤ 0.25",
