@@ -1,8 +1,10 @@
 """Keeps applications connected to the cluster. Loads nothing of the supervisor."""
 
+from rmqcluster.client.backoff import Backoff
 from rmqcluster.client.bus import Answers, Bus, Message
 from rmqcluster.client.cache import Cache
 from rmqcluster.client.consumer import Consumer, Delivery
+from rmqcluster.client.dead_letters import DeadLetter, DeadLetters
 from rmqcluster.client.errors import (
     Closed,
     DeliveryLost,
@@ -26,11 +28,14 @@ from rmqcluster.client.topology import declare_queue
 
 __all__ = [
     "Answers",
+    "Backoff",
     "Bus",
     "BusSettings",
     "Cache",
     "Closed",
     "Consumer",
+    "DeadLetter",
+    "DeadLetters",
     "Delivery",
     "DeliveryLost",
     "Federation",

@@ -7,7 +7,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from threading import Condition
 from types import TracebackType
@@ -17,7 +17,9 @@ import pika
 from pika.channel import Channel
 from pika.exceptions import ChannelClosedByBroker
 
+from rmqcluster.client.backoff import Backoff, Failures
 from rmqcluster.client.connection import ACCESS_REFUSED, Connection, forget_subscriptions
+from rmqcluster.client.dead_letters import COUNT_HEADER, SUFFIX, DeadLetter, DeadLetterWriter
 from rmqcluster.client.errors import Closed, DeliveryLost, Refused
 from rmqcluster.client.server import Server
 from rmqcluster.client.servers import Servers, configured
@@ -26,14 +28,16 @@ log = logging.getLogger("rmqcluster.client")
 
 CLOSE_SECONDS = 30.0
 WINDOW = 10_000
+RETURNS_MAX = 10  # well below the 20 after which RabbitMQ 4 drops a message, where no policy lifts that limit
 ACK, REQUEUE, GIVE_UP = "ack", "requeue", "give up"
+MOVED = "moved"  # acknowledged, but not remembered as done: it may be requeued
 SETTLED = object()
 HOPS_HEADER = "x-rmqcluster-hops"  # how often instances handed a message over
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Delivery:
-    """One message, which is settled once: by `ack`, or by `reject`. Any thread may do so."""
+    """One message, which is settled once: by `ack`, `reject` or `dead_letter`. Any thread may do so."""
 
     body: bytes
     properties: pika.BasicProperties
@@ -45,6 +49,7 @@ class Delivery:
     _subscription: str = field(repr=False)
     _channel: Channel = field(repr=False)
     _consumer: "Consumer" = field(repr=False)
+    _retries: int = field(default=0, repr=False)  # without going back to its queue
 
     @property
     def message_id(self) -> str | None:
@@ -59,11 +64,18 @@ class Delivery:
         self._consumer._settle(self, ACK)
 
     def reject(self, requeue: bool = False) -> None:
-        """Give it up (to the dead letters, where its queue has them), or back to its queue.
+        """Discard it (to its queue's dead-letter exchange, if it has one), or return it to its queue at once.
 
         Raises `DeliveryLost` when the connection that brought it has ended: it comes again.
         """
         self._consumer._settle(self, REQUEUE if requeue else GIVE_UP)
+
+    def dead_letter(self, reason: str = "") -> None:
+        """Give it up, and keep it where `DeadLetters` finds it.
+
+        Raises `DeliveryLost` as `reject` does. After `NotConfirmed`, `Refused` or TimeoutError it is not settled.
+        """
+        self._consumer._dead_letter(self, reason)
 
 
 class Consumer:
@@ -72,6 +84,8 @@ class Consumer:
     At most `prefetch` messages of a queue are held at a time. After the loss of a connection, messages that were not
     settled come again. Of the last `window` acknowledged messages that have an id, none is handed out again.
     """
+
+    _backoff = Backoff()
 
     def __init__(
         self,
@@ -85,7 +99,9 @@ class Consumer:
         self._queues = (queue_name,) if isinstance(queue_name, str) else tuple(queue_name)
         self._queue_name, self._prefetch, self._window = self._queues[0], prefetch, window
         self._arrived: queue.SimpleQueue[Delivery | Refused | None] = queue.SimpleQueue()
-        self._settled = Condition()  # guards the three below
+        self._settled = Condition()  # guards the five below
+        self._failures = Failures()
+        self._delayed: dict[Delivery, float] = {}  # in work, and waiting until then for a retry
         self._done: OrderedDict[str, None] = OrderedDict()  # ids that were acknowledged, the newest last
         self._in_work: dict[str, Delivery] = {}
         self._repeats: dict[str, list[Delivery]] = {}  # of what is in work: handed out only if that is not acknowledged
@@ -96,7 +112,9 @@ class Consumer:
         self._trouble = ""
         self._refused: Refused | None = None
         self._closed = False
-        self._connection = Connection(servers or configured(), self, name)
+        servers = servers or configured()
+        self._dead_letters = DeadLetterWriter(servers)
+        self._connection = Connection(servers, self, name)
 
     @property
     def server(self) -> Server | None:
@@ -127,15 +145,15 @@ class Consumer:
             while True:
                 yield self.get()
 
-    def run(self, function: Callable[[Delivery], object], threads: int = 1) -> None:
+    def run(self, function: Callable[[Delivery], object], threads: int = 1, *, backoff: Backoff | None = None) -> None:
         """Call `function` with each message until `close`, on so many threads.
 
-        The message is acknowledged when the function returns. When it raises, the message goes back to its queue, until
-        the queue's delivery limit ends it. The function may also settle its message itself. Raises `Refused` when this
-        client may not read the queue.
+        The message is acknowledged when the function returns. When it raises, the message is retried as `backoff`
+        says, while others go on, and in the end moved to the `DeadLetters`. The function may also settle its message
+        itself. Raises `Refused` when this client may not read the queue.
         """
         with ThreadPoolExecutor(threads, self._queue_name) as pool:
-            workers = [pool.submit(self._work, function) for _ in range(threads)]
+            workers = [pool.submit(self._work, function, backoff or self._backoff) for _ in range(threads)]
         for worker in workers:
             worker.result()
 
@@ -145,8 +163,9 @@ class Consumer:
         self._arrived.put(None)
         ends_at = time.monotonic() + timeout
         with self._settled:
-            self._settled.wait_for(lambda: not self._in_work, timeout)
+            self._settled.wait_for(lambda: len(self._in_work) == len(self._delayed), timeout)
         self._connection.close(max(0.1, ends_at - time.monotonic()))
+        self._dead_letters.close(max(0.1, ends_at - time.monotonic()))
 
     def __enter__(self) -> Self:
         return self
@@ -173,17 +192,61 @@ class Consumer:
         self._connection.wake()
         return False
 
-    def _work(self, function: Callable[[Delivery], object]) -> None:
+    def _work(self, function: Callable[[Delivery], object], backoff: Backoff) -> None:
         for delivery in self:
+            with suppress(DeliveryLost):
+                try:
+                    function(delivery)
+                except Exception as error:
+                    if self._holds(delivery):
+                        self._failed(delivery, error, backoff)
+                    else:
+                        log.exception("%s: the handler failed after it had settled its message", delivery.queue)
+                else:
+                    if self._holds(delivery):
+                        self._settle(delivery, ACK)
+
+    def _holds(self, delivery: Delivery) -> bool:
+        return self._in_work.get(_key(delivery)) is delivery
+
+    def _failed(self, delivery: Delivery, error: Exception, backoff: Backoff) -> None:
+        """It stays unacknowledged while it waits, so it survives this process."""
+        identity = (delivery.queue, delivery.message_id or hash(delivery.body))
+        deliveries = (_returns(delivery) or int(delivery.redelivered)) + delivery._retries + 1
+        with self._settled:
+            failures = max(self._failures.add(identity, deliveries), delivery._retries + 1)
+        what = f"{delivery.queue}: attempt {failures} at message {delivery.message_id or 'without an id'} failed"
+        if backoff.is_exhausted(failures):
             try:
-                function(delivery)
-                word = ACK
-            except Exception:
-                log.exception("%s: a message goes back to its queue", self._queue_name)
-                word = REQUEUE
-            if self._in_work.get(_key(delivery)) is delivery:
-                with suppress(DeliveryLost):
-                    self._settle(delivery, word)
+                self._dead_letter(delivery, repr(error))
+            except DeliveryLost:
+                return
+            except Exception as trouble:
+                what += f", and it cannot be dead-lettered ({trouble})"
+            else:
+                log.error("%s; moved to %s", what, self._dead_letter_route(delivery.queue)[0], exc_info=error)
+                return
+        log.error("%s; retrying in %g s", what, backoff.delay(failures), exc_info=error)
+        with self._settled:
+            if self._holds(delivery):
+                self._delayed[delivery] = time.monotonic() + backoff.delay(failures)
+            self._settled.notify_all()
+
+    def _dead_letter(self, delivery: Delivery, reason: str) -> None:
+        name, word = self._dead_letter_route(delivery.queue)
+        if delivery._channel is self._channel and self._holds(delivery):
+            letter = DeadLetter(delivery.body, delivery.properties, delivery.queue, delivery.routing_key, reason)
+            self._dead_letters.write(name, letter)
+        self._settle(delivery, word)
+
+    def _dead_letter_route(self, queue_name: str) -> tuple[str, str]:
+        """Where the copy goes, and how the original is settled: a queue's own dead-letter exchange gets it, too."""
+        return queue_name + SUFFIX, GIVE_UP
+
+    def _retries_through_queue(self, delivery: Delivery) -> bool:
+        """That gives a healthier instance a chance, and lets a queue's own delivery limit work."""
+        returns = _returns(delivery)
+        return returns is not None and returns < RETURNS_MAX
 
     def _settle(self, delivery: Delivery, word: str) -> None:
         key, is_lost = _key(delivery), delivery._channel is not self._channel
@@ -193,6 +256,7 @@ class Consumer:
                 self._words.append((delivery, word))
             if self._in_work.get(key) is delivery:
                 del self._in_work[key]
+                self._delayed.pop(delivery, None)
             repeats = self._repeats.pop(key, [])
             if is_remembered:
                 self._done[key] = None
@@ -240,7 +304,16 @@ class Consumer:
             self._arrived.put(error)
 
     def tick(self) -> None:
-        """Nothing here has a deadline."""
+        """Retry the messages whose delay is over."""
+        now = time.monotonic()
+        with self._settled:
+            for delivery in [one for one, due_at in self._delayed.items() if due_at <= now]:
+                if delivery._channel is not self._channel or self._retries_through_queue(delivery):
+                    with suppress(DeliveryLost):
+                        self._settle(delivery, REQUEUE)
+                else:
+                    del self._delayed[delivery], self._in_work[_key(delivery)]
+                    self._arrived.put(replace(delivery, redelivered=True, _retries=delivery._retries + 1))
 
     def serve(self) -> None:
         """Acknowledge a whole run of deliveries with one word, and others one by one."""
@@ -249,7 +322,7 @@ class Consumer:
             delivery, word = self._words.popleft()
             if channel is None or delivery._channel is not channel or not channel.is_open:
                 continue
-            if word == ACK:
+            if word in (ACK, MOVED):
                 if not self._subscribing and self._steps_back(delivery.queue):  # else the ack would overtake it
                     channel.basic_cancel(delivery._subscription)
                     self._subscribe(channel, delivery.queue)
@@ -284,6 +357,12 @@ class Consumer:
         came_from = (queue_name, method.exchange, method.routing_key, method.redelivered)
         settled_by = (method.delivery_tag, method.consumer_tag, channel, self)
         self._arrived.put(Delivery(body, properties, *came_from, *settled_by))
+
+
+def _returns(delivery: Delivery) -> int | None:
+    """How often it went back to its queue; None if that does not count, like a classic queue."""
+    count = (delivery.properties.headers or {}).get(COUNT_HEADER) if delivery.redelivered else 0
+    return count if isinstance(count, int) and count >= 0 else None
 
 
 def _key(delivery: Delivery) -> str:

@@ -16,8 +16,10 @@ from hashlib import sha256
 import pika
 from pika.adapters.blocking_connection import BlockingChannel
 
+from rmqcluster.client.backoff import Backoff
 from rmqcluster.client.bus import Bus
-from rmqcluster.client.consumer import CLOSE_SECONDS, Consumer
+from rmqcluster.client.consumer import CLOSE_SECONDS, MOVED, Consumer, Delivery
+from rmqcluster.client.dead_letters import DeadLetters
 from rmqcluster.client.errors import Closed, Full, KeyStopped, Unsent
 from rmqcluster.client.presence import Peer
 from rmqcluster.client.publisher import TIMEOUT_SECONDS, Publisher, Receipt, identified, settle
@@ -195,6 +197,10 @@ class Slices:
         """Messages with this key may be published again."""
         self._stopped.discard(key)
 
+    def dead_letters(self) -> DeadLetters:
+        """What runners gave up. A requeued message comes after the later ones of its key."""
+        return DeadLetters(self.queues, self._servers, name=self.dead)
+
     def consume(self, runner: str | None = None) -> "Runner":
         """This process as one of the runners. `runner` names it, and stays the same when it is started again."""
         return Runner(self, self._servers, self._bus, runner)
@@ -264,12 +270,22 @@ class Runner(Consumer):
     """A consumer of the slices that are this runner's. Those of a runner that is lost come to the others.
 
     One message of a slice is out at a time. After it, a slice that belongs to another runner is left to that one.
+    By default `run` retries a failing message for ever: giving it up would let later ones of its key overtake it.
     """
 
+    _backoff = Backoff(retries=None)
+
     def __init__(self, slices: Slices, servers: Servers, settings: BusSettings, name: str | None) -> None:
-        self._slices_name = slices.name
+        self._slices_name, self._dead = slices.name, slices.dead
         self._bus = Bus(name, settings, capabilities=(capability(slices.name),))
         super().__init__(slices.queues, servers, prefetch=1, name=f"runner {self._bus.me.name}")
+
+    def _dead_letter_route(self, queue_name: str) -> tuple[str, str]:
+        return self._dead, MOVED
+
+    def _retries_through_queue(self, delivery: Delivery) -> bool:
+        """A queue without a delivery limit would put it behind the later ones."""
+        return False
 
     def _steps_back(self, queue_name: str) -> bool:
         runners = runners_of(self._slices_name, self._bus.peers())

@@ -20,6 +20,7 @@ from rmqcluster.errors import ConfigurationError
 
 KEYS = [f"customer-{number}" for number in range(40)]  # enough for some in every slice
 WAVE = 200
+SOON_MISSED = {"RMQCLUSTER_BUS_SECONDS": "1", "RMQCLUSTER_AMQP_HEARTBEAT_SECONDS": "2"}
 RUNNER = """
 import sys
 import time
@@ -30,6 +31,23 @@ with Slices(sys.argv[1], 6).consume(sys.argv[2]) as runner:
     for delivery in runner:
         print(time.monotonic(), delivery.body.decode(), flush=True)
         delivery.ack()
+"""
+STOPS_WITH_A_BUFFERED_MESSAGE = """
+import os
+import signal
+import sys
+import time
+
+from rmqcluster.client import Slices
+
+with Slices(sys.argv[1], 6).consume("stopped") as runner:
+    while runner._arrived.empty():
+        time.sleep(0.01)
+    sys.setswitchinterval(1)  # so that this thread goes on before the connection's does
+    os.kill(os.getpid(), signal.SIGSTOP)
+    delivery = runner.get()
+    print(delivery.body.decode())
+    delivery.ack()
 """
 names = count()
 
@@ -55,7 +73,7 @@ class Runners:
 
     def __init__(self, formed: Cluster, slices: Slices, place: Path) -> None:
         self._place, self._name = place, slices.name.partition(".")[2]
-        self._environment = {**formed.told(), "RMQCLUSTER_BUS_SECONDS": "1"}
+        self._environment = {**formed.told(), **SOON_MISSED}
 
     def start(self, name: str, ends: ExitStack) -> subprocess.Popen[bytes]:
         argv = [sys.executable, "-c", RUNNER, self._name, name]
@@ -112,6 +130,25 @@ def test_every_key_keeps_its_order_through_the_loss_of_runners(formed: Cluster, 
     assert [number for key in KEYS for one, number in first if one == key] == [
         number for key in range(len(KEYS)) for number in range(key, len(sent), len(KEYS))
     ]
+
+
+def test_a_runner_that_was_stopped_begins_nothing_stale(formed: Cluster, slices: Slices) -> None:
+    """Another one has handled its buffered message, and a later one, meanwhile."""
+    for body in ("old", "later"):
+        slices.publish("key", body).result()
+    argv = [sys.executable, "-c", STOPS_WITH_A_BUFFERED_MESSAGE, slices.name.partition(".")[2]]
+    with (
+        subprocess.Popen(argv, env=formed.told() | SOON_MISSED, stdout=subprocess.PIPE) as stopped,
+        ExitStack() as ends,
+    ):
+        ends.callback(stopped.kill)
+        wait_until(lambda: os.waitid(os.P_PID, stopped.pid, os.WSTOPPED | os.WNOHANG), PATIENCE_SECONDS, "it stops")
+        with slices.consume("other") as other:
+            for _ in range(2):
+                other.get(PATIENCE_SECONDS).ack()
+        slices.publish("key", "new").result()
+        stopped.send_signal(signal.SIGCONT)
+        assert stopped.communicate(timeout=PATIENCE_SECONDS)[0] == b"new\n"
 
 
 def test_runners_meet_on_the_servers_that_were_given(formed: Cluster, slices: Slices) -> None:

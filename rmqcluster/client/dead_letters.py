@@ -1,0 +1,224 @@
+"""Keeps messages that were given up, lists them, and sends them back to their queue.
+
+The client moves them itself, with confirms. A dead-letter exchange would have to be an argument of the queue, which
+cannot be added to an existing one, or a policy, which an application may not set.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import wait
+from contextlib import suppress
+from copy import copy
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from threading import Event, Lock
+from typing import Any
+
+import pika
+from pika.adapters.blocking_connection import BlockingChannel
+
+from rmqcluster.client.errors import Closed, Returned
+from rmqcluster.client.publisher import TRY_HEADER, Publisher
+from rmqcluster.client.servers import Servers, configured
+from rmqcluster.client.topology import messages_in, through_any
+from rmqcluster.errors import ConfigurationError
+from rmqcluster.retry import Retry
+
+SUFFIX = ".dead-letters"
+QUEUE_HEADER, REASON_HEADER, TIME_HEADER = "x-rmqcluster-queue", "x-rmqcluster-reason", "x-rmqcluster-time"
+COUNT_HEADER = "x-delivery-count"
+DROPPED_HEADERS = (QUEUE_HEADER, REASON_HEADER, TIME_HEADER, COUNT_HEADER, "x-acquired-count", TRY_HEADER)
+REASON_LENGTH = 500  # all headers have to fit in one frame
+# Listing counts as a delivery. The limit is not -1, with which RabbitMQ 3 drops a message at its first return.
+ARGUMENTS = {"x-queue-type": "quorum", "x-delivery-limit": 1_000_000_000}
+DURABLE_SECONDS = 3.0  # RabbitMQ writes a new queue to its disk up to so late
+BATCH = 1000  # sorted at a time: the broker shuffles what a listing gives back
+RETURN_SECONDS = 2.0
+POLL_SECONDS = 0.05
+
+
+@dataclass(frozen=True, slots=True)
+class DeadLetter:
+    """A message that was given up in `queue`. After a failed handler, `reason` is its last exception."""
+
+    body: bytes
+    properties: pika.BasicProperties
+    queue: str
+    routing_key: str
+    reason: str
+    given_up_at: datetime | None = None
+
+    @property
+    def message_id(self) -> str | None:
+        found = self.properties.message_id
+        return None if found is None else str(found)
+
+
+class DeadLetters:
+    """The dead letters of a queue, or of several that share the dead-letter queue `name`.
+
+    All methods raise TimeoutError after 30 s without a server, and `Refused` if the account may not use the queue.
+    Messages that another caller is listing or requeuing at that moment are not seen.
+    """
+
+    def __init__(self, queue_name: str | Sequence[str], servers: Servers | None = None, *, name: str = "") -> None:
+        self._queues = (queue_name,) if isinstance(queue_name, str) else tuple(queue_name)
+        if not self._queues or (len(self._queues) > 1 and not name):
+            raise ConfigurationError("each queue has its own dead letters; give one queue")
+        self._servers = servers or configured()
+        self.name = name or self._queues[0] + SUFFIX
+
+    def count(self) -> int:
+        return messages_in(self._servers, self.name) or 0
+
+    def list(self, limit: int = 100) -> Sequence[DeadLetter]:
+        """The oldest ones. They stay where they are."""
+        found: dict[int, DeadLetter] = {}  # by delivery tag, which starts again on a new connection
+        self._scan(max(limit, BATCH), lambda _, tag, letter: found.update({tag: letter}))
+        return sorted(found.values(), key=_time)[: max(0, limit)]
+
+    def requeue(self, message_id: str | None = None) -> int:
+        """Move all of them, or those with this id, to the end of their queue, oldest first. Returns how many.
+
+        Raises what a publish raises, for example when the queue is full; the rest then stays here.
+        """
+        moved, routed = 0, set()
+
+        def move(channel: BlockingChannel, tag: int, letter: DeadLetter) -> bool:
+            nonlocal moved
+            if message_id not in (None, letter.message_id):
+                return False
+            exchange = f"{letter.queue}.requeue"  # the original one would also feed other queues
+            if exchange not in routed:
+                if messages_in(self._servers, letter.queue) is None:
+                    raise Returned(letter.message_id or "", f"there is no queue {letter.queue}; declare it first")
+                _route(channel, exchange, letter.queue)
+                routed.add(exchange)
+            sent = publisher.publish(exchange, letter.routing_key, letter.body, _properties(letter, self._servers, {}))
+            while wait([sent], POLL_SECONDS).not_done:
+                channel.connection.process_data_events()  # heartbeats
+            sent.result()
+            channel.basic_ack(tag)
+            moved += 1
+            return True
+
+        with Publisher(self._servers, name=self.name) as publisher:
+            self._scan(None, move)
+        return moved
+
+    def _scan(self, limit: int | None, take: Callable[[BlockingChannel, int, DeadLetter], bool | None]) -> None:
+        """Offer each to `take`, which says if it removed it. Later arrivals are left out, or this might never end."""
+        left = self.count()
+
+        def read(channel: BlockingChannel) -> None:
+            nonlocal left
+            wanted = left if limit is None else min(left, limit)
+            for start in range(0, wanted, BATCH):
+                for tag, letter in self._batch(channel, min(BATCH, wanted - start)):
+                    if take(channel, tag, letter):
+                        left -= 1
+
+        if left:
+            through_any(self._servers, read, f"{self.name} cannot be read")
+            # The broker takes the others back only after the connection has closed; the next call must find them.
+            Retry(RETURN_SECONDS, POLL_SECONDS).until(lambda: self.count() >= left)
+
+    def _batch(self, channel: BlockingChannel, size: int) -> Sequence[tuple[int, DeadLetter]]:
+        """With their delivery tags, oldest first."""
+        found = []
+        for _ in range(size):
+            method, properties, body = channel.basic_get(self.name)
+            if method is None:
+                break
+            found.append((method.delivery_tag, self._letter(method.routing_key, properties, body)))
+        return sorted(found, key=lambda one: _time(one[1]))
+
+    def _letter(self, routing_key: str, properties: pika.BasicProperties, body: bytes) -> DeadLetter:
+        """From our headers, or from the broker's: it moves what a slice's runner rejects."""
+        headers = properties.headers or {}
+        deaths = None if QUEUE_HEADER in headers else headers.get("x-death")
+        death = deaths[0] if isinstance(deaths, list) and deaths and isinstance(deaths[0], dict) else {}
+        queue, keys = headers.get(QUEUE_HEADER, death.get("queue")), death.get("routing-keys")
+        given_up_at = None
+        with suppress(ValueError):
+            given_up_at = datetime.fromisoformat(str(headers.get(TIME_HEADER, death.get("time")))).replace(tzinfo=UTC)
+        return DeadLetter(
+            body,
+            properties,
+            queue if queue in self._queues else self._queues[0],  # any publisher can write headers
+            str(keys[0]) if isinstance(keys, list) and keys else routing_key,
+            str(headers.get(REASON_HEADER, death.get("reason", ""))),
+            given_up_at,
+        )
+
+
+class DeadLetterWriter:
+    """Connects and declares on first use, since most queues never have a dead letter. For any thread."""
+
+    def __init__(self, servers: Servers) -> None:
+        self._servers = servers
+        self._lock = Lock()  # guards the two below
+        self._publisher: Publisher | None = None
+        self._closed = Event()
+        self._declaring = Lock()
+        self._declared: set[str] = set()
+
+    def write(self, name: str, letter: DeadLetter) -> None:
+        """Returns when it is safe in the queue `name`. Raises as a declaration or a publish does."""
+        reason = letter.reason.encode(errors="backslashreplace").decode()[:REASON_LENGTH]
+        headers = {QUEUE_HEADER: letter.queue, REASON_HEADER: reason, TIME_HEADER: datetime.now(UTC).isoformat()}
+        properties = _properties(letter, self._servers, headers)
+        self._declare(name)
+        try:
+            self._connected().publish(name, letter.routing_key, letter.body, properties).result()
+        except Returned:  # it was deleted meanwhile
+            self._declared.discard(name)
+            self._declare(name)
+            self._connected().publish(name, letter.routing_key, letter.body, properties).result()
+
+    def _declare(self, name: str) -> None:
+        def declare(channel: BlockingChannel) -> None:
+            if is_new:
+                channel.queue_declare(name, durable=True, arguments=ARGUMENTS)
+            _route(channel, name, name)
+
+        with self._declaring:
+            if name not in self._declared:
+                is_new = messages_in(self._servers, name) is None
+                through_any(self._servers, declare, f"{name} cannot be declared")
+                if is_new:
+                    self._closed.wait(DURABLE_SECONDS)
+                self._declared.add(name)
+
+    def _connected(self) -> Publisher:
+        with self._lock:
+            if self._closed.is_set():
+                raise Closed("this consumer is closed")
+            if self._publisher is None:
+                self._publisher = Publisher(self._servers, name="dead letters")
+            return self._publisher
+
+    def close(self, timeout: float) -> None:
+        with self._lock:
+            self._closed.set()
+        if self._publisher is not None:
+            self._publisher.close(timeout)
+
+
+def _time(letter: DeadLetter) -> datetime:
+    return letter.given_up_at or datetime.min.replace(tzinfo=UTC)
+
+
+def _route(channel: BlockingChannel, exchange: str, queue: str) -> None:
+    """An application may not use the default exchange, and a fanout lets a message keep its routing key."""
+    channel.exchange_declare(exchange, "fanout", durable=True)
+    channel.queue_bind(queue, exchange)
+
+
+def _properties(letter: DeadLetter, servers: Servers, headers: Mapping[str, Any]) -> pika.BasicProperties:
+    """For a copy that does not expire, and that the broker accepts from this account."""
+    properties = copy(letter.properties)
+    kept = {name: value for name, value in (properties.headers or {}).items() if name not in DROPPED_HEADERS}
+    properties.headers, properties.expiration = {**kept, **headers}, None
+    if any(server.user != properties.user_id for server in servers.listed):
+        properties.user_id = None
+    return properties

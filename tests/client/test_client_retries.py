@@ -1,0 +1,134 @@
+"""What a consumer does with a message whose handler fails, on a channel that only records."""
+
+import math
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pika
+import pytest
+
+from rmqcluster.client import Backoff, Consumer, Refused, Server, Servers, Slices
+from rmqcluster.errors import ConfigurationError
+
+SERVERS = Servers([Server("127.0.0.1", 1)])
+
+
+class Rig:
+    """Plays the connection's thread and the broker."""
+
+    def __init__(self, consumer):
+        self.consumer, self.tag, self.write = consumer, 0, consumer._dead_letters.write
+        self.connect()
+
+    def connect(self):
+        self.channel = Mock()
+        self.consumer.opened(self.channel)
+
+    def deliver(self, returns=0, message_id="1"):
+        self.tag += 1
+        method = SimpleNamespace(
+            delivery_tag=self.tag, consumer_tag="c", exchange="", routing_key="", redelivered=returns != 0
+        )
+        properties = pika.BasicProperties(message_id=message_id, headers={"x-delivery-count": returns})
+        self.consumer._on_message("q", self.channel, method, properties, b"x")
+
+    def fail(self, backoff=None):
+        self.consumer._failed(self.consumer.get(0), OSError("down"), backoff or self.consumer._backoff)
+
+    def end_delays(self):
+        self.consumer._delayed = dict.fromkeys(self.consumer._delayed, 0)
+        self.consumer.tick()
+        self.consumer.serve()
+
+    def requeues(self):
+        return [call.kwargs["requeue"] for call in self.channel.basic_reject.call_args_list]
+
+
+@pytest.fixture
+def rig(monkeypatch):
+    connection = Mock(is_inherited=False)
+    monkeypatch.setattr("rmqcluster.client.consumer.Connection", Mock(return_value=connection))
+    monkeypatch.setattr("rmqcluster.client.consumer.DeadLetterWriter", Mock())
+    return Rig(Consumer("q", SERVERS))
+
+
+def test_the_delay_doubles_up_to_its_maximum():
+    assert [Backoff().delay(failures) for failures in (1, 2, 6, 7, 10**6)] == [0.5, 1, 16, 30, 30]
+
+
+@pytest.mark.parametrize("values", [(-1,), (1, 0), (1, math.nan), (1, 2, 1), (1, 1, math.inf)])
+def test_an_impossible_backoff_is_refused(values):
+    with pytest.raises(ConfigurationError, match="not possible"):
+        Backoff(*values)
+
+
+@pytest.mark.parametrize("message_id", ["1", None])
+@pytest.mark.parametrize(("untouched", "requeues"), [(0, 10), (7, 3), (25, 0)])
+def test_every_message_gets_all_retries_and_stays_below_the_default_limit(rig, untouched, requeues, message_id):
+    rig.deliver(untouched, message_id)
+    for _ in range(10):
+        rig.fail()
+        rig.end_delays()
+        if len(rig.requeues()) == rig.tag:
+            rig.deliver(untouched + rig.tag, message_id)
+    rig.write.assert_not_called()
+    rig.fail()
+    rig.end_delays()
+    rig.write.assert_called_once()
+    assert rig.requeues() == [True] * requeues + [False]
+
+
+@pytest.mark.parametrize("returns", [None, "many", -5])
+def test_retries_end_in_a_queue_that_does_not_count(rig, returns):
+    rig.deliver(returns)
+    for _ in range(11):
+        rig.fail()
+        rig.end_delays()
+    assert rig.requeues() == [False]
+
+
+def test_equal_bodies_without_ids_do_not_use_up_each_others_retries(rig):
+    for _ in range(20):
+        rig.deliver(message_id=None)
+        rig.fail()
+    rig.write.assert_not_called()
+
+
+def test_a_message_that_cannot_be_dead_lettered_is_kept(rig, caplog):
+    rig.write.side_effect = Refused("no access")
+    rig.deliver()
+    rig.fail(Backoff(retries=0))
+    rig.end_delays()
+    assert rig.requeues() == [True]
+    assert "cannot be dead-lettered (no access)" in caplog.text
+
+
+def test_a_delay_outlasts_its_connection(rig):
+    rig.deliver()
+    rig.fail(Backoff(1, 3600, 3600))
+    rig.consumer.lost(OSError())
+    rig.connect()
+    rig.deliver(1)
+    rig.consumer.tick()
+    with pytest.raises(TimeoutError):
+        rig.consumer.get(0)
+    rig.end_delays()
+    assert rig.consumer.get(0)._channel is rig.channel
+
+
+def test_close_neither_waits_for_a_retry_nor_settles_it(rig):
+    rig.deliver()
+    rig.fail()
+    rig.consumer.close(3600)
+    rig.consumer.serve()
+    assert (rig.requeues(), rig.channel.basic_ack.call_count) == ([], 0)
+
+
+def test_a_runner_never_lets_go_of_a_failing_message(rig, monkeypatch):
+    monkeypatch.setattr("rmqcluster.client.slices.Bus", Mock())
+    rig = Rig(Slices("orders", 1, SERVERS).consume("a"))
+    rig.deliver()
+    for _ in range(50):
+        rig.fail()
+        rig.end_delays()
+    assert (rig.requeues(), rig.write.call_count) == ([], 0)
