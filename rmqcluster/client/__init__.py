@@ -8,6 +8,7 @@ from rmqcluster.client.dead_letters import DeadLetter, DeadLetters
 from rmqcluster.client.errors import (
     Closed,
     DeliveryLost,
+    Forked,
     Full,
     KeyStopped,
     Nacked,
@@ -39,6 +40,7 @@ __all__ = [
     "Delivery",
     "DeliveryLost",
     "Federation",
+    "Forked",
     "Full",
     "KeyStopped",
     "Message",

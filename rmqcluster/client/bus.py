@@ -110,6 +110,7 @@ class Bus:
 
     def peers(self) -> list[Peer]:
         """All instances, this one among them, by name; known within seconds, and missed after three intervals."""
+        self._post.connection.check_process()
         return sorted([self.me, *self._post.peers], key=lambda peer: (peer.name, peer.instance))
 
     @property
@@ -119,6 +120,7 @@ class Bus:
 
     def wait(self, timeout: float) -> None:
         """Until it hears the others. Raises TimeoutError, or `Refused` when this account may not."""
+        self._post.connection.check_process()
         if not self._post.has_answer.wait(timeout):
             raise TimeoutError(f"no server of the bus answered within {timeout:g} s")
         if self._post.refusal is not None:
@@ -152,6 +154,7 @@ class Bus:
 
     def ask(self, topic: str, value: Any = None, timeout: float = ANSWER_SECONDS) -> Answers:
         """Everybody else, until all have answered or the time is over."""
+        self._post.connection.check_process()
         name, question = uuid.uuid4().hex, _Question({peer.instance: peer for peer in self._post.peers})
         if not question.waiting:
             return question.answers
@@ -170,6 +173,7 @@ class Bus:
         Returns who got it. Raises `NotHandedOver` when there is nobody, or too many have passed it on already, and what
         a publish raises; the message is still to be settled then.
         """
+        self._post.connection.check_process()
         ends_at = time.monotonic() + timeout
         able = [to] if isinstance(to, Peer) else self._able(to)
         for peer in random.sample(able, len(able)):
@@ -192,6 +196,7 @@ class Bus:
 
     def changed(self, name: str) -> None:
         """Everybody who watches this, here and elsewhere, has an old copy of it now."""
+        self._post.connection.check_process()
         self._tell_watchers(name)
         self._post.send(INVALIDATE, {"name": name})
 
@@ -203,6 +208,8 @@ class Bus:
 
     def close(self, timeout: float = CLOSE_SECONDS) -> None:
         """Say good-bye to the others."""
+        if self._post.connection.is_inherited:
+            return
         self._post.close(timeout)
         self._hand_over.close(timeout)
         self._calls.close()

@@ -1,13 +1,14 @@
 """Reads a queue through every loss that the cluster survives."""
 
 import logging
+import math
 import queue
 import time
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from functools import partial
 from threading import Condition
 from types import TracebackType
@@ -19,7 +20,10 @@ from pika.exceptions import ChannelClosedByBroker
 
 from rmqcluster.client.backoff import Backoff, Failures
 from rmqcluster.client.connection import ACCESS_REFUSED, Connection, forget_subscriptions
-from rmqcluster.client.dead_letters import COUNT_HEADER, SUFFIX, DeadLetter, DeadLetterWriter
+from rmqcluster.client.dead_letters import SUFFIX, DeadLetter, DeadLetterWriter
+from rmqcluster.client.delivery import ACK, GIVE_UP, MOVED, REQUEUE, key_of, returns_of
+from rmqcluster.client.delivery import HOPS_HEADER as HOPS_HEADER
+from rmqcluster.client.delivery import Delivery as Delivery
 from rmqcluster.client.errors import Closed, DeliveryLost, Refused
 from rmqcluster.client.server import Server
 from rmqcluster.client.servers import Servers, configured
@@ -27,55 +31,10 @@ from rmqcluster.client.servers import Servers, configured
 log = logging.getLogger("rmqcluster.client")
 
 CLOSE_SECONDS = 30.0
+POLL_SECONDS = 0.1
 WINDOW = 10_000
 RETURNS_MAX = 10  # well below the 20 after which RabbitMQ 4 drops a message, where no policy lifts that limit
-ACK, REQUEUE, GIVE_UP = "ack", "requeue", "give up"
-MOVED = "moved"  # acknowledged, but not remembered as done: it may be requeued
 SETTLED = object()
-HOPS_HEADER = "x-rmqcluster-hops"  # how often instances handed a message over
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class Delivery:
-    """One message, which is settled once: by `ack`, `reject` or `dead_letter`. Any thread may do so."""
-
-    body: bytes
-    properties: pika.BasicProperties
-    queue: str
-    exchange: str
-    routing_key: str
-    redelivered: bool  # it may have been handed out before
-    _tag: int = field(repr=False)
-    _subscription: str = field(repr=False)
-    _channel: Channel = field(repr=False)
-    _consumer: "Consumer" = field(repr=False)
-    _retries: int = field(default=0, repr=False)  # without going back to its queue
-
-    @property
-    def message_id(self) -> str | None:
-        found = self.properties.message_id
-        return None if found is None else str(found)
-
-    def ack(self) -> None:
-        """It is done with, and is not handed out again.
-
-        Raises `DeliveryLost` when the connection that brought it has ended and the message has no id: it comes again.
-        """
-        self._consumer._settle(self, ACK)
-
-    def reject(self, requeue: bool = False) -> None:
-        """Discard it (to its queue's dead-letter exchange, if it has one), or return it to its queue at once.
-
-        Raises `DeliveryLost` when the connection that brought it has ended: it comes again.
-        """
-        self._consumer._settle(self, REQUEUE if requeue else GIVE_UP)
-
-    def dead_letter(self, reason: str = "") -> None:
-        """Give it up, and keep it where `DeadLetters` finds it.
-
-        Raises `DeliveryLost` as `reject` does. After `NotConfirmed`, `Refused` or TimeoutError it is not settled.
-        """
-        self._consumer._dead_letter(self, reason)
 
 
 class Consumer:
@@ -98,7 +57,8 @@ class Consumer:
     ) -> None:
         self._queues = (queue_name,) if isinstance(queue_name, str) else tuple(queue_name)
         self._queue_name, self._prefetch, self._window = self._queues[0], prefetch, window
-        self._arrived: queue.SimpleQueue[Delivery | Refused | None] = queue.SimpleQueue()
+        self._arrived: queue.SimpleQueue[Delivery | Refused | bool | None] = queue.SimpleQueue()
+        self._put_back: deque[Delivery] = deque()  # these come first
         self._settled = Condition()  # guards the five below
         self._failures = Failures()
         self._delayed: dict[Delivery, float] = {}  # in work, and waiting until then for a retry
@@ -123,10 +83,11 @@ class Consumer:
 
     def get(self, timeout: float | None = None) -> Delivery:
         """The next message. Raises TimeoutError, `Closed`, or `Refused` when this client may not read the queue."""
-        ends_at = None if timeout is None else time.monotonic() + timeout
+        self._connection.check_process()
+        ends_at = time.monotonic() + (math.inf if timeout is None else timeout)
         while True:
             try:
-                found = self._arrived.get(timeout=None if ends_at is None else max(0.0, ends_at - time.monotonic()))
+                found = self._next(ends_at)
             except queue.Empty:
                 trouble = f": {self._trouble}" if self._trouble else ""
                 raise TimeoutError(f"no message in {self._queue_name} within {timeout:g} s{trouble}") from None
@@ -159,6 +120,8 @@ class Consumer:
 
     def close(self, timeout: float = CLOSE_SECONDS) -> None:
         """Take nothing more, wait for what is in work, and give the rest back to the queue."""
+        if self._connection.is_inherited:
+            return
         self._closed = True
         self._arrived.put(None)
         ends_at = time.monotonic() + timeout
@@ -176,9 +139,22 @@ class Consumer:
         """After an error nothing is waited for: the code that would settle the rest is gone."""
         self.close(CLOSE_SECONDS if error is None else 1.0)
 
+    def _next(self, ends_at: float) -> Delivery | Refused | bool | None:
+        """After a stall of this process a message may be another consumer's, so the broker has to answer first."""
+        try:
+            found: Delivery | Refused | bool | None = self._put_back.popleft()
+        except IndexError:
+            found = self._arrived.get(timeout=None if ends_at == math.inf else max(0.0, ends_at - time.monotonic()))
+        while isinstance(found, Delivery) and not self._closed and not self._connection.await_fresh(POLL_SECONDS):
+            if time.monotonic() >= ends_at:
+                self._put_back.appendleft(found)
+                self._arrived.put(True)  # wakes another thread
+                raise queue.Empty
+        return found
+
     def _is_new(self, found: Delivery) -> bool:
         """Is it to be handed out? Not if it is done or in work, or if its connection has ended: then it comes again."""
-        key = _key(found)
+        key = key_of(found)
         with self._settled:
             if found._channel is not self._channel:
                 return False
@@ -207,12 +183,12 @@ class Consumer:
                         self._settle(delivery, ACK)
 
     def _holds(self, delivery: Delivery) -> bool:
-        return self._in_work.get(_key(delivery)) is delivery
+        return self._in_work.get(key_of(delivery)) is delivery
 
     def _failed(self, delivery: Delivery, error: Exception, backoff: Backoff) -> None:
         """It stays unacknowledged while it waits, so it survives this process."""
         identity = (delivery.queue, delivery.message_id or hash(delivery.body))
-        deliveries = (_returns(delivery) or int(delivery.redelivered)) + delivery._retries + 1
+        deliveries = (returns_of(delivery) or int(delivery.redelivered)) + delivery._retries + 1
         with self._settled:
             failures = max(self._failures.add(identity, deliveries), delivery._retries + 1)
         what = f"{delivery.queue}: attempt {failures} at message {delivery.message_id or 'without an id'} failed"
@@ -233,6 +209,7 @@ class Consumer:
             self._settled.notify_all()
 
     def _dead_letter(self, delivery: Delivery, reason: str) -> None:
+        self._connection.check_process()
         name, word = self._dead_letter_route(delivery.queue)
         if delivery._channel is self._channel and self._holds(delivery):
             letter = DeadLetter(delivery.body, delivery.properties, delivery.queue, delivery.routing_key, reason)
@@ -245,11 +222,12 @@ class Consumer:
 
     def _retries_through_queue(self, delivery: Delivery) -> bool:
         """That gives a healthier instance a chance, and lets a queue's own delivery limit work."""
-        returns = _returns(delivery)
+        returns = returns_of(delivery)
         return returns is not None and returns < RETURNS_MAX
 
     def _settle(self, delivery: Delivery, word: str) -> None:
-        key, is_lost = _key(delivery), delivery._channel is not self._channel
+        self._connection.check_process()
+        key, is_lost = key_of(delivery), delivery._channel is not self._channel
         is_remembered = word == ACK and delivery.message_id is not None and self._window > 0
         with self._settled:
             if not is_lost:
@@ -312,7 +290,7 @@ class Consumer:
                     with suppress(DeliveryLost):
                         self._settle(delivery, REQUEUE)
                 else:
-                    del self._delayed[delivery], self._in_work[_key(delivery)]
+                    del self._delayed[delivery], self._in_work[key_of(delivery)]
                     self._arrived.put(replace(delivery, redelivered=True, _retries=delivery._retries + 1))
 
     def serve(self) -> None:
@@ -357,16 +335,3 @@ class Consumer:
         came_from = (queue_name, method.exchange, method.routing_key, method.redelivered)
         settled_by = (method.delivery_tag, method.consumer_tag, channel, self)
         self._arrived.put(Delivery(body, properties, *came_from, *settled_by))
-
-
-def _returns(delivery: Delivery) -> int | None:
-    """How often it went back to its queue; None if that does not count, like a classic queue."""
-    count = (delivery.properties.headers or {}).get(COUNT_HEADER) if delivery.redelivered else 0
-    return count if isinstance(count, int) and count >= 0 else None
-
-
-def _key(delivery: Delivery) -> str:
-    """What a repeat has in common with the first one. Handed over and back, a message is another one."""
-    if delivery.message_id is None:
-        return f"{id(delivery._channel)} {delivery._tag}"
-    return f"{delivery.queue} {(delivery.properties.headers or {}).get(HOPS_HEADER, 0)} {delivery.message_id}"

@@ -17,6 +17,8 @@ from pika.adapters.blocking_connection import BlockingChannel
 
 from rmqcluster.client.consumer import CLOSE_SECONDS, Consumer, Delivery
 from rmqcluster.client.errors import Closed, DeliveryLost, Full, Nacked, Refused, Unknown, Unsent
+from rmqcluster.client.lifecycle import PublishFuture, on_fork, untrack
+from rmqcluster.client.outgoing import upload_seconds
 from rmqcluster.client.publisher import TIMEOUT_SECONDS, TRY_HEADER, Publisher, Receipt, identified, settle
 from rmqcluster.client.server import Server
 from rmqcluster.client.servers import Servers, configured
@@ -59,7 +61,11 @@ class Federation:
             for server in self._servers.listed
         }
         self._in_flight, self._closed = in_flight, False
-        self._room = threading.Semaphore(in_flight)  # as much as each publisher has: none of them blocks
+        self._reset()
+        on_fork(self._reset)
+
+    def _reset(self) -> None:
+        self._room = threading.Semaphore(self._in_flight)  # as much as each publisher has: none of them blocks
 
     def connected(self) -> dict[Server, bool]:
         """Which of the servers can be used now."""
@@ -87,7 +93,7 @@ class Federation:
         if self._closed:
             self._room.release()
             raise Closed("this federation is closed")
-        message = _Message(exchange, routing_key, content, properties, ends_at, Future())
+        message = _Message(exchange, routing_key, content, properties, ends_at, PublishFuture())
         self._try(message, random.choice(self._likely()), frozenset())
         return message.outcome
 
@@ -97,7 +103,8 @@ class Federation:
         return [server for server in left if self._publishers[server].is_ready] or left
 
     def _try(self, message: _Message, server: Server, tried: frozenset[Server]) -> None:
-        seconds = max(0.0, min(TRY_SECONDS, message.ends_at - time.monotonic()))
+        size = len(message.body) if isinstance(message.body, bytes) else 0  # the publisher judges any other body
+        seconds = max(0.0, min(TRY_SECONDS + upload_seconds(size), message.ends_at - time.monotonic()))
         try:
             sent = self._publishers[server].publish(
                 message.exchange, message.routing_key, message.body, message.properties, timeout=seconds
@@ -105,6 +112,7 @@ class Federation:
         except (Closed, Full) as error:
             self._end(message, error)
             return
+        untrack(sent)
         sent.add_done_callback(lambda outcome: self._hear(message, server, tried, outcome))
 
     def _hear(self, message: _Message, server: Server, tried: frozenset[Server], outcome: "Future[Receipt]") -> None:
@@ -229,6 +237,7 @@ class FederatedConsumer:
 
     def get(self, timeout: float | None = None) -> Delivery:
         """The next message. Raises TimeoutError, `Closed`, or `Refused` when no server lets it read."""
+        self._consumers[0]._connection.check_process()
 
         def is_refused() -> bool:
             return len(self._refusals) == len(self._consumers)
@@ -252,6 +261,8 @@ class FederatedConsumer:
 
     def close(self, timeout: float = CLOSE_SECONDS) -> None:
         """Take nothing more, wait for what is in work, and give the rest back to its server."""
+        if self._consumers[0]._connection.is_inherited:
+            return
         with self._changed:
             self._closed = True
             self._changed.notify_all()

@@ -57,12 +57,12 @@ class Post:
         self._user, self._queues, self._sequence, self._hello_at = "", 0, 0, 0.0
         self._last_tag = self._acked_tag = 0
         self._closed = self._leaves = False
-        self._connection = Connection(settings.servers, self, f"bus {me.name}")
+        self.connection = Connection(settings.servers, self, f"bus {me.name}", lambda: len(self._waiting))
 
     @property
     def is_listening(self) -> bool:
         """Does it hear the others now?"""
-        return self._channel is not None and not self._connection.is_blocked
+        return self._channel is not None and not self.connection.is_blocked and not self.connection.is_inherited
 
     @property
     def peers(self) -> list[Peer]:
@@ -71,12 +71,13 @@ class Post:
 
     def send(self, kind: str, content: dict[str, Any]) -> None:
         """Returns at once. Raises `Full` while too much waits for a server, and ValueError for what is no letter."""
+        self.connection.check_process()
         if self._closed:
             raise Closed("this bus is closed")
         if len(self._waiting) >= WAITING_MAX:
             raise Full(f"{WAITING_MAX} messages wait for a server that takes them")
         self._waiting.append((kind, written(content)))
-        self._connection.wake()
+        self.connection.wake()
 
     def close(self, timeout: float) -> None:
         """What was said before is sent first: nobody else may know that it happened."""
@@ -84,13 +85,13 @@ class Post:
         with suppress(Closed, Full):
             self.send(BYE, {})
         self._closed = True
-        self._connection.close(timeout)
+        self.connection.close(timeout)
 
     # ---- all below runs on the connection's thread ----
 
     def opened(self, channel: Channel) -> None:
         """With a new queue: the last one is there until its connection is seen to be lost."""
-        server = self._connection.server
+        server = self.connection.server
         assert server is not None, "a channel belongs to a connection"
         self._user, self._queues = server.user, self._queues + 1
         self._last_tag = self._acked_tag = 0
@@ -125,15 +126,15 @@ class Post:
         self.has_answer.set()
 
     def serve(self) -> None:
-        while self._waiting and self._channel is not None and self._channel.is_open and not self._connection.is_blocked:
+        while self._waiting and self._channel is not None and self._channel.is_open and not self.connection.is_blocked:
             self._send(self._channel, *self._waiting.popleft())
 
     def tick(self) -> None:
         now = time.monotonic()
         if self._leaves and not self._closed:
             self._leaves = False
-            self._connection.leave("the bus cannot be used there")
-        if self._channel is None or not self._channel.is_open or self._connection.is_blocked:
+            self.connection.leave("the bus cannot be used there")
+        if self._channel is None or not self._channel.is_open or self.connection.is_blocked:
             self._roster.excuse(now)  # where publishers are blocked, nobody says hello
             return
         if now >= self._hello_at:

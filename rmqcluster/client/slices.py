@@ -18,9 +18,11 @@ from pika.adapters.blocking_connection import BlockingChannel
 
 from rmqcluster.client.backoff import Backoff
 from rmqcluster.client.bus import Bus
-from rmqcluster.client.consumer import CLOSE_SECONDS, MOVED, Consumer, Delivery
+from rmqcluster.client.consumer import CLOSE_SECONDS, Consumer
 from rmqcluster.client.dead_letters import DeadLetters
+from rmqcluster.client.delivery import MOVED, Delivery
 from rmqcluster.client.errors import Closed, Full, KeyStopped, Unsent
+from rmqcluster.client.lifecycle import PublishFuture, on_fork, untrack
 from rmqcluster.client.presence import Peer
 from rmqcluster.client.publisher import TIMEOUT_SECONDS, Publisher, Receipt, identified, settle
 from rmqcluster.client.servers import BusSettings, Servers, configured, configured_bus
@@ -83,12 +85,17 @@ class Slices:
         self.exchange = f"{self.name}.slices"
         self.queues = tuple(self._queue(number) for number in range(count))
         self.dead = f"{self.exchange}.{DEAD}"  # messages that were given up, or failed too often
-        self._room, self._in_flight = threading.Semaphore(in_flight), in_flight
-        self._lock = threading.Lock()  # guards all below
-        self._lines: dict[str, deque[_Message]] = {}  # by key: the first one is under way
+        self._in_flight, self._closed = in_flight, False
         self._stopped: set[str] = set()
+        self._reset()
+        on_fork(self._reset)
+
+    def _reset(self) -> None:
+        """What a forked child must not share with its parent."""
+        self._room, self._is_over = threading.Semaphore(self._in_flight), threading.Event()
+        self._lock = threading.Lock()  # guards the two below, `_stopped` and `_closed`
+        self._lines: dict[str, deque[_Message]] = {}  # by key: the first one is under way
         self._publisher: Publisher | None = None
-        self._closed, self._is_over = False, threading.Event()
 
     def _queue(self, number: int) -> str:
         return f"{self.name}.slice.{number:02}"
@@ -132,7 +139,6 @@ class Slices:
         properties = identified(properties)
         if not self._room.acquire(timeout=timeout):
             raise Full(f"no room within {timeout:g} s: too many messages wait for their confirm")
-        message = _Message(key, number, body, properties, ends_at, Future())
         with self._lock:
             if self._closed:
                 self._room.release()
@@ -140,6 +146,7 @@ class Slices:
             if self._publisher is None:
                 self._publisher = Publisher(self._servers, in_flight=self._in_flight, name=self.name)
                 threading.Thread(target=self._watch_deadlines, name=f"rmqcluster {self.name}", daemon=True).start()
+            message = _Message(key, number, body, properties, ends_at, PublishFuture())
             is_stopped, is_first = key in self._stopped, key not in self._lines
             if not is_stopped:
                 self._lines.setdefault(key, deque()).append(message)
@@ -157,6 +164,7 @@ class Slices:
         except (Closed, Full, ValueError) as error:
             self._advance(publisher, message, error)
             return
+        untrack(sent)
         sent.add_done_callback(lambda done: self._advance(publisher, message, done.exception() or done.result()))
 
     def _advance(self, publisher: Publisher, message: _Message, outcome: Receipt | BaseException) -> None:

@@ -10,7 +10,7 @@ from pika import exceptions as amqp
 from pika.adapters.blocking_connection import BlockingChannel
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 
-from rmqcluster.client.connection import ACCESS_REFUSED, PRECONDITION_FAILED, parameters
+from rmqcluster.client.connection import ACCESS_REFUSED, PRECONDITION_FAILED, blocking_parameters
 from rmqcluster.client.errors import Refused
 from rmqcluster.client.pika_errors import in_words
 from rmqcluster.client.servers import FailedLogins, Servers, configured
@@ -33,7 +33,7 @@ def through_any(
 
     def attempt() -> None:
         server, _ = servers.choose()
-        how = parameters(server, "topology", servers.tls)
+        how = blocking_parameters(servers, server, "topology")
         how.blocked_connection_timeout = LIMIT_SECONDS
         try:
             with closing(pika.BlockingConnection(how)) as connection:

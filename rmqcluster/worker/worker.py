@@ -178,7 +178,8 @@ class Worker:
     def _take_offers(self) -> None:
         """No id is remembered: a database that was restored makes new offers under old ids."""
         queues = queues_of(self._settings.tier)
-        with Consumer(queues, self._servers, prefetch=PREFETCH, window=0, name="offers") as consumer:
+        servers = self._servers.with_heartbeat(2)  # so that a lost worker's offers return within seconds
+        with Consumer(queues, servers, prefetch=PREFETCH, window=0, name="offers") as consumer:
             while self._wants.is_set() and not self._stopping.is_set():
                 with suppress(TimeoutError):
                     delivery = consumer.get(TICK_SECONDS)

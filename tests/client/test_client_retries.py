@@ -132,3 +132,13 @@ def test_a_runner_never_lets_go_of_a_failing_message(rig, monkeypatch):
         rig.fail()
         rig.end_delays()
     assert (rig.requeues(), rig.write.call_count) == ([], 0)
+
+
+def test_after_a_stall_messages_wait_in_order_until_the_broker_answers(rig):
+    for message_id in "12":
+        rig.deliver(message_id=message_id)
+    rig.consumer._connection.await_fresh.return_value = False
+    with pytest.raises(TimeoutError):
+        rig.consumer.get(0)
+    rig.consumer._connection.await_fresh.return_value = True
+    assert [rig.consumer.get(0).message_id for _ in "12"] == ["1", "2"]

@@ -49,7 +49,7 @@ def all_know_each_other(instances: list[Bus]) -> bool:
 
 def port_of(instance: Bus) -> int | None:
     """Of the member through which it hears the others."""
-    server = instance._post._connection.server
+    server = instance._post.connection.server
     return server.port if server and instance.is_connected else None
 
 
