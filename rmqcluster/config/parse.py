@@ -6,6 +6,7 @@ Each parser takes the text and returns the value, or raises `ValueError` whose m
 
 import difflib
 import ipaddress
+import os
 import re
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -125,6 +126,8 @@ def absolute_path(text: str) -> Path:
 
 def path_pattern(text: str) -> Path:
     """RabbitMQ accepts more patterns; these mean the same to it and to us."""
+    if text.startswith("/") and os.path.isdir(text):  # noqa: PTH112 - Path.is_dir raises without permission
+        return Path(text)
     if not re.fullmatch(r"/(?:[^\0*?\[\]{}\\]*/)?(?!.*\*\*)[^\0/\[\]{}\\]*", text):
         raise ValueError("the absolute path of a directory, or a pattern like /etc/rabbitmq/conf.d/*.conf")
     return Path(text)

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from rmqcluster.config.accounts import ACCOUNTS, accounts_in
+from rmqcluster.config.accounts import ACCOUNTS, accounts_in, general
 from rmqcluster.config.derived import keyed_hash
 from rmqcluster.config.settings import Rights, Secret
 from rmqcluster.config.table import HTTP_TOKEN
@@ -151,8 +151,10 @@ def with_given_secrets(stack: stack_file.Stack, names: Collection[str]) -> stack
     services, secrets = dict(stack["services"]), dict(stack.get("secrets") or {})
     wanted = {}
     for one in accounts_in(names):
-        passed = [one.user, one.vhost] if one.vhost and one.vhost.name in names else [one.user]
-        wanted[one.password.name] = {setting.name: f"${{{setting.name}}}" for setting in passed}
+        default = f":-worker{general(one.user.name)[1]}" if one.rights is Rights.WORKER else ""
+        wanted[one.password.name] = {one.user.name: f"${{{one.user.name}{default}}}"}
+        if one.vhost and one.vhost.name in names:
+            wanted[one.password.name][one.vhost.name] = f"${{{one.vhost.name}}}"
     if HTTP_TOKEN.name in names:
         wanted[HTTP_TOKEN.name] = {}
     for secret, beside in wanted.items():

@@ -45,3 +45,10 @@ def test_a_dot_in_the_node_name_wins_over_short_names():
     settings = accepted({"RABBITMQ_USE_LONGNAME": "false", "RABBITMQ_NODENAME": "mq@a.b"})
     assert settings.node == "mq@a.b"
     assert settings.warnings[0].startswith("RABBITMQ_USE_LONGNAME: not used")
+
+
+def test_a_configuration_directory_may_have_any_name(tmp_path):
+    """Brackets are only refused in a pattern."""
+    directory = tmp_path / "conf[1].d"
+    directory.mkdir()
+    assert accepted({"RABBITMQ_CONFIG_FILES": str(directory)}).paths.config_files == directory

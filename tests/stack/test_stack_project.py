@@ -366,3 +366,11 @@ def test_what_the_members_take_is_taken() -> None:
     more = {"RMQCLUSTER_SETTLE_SECONDS": "5", "RMQCLUSTER_LOG": "json", "MQ_ADMIN_PASS": "a 'b\\\"c# $d"}
     for wanted in (Project(TOP, {**CANARIES, **USERS}), Project(TOP, {**CANARIES, **USERS, **more})):
         settings.check(wanted, wanted.render())
+
+
+def test_a_workers_name_has_a_default():
+    """An `.env` of the first release may hold the passwords alone."""
+    mine = Project(TOP, {name: text for name, text in (CANARIES | USERS).items() if name != "MQ_NODE2_WORKER"})
+    found = mine.render()
+    settings.check(mine, found)
+    assert found["services"]["rabbitmq1"]["environment"]["MQ_NODE2_WORKER"] == "worker2"
