@@ -6,7 +6,8 @@ import subprocess
 
 import pika
 import pytest
-from cluster import PERSISTENT, drain, never
+from cluster import PERSISTENT, Cluster, drain, never
+from shared import shared
 from support import PATIENCE_SECONDS, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
@@ -87,8 +88,17 @@ def replaced(cluster):
 
 
 @pytest.fixture
+def cluster(request):
+    """Not the one that all modules share: a recovery gives it another id."""
+    made = shared(request, Cluster.formed)
+    for number in made.numbers:
+        for left in (*home(made, number).glob("kept-*"), *made.mnesia(number).parent.glob("snapshot")):
+            shutil.rmtree(left)
+    return made
+
+
+@pytest.fixture
 def before(cluster):
-    cluster.form()
     await_healthy(cluster)
     return confirm(cluster, 1, "before", 120)
 
