@@ -9,8 +9,9 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future, wait
 from contextlib import suppress
+from types import MethodType
 from typing import Any, Protocol, TypeVar
-from weakref import WeakMethod
+from weakref import WeakValueDictionary
 
 from rmqcluster.client.errors import Forked
 
@@ -28,7 +29,7 @@ class Flushable(Protocol):
 
 connections: set[Flushable] = set()
 _pending: set[Future[Any]] = set()
-_fork_handlers: dict[int, WeakMethod[Callable[[], None]]] = {}
+_fork_handlers: WeakValueDictionary[tuple[int, Callable[..., None]], object] = WeakValueDictionary()
 
 
 class PublishFuture(Future[T]):
@@ -60,17 +61,15 @@ def untrack(future: Future[Any]) -> None:
 
 def on_fork(method: Callable[[], None]) -> None:
     """Call this bound method in every forked child while its object lives. It must take no lock and start no thread."""
-    handlers = _fork_handlers  # the global may be gone when the last objects are collected
-    reference = WeakMethod(method, lambda dead: handlers.pop(id(dead), None))
-    handlers[id(reference)] = reference
+    assert isinstance(method, MethodType), "only a method has an object"
+    _fork_handlers[id(method.__self__), method.__func__] = method.__self__  # WeakMethod can raise at shutdown
 
 
 def _in_child() -> None:
     _pending.clear()
     connections.clear()
-    for reference in _fork_handlers.copy().values():
-        if method := reference():
-            method()
+    for (_, function), owner in list(_fork_handlers.items()):
+        function(owner)
 
 
 class _ExitFlush:

@@ -36,6 +36,7 @@ class Outgoing:
     nacked: bool = False  # the last word on it
     unanswered: bool = False  # there was a try that nobody answered: it may be in its queue
     crashes: int = 0  # connections that the broker closed with an error while only this one was in flight
+    ended: bool = False  # it has its outcome; the connection's thread may outlive `close`
     returned: str = ""
     not_before: float = 0.0
     sent_at: float = 0.0

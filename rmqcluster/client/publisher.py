@@ -154,8 +154,7 @@ class Publisher:
         for message in self._sent.copy().values():
             message.unanswered = True
         for message in (*self._new, *self._waiting, *self._sent.values()):
-            if not message.future.done():
-                self._fail(message, "the publisher was closed before an answer came")
+            self._fail(message, "the publisher was closed before an answer came")
         self._room.release(self._in_flight)  # a thread that waits for room learns that it is closed
 
     def __enter__(self) -> Self:
@@ -249,6 +248,8 @@ class Publisher:
 
     def _send(self, message: Outgoing) -> None:
         assert self._channel is not None, "guarded by serve"
+        if message.ended:
+            return
         if why := why_invalid(message.properties, self._on_reply is not None):
             self._end(message, Refused(why))
             return
@@ -316,8 +317,10 @@ class Publisher:
         self._end(message, message.failure(why, self._refused))
 
     def _end(self, message: Outgoing, outcome: Receipt | Exception) -> None:
-        self._room.release()
-        settle(message.future, outcome)
+        if not message.ended:
+            message.ended = True
+            self._room.release()
+            settle(message.future, outcome)
 
 
 def identified(properties: pika.BasicProperties | None) -> pika.BasicProperties:

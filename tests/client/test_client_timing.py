@@ -8,7 +8,7 @@ import pytest
 from pika.exceptions import ChannelClosedByBroker, ConnectionClosedByBroker
 from pika.spec import Basic
 
-from rmqcluster.client import Nacked, Publisher, Refused, Server, Servers, Unknown
+from rmqcluster.client import Nacked, Publisher, Refused, Server, Servers, Unknown, Unsent
 from rmqcluster.client import publisher as publishing
 from rmqcluster.client.liveness import Liveness
 from rmqcluster.client.server import ConnectionTimeouts
@@ -135,3 +135,13 @@ def test_a_channel_that_only_nacks_is_replaced_after_its_last_answer(rig):
     assert rig.channel.close.called
     rig.wait(1.1)
     assert [type(future.exception(0)) for future in futures] == [Nacked] * 3
+
+
+def test_a_confirm_that_comes_after_close_changes_nothing(rig):
+    """On a slow link the connection's thread outlives `close`. What was reported as unsent must stay so."""
+    sent, unsent = rig.publish(), rig.publisher.publish("x", "", b"x")
+    rig.publisher.close(0)
+    rig.answer(Basic.Ack(1))
+    rig.publisher.serve()
+    assert (type(sent.exception(0)), type(unsent.exception(0))) == (Unknown, Unsent)
+    assert rig.channel.basic_publish.call_count == 1
