@@ -18,7 +18,9 @@ from rmqcluster.client.topology import messages_in
 PRELUDE = f"""
 import ctypes, multiprocessing, os, sys, threading
 from rmqcluster.client import *
+from rmqcluster.client import lifecycle
 QUEUE, PATIENCE = sys.argv[1], {PATIENCE_SECONDS}
+lifecycle._exit_flush._seconds = PATIENCE
 """
 
 
@@ -41,11 +43,10 @@ def queue(formed, servers):
         channel.queue_delete(name)
 
 
-def run(formed, queue, program):
+def run(formed, queue, program, silence="30"):
     argv = [sys.executable, "-c", PRELUDE + dedent(program), queue]
-    done = subprocess.run(
-        argv, env=formed.told(), capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False
-    )
+    patient = formed.told() | {"RMQCLUSTER_SILENCE_SECONDS": silence}  # a slow machine must not cause a reconnect
+    done = subprocess.run(argv, env=patient, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False)
     assert done.returncode == 0, done.stderr
     return done
 
@@ -66,14 +67,8 @@ def test_a_forked_child_publishes_on_its_own_connection(formed, queue):
             assert os.wait()[1] == 0
             publisher.publish(QUEUE, "", "parent").result()
     """
-    done = run(formed, queue, program)
-    assert [line for line in done.stderr.splitlines() if "no connection" in line and not is_timeout(line)] == []
+    assert "no connection" not in run(formed, queue, program).stderr
     assert bodies(formed, queue) == {b"before", b"child", b"parent"}
-
-
-def is_timeout(line):
-    """A slow machine may cause one."""
-    return "no answer" in line or "silent" in line
 
 
 def test_a_forked_child_does_not_hold_its_parents_socket(formed, queue):
@@ -96,11 +91,23 @@ def test_an_exit_without_close_flushes(formed, queue, start):
             publisher = Publisher()
             for number in range(100):
                 publisher.publish(QUEUE, "", str(number))
-        from rmqcluster.client import lifecycle; lifecycle._exit_flush._seconds = PATIENCE
         {start}
     """
     assert "unconfirmed" not in run(formed, queue, program).stderr
     assert len(bodies(formed, queue)) == 100
+
+
+def test_an_exit_without_close_sends_the_last_acknowledgement(formed, queue):
+    with formed.channel(1) as channel:
+        for body in (b"done", b"left"):
+            channel.basic_publish(queue, "", body)
+    program = """
+        consumer = Consumer(QUEUE)
+        first, _ = consumer.get(PATIENCE), consumer.get(PATIENCE)
+        first.ack()
+    """
+    run(formed, queue, program)
+    assert wait_until(lambda: bodies(formed, queue), PATIENCE_SECONDS, "the other one returns") == {b"left"}
 
 
 def test_a_round_trip_of_350_ms(servers, queue):
@@ -153,7 +160,7 @@ def test_a_handler_that_holds_the_gil_runs_once(formed, queue):
                 print(delivery.body.decode(), delivery.redelivered)
                 delivery.ack()
     """
-    assert run(formed, queue, program).stdout.splitlines() == [f"{number} False" for number in range(5)]
+    assert run(formed, queue, program, silence="2.5").stdout.splitlines() == [f"{number} False" for number in range(5)]
     assert bodies(formed, queue) == set()
 
 
