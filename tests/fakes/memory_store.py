@@ -56,8 +56,8 @@ class MemoryStore:
         self.state = state
         self.actor = Actor(node, instance, policy, lambda digits: f"{state.draw.getrandbits(4 * digits):0{digits}x}")
 
-    def write_heartbeat(self, told: Heartbeat) -> None:
-        write_heartbeat(self._reachable(), self.actor, told)
+    def write_heartbeat(self, told: Heartbeat) -> StoreView | None:
+        return self.snapshot() if write_heartbeat(self._reachable(), self.actor, told) else None
 
     def snapshot(self) -> StoreView:
         return view_of(self._reachable(), self.actor.node)

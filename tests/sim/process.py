@@ -115,14 +115,16 @@ class SimStore:
             raise StoreUnavailable("Redis did not answer (reply lost)")
         return answer
 
-    def write_heartbeat(self, beat: Heartbeat) -> None:
-        def act() -> None:
+    def write_heartbeat(self, beat: Heartbeat) -> StoreView | None:
+        def act() -> StoreView | None:
             left = self._world.state.seconds_left(self._world.state.keys.lease) or 0.0
-            self._inner.write_heartbeat(beat)
+            view = self._inner.write_heartbeat(beat)
             self._world.checker.beats(self._process, left)
+            return view
 
-        self._call("store.beat", act)
+        view: StoreView | None = self._call("store.beat", act)
         self._process.beat_at = self._world.kernel.now
+        return view
 
     def snapshot(self) -> StoreView:
         view: StoreView = self._call("store.snapshot", self._inner.snapshot)

@@ -17,6 +17,7 @@ from rmqcluster.core.model import Policy, StoreView
 from rmqcluster.core.records import Heartbeat
 from rmqcluster.store import lua
 from rmqcluster.store.contents import Add, Put
+from rmqcluster.store.heartbeat import write_heartbeat
 from rmqcluster.store.redis_store import RedisStore
 from rmqcluster.store.write_arguments import arguments
 
@@ -77,9 +78,12 @@ class HeldStore(MemoryStore):
         self.actor = replace(self.actor, draw=drawn)
         self._real._actor = replace(self.actor, draw=lambda _: self._lots.pop())
 
-    def write_heartbeat(self, told: Heartbeat) -> None:
-        super().write_heartbeat(told)
-        self._real.write_heartbeat(told)
+    def write_heartbeat(self, told: Heartbeat) -> StoreView | None:
+        written = write_heartbeat(self._reachable(), self.actor, told)
+        real = self._real.write_heartbeat(told)
+        view = self.snapshot() if written else None
+        assert list(differences(view, real and replace(real, warnings=()))) == []
+        return view
 
     def apply(self, action: StoreAction) -> bool:
         done = super().apply(action)
