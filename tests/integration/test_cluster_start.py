@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 from cluster import Cluster
-from support import PATIENCE_SECONDS, slow_after_first, wait_until
+from support import PATIENCE_SECONDS, rabbitmq_of, slow_after_first, wait_until
 
 
 @pytest.mark.parametrize("seed", slow_after_first(range(4)))
@@ -38,6 +38,16 @@ def test_a_cluster_of_one(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster(1)
     cluster.form()
     cluster.assert_one()
+
+
+@pytest.mark.slow
+def test_the_setting_chooses_rabbitmq_and_its_erlang(make_cluster: Callable[..., Cluster]) -> None:
+    """PATH has another series, whose Erlang is too new for this one."""
+    cluster = make_cluster(1, {"RMQCLUSTER_RABBITMQ_DIR": str(rabbitmq_of("3.13").directory.parent)}, series="4.2")
+    cluster.form()
+    overview = cluster.api(1, "/api/overview")[1]
+    assert overview["rabbitmq_version"].startswith("3.13.")
+    assert overview["erlang_version"].startswith("26.")
 
 
 @pytest.mark.slow
