@@ -4,24 +4,23 @@ from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 
 from rmqcluster.agent.ports import Store
-from rmqcluster.core.model import Policy
 from rmqcluster.core.records import Event, Past
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.status.history import EVENTS_READ, read_past
 
 RETRY_SECONDS = 2.0
-LISTEN_HEARTBEATS = 5  # an expiry ends the wait at once, so a long one only saves wake-ups
+LISTEN_SECONDS = 5.0  # an event or expiry ends the wait at once, so a long one only saves wake-ups
 
 
 class ExpiryWatcher:
     """Wakes the worker when Redis reports an expired key. Without such notifications it only waits."""
 
-    def __init__(self, store: Store, policy: Policy, wake: Callable[[], None]) -> None:
-        self._store, self._wake, self._seconds = store, wake, policy.heartbeat_seconds
+    def __init__(self, store: Store, wake: Callable[[], None]) -> None:
+        self._store, self._wake = store, wake
 
     def step(self) -> float:
         try:
-            if self._store.wait_for_expiry(LISTEN_HEARTBEATS * self._seconds):
+            if self._store.wait_for_expiry(LISTEN_SECONDS):
                 self._wake()
         except StoreUnavailable:
             return RETRY_SECONDS  # the store worker reports the trouble; this only listens
@@ -31,8 +30,8 @@ class ExpiryWatcher:
 class Watcher:
     """Follows the event stream, and keeps its newest events. Without it everything still works, at heartbeat pace."""
 
-    def __init__(self, store: Store, policy: Policy, wake: Callable[[], None]) -> None:
-        self._store, self._wake, self._seconds = store, wake, policy.heartbeat_seconds
+    def __init__(self, store: Store, wake: Callable[[], None]) -> None:
+        self._store, self._wake = store, wake
         self._events: Sequence[Event] | None = None  # None: not read yet
 
     def past(self) -> Past:
@@ -47,7 +46,7 @@ class Watcher:
             if self._events is None:
                 self._events = self._store.recent_events(EVENTS_READ)
             last_id = self._events[-1].id if self._events else "0"
-            events = self._store.wait_for_event(last_id, self._seconds)
+            events = self._store.wait_for_event(last_id, LISTEN_SECONDS)
         except StoreUnavailable:
             return RETRY_SECONDS  # the store worker reports the trouble; this only follows
         if events:

@@ -28,7 +28,7 @@ from rmqcluster.agent.prober import Prober
 from rmqcluster.agent.store_worker import StoreWorker
 from rmqcluster.agent.supervisor import Supervisor
 from rmqcluster.agent.threads import LongActRunner, Stepper
-from rmqcluster.agent.watcher import ExpiryWatcher, Watcher
+from rmqcluster.agent.watcher import LISTEN_SECONDS, ExpiryWatcher, Watcher
 from rmqcluster.api.lookups import Ask, lookups
 from rmqcluster.api.server import ApiServer
 from rmqcluster.broker import operator_files
@@ -174,7 +174,7 @@ def _run(site: Site) -> int:
     operator_files.check_terms(settings, site.children, tool_environment(settings, site.environment))
     definitions = with_policies(operator_files.check(settings, scripts), scripts.version)
     commands = Provisioner(settings, definitions, ctl)
-    store = RedisStore(settings, node=settings.node, instance=site.instance)
+    store = RedisStore(settings, node=settings.node, instance=site.instance, follow_seconds=LISTEN_SECONDS)
     worker = StoreWorker(store, policy, time, site.instance)
     prober = Prober(api, policy, time)
     long_acts = LongActRunner(site.wakeup.wake, site.journal)
@@ -191,7 +191,7 @@ def _run(site: Site) -> int:
     )
     parts = Parts(store, worker, prober, site.volume, broker, commands, long_acts, site.journal, time)
     agent = Agent(_identity(site, wanted_stamp(settings, definitions)), policy, parts)
-    watcher = Watcher(store, policy, lambda: worker.wake())
+    watcher = Watcher(store, lambda: worker.wake())
     steppers = _steppers(site, store, worker, prober, watcher)
     names = NameCheck(lambda: agent.snapshot)
     agent.name_trouble = names.trouble
@@ -237,7 +237,7 @@ def _steppers(site: Site, store: RedisStore, worker: StoreWorker, prober: Prober
     asking = Stepper("prober", prober.step, site.journal)
     asking_peers = Stepper("prober of peers", prober.step_peers, site.journal)
     watching = Stepper("watcher", watcher.step, site.journal)
-    expiring = Stepper("expiry", ExpiryWatcher(store, site.settings.policy, speaking.wake).step, site.journal)
+    expiring = Stepper("expiry", ExpiryWatcher(store, speaking.wake).step, site.journal)
 
     def ask_now() -> None:
         asking.wake()

@@ -66,6 +66,7 @@ class RedisStore:
         node: str,
         instance: str,
         connect: Connect = client.connect,
+        follow_seconds: float | None = None,
     ) -> None:
         self._settings, self._policy = settings, settings.policy
         self._node = node
@@ -73,7 +74,8 @@ class RedisStore:
         seconds = client.reply_seconds(settings)
         self._racing = Retry(seconds, AGAIN_SECONDS, (Overtaken,))
         self._redis: Any = connect(settings, f"rmqcluster-{node}", seconds)
-        self._follower: Any = connect(settings, f"rmqcluster-follow-{node}", self._policy.heartbeat_seconds + seconds)
+        self._follow_seconds = follow_seconds or self._policy.heartbeat_seconds
+        self._follower: Any = connect(settings, f"rmqcluster-follow-{node}", self._follow_seconds + seconds)
         self._listener: Any = connect(settings, f"rmqcluster-listen-{node}", seconds)
         self._expiries = Expiries(self._listener, settings.prefix, read_address(settings.redis).database)
         self._turns = {id(one): threading.Lock() for one in (self._redis, self._follower, self._listener)}
@@ -131,8 +133,8 @@ class RedisStore:
         return self._events(reversed(rows))
 
     def wait_for_event(self, last_id: str, seconds: float) -> list[Event]:
-        """Events after `last_id` ("$": from now on). Waits at most `seconds`, and never longer than a heartbeat."""
-        block_ms = max(1, int(min(seconds, self._policy.heartbeat_seconds) * 1000))
+        """Events after `last_id` ("$": from now on). Waits at most `seconds`, and at most `follow_seconds`."""
+        block_ms = max(1, int(min(seconds, self._follow_seconds) * 1000))
         with self._calling(self._follower):
             found = self._follower.xread({self._keys.events: last_id}, count=EVENTS_AT_ONCE, block=block_ms)
         return [event for _, rows in found or () for event in self._events(rows)]
