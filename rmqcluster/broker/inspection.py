@@ -8,8 +8,11 @@ with the very same code.
 
 - Replicas of quorum queues: from 4.x `ra:key_metrics`, current counters; before, a local query of each replica
   (the metrics of 3.10 are up to 5 s old).
+- Counters also look right when nothing moves. So in the second round each replica has to answer a ping, and a leader
+  with uncommitted entries has to commit one, within two seconds. A replica that loads its log or a snapshot is exempt.
 - Replicas of streams: the counters of `osiris`.
 - Messages: the counters of the queue's leader, up to 5 s old; `limit` only where publishers are refused beyond it.
+- Dead letters: a queue with a message TTL and a dead-letter exchange is taken for a delay queue, as Celery's are.
 - Queues: `list` and `list_down` together have those of nodes that are down as well, some of them twice (3.10 to
   4.3). Exclusive queues are left out.
 """
@@ -27,19 +30,34 @@ DEADLINE_SECONDS = 40.0  # two rounds of 10 s for nodes that hang, the tool itse
 _ON_NODE = """
 _ = code:ensure_loaded(ra),
 Current = erlang:function_exported(ra, key_metrics, 1),
-Replica = fun(Row) ->
-    Name = element(1, Row),
-    Voter = tuple_size(Row) < 3 orelse lists:member(element(3, Row), [voter, unknown]),
-    case Current of
-        true ->
-            M = ra:key_metrics({Name, node()}),
-            {Name, element(2, Row), Voter, maps:get(term, M, 0), maps:get(last_applied, M, -1)};
-        false ->
-            case catch ra:local_query({Name, node()}, {erlang, is_map, []}, 1000) of
-                {ok, {{Index, Term}, _}, _} -> {Name, element(2, Row), Voter, Term, Index};
-                _ -> {Name, element(2, Row), false, 0, -1}
-            end
-    end end,
+States = ets:tab2list(ra_state),
+Until = erlang:monotonic_time(millisecond) + 2000,
+Left = fun() -> max(0, Until - erlang:monotonic_time(millisecond)) end,
+Loading = fun(Row) -> lists:member(element(2, Row), [recover, recovered, receive_snapshot]) end,
+Pings = [{element(1, Row), gen_statem:send_request(element(1, Row), ping)} || Probe, Row <- States, not Loading(Row)],
+Pongs = maps:from_list([{Name, case gen_statem:wait_response(Ping, Left()) of {reply, _} -> true; _ -> false end}
+    || {Name, Ping} <- Pings]),
+LogEnds = maps:from_list([{Ra, End} || not Current, {{resource, _, _, _} = Key, _, _, _, _, End, _}
+    <- ets:tab2list(ra_metrics), {ok, Q} <- [rabbit_amqqueue:lookup(Key)], {Ra, _} <- [amqqueue:get_pid(Q)]]),
+Position = fun(Name) -> case Current of
+    true ->
+        M = ra:key_metrics({Name, node()}),
+        {maps:get(term, M, 0), maps:get(last_applied, M, -1), maps:get(last_index, M, -1)};
+    false ->
+        case maps:get(Name, Pongs, true) andalso (catch ra:local_query({Name, node()}, {erlang, is_map, []}, 1000)) of
+            {ok, {{Index, Term}, _}, _} -> {Term, Index, maps:get(Name, LogEnds, -1)};
+            _ -> {0, -1, -1} end end end,
+Commits = fun Again(Name, Index) -> element(2, Position(Name)) > Index
+    orelse (Left() > 0 andalso timer:sleep(10) =:= ok andalso Again(Name, Index)) end,
+Replica = fun(Row, {Term, Index, Logged}) ->
+    {Name, State} = {element(1, Row), element(2, Row)},
+    Voter = (Current orelse Index >= 0)
+        andalso (tuple_size(Row) < 3 orelse lists:member(element(3, Row), [voter, unknown])),
+    Live = case maps:get(Name, Pongs, unknown) of
+        true when State =:= leader, Logged > Index -> Commits(Name, Index);
+        Answered -> Answered end,
+    {Name, State, Voter, Term, Index, Live} end,
+Positions = [{Row, Position(element(1, Row))} || Row <- States],
 Offset = fun(Role, C) -> case Role of
     osiris_writer -> maps:get(committed_offset, C, -1);
     _ -> maps:get(offset, C, -1) end end,
@@ -51,8 +69,8 @@ Bytes = fun(Name) -> case catch ets:lookup(queue_metrics, Name) of
     _ -> 0 end end,
 Counts = case catch ets:tab2list(queue_coarse_metrics) of Known when is_list(Known) -> Known; _ -> [] end,
 Number = fun(Get) -> case catch Get() of N when is_number(N) -> N; _ -> null end end,
-{[Replica(Row) || Row <- ets:tab2list(ra_state)],
- [{Role, Name, Offset(Role, C)} || {{Role, Name}, C} <- maps:to_list(Streams),
+{[Replica(Row, At) || {Row, At} <- Positions],
+ [{Role, Name, Offset(Role, C), maps:get(offset, C, -1)} || {{Role, Name}, C} <- maps:to_list(Streams),
      Role =:= osiris_writer orelse Role =:= osiris_replica],
  [{Name, {Ready, Bytes(Name)}} || {Name, Ready, _, All, _} <- Counts, All > 0],
  [[disk, Number(fun rabbit_disk_monitor:get_disk_free/0), Number(fun rabbit_disk_monitor:get_disk_free_limit/0)],
@@ -65,22 +83,33 @@ Either = fun(New, Old) -> case erlang:function_exported(rabbit_nodes, New, 0) of
     true -> rabbit_nodes:New(); false -> rabbit_nodes:Old() end end,
 {ok, Tokens, _} = erl_scan:string(%(on_node)s),
 {ok, Parsed} = erl_parse:parse_exprs(Tokens),
-Ask = fun(Nodes) ->
-    Answers = lists:zip(Nodes, erpc:multicall(Nodes, erl_eval, exprs, [Parsed, []], 10000)),
+Ask = fun(Nodes, Probe) ->
+    Answers = lists:zip(Nodes, erpc:multicall(Nodes, erl_eval, exprs, [Parsed, [{'Probe', Probe}]], 10000)),
     [{Node, Replicas, Streams, Held, Room} || {Node, {ok, {value, {Replicas, Streams, Held, Room}, _}}} <- Answers] end,
-First = Ask(Either(list_running, all_running)),
-Second = Ask([Node || {Node, _, _, _, _} <- First]),
+First = Ask(Either(list_running, all_running), false),
+Second = Ask([Node || {Node, _, _, _, _} <- First], true),
 Held = maps:from_list([{{Node, Name}, Row} || {Node, _, _, Rows, _} <- Second, {Name, Row} <- Rows]),
 Leaders = lists:foldl(fun({Name, Term, Node, Index}, Known) ->
     case Known of
         #{Name := {Other, _, _}} when Other >= Term -> Known;
         _ -> Known#{Name => {Term, Node, Index}} end end, #{},
-    [{Name, Term, Node, Index} || {Node, Rows, _, _, _} <- First, {Name, leader, _, Term, Index} <- Rows]),
+    [{Name, Term, Node, Index} || {Node, Rows, _, _, _} <- First, {Name, leader, _, Term, Index, _} <- Rows]),
 Replicas = maps:from_list([{{Name, Node}, {Voter, Index}} || {Node, Rows, _, _, _} <- Second,
-    {Name, _, Voter, _, Index} <- Rows]),
+    {Name, _, Voter, _, Index, _} <- Rows]),
 Writers = maps:from_list([{Name, {0, Node, Index}} || {Node, _, Rows, _, _} <- First,
-    {osiris_writer, Name, Index} <- Rows]),
-Copies = maps:from_list([{{Name, Node}, {true, Index}} || {Node, _, Rows, _, _} <- Second, {_, Name, Index} <- Rows]),
+    {osiris_writer, Name, Index, _} <- Rows]),
+Copies = maps:from_list([{{Name, Node}, {true, Index}} || {Node, _, Rows, _, _} <- Second,
+    {_, Name, Index, _} <- Rows]),
+Goals = maps:from_list([{Name, Index} || {Name, {_, _, Index}} <- maps:to_list(Leaders)]
+    ++ [{Name, End} || {_, _, Rows, _, _} <- First, {osiris_writer, Name, _, End} <- Rows]),
+Lagging = lists:foldl(fun({Name, Node, At, Live}, Known) ->
+    case Live =:= false orelse (Live =:= true andalso At < maps:get(Name, Goals, At)) of
+        true -> Known#{Name => [[Node, At, Live] | maps:get(Name, Known, [])]};
+        false -> Known end end, #{},
+    [{Name, Node, At, Live} || {Node, Rows, _, _, _} <- Second, {Name, _, _, _, At, Live} <- Rows]
+    ++ [{Name, Node, End, true} || {Node, _, Rows, _, _} <- Second, {_, Name, _, End} <- Rows]),
+Behind = fun(Q) ->
+    maps:get(case amqqueue:get_pid(Q) of {Ra, _} -> Ra; _ -> amqqueue:get_name(Q) end, Lagging, []) end,
 Queues = lists:append([rabbit_amqqueue:list(VHost) ++ rabbit_amqqueue:list_down(VHost)
     || VHost <- rabbit_vhost:list_names()]),
 Members = Either(list_members, all),
@@ -95,17 +124,22 @@ First_of = fun(Given, Else) -> case Given of null -> Else; _ -> Given end end,
 Text = fun(Q, Key) -> case rabbit_misc:table_lookup(amqqueue:get_arguments(Q), <<"x-", Key/binary>>) of
     {longstr, Value} -> Value;
     _ -> case rabbit_policy:get(Key, Q) of Value when is_binary(Value) -> Value; _ -> null end end end,
-DeadLetter = [{element(2, amqqueue:get_name(Q)), Text(Q, <<"dead-letter-exchange">>)} || Q <- Queues],
+Delays = fun(Q) -> Text(Q, <<"dead-letter-exchange">>) =/= null
+    andalso First_of(Argument(Q, <<"x-message-ttl">>), Policy(Q, <<"message-ttl">>)) =/= null end,
+DeadLetter = lists:usort([{element(2, amqqueue:get_name(Q)), Text(Q, <<"dead-letter-exchange">>),
+    Text(Q, <<"dead-letter-routing-key">>)} || Q <- Queues]),
+Exchanges = lists:usort([{VHost, Exchange} || {VHost, Exchange, _} <- DeadLetter]),
 Bound = fun(Exchange) -> case catch rabbit_binding:list_for_source(Exchange) of B when is_list(B) -> B; _ -> [] end end,
-Graves = [element(4, Binding) || {VHost, Exchange} <- lists:usort(DeadLetter), Exchange =/= null, Exchange =/= <<>>,
-    Binding <- Bound(rabbit_misc:r(VHost, exchange, Exchange))],
+Graves = [element(4, Binding) || {VHost, Exchange} <- Exchanges, Exchange =/= null, Exchange =/= <<>>,
+    Binding <- Bound(rabbit_misc:r(VHost, exchange, Exchange))]
+    ++ [rabbit_misc:r(VHost, queue, Key) || {VHost, <<>>, Key} <- DeadLetter, Key =/= null],
 Limit = fun(Q) -> case Text(Q, <<"overflow">>) of
     <<"reject-publish", _/binary>> -> lists:min([Argument(Q, <<"x-max-length">>), Policy(Q, <<"max-length">>)]);
     _ -> null end end,
 Messages = fun(Q, Node) ->
     Name = amqqueue:get_name(Q),
     {Ready, Bytes} = maps:get({Node, Name}, Held, {0, 0}),
-    [Ready, Bytes, Limit(Q), lists:member(Name, Graves)] end,
+    [Ready, Bytes, Limit(Q), lists:member(Name, Graves) andalso not Delays(Q)] end,
 Reconciles = application:get_env(rabbit, quorum_membership_reconciliation_enabled, false) =:= true,
 Facts = fun(Leading, Known, Name, Listed) ->
     {Leader, Reached} = case Leading of #{Name := {_, Node, Index}} -> {Node, Index}; _ -> {null, none} end,
@@ -133,8 +167,8 @@ Row = fun(Q) ->
 base64:encode(iolist_to_binary(rabbit_json:encode(#{members => Members, running => Running, provisioned => Provisioned,
     drained => [N || N <- Running, rabbit_maintenance:is_being_drained_local_read(N)],
     room => [[Node | One] || {Node, _, _, _, Room} <- Second, One <- Room],
-    queues => [Found ++ Messages(Q, lists:nth(5, Found)) || Q <- Queues, amqqueue:get_exclusive_owner(Q) =:= none,
-        Found <- Row(Q)]}))).
+    queues => [Found ++ Messages(Q, lists:nth(5, Found)) ++ [Behind(Q)]
+        || Q <- Queues, amqqueue:get_exclusive_owner(Q) =:= none, Found <- Row(Q)]}))).
 """
 
 EXPRESSION = _EXPRESSION % {"on_node": quoted(_ON_NODE), "leftovers": leftovers.EXPRESSION}
@@ -162,9 +196,11 @@ def parse(answer: object, node: str) -> QueueReport:
 
 
 def _facts(row: Sequence[Any]) -> QueueFacts:
-    """The expression answers with the fields of `QueueFacts` in their order."""
-    vhost, name, kind, durable, leader, members, online, caught_up, *more = row
+    """The expression answers with the fields of `QueueFacts` in their order, and last the replicas that lag."""
+    vhost, name, kind, durable, leader, members, online, caught_up, *more, lagging = row
     replicas = _names(members), _names(online), _names(caught_up)
+    more.append(frozenset((node, index) for node, index, _ in lagging if node in members))
+    more.append(frozenset(node for node, _, live in lagging if node in members and not live))
     return QueueFacts(vhost, name, QueueKind(kind), durable, leader, *replicas, *more)
 
 

@@ -13,7 +13,7 @@ from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
 
 A, B, C = "rabbit@a", "rabbit@b", "rabbit@c"
-HELD = (0, 0, None, False)  # messages, bytes, limit, dead letters
+HELD = (0, 0, None, False, [])  # messages, bytes, limit, dead letters, lagging replicas
 
 
 @dataclass
@@ -195,7 +195,7 @@ def test_only_mnesia_is_told_to_boot_alone(version: str | None, steps: Sequence[
     assert tools.done == list(steps)
 
 
-ROW = ["/fog", 'q"\\é', "quorum", True, A, [A, B], [A, B], [A], 1, False, 7, 70, 9, True]
+ROW = ["/fog", 'q"\\é', "quorum", True, A, [A, B], [A, B], [A], 1, False, 7, 70, 9, True, [[B, 4, False], [C, 4, True]]]
 NODES = {"members": [A, B], "running": [A], "drained": [B], "room": [[A, "disk", 5, 1.5], [A, "memory", None, 2]]}
 NODES["provisioned"] = ["s", [["queue", "/fog", "q"]]]
 
@@ -208,6 +208,7 @@ def test_an_answer_is_read_once_per_queue() -> None:
     facts = QueueFacts("/fog", 'q"\\é', QueueKind.QUORUM, True, A, both, both, frozenset({A}), 1)
     made = frozenset({("queue", "/fog", "q")})
     facts = replace(facts, messages=7, size_bytes=70, limit=9, dead_letters=True)
+    facts = replace(facts, behind=frozenset({(B, 4)}), unresponsive=frozenset({B}))
     assert read == QueueReport(
         (facts,), both, frozenset({A}), frozenset({B}), {f"disk {A}": (5, 1.5)}, provisioned=("s", made)
     )

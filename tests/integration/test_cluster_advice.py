@@ -1,0 +1,59 @@
+"""Status of real members, where their announcements and counters alone would mislead."""
+
+import re
+
+import pytest
+from support import PATIENCE_SECONDS, wait_until
+
+from rmqcluster.core.upkeep import INSPECT_SECONDS_MAX
+from rmqcluster.errors import ExitCode
+
+QUEUE = 'amqqueue:get_pid(element(2, rabbit_amqqueue:lookup(rabbit_misc:r(<<"/fog">>, queue, <<"stuck">>))))'
+FOLLOWERS = f"""
+{{ok, Members, Leader}} = ra:members({QUEUE}),
+persistent_term:put(followers, Members -- [Leader]),
+[sys:suspend(One) || One <- Members -- [Leader]]."""
+RESUME_FOLLOWERS = "[sys:resume(One) || One <- persistent_term:get(followers)]."
+LOGS = "[sys:%s({ra_log_wal, Node}) || Node <- nodes()]."
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("block", "release", "writes"),
+    [(FOLLOWERS, RESUME_FOLLOWERS, False), (LOGS % "suspend", LOGS % "resume", True)],
+    ids=["idle followers hang", "replicas answer and write nothing"],
+)
+def test_a_queue_that_confirms_nothing_is_not_healthy(formed, block, release, writes):
+    """It has a leader, all replicas run, and all have applied what the leader has."""
+
+    def shown(part):
+        return str((formed.status(1) or {}).get(part))
+
+    seconds = PATIENCE_SECONDS + 2 * INSPECT_SECONDS_MAX
+    formed.heal()
+    with formed.channel(1) as channel:
+        channel.queue_declare("stuck", durable=True, arguments={"x-queue-type": "quorum"})
+        channel.basic_publish("", "stuck", b"confirmed")
+    formed.ask(1, "rebalance")  # so that none begins while the queue hangs
+    formed.ctl(1, "eval", block)
+    try:
+        if writes:
+            formed.ctl(1, "eval", f"catch ra:process_command({QUEUE}, rabbit_fifo:make_purge(), 500).")
+        wait_until(lambda: "STUCK, nothing is confirmed" in shown("reasons"), seconds, "the queue is reported")
+        assert shown("verdict") == "degraded"
+        wait_until(lambda: "restart rmq" in shown("do"), seconds, "a restart is advised")
+    finally:
+        formed.ctl(1, "eval", release)
+    wait_until(lambda: shown("verdict") == "healthy", seconds, "it clears")
+    with formed.channel(1) as channel:
+        channel.queue_delete("stuck")
+
+
+def test_a_start_that_is_refused_before_any_boot_is_shown(cluster):
+    """The supervisor is gone by then, and has never announced itself."""
+    cluster.redis_start()
+    broken = cluster.write_secret("broken.config", "{")
+    cluster.start(1, extra={"RABBITMQ_ADVANCED_CONFIG_FILE": str(broken)})
+
+    assert cluster.exit_code(1, PATIENCE_SECONDS) == ExitCode.CONFIGURATION
+    assert re.search(rf"^{cluster.name(1)} FAILED .*broken\.config", cluster.cli(1, "status").stdout, re.MULTILINE)
