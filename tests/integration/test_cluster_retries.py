@@ -204,6 +204,28 @@ def test_what_a_runner_gave_up_is_requeued_to_its_slice(slices):
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_queues_stay_protected_across_an_upgrade_to_rabbitmq_4(make_cluster):
+    one = make_cluster(1, series="3.13")
+    one.form()
+    servers = one.servers(user="app1", secret="application")
+    declare_queue("app1.kept", servers)
+    publish(servers, "app1.kept", 2)
+    with Consumer("app1.kept", servers) as consumer:
+        consumer.get(PATIENCE_SECONDS).dead_letter()
+    one.terminate(1)
+    one.exit_code(1, PATIENCE_SECONDS)
+    one.use_series("4.2", 1)
+    one.start(1)
+    one.await_members()
+    declare_queue("app1.kept", servers)
+    with Consumer("app1.kept", servers) as consumer:
+        for _ in range(25):
+            consumer.get(PATIENCE_SECONDS).reject(requeue=True)
+            assert [letter.body for letter in DeadLetters("app1.kept", servers).list()] == [b"0"]
+
+
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_the_readme_loses_nothing_through_kills_and_a_failing_handler(formed, servers, queue):
     """Its two programs run as they are. A second queue gets the same messages, for a handler that fails a minute."""
