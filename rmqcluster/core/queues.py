@@ -10,6 +10,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from rmqcluster.core.memo import cache_last
+
 METADATA_STORE = "the metadata store"
 LASTING_SECONDS = 60.0  # how long evidence must last before anything destructive is advised
 
@@ -124,6 +126,7 @@ def strays(report: QueueReport) -> tuple[tuple[QueueFacts, str], ...]:
     return tuple((q, node) for q in able for node in sorted(q.members - report.members))
 
 
+@cache_last
 def missing_count(report: QueueReport, running: frozenset[str], default: int = 3) -> int:
     """How many replicas to add, or to remove from nodes that are no members."""
     return sum(len(growth.names) for growth in missing(report, running, default)) + len(strays(report))
@@ -134,6 +137,7 @@ def replicas_on(report: QueueReport, node: str) -> tuple[str, ...]:
     return tuple(q.label for q in sorted(report.queues, key=_order) if q.is_replicated and node in q.members)
 
 
+@cache_last
 def rebalance_moves(report: QueueReport, running: frozenset[str]) -> tuple[Move, ...]:
     """Leader moves that balance the number of quorum queue leaders on `running` nodes; () when they are balanced.
 
@@ -155,6 +159,7 @@ def rebalance_moves(report: QueueReport, running: frozenset[str]) -> tuple[Move,
     return tuple(Move(q.vhost, q.name, str(q.leader), to) for q, to in at.items() if to != q.leader)
 
 
+@cache_last
 def all_caught_up(report: QueueReport, running: frozenset[str]) -> bool:
     """Does every queue have a leader, and has every replica on a running member caught up with it?
 
