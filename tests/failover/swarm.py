@@ -104,8 +104,11 @@ class SwarmTarget:
         self._kill_container(service)
         self._scale(service, 0)
         deadline = time.monotonic() + KILL_SECONDS
-        while any(not one.is_over for one in self.engine.tasks(service.id)):
+        while left := [one for one in self.engine.tasks(service.id) if not one.is_over]:
             assert time.monotonic() < deadline, f"{service.name} was not gone within {KILL_SECONDS:g} s"
+            # Swarm drops the removal ("update out of sequence") if it meets the restart of the killed task.
+            if any(one.wanted in ("ready", "running") for one in left):
+                self._scale(service, 0)
             time.sleep(POLL_SECONDS)
 
     def _scale(self, service: Service, replicas: int) -> None:
