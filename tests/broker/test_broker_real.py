@@ -206,6 +206,9 @@ def rows(answer: object) -> list[dict[str, object]]:
 def test_second_node_joins_while_booting() -> None:
     """A joiner keeps its ports closed until its target answers, then is a member, and queues grow onto it."""
     with rigs(2) as [one, two]:
+        # As under a supervisor, the target starts first: from 3.13 on, the older of two lone nodes joins nobody.
+        one.start_ready()
+        os.kill(one.process.pid, signal.SIGSTOP)
         two.start(Boot(Purpose.JOIN, "c1", target=one.settings.node))
         wait_until(
             lambda: one.settings.node in (two.turn(), two.process.waits_for())[1],
@@ -216,10 +219,7 @@ def test_second_node_joins_while_booting() -> None:
         assert not port_is_open(two.settings.amqp_port)
         assert not two.volume.read().has_data
 
-        # A join during the target's first boot can end that boot on 3.10, where `join_target` waits for its end.
-        os.kill(two.process.pid, signal.SIGSTOP)
-        one.start_ready()
-        os.kill(two.process.pid, signal.SIGCONT)
+        os.kill(one.process.pid, signal.SIGCONT)
         two.until(BrokerPhase.READY)  # before anything is provisioned: 3.10 may refuse a join during that
         view = two.api.facts().view
 
