@@ -5,9 +5,9 @@ import shutil
 import subprocess
 
 import pytest
-from redis_server import free_port
 
 from rmqcluster.broker.erlang import evaluator
+from rmqcluster.demo.tcp_ports import free_ports
 
 pytestmark = pytest.mark.skipif(shutil.which("erl") is None, reason="Erlang is not installed")
 TICK_SECONDS = 4
@@ -16,7 +16,7 @@ TICK_SECONDS = 4
 def test_an_expression_may_outlast_the_net_ticktime_of_its_broker(tmp_path):
     """A batch of growth is silent for that long, and must not end in `nodedown`."""
     environment = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "RABBITMQ_NODENAME": "broker@localhost"}
-    flags = f"-start_epmd false -erl_epmd_port {free_port()} -kernel inet_dist_use_interface {{127,0,0,1}}"
+    flags = f"-start_epmd false -erl_epmd_port {free_ports(1)[0]} -kernel inet_dist_use_interface {{127,0,0,1}}"
     node = f"erl -noshell -sname broker@localhost {flags} -kernel net_ticktime {TICK_SECONDS}".split()
     until_closed = 'io:format("up~n"), io:get_line(""), halt().'
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
