@@ -16,7 +16,8 @@ from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.status.format import shown
 from rmqcluster.status.queue_problems import queue_rows
 
-QUEUES = "/api/queues?disable_stats=true&enable_queue_totals=true"
+# Neither list is enough: with totals 4.2 leaves out the queues that are down, and without them 3.10 names no replicas.
+LISTS = ("/api/queues?disable_stats=true&enable_queue_totals=true", "/api/queues?disable_stats=true")
 READ_SECONDS = 6.0  # the first request without statistics takes up to 5 s beside a paused peer (measured on 3.10.8)
 NAMED_MAX = 10
 NONE_SEEN = "No queue that can be seen from here has its only copy there."
@@ -35,7 +36,9 @@ def losses(session: Session, view: StoreView, gone: frozenset[str]) -> Losses:
     """Ask the master's broker, else another one. Never raises: a failure to read becomes a sentence, too."""
     known = tuple(f"Last known: {shown(text)}" for text in _notes(view, gone))
     try:
-        dying = queues_only_on(ask_a_broker(session, view, QUEUES, READ_SECONDS, without=gone), gone)
+        answers = [ask_a_broker(session, view, path, READ_SECONDS, without=gone) for path in LISTS]
+        rows = {(row["vhost"], row["name"]): row for answer in reversed(answers) for row in queue_rows(answer)}
+        dying = queues_only_on([*rows.values()], gone)
     except BrokerUnavailable as error:
         return Losses((), (*known, f"Which queues are lost could NOT be read: {shown(str(error))}."))
     names = listed(tuple(shown(name, 200) for name in dying), NAMED_MAX)
@@ -62,7 +65,8 @@ def _copies(row: Mapping[str, object]) -> set[str]:
     for part in ("members", "slave_nodes"):
         nodes = row.get(part)
         copies |= {str(node) for node in nodes} if isinstance(nodes, list) else set()
-    return copies | ({str(row["node"])} if isinstance(row.get("node"), str) and "members" not in row else set())
+    is_classic = row.get("type", "classic") == "classic" and "members" not in row
+    return copies | ({str(row["node"])} if is_classic and isinstance(row.get("node"), str) else set())
 
 
 def _notes(view: StoreView, gone: frozenset[str]) -> list[str]:
