@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from rmqcluster.core import versions
 from rmqcluster.errors import ConfigurationError
 
 _VERSION = r"\d+\.\d+\.\d+[0-9A-Za-z.+-]*"
@@ -20,6 +21,7 @@ _RABBIT_PLUGIN = re.compile(rf"^rabbit-({_VERSION}?)(?:\.ez)?$")
 _SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 DEBIAN_SCRIPTS = Path("/usr/lib/rabbitmq/bin")
 DIRECTORY_VARIABLE = "RMQCLUSTER_RABBITMQ_DIR"
+as_numbers = versions.series
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,12 +94,6 @@ def read_version(directory: Path) -> str | None:
     plugins = directory.parent / "plugins"
     found = [match.group(1) for entry in _names(plugins) if (match := _RABBIT_PLUGIN.match(entry))]
     return found[0] if len(found) == 1 else None
-
-
-def as_numbers(version: str | None) -> tuple[int, int] | None:
-    """(major, minor), for comparing; None when the version is unknown."""
-    match = re.match(r"^(\d+)\.(\d+)", version or "")
-    return (int(match.group(1)), int(match.group(2))) if match else None
 
 
 def _names(directory: Path) -> list[str]:
