@@ -17,12 +17,11 @@ class QueueHistory:
     def __init__(self) -> None:
         self._since: dict[tuple[object, ...], float] = {}
         self._last_at = 0.0
-        self._nodes: tuple[frozenset[str], ...] = ()
 
     def judge(self, report: QueueReport, now: float) -> QueueReport:
-        """The report with `stuck` and `stays_leaderless` filled in. A change of the members restarts every clock."""
-        nodes = (report.members, report.running, report.drained)
-        before = self._since if nodes == self._nodes and now - self._last_at <= GAP_SECONDS else {}
+        """The report with `stuck` and `stays_leaderless` filled in."""
+        nodes = (report.members, report.running, report.drained)  # after a change, elections and starts take time
+        before = self._since if now - self._last_at <= GAP_SECONDS else {}
         since: dict[tuple[object, ...], float] = {}
         usable = report.running - report.drained
 
@@ -35,11 +34,12 @@ class QueueHistory:
             if len(queue.members & usable) <= len(queue.members) // 2:
                 return queue  # it waits for an absent member, or is not replicated
             if queue.leader is None:
-                return replace(queue, stays_leaderless=lasts(LASTING_SECONDS, name))
+                return replace(queue, stays_leaderless=lasts(LASTING_SECONDS, name, nodes))
             stuck = {node for node, index in queue.behind if lasts(STUCK_SECONDS, name, node, index)}
-            stuck |= {node for node in queue.members & usable - queue.online if lasts(LASTING_SECONDS, name, node)}
+            down = queue.members & usable - queue.online
+            stuck |= {node for node in down if lasts(LASTING_SECONDS, name, node, nodes)}
             return replace(queue, stuck=frozenset(stuck), caught_up=queue.caught_up - stuck) if stuck else queue
 
         queues = tuple(map(judged, report.queues))
-        self._since, self._last_at, self._nodes = since, now, nodes
+        self._since, self._last_at = since, now
         return replace(report, queues=queues)

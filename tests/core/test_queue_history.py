@@ -61,3 +61,11 @@ def test_long_names_do_not_cut_off_the_command():
     queues = tuple(replace(WELL, name=str(n) * 150, stuck=frozenset({C})) for n in range(5))
     [note] = in_words(QueueReport(queues, ALL, ALL))
     assert note[:REMARK_LIMIT].endswith(f"and 4 more DO: restart {C}")
+
+
+def test_the_restart_of_another_member_hides_no_stuck_replica():
+    """It does give an election more time."""
+    history, queues = QueueHistory(), (behind(C), replace(ELECTING, name="electing"))
+    history.judge(QueueReport(queues, ALL, ALL - {B}), 0.0)
+    stuck, electing = history.judge(QueueReport(queues, ALL, ALL), 60.0).queues
+    assert (stuck.stuck, electing.stays_leaderless) == ({C}, False)
