@@ -123,6 +123,7 @@ def _directly(
         management=brokers,
         named=frozenset(node for row in rows if (node := _part(row, "node", str))),
         cluster_id=ids.pop() if len(ids) == 1 else None,
+        past=_past(session) if store is not None else Past(),
     )
 
 

@@ -46,7 +46,9 @@ def failed(picture: Picture) -> Iterator[Note]:
 
 def _retries(picture: Picture, node: str) -> bool:
     said = picture.said(node)
-    boots = said is not None and said.state in ("starting", "waiting", "booting", "joining", "founding")
+    if said is None or said.trouble:  # a present trouble replaces the cause of the last attempt
+        return False
+    boots = said.state in ("starting", "waiting", "booting", "joining", "founding")
     return boots and node in picture.sources.past.retrying
 
 

@@ -71,11 +71,17 @@ def test_a_failed_start_is_shown_with_its_cause(reading, steps):
 
 @pytest.mark.parametrize(
     ("reading", "steps"),
-    [(store(), []), (without_c(), []), (with_c(**BOOTING), [("boot", 2)]), (with_c(**BOOTING), [("start", 2)])],
-    ids=["serves", "killed", "broker restarted", "container restarted"],
+    [
+        (store(), []),
+        (without_c(), []),
+        (with_c(**BOOTING), [("boot", 2)]),
+        (with_c(**BOOTING), [("start", 2)]),
+        (with_c(**BOOTING, trouble="new"), []),
+    ],
+    ids=["serves", "killed", "broker restarted", "container restarted", "another cause"],
 )
 def test_a_failure_that_was_fixed_is_not_blamed_again(reading, steps):
-    """It has served since."""
+    """It has got further since."""
     history = past(("exit", 500), ("start", 400), ("boot", 399), *steps)
     assert "FAILED" not in status_text(status(reading, past=history))
 
