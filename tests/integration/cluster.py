@@ -60,9 +60,9 @@ class Cluster:
         Cluster.living.append(self)
 
     @classmethod
-    def formed(cls, size: int = 3) -> Self:
+    def formed(cls, size: int = 3, series: str | None = None) -> Self:
         """All are members."""
-        made = cls(size)
+        made = cls(size, series=series)
         try:
             made.form()
         except BaseException:

@@ -12,6 +12,7 @@ from cluster import Cluster
 from netcluster import NetCluster
 from network import why_impossible
 from shared import pytest_runtest_makereport, shared  # noqa: F401 - the first is a hook
+from support import series_with_mnesia
 
 logging.getLogger("pika").setLevel(logging.CRITICAL)  # every lost connection would be ten lines
 
@@ -19,7 +20,7 @@ logging.getLogger("pika").setLevel(logging.CRITICAL)  # every lost connection wo
 @pytest.fixture
 def formed(request: pytest.FixtureRequest) -> Cluster:
     """Three members, shared by the tests of one module: each leaves them as it found them."""
-    return shared(request, Cluster.formed)
+    return shared(request, lambda: Cluster.formed(series=_series(request)))
 
 
 @pytest.fixture
@@ -28,4 +29,8 @@ def networked(request: pytest.FixtureRequest) -> NetCluster:
     reason = why_impossible()
     if reason is not None:
         pytest.skip(reason)
-    return shared(request, NetCluster.formed)
+    return shared(request, lambda: NetCluster.formed(series=_series(request)))
+
+
+def _series(request: pytest.FixtureRequest) -> str | None:
+    return series_with_mnesia() if request.node.get_closest_marker("mnesia") else None

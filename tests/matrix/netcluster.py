@@ -42,10 +42,10 @@ def machine(number: int) -> str:
 class NetCluster(Cluster):
     """Like `Cluster`; whatever it does with a member it does on that member's machine."""
 
-    def __init__(self, size: int = 3, settings: Mapping[str, str] | None = None) -> None:
+    def __init__(self, size: int = 3, settings: Mapping[str, str] | None = None, series: str | None = None) -> None:
         self.network = Network([machine(number + 1) for number in range(size)] + [REDIS])
         try:
-            super().__init__(size, settings)
+            super().__init__(size, settings, series)
             self._move_in()
         except BaseException:
             self.network.close()

@@ -14,6 +14,7 @@ from rmqcluster.core.operations import OperationKind
 from rmqcluster.rules.leaving import STOPPING_SECONDS
 from rmqcluster.store.redis_store import RedisStore
 
+pytestmark = pytest.mark.mnesia
 HOSTILE = "k15\0$(id) '.*["
 GROWTH_SECONDS = 120
 GIVEN_UP_SECONDS = 30.0  # twice `net_ticktime`, and a little

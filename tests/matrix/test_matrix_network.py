@@ -25,6 +25,7 @@ from rmqcluster.client import Server
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.client.server import look_up
 
+pytestmark = pytest.mark.mnesia
 GIVEN_UP_SECONDS = 6.0  # 2.6 s on a quiet machine
 SEEN_SECONDS = 3 * TICK_SECONDS + TTL_SECONDS + 5  # a silent cut is seen after the tick, then judged
 

@@ -27,6 +27,7 @@ from rmqcluster.client.ledger import Ledger
 from rmqcluster.errors import ExitCode
 from rmqcluster.process.procfs import identify
 
+pytestmark = pytest.mark.mnesia
 WITHIN_STOP_SECONDS = 9.0  # the budget, and a process's end
 REPLACED_SECONDS = 90.0
 MNESIA_RUNS = "lists:keymember(mnesia, 1, application:which_applications())."

@@ -12,6 +12,7 @@ from support import wait_until
 
 from rmqcluster.core.records import NO_MAJORITY
 
+pytestmark = pytest.mark.mnesia
 SEEN_SECONDS = 60  # what HEALTHY may rest upon is never older
 LIMITED = {"x-queue-type": "quorum", "x-max-length": 2, "x-overflow": "reject-publish"}
 

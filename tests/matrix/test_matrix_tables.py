@@ -9,6 +9,7 @@ from support import wait_until
 
 from rmqcluster.client.ledger import Ledger
 
+pytestmark = pytest.mark.mnesia
 EXCHANGE = "declared.while.one.was.away"
 RETURNED_SECONDS = 180.0  # the third is waited for a minute, then the tables are loaded
 
