@@ -95,9 +95,9 @@ def _status(as_json: bool) -> int:
 
 
 def _addresses(found: DemoState) -> list[str]:
-    secrets, port = found.directory / "secrets", found.nodes[0].amqp_port
+    secrets = found.directory / "secrets"
     page, token = f"http://{HOST}:{found.nodes[0].http_port}", secrets / "http"
-    url = f"amqp://app1:$(cat {secrets / 'application'})@{HOST}:{port}"
+    urls = [f"amqp://app1:$(cat {secrets / 'application'})@{HOST}:{one.amqp_port}" for one in found.nodes]
     own = [found.settings[name] for name in state.OWN_VHOST if name in found.settings]
     account = f"RMQCLUSTER_USER=app1 RMQCLUSTER_PASSWORD_FILE={secrets / 'application'}"
     servers = ",".join(f"amqp://{HOST}:{one.amqp_port}" for one in found.nodes)
@@ -106,11 +106,12 @@ def _addresses(found: DemoState) -> list[str]:
     ]
     if upgrade.lacks_accounts(found):
         return [*members, f"accounts {ADMIN_USER} and worker1 to worker3; their passwords are in {secrets}"]
+    celery = [";".join(f"{url}/{vhost}" for url in urls) for vhost in own]
     return [
         *members,
         f"accounts {ADMIN_USER}, scheduler, worker1 to worker3 and app1; their passwords are in {secrets}",
-        f'connect:  export AMQP_URL="{url}/%2Ffog"',
-        *(f'own virtual host, for Celery:  export CELERY_BROKER_URL="{url}/{vhost}"' for vhost in own),
+        f'connect:  export AMQP_URL="{urls[0]}/%2Ffog"',
+        *(f'own virtual host, for Celery:  export CELERY_BROKER_URL="{brokers}"' for brokers in celery),
         f"client library:  export RMQCLUSTER_SERVERS={servers} {account}",
         f"live page:  {page}/",
         f'request:  curl -X POST -H "Authorization: Bearer $(cat {token})" {page}/rebalance',

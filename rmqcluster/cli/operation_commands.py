@@ -154,7 +154,7 @@ rejoin = _of_member(
 @click.option("--lost", metavar="NAME", multiple=True, help="A member whose newer disk is given up; repeatable.")
 @operation_options()
 def accept(session: Session, mode: Mode, node: str, lost: tuple[str, ...]) -> int:
-    """Go back to the old copy of N's disk, and give up what is newer.
+    """Go back to the old copy of the disk of member N, and give up what is newer.
 
     Where the copies make a majority, all of them are accepted. The other members' disks never vote again: each is
     replaced, and its data is kept aside. One that is present has to be named with --lost.

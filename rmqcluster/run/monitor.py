@@ -75,7 +75,9 @@ class _Follower:
 def run_monitor(settings: Settings, store: RedisStore, read: Read, *, http: bool) -> None:
     """Follow the cluster until SIGTERM or SIGINT. Raises ConfigurationError."""
     if not settings.cookie:
-        raise ConfigurationError("RABBITMQ_ERLANG_COOKIE: required to verify the records in Redis; give the members'")
+        raise ConfigurationError(
+            "RABBITMQ_ERLANG_COOKIE: required to verify the records in Redis; set the members' cookie, or use --demo"
+        )
     name = f"monitor@{socket.gethostname()}"
     journal, api = Journal(name, settings.log), MonitorApi(settings, name)
     # On a thread, so that a reading that hangs never delays a stop.
