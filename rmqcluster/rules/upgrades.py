@@ -40,7 +40,7 @@ def hold_version(o: Observation) -> Outcome:
 
 # fmt: off
 RULES = section(broker_down,
-    Rule(231, (awaits_replacement, target_known, version_unsupported), hold_version,
+    Rule(231, (awaits_replacement, version_unsupported), hold_version,
          "a member is not forgotten for a replacement that could not join"),
     Rule(315, (boots_its_data, version_unsupported), hold_version,
          "an unsupported upgrade or a downgrade can destroy the disk and the cluster"),

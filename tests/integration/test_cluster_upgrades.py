@@ -60,3 +60,22 @@ def test_a_supported_upgrade_starts_with_data_and_with_a_blank_disk(make_cluster
     restart(cluster, 2, "3.13")
 
     await_held(cluster, 2, "no downgrade")
+
+
+def test_a_skipped_series_never_starts_among_running_members(make_cluster):
+    """A stand-in plays 4.3, which conda-forge does not have: only its version is read."""
+    cluster = make_cluster(3, series="4.1")
+    cluster.form()
+    newer = cluster.demo.directory / "rabbitmq_server-4.3.6" / "sbin" / "rabbitmq-server"
+    newer.parent.mkdir(parents=True)
+    newer.write_text("#!/bin/sh\necho the newer broker ran\n")
+    newer.chmod(0o755)
+    cluster.kill(3)
+    cluster.start(3, extra={"RMQCLUSTER_RABBITMQ_DIR": str(newer.parents[1])})
+    await_held(cluster, 3, "4.1 -> 4.2 -> 4.3")
+    wait_until(lambda: "4.1 -> 4.2 -> 4.3" in cluster.cli(1, "status").stdout, PATIENCE_SECONDS, "status has the path")
+    publish_confirmed(cluster, 1, [b"kept"])
+    restart(cluster, 3, "4.1")
+
+    await_messages(cluster, 3, [b"kept"])
+    assert not cluster.logged(3, "the newer broker ran")

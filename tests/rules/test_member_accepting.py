@@ -41,7 +41,7 @@ def test_224_every_copy_fences_the_newer_disk_first(subject):
 
 def test_224_is_neither_for_the_given_up_disk_nor_for_a_replayed_record():
     fires(280, during(subject=B, lost=A, fenced=False))
-    fires(340, during(subject=B, disk=replace(COPY, generation=50), fenced=False), act.StartBroker)
+    fires(340, during(NEWER, subject=B, disk=replace(COPY, generation=50), fenced=False), act.StartBroker)
 
 
 @pytest.mark.parametrize("newer", [NEWER, replace(NEWER, broker=DOWN), replace(FENCED, broker=STARTING)])

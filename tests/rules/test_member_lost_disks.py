@@ -195,6 +195,8 @@ def test_335_boots_what_was_restored_on_purpose() -> None:
 
     restored = fires(335, observe(old, store=stored(b, c, generations=hints)), act.StartBroker)
     assert "restored from an older copy" in restored.reason
+    joiner = observe(replace(JOINING, generation=5), store=stored(b, c, generations=hints))
+    assert decide(MEMBER_RULES, joiner).rule != 335
     for heard in ((), (b,), (b, says(C))):
         fires(280, observe(old, store=stored(*heard, generations=hints)))
 
