@@ -34,7 +34,7 @@ def test_a_queue_that_confirms_nothing_is_not_healthy(formed, block, release, wr
     with formed.channel(1) as channel:
         channel.queue_declare("stuck", durable=True, arguments={"x-queue-type": "quorum"})
         channel.basic_publish("", "stuck", b"confirmed")
-    formed.ask(1, "rebalance")  # so that none begins while the queue hangs
+    formed.ask(1, "rebalance", "--yes")  # so that none begins while the queue hangs
     formed.ctl(1, "eval", block)
     try:
         if writes:
