@@ -70,6 +70,7 @@ def test_a_skipped_series_never_starts_among_running_members(make_cluster):
     newer.parent.mkdir(parents=True)
     newer.write_text("#!/bin/sh\necho the newer broker ran\n")
     newer.chmod(0o755)
+    newer.with_name("rabbitmq-env").touch()
     cluster.kill(3)
     cluster.start(3, extra={"RMQCLUSTER_RABBITMQ_DIR": str(newer.parents[1])})
     await_held(cluster, 3, "4.1 -> 4.2 -> 4.3")
