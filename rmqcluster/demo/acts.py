@@ -22,6 +22,7 @@ SIZES = (1, 3, 5)
 READY_SECONDS = 180.0
 STOP_SECONDS = 8.0
 LOSS_SECONDS = 20.0
+HELD_SECONDS = 10.0  # a held member may need another one, which cannot be started while this command waits
 
 
 @contextmanager
@@ -161,7 +162,7 @@ def start(link: Path, number: int, say: Say) -> DemoState:
     if not demo.redis.is_up or not demo.epmd.is_up:
         raise OperationRefused("the demo's Redis or epmd does not run. Type: make demo, which starts what is missing")
     demo = start_supervisor(demo, number, layout.find_owner())
-    watch.await_members(demo, [number], say, READY_SECONDS)
+    watch.await_members(demo, [number], say, READY_SECONDS, held_seconds=HELD_SECONDS)
     return demo
 
 

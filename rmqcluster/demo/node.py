@@ -95,7 +95,8 @@ def processes(state: DemoState, number: int) -> list[ProcessId]:
 
 
 def kill(state: DemoState, number: int) -> list[ProcessId]:
-    """SIGKILL the supervisor first, so that it cannot restart its broker, then all the rest."""
+    """SIGKILL all of it. All are stopped first, or the supervisor's death would shut its broker down in order."""
+    proc.send(processes(state, number), signal.SIGSTOP)
     supervisor = state.node(number).supervisor
     if supervisor is not None:
         proc.send([supervisor], signal.SIGKILL)

@@ -70,23 +70,34 @@ def lets_admin_in(state: DemoState, node: NodeState) -> bool:
 
 
 def await_members(
-    state: DemoState, numbers: Collection[int], say: Say, seconds: float, *, provisioned: bool = True
+    state: DemoState,
+    numbers: Collection[int],
+    say: Say,
+    seconds: float,
+    *,
+    provisioned: bool = True,
+    held_seconds: float | None = None,
 ) -> None:
     """Wait until these members are back and agree on the cluster's id, and print every change.
 
-    Without `provisioned`, membership is enough, and accounts may follow later.
+    Without `provisioned`, membership is enough, and accounts may follow later. A hold that lasts for
+    `held_seconds` ends the wait.
 
     Raises NotRunning, with the last lines of the sick member's log, when a supervisor ends or time runs out.
     """
     began, reported = time.monotonic(), dict[int, str]()
+    changed_at: dict[int, float] = {}
 
     def missing() -> dict[int, str]:
         reports = {number: read_report(state.node(number)) for number in numbers}
         for number, report in reports.items():
             words = report.words if report else "starting"
             if reported.get(number) != words:
-                reported[number] = words
+                reported[number], changed_at[number] = words, time.monotonic()
                 say(f"{time.monotonic() - began:6.1f} s  {state.node(number).name}  {words}")
+            lasts = held_seconds is not None and time.monotonic() - changed_at[number] >= held_seconds
+            if lasts and report and report.row.get("held"):
+                raise NotRunning(f"{state.node(number).name} was started, and is held. See: make demo-status")
         found = {number: reported[number] for number, report in reports.items() if not (report and report.proven)}
         ids = {report.document.get("cluster_id") for report in reports.values() if report}
         if not found and (len(ids) > 1 or None in ids):

@@ -18,9 +18,9 @@ from support import arguments_of, wait_until
 from rmqcluster.broker.env import tool_environment
 from rmqcluster.cli.demo import _addresses
 from rmqcluster.config.load import load
-from rmqcluster.demo import acts, layout, node, proc, services, state, upgrade
+from rmqcluster.demo import acts, layout, node, proc, services, state, upgrade, watch
 from rmqcluster.demo.tcp_ports import free_ports
-from rmqcluster.errors import Busy, OperationRefused, WrongArgument
+from rmqcluster.errors import Busy, NotRunning, OperationRefused, WrongArgument
 from rmqcluster.process.procfs import ProcessId, identify
 
 
@@ -306,3 +306,10 @@ def test_a_process_is_gone_with_its_last_thread() -> None:
         child.kill()
         child.wait()
     assert identify(child.pid) is None
+
+
+def test_a_lasting_hold_ends_the_wait_for_a_member(demo, monkeypatch):
+    monkeypatch.setattr(watch, "read_report", lambda _: watch.MemberReport({}, {"held": "OLD DISK"}))
+
+    with pytest.raises(NotRunning, match="is held"):
+        watch.await_members(demo, [1], print, 60.0, held_seconds=0.0)
