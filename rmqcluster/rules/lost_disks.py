@@ -8,7 +8,7 @@ from rmqcluster.core.actions import EndOperation, StopBroker
 from rmqcluster.core.model import BrokerPhase, DiskKind, Observation, Stage
 from rmqcluster.core.operations import JOINS, OperationKind
 from rmqcluster.core.records import OLD_DISK, RESTORED
-from rmqcluster.core.restores import rollback
+from rmqcluster.core.restores import KEEP_NEWER, rollback
 from rmqcluster.core.upkeep import WAITS
 from rmqcluster.rules.engine import Outcome, Rule, section
 from rmqcluster.rules.shared import (
@@ -129,7 +129,7 @@ def hold_old_disk(o: Observation) -> Outcome:
     if back.newer:
         keep = f"rmqcluster recover --from {min(back.newer)} --accept-data-loss"
     accept = f"rmqcluster accept {min(back.old)} --lost {' --lost '.join(lost)}"
-    do = f"to keep the newer data: {keep}; to go back to the copy and lose all that came after it: {accept}"
+    do = f"{KEEP_NEWER}: {keep}; to go back to the copy and lose all that came after it: {accept}"
     return holding(f"{_old_disk(o)}Nothing was done.", do)
 
 

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from rmqcluster.core.causes import fix_of
 from rmqcluster.core.model import BrokerPhase, DiskKind
 from rmqcluster.core.records import FROZEN, NO_MAJORITY, STOPPING
+from rmqcluster.core.restores import KEEP_NEWER
 from rmqcluster.status.format import duration, in_full, name, names
 from rmqcluster.status.members import known_views
 from rmqcluster.status.model import DONT, MemberStatus
@@ -15,14 +16,14 @@ STRANGER_SECONDS = 600.0  # how long the failed start of a node that is not a me
 
 
 def held(picture: Picture) -> Iterator[Note]:
-    for member in picture.members:
-        if member.held is None:
-            continue
-        words, _, command = member.held.partition(" DO: ")
+    """Advice that several members share is given once."""
+    holds = {member.node: member.held.partition(" DO: ") for member in picture.members if member.held is not None}
+    for node, (words, _, command) in holds.items():
+        alike = [other for other, hold in holds.items() if hold[2] == command]
         yield Note(
-            f"{member.node} HELD: {words}",
-            f"{member.node} stays held until an operator decides; its data is not touched",
-            f"{member.node}: {command}" if command else f"{member.node}: decide as its HELD line says",
+            f"{node} HELD: {words}",
+            f"{node} stays held until an operator decides; its data is not touched",
+            f"{', '.join(alike)}: {command or 'decide as its HELD line says'}" if node == alike[0] else "",
             essential=True,
         )
 
@@ -91,7 +92,10 @@ def majority(picture: Picture) -> Iterator[Note]:
     recover = f". All these disks gone for good: {asked}" if lasts else ""
     dont = f"{DONT}docker volume rm, make clean, forget"
     places = [name(node) + picture.place(node) for node in useful]
-    if len(useful) < wanted:
+    choosing = {member.node for member in picture.members if KEEP_NEWER in (member.held or "")}
+    if len(useful) < wanted and choosing >= set(gone):  # their holds name both ways out
+        yield Note(f"{len(gone)} of {len(picture.listed)} volumes are old copies ({names(gone)})")
+    elif len(useful) < wanted:
         yield Note(
             f"{len(gone)} of {len(picture.listed)} disks are gone ({names(gone)}): a majority of the disks is lost",
             "nothing happens by itself; the remaining disks are kept as they are",

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from status_builder import ALL, BOOTING, A, B, C, coordinator, said, status, store, view, without_c
 
-from rmqcluster.core.model import BrokerPhase
+from rmqcluster.core.model import BrokerPhase, DiskKind
 from rmqcluster.core.records import Event, Past
 from rmqcluster.status.history import read_past
 from rmqcluster.status.queue_problems import queues_of
@@ -160,3 +160,12 @@ def test_a_ring_buffer_needs_no_consumer(declared, is_problem):
     """It is meant to keep the newest messages for whoever asks."""
     [queue] = queues_of([{"vhost": "/", "name": "q", "consumers": 0, "messages_details": {"rate": 1.0}, **declared}])
     assert bool(queue.problem) is is_problem
+
+
+def test_two_restored_volumes_get_one_command_for_each_choice():
+    held = "OLD DISK. DO: to keep the newer data: rmqcluster recover --from a; to go back: rmqcluster accept b"
+    copy = {**BOOTING, "broker": BrokerPhase.DOWN, "disk": DiskKind.AMNESIC, "held": held}
+    text = status_text(status(store({A: said(A, view(A)), B: said(B, **copy), C: said(C, **copy)})))
+
+    assert "2 of 3 volumes are old copies" in text
+    assert (text.count("rmqcluster recover"), text.count("rmqcluster accept")) == (1, 1)
