@@ -9,6 +9,7 @@ import ipaddress
 import os
 import re
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 from urllib.parse import urlsplit
@@ -24,6 +25,26 @@ NODE_NAME = re.compile(rf"[a-z0-9_][a-z0-9_-]*@{HOST.pattern}", re.ASCII)
 _AMBIGUOUS = re.compile(r"[\s\x00-\x1f\x7f]|#|^[^/]*//[^/?]*[/?].*@")
 REDIS_SCHEMES = ("redis", "rediss", "redis+sentinel")
 
+_YES, _NO = ("yes", "y", "true", "on", "1"), ("no", "n", "false", "off", "0")
+_NUMBER = r"(?:[0-9]{1,18}(?:\.[0-9]{1,18})?|\.[0-9]{1,18})"
+_SIZE = re.compile(rf"(?P<number>{_NUMBER})\s?(?:(?P<unit>(?a:[kmgtp]))(?a:i)?)?(?:b|bytes?)?", re.IGNORECASE)
+_DURATION_PART = re.compile(rf"({_NUMBER})\s?([a-z]+)\s?")
+_DURATION = re.compile(rf"(?:{_DURATION_PART.pattern}){{1,8}}")
+_NANOSECONDS = {
+    name: nanoseconds
+    for names, nanoseconds in (
+        ("ns", 1),
+        ("us", 10**3),
+        ("ms msec millisecond milliseconds", 10**6),
+        ("s sec secs second seconds", 10**9),
+        ("m min mins minute minutes", 60 * 10**9),
+        ("h hr hrs hour hours", 3600 * 10**9),
+        ("d day days", 86400 * 10**9),
+        ("w week weeks", 7 * 86400 * 10**9),
+    )
+    for name in names.split()
+}
+
 
 def whole_number(low: int, high: int) -> Parser[int]:
     def parse(text: str) -> int:
@@ -34,21 +55,55 @@ def whole_number(low: int, high: int) -> Parser[int]:
     return parse
 
 
+def boolean(text: str) -> bool:
+    """`yes`, `y`, `true`, `on` or `1`, and their opposites, in any case."""
+    word = text.strip().lower()
+    if word not in _YES + _NO:
+        raise ValueError("yes or no (also true or false, on or off, 1 or 0)")
+    return word in _YES
+
+
+yes_or_no = boolean
+
+
+def size(text: str) -> int:
+    """Bytes. As in Docker's memory limits, every unit is a power of 1024: `512M`, `512MB` and `512MiB` are the same."""
+    found = _SIZE.fullmatch(text.strip())
+    if found is None or ("." in found["number"] and not found["unit"]):
+        raise ValueError("a size like 512MB, 2G or 1.5GiB, or a whole number of bytes")
+    power = "kmgtp".index(found["unit"].lower()) + 1 if found["unit"] else 0
+    return _times(found["number"], 1024**power)
+
+
+def duration(text: str) -> float:
+    """Seconds: a plain number of them, or numbers with units, the largest unit first (`500ms`, `5 min`, `1h30m`)."""
+    text = text.strip().lower()
+    if re.fullmatch(_NUMBER, text):
+        return float(text)
+    parts = _DURATION_PART.findall(text) if _DURATION.fullmatch(text) else []
+    units = [_NANOSECONDS.get(unit, 0) for _, unit in parts]
+    if not units or 0 in units or units != sorted(set(units), reverse=True):
+        raise ValueError("a duration like 30s, 5m, 1h30m or 500ms, or a number of seconds")
+    return sum(_times(number, _NANOSECONDS[unit]) for number, unit in parts) / 10**9
+
+
+def _times(number: str, factor: int) -> int:
+    """Exact, and rounded down."""
+    whole, _, fraction = number.partition(".")
+    return int(int(whole + fraction) * factor // 10 ** len(fraction))
+
+
 def seconds(low: float, high: float, *, or_zero: bool = False) -> Parser[float]:
     def parse(text: str) -> float:
-        is_number = re.fullmatch(r"[0-9]{1,9}(\.[0-9]{1,6})?", text)
-        if is_number and (low <= float(text) <= high or (or_zero and float(text) == 0)):
-            return float(text)
-        raise ValueError(f"{'0 or ' if or_zero else ''}a number of seconds from {low:g} to {high:g}, like 5 or 0.5")
+        with suppress(ValueError):
+            value = duration(text)
+            if low <= value <= high or (or_zero and value == 0):
+                return value
+        raise ValueError(
+            f"{'0 or ' if or_zero else ''}a number of seconds from {low:.10g} to {high:.10g}, like 5, 0.5 or 2m"
+        )
 
     return parse
-
-
-def yes_or_no(text: str) -> bool:
-    """As RabbitMQ reads it; values that it silently takes for "no" are refused."""
-    if text.lower() not in ("1", "yes", "true", "0", "no", "false"):
-        raise ValueError("true or false")
-    return text.lower() in ("1", "yes", "true")
 
 
 def choice(*words: str) -> Parser[str]:

@@ -38,7 +38,7 @@ USE_LONGNAME = Setting(
     "RABBITMQ_USE_LONGNAME",
     None,
     "whether node names have the full host name; by default a dot in RABBITMQ_NODENAME decides",
-    parse.yes_or_no,
+    parse.boolean,
     member_only=True,
 )
 ERLANG_COOKIE = Setting(
