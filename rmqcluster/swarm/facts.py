@@ -10,8 +10,16 @@ SERVICE_LABEL = "com.docker.swarm.service.name"  # by Swarm, on containers
 ROLE_LABEL = "rmqcluster.role"  # in compose.yml
 ONE_SHOT_LABEL = "rmqcluster.one-shot"
 BROKER_ROLE = "broker"
-BROKERS = ("rabbitmq1", "rabbitmq2", "rabbitmq3")
+SIZES = (1, 3, 5, 7)
+DEFAULT_SIZE = 3
+MEMBERS = tuple(f"rabbitmq{number}" for number in range(1, max(SIZES) + 1))  # every name that a broker can have
+BROKERS = MEMBERS[:DEFAULT_SIZE]  # those of a stack of the default size
 SOCKET = "/var/run/docker.sock"  # of each host's engine
+
+
+def member_number(name: str) -> int:
+    """4 for `rabbitmq4`."""
+    return MEMBERS.index(name) + 1
 
 
 class EngineUnavailable(RmqclusterError):

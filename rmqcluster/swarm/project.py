@@ -11,10 +11,10 @@ from urllib.parse import quote
 from rmqcluster.config.accounts import ACCOUNTS, accounts_in, general
 from rmqcluster.config.derived import keyed_hash
 from rmqcluster.config.settings import Rights, Secret
-from rmqcluster.config.table import HTTP_TOKEN
+from rmqcluster.config.table import HTTP_TOKEN, SIZE
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm import environment, stack_file
-from rmqcluster.swarm.facts import BROKER_ROLE, ROLE_LABEL
+from rmqcluster.swarm import environment, members, stack_file
+from rmqcluster.swarm.facts import BROKER_ROLE, DEFAULT_SIZE, MEMBERS, ROLE_LABEL, SIZES
 
 COMPOSE, PUBLISH, TASKS, EXAMPLE = "compose.yml", "compose.publish.yml", "compose.tasks.yml", ".env.example"
 HASH_DIGITS = 12
@@ -23,7 +23,7 @@ YES = ("1", "yes", "true")
 ON_ANY_MANAGER = "node.role == manager"
 SINGLE_HOST_PLACEMENTS = dict.fromkeys(
     (
-        *("RABBITMQ1_PLACEMENT", "RABBITMQ2_PLACEMENT", "RABBITMQ3_PLACEMENT", "POSTGRES_PLACEMENT"),
+        *(f"{name.upper()}_PLACEMENT" for name in (*MEMBERS, "postgres")),
         *("WORKER_SMALL_PLACEMENT", "WORKER_MEDIUM_PLACEMENT", "WORKER_LARGE_PLACEMENT"),
     ),
     ON_ANY_MANAGER,
@@ -45,6 +45,20 @@ class Project:
     @property
     def network(self) -> str:
         return self.variables.get("FOG_NETWORK") or "fog-network"
+
+    @property
+    def size(self) -> int:
+        """RMQCLUSTER_SIZE, else as many members as `compose.yml` names. Raises ConfigurationError."""
+        given = self.variables.get(SIZE.name, "").strip()
+        if not given:
+            path = self.directory / COMPOSE
+            count = len(members.named(stack_file.read(path))) if path.exists() else 0
+            if count and count not in SIZES:
+                raise ConfigurationError(f"{path} names {count} members. Set {SIZE.name} in .env to 1, 3, 5 or 7")
+            return count or DEFAULT_SIZE
+        if given not in map(str, SIZES):
+            raise ConfigurationError(f"{SIZE.name}: {given[:40]!r} is not allowed on Swarm; give 1, 3, 5 or 7")
+        return int(given)
 
     @property
     def is_single_host(self) -> bool:
@@ -76,10 +90,17 @@ class Project:
             for key, name in declared.items()
         }
 
-    def render(self) -> stack_file.Stack:
-        """The stack with all variables filled in. Raises ConfigurationError."""
+    def render(self, members: int | None = None) -> stack_file.Stack:
+        """The stack with all variables filled in, and `members` brokers, by default `size`. Raises ConfigurationError.
+
+        Each of them expects `size` members.
+        """
+        size = self.size
+        count = size if members is None else members
+        if not 1 <= count <= len(MEMBERS):
+            raise ConfigurationError(f"a stack has 1 to {len(MEMBERS)} members, not {count}")
         variables = {**(SINGLE_HOST_PLACEMENTS if self.is_single_host else {}), **self.variables, **self._hashes()}
-        stack = stack_file.filled(self._described(), variables, str(self.directory / COMPOSE))
+        stack = _sized(self._described(), count, variables, str(self.directory / COMPOSE))
         if self.has_tasks:
             stack = stack_file.merged(stack, stack_file.load(self.directory / TASKS, variables))
             named = [one for service in stack["services"].values() for one in service.get("secrets", ())]
@@ -90,7 +111,10 @@ class Project:
                     f"Take their lines from {EXAMPLE}, then type make env; or set TASKS=no"
                 )
         if self.is_published:
-            stack = stack_file.merged(stack, stack_file.load(self.directory / PUBLISH, variables))
+            path = self.directory / PUBLISH
+            stack = stack_file.merged(stack, _sized(stack_file.read(path), count, variables, str(path)))
+        for name in brokers(stack):
+            stack["services"][name]["environment"][SIZE.name] = str(size)
         return stack
 
     def _hashes(self) -> dict[str, str]:
@@ -118,6 +142,13 @@ class Project:
             return (self.directory / name).read_bytes()
         except OSError as error:
             raise ConfigurationError(f"{name}, which {COMPOSE} names, cannot be read: {error}") from error
+
+
+def _sized(stack: stack_file.Stack, count: int, variables: Mapping[str, str], where: str) -> stack_file.Stack:
+    there = members.named(stack)
+    inherited = members.inherited_ports(variables, there)
+    filled = stack_file.filled(members.resized(stack, count), {**variables, **inherited}, where)
+    return members.with_own_ports(filled, there, variables)
 
 
 def dotenv(directory: Path, environ: Mapping[str, str]) -> Path:
@@ -179,9 +210,10 @@ def amqp_url(project: Project, dotenv: Path, place: str) -> str:
 
 
 def brokers(stack: stack_file.Stack) -> list[str]:
-    """The services that are members of the cluster."""
+    """The services that are members of the cluster, in order."""
     services: dict[str, Any] = stack["services"]
-    return [name for name, one in services.items() if one["deploy"].get("labels", {}).get(ROLE_LABEL) == BROKER_ROLE]
+    roles = {name: one.get("deploy", {}).get("labels", {}).get(ROLE_LABEL) for name, one in services.items()}
+    return sorted(name for name, role in roles.items() if role == BROKER_ROLE)
 
 
 @functools.lru_cache(maxsize=64)

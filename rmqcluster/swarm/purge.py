@@ -12,7 +12,7 @@ from urllib.parse import quote
 
 from rmqcluster import timed_http
 from rmqcluster.strict_json import parse_json
-from rmqcluster.swarm.facts import BROKERS as HOSTS
+from rmqcluster.swarm.facts import DEFAULT_SIZE, MEMBERS
 from rmqcluster.timed_http import TimedConnection
 
 PORT = 15672
@@ -29,7 +29,7 @@ def by_a_broker(act: Callable[[str, dict[str, str]], int], failed: str) -> int:
     password = Path(os.environ["MQ_ADMIN_PASS_FILE"]).read_text().removesuffix("\n")
     header = timed_http.login(user, password)
     trouble = "no broker answers"
-    for host in HOSTS:
+    for host in MEMBERS[: int(os.environ.get("RMQCLUSTER_SIZE") or DEFAULT_SIZE)]:
         try:
             return act(host, header)
         except (OSError, http.client.HTTPException, ValueError) as error:

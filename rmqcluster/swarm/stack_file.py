@@ -193,6 +193,8 @@ def differences(service: Mapping[str, Any], label: str | None) -> tuple[str, ...
         return None
     now = parse_json(_as_json(service))
     old, new = dict(_flat(before)), dict(_flat(now))
+    if "environment.RMQCLUSTER_SIZE" in new:
+        old.setdefault("environment.RMQCLUSTER_SIZE", "3")  # a member that is not told expects three
     lines = []
     for key in sorted(old.keys() | new.keys()):
         if old.get(key) != new.get(key):
