@@ -84,6 +84,12 @@ OF_CLUSTER: tuple[tuple[str, str, ReadOfCluster], ...] = (
     ("rmqcluster_operation_in_progress", "Is a disruptive operation under way?",
      _with_redis(lambda status: status.operation is not None)),
     ("rmqcluster_paused", "Are automatic actions paused?", _with_redis(lambda status: status.paused is not None)),
+    ("rmqcluster_change_in_progress", "Is a planned change under way?",
+     _with_redis(lambda status: status.change is not None)),
+    ("rmqcluster_rabbitmq_versions", "Different versions of RabbitMQ among the members.",
+     lambda status, _: len(status.versions) or None),
+    ("rmqcluster_feature_flags_pending", "Feature flags of the members' series that wait for `finalize`.",
+     lambda status, _: None if status.pending_flags is None else len(status.pending_flags)),
 )
 SINGLE: tuple[tuple[str, str, Read], ...] = (
     ("rmqcluster_broker_ready", "Is my own broker up?",

@@ -19,6 +19,8 @@ STATUS = {
     "members": [{name: kind for name, kind in MemberStatus.__annotations__.items() if name != "drained"}],
     "redis": {"reachable": bool | None, "last_contact_seconds": float | None, "warnings": [str]},
     "operation": OperationStatus | None,
+    "change": str | None,
+    "lacking": str,
 }
 HISTORY = [Event]
 DISK = {"cluster_id": str | None, "generation": int | None, "generations": dict[str, int]}

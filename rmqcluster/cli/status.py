@@ -97,7 +97,7 @@ def wait(session: Session, nodes: int | None, whole: bool, timeout_seconds: floa
         found = read_status(session)
         if len(found.proven) < wanted:
             return tell(f"waiting for {wanted} confirmed and registered members: {_progress(found)}")
-        return tell(f"waiting for full replication: {found.lacking}") if whole and found.lacking else ""
+        return tell(f"waiting for full replication: {found.not_whole}") if whole and found.not_whole else ""
 
     with terminal.waiting_for("the members", partial(click.echo, err=True)) as say:
         left = Retry(timeout_seconds, POLL_SECONDS).until_gone(partial(missing, changes(say)))

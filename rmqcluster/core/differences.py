@@ -15,6 +15,7 @@ class Difference(NamedTuple):
     fix: str
 
 
+VERSIONS_DIFFER = "the RabbitMQ versions differ"
 ACCOUNTS = Difference(
     "the members are configured with different accounts, passwords or definitions, or run different rmqcluster builds",
     "finish the update, if one is under way; otherwise "
@@ -31,11 +32,11 @@ def differences(announcements: Iterable[Announcement]) -> list[Difference]:
     sizes = {one.node: str(one.size) for one in members if one.size}
     if len(set(sizes.values())) > 1:
         fix = "give all members the same RMQCLUSTER_SIZE, and restart them one after another"
-        found.append(Difference(f"RMQCLUSTER_SIZE differs ({_by_node(sizes)})", fix))
+        found.append(Difference(f"RMQCLUSTER_SIZE differs ({by_node(sizes)})", fix))
     versions = {one.node: one.version for one in members if one.version}
     if len(set(map(_series, versions.values()))) > 1:
         fix = "finish the upgrade, so that all members run the same RabbitMQ"
-        found.append(Difference(f"the RabbitMQ versions differ ({_by_node(versions)})", fix))
+        found.append(Difference(f"{VERSIONS_DIFFER} ({by_node(versions)})", fix))
     wanted = {(one.size, _series(one.version), one.wanted) for one in members}
     if not found or len(wanted) > len({row[:2] for row in wanted}):
         found.append(ACCOUNTS)
@@ -46,5 +47,5 @@ def _series(version: str | None) -> tuple[str, ...]:
     return tuple((version or "").split(".")[:2])
 
 
-def _by_node(values: Mapping[str, str]) -> str:
+def by_node(values: Mapping[str, str]) -> str:
     return ", ".join(f"{value} on {node}" for node, value in sorted(values.items()))

@@ -165,6 +165,14 @@ class NameOwner:
 
 
 @dataclass(frozen=True, slots=True)
+class ChangeNote:
+    """Names a planned change that is under way. For people only: no rule depends on it."""
+
+    text: str
+    node: str = ""  # the member that is being restarted now
+
+
+@dataclass(frozen=True, slots=True)
 class StoreView:
     """One reading of everything that Redis holds under the prefix."""
 
@@ -190,6 +198,7 @@ class StoreView:
     next_expiry_seconds: float | None = None  # the soonest end of a heartbeat, claim or lease that was read
     at: float = 0.0  # monotonic time at which the reading was asked for
     warnings: tuple[str, ...] = ()
+    change: ChangeNote | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,7 @@ confirm messages and drop them. The tables follow its upgrade guide and the feat
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind
@@ -31,7 +31,19 @@ _INTRODUCED: dict[str, Series] = {
     "restart_streams": (3, 12),
     "message_containers": (3, 13),
 }
-_ENABLE = "rabbitmqctl enable_feature_flag all"
+# Stable in every release of that series, and not enabled by an upgrade. Only a broker knows all its flags.
+_OPTIONAL_SINCE: dict[Series, str] = {
+    (3, 11): "direct_exchange_routing_v2 feature_flags_v2 listener_records_in_ets stream_single_active_consumer "
+    "tracking_records_in_ets",
+    (3, 12): "restart_streams",
+    (3, 13): "message_containers quorum_queue_non_voters stream_filtering stream_update_config_command",
+    (4, 0): "message_containers_deaths_v2 rabbitmq_4.0.0",
+    (4, 1): "rabbitmq_4.1.0",
+    (4, 2): "khepri_db rabbitmq_4.2.0",
+    (4, 3): "rabbitmq_4.3.0",
+}
+KHEPRI = "khepri_db"
+FINALIZE = "rmqcluster finalize"
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +68,14 @@ def warning(version: str | None) -> str:
         f"RabbitMQ {version} is newer than {_name(NEWEST)}, the newest series that this rmqcluster knows: an upgrade "
         "by one series is allowed, but its requirements are not checked. Read its release notes, and update rmqcluster"
     )
+
+
+def pending_flags(version: str | None, enabled: Flags | None) -> Flags | None:
+    """The flags of its series that a cluster on `version` has yet to enable, as far as the tables know."""
+    mine = series(version)
+    if mine is None or enabled is None:
+        return None
+    return _up_to(_OPTIONAL_SINCE, mine) - enabled
 
 
 def disk_refusal(version: str | None, last_version: str | None, flags: Flags | None) -> Refusal | None:
@@ -124,10 +144,10 @@ def _upgrade_refusal(what: str, back: str, old: Series, new: Series, flags: Flag
         return Refusal(f"{what}: the experimental Khepri of 3.13 cannot be upgraded", fix)
     if new not in _next(old):
         path = " -> ".join(map(_name, _path(old, new)))
-        fix = f"start it with {back}, then upgrade all members step by step, {path}; before each step run: {_ENABLE}"
+        fix = f"start it with {back}, then upgrade all members step by step, {path}; before each step run: {FINALIZE}"
         return Refusal(f"{what}: that upgrade skips a series", fix)
     if missing := _missing(new, flags):
-        fix = f"start it with {back}; when all members serve, run: {_ENABLE}; then upgrade again"
+        fix = f"start it with {back}; when all members serve, run: {FINALIZE}; then upgrade again"
         return Refusal(f"{what}: it requires the feature flags {', '.join(missing)}", fix)
     return None
 
@@ -149,7 +169,11 @@ def _path(old: Series, new: Series) -> list[Series]:
 
 
 def _required(wanted: Series) -> Flags:
-    return frozenset(flag for since, flags in _REQUIRED_SINCE.items() if since <= wanted for flag in flags.split())
+    return _up_to(_REQUIRED_SINCE, wanted)
+
+
+def _up_to(table: Mapping[Series, str], wanted: Series) -> frozenset[str]:
+    return frozenset(name for since, names in table.items() if since <= wanted for name in names.split())
 
 
 def _missing(wanted: Series, flags: Flags | None) -> list[str]:

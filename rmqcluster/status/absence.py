@@ -103,7 +103,8 @@ def majority(picture: Picture) -> Iterator[Note]:
         )
     else:
         whom = _some(wanted, places)
-        off = [name(node) + picture.place(node) for node in useful if not (picture.said(node) or picture.failure(node))]
+        silent = [node for node in useful if not (picture.said(node) or picture.failure(node))]
+        off = [name(node) + picture.place(node) for node in silent if not picture.is_restarted(node)]
         power = f"power on {' OR '.join(off) if wanted == 1 else _some(wanted, off)}, or fix the network there{recover}"
         for node in picture.up:
             yield Note(f"{node} WAITING for {whom}")
@@ -135,7 +136,8 @@ def absent(picture: Picture) -> Iterator[Note]:
         return
     on_the_way: dict[tuple[str, bool], list[str]] = {}  # by state, and whether they have no trouble
     for member in picture.members:
-        if member.held is not None:
+        expected = picture.is_restarted(member.node) and member.state not in (NO_MAJORITY, TWIN)
+        if member.held is not None or expected:
             continue
         if member.heartbeat_age_seconds is not None and member.state != STOPPING:
             continue
@@ -164,6 +166,7 @@ def absent(picture: Picture) -> Iterator[Note]:
         yield Note(
             f"{names(nodes)} {'are' if len(nodes) > 1 else 'is'} not registered yet: {state}",
             f"{subject} registers as soon as its membership is proven" if free else "",
+            harmless=free and picture.change is not None and picture.listed.isdisjoint(nodes),
         )
 
 

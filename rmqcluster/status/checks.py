@@ -112,6 +112,8 @@ def forming(picture: Picture) -> Iterator[Note]:
 
 def strays(picture: Picture) -> Iterator[Note]:
     for member in picture.members:
+        if picture.is_restarted(member.node):
+            continue
         has_heartbeat = member.heartbeat_age_seconds is not None
         if has_heartbeat and member.running and member.mutual is False and member.held is None:
             yield Note(
@@ -129,6 +131,8 @@ def unseen(picture: Picture) -> Iterator[Note]:
     views = known_views(picture.sources)
     for node, view in sorted(views.items()):
         for other in sorted(view.members - view.running - {node}):
+            if picture.is_restarted(node) or picture.is_restarted(other):
+                continue
             if other in views and other in views[other].running:
                 yield Note(
                     f"{name(node)} does not see {name(other)}, which runs: a network partition or a recent crash",
@@ -154,7 +158,10 @@ def identity(picture: Picture) -> Iterator[Note]:
     if differing := differences(said):
         then = "provisioning continues when all live members are configured alike"
         for what, fix in differing:
-            yield Note(f"{what}: nothing is provisioned", then, fix, restarts_fix=True)
+            if picture.change is not None:
+                yield Note(f"{what}: expected during the change", harmless=True)
+            else:
+                yield Note(f"{what}: nothing is provisioned", then, fix, restarts_fix=True)
     elif (
         (coordinator := picture.coordinator)
         and coordinator.stamp is not None
@@ -164,6 +171,7 @@ def identity(picture: Picture) -> Iterator[Note]:
         yield Note(
             f"accounts, permissions and queues wait to be provisioned: {kept}",
             f"{name(coordinator.node)} provisions them, and retries on failure (its log says why)",
+            harmless=picture.change is not None and bool(coordinator.stamp),
             by_monitor=True,
         )
     if store.strangers:
@@ -195,7 +203,11 @@ def count(picture: Picture) -> Iterator[Note]:
     store = picture.sources.store
     if store is None or picture.majority_lost:
         return
-    if store.record is not None and known < size:
+    if picture.change is not None:  # the size may be ahead of the members, or behind them
+        expected = [member for member in picture.members if member.node in picture.listed]
+        if any(not (member.proven or picture.is_restarted(member.node)) for member in expected):
+            yield Note(f"{proven} of {picture.total} members are confirmed and registered")
+    elif store.record is not None and known < size:
         missing = size - known
         yield Note(
             f"{proven} of {size} members are confirmed and registered, {known} are known",

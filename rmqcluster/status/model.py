@@ -127,7 +127,11 @@ class Status:
     findings: tuple[tuple[str, str], ...] = ()  # each reason with its command
     inspected_seconds: float | None = None  # since the queues were last inspected
     alarms: tuple[str, ...] = ()  # "disk rabbit@a"
-    lacking: str = ""  # why no member may be stopped now; "" when all queues are fully replicated
+    lacking: str = ""  # why no member may be stopped now; "" when all serve and all replicas have caught up
+    not_whole: str = ""  # what `wait --whole` waits for: also health, except what restarts fix
+    change: str | None = None  # the planned change that is under way, and its progress
+    versions: frozenset[str] = frozenset()  # of RabbitMQ, among the members
+    pending_flags: frozenset[str] | None = None  # feature flags that `finalize` would enable
     essential: frozenset[str] = frozenset()  # reasons and commands that the text never leaves out
 
     @property
@@ -164,4 +168,6 @@ class Status:
                 "warnings": list(self.redis_warnings),
             },
             "operation": asdict(self.operation) if self.operation else None,
+            "change": self.change,
+            "lacking": self.lacking,
         }

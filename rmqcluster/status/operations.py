@@ -111,7 +111,7 @@ def _blocker(picture: Picture, node: str) -> str:
 
 def maintenance(picture: Picture) -> Iterator[Note]:
     for member in picture.members:
-        if member.drained:
+        if member.drained and not picture.is_restarted(member.node):
             yield Note(
                 f"{member.node} DRAINED: in maintenance, no clients and no queue leaders on it",
                 f"{member.node} stays drained until it is revived or restarted",

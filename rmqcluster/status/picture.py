@@ -2,10 +2,11 @@
 
 from dataclasses import dataclass
 
-from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind
+from rmqcluster.core.model import Announcement, BrokerPhase, ChangeNote, DiskKind
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.queues import LASTING_SECONDS
-from rmqcluster.status.format import name, shown
+from rmqcluster.core.versions import pending_flags
+from rmqcluster.status.format import name, short_name, shown
 from rmqcluster.status.members import describe_members, known_views
 from rmqcluster.status.model import MemberStatus, Sources
 
@@ -38,8 +39,33 @@ class Picture:
 
     @property
     def total(self) -> int:
-        """How many members there should be."""
+        """How many members there should be. The size may be ahead of a change, or behind it."""
+        if self.change is not None and self.listed:
+            return len(self.listed)
         return max(self.sources.policy.size, len(self.listed))
+
+    @property
+    def change(self) -> ChangeNote | None:
+        return self.sources.store.change if self.sources.store else None
+
+    def is_restarted(self, node: str) -> bool:
+        """Does the running change restart this member now?"""
+        return self.change is not None and self.change.node in (node, short_name(node))
+
+    @property
+    def versions(self) -> dict[str, str]:
+        """The RabbitMQ of each listed member that reports one and is not kept from starting it."""
+        members = (member for member in self.members if member.node in self.listed and member.held is None)
+        return {member.node: member.version for member in members if member.version}
+
+    @property
+    def pending_flags(self) -> frozenset[str] | None:
+        """Feature flags that can be enabled. Unknown unless all members report the same version."""
+        versions = self.versions
+        if versions.keys() != self.listed or len(set(versions.values())) != 1:
+            return None
+        known = [said.flags for node in versions if (said := self.said(node)) and said.flags is not None]
+        return pending_flags(min(versions.values()), frozenset().union(*known) if known else None)
 
     @property
     def serving(self) -> int:
@@ -105,6 +131,8 @@ class Picture:
     def may_be_gone(self, node: str) -> bool:
         """May giving it up be mentioned? Not while a restart or a failed start explains its absence."""
         seconds = self.lost_seconds(node)
+        if self.is_restarted(node):
+            return False
         return self.failure(node) is None and (seconds is None or seconds >= LASTING_SECONDS)
 
     def failure(self, node: str) -> tuple[float, str] | None:

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from rmqcluster.core.records import Moved
 from rmqcluster.status import absence as absence
+from rmqcluster.status import changes, safety
 from rmqcluster.status import checks as checks
 from rmqcluster.status import operations as acts
 from rmqcluster.status.format import duration, in_full, name, short_name, shown
@@ -16,6 +17,7 @@ from rmqcluster.status.picture import Note, Picture, picture_of
 
 # In the order in which they are read.
 CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
+    changes.change,
     acts.paused,
     checks.redis,
     checks.postgres,
@@ -38,6 +40,7 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     checks.identity,
     checks.labels,
     checks.count,
+    changes.versions,
 )
 
 
@@ -72,8 +75,12 @@ def summarise(sources: Sources) -> Status:
         findings=tuple((in_full(note.reason), in_full(note.do)) for note in bad if note.reason),
         inspected_seconds=picture.inspected_seconds,
         alarms=picture.alarms,
-        lacking=_lacking(picture, verdict, bad),
-        essential=frozenset(in_full(text) for note in bad if note.essential for text in (note.reason, note.do)),
+        lacking=safety.lacking(picture),
+        not_whole=_not_whole(picture, verdict, bad),
+        change=shown(picture.change.text) if picture.change else None,
+        versions=frozenset(picture.versions.values()),
+        pending_flags=picture.pending_flags,
+        essential=frozenset(in_full(text) for note in found if note.essential for text in (note.reason, note.do)),
     )
 
 
@@ -92,11 +99,11 @@ def _verdict(picture: Picture, has_reasons: bool) -> Verdict:
     return Verdict.DEGRADED if has_reasons else Verdict.HEALTHY
 
 
-def _lacking(picture: Picture, verdict: Verdict, bad: Iterable[Note]) -> str:
+def _not_whole(picture: Picture, verdict: Verdict, bad: Iterable[Note]) -> str:
     reasons = [shown(note.reason) for note in bad if not note.restarts_fix]
     if reasons or verdict in (Verdict.UNKNOWN, Verdict.UNAVAILABLE):
         return reasons[0] if reasons else _headline(picture, verdict)
-    return "" if picture.is_fully_replicated else "the monitor has not yet seen all replicas caught up"
+    return "" if picture.is_fully_replicated else safety.NOT_CAUGHT_UP
 
 
 def _headline(picture: Picture, verdict: Verdict) -> str:

@@ -13,7 +13,7 @@ from typing import Any
 
 from rmqcluster.config.derived import keyed_hash
 from rmqcluster.config.settings import Secret
-from rmqcluster.core.model import Announcement, Claim, Lease, NameOwner, Record
+from rmqcluster.core.model import Announcement, ChangeNote, Claim, Lease, NameOwner, Record
 from rmqcluster.core.operations import Operation
 from rmqcluster.store.fields import REMARK_LIMIT, REMARKS_LIMIT, Malformed, Part, maybe, number, seconds
 from rmqcluster.strict_json import parse_json
@@ -23,7 +23,7 @@ VERSION = 2
 VALUE_LIMIT_BYTES = 64 * 1024
 MAC = ',"mac":"'
 
-Signed = Announcement | Claim | Record | Lease | NameOwner | Operation | int | float | str
+Signed = Announcement | ChangeNote | Claim | Record | Lease | NameOwner | Operation | int | float | str
 
 
 class Foreign(Malformed):

@@ -6,7 +6,7 @@ from enum import StrEnum
 from functools import partial
 from typing import Any, TypeVar
 
-from rmqcluster.core.model import Announcement, BrokerPhase, Claim, DiskKind, Lease, NameOwner, Record, View
+from rmqcluster.core.model import Announcement, BrokerPhase, ChangeNote, Claim, DiskKind, Lease, NameOwner, Record, View
 from rmqcluster.core.node_address import own_address
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.text import TEXT_LIMIT, is_node_name, printable
@@ -154,6 +154,7 @@ claim = record(Claim, {word: "cluster_id instance", node: "node", number: "epoch
 founded = record(Record, {word: "cluster_id", number: "epoch", node_or_nobody: "founder"})  # rebuilt: no founder
 lease = record(Lease, {node: "node", word: "instance", number: "epoch"})
 owner = record(NameOwner, {word: "instance", number: "sequence"})
+change = record(ChangeNote, {text: "text node"})
 operation = record(
     Operation,
     {

@@ -53,6 +53,7 @@ KEYS = (
     Key("cluster:went_back", "signed JSON", f"{WENT_BACK_SECONDS} s", "the first member that notices it",
         "Redis went back to an older copy; nothing disruptive begins until the epoch is above this one"),
     Key("cluster:paused", "signed JSON", "as asked", "an operator", "why automatic actions are paused"),
+    Key("cluster:change", "signed JSON", "as asked", "`up`", "the planned change that is under way, for `status`"),
     Key("cluster:operation", "signed JSON", "its deadline", "requester, executor", "the one disruptive operation"),
     Key("monitor:lease", "signed JSON", "TTL", "the monitor", "who acts for the cluster, and its epoch"),
     Key("events", "STREAM", f"{EVENTS_KEPT} kept", "all", "what happened, by whom, by which rule"),
@@ -68,6 +69,7 @@ class Keys:
         self.record, self.founding, self.epoch = f"{cluster}:record", f"{cluster}:founding", f"{cluster}:epoch"
         self.roll_call, self.went_back = f"{cluster}:roll_call", f"{cluster}:went_back"
         self.operation, self.paused = f"{cluster}:operation", f"{cluster}:paused"
+        self.change = f"{cluster}:change"
         self.lease, self.events = f"{prefix}:monitor:lease", f"{prefix}:events"
 
     def heartbeat(self, node: str) -> str:

@@ -26,6 +26,7 @@ DECODERS: Mapping[str, Part] = {
     "operation": fields.operation,
     "announcement": fields.announcement,
     "owner": fields.owner,
+    "change": fields.change,
     "paused": fields.plain(fields.text),
     "written": fields.plain(fields.seconds),
     **dict.fromkeys(("epoch", "went_back", "generation"), fields.plain(fields.number)),
@@ -33,7 +34,7 @@ DECODERS: Mapping[str, Part] = {
 """How each signed value is read, by its name in `Keys`. All others are plain text for people, and only hints."""
 
 SETS = ("members", "known")
-TEXTS = ("master", "record", "founding", "lease", "operation", "epoch", "went_back", "roll_call", "paused")
+TEXTS = ("master", "record", "founding", "lease", "operation", "epoch", "went_back", "roll_call", "paused", "change")
 
 
 @dataclass(slots=True)

@@ -18,7 +18,7 @@ import redis
 
 from rmqcluster.config.settings import Settings
 from rmqcluster.core import actions as a
-from rmqcluster.core.model import Lease, StoreView
+from rmqcluster.core.model import ChangeNote, Lease, StoreView
 from rmqcluster.core.operations import Operation
 from rmqcluster.core.records import Event, Heartbeat
 from rmqcluster.errors import StoreRefused, StoreUnavailable
@@ -163,6 +163,14 @@ class RedisStore:
 
     def resume(self) -> None:
         self._act(lambda contents: contents.drop(self._keys.paused))
+
+    def note_change(self, text: str, seconds: float, node: str = "") -> None:
+        """Name the running change in the status for so long; `node` is the member that is being restarted now."""
+        note = ChangeNote(printable(text), printable(node))
+        self._act(lambda contents: contents.put(self._keys.change, note, seconds))
+
+    def end_change(self) -> None:
+        self._act(lambda contents: contents.drop(self._keys.change))
 
     def ping_facts(self) -> ServerFacts:
         """The server's state for `doctor`."""

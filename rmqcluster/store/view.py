@@ -32,5 +32,6 @@ def view_of(s: Contents, node: str) -> StoreView:
         roll_call_seconds=max(0.0, s.roll_call_seconds or 0.0),
         went_back_epoch=s.get(keys.went_back),
         paused=s.get(keys.paused),
+        change=s.get(keys.change),
         next_expiry_seconds=min((end for end in ends if end is not None), default=None),
     )

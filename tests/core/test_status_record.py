@@ -27,7 +27,7 @@ def test_json_has_exactly_the_contract_keys(name: str) -> None:
     """Every status document has the contract's keys, in its order, and is valid JSON."""
     document = json.loads(json.dumps(SITUATIONS[name][0].as_json()))
 
-    assert list(document) == [*KEYS, "operation"]
+    assert list(document) == [*KEYS, "operation", "change", "lacking"]
     assert list(document["redis"]) == ["reachable", "last_contact_seconds", "warnings"]
     assert all(list(row) == MEMBER_KEYS for row in document["members"])
 
@@ -49,6 +49,8 @@ def test_healthy_document() -> None:
         "paused": None,
         "redis": {"reachable": True, "last_contact_seconds": 0.5, "warnings": []},
         "operation": None,
+        "change": None,
+        "lacking": NOT_SEEN,
     }
     assert isinstance(rows, list)
     assert rows[0] == {
@@ -91,7 +93,7 @@ NOT_SEEN = "the monitor has not yet seen all replicas caught up"
 )
 def test_whole_is_what_the_coordinator_saw_with_these_instances(reading: StoreView, lacking: str) -> None:
     """Every run that is announced must be among those of the coordinator's last look; nobody to say so is not whole."""
-    assert status(reading).lacking == lacking
+    assert status(reading).lacking == status(reading).not_whole == lacking
 
 
 def test_lacking_says_the_worst_first() -> None:
@@ -106,7 +108,7 @@ def test_other_accounts_keep_no_cluster_from_being_whole() -> None:
     found = status(store(known, lease=Lease(A, f"i-{A}", 14)))
 
     assert found.verdict is Verdict.DEGRADED
-    assert found.lacking == ""
+    assert found.lacking == found.not_whole == ""
 
 
 @pytest.mark.parametrize(
@@ -119,8 +121,9 @@ def test_accounts_that_are_not_there_are_no_health(stamp: str | None, reason: st
     found = status(store(known, lease=Lease(A, f"i-{A}", 14)))
 
     assert found.verdict is (Verdict.DEGRADED if reason else Verdict.HEALTHY)
-    assert reason in found.lacking
-    assert bool(found.lacking) is bool(reason)
+    assert reason in found.not_whole
+    assert bool(found.not_whole) is bool(reason)
+    assert found.lacking == ""
 
 
 def test_unknown_is_null_never_false() -> None:

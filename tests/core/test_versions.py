@@ -37,7 +37,7 @@ def test_a_blank_node_joins_only_its_own_series_or_as_a_supported_upgrade():
     [
         ("4.3.6", "4.1.3", FLAGS["4.1"], "skips a series", "4.1 -> 4.2 -> 4.3"),
         ("4.2.5", None, FLAGS["3.10"], "flags of RabbitMQ 3.10", "3.10 -> 3.11 -> 3.12 -> 3.13 -> 4.2"),
-        ("4.3.6", "4.2.5", FLAGS["4.1"], "khepri_db, rabbitmq_4.2.0", "enable_feature_flag all"),
+        ("4.3.6", "4.2.5", FLAGS["4.1"], "khepri_db, rabbitmq_4.2.0", "rmqcluster finalize"),
         ("4.1.3", "4.2.5", FLAGS["4.1"], "no downgrade", "RabbitMQ 4.2"),
         ("4.1.3", "4.1.3", FLAGS["4.2"], "no downgrade", "RabbitMQ 4.2"),
         ("4.2.5", "3.13.7", FLAGS["3.13"] | {"khepri_db"}, "Khepri of 3.13", "a new cluster"),

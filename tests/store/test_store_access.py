@@ -83,6 +83,8 @@ def live(settings: Settings) -> tuple[str, ...]:
         store.wait_for_event("0", 0.01)
         store.pause("test", 60)
         store.resume()
+        store.note_change("test", 60)
+        store.end_change()
         assert store.ping_facts().asks_password
         warnings = store.snapshot().warnings
         assert store.apply(a.ReleaseLease("test"))
