@@ -49,9 +49,10 @@ def load(
 
     Raises `ConfigurationError` naming each variable, its value unless secret, and what is allowed.
     """
-    reader = Reader(environ, dotenv_path, lenient=role == "client")
+    reader = Reader(environ, dotenv_path, lenient=role == "client", strict=role == "member")
     _check_names(reader)
     variables.check(reader)
+    accounts = _accounts(reader)
     settings = Settings(
         node=_node(reader, hostname or socket.gethostname()),
         cookie=_cookie(reader),
@@ -59,7 +60,7 @@ def load(
         policy=_policy(reader),
         paths=_paths(reader),
         prefix=reader.value(table.PREFIX),
-        accounts=_accounts(reader),
+        accounts=accounts,
         http_bind=reader.value(table.HTTP_BIND),
         http_port=reader.value(table.HTTP_PORT),
         scheduler=reader.optional(table.SCHEDULER_ADDRESS),
@@ -74,6 +75,10 @@ def load(
         host_id=reader.optional(table.HOST_ID),
         log=reader.value(table.LOG),
         variables=variables.passed_on(reader),
+        vhost=_shared_vhost(reader, accounts),
+        tasks=reader.value(table.TASKS),
+        advertised_host=reader.optional(table.ADVERTISED_HOST),
+        advertised_stream_port=reader.optional(table.ADVERTISED_STREAM_PORT),
     )
     _check_ports(reader, settings)
     if reader.problems:
@@ -247,6 +252,21 @@ def _own_vhost(reader: Reader, row: AccountSettings) -> str | None:
         reader.problem(row.vhost, f'"{vhost}" {RESERVED_VHOSTS[vhost]}; give another name')
         return None
     return vhost
+
+
+def _shared_vhost(reader: Reader, accounts: Iterable[Account]) -> str:
+    """An application's own virtual host is a client's setting in the same `.env`, and must not become shared."""
+    name, vhost, default = table.VHOST.name, reader.value(table.VHOST), str(table.VHOST.default)
+    if vhost != default and vhost in RESERVED_VHOSTS:
+        reader.refuse(f'{name}: "{vhost}" {RESERVED_VHOSTS[vhost]}; give another name')
+        return default
+    owner = next((one.name for one in accounts if one.vhost == vhost), None)
+    if owner and not reader.lenient:
+        reader.warnings.append(
+            f"{name}: not used by members, {vhost} belongs to the application {owner}; "
+            "give another name to move the shared virtual host"
+        )
+    return default if owner else vhost
 
 
 def _check_ports(reader: Reader, settings: Settings) -> None:

@@ -63,9 +63,6 @@ def boolean(text: str) -> bool:
     return word in _YES
 
 
-yes_or_no = boolean
-
-
 def size(text: str) -> int:
     """Bytes. As in Docker's memory limits, every unit is a power of 1024: `512M`, `512MB` and `512MiB` are the same."""
     found = _SIZE.fullmatch(text.strip())
@@ -134,6 +131,12 @@ def password(text: str) -> str:
     """Any text but NUL, which no protocol here can carry."""
     if "\0" in text:
         raise ValueError("text without a NUL character")
+    return text
+
+
+def vhost(text: str) -> str:
+    if not text.isprintable() or len(text.encode()) > 255:
+        raise ValueError("a name of up to 255 bytes, without control characters")
     return text
 
 

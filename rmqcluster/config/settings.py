@@ -118,6 +118,10 @@ class Settings:
     warnings: tuple[str, ...] = ()  # shown at start and by doctor
     peer_timeout_seconds: float = 1.5  # of the sockets between brokers; 0 for none
     rabbitmq_dir: Path | None = None  # the installation to run
+    vhost: str = "/fog"  # where the shipped topology and the tasks are
+    tasks: bool = False  # provision the queues of tasks, whatever the definitions hold
+    advertised_host: str | None = None  # for stream clients
+    advertised_stream_port: int | None = None
 
     @property
     def host(self) -> str:

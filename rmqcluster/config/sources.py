@@ -3,19 +3,22 @@
 Problems are collected, so that all can be fixed at once; `Reader` never raises for a bad value.
 """
 
-import stat
+import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from rmqcluster.config import env_file, files
 from rmqcluster.config.parse import T
 from rmqcluster.config.secrets import read_secret_file
 from rmqcluster.config.settings import Secret
 from rmqcluster.config.table import Setting, is_known
+from rmqcluster.errors import ConfigurationError
 from rmqcluster.text import printable
 
 SHOWN_MAX = 80  # characters of a value
-DOTENV_BYTES_MAX = 256 * 1024
+BAD_LINES_SHOWN = 10
+TYPOGRAPHIC_QUOTES = "\u2018\u2019\u201a\u201c\u201d\u201e"
 
 
 class Reader:
@@ -23,13 +26,18 @@ class Reader:
 
     An empty variable counts as not set, as compose files write `${NAME:-}`; an empty one
     in the environment also hides the one in `.env`.
+
+    Unless `strict`, `.env` may be an application's own: a bad line counts only if its setting is read.
     """
 
-    def __init__(self, environ: Mapping[str, str], dotenv_path: Path | None, *, lenient: bool) -> None:
+    def __init__(
+        self, environ: Mapping[str, str], dotenv_path: Path | None, *, lenient: bool, strict: bool = False
+    ) -> None:
         self.problems: list[str] = []
         self.warnings: list[str] = []
         self.lenient = lenient  # a member's settings may be missing or wrong
-        from_file = self._read_dotenv(dotenv_path) if dotenv_path is not None else {}
+        self._bad_lines: dict[str, str] = {}  # by variable, until it is read
+        from_file = self._read_dotenv(dotenv_path, environ, strict) if dotenv_path is not None else {}
         # Every variable that was given, known or not, with its text; secrets are among them.
         self.values = {name: text for name, text in {**from_file, **environ}.items() if text}
 
@@ -43,6 +51,9 @@ class Reader:
 
     def optional(self, setting: Setting[T]) -> T | None:
         """The value, its default when it is not given or wrong, None when there is no default."""
+        for name in setting.names:
+            if name in self._bad_lines:
+                self.problem(setting, self._bad_lines.pop(name))
         text = self._secret_text(setting) if setting.secret else self.values.get(setting.name)
         if text is not None:
             try:
@@ -95,50 +106,41 @@ class Reader:
     def _shown(setting: Setting[Any], text: str) -> str:
         return "the value (not shown)" if setting.secret else f'"{printable(text, SHOWN_MAX)}"'
 
-    def _read_dotenv(self, path: Path) -> dict[str, str]:
-        try:
-            if not path.exists():
-                return {}
-            status = path.stat()
-            if not stat.S_ISREG(status.st_mode) or status.st_size > DOTENV_BYTES_MAX:
-                self.problems.append(f"{path}: not a file; remove it or replace it by a file with NAME=value lines")
-                return {}
-            content = path.read_text("utf-8")
-        except (OSError, UnicodeDecodeError) as error:
-            reason = error.strerror if isinstance(error, OSError) else "not UTF-8 text"
-            self.problems.append(f"{path}: cannot be read ({reason}); fix its owner, mode or content")
+    def _read_dotenv(self, path: Path, environ: Mapping[str, str], strict: bool) -> dict[str, str]:
+        # Path's own tests raise without permission. A directory of that name is often a virtual environment.
+        if not os.path.exists(path) or (not strict and os.path.isdir(path)):  # noqa: PTH110, PTH112
             return {}
-        values = self._parse_dotenv(path, content)
-        holds_secret = any(text and _is_secret(name) for name, text in values.items())
-        if holds_secret and status.st_mode & 0o077:
+        try:
+            found = env_file.parse(files.read_bytes(path, env_file.BYTES_MAX), str(path))
+        except ConfigurationError as error:
+            is_needed = strict or not any(name.startswith("RMQCLUSTER_") for name in environ)
+            (self.problems if is_needed else self.warnings).append(str(error))
+            return {}
+        bad = [(one.name, f"{path}: line {one.number} {one.problem}") for one in found.bad_lines]
+        if strict:
+            self.problems += [words for _, words in bad[:BAD_LINES_SHOWN]]
+        else:
+            self._bad_lines = {name: words for name, words in bad if name not in environ}
+        self.warnings += [words for one in found.assignments if (words := _oddity(one, path))]
+        values = found.values
+        if any(text and _is_secret(name) for name, text in values.items()) and path.stat().st_mode & 0o077:
             self.warnings.append(f"{path} holds secrets and can be read by other users; chmod 600 {path}")
         return values
 
-    def _parse_dotenv(self, path: Path, content: str) -> dict[str, str]:
-        # Imported here: most members have no .env and need not carry the parser in memory.
-        from io import StringIO
 
-        from dotenv.parser import parse_stream
-
-        values: dict[str, str] = {}
-        for binding in parse_stream(StringIO(content)):
-            if binding.error:
-                self.problems.append(f"{path}: line {binding.original.line} is not NAME=value; fix or remove it")
-            elif binding.key is not None:
-                values[binding.key] = binding.value or ""
-                if _is_secret(binding.key) and _is_cut(binding.original.string, binding.value or ""):
-                    self.warnings.append(
-                        f"{binding.key} in {path} ends before the # on its line, which begins a comment; a value with "
-                        "one is written in single quotes"
-                    )
-        return values
+def _oddity(one: env_file.Assignment, path: Path) -> str:
+    """A warning for a valid line that hardly means what it says; else ""."""
+    if is_known(one.name.upper()) and not is_known(one.name):
+        return f"{one.name} in {path} is not used; write {one.name.upper()}"
+    if _is_secret(one.name) and one.is_cut:
+        return (
+            f"{one.name} in {path} ends before the # on its line, which begins a comment; a value with "
+            "one is written in single quotes"
+        )
+    if len(one.value) > 1 and one.value[0] in TYPOGRAPHIC_QUOTES and one.value[-1] in TYPOGRAPHIC_QUOTES:
+        return f"{one.name} in {path} has typographic quotes, which count as part of its value; use straight ones"
+    return ""
 
 
 def _is_secret(name: str) -> bool:
     return is_known(f"{name}_FILE") or name.endswith(("_PASS", "_PASSWORD", "_COOKIE", "_TOKEN"))
-
-
-def _is_cut(line: str, value: str) -> bool:
-    """Does a comment follow a value without quotes?"""
-    text = line.partition("=")[2].strip()
-    return bool(value) and text != value and text.startswith(value)

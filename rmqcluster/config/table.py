@@ -174,6 +174,34 @@ HOST_ID = Setting(
     parse.pattern(r"[A-Za-z0-9_.:-]{1,128}", "up to 128 of A-Z a-z 0-9 _ . : -"),
     member_only=True,
 )
+VHOST = Setting(
+    "RMQCLUSTER_VHOST",
+    "/fog",
+    "the virtual host of the shipped topology and of tasks; for clients, where an address has none",
+    parse.vhost,
+)
+CLIENT_VHOST = VHOST
+TASKS = Setting(
+    "RMQCLUSTER_TASKS",
+    "false",
+    "provision the exchanges and queues of tasks even if the definitions file lacks them",
+    parse.boolean,
+    member_only=True,
+)
+ADVERTISED_HOST = Setting(
+    "RMQCLUSTER_ADVERTISED_HOST",
+    None,
+    "the host at which stream clients reach this member; by default its own host name",
+    parse.host,
+    member_only=True,
+)
+ADVERTISED_STREAM_PORT = Setting(
+    "RMQCLUSTER_ADVERTISED_STREAM_PORT",
+    None,
+    "the port at which they do, if it is not the one that the broker listens on",
+    parse.port,
+    member_only=True,
+)
 RABBITMQ_DIR = Setting(
     "RMQCLUSTER_RABBITMQ_DIR",
     None,
@@ -217,7 +245,6 @@ SERVERS = Setting(
 )
 CLIENT_USER = Setting("RMQCLUSTER_USER", "guest", "the account, where an address has none", parse.user)
 CLIENT_PASSWORD = Setting("RMQCLUSTER_PASSWORD", None, "its password", parse.password, secret=True)
-CLIENT_VHOST = Setting("RMQCLUSTER_VHOST", "/fog", "the virtual host, where an address has none", str)
 SILENCE = Setting(
     "RMQCLUSTER_SILENCE_SECONDS",
     "2.5",
@@ -318,7 +345,8 @@ SETTINGS: tuple[Setting[Any], ...] = (
     *(setting for one in ACCOUNTS for setting in one.settings),
     *(SIZE, PREFIX, HEARTBEAT, TTL, REDIS_WAIT, MASTER_WAIT, SETTLE, STOP, FROZEN, PEER_TIMEOUT, JOIN),
     *(HTTP_BIND, HTTP_PORT, HTTP_LOGIN_PORT, HTTP_HOSTS, HTTP_TOKEN, SCHEDULER_ADDRESS),
-    *(MANAGEMENT_PORT, DEFINITIONS, HOST_ID, RABBITMQ_DIR, LOG),
+    *(MANAGEMENT_PORT, DEFINITIONS, VHOST),
+    *(HOST_ID, RABBITMQ_DIR, LOG),
     *(NODE_PORT, EPMD_PORT, MNESIA_BASE, CONFIG_FILE, CONFIG_FILES, ADVANCED_CONFIG_FILE, ENABLED_PLUGINS),
 )
 KNOWN_NAMES: frozenset[str] = frozenset(

@@ -52,7 +52,7 @@ NOT_USED = {
     "RABBITMQ_BOOT_MODULE": "the broker starts as RabbitMQ does",
     "RABBITMQ_DEFAULT_PASS": "a blank node must have no known account; use MQ_ADMIN_PASS or MQ_ADMIN_PASS_FILE",
     "RABBITMQ_DEFAULT_USER": "a blank node must have no known account; use MQ_ADMIN_USER",
-    "RABBITMQ_DEFAULT_VHOST": "virtual hosts are created in the committed cluster; name them in RMQCLUSTER_DEFINITIONS",
+    "RABBITMQ_DEFAULT_VHOST": "virtual hosts are created in the committed cluster; use RMQCLUSTER_VHOST",
     "RABBITMQ_LOGS": "the broker's log is read by rmqcluster, which prints it",
     "RABBITMQ_NODE_ONLY": "an Erlang node without RabbitMQ is not a member",
 }

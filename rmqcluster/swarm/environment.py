@@ -1,15 +1,22 @@
 """`.env`: written once with strong random secrets, never overwritten; read for the stack's variables and secrets."""
 
+import fcntl
 import os
 import re
 import secrets
-from collections.abc import Collection, Iterable, Mapping
+import stat
+import tempfile
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from rmqcluster.config import env_file, files
 from rmqcluster.config.load import ACCOUNTS_PREFIX, misspelt
 from rmqcluster.config.sources import Reader
 from rmqcluster.errors import ConfigurationError, OperationRefused
+from rmqcluster.retry import Retry
 
+LOCK_SECONDS = 10.0
 ALIASES = {"PG_USER": "POSTGRES_USER", "PG_PASS": "POSTGRES_PASS"}
 SECRET_BYTES = 24  # 192 bits; written as 32 characters that never need quoting
 EMPTY_SECRET = re.compile(r"^(?P<name>[A-Z][A-Z0-9_]*_(?:PASS|PASSWORD|COOKIE|TOKEN))=\s*$")
@@ -40,19 +47,72 @@ def write(example: Path, target: Path) -> tuple[str, ...]:
 
 def _create(path: Path, lines: Iterable[str]) -> None:
     """Create the file, never with a wider mode than 600. Raises FileExistsError."""
-    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as out:
+    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8") as out:
         out.write("\n".join(lines) + "\n")
 
 
 def complete(target: Path, names: Collection[str]) -> None:
     """Add strong random values for these secrets, which `target` does not have. Sets its mode to 600."""
-    empty = re.compile(rf"(?:{'|'.join(map(re.escape, names))})=\s*")
-    lines = [line for line in _read(target).splitlines() if not (names and empty.fullmatch(line))]
-    lines += [f"{name}={secrets.token_urlsafe(SECRET_BYTES)}" for name in names]
-    new = target.with_name(f".{target.name}.new")
-    new.unlink(missing_ok=True)
-    _create(new, lines)
-    new.replace(target.resolve())
+    _edit(target, {name: secrets.token_urlsafe(SECRET_BYTES) for name in names}, 0o600)
+
+
+def set_value(path: Path, name: str, value: str) -> None:
+    """Set one variable, atomically. Everything else stays: comments, encoding, line ends, mode, owner, a symlink.
+
+    Raises ConfigurationError if the file is missing, has a bad line or cannot be written; it is unchanged then.
+    """
+    _edit(path, {name: value}, None)
+
+
+def _edit(path: Path, values: Mapping[str, str], mode: int | None) -> None:
+    real = path.resolve()
+    try:
+        with _locked(real.parent) as directory:
+            content = env_file.with_values(files.read_bytes(path, env_file.BYTES_MAX), str(path), values)
+            _replace(real, content, mode)
+            with suppress(OSError):  # not every file system can, and the file has been replaced
+                os.fsync(directory)
+    except OSError as error:
+        raise ConfigurationError(
+            f"{path} was not changed: {error.strerror}; it takes space and the right to write in {real.parent}"
+        ) from error
+
+
+@contextmanager
+def _locked(directory: Path) -> Iterator[int]:
+    """Of two editors at once, neither loses its change. The file cannot carry the lock, because it is replaced."""
+
+    def take() -> bool:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError as error:  # any other error: this file system has no such locks
+            return not isinstance(error, BlockingIOError)
+        return True
+
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        if not Retry(LOCK_SECONDS, 0.02).until(take):
+            raise ConfigurationError(f"another process holds a lock on {directory}; try again when it has ended")
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def _replace(path: Path, content: bytes, mode: int | None) -> None:
+    before = path.stat()
+    descriptor, name = tempfile.mkstemp(".env", ".", path.parent)  # a name that git ignores
+    try:
+        with os.fdopen(descriptor, "wb") as out:
+            out.write(content)
+            out.flush()
+            for owner in ((-1, before.st_gid), (before.st_uid, -1)):
+                with suppress(PermissionError):  # only root may give a file away
+                    os.fchown(descriptor, *owner)
+            os.fchmod(descriptor, stat.S_IMODE(before.st_mode) if mode is None else mode)
+            os.fsync(descriptor)
+        Path(name).replace(path)
+    finally:
+        Path(name).unlink(missing_ok=True)
 
 
 def read(path: Path, environment: Mapping[str, str]) -> dict[str, str]:
@@ -67,7 +127,7 @@ def read_with_warnings(path: Path, environment: Mapping[str, str]) -> tuple[dict
     """
     if not path.exists():
         raise ConfigurationError(f"{path} is missing. Type:  make env  (it creates the file with random secrets)")
-    reader = Reader(environment, path, lenient=True)
+    reader = Reader(environment, path, lenient=True, strict=True)
     if reader.problems:
         raise ConfigurationError("; ".join(reader.problems))
     values = reader.values
@@ -77,7 +137,7 @@ def read_with_warnings(path: Path, environment: Mapping[str, str]) -> tuple[dict
 
 def _read(example: Path) -> str:
     try:
-        return example.read_text()
-    except OSError as error:
+        return files.read_text(example, env_file.BYTES_MAX)
+    except ConfigurationError as error:
         words = "Run this in the project's directory; rmqcluster swarm init DIR makes one"
-        raise ConfigurationError(f"{example} cannot be read: {error}. {words}") from error
+        raise ConfigurationError(f"{error}. {words}") from error

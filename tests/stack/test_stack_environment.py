@@ -118,7 +118,9 @@ def test_what_is_missing_is_added(tmp_path: Path) -> None:
     environment.complete(target, ["REDIS_PASS", "MQ_APP1_PASS"])
     values = environment.read(target, {})
 
-    assert target.read_text().startswith("MQ_ADMIN_PASS=mine\n# a word\nMQ_APP1_USER=shop\nREDIS_PASS=")
+    assert target.read_text() == (
+        "MQ_ADMIN_PASS=mine\nREDIS_PASS={REDIS_PASS}\n# a word\nMQ_APP1_USER=shop\nMQ_APP1_PASS={MQ_APP1_PASS}\n"
+    ).format(**values)
     assert len({values["REDIS_PASS"], values["MQ_APP1_PASS"]}) == 2
     assert min(map(len, (values["REDIS_PASS"], values["MQ_APP1_PASS"]))) >= 32
     assert stat.S_IMODE(target.stat().st_mode) == 0o600
