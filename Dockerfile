@@ -1,4 +1,5 @@
 # One broker of the cluster with its supervisor as PID 1, on any image that follows the official one's conventions.
+# `make build` passes the base that .env asks for; this default is that of a .env which names none.
 ARG BASE=rabbitmq:4.1-management-alpine
 
 # The same interpreter makes the byte code that later reads it; pip stays behind in this stage.
@@ -14,20 +15,26 @@ RUN python3 -m pip install --no-cache-dir --disable-pip-version-check --require-
       --target /opt/rmqcluster --requirement image.txt \
     && rm -rf /opt/rmqcluster/bin
 COPY rmqcluster /opt/rmqcluster/rmqcluster
-RUN python3 -m compileall -q --invalidation-mode unchecked-hash /opt/rmqcluster
+COPY image/rmqcluster /build/bin/
+COPY enabled_plugins rabbitmq.conf definitions.json /build/conf/
+COPY image/tasks /build/tasks
+# COPY keeps the modes of the checkout, which under umask 077 would shut out the broker's user.
+RUN chmod -R u=rwX,go=rX /opt/rmqcluster /build \
+    && python3 -m compileall -q --invalidation-mode unchecked-hash /opt/rmqcluster
 
 FROM ${BASE}
 USER root
 COPY image/install-python.sh /tmp/
 RUN /tmp/install-python.sh && rm /tmp/install-python.sh
 COPY --from=build /opt/rmqcluster /opt/rmqcluster
-COPY image/rmqcluster /usr/local/bin/rmqcluster
-COPY enabled_plugins rabbitmq.conf definitions.json /etc/rabbitmq/
-COPY image/tasks /etc/rmqcluster/tasks
+COPY --from=build /build/bin/rmqcluster /usr/local/bin/rmqcluster
+COPY --from=build /build/conf/* /etc/rabbitmq/
+COPY --from=build /build/tasks /etc/rmqcluster/tasks
 
 # A new volume belongs to whom this directory belongs to; a base where that is another user would fail at run time.
 RUN test "$(stat -c %U /var/lib/rabbitmq)" = rabbitmq
 
+LABEL rmqcluster.image=member
 ENV PYTHONPATH=/opt/rmqcluster PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 USER rabbitmq
 WORKDIR /var/lib/rabbitmq

@@ -36,7 +36,9 @@ can_pull() {
 }
 
 made_from() { docker image inspect --format "{{index .Config.Labels \"$MADE_FROM\"}}" "$1" 2>/dev/null; }
-sources_hash() { cat "$SOURCES"/* scripts/images.sh | sha256sum | cut -c1-16; }
+# Of what goes into one stand-in, so that another change of this script costs nobody a build.
+debian_hash() { declare -f adapt_to_machine | sha256sum | cut -c1-16; }
+standin_hash() { { debian_hash && cat "$SOURCES/${STANDIN_NAME[$1]}"*; } | sha256sum | cut -c1-16; }
 
 # Runs quietly; the output shows when it fails.
 quietly() {
@@ -77,7 +79,7 @@ install_debootstrap() {
 
 make_debian() {
   local suite=$1 debian=$2
-  [[ $(made_from "$debian") == "$(sources_hash)" ]] && return 0
+  [[ $(made_from "$debian") == "$(debian_hash)" ]] && return 0
   ((EUID == 0)) || die "a stand-in is made by root. Type:  sudo $PWD/scripts/images.sh, or load the official images"
   command -v debootstrap >/dev/null || install_debootstrap || die "no debootstrap. Type:  apt-get install debootstrap"
   say "making $debian (debootstrap, about 30 s)"
@@ -85,7 +87,7 @@ make_debian() {
   quietly debootstrap --variant=minbase "$suite" "$work" ${DEBIAN_MIRROR:+"$DEBIAN_MIRROR"} || return 1
   rm -rf "$work"/var/cache/apt/archives/*.deb "$work"/var/lib/apt/lists/*
   adapt_to_machine "$work" || return 1
-  tar -C "$work" -c . | quietly docker import --change "LABEL $MADE_FROM=$(sources_hash)" - "$debian" || return 1
+  tar -C "$work" -c . | quietly docker import --change "LABEL $MADE_FROM=$(debian_hash)" - "$debian" || return 1
   rm -rf "$work"
   work=
 }
@@ -94,10 +96,10 @@ make_debian() {
 make_standin() {
   local part=$1 suite=$2 debian
   debian=rmqcluster/standin-debian:$suite image=rmqcluster/standin-${STANDIN_NAME[$part]}:$suite
-  if [[ $(made_from "$image") != "$(sources_hash)" ]]; then
+  if [[ $(made_from "$image") != "$(standin_hash "$part")" ]]; then
     make_debian "$suite" "$debian" || return 1
     say "making $image from Debian packages (about a minute)"
-    quietly docker build ${BUILD_NETWORK:+--network "$BUILD_NETWORK"} --label "$MADE_FROM=$(sources_hash)" --build-arg "DEBIAN=$debian" --tag "$image" \
+    quietly docker build ${BUILD_NETWORK:+--network "$BUILD_NETWORK"} --label "$MADE_FROM=$(standin_hash "$part")" --build-arg "DEBIAN=$debian" --tag "$image" \
       --file "$SOURCES/${STANDIN_NAME[$part]}.Dockerfile" "$SOURCES" || return 1
   fi
 }

@@ -18,6 +18,7 @@ RUN set -eu; \
     chown postgres:postgres /var/lib/postgresql /var/run/postgresql
 
 COPY postgres-entrypoint.sh /usr/local/bin/docker-entrypoint.sh
+RUN chmod 755 /usr/local/bin/docker-entrypoint.sh
 
 ENV PATH=/usr/local/postgresql:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
     PGDATA=/var/lib/postgresql/docker LANG=C.UTF-8

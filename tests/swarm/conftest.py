@@ -13,7 +13,7 @@ import pytest
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "matrix"))
 
-from images import Images, build
+from images import OLDER_SERIES, Images, build
 from network import why_impossible
 from swarms import Swarm
 
@@ -23,11 +23,12 @@ BUILT = pytest.StashKey[Images]()
 
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Images are made before the first test begins: the first time takes longer than a test may."""
-    wanted = any("images" in getattr(item, "fixturenames", ()) for item in session.items)
-    if not wanted or session.config.option.collectonly or why_impossible() is not None:
+    wanted = {name for item in session.items for name in getattr(item, "fixturenames", ())}
+    if "images" not in wanted or session.config.option.collectonly or why_impossible() is not None:
         return
+    older = OLDER_SERIES if "upgrade_images" in wanted else ()
     try:
-        session.config.stash[BUILT] = build(os.environ.get("SUITE") or DEFAULT_SUITE)
+        session.config.stash[BUILT] = build(os.environ.get("SUITE") or DEFAULT_SUITE, older)
     except AssertionError as error:
         pytest.exit(f"the images could not be built:\n{error}", returncode=pytest.ExitCode.INTERNAL_ERROR)
 
@@ -46,6 +47,12 @@ def images(request: pytest.FixtureRequest) -> Images:
     if reason is not None:
         pytest.skip(reason)
     return request.config.stash[BUILT]
+
+
+@pytest.fixture(scope="session")
+def upgrade_images(images: Images) -> Images:
+    """The same, with the members' image on the older series too: see `images.tag_member`."""
+    return images
 
 
 @pytest.fixture(scope="module")

@@ -3,26 +3,33 @@
 The suite is `sid`, `trixie` or `bookworm` for stand-ins from Debian packages, or `official` for what the registry has
 (and stand-ins where it has not). A second run builds only what has changed since. The building engine is on the
 machine's own network and touches neither its packet filter nor an engine that runs there already.
+
+All checkouts on a machine build in one store, and each keeps links to the state that its own build left.
 """
 
 import fcntl
+import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 from engine import Engine, end_leftover
 
+from rmqcluster.demo import conda
+
 PROJECT = Path(__file__).parents[2]
 CACHE = PROJECT / ".swarm-test"
+SHARED = conda.ROOT_CACHE / "swarm-test"
 OFFICIAL = "official"
+OLDER_SERIES = ("4.1", "4.2")  # from conda-forge's builds
 IMAGE = "rmqcluster:latest"
 SCHEDULER_IMAGE = "rmqcluster-scheduler"
-BUILD_STAGE = "rmqcluster:build"  # named, or it would be cleared away and built again
 BUILD_SECONDS = 1200.0
 LAYERS = ("image", "overlay2")  # of an engine's data: what is never changed in place
 ON_MACHINE_NETWORK = ("--bridge", "none", "--iptables=false", "--ip-forward=false", "--ip-masq=false")
+CLASSIC_BUILDER = {"DOCKER_BUILDKIT": "0", "BUILD_NETWORK": "host"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,39 +41,80 @@ class Images:
 
     def give(self, host: Engine) -> None:
         """An engine that has not started yet finds all images (and what they were built from) when it does."""
-        with _alone(self.suite) as store:
-            host.data.mkdir(parents=True, exist_ok=True)
-            layers = [str(store / "data" / part) for part in LAYERS]
-            subprocess.run(["cp", "--archive", "--link", *layers, str(host.data)], timeout=BUILD_SECONDS, check=True)
+        with _alone(CACHE / self.suite) as own:
+            _copy_layers(own / "data", host.data)
 
 
-def build(suite: str) -> Images:
-    """Raises AssertionError with the words of what failed. Needs root, and for stand-ins a Debian mirror."""
-    with _alone(suite) as store:
+def member_on(series: str) -> str:
+    """The name of the members' image on one of the older series that `build` was asked for."""
+    return f"rmqcluster:rabbitmq-{series}"
+
+
+def tag_member(hosts: Iterable[Engine], series: str | None, tag: str = IMAGE) -> None:
+    """On these hosts, `tag` now names the members' image on that series; None is the suite's own RabbitMQ."""
+    for host in hosts:
+        host.docker("tag", member_on(series or "newest"), tag)
+
+
+def build(suite: str, older: Iterable[str] = ()) -> Images:
+    """Raises AssertionError with the words of what failed. Needs root, and for stand-ins a Debian mirror.
+
+    `older` are series of RabbitMQ on which the members' image is built as well, for `tag_member`.
+    """
+    with _alone(SHARED / suite) as store:
         end_leftover(store)
         engine = Engine("images", store, ON_MACHINE_NETWORK)
         try:
             engine.start()
             names = _build(engine, suite)
+            for series in older:
+                _build_older(engine, suite, series)
+            engine.docker("image", "prune", "--force", seconds=BUILD_SECONDS)  # those that these replaced
             engine.stop()
         finally:
             engine.kill()
+        with _alone(CACHE / suite) as own:
+            shutil.rmtree(own / "data", ignore_errors=True)
+            _copy_layers(engine.data, own / "data")
     return Images(suite, names)
 
 
 def _build(engine: Engine, suite: str) -> dict[str, str]:
-    variables = {"DOCKER_BUILDKIT": "0", "BUILD_NETWORK": "host"} | ({} if suite == OFFICIAL else {"STANDIN": suite})
+    variables = CLASSIC_BUILDER | ({"RABBITMQ_SERIES": "4.3"} if suite == OFFICIAL else {"STANDIN": suite})
     said = _succeed(engine, [str(PROJECT / "scripts" / "images.sh")], variables)
     names = dict(line.split("=", 1) for line in said.splitlines())
-    command = ["docker", "build", "--quiet", "--network", "host", "--build-arg", f"BASE={names['RABBITMQ_BASE']}"]
-    _succeed(engine, [*command, "--target", "build", "--tag", BUILD_STAGE, str(PROJECT)], variables)
-    _succeed(engine, [*command, "--tag", IMAGE, str(PROJECT)], variables)
-    tasks = ["docker", "build", "--quiet", "--network", "host", "--file", str(PROJECT / "image/scheduler.Dockerfile")]
-    tasks += ["--build-arg", f"MEMBER={IMAGE}"]
-    _succeed(engine, [*tasks, "--target", "build", "--tag", f"{SCHEDULER_IMAGE}:build", str(PROJECT)], variables)
-    _succeed(engine, [*tasks, "--tag", f"{SCHEDULER_IMAGE}:latest", str(PROJECT)], variables)
-    engine.docker("image", "prune", "--force", seconds=BUILD_SECONDS)  # those that these replaced
+    _build_stages(engine, IMAGE, "Dockerfile", f"BASE={names['RABBITMQ_BASE']}")
+    engine.docker("tag", IMAGE, member_on("newest"))
+    _build_stages(engine, f"{SCHEDULER_IMAGE}:latest", "image/scheduler.Dockerfile", f"MEMBER={IMAGE}")
     return {**names, "IMAGE": IMAGE}
+
+
+def _build_older(engine: Engine, suite: str, series: str) -> None:
+    base = f"rabbitmq:{series}-management-alpine"
+    if suite != OFFICIAL:
+        base, prefix = f"rmqcluster/standin-rabbitmq:conda-{series}", conda.install(series, print)
+        if engine.run("docker", "image", "inspect", base).returncode != 0:
+            arguments = [f"DEBIAN=rmqcluster/standin-debian:{suite}", f"PREFIX={prefix}"]
+            _docker_build(engine, base, "tests/swarm/conda.Dockerfile", arguments, prefix)
+    _build_stages(engine, member_on(series), "Dockerfile", f"BASE={base}")
+
+
+def _build_stages(engine: Engine, tag: str, file: str, argument: str) -> None:
+    """The build stage gets a name too, or it would be cleared away and built again."""
+    _docker_build(engine, f"{tag}-build", file, [argument], PROJECT, "--target", "build")
+    _docker_build(engine, tag, file, [argument], PROJECT)
+
+
+def _docker_build(engine: Engine, tag: str, file: str, arguments: list[str], context: Path, *more: str) -> None:
+    command = ["docker", "build", "--quiet", "--network", "host", "--tag", tag, "--file", str(PROJECT / file), *more]
+    _succeed(engine, [*command, *(f"--build-arg={one}" for one in arguments), str(context)], CLASSIC_BUILDER)
+
+
+def _copy_layers(source: Path, target: Path) -> None:
+    target.mkdir(parents=True, exist_ok=True)
+    link = ["--link"] if source.stat().st_dev == target.stat().st_dev else []
+    layers = [str(source / part) for part in LAYERS]
+    subprocess.run(["cp", "--archive", *link, *layers, str(target)], timeout=BUILD_SECONDS, check=True)
 
 
 def _succeed(engine: Engine, command: list[str], variables: dict[str, str]) -> str:
@@ -77,9 +125,8 @@ def _succeed(engine: Engine, command: list[str], variables: dict[str, str]) -> s
 
 
 @contextmanager
-def _alone(suite: str) -> Iterator[Path]:
-    """The directory of a suite's images, which no other run uses in the meantime; it is freed when its holder dies."""
-    store = CACHE / suite
+def _alone(store: Path) -> Iterator[Path]:
+    """A directory of images, which no other run uses in the meantime; it is freed when its holder dies."""
     store.mkdir(parents=True, exist_ok=True)
     with (store / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
