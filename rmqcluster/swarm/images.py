@@ -9,6 +9,8 @@ from dataclasses import dataclass
 
 from rmqcluster.swarm.facts import Image
 
+BASE, SERIES = "RABBITMQ_BASE", "RABBITMQ_SERIES"
+UNNAMED_SERIES = "4.1"  # what a .env without a series has always meant; a new one names its series
 # The stand-ins that scripts/images.sh makes where no official image can be pulled.
 CANDIDATES = {
     "IMAGE": ("rmqcluster:latest",),
