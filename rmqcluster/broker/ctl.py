@@ -28,6 +28,7 @@ from rmqcluster.broker.erlang import as_json, evaluator
 from rmqcluster.broker.leftovers import Thing
 from rmqcluster.broker.mnesia import Tables
 from rmqcluster.broker.recovery import Recovery
+from rmqcluster.broker.relocation import Relocation
 from rmqcluster.broker.replicas import Replicas
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config.settings import Settings
@@ -91,6 +92,7 @@ class Ctl:
         self._evaluator = evaluator(settings.host, self._environment.get("RABBITMQ_CTL_ERL_ARGS", ""))
         self._node = settings.node
         self.replicas = Replicas(self, settings.node, settings.policy.replicas)
+        self.relocation = Relocation(self, self.replicas, settings.node)
         self.recovery = Recovery(self, self.replicas, settings.node, scripts.version)
         self.tables = Tables(self, settings.node)
 

@@ -154,7 +154,8 @@ Row = fun(Q) ->
             Own = First_of(Argument(Q, <<"x-quorum-target-group-size">>), Policy(Q, <<"target-group-size">>)),
             Initial = Argument(Q, <<"x-quorum-initial-group-size">>),
             [[VHost, Name, quorum, Durable] ++ Facts(Leaders, Replicas, element(1, amqqueue:get_pid(Q)), Nodes(Q))
-                ++ [First_of(Initial, Own), Reconciles andalso Own =/= null]];
+                ++ case Reconciles andalso Own =/= null of
+                    true -> [max(First_of(Initial, Own), Own), true]; false -> [First_of(Initial, Own), false] end];
         rabbit_stream_queue ->
             Initial = First_of(Argument(Q, <<"x-initial-cluster-size">>), Policy(Q, <<"initial-cluster-size">>)),
             [[VHost, Name, stream, Durable] ++ Facts(Writers, Copies, amqqueue:get_name(Q), Nodes(Q))

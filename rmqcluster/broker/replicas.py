@@ -14,6 +14,7 @@ from typing import Protocol, TypeVar
 from rmqcluster.broker import inspection
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.core import queues as q
+from rmqcluster.core.placement import Replica, Steps
 from rmqcluster.core.queue_history import QueueHistory
 from rmqcluster.core.queues import Growth, Move, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
@@ -30,6 +31,7 @@ DRAIN_SECONDS = 100.0  # replicas are stopped one after the other
 MOVE_SECONDS = 60.0
 NAMES_AT_ONCE = 200  # what one command can do within its time
 GROWN_AT_ONCE = 25  # they grow one after the other, and a command that times out blocks all operations for minutes
+TAKEN_AT_ONCE = 50  # replicas that are added, and removed, between two inspections
 _POLL_SECONDS = 0.5
 _PROGRESS_SECONDS = 20.0  # replicas that are catching up delay the next ones (4.3)
 
@@ -74,7 +76,7 @@ _ = case Heirs =/= [] andalso erlang:function_exported(rabbit_khepri, transfer_l
     true -> (catch rabbit_khepri:transfer_leadership(Heirs)); false -> ok end,
 base64:encode(iolist_to_binary(rabbit_json:encode(Given)))."""
 
-_RESTART_REPLICAS = """
+RESTART_REPLICAS = """
 Nodes = fun(Q) -> case maps:get(nodes, amqqueue:get_type_state(Q), []) of
     Map when is_map(Map) -> maps:keys(Map); List -> List end end,
 _ = [catch rabbit_quorum_queue:restart_server({Ra, node()}) || Q <- rabbit_amqqueue:list(),
@@ -94,6 +96,11 @@ base64:encode(<<"null">>)."""
 _ADD_STREAMS = """
 Node = binary_to_existing_atom(%s, utf8),
 _ = [catch rabbit_stream_queue:add_replica(%s, Name, Node) || Name <- %s],
+base64:encode(<<"null">>)."""
+
+_REMOVE_STREAMS = """
+Node = binary_to_existing_atom(%s, utf8),
+_ = [catch rabbit_stream_queue:delete_replica(%s, Name, Node) || Name <- %s],
 base64:encode(<<"null">>)."""
 
 # `rabbitmq-queues shrink` of 4.3 refuses a node that is not a running member.
@@ -210,6 +217,18 @@ class Replicas:
         if moves:
             raise CommandFailed(f"queues whose leaders did not move: {len(moves)}, {moves[0].name} first")
 
+    def take(self, steps: Steps) -> None:
+        """Take some of these steps, as many as fit into the time of one round; the next inspection shows the rest."""
+        self._move(tuple(steps.lead[:NAMES_AT_ONCE]))
+        for (kind, node, vhost), names in _grouped(steps.remove[:TAKEN_AT_ONCE]).items():
+            if kind is QueueKind.QUORUM:
+                expression = _DELETE_MEMBERS % (as_json(node), as_json([[vhost, name] for name in names]))
+            else:
+                expression = _REMOVE_STREAMS % (as_json(node), as_json(vhost), as_json(names))
+            self._tools.eval_json(expression, deadline_seconds=SHRINK_SECONDS)
+        for (kind, node, vhost), names in _grouped(steps.add[:TAKEN_AT_ONCE]).items():
+            self._add(Growth(kind, node, vhost, frozenset(names)))
+
     def prepare_stop(self, seconds: float) -> None:
         """Give the leaders of this member's queues to other members, within so many seconds.
 
@@ -227,7 +246,7 @@ class Replicas:
     def revive(self) -> None:
         """Leave maintenance, with all replicas running again (3.10 leaves those stopped that led at the drain)."""
         self._tools.run("rabbitmq-upgrade", "revive", deadline_seconds=DRAIN_SECONDS)
-        self._tools.eval_json(_RESTART_REPLICAS, deadline_seconds=DRAIN_SECONDS)
+        self._tools.eval_json(RESTART_REPLICAS, deadline_seconds=DRAIN_SECONDS)
 
     def forget(self, node: str, *, leave_streams: bool = False) -> None:
         """Remove `node`, which does not run, from the cluster; returns when nothing lists it any more.
@@ -302,6 +321,14 @@ class Replicas:
 
 def _spreading(report: QueueReport) -> tuple[Move, ...]:
     return q.rebalance_moves(report, report.running - report.drained)
+
+
+def _grouped(replicas: Sequence[Replica]) -> dict[tuple[QueueKind, str, str], list[str]]:
+    """Kind, node and virtual host -> names of queues."""
+    groups: dict[tuple[QueueKind, str, str], list[str]] = {}
+    for queue, node in replicas:
+        groups.setdefault((queue.kind, node, queue.vhost), []).append(queue.name)
+    return groups
 
 
 def _chunks(things: Sequence[T], size: int) -> Iterator[Sequence[T]]:

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from rmqcluster.core.generations import is_current
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, Stage, View, once
 from rmqcluster.core.operations import Operation, OperationKind
+from rmqcluster.core.retirement import is_outside, retired
 from rmqcluster.core.versions import series
 
 
@@ -54,7 +55,7 @@ def membership_confirmed(o: Observation) -> bool | None:
     """
     if o.broker.phase is not BrokerPhase.READY or o.view is None:
         return None
-    if o.me not in o.view.members:
+    if o.me not in o.view.members or (o.view.members == {o.me} and retired(o)):
         return False
     views, needed = peer_views(o), quorum(o)
     listing = {n for n in o.view.members if n in views and o.me in views[n].members and same_cluster(o, n)}
@@ -215,7 +216,7 @@ def listed_by_strangers(o: Observation) -> list[str]:
 
 def listed_by(o: Observation) -> list[str]:
     """Members with data that list my name."""
-    return sorted(n for n, a in others(o).items() if a.disk is DiskKind.DATA and o.me in a.listed)
+    return sorted(n for n, a in others(o).items() if a.disk is DiskKind.DATA and o.me in a.listed and not is_outside(a))
 
 
 def unlisted_by(o: Observation) -> list[str]:

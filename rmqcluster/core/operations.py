@@ -16,6 +16,7 @@ CATCH_UP_SECONDS = 60.0  # how long a forget waits for replicas on running membe
 FORGET_SECONDS = 310.0 + CATCH_UP_SECONDS  # its last attempt begins up to 10 s after them
 GROW_SECONDS = 600.0
 COMMAND_SECONDS = 300.0
+RELOCATE_SECONDS = 300.0  # how long one operation moves replicas; the next one continues
 LATE = "it was requested long before it was read here and may have been carried out: repeat it if it is still wanted"
 
 

@@ -1,0 +1,142 @@
+"""Where replicas go when a member retires, or when they are spread over the members. Pure.
+
+A replica moves in steps: a new one is added, it catches up, and only then the old one is removed. Each function returns
+the next step of every queue from one inspection alone, so an interrupted move continues from what is found.
+"""
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from rmqcluster.core.queues import Move, QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.upkeep import listed
+
+DEFAULT_TARGET = 3  # or all members, where there are fewer; the executor's own size may be the old one
+MOVING_MAX = 25  # queues that have an extra replica at a time while replicas are spread
+NAMED_MAX = 10
+
+Replica = tuple[QueueFacts, str]
+
+
+@dataclass(slots=True)
+class Steps:
+    """What can be done now, at most one thing for each queue, and the queues that have to catch up first."""
+
+    add: list[Replica] = field(default_factory=list)
+    lead: list[Move] = field(default_factory=list)
+    remove: list[Replica] = field(default_factory=list)
+    waiting: list[QueueFacts] = field(default_factory=list)
+
+    @property
+    def labels(self) -> tuple[str, ...]:
+        """The queues that are not finished."""
+        changed = [queue.label for queue, _ in (*self.add, *self.remove)]
+        return (*(queue.label for queue in self.waiting), *changed, *(f"{m.vhost} {m.name}" for m in self.lead))
+
+
+def evacuation(report: QueueReport, node: str, staying: frozenset[str]) -> Steps:
+    """The next steps that take all replicas off `node`. New ones go to `staying` members only."""
+    steps, load, leaders = Steps(), _load(report), _leaders(report)
+    for queue in _replicated(report):
+        if node not in queue.members:
+            continue
+        rest, free = queue.members - {node}, staying - queue.members
+        if queue.leader is None or not rest <= queue.caught_up:
+            steps.waiting.append(queue)
+        elif not rest & staying or (free and len(rest) < _target(queue)):
+            _add(steps, queue, _least(free, load), load)
+        else:
+            _remove(steps, queue, node, rest & staying, leaders)
+    return steps
+
+
+def spreading(report: QueueReport) -> Steps:
+    """The next steps towards the same number of replicas on all members, which have to run.
+
+    One replica more than the target is a move under way. A queue with even more was grown on purpose, and stays.
+    """
+    steps, load, leaders = Steps(), _load(report), _leaders(report)
+    complete = []
+    for queue in _replicated(report):
+        extra = len(queue.members) - min(_target(queue), len(report.members))
+        if extra > 1:
+            continue
+        if queue.leader is None or not queue.members <= queue.caught_up:
+            steps.waiting.append(queue)
+        elif extra < 0:
+            _add(steps, queue, _least(report.members - queue.members, load), load)
+        elif extra == 1:
+            node = _most(queue, load)
+            load[node] -= 1
+            _remove(steps, queue, node, queue.members - {node}, leaders)
+        else:
+            complete.append(queue)
+    if not steps.labels:  # the load counts only when no move is under way
+        _begin_moves(steps, complete, report.members, load)
+    return steps
+
+
+def classic_queues_on(report: QueueReport, nodes: frozenset[str]) -> dict[str, tuple[str, ...]]:
+    """Node -> the classic queues that would be lost with it: durable ones, and others that hold messages."""
+    kept = [one for one in report.queues if not one.is_replicated and (one.durable or one.messages or one.size_bytes)]
+    found = {node: tuple(sorted(one.label for one in kept if one.leader == node)) for node in sorted(nodes)}
+    return {node: labels for node, labels in found.items() if labels}
+
+
+def classic_refusal(node: str, labels: tuple[str, ...]) -> str:
+    """Why `node` cannot retire, and what to do."""
+    return (
+        f"classic queues would be lost with {node}: {listed(labels, NAMED_MAX)}. Move their messages and clients to "
+        "quorum queues, or to classic queues on a member that stays, and delete them"
+    )
+
+
+def _begin_moves(steps: Steps, queues: list[QueueFacts], members: frozenset[str], load: Counter[str]) -> None:
+    for queue in queues:
+        free = members - queue.members
+        if len(steps.add) == MOVING_MAX or not free:
+            continue
+        source, to = _most(queue, load), _least(free, load)
+        if load[source] > load[to] + 1:
+            load[source] -= 1
+            _add(steps, queue, to, load)
+
+
+def _add(steps: Steps, queue: QueueFacts, node: str, load: Counter[str]) -> None:
+    load[node] += 1
+    steps.add.append((queue, node))
+
+
+def _remove(steps: Steps, queue: QueueFacts, node: str, heirs: frozenset[str], leaders: Counter[str]) -> None:
+    """The leader of a quorum queue hands over first, which saves an election. A stream restarts in any case."""
+    if queue.kind is QueueKind.QUORUM and queue.leader == node:
+        heir = _least(heirs, leaders)
+        leaders[heir] += 1
+        steps.lead.append(Move(queue.vhost, queue.name, node, heir))
+    else:
+        steps.remove.append((queue, node))
+
+
+def _target(queue: QueueFacts) -> int:
+    return DEFAULT_TARGET if queue.declared_target is None else max(1, queue.declared_target)
+
+
+def _replicated(report: QueueReport) -> list[QueueFacts]:
+    return sorted((queue for queue in report.queues if queue.is_replicated), key=lambda one: (one.vhost, one.name))
+
+
+def _load(report: QueueReport) -> Counter[str]:
+    return Counter(node for queue in report.queues for node in queue.members)
+
+
+def _leaders(report: QueueReport) -> Counter[str]:
+    return Counter(queue.leader for queue in report.queues if queue.kind is QueueKind.QUORUM and queue.leader)
+
+
+def _least(nodes: Iterable[str], load: Counter[str]) -> str:
+    return min(nodes, key=lambda node: (load[node], node))
+
+
+def _most(queue: QueueFacts, load: Counter[str]) -> str:
+    """Its member with the most replicas; among equals not its leader."""
+    return min(queue.members, key=lambda node: (-load[node], node == queue.leader, node))
