@@ -121,6 +121,7 @@ class Announcement:
     generations: tuple[tuple[str, int], ...] = ()  # what its disk remembers of the others' disks
     flags: frozenset[str] | None = None  # RabbitMQ's feature flags that are enabled on its disk; None unknown
     restart_seconds: int | None = None  # until its frozen broker is restarted, rounded up; None: no restart is coming
+    operations: frozenset[str] = frozenset()  # the kinds of operations that it knows; empty from older releases
 
     @property
     def has_identity(self) -> bool:

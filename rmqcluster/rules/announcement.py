@@ -71,6 +71,7 @@ def announcement(
         size=o.policy.size,
         restart_seconds=_in_steps(seconds_until_restart(o)),
         flags=o.disk.flags,
+        operations=frozenset(kind.value for kind in OperationKind),
     )
 
 

@@ -135,7 +135,7 @@ _ANNOUNCEMENT = record(
         each(counted): "generations",
         _remarks: "notes findings",
         _short: "hosts",
-        lambda value: frozenset(_short(value)): "whole flags",
+        lambda value: frozenset(_short(value)): "whole flags operations",
     },
 )
 
