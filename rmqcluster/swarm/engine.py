@@ -19,9 +19,10 @@ from requests.exceptions import ReadTimeout
 from urllib3.exceptions import HTTPError
 
 from rmqcluster.errors import CommandFailed, ConfigurationError
+from rmqcluster.swarm import endpoint
+from rmqcluster.swarm.endpoint import USUAL_HOST
 from rmqcluster.swarm.facts import (
     ONE_SHOT_LABEL,
-    SOCKET,
     STACK_LABEL,
     EngineUnavailable,
     Image,
@@ -38,17 +39,30 @@ LOST_LOG = b"Error grabbing logs: "  # what an engine writes into the log for ea
 _LAST = b"~"  # sorts after every time
 DEPLOY_SECONDS = 120.0
 PROGRAM = "docker"
-USUAL_HOST = f"unix://{SOCKET}"  # of the SDK
+CONTAINERD_STORE = ["driver-type", "io.containerd.snapshotter.v1"]  # in the engine's DriverStatus
+OWN_LABELS = "rmqcluster."  # of images that `make build` built, and of those built on them
 
 
 class Engine:
-    """The engine of this host. Every method raises EngineUnavailable; those on the Swarm need a manager."""
+    """The engine that `docker` uses here. Every method raises EngineUnavailable; those on the Swarm need a manager."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
-        self.environment = environment
+        """Raises ConfigurationError for an engine that cannot be used."""
+        self._endpoint = endpoint.find(environment)
+        self.environment = self._endpoint.environment
+        try:
+            with docker_errors():
+                self.client = docker.DockerClient.from_env(timeout=ANSWER_SECONDS, environment=dict(self.environment))
+        except EngineUnavailable as error:
+            raise EngineUnavailable(f"{error} (asked: {self._endpoint})") from error
+        self.api = self.client.api
+
+    @property
+    def name(self) -> str:
+        """Its host, and how it is reached."""
         with docker_errors():
-            self.client = docker.DockerClient.from_env(timeout=ANSWER_SECONDS, environment=dict(environment))
-            self.api = self.client.api
+            host = self.client.info().get("Name")
+        return f"{host} ({self._endpoint})" if host else str(self._endpoint)
 
     def close(self) -> None:
         self.client.close()
@@ -206,7 +220,34 @@ class Engine:
                 found = self.api.inspect_image(name)
         except Missing:
             return None
-        return Image(str(found["Id"]), tuple(found.get("RepoDigests") or ()))
+        digests = tuple(found.get("RepoDigests") or ())
+        if digests and "@" not in name and self._invents_digests(found):
+            digests = tuple(filter(self._is_in_registry, digests))
+        return Image(str(found["Id"]), digests)
+
+    def _invents_digests(self, image: Mapping[str, Any]) -> bool:
+        """The containerd store gives every tag a digest, pushed or not. Images that are not ours count as pulled."""
+        if not any(label.startswith(OWN_LABELS) for label in (image.get("Config") or {}).get("Labels") or ()):
+            return False
+        with docker_errors():
+            return CONTAINERD_STORE in (self.client.info().get("DriverStatus") or ())
+
+    def _is_in_registry(self, digest: str) -> bool:
+        """What a service runs already is not asked for: an outage of the registry must not restart the members."""
+        if "/" not in digest or digest.startswith("rmqcluster/standin-"):  # names that nobody pushes to
+            return False
+        with docker_errors():
+            if any(
+                one["Spec"]["TaskTemplate"].get("ContainerSpec", {}).get("Image") == digest
+                for one in self.api.services()
+            ):
+                return True
+        try:
+            with docker_errors():
+                self.api.inspect_distribution(digest)
+        except EngineUnavailable:
+            return False
+        return True
 
     # Acts
 

@@ -22,9 +22,9 @@ from rmqcluster.swarm.image_changes import ImageFacts as ImageFacts
 from rmqcluster.swarm.project import Project
 from rmqcluster.swarm.stack_file import Stack
 
-FACTS_LABEL = "rmqcluster.image-facts"  # on services
+FACTS_LABEL, VERSION_LABEL = "rmqcluster.image-facts", "rmqcluster.rabbitmq-version"  # on services
 STANDIN_LABEL = "rmqcluster.made-from"  # by scripts/images.sh; images built on a stand-in inherit it
-BASE_LABEL, NAMED_LABEL = "rmqcluster.base", "rmqcluster.base-was-named"  # by scripts/build.sh
+BASE_LABEL, NAMED_LABEL = "rmqcluster.base", "rmqcluster.base-was-named"  # by the Dockerfile
 DATA = {BROKER_ROLE: "/var/lib/rabbitmq", REDIS_ROLE: "/data", POSTGRES_ROLE: image_changes.POSTGRES_HOME}
 _IN_IMAGE = """
 echo "uid=$(id -u rabbitmq || id -u postgres || id -u redis)"
@@ -70,7 +70,8 @@ def inspect(engine: Engine, reference: str) -> ImageFacts | None:
 
 def labels(facts: ImageFacts, reference: str) -> dict[str, str]:
     """They name the image, because `docker service update --image` keeps a service's labels."""
-    return {FACTS_LABEL: json.dumps({**asdict(facts), "image": reference}, sort_keys=True)}
+    version = {VERSION_LABEL: facts.rabbitmq_version} if facts.rabbitmq_version else {}
+    return {FACTS_LABEL: json.dumps({**asdict(facts), "image": reference}, sort_keys=True), **version}
 
 
 def service_labels(engine: Engine, stack: Stack) -> dict[str, dict[str, str]]:

@@ -4,7 +4,7 @@ An image that a registry has is named by its digest there, so that every host pu
 or loaded here is named by its id: Swarm does not ask a registry for it, and each host must have loaded it.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 
 from rmqcluster.swarm.facts import Image
@@ -50,11 +50,17 @@ def _repository(name: str) -> str:
 
 
 def choose(
-    variables: Mapping[str, str], find_image: Callable[[str], Image | None], *, has_tasks: bool = False
+    variables: Mapping[str, str],
+    find_image: Callable[[str], Image | None],
+    *,
+    has_tasks: bool = False,
+    without: Collection[str] = (),
 ) -> tuple[list[Chosen], list[str]]:
-    """An image for each variable, and what is missing: `NAME (VARIABLE)`."""
+    """An image for each variable except those in `without`, and what is missing: `NAME (VARIABLE)`."""
     chosen, missing = [], dict[str, list[str]]()
     for variable, candidates in (CANDIDATES | (OF_TASKS if has_tasks else {})).items():
+        if variable in without:
+            continue
         wanted = variables.get(variable) or (variables.get("IMAGE") if variable == "WORKER_IMAGE" else None)
         names = (wanted,) if wanted else candidates
         found = next(((name, image) for name in names if (image := find_image(name)) is not None), None)
