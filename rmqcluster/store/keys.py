@@ -14,7 +14,7 @@ WENT_BACK_SECONDS = 600  # how long the status shows that Redis went back to an 
 OWNER_TTLS = 4  # an owner outlives its heartbeat by this factor: a name is not free after one lost heartbeat
 
 COMMANDS = (
-    *("client|setname", "ping", "info", "time", "eval", "evalsha", "getrange", "set", "del", "pttl"),
+    *("client|setname", "select", "ping", "info", "time", "eval", "evalsha", "getrange", "set", "del", "pttl"),
     *("sadd", "srem", "smembers", "xadd", "xrevrange", "xread", "subscribe"),
 )
 """The commands that a Redis user of rmqcluster needs (`+name` each), besides AUTH, which all users may use.

@@ -1,13 +1,14 @@
 """The access list: the commands that are named are enough, and each of them is needed."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from redis_server import RedisServer, redis_server
 from store_bench import announcement, settings_for
 
-from rmqcluster.config.settings import Settings
+from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core import actions as a
 from rmqcluster.core.model import Policy
 from rmqcluster.core.operations import OperationKind
@@ -97,9 +98,15 @@ def live(settings: Settings) -> tuple[str, ...]:
         other.close()
 
 
-def test_the_named_commands_are_enough(listed: RedisServer):
+def in_database(server: RedisServer, database: int) -> Settings:
+    settings = settings_for(server.port, PASSWORD, user="node", policy=ALONE)
+    return replace(settings, redis=replace(settings.redis, url=Secret(f"redis://127.0.0.1:{server.port}/{database}")))
+
+
+@pytest.mark.parametrize("database", [0, 1])
+def test_the_named_commands_are_enough(listed: RedisServer, database: int):
     """With `default off` and exactly these commands on our keys everything works, without a warning."""
-    settings = settings_for(listed.port, PASSWORD, user="node", policy=ALONE)
+    settings = in_database(listed, database)
     allow(listed, settings.prefix, COMMANDS)
     assert live(settings) == ()
     assert hears(settings)
@@ -108,7 +115,7 @@ def test_the_named_commands_are_enough(listed: RedisServer):
 @pytest.mark.parametrize("command", [one for one in COMMANDS if one != HEARING])
 def test_each_named_command_is_needed(listed: RedisServer, command: str):
     """Without any one of them something is refused: the list holds nothing more than the code needs."""
-    settings = settings_for(listed.port, PASSWORD, user="node", policy=ALONE)
+    settings = in_database(listed, 1)
     allow(listed, settings.prefix, tuple(one for one in COMMANDS if one != command))
     with pytest.raises(StoreRefused, match="denies a command or key"):
         live(settings)
