@@ -176,3 +176,19 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 3m
         exp_samples: [{labels: '{alertname="RabbitMQQueueStuck"}', value: 1}]
+
+  - name: An upgrade is left half done
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rmqcluster", instance="a"}', values: 1x140}
+      - {series: 'rmqcluster_rabbitmq_versions{instance="a"}', values: 2x130 1x9}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 110m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 125m
+        exp_samples: [{labels: '{alertname="RabbitMQVersionsMixed"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 135m
+        exp_samples: []

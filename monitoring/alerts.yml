@@ -113,6 +113,15 @@ groups:
           description: "Nothing is repaired meanwhile. When it is no longer needed: rmqcluster resume"
           runbook: docs/failure-cases.md#paused
 
+      - alert: RabbitMQVersionsMixed
+        expr: max(rmqcluster_rabbitmq_versions) > 1
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: "The members have run different versions of RabbitMQ for two hours"
+          description: "Mixed versions are meant for the time of an upgrade: finish it. Which member runs which: rmqcluster status"
+          runbook: docs/versions.md#supported-upgrades
+
       - alert: RabbitMQSupervisorSilent
         expr: up{job="rmqcluster"} == 0 or rmqcluster_loop_tick_age_seconds > 30
         for: 2m

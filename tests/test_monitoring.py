@@ -2,6 +2,7 @@
 
 import json
 import re
+import runpy
 import shutil
 import subprocess
 from pathlib import Path
@@ -15,8 +16,10 @@ OF_HISTOGRAMS = re.compile(r"_(bucket|sum|count)$")
 
 
 def test_alerts_and_dashboard_name_metrics_that_exist() -> None:
-    """`docs/metrics.md` lists them all: its table is made by the code."""
-    known = set(re.findall(r"^\| `(rmqcluster_\w+)`", (TOP / "docs" / "metrics.md").read_text(), re.MULTILINE))
+    """The tables for `docs/metrics.md` list them all."""
+    tables = runpy.run_path(str(TOP / "scripts" / "tables.py"))
+    listed = tables["measured"]() + "\n" + tables["measured_of_tasks"]()
+    known = set(re.findall(r"^\| `(rmqcluster_\w+)`", listed, re.MULTILINE))
     for name in ("alerts.yml", "alerts.test.yml", "dashboard.json"):
         found = re.findall(r"\brmqcluster_\w+", (MONITORING / name).read_text())
         named = {OF_HISTOGRAMS.sub("", one) for one in found}
