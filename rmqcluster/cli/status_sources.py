@@ -42,9 +42,14 @@ class NoAnswer(RmqclusterError):
 
 def read_status(session: Session, stack: bool = False) -> Status:
     """One reading of all that can be reached; with `stack` also PostgreSQL. Raises ConfigurationError only."""
-    sources = _read(session, partial(_directly, session, session.supervisors, session.brokers))
+    sources = read_sources(session)
     word = postgres_word(os.environ) if stack else ""
     return summarise(replace(sources, postgres="" if word in WELL else word))
+
+
+def read_sources(session: Session) -> Sources:
+    """What `read_status` summarises, without PostgreSQL."""
+    return _read(session, partial(_directly, session, session.supervisors, session.brokers))
 
 
 def read_status_again(session: Session, seen: Mapping[str, str | None]) -> Status:

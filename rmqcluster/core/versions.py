@@ -5,7 +5,7 @@ confirm messages and drop them. The tables follow its upgrade guide and the feat
 """
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind
@@ -42,6 +42,15 @@ _OPTIONAL_SINCE: dict[Series, str] = {
     (4, 2): "khepri_db rabbitmq_4.2.0",
     (4, 3): "rabbitmq_4.3.0",
 }
+_PERMIT = "deprecated_features.permit.transient_nonexcl_queues = true"
+# RabbitMQ detects the use of these two only, and does not boot while it uses one that it denies.
+_DENIED_SINCE: dict[str, tuple[Series, str]] = {
+    "classic_queue_mirroring": ((4, 0), "move mirrored queues to quorum queues, and remove ha-mode from all policies"),
+    "transient_nonexcl_queues": (
+        (4, 3),
+        f"make non-durable queues durable or exclusive, or first restart all members with {_PERMIT} in rabbitmq.conf",
+    ),
+}
 KHEPRI = "khepri_db"
 FINALIZE = "rmqcluster finalize"
 
@@ -76,6 +85,70 @@ def pending_flags(version: str | None, enabled: Flags | None) -> Flags | None:
     if mine is None or enabled is None:
         return None
     return _up_to(_OPTIONAL_SINCE, mine) - enabled
+
+
+def upgrade_refusals(
+    target: str, running: Mapping[str, str | None], enabled: Flags | None, pending: Flags, deprecated: Flags | None
+) -> list[Refusal]:
+    """Why the members may not be restarted, one by one, with `target`. `running` has the versions of their brokers.
+
+    The caller enables `pending` first, except Khepri. `deprecated` are the features in use, without those that the new
+    configuration permits. Unknown flags or features refuse only a step that depends on them.
+    """
+    new = series(target)
+    known = {node: (found, version) for node, version in running.items() if version and (found := series(version))}
+    if new is None or not known:
+        return []
+    (old, oldest), (latest, newest) = (pick(known.values(), key=lambda one: _release(one[1])) for pick in (min, max))
+    if _release(target) < _release(newest)[: len(_release(target))]:
+        why = f"RabbitMQ {target} is older than {newest}, which runs: RabbitMQ supports no downgrade"
+        return [Refusal(why, f"use {newest} or later, or move definitions and messages to a new cluster")]
+    if old == new or (latest == new and new in _next(old)):  # a member that runs it shows that the cluster suits it
+        return []
+    what = f"RabbitMQ {oldest} cannot be upgraded to {target}"
+    if old != latest != new:
+        steps = " -> ".join(map(_name, _path(latest, new)))
+        fix = f"first upgrade all members to {newest}, then {steps}; before each step run: {FINALIZE}"
+        return [Refusal(f"{what}: {_name(old)} and {_name(latest)} run side by side already", fix)]
+    if old == (3, 13) and KHEPRI in (enabled or ()):
+        fix = "move definitions and messages to a new cluster"
+        return [Refusal(f"{what}: it uses the experimental Khepri of 3.13", fix)]
+    if new not in _next(old):
+        steps = " -> ".join(map(_name, _path(old, new)))
+        fix = f"upgrade all members step by step, {steps}; after each step run: {FINALIZE}"
+        return [Refusal(f"{what}: that skips a series", fix)]
+    flags = None if enabled is None else enabled | (pending - {KHEPRI})
+    return [*_flag_refusals(what, old, new, flags), *_deprecation_refusals(what, old, new, deprecated)]
+
+
+def _flag_refusals(what: str, old: Series, new: Series, flags: Flags | None) -> Iterator[Refusal]:
+    then = f"upgrade {_name(old)} -> {_name(new)}"
+    if flags is None and _required(new) != _required(old):
+        yield Refusal(f"{what}: its feature flags are unknown", f"when all members serve, {then}")
+    missing = set(_missing(new, flags))
+    if KHEPRI in missing:
+        yield Refusal(f"{what}: that requires Khepri, and the cluster uses Mnesia", f"run: {FINALIZE}; then {then}")
+    if others := missing - {KHEPRI}:
+        fix = f"upgrade to the last release of {_name(old)} and run: {FINALIZE}; then {then}"
+        yield Refusal(f"{what}: that requires the feature flags {', '.join(sorted(others))}", fix)
+
+
+def _deprecation_refusals(what: str, old: Series, new: Series, used: Flags | None) -> Iterator[Refusal]:
+    then = f"upgrade {_name(old)} -> {_name(new)}"
+    for feature, (since, fix) in _DENIED_SINCE.items():
+        if not old < since <= new:
+            continue
+        if used is None:
+            yield Refusal(f"{what}: it is unknown whether {feature} is in use", f"when all members serve, {then}")
+        elif feature in used:
+            why = f"{what}: the deprecated feature {feature} is in use, which {_name(new)} denies"
+            yield Refusal(why, f"{fix}; then {then}")
+
+
+def _release(version: str) -> tuple[int, ...]:
+    """(major, minor, patch), without the patch if it names none."""
+    found = re.match(r"(\d+)\.(\d+)(?:\.(\d+))?", version)
+    return tuple(int(number) for number in found.groups() if number) if found else ()
 
 
 def disk_refusal(version: str | None, last_version: str | None, flags: Flags | None) -> Refusal | None:

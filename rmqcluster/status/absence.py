@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from rmqcluster.core.causes import fix_of
 from rmqcluster.core.model import BrokerPhase, DiskKind
-from rmqcluster.core.records import FROZEN, NO_MAJORITY, STOPPING
+from rmqcluster.core.records import FORGOTTEN, FROZEN, NO_MAJORITY, STOPPING
 from rmqcluster.core.restores import KEEP_NEWER
 from rmqcluster.status.format import duration, in_full, name, names
 from rmqcluster.status.members import known_views
@@ -19,6 +19,9 @@ def held(picture: Picture) -> Iterator[Note]:
     """Advice that several members share is given once."""
     holds = {member.node: member.held.partition(" DO: ") for member in picture.members if member.held is not None}
     for node, (words, _, command) in holds.items():
+        if picture.change is not None and node not in picture.listed and words.startswith(FORGOTTEN):
+            yield Note(f"{node} is no member: expected while a change removes or adds it", harmless=True)
+            continue
         alike = [other for other, hold in holds.items() if hold[2] == command]
         yield Note(
             f"{node} HELD: {words}",

@@ -8,7 +8,7 @@ from status_builder import ALL, BLANKS, BOOTING, REPLACE, A, B, C, said, status,
 
 from rmqcluster.api.metrics import metrics_text
 from rmqcluster.core.model import BrokerPhase, ChangeNote, Policy
-from rmqcluster.core.records import Past
+from rmqcluster.core.records import FORGOTTEN, Past
 from rmqcluster.status.model import Sources, Verdict
 from rmqcluster.status.summary import summarise
 from rmqcluster.status.text import status_text
@@ -41,6 +41,7 @@ EXPECTED = {
     "fewer members": (cluster(), 5),
     "far fewer members": (cluster(), 7),
     "more members": (cluster(FIVE), 3),
+    "a retired node runs": (beside(cluster(), said(D, **BOOTING, held=f"{FORGOTTEN} DO: rmqcluster rejoin")), 3),
     "a new node waits": (beside(cluster(), replace(BLANKS[A], node=D, instance="i-d")), 5),
 }
 

@@ -91,3 +91,60 @@ def test_a_joiner_does_not_assume_flags_that_peers_do_not_announce():
     assert "khepri_db" in v.peer_refusal("4.3.6", peers, joins=True).why
     assert v.peer_refusal("4.1.3", peers, joins=True)
     assert v.peer_refusal("4.3.6", peers, joins=False) is None
+
+
+NONE = frozenset()
+
+
+def running(*versions):
+    return {f"rabbit@{number}": version for number, version in enumerate(versions)}
+
+
+def test_a_rollout_takes_only_supported_steps_and_continues_when_half_done():
+    def passes(a, b, *versions):
+        return not v.upgrade_refusals(f"{b}.7", running(*versions), FLAGS[a], NONE, NONE)
+
+    pairs = [(a, b) for a in FLAGS for b in FLAGS]
+
+    assert {(a, b) for a, b in pairs if passes(a, b, f"{a}.7", f"{a}.7")} == SUPPORTED
+    assert all(passes(a, b, f"{a}.7", f"{b}.7", None) for a, b in SUPPORTED)
+
+
+@pytest.mark.parametrize(
+    ("target", "versions", "enabled", "deprecated", "why", "fix"),
+    [
+        ("4.3.6", ["4.1.3"], FLAGS["4.1"], NONE, "skips a series", "4.1 -> 4.2 -> 4.3"),
+        ("4.3.6", ["4.1.3", "4.3.6"], FLAGS["4.1"], NONE, "skips a series", "4.1 -> 4.2 -> 4.3"),
+        ("4.1.3", ["4.1.3", "4.2.5"], FLAGS["4.1"], NONE, "no downgrade", "4.2.5 or later"),
+        ("4.2.9", ["4.2.9", "4.2.10"], FLAGS["4.2"], NONE, "no downgrade", "4.2.10 or later"),
+        ("4.2.5", ["3.13.7", "4.1.3"], FLAGS["3.13"], NONE, "side by side", "to 4.1.3, then 4.1 -> 4.2"),
+        ("4.3.6", ["4.2.5"], FLAGS["4.1"], NONE, "requires Khepri", "rmqcluster finalize"),
+        ("4.3.6", ["4.2.5"], None, NONE, "flags are unknown", "4.2 -> 4.3"),
+        ("4.2.5", ["3.13.7"], FLAGS["3.13"] | {"khepri_db"}, NONE, "Khepri of 3.13", "a new cluster"),
+        ("4.1.3", ["3.13.7"], FLAGS["3.13"] - {"stream_filtering"}, NONE, "stream_filtering", "last release of 3.13"),
+        ("4.1.3", ["3.13.7"], FLAGS["3.13"], {"classic_queue_mirroring"}, "classic_queue_mirroring", "ha-mode"),
+        ("4.1.3", ["3.13.7"], FLAGS["3.13"], None, "unknown whether", "3.13 -> 4.1"),
+        ("4.3.6", ["4.2.5"], FLAGS["4.2"], {"transient_nonexcl_queues"}, "4.3 denies", "permit"),
+    ],
+)
+def test_a_refused_rollout_names_the_cause_and_the_path(target, versions, enabled, deprecated, why, fix):
+    pending = FLAGS["4.2"] - FLAGS["4.1"]
+    (refusal,) = v.upgrade_refusals(target, running(*versions), enabled, pending, deprecated)
+
+    assert why in refusal.why
+    assert fix in refusal.fix
+
+
+@pytest.mark.parametrize(
+    ("target", "versions", "enabled", "deprecated"),
+    [
+        ("4.1.3", ["3.13.6", "3.13.7"], FLAGS["3.12"], NONE),  # pending flags are enabled first
+        ("4.2.5", ["4.1.3"], None, None),  # the step depends on neither
+        ("4.2.5", ["4.1.3"], FLAGS["4.1"], {"transient_nonexcl_queues"}),
+        ("4.3.6", ["4.2.5", "4.3.5"], None, None),
+        ("4.2", ["4.2.5"], FLAGS["4.2"], NONE),
+        ("4.3.6", [], None, None),
+    ],
+)
+def test_a_rollout_is_not_refused_for_what_does_not_matter(target, versions, enabled, deprecated):
+    assert v.upgrade_refusals(target, running(*versions), enabled, FLAGS["3.13"] - FLAGS["3.12"], deprecated) == []

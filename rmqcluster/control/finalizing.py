@@ -1,0 +1,47 @@
+"""When feature flags may be enabled, and in which order. Pure."""
+
+from collections.abc import Collection, Iterable, Mapping
+
+from rmqcluster.control import members as m
+from rmqcluster.core.differences import VERSIONS_DIFFER, by_node
+from rmqcluster.core.model import BrokerPhase, StoreView
+from rmqcluster.core.versions import KHEPRI, series
+from rmqcluster.status.format import shown
+
+
+def in_order(flags: Iterable[str]) -> list[str]:
+    """Khepri last. RabbitMQ enables what a flag depends on by itself."""
+    return sorted(flags, key=lambda flag: (flag == KHEPRI, flag))
+
+
+def running_versions(view: StoreView) -> dict[str, str | None]:
+    """Of the listed members. One whose broker is not up may announce a version that never opened its disk."""
+    up = {node: said.version for node, said in view.announcements.items() if said.broker is BrokerPhase.READY}
+    return {node: up.get(node) for node in m.listed(view)}
+
+
+def mixed(versions: Mapping[str, str | None], *, patches_count: bool) -> str | None:
+    known = {node: version for node, version in versions.items() if version}
+    if len({version if patches_count else series(version) for version in known.values()}) <= 1:
+        return None
+    return f"{VERSIONS_DIFFER} ({by_node(known)}): finish the upgrade first"
+
+
+def unready(view: StoreView, flags: Collection[str]) -> str | None:
+    """A member that misses the enabling of a flag may be unable to return."""
+    listed = m.listed(view)
+    if not listed:
+        return "no member reports a running broker to Redis. See: rmqcluster status"
+    away = [f"{node} {why}" for node in sorted(listed.union(m.on_the_way(view))) if (why := m.not_serving(view, node))]
+    away = away or [
+        f"{node} does not see {other}"
+        for node, seen in sorted(m.broker_views(view).items())
+        for other in sorted(listed - seen.running)
+    ]
+    if away:
+        return f"all members have to serve, but {'; '.join(away)}. See: rmqcluster status"
+    if view.change is not None and view.change.node:
+        return f"a change is restarting members ({shown(view.change.text)}): wait for its end"
+    if KHEPRI in flags and (alarms := m.alarms(view)):
+        return f"there is an alarm ({', '.join(alarms)}), and the migration to Khepri needs room. Fix it first"
+    return None

@@ -1,0 +1,172 @@
+"""`finalize` against a real Redis and a stand-in for the management API."""
+
+import http.server
+import io
+import json
+import threading
+
+import pytest
+from cli_bench import NODES
+
+from rmqcluster.cli import finalize
+from rmqcluster.core.actions import StartOperation
+from rmqcluster.core.model import BrokerPhase, View
+from rmqcluster.core.operations import OperationKind
+from rmqcluster.timed_http import login
+
+A, B, C = NODES
+NEW = ["rabbitmq_4.2.0", "khepri_db"]
+
+
+class Management(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        answers = {
+            "/api/overview": {"rabbitmq_version": "4.2.5"},
+            "/api/feature-flags": [{"name": name, **row} for name, row in self.server.flags.items()],
+            "/api/deprecated-features/used": [{"name": "transient_nonexcl_queues"}],
+        }
+        path = self.path.partition("?")[0]
+        self.answer(*((404, {}) if path in self.server.missing else (200, answers[path])))
+
+    def do_PUT(self):
+        if self.headers["Authorization"] != login("admin", "a-long-password")["Authorization"]:
+            return self.answer(401, {})
+        flag = self.path.split("/")[3]
+        self.server.asked.append(flag)
+        return self.server.on_put(self, flag)
+
+    def enable(self, flag):
+        self.server.flags[flag]["state"] = "enabled"
+        self.answer(204, None)
+
+    def answer(self, status, document):
+        self.send_response(status)
+        self.end_headers()
+        self.wfile.write(b"" if document is None else json.dumps(document).encode())
+
+    def log_message(self, *_):
+        """Quiet."""
+
+
+@pytest.fixture
+def broker(bench, monkeypatch):
+    """Of A, in a cluster that was upgraded to 4.2."""
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Management)
+    server.flags = {name: {"state": "disabled", "stability": "stable"} for name in NEW}
+    server.flags["risky"] = {"state": "disabled", "stability": "experimental"}
+    server.flags["quorum_queue"] = {"state": "enabled", "stability": "required"}
+    server.asked, server.missing, server.on_put = [], (), Management.enable
+    threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+    monkeypatch.setenv("RMQCLUSTER_MANAGEMENT_PORT", str(server.server_port))
+    monkeypatch.setenv("RABBITMQ_NODENAME", A)
+    monkeypatch.setenv("MQ_ADMIN_USER", "admin")
+    monkeypatch.setenv("MQ_ADMIN_PASS", "a-long-password")
+    monkeypatch.setattr(finalize, "SETTLE_SECONDS", 0.0)
+    bench.form()
+    for node in NODES:
+        bench.write_heartbeat(node, version="4.2.5")
+    yield server
+    server.shutdown()
+    server.server_close()
+
+
+def test_it_enables_khepri_last_shows_its_progress_and_then_has_nothing_to_do(broker, bench, run):
+    notes = []
+    broker.on_put = lambda request, flag: (notes.append(bench.store(A).snapshot().change.text), request.enable(flag))
+    code, _, said = run("finalize", "--yes")
+
+    assert (code, broker.asked) == (0, NEW)
+    assert "CANNOT BE UNDONE" in said
+    assert notes[1] == "finalize: step 2 of 2: enable khepri_db"
+    assert bench.store(A).snapshot().change is None
+    assert "khepri_db" in run("history")[1]
+    assert run("finalize")[:2] == (0, "nothing to do: all stable feature flags are enabled\n")
+
+
+def test_under_another_change_it_keeps_mnesia_and_that_note(broker, bench, run):
+    bench.write_heartbeat(C, version="4.2.4")
+    bench.store(A).note_change("up: step 1", 60)
+    code, out, _ = run("finalize", "--yes", "--keep-mnesia", "--json")
+
+    assert (code, json.loads(out)["changed"], broker.asked) == (0, NEW[:1], NEW[:1])
+    assert bench.store(A).snapshot().change.text == "up: step 1"
+
+
+def test_without_consent_nothing_is_enabled(broker, run, monkeypatch):
+    monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
+
+    assert (run("finalize")[0], broker.asked) == (1, [])
+
+
+def of_c(**changes):
+    return lambda bench: bench.write_heartbeat(C, **{"version": "4.2.5", **changes})
+
+
+@pytest.mark.parametrize(
+    ("plant", "code", "words"),
+    [
+        (of_c(version="4.1.3"), 1, "versions differ"),
+        (of_c(version="4.2.4"), 1, "versions differ"),
+        (of_c(drained=True), 1, f"{C} is in maintenance"),
+        (of_c(broker=BrokerPhase.DOWN, view=None), 1, f"{C} has a broker that is down"),
+        (of_c(view=View(frozenset(NODES), frozenset({A, C}))), 1, f"{C} does not see {B}"),
+        (of_c(view=View(frozenset(NODES), frozenset(NODES), (f"disk {C}",))), 1, "alarm"),
+        (lambda bench: bench.store(A).note_change("up", 60, B), 1, "restarting members"),
+        (lambda bench: bench.store(A).apply(StartOperation(OperationKind.REBALANCE, "", 60.0, "test")), 75, "busy"),
+        (lambda bench: bench.raw.flushall(), 1, "no member reports"),
+    ],
+)
+def test_an_unsafe_moment_is_refused_but_can_be_planned(broker, bench, run, plant, code, words):
+    plant(bench)
+    refused = run("finalize", "--yes")
+
+    assert (refused[0], broker.asked) == (code, [])
+    assert words in refused[2]
+    assert json.loads(run("finalize", "--plan", "--json")[1])["pending"] == NEW
+
+
+def test_it_stops_when_a_member_leaves_between_two_flags(broker, bench, run):
+    broker.on_put = lambda request, flag: (of_c(drained=True)(bench), request.enable(flag))
+    code, _, said = run("finalize", "--yes")
+
+    assert (code, broker.asked) == (1, NEW[:1])
+    assert "stopped before khepri_db" in said
+
+
+def test_a_request_without_an_answer_is_repeated(broker, run):
+    broker.on_put = lambda request, flag: broker.asked.count(flag) > 1 and request.enable(flag)
+
+    assert (run("finalize", "--yes", "--keep-mnesia")[0], broker.asked) == (0, NEW[:1] * 2)
+
+
+@pytest.mark.parametrize(
+    ("answer", "words"), [((400, {"reason": "Unsupported"}), "Unsupported"), ((204, None), "do not report")]
+)
+def test_a_flag_that_stays_disabled_is_a_failure(broker, run, answer, words):
+    broker.on_put = lambda request, _: request.answer(*answer)
+    code, out, said = run("finalize", "--yes")
+
+    assert (code, out) == (1, "")
+    assert words in said
+
+
+def test_it_needs_an_administrator(broker, run, monkeypatch):
+    monkeypatch.setenv("MQ_ADMIN_PASS", "another-password")
+    assert "does not accept MQ_ADMIN_USER" in run("finalize", "--yes")[2]
+    monkeypatch.delenv("MQ_ADMIN_USER")
+    monkeypatch.delenv("MQ_ADMIN_PASS")
+
+    assert (run("finalize", "--yes")[0], run("finalize", "--plan")[0], broker.asked) == (78, 0, [])
+
+
+def test_the_plan_has_null_for_what_is_unknown(broker, bench, run):
+    bench.write_heartbeat(C, version="4.3.6", broker=BrokerPhase.DOWN, view=None, held="UNSUPPORTED VERSION")
+    versions = {A: "4.2.5", B: "4.2.5", C: None}
+    known = {"enabled": ["quorum_queue"], "pending": NEW, "deprecated": ["transient_nonexcl_queues"]}
+    assert json.loads(run("finalize", "--plan", "--json")[1]) == {"versions": versions, **known}
+    broker.missing = ("/api/feature-flags", "/api/deprecated-features/used")
+    assert json.loads(run("finalize", "--plan", "--json")[1]) == {"versions": versions, **dict.fromkeys(known)}
+    assert run("finalize", "--yes")[0] == 69
+    broker.missing = ("/api/overview",)
+
+    assert run("finalize", "--plan", "--json")[:2] == (69, "")
