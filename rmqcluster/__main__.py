@@ -7,9 +7,17 @@ few seconds, and the supervisor, because it is long-lived and its memory matters
 import os
 import sys
 
+NEED_LINUX = ("demo", "entrypoint", "scheduler", "worker")  # they rely on /proc and prctl
+EXIT_CONFIGURATION = 78
+
 
 def main() -> int:
     """Run the command line; returns the exit code."""
+    command = next((word for word in sys.argv[1:] if not word.startswith("-")), None)
+    is_linux = sys.platform.startswith("linux")
+    if not is_linux and command in NEED_LINUX and not {"-h", "--help"} & set(sys.argv):
+        sys.stderr.write(f"rmqcluster: `{command}` needs Linux. Run it in a container or a virtual machine\n")
+        return EXIT_CONFIGURATION
     if sys.argv[1:] == ["healthcheck"]:
         from rmqcluster.cli.healthcheck import check
 

@@ -4,6 +4,8 @@ import ctypes
 import os
 from signal import SIGTERM
 
+from rmqcluster.errors import ConfigurationError
+
 _PR_SET_PDEATHSIG = 1
 _PR_SET_DUMPABLE = 4
 _PR_SET_CHILD_SUBREAPER = 36
@@ -33,12 +35,15 @@ def tie_to(parent: int) -> None:
 
 
 def _prctl(option: int, value: int) -> None:
+    if _CALL is None:
+        raise ConfigurationError("this command needs Linux: the C library of this system has no prctl")
     if _CALL(option, value, 0, 0, 0) != 0:
         number = ctypes.get_errno()
         raise OSError(number, f"prctl({option}): {os.strerror(number)}")
 
 
 # Resolved once: nothing may be looked up between fork and exec.
-_CALL = ctypes.CDLL(None, use_errno=True).prctl
-_CALL.argtypes = [ctypes.c_int] + [ctypes.c_ulong] * 4
-_CALL.restype = ctypes.c_int
+_CALL = getattr(ctypes.CDLL(None, use_errno=True), "prctl", None)
+if _CALL is not None:
+    _CALL.argtypes = [ctypes.c_int] + [ctypes.c_ulong] * 4
+    _CALL.restype = ctypes.c_int

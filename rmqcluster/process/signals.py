@@ -18,7 +18,9 @@ class Wakeup:
     """Handles the given signals until closed. Create, drain and close it in the main thread."""
 
     def __init__(self, signals: Sequence[signal.Signals] = DEFAULT_SIGNALS) -> None:
-        self._reader, self._writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        self._reader, self._writer = os.pipe()  # macOS, where `monitor` runs too, has no pipe2
+        os.set_blocking(self._reader, False)
+        os.set_blocking(self._writer, False)
         self._seen: set[signal.Signals] = set()
         # The kernel may deliver a signal to any thread; only this descriptor wakes a `select` in the main one.
         self._old_descriptor = signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
