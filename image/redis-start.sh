@@ -4,7 +4,7 @@
 set -eu
 
 # <!-- rights -->
-rights='resetchannels &__keyevent@*__:expired -@all +client|setname +ping +info +time +eval +evalsha +getrange +set +del +pttl +sadd +srem +smembers +xadd +xrevrange +xread +subscribe'
+rights='resetchannels &__keyevent@*__:expired -@all +client|setname +select +ping +info +time +eval +evalsha +getrange +set +del +pttl +sadd +srem +smembers +xadd +xrevrange +xread +subscribe'
 # <!-- /rights -->
 
 hashed() {
