@@ -3,6 +3,7 @@
 #   setup.sh            Debian packages (as root), .venv, this package with its development tools
 #   setup.sh client     what the stack is looked after with: .venv with the packages that rmqcluster needs to run
 #   setup.sh docs       as without a word, and what the site of the documentation is built with
+#   setup.sh lint       as docs, and the linter of the status page's JavaScript and CSS
 #   setup.sh page       as without a word, and a browser with what the status page is tested with
 #   setup.sh packages   the Debian packages only
 #   setup.sh matrix     as without a word, and what reads and serves the cluster in the failure matrix: Prometheus, HAProxy
@@ -11,6 +12,11 @@
 # Services of the packages are never started, and services that run are never stopped.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+if ((BASH_VERSINFO[0] < 4)); then
+  echo "setup: this needs bash 4 or newer. Without it, type:  pipx install .  and use rmqcluster swarm in place of make" >&2
+  exit 78
+fi
 
 declare -Ar SERVICES=(
   [rabbitmq-server]=rabbitmq-server
@@ -141,6 +147,9 @@ install_packages() {
   mapfile -t wanted < <(wanted_packages | sort -u)
   ((${#wanted[@]})) || return 0
   command -v apt-get >/dev/null || die "missing: ${wanted[*]}. This is no Debian system; install them, then run again."
+  if ((EUID != 0)) && [[ $what == client ]]; then
+    die "missing Debian packages: ${wanted[*]}. Type:  sudo apt-get install ${wanted[*]}"
+  fi
   ((EUID == 0)) || die "missing Debian packages: ${wanted[*]}. Type:  sudo RABBITMQ=${RABBITMQ:-auto} $PWD/scripts/setup.sh packages${swarm:+ swarm}${matrix:+ matrix}"
   (
     flock -w "$LOCK_WAIT_SECONDS" 9 || die "another set-up is running for ${LOCK_WAIT_SECONDS} s"
@@ -215,10 +224,10 @@ install_more() {
 what=all swarm= matrix=
 for word in "$@"; do
   case "$word" in
-    packages | client | docs | page) what=$word ;;
+    packages | client | docs | lint | page) what=$word ;;
     swarm) swarm=yes ;;
     matrix) matrix=yes ;;
-    *) die "usage: setup.sh [client | docs | page | packages] [swarm] [matrix]" 64 ;;
+    *) die "usage: setup.sh [client | docs | lint | page | packages] [swarm] [matrix]" 64 ;;
   esac
 done
 
@@ -228,5 +237,9 @@ case $what in
   all) make_venv && install_project ;;
   client) make_venv && install_client ;;
   docs) make_venv && install_project && install_more docs "the documentation is built" ;;
+  lint)
+    make_venv && install_project && install_more docs "the documentation is built" &&
+      install_more lint "the status page is linted"
+    ;;
   page) make_venv && install_project && install_more page "the status page is tested" ;;
 esac
