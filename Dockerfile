@@ -34,7 +34,6 @@ COPY --from=build /build/tasks /etc/rmqcluster/tasks
 # A new volume belongs to whom this directory belongs to; a base where that is another user would fail at run time.
 RUN test "$(stat -c %U /var/lib/rabbitmq)" = rabbitmq
 
-LABEL rmqcluster.image=member
 ENV PYTHONPATH=/opt/rmqcluster PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 USER rabbitmq
 WORKDIR /var/lib/rabbitmq
@@ -50,3 +49,8 @@ CMD []
 # Swarm kills an unhealthy task, so only a loop that makes no turn for five minutes is unhealthy: each check waits 25 s
 # for one. The timeout leaves a starved host time to start the check at all.
 HEALTHCHECK --interval=5s --timeout=120s --start-period=300s --retries=11 CMD ["rmqcluster", "healthcheck"]
+
+# `up` refuses to move a running stack to another series or to a stand-in unless somebody asked for that.
+ARG BASE
+ARG BASE_WAS_NAMED=
+LABEL rmqcluster.base=${BASE} rmqcluster.base-was-named=${BASE_WAS_NAMED}

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Builds the image of the members on the base that is there (RABBITMQ_BASE, else the official image, else a stand-in from
-# Debian packages) and sees that images of Redis and PostgreSQL are there too.
+# Builds the image of the members on the base that is there (RABBITMQ_BASE, else the official image of RABBITMQ_SERIES,
+# else a stand-in from Debian packages) and sees that images of the stack's Redis and PostgreSQL are there too.
+# These come from the environment or from .env (ENV_FILE), which BUILD_PYTHON reads, by default that of .venv:
 #   IMAGE=name:tag     what the image is called; rmqcluster:latest
 #   TASKS=1            builds the schedulers' image too: SCHEDULER_IMAGE, rmqcluster-scheduler:latest
 #   REGISTRY=host/path pushes it there, and the stack is deployed by the digest that the registry gives
@@ -9,32 +10,36 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 say() { printf 'build: %s\n' "$*" >&2; }
 die() { say "$1"; exit "${2:-1}"; }
-# .env (or ENV_FILE) is no shell script: its values are taken as they are, without the quotes around them.
-from_dotenv() {
-  sed -n "s/^$1=//p" "${ENV_FILE:-.env}" 2>/dev/null | tail -n 1 | sed "s/^\([\"']\)\(.*\)\1 *$/\2/"
-}
+[[ $OSTYPE == linux* ]] || die "building needs Linux. Build on a manager, or set IMAGE to an image in a registry" 78
 
-for name in TASKS SCHEDULER_IMAGE IMAGE REGISTRY RABBITMQ_BASE REDIS_IMAGE POSTGRES_IMAGE; do
-  if [[ -z ${!name:-} ]]; then printf -v "$name" '%s' "$(from_dotenv "$name")"; fi
-  if [[ -n ${!name} ]]; then export "${name?}"; else unset "$name"; fi
-done
+python=${BUILD_PYTHON:-.venv/bin/python}
+[[ -n ${BUILD_PYTHON:-} ]] || scripts/setup.sh client
+settings=$("$python" -B -m rmqcluster.swarm.build_settings)
+eval "$settings"
+
+if docker buildx version >/dev/null 2>&1; then buildkit=1; else buildkit=0; fi
+export DOCKER_BUILDKIT=${DOCKER_BUILDKIT:-$buildkit}
+# An attestation has the time of the build in it: with the containerd store, each build would restart the members.
+export BUILDX_NO_DEFAULT_ATTESTATIONS=1
 
 say "looking for what the stack is made from; to pull or build it takes minutes"
-found=$(scripts/images.sh)
+# shellcheck disable=SC2086
+found=$(scripts/images.sh $PARTS)
 base=$(sed -n 's/^RABBITMQ_BASE=//p' <<<"$found")
 image=${IMAGE:-rmqcluster:latest}
 say "building $image on $base"
 build() {
   local log
   log=$(mktemp)
-  DOCKER_BUILDKIT=${DOCKER_BUILDKIT:-0} docker build "$@" . 2>&1 | tee "$log" |
+  docker build ${BUILD_NETWORK:+--network "$BUILD_NETWORK"} "$@" . 2>&1 | tee "$log" |
     sed -un 's/^\(Step [0-9]\|#[0-9]* \[\)/build:   &/p' >&2 ||
     { tail -n 30 "$log" >&2; die "docker build failed; all of it: $log"; }
   rm -f "$log"
 }
-build --build-arg "BASE=$base" --tag "$image"
+if [[ -n $RABBITMQ_BASE${STANDIN:-} ]]; then named=yes; else named=no; fi
+build --build-arg "BASE=$base" --build-arg "BASE_WAS_NAMED=$named" --tag "$image"
 ours=("$image")
-if [[ ${TASKS:-} =~ ^(1|yes|true)$ ]]; then
+if [[ -n $TASKS ]]; then
   ours+=("${SCHEDULER_IMAGE:-rmqcluster-scheduler:latest}")
   say "building ${ours[1]}"
   build --file image/scheduler.Dockerfile --build-arg "MEMBER=$image" --tag "${ours[1]}"
@@ -46,14 +51,22 @@ say "$image is built: $(((bytes - base_bytes) / 1000000)) MB on top of its base"
 while IFS='=' read -r name value; do
   case $value in */standin-*) say "$name: $value, a stand-in from Debian packages" ;; *) say "$name: $value" ;; esac
 done <<<"$found"
+version=$(docker run --rm --network none --log-driver none --entrypoint python3 "$image" -c \
+  'import os; from rmqcluster.broker.version import find_scripts; print(find_scripts(os.environ).version)')
+say "it has RabbitMQ $version"
+if [[ -n $RABBITMQ_SERIES && $version != "$RABBITMQ_SERIES".* ]]; then
+  say "warning: that is not RABBITMQ_SERIES=$RABBITMQ_SERIES: ${RABBITMQ_BASE:+RABBITMQ_BASE wins, and }$base has no other"
+fi
 
 if [[ -z ${REGISTRY:-} ]]; then
   say "in no registry: on a Swarm of several hosts, each needs it (make up says what to load where)"
   exit 0
 fi
-# What another registry has is pulled from there.
+# What another registry has is pulled from there. The containerd store shows a digest for a stand-in too.
 for one in "${ours[@]}" $(sed -n 's/^\(REDIS\|POSTGRES\)_IMAGE=//p' <<<"$found"); do
-  if [[ " ${ours[*]} " != *" $one "* && $(docker image inspect --format '{{len .RepoDigests}}' "$one") != 0 ]]; then continue; fi
+  if [[ " ${ours[*]} " != *" $one "* && $one != rmqcluster/standin-* ]]; then
+    [[ $(docker image inspect --format '{{len .RepoDigests}}' "$one") == 0 ]] || continue
+  fi
   pushed=${REGISTRY%/}/${one##*/}
   docker tag "$one" "$pushed"
   say "pushing $pushed"

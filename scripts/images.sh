@@ -7,18 +7,22 @@
 #   images.sh broker redis        some of them
 #   STANDIN=trixie images.sh      a stand-in from that suite (sid, trixie, bookworm), whatever can be pulled
 #   BUILD_NETWORK=host images.sh  build in that network, for an engine whose bridge has no way out
-# What is there already is not built again.
+#   RABBITMQ_SERIES=4.3 images.sh the official image of that series; without it, of 4.1
+# A stand-in that is here is kept: Debian's versions move on. STANDIN= builds it again if its sources have changed.
 set -euo pipefail
+umask 022 # what is written here is read by the users in the images
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly SUITES=(sid trixie) # the second where the first is broken today
 readonly SOURCES=image/standins
 readonly MADE_FROM=rmqcluster.made-from # label: hash of what a stand-in was made from
 readonly PULL_SECONDS=300
-export DOCKER_BUILDKIT=${DOCKER_BUILDKIT:-0} # the stand-ins' base is in no registry
+export BUILDX_NO_DEFAULT_ATTESTATIONS=1
 
 declare -Ar VARIABLE=([broker]=RABBITMQ_BASE [redis]=REDIS_IMAGE [postgres]=POSTGRES_IMAGE)
-declare -Ar OFFICIAL=([broker]=rabbitmq:4.1-management-alpine [redis]=redis:8-alpine [postgres]=postgres:18-alpine)
+declare -Ar OFFICIAL=(
+  [broker]=rabbitmq:${RABBITMQ_SERIES:-4.1}-management-alpine [redis]=redis:8-alpine [postgres]=postgres:18-alpine
+)
 declare -Ar STANDIN_NAME=([broker]=rabbitmq [redis]=redis [postgres]=postgres)
 
 work= image= pull_trouble=
@@ -106,8 +110,12 @@ make_standin() {
 
 # Sets `image`.
 choose() {
-  local part=$1 wanted suite
+  local part=$1 wanted suite standin=rmqcluster/standin-${STANDIN_NAME[$1]}
   wanted=${!VARIABLE[$part]:-${OFFICIAL[$part]}}
+  if [[ -z ${STANDIN:-} && $wanted == "$standin":* ]] && ! is_here "$wanted"; then # no registry has ours
+    make_standin "$part" "${wanted#*:}"
+    return
+  fi
   if [[ -z ${STANDIN:-} ]] && { is_here "$wanted" || can_pull "$wanted"; }; then
     image=$wanted
     return 0
@@ -115,7 +123,11 @@ choose() {
   if [[ -z ${STANDIN:-} ]]; then
     say "$wanted is not here and cannot be pulled: $pull_trouble"
     [[ -z ${!VARIABLE[$part]:-} ]] || return 1
-    say "a stand-in takes its place"
+    say "a stand-in takes its place, with the version that Debian has. It is for new stacks and those that run on it"
+    for suite in "${SUITES[@]}"; do
+      image=$standin:$suite
+      if is_here "$image"; then return 0; fi
+    done
   fi
   for suite in ${STANDIN:-"${SUITES[@]}"}; do
     make_standin "$part" "$suite" && return 0

@@ -1,15 +1,19 @@
 """Which images `make build` takes, by a `docker` that has nothing and can pull nothing."""
 
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 TOP = Path(__file__).parent.parent.parent
 DOCKER = """#!/bin/sh
+echo "BUILDKIT=$DOCKER_BUILDKIT $*" >>"$0.asked"
 case "$1 $2" in
-  "version ") exit 0 ;;
-  "image inspect") case $* in *here*) exit 0 ;; esac ;;
+  "version " | "build "*) exit 0 ;;
+  "buildx version") exit "${BUILDX_CODE:-1}" ;;
+  "run "*) echo 4.3.6; exit 0 ;;
+  "image inspect") case $* in *here* | *Size* | *${HAS:-here}*) echo 1; exit 0 ;; esac ;;
   "pull -q") echo "denied: log in first" >&2 ;;
 esac
 exit 1
@@ -57,12 +61,71 @@ def test_only_the_usual_image_has_a_stand_in(programs: Path) -> None:
     assert "a stand-in takes its place" in done.stderr
 
 
-@pytest.mark.parametrize("line", ["IMAGE=a:1", "IMAGE='a:1'", 'IMAGE="a:1"  ', "#IMAGE=b\nIMAGE=b\nIMAGE=a:1"])
-def test_build_reads_dotenv_as_up_does(programs: Path, tmp_path: Path, line: str) -> None:
-    """With or without quotes, the last one wins."""
-    (tmp_path / "env").write_text(f"{line}\nRABBITMQ_BASE=here:1\nREDIS_IMAGE=here:2\nPOSTGRES_IMAGE=here:3\n")
-    environment = {"PATH": f"{programs}:/usr/bin:/bin", "ENV_FILE": str(tmp_path / "env"), "TMPDIR": str(tmp_path)}
-    argv = [str(TOP / "scripts" / "build.sh")]
-    done = subprocess.run(argv, capture_output=True, text=True, timeout=30, check=False, env=environment)
+def test_a_stand_in_that_is_here_is_not_exchanged_for_a_newer_one(programs: Path) -> None:
+    assert images(programs, HAS="redis:trixie").stdout == "REDIS_IMAGE=rmqcluster/standin-redis:trixie\n"
 
-    assert "build: building a:1 on here:1" in done.stderr
+
+def build(programs: Path, text: str, **variables: str) -> tuple[int, str, str]:
+    """The exit code, what it said, and what `docker` was asked."""
+    (programs / "env").write_text(f"REDIS_IMAGE=here:2\nPOSTGRES_IMAGE=here:3\n{text}\n")
+    (programs / "docker.asked").touch()
+    environment = {"PATH": f"{programs}:/usr/bin:/bin", "ENV_FILE": str(programs / "env"), "TMPDIR": str(programs)}
+    environment |= {"BUILD_PYTHON": sys.executable, "HAS": "alpine", **variables}
+    done = subprocess.run([TOP / "scripts/build.sh"], capture_output=True, text=True, timeout=60, env=environment)
+    return done.returncode, done.stderr, (programs / "docker.asked").read_text()
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "IMAGE='a:1'\nTASKS=True",
+        '#IMAGE=b\nIMAGE="a:1"  \nTASKS=1 # with workers',
+        "export IMAGE=a:1\r\nexport TASKS=yes\r",
+    ],
+)
+def test_build_reads_dotenv_as_up_does(programs: Path, lines: str) -> None:
+    code, said, _ = build(programs, f"{lines}\nRABBITMQ_BASE=here:1")
+
+    assert code == 0, said
+    assert "build: building a:1 on here:1\n" in said
+    assert "build: building rmqcluster-scheduler:latest\n" in said
+
+
+def test_a_value_is_never_run(programs: Path) -> None:
+    _, said, _ = build(programs, "IMAGE='a$(echo b); echo c'")
+
+    assert "building a$(echo b); echo c on" in said
+
+
+@pytest.mark.parametrize(
+    ("line", "base", "named"),
+    [
+        ("", "rabbitmq:4.1-management-alpine", "no"),
+        ("RABBITMQ_SERIES=4.3", "rabbitmq:4.3-management-alpine", "no"),
+        ("RABBITMQ_SERIES=4.3\nRABBITMQ_BASE=here:1", "here:1", "yes"),
+    ],
+)
+def test_the_base_follows_dotenv(programs: Path, line: str, base: str, named: str) -> None:
+    """A file from before there was a series keeps its meaning."""
+    assert f"BASE={base} --build-arg BASE_WAS_NAMED={named} " in build(programs, line)[2]
+
+
+def test_a_stand_in_of_another_series_is_announced(programs: Path) -> None:
+    code, said, _ = build(programs, "RABBITMQ_SERIES=4.2", HAS="rabbitmq:sid")
+
+    assert code == 0
+    assert "it has RabbitMQ 4.3.6\nbuild: warning: that is not RABBITMQ_SERIES=4.2" in said
+
+
+def test_a_wrong_series_builds_nothing(programs: Path) -> None:
+    code, said, asked = build(programs, "RABBITMQ_SERIES=latest")
+
+    assert (code, asked) == (78, "")
+    assert "RABBITMQ_SERIES: 'latest' is not a series" in said
+
+
+@pytest.mark.parametrize(
+    ("given", "used"), [({"BUILDX_CODE": "0"}, 1), ({}, 0), ({"BUILDX_CODE": "0", "DOCKER_BUILDKIT": "0"}, 0)]
+)
+def test_buildkit_is_used_where_it_exists(programs: Path, given: dict[str, str], used: int) -> None:
+    assert f"BUILDKIT={used} build " in build(programs, "", **given)[2]

@@ -83,7 +83,8 @@ def _build(engine: Engine, suite: str) -> dict[str, str]:
     variables = CLASSIC_BUILDER | ({"RABBITMQ_SERIES": "4.3"} if suite == OFFICIAL else {"STANDIN": suite})
     said = _succeed(engine, [str(PROJECT / "scripts" / "images.sh")], variables)
     names = dict(line.split("=", 1) for line in said.splitlines())
-    _build_stages(engine, IMAGE, "Dockerfile", f"BASE={names['RABBITMQ_BASE']}")
+    named = "no" if suite == OFFICIAL else "yes"  # as scripts/build.sh says, which then builds the same image
+    _build_stages(engine, IMAGE, "Dockerfile", f"BASE={names['RABBITMQ_BASE']}", f"BASE_WAS_NAMED={named}")
     engine.docker("tag", IMAGE, member_on("newest"))
     _build_stages(engine, f"{SCHEDULER_IMAGE}:latest", "image/scheduler.Dockerfile", f"MEMBER={IMAGE}")
     return {**names, "IMAGE": IMAGE}
@@ -99,13 +100,13 @@ def _build_older(engine: Engine, suite: str, series: str) -> None:
     _build_stages(engine, member_on(series), "Dockerfile", f"BASE={base}")
 
 
-def _build_stages(engine: Engine, tag: str, file: str, argument: str) -> None:
+def _build_stages(engine: Engine, tag: str, file: str, *arguments: str) -> None:
     """The build stage gets a name too, or it would be cleared away and built again."""
-    _docker_build(engine, f"{tag}-build", file, [argument], PROJECT, "--target", "build")
-    _docker_build(engine, tag, file, [argument], PROJECT)
+    _docker_build(engine, f"{tag}-build", file, arguments, PROJECT, "--target", "build")
+    _docker_build(engine, tag, file, arguments, PROJECT)
 
 
-def _docker_build(engine: Engine, tag: str, file: str, arguments: list[str], context: Path, *more: str) -> None:
+def _docker_build(engine: Engine, tag: str, file: str, arguments: Iterable[str], context: Path, *more: str) -> None:
     command = ["docker", "build", "--quiet", "--network", "host", "--tag", tag, "--file", str(PROJECT / file), *more]
     _succeed(engine, [*command, *(f"--build-arg={one}" for one in arguments), str(context)], CLASSIC_BUILDER)
 

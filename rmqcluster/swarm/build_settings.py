@@ -1,0 +1,38 @@
+"""`python -m rmqcluster.swarm.build_settings`: what scripts/build.sh needs of `.env`, as shell assignments."""
+
+import os
+import re
+import shlex
+import sys
+from pathlib import Path
+
+from rmqcluster.errors import ConfigurationError, RmqclusterError
+from rmqcluster.swarm.images import BASE, SERIES
+from rmqcluster.swarm.project import Project, variables_here
+
+NAMES = ("IMAGE", "SCHEDULER_IMAGE", "REGISTRY", BASE, SERIES, "REDIS_IMAGE", "POSTGRES_IMAGE")
+
+
+def settings(project: Project) -> dict[str, str]:
+    """Empty is not set. PARTS are the arguments of scripts/images.sh. Raises ConfigurationError."""
+    found = {name: project.variables.get(name, "").strip() for name in NAMES}
+    if found[SERIES] and not re.fullmatch(r"[0-9]{1,2}\.[0-9]{1,2}", found[SERIES]):
+        raise ConfigurationError(
+            f"{SERIES}: {found[SERIES][:40]!r} is not a series; give one like 4.3, or name an exact image in {BASE}"
+        )
+    parts = {"broker": True, "redis": True, "postgres": True}
+    return found | {"TASKS": "yes" if project.has_tasks else "", "PARTS": " ".join(filter(parts.get, parts))}
+
+
+def main() -> int:
+    try:
+        found = settings(Project(Path.cwd(), variables_here(Path.cwd(), os.environ)))
+    except RmqclusterError as error:
+        sys.stderr.write(f"build: {error}\n")
+        return int(error.exit_code)
+    sys.stdout.writelines(f"export {name}={shlex.quote(value)}\n" for name, value in found.items())
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
