@@ -1,5 +1,5 @@
 # On request only: AMQP, Redis, PostgreSQL and the status page (with a login) on the hosts' own ports, beside compose.yml:
-#   docker stack deploy -c compose.yml -c compose.publish.yml …
+# PUBLISH=1 in .env. Further members count on from the ports of the last one here.
 # Host-mode ports listen on every interface of the host; a firewall decides who gets there.
 version: "3.9"
 

@@ -4,6 +4,9 @@
 # Variables come from the environment, which `make` fills from .env; .env.example explains each. HASH_… are the exception:
 # a Swarm secret or config cannot be changed, so each has a hash of its content in its name, and `make` computes it. The
 # secret NAME holds the variable of the same name in capitals.
+#
+# RMQCLUSTER_SIZE in .env decides how many members there are: those after the last one here are made in its likeness.
+# Add services, secrets, configs, networks and volumes of your own as in any Compose file (docs/own-stack.md).
 version: "3.9"
 
 x-logging: &logging
@@ -151,6 +154,7 @@ services:
     image: ${POSTGRES_IMAGE:-postgres:18-alpine}
     hostname: postgres
     user: postgres
+    entrypoint: ["/bin/sh", "/etc/postgresql/start.sh"]
     command: ["postgres", "-c", "config_file=/etc/postgresql/postgresql.conf"]
     environment:
       POSTGRES_DB: ${POSTGRES_DB:-schedulerdb}
@@ -159,6 +163,7 @@ services:
     secrets: [postgres_pass]
     configs:
       - {source: postgresql_conf, target: /etc/postgresql/postgresql.conf}
+      - {source: postgres_start, target: /etc/postgresql/start.sh}
     networks: [fog-network]
     volumes:
       - {type: volume, source: postgres_data, target: /var/lib/postgresql}
@@ -166,7 +171,7 @@ services:
       - {type: volume, target: /var/run/postgresql} # its socket: a volume keeps the directory's owner, a tmpfs does not
       - *tmp
     healthcheck:
-      test: ["CMD", "pg_isready", "-q", "-h", "127.0.0.1", "-t", "25"]
+      test: ["CMD-SHELL", 'pg_isready -q -h 127.0.0.1 -t 25 -U "$$POSTGRES_USER" -d "$$POSTGRES_DB"']
       interval: 5s
       timeout: 60s
       retries: 12
@@ -217,6 +222,9 @@ configs:
   postgresql_conf:
     name: ${STACK:-fog}_postgresql_conf_${HASH_POSTGRESQL_CONF:?deploy with make up, or what make render prints}
     file: ./postgresql.conf
+  postgres_start:
+    name: ${STACK:-fog}_postgres_start_${HASH_POSTGRES_START:?deploy with make up, or what make render prints}
+    file: ./image/postgres-start.sh
 
 secrets:
   rabbitmq_erlang_cookie: {external: true, name: "${STACK:-fog}_rabbitmq_erlang_cookie_${HASH_RABBITMQ_ERLANG_COOKIE:?deploy with make up, or what make render prints}"}

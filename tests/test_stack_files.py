@@ -49,7 +49,7 @@ def test_each_config_is_named_after_its_content() -> None:
     text = (TOP / "compose.yml").read_text()
     declared = re.findall(r"^  (\w+):\n    name: (.*)\n    file: (\S+)$", text, re.M)
 
-    assert len(declared) == 6
+    assert len(declared) == 7
     for key, name, file in declared:
         assert name == f"${{STACK:-fog}}_{key}_${{HASH_{key.upper()}:?deploy with make up, or what make render prints}}"
         assert (TOP / file).is_file()

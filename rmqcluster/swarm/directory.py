@@ -3,6 +3,7 @@
 import os
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterable
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -46,5 +47,5 @@ def build(dotenv: Path) -> int:
         context = Path(place, "context")
         shutil.copytree(assets.ROOT, context, ignore=shutil.ignore_patterns("__init__.py", "__pycache__"))
         shutil.copytree(assets.ROOT.parent, context / "rmqcluster", ignore=shutil.ignore_patterns("__pycache__"))
-        environment = {**os.environ, "ENV_FILE": str(dotenv.absolute())}
+        environment = {**os.environ, "ENV_FILE": str(dotenv.absolute()), "BUILD_PYTHON": sys.executable}
         return subprocess.run([context / BUILD], env=environment, check=False).returncode

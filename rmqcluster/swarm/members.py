@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.swarm import stack_file
 from rmqcluster.swarm.facts import MEMBERS, member_number
 from rmqcluster.swarm.stack_file import Stack
 
@@ -15,6 +16,18 @@ _MOUNTED = ("volumes", "secrets", "configs")
 def named(stack: Stack) -> list[str]:
     """The services `rabbitmq1`, `rabbitmq2`, … that the file has, in order."""
     return [name for name in MEMBERS if name in stack["services"]]
+
+
+def filled(stack: Stack, count: int, variables: Mapping[str, str], where: str, warnings: list[str]) -> Stack:
+    """`stack_file.filled`, with exactly `count` members. Raises ConfigurationError."""
+    there = named(stack)
+    found = stack_file.filled(stack, variables, where, warnings)  # first as it is: only what is valid is copied
+    if not there or there == list(MEMBERS[:count]):
+        return found
+    inherited = _inherited_ports(variables, there)
+    return _with_own_ports(
+        stack_file.filled(resized(stack, count), {**variables, **inherited}, where), there, variables
+    )
 
 
 def resized(stack: Stack, count: int) -> Stack:
@@ -31,12 +44,12 @@ def resized(stack: Stack, count: int) -> Stack:
 def _derived(stack: Stack, name: str, sections: dict[str, dict[str, Any]]) -> dict[str, Any]:
     """A copy of the last member with its own number; `sections` gets the volumes, secrets and configs of its own."""
     *others, last = named(stack)
-    model, old, new = stack["services"][last], member_number(last), member_number(name)
+    model, old, new = stack["services"][last] or {}, member_number(last), member_number(name)
     shared = {text for other in others for text in _texts(stack["services"][other])} | {model.get("image")}
     words = {last: name, last.upper(): name.upper()}
     for kind, declared in sections.items():
         for key in sorted(_sources(model, kind) & declared.keys()):
-            if any(key in _sources(stack["services"][other], kind) for other in others):
+            if any(key in _sources(stack["services"][other] or {}, kind) for other in others):
                 continue
             own = re.sub(rf"(?<!\d){old}(?!\d)", str(new), key)
             if own == key and kind != "volumes":
@@ -45,7 +58,8 @@ def _derived(stack: Stack, name: str, sections: dict[str, dict[str, Any]]) -> di
             if own not in declared:
                 declared[own] = _declaration(kind, declared[key], words, f"{name} needs {own} in {kind}, like {key}")
     service: dict[str, Any] = _renamed(model, words, shared)
-    if "deploy" in model:
+    if model.get("deploy") or "image" in model:
+        service["deploy"] = service.get("deploy") or {}
         placement = dict(service["deploy"].get("placement") or {})
         common = [one for one in placement.get("constraints") or () if others and one in shared]
         label = f"manager-rep{new - 1}" if new > 1 else "manager-master"
@@ -96,8 +110,8 @@ def _renamed(value: Any, words: Mapping[str, str], shared: Collection[object]) -
     return re.sub("|".join(forms), lambda found: words[found[0]], value)
 
 
-def inherited_ports(variables: Mapping[str, str], there: list[str]) -> dict[str, str]:
-    """`RABBITMQ4_…_PORT` with the value of the file's last member, from which `with_own_ports` counts on."""
+def _inherited_ports(variables: Mapping[str, str], there: list[str]) -> dict[str, str]:
+    """`RABBITMQ4_…_PORT` with the value of the file's last member, from which `_with_own_ports` counts on."""
     found: dict[str, str] = {}
     for variable, value in variables.items():
         match = _OWN_VARIABLE.fullmatch(variable)
@@ -107,7 +121,7 @@ def inherited_ports(variables: Mapping[str, str], there: list[str]) -> dict[str,
     return found
 
 
-def with_own_ports(stack: Stack, there: list[str], variables: Mapping[str, str]) -> Stack:
+def _with_own_ports(stack: Stack, there: list[str], variables: Mapping[str, str]) -> Stack:
     """Further members publish the next free ports, unless a variable gives theirs or all members use the same one."""
     services = dict(stack["services"])
     further = [name for name in named(stack) if name not in there]

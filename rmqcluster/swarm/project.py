@@ -1,25 +1,31 @@
 """The stack as its files and `.env` describe it: variables, names of secrets and configs, services."""
 
-import functools
-import hashlib
-from collections.abc import Collection, Mapping
+import re
+import shlex
+from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Any
 from urllib.parse import quote
 
-from rmqcluster.config.accounts import ACCOUNTS, accounts_in, general
+from rmqcluster.broker import plugins
+from rmqcluster.config import parse, table
+from rmqcluster.config.accounts import ACCOUNTS, accounts_in
 from rmqcluster.config.derived import keyed_hash
-from rmqcluster.config.settings import Rights, Secret
-from rmqcluster.config.table import HTTP_TOKEN, SIZE
+from rmqcluster.config.files import read_bytes
+from rmqcluster.config.settings import Rights, Secret, Setting
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm import environment, members, stack_file
-from rmqcluster.swarm.facts import BROKER_ROLE, DEFAULT_SIZE, MEMBERS, ROLE_LABEL, SIZES
+from rmqcluster.swarm import environment, members, stack_contents, stack_file, stack_rules, unused_settings
+from rmqcluster.swarm.facts import BROKER_ROLE, DEFAULT_SIZE, MEMBERS, POSTGRES_ROLE, REDIS_ROLE, ROLE_LABEL, SIZES
+from rmqcluster.swarm.interpolation import filled_from, is_secret
+from rmqcluster.swarm.stack_file import Stack
+from rmqcluster.swarm.stack_file import brokers as brokers
+from rmqcluster.swarm.stack_label import slow_hash
+from rmqcluster.swarm.wiring import Wiring, given
 
 COMPOSE, PUBLISH, TASKS, EXAMPLE = "compose.yml", "compose.publish.yml", "compose.tasks.yml", ".env.example"
-HASH_DIGITS = 12
 REDIS_ADMIN = "REDIS_ADMIN_PASS"
-YES = ("1", "yes", "true")
 ON_ANY_MANAGER = "node.role == manager"
 SINGLE_HOST_PLACEMENTS = dict.fromkeys(
     (
@@ -28,11 +34,15 @@ SINGLE_HOST_PLACEMENTS = dict.fromkeys(
     ),
     ON_ANY_MANAGER,
 )
+STREAM_PLUGINS = {"rabbitmq_stream", "rabbitmq_stream_management"}
 
 
 @dataclass(frozen=True, slots=True)
 class Project:
-    """One checkout with its variables: the environment first, then `.env`."""
+    """One checkout with its variables: the environment first, then `.env`.
+
+    Properties and methods raise ConfigurationError for a setting or a file that is not valid.
+    """
 
     directory: Path
     variables: Mapping[str, str]
@@ -44,111 +54,187 @@ class Project:
 
     @property
     def network(self) -> str:
-        return self.variables.get("FOG_NETWORK") or "fog-network"
+        return self.variables.get("NETWORK") or self.variables.get("FOG_NETWORK") or "fog-network"
+
+    @property
+    def vhost(self) -> str:
+        return self.variables.get(table.VHOST.name) or str(table.VHOST.default)
 
     @property
     def size(self) -> int:
-        """RMQCLUSTER_SIZE, else as many members as `compose.yml` names. Raises ConfigurationError."""
-        given = self.variables.get(SIZE.name, "").strip()
-        if not given:
-            path = self.directory / COMPOSE
-            count = len(members.named(stack_file.read(path))) if path.exists() else 0
-            if count and count not in SIZES:
-                raise ConfigurationError(f"{path} names {count} members. Set {SIZE.name} in .env to 1, 3, 5 or 7")
-            return count or DEFAULT_SIZE
-        if given not in map(str, SIZES):
-            raise ConfigurationError(f"{SIZE.name}: {given[:40]!r} is not allowed on Swarm; give 1, 3, 5 or 7")
-        return int(given)
+        """RMQCLUSTER_SIZE, else as many members as `compose.yml` names."""
+        size = given(self.variables, table.SIZE.name, _size)
+        path = self.directory / COMPOSE
+        if size is None and path.exists():
+            size = len(members.named(stack_file.read(path)))
+            if size and size not in SIZES:
+                raise ConfigurationError(f"{path} names {size} members. Set RMQCLUSTER_SIZE in .env to 1, 3, 5 or 7")
+        return size or DEFAULT_SIZE
 
     @property
     def is_single_host(self) -> bool:
-        return self.variables.get("SINGLE_HOST", "").lower() in YES
+        return bool(given(self.variables, "SINGLE_HOST", parse.boolean))
 
     @property
     def is_published(self) -> bool:
         """With more than the consoles on the ports of the hosts?"""
-        return self.variables.get("PUBLISH", "").lower() in YES
+        return bool(given(self.variables, "PUBLISH", parse.boolean))
 
     @property
     def has_tasks(self) -> bool:
         """With schedulers and workers?"""
-        return self.variables.get("TASKS", "").lower() in YES
+        return bool(given(self.variables, "TASKS", parse.boolean))
+
+    @property
+    def has_redis(self) -> bool:
+        """Does the stack run a Redis of its own?"""
+        return REDIS_ROLE in map(stack_file.role, self._wired().stack["services"].values())
+
+    @property
+    def has_postgres(self) -> bool:
+        """Does the stack run a PostgreSQL of its own?"""
+        return POSTGRES_ROLE in map(stack_file.role, self._wired().stack["services"].values())
 
     def having(self, more: Mapping[str, str]) -> "Project":
         return replace(self, variables={**self.variables, **more})
 
     def without_secrets(self) -> list[str]:
         """Secrets of the stack that have no value."""
-        return [name.upper() for name in self._declared("secrets") if not self.variables.get(name.upper())]
+        return [name for name in self.secret_variables().values() if not self.variables.get(name)]
+
+    def secret_variables(self) -> dict[str, str]:
+        """Key in the stack -> the variable with its value, for the secrets that are made from `.env`."""
+        return self._wired().secrets
 
     def secrets(self) -> dict[str, str]:
-        """Name in Swarm -> value."""
-        hashes = self._hashes()
-        declared = {key: str(one["name"]) for key, one in self._declared("secrets").items()}
-        return {
-            stack_file.fill(name, {**self.variables, **hashes}, COMPOSE): self.variables[key.upper()]
-            for key, name in declared.items()
-        }
+        """Name in Swarm -> value, for those made from `.env`. `docker stack deploy` makes those from files."""
+        wired = self._wired()
+        return {wired.stack["secrets"][key]["name"]: self.variables[name] for key, name in wired.secrets.items()}
 
-    def render(self, members: int | None = None) -> stack_file.Stack:
-        """The stack with all variables filled in, and `members` brokers, by default `size`. Raises ConfigurationError.
+    def secret_values(self) -> set[str]:
+        """What must never be shown."""
+        named = set(self.secret_variables().values())
+        return {text for name, text in self.variables.items() if text and (name in named or is_secret(name, text))}
 
-        Each of them expects `size` members.
-        """
+    def render(self, members: int | None = None) -> Stack:
+        """The stack in its normal form, with `members` brokers, by default `size`. Each expects `size` members."""
+        return self._rendered(members).stack
+
+    def members_file(self, stack: Stack, setting: Setting[Path], member: str = "") -> Path | None:
+        """The file here that a member, by default the first, has at the path of this setting; None without one."""
+        service = stack["services"][member or brokers(stack)[0]]
+        target = PurePosixPath(service["environment"].get(setting.name) or str(setting.default))
+        for one in service.get("configs", ()):
+            if isinstance(one, dict) and PurePosixPath("/", one.get("target", "")) == target:
+                file = stack["configs"].get(one["source"], {}).get("file")
+                return self.directory / file if file else None
+        return None
+
+    def _rendered(self, count: int | None) -> Wiring:
+        wired = self._wired(count)
+        stack = wired.stack
+        of_tasks = [one for one in stack["services"].values() if stack_file.role(one) in ("scheduler", "worker")]
+        wanted = {key for one in of_tasks for key in stack_file.sources(one, "secrets") if key.startswith("mq_")}
+        if missing := sorted(one.upper() for one in wanted - stack["secrets"].keys()):
+            raise ConfigurationError(
+                f"TASKS=1 needs accounts for scheduler and workers, and .env has no {', '.join(missing)}. "
+                f"Take their lines from {EXAMPLE}, then type make env; or set TASKS=no"
+            )
+        if problems := list(stack_rules.problems(stack, self.stack)):
+            raise ConfigurationError("\n".join(f"{self.directory / COMPOSE}: {one}" for one in problems))
+        stack_contents.name_all(stack, self.directory, self.stack)
+        if self.is_published:
+            files = {name: self.members_file(stack, table.ENABLED_PLUGINS, name) for name in brokers(stack)}
+            wired.streams(
+                [name for name, file in files.items() if file and STREAM_PLUGINS & plugins.listed(file).keys()]
+            )
+        return wired
+
+    def _wired(self, count: int | None = None) -> Wiring:
+        """The files together, with what the variables change; the files of configs and secrets may be missing."""
         size = self.size
-        count = size if members is None else members
+        count = size if count is None else count
         if not 1 <= count <= len(MEMBERS):
             raise ConfigurationError(f"a stack has 1 to {len(MEMBERS)} members, not {count}")
-        variables = {**(SINGLE_HOST_PLACEMENTS if self.is_single_host else {}), **self.variables, **self._hashes()}
-        stack = _sized(self._described(), count, variables, str(self.directory / COMPOSE))
-        if self.has_tasks:
-            stack = stack_file.merged(stack, stack_file.load(self.directory / TASKS, variables))
-            named = [one for service in stack["services"].values() for one in service.get("secrets", ())]
-            wanted = {one["source"] if isinstance(one, dict) else one for one in named}
-            if missing := sorted(one.upper() for one in wanted - stack["secrets"].keys()):
-                raise ConfigurationError(
-                    f"TASKS=1 needs accounts for scheduler and workers, and .env has no {', '.join(missing)}. "
-                    f"Take their lines from {EXAMPLE}, then type make env; or set TASKS=no"
-                )
-        if self.is_published:
-            path = self.directory / PUBLISH
-            stack = stack_file.merged(stack, _sized(stack_file.read(path), count, variables, str(path)))
-        for name in brokers(stack):
-            stack["services"][name]["environment"][SIZE.name] = str(size)
-        return stack
+        names = [COMPOSE, *([TASKS] if self.has_tasks else []), *([PUBLISH] if self.is_published else [])]
+        files = {name: stack_file.read(self.directory / name) for name in names}
+        warnings: list[str] = []
+        stack, secrets = self._merged(files, count, warnings)
+        if len(brokers(stack)) != count and stack["services"]:
+            raise ConfigurationError(
+                f"{self.directory / COMPOSE} gives {len(brokers(stack))} members, not {count}. Only rabbitmq1, "
+                f"rabbitmq2, … may have the label {ROLE_LABEL}: {BROKER_ROLE}; further members are derived from them"
+            )
+        for service in stack["services"].values():
+            stack_contents.resolve_environment(service, self.directory, self.variables, warnings)
+        wired = Wiring(stack, self.stack, self.variables, secrets, warnings)
+        wired.accounts(needs_token=self.is_published)  # the status page asks for it
+        wired.settings(size)
+        wired.redis()
+        wired.postgres(is_wanted=given(self.variables, "POSTGRES", parse.boolean, True))
+        wired.without_unused_secrets()
+        for key, name in secrets.items():
+            one = stack["secrets"][key]
+            if not one.get("external"):
+                digest = self._hash(name)
+                own = stack_contents.hashed_name(one.get("name") or f"{self.stack}_{key}", digest)
+                stack["secrets"][key] = {"external": True, "name": own}
+        for file in files.values():
+            kept = stack_file.part(members.resized(file, count), stack["services"])
+            wired.used |= set(re.findall(r"\$\{?(\w+)", repr(kept)))
+        return wired
 
-    def _hashes(self) -> dict[str, str]:
-        found = {}
-        for key, one in self._declared("configs").items():
-            found[f"HASH_{key.upper()}"] = hashlib.sha256(self._read(str(one["file"]))).hexdigest()[:HASH_DIGITS]
-        for key in self._declared("secrets"):
-            found[f"HASH_{key.upper()}"] = _slow_hash(self.stack, self.variables.get(key.upper(), ""))
-        return found
+    def _merged(self, files: Mapping[str, Stack], count: int, warnings: list[str]) -> tuple[Stack, dict[str, str]]:
+        """With the secrets that are made from variables."""
+        hashes, secrets = self._declared(files)
+        variables = {**self.variables, **hashes, "NETWORK": self.network, "FOG_NETWORK": self.network}
+        if self.is_single_host:
+            variables |= {name: one for name, one in SINGLE_HOST_PLACEMENTS.items() if not variables.get(name)}
+        for name in set(secrets.values()) & variables.keys():
+            variables[name] = filled_from(variables[name], [name], is_secret=True)
+        stack: Stack = {}
+        for name, file in files.items():
+            found = members.filled(file, count, variables, str(self.directory / name), warnings)
+            if name == PUBLISH:  # it also has ports for services that are not there
+                whole = [key for key, one in found["services"].items() if "image" in one]
+                found = stack_file.part(found, [*stack["services"], *whole])
+            stack = stack_file.merged(stack, found)
+        for name in members.named(stack):
+            stack["services"][name]["deploy"]["labels"][ROLE_LABEL] = BROKER_ROLE
+        return stack, secrets
 
-    def _declared(self, what: str) -> dict[str, Any]:
-        return dict(self._described().get(what) or {})
+    def _declared(self, files: Mapping[str, Stack]) -> tuple[dict[str, str], dict[str, str]]:
+        """The variables HASH_…, and the variable of each secret that is made from one."""
+        hashes, secrets = {}, {}
+        for kind in ("configs", "secrets"):
+            for key, one in _declarations(files, kind).items():
+                variable, name = f"HASH_{key.upper()}", str(one.get("name") or "")
+                if one.get("file"):
+                    hashes[variable] = "unreadable"
+                    with suppress(ConfigurationError):  # said later, if the stack needs the file
+                        file = stack_file.fill(str(one["file"]), self.variables, COMPOSE)
+                        hashes[variable] = stack_contents.file_hash(self.directory, self.stack, kind, file)
+                elif kind == "secrets" and (
+                    one.get("environment") or variable in name or (name and self.variables.get(key.upper()))
+                ):
+                    secrets[key] = str(one.get("environment") or key.upper())
+                    hashes[variable] = self._hash(secrets[key])
+        return hashes, secrets
 
-    def _described(self) -> stack_file.Stack:
-        """`compose.yml` as it stands, with the accounts that the variables name, and the token of HTTP if there is one.
-
-        What is published needs it: the status page asks for it.
-        """
-        given = [name for name, x in self.variables.items() if x]
-        needed = [HTTP_TOKEN.name] if self.is_published else []
-        return with_given_secrets(stack_file.read(self.directory / COMPOSE), [*given, *needed])
-
-    def _read(self, name: str) -> bytes:
-        try:
-            return (self.directory / name).read_bytes()
-        except OSError as error:
-            raise ConfigurationError(f"{name}, which {COMPOSE} names, cannot be read: {error}") from error
+    def _hash(self, variable: str) -> str:
+        return slow_hash(self.stack, self.variables.get(variable, "").encode(errors="surrogateescape"))
 
 
-def _sized(stack: stack_file.Stack, count: int, variables: Mapping[str, str], where: str) -> stack_file.Stack:
-    there = members.named(stack)
-    inherited = members.inherited_ports(variables, there)
-    filled = stack_file.filled(members.resized(stack, count), {**variables, **inherited}, where)
-    return members.with_own_ports(filled, there, variables)
+def _size(text: str) -> int:
+    if text not in map(str, SIZES):
+        raise ValueError("1, 3, 5 or 7")
+    return int(text)
+
+
+def _declarations(files: Mapping[str, Stack], kind: str) -> dict[str, dict[str, Any]]:
+    """Of files that are not normalised yet; what has another shape is refused when they are."""
+    sections = [file[kind] for file in files.values() if isinstance(file.get(kind), dict)]
+    return {str(key): one for section in sections for key, one in section.items() if isinstance(one, dict)}
 
 
 def dotenv(directory: Path, environ: Mapping[str, str]) -> Path:
@@ -163,60 +249,36 @@ def variables_here(directory: Path, environ: Mapping[str, str]) -> dict[str, str
 
 
 def find(directory: Path, environ: Mapping[str, str]) -> Project:
-    """The project in `directory`. Raises ConfigurationError when its files or its `.env` are missing.
+    """The project in `directory`, with warnings about all that has no effect. Raises ConfigurationError without `.env`.
 
     An older `.env` without a password for Redis' administrator gets one.
     """
-    variables, warnings = environment.read_with_warnings(dotenv(directory, environ), environ)
+    path = dotenv(directory, environ)
+    variables, warnings = environment.read_with_warnings(path, environ)
     if not variables.get(REDIS_ADMIN) and (cookie := variables.get("RABBITMQ_ERLANG_COOKIE")):
         variables = {**variables, REDIS_ADMIN: keyed_hash(Secret(cookie), "admin of Redis")}
-    return Project(directory, variables, tuple(warnings))
-
-
-def with_given_secrets(stack: stack_file.Stack, names: Collection[str]) -> stack_file.Stack:
-    """The stack, before variables are filled in, with the secrets that it has only if the variables `names` have them.
-
-    These are the password of each account to which one of them belongs, whose name and own virtual host the members
-    get as well, and the token for requests over HTTP.
-    """
-    services, secrets = dict(stack["services"]), dict(stack.get("secrets") or {})
-    wanted = {}
-    for one in accounts_in(names):
-        default = f":-worker{general(one.user.name)[1]}" if one.rights is Rights.WORKER else ""
-        wanted[one.password.name] = {one.user.name: f"${{{one.user.name}{default}}}"}
-        if one.vhost and one.vhost.name in names:
-            wanted[one.password.name][one.vhost.name] = f"${{{one.vhost.name}}}"
-    if HTTP_TOKEN.name in names:
-        wanted[HTTP_TOKEN.name] = {}
-    for secret, beside in wanted.items():
-        key = secret.lower()
-        if key in secrets:
-            continue
-        secrets[key] = {"external": True, "name": f"${{STACK:-fog}}_{key}_${{HASH_{secret}:?make sets it}}"}
-        more = {**beside, f"{secret}_FILE": f"/run/secrets/{key}"}
-        for name in brokers(stack):
-            mine = services[name]
-            environment = {**mine["environment"], **more}
-            services[name] = {**mine, "environment": environment, "secrets": [*mine["secrets"], key]}
-    return {**stack, "services": services, "secrets": secrets}
+    found = Project(directory, variables)
+    if variables.get("FOG_NETWORK") not in (None, "", found.network):
+        warnings.append("FOG_NETWORK: not used, NETWORK is given and wins")
+    with suppress(ConfigurationError):  # `render` raises it for those who need the stack
+        wired = found._rendered(None)
+        written = {name: variables.get(name, "") for name in environment.read(path, {})}
+        warnings += wired.warnings
+        warnings += unused_settings.warnings(written, wired.used, wired.stack, is_published=found.is_published)
+    return replace(found, warnings=tuple(dict.fromkeys(warnings)))
 
 
 def amqp_url(project: Project, dotenv: Path, place: str) -> str:
-    """The whole URL of the first application's account, else the administrator's; a shell fills in the password."""
-    given = [name for name, text in project.variables.items() if text]
-    users = [one for one in accounts_in(given) if one.rights is Rights.APPLICATION] or [ACCOUNTS[0]]
-    name, password = project.variables.get(users[0].user.name) or "admin", users[0].password.name
-    return f"amqp://{quote(name, safe='')}:$(sed -n s/^{password}=//p {dotenv})@{place}/%2Ffog"
+    """The whole URL of the first application's account, else the administrator's, without its password.
 
-
-def brokers(stack: stack_file.Stack) -> list[str]:
-    """The services that are members of the cluster, in order."""
-    services: dict[str, Any] = stack["services"]
-    roles = {name: one.get("deploy", {}).get("labels", {}).get(ROLE_LABEL) for name, one in services.items()}
-    return sorted(name for name, role in roles.items() if role == BROKER_ROLE)
-
-
-@functools.lru_cache(maxsize=64)
-def _slow_hash(stack: str, value: str) -> str:
-    """Part of a public name: too slow to guess a weak password from it."""
-    return hashlib.scrypt(value.encode(), salt=f"rmqcluster {stack}".encode(), n=2**14, r=8, p=1).hex()[:HASH_DIGITS]
+    A shell fills that in where `.env` has it in a form that a URL can take; otherwise its name stands in its place.
+    """
+    names = [name for name, text in project.variables.items() if text]
+    users = [one for one in accounts_in(names) if one.rights is Rights.APPLICATION] or [ACCOUNTS[0]]
+    name, variable = project.variables.get(users[0].user.name) or "admin", users[0].password.name
+    password, value = f"$(sed -n s/^{variable}=//p {shlex.quote(str(dotenv))})", project.variables.get(variable)
+    if value and dotenv.is_file():
+        lines = [line for line in read_bytes(dotenv).split(b"\n") if line.startswith(f"{variable}=".encode())]
+        if lines != [f"{variable}={quote(value, safe='')}".encode()] or value != quote(value, safe=""):
+            password = f"<{variable}, percent-encoded>"
+    return f"amqp://{quote(name, safe='')}:{password}@{place}/{quote(project.vhost, safe='')}"

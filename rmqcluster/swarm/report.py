@@ -19,7 +19,8 @@ def services_text(engine: Engine, stack: str) -> str:
     lines = []
     for name, service in sorted(services.items()):
         tasks = engine.tasks(service.id)
-        lines.append(f"{name:<10} {task_words(tasks[0], nodes) if tasks else 'no task: Swarm has not placed it yet'}")
+        words = task_words(tasks[0], nodes) if tasks else "no task: Swarm has not placed it yet"
+        lines.append(f"{name:<10} {words if service.replicas else 'scaled to 0 replicas'}")
         if service.update == "paused":
             lines.append(f"{'':<10} its update is paused: {service.update_words}")
     lines += [

@@ -1,100 +1,72 @@
-"""`compose.yml` as data: variables filled in, parts of it for `docker stack deploy`, and what changed since the last.
+"""`compose.yml` as data: read, filled in and normalised; parts of it for `docker stack deploy`; what has changed."""
 
-Variables follow the rules of `docker stack deploy`: `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME-default}`,
-`${NAME:?words}`, `${NAME?words}`, `$$`. Keys are never filled in.
-"""
-
-import io
-import json
-import re
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
-from ruamel.yaml import YAML
-from ruamel.yaml.error import YAMLError
-from ruamel.yaml.nodes import ScalarNode
-from ruamel.yaml.representer import SafeRepresenter
-
+from rmqcluster.config.files import read_text
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.strict_json import parse_json
-
-RENDERED_LABEL = "rmqcluster.rendered"
-_VARIABLE = re.compile(
-    r"\$(?:(?P<escaped>\$)|(?P<bare>[A-Za-z_]\w*)|\{(?P<name>[A-Za-z_]\w*)(?:(?P<how>:?[-?])(?P<words>[^}$]*))?\}|)"
-)
-_NUMBERS = ("published", "soft", "hard")
+from rmqcluster.swarm import compose_yaml, normal_form, short_forms, stack_label
+from rmqcluster.swarm.compose_yaml import text as text
+from rmqcluster.swarm.facts import BROKER_ROLE, ROLE_LABEL
+from rmqcluster.swarm.interpolation import Interpolation
+from rmqcluster.swarm.stack_label import RENDERED_LABEL as RENDERED_LABEL
+from rmqcluster.swarm.stack_label import described as described
+from rmqcluster.swarm.stack_label import differences as differences
 
 Stack = dict[str, Any]
 
 
 def read(path: Path) -> Stack:
-    """The file as it stands. Raises ConfigurationError with the file and what to do."""
-    try:
-        document = YAML(typ="safe", pure=True).load(path)
-    except OSError as error:
+    """The file as it stands, without the `x-…` that only hold anchors. Raises ConfigurationError with what to do."""
+    if not path.exists():
         words = "Run this in the project's directory; rmqcluster swarm init DIR makes one"
-        raise ConfigurationError(f"{path} cannot be read: {error}. {words}") from error
-    except YAMLError as error:
-        raise ConfigurationError(f"{path} is not YAML: {error}") from error
+        raise ConfigurationError(f"{path} cannot be read: it does not exist. {words}")
+    document = compose_yaml.parse(read_text(path, compose_yaml.BYTES_MAX), str(path))
     if not isinstance(document, dict) or not isinstance(document.get("services"), dict):
         raise ConfigurationError(f"{path} names no services")
-    return document
+    return {key: one for key, one in document.items() if not str(key).startswith("x-")}
 
 
 def load(path: Path, variables: Mapping[str, str]) -> Stack:
-    """The file with its variables filled in. Raises ConfigurationError with the file and what to do."""
+    """The file, as `filled` returns it. Raises ConfigurationError with the file and what to do."""
     return filled(read(path), variables, str(path))
 
 
-def filled(stack: Stack, variables: Mapping[str, str], where: str) -> Stack:
-    """The stack with its variables filled in. Raises ConfigurationError for one that is required and missing."""
-    found: Stack = _fill(stack, variables, where)
+def filled(stack: Stack, variables: Mapping[str, str], where: str, warnings: list[str] | None = None) -> Stack:
+    """The stack with its variables filled in, in the normal form. Raises ConfigurationError.
+
+    `warnings` gets what has no effect.
+    """
+    said, interpolation = [] if warnings is None else warnings, Interpolation(variables)
+    found = normal_form.stack(interpolation.fill(stack, where), where, said)
+    said += [
+        f"{place}: {name} is not set, so it is empty; set it in .env, or write $${name} for the container's own"
+        for name, place in interpolation.unset.items()
+    ]
     return found
-
-
-def _fill(value: Any, variables: Mapping[str, str], where: str) -> Any:
-    if isinstance(value, str):
-        return fill(value, variables, where)
-    if isinstance(value, list):
-        return [_fill(one, variables, where) for one in value]
-    if isinstance(value, dict):
-        return {key: _number(key, _fill(one, variables, f"{where}: {key}")) for key, one in value.items()}
-    return value
-
-
-def _number(key: str, value: Any) -> Any:
-    """`docker stack deploy` converts values that it fills in itself to numbers, and expects numbers from others."""
-    return int(value) if key in _NUMBERS and isinstance(value, str) and value.isdecimal() else value
 
 
 def fill(text: str, variables: Mapping[str, str], where: str) -> str:
     """One value. Raises ConfigurationError for a required variable that is missing, and for an invalid one."""
-
-    def one(found: re.Match[str]) -> str:
-        if found["escaped"]:
-            return "$"
-        name, how, words = found["bare"] or found["name"], found["how"] or "", found["words"] or ""
-        if not name:
-            raise ConfigurationError(
-                f"{where}: {text!r} has a $ that does not begin a variable. Write $$ for a $ itself"
-            )
-        value = variables.get(name)
-        missing = value is None or (value == "" and how.startswith(":"))
-        if how.endswith("?") and missing:
-            raise ConfigurationError(f"{where}: {name} is not set: {words or 'set it in .env'}")
-        return words if missing and how.endswith("-") else value or ""
-
-    return _VARIABLE.sub(one, text)
+    found: str = Interpolation(variables).fill(text, where)
+    return found
 
 
 def merged(stack: Stack, more: Stack) -> Stack:
-    """The stack with the services of another file; of those that both have, it only publishes more ports."""
-    services = dict(stack["services"])
-    for name, service in more["services"].items():
-        mine = services.get(name)
-        services[name] = {**mine, "ports": [*mine.get("ports", ()), *service["ports"]]} if mine else service
-    return {**stack, "services": services}
+    """The stack with another file on top: mappings are merged, and ports, mounts and constraints are added."""
+    found: Stack = _merged(stack, more, "")
+    if "version" in stack and "version" in more:
+        found["version"] = max(stack["version"], more["version"], key=lambda one: (len(one), one))
+    return found
+
+
+def _merged(mine: Any, other: Any, key: str) -> Any:
+    if isinstance(mine, dict) and isinstance(other, dict):
+        return mine | {name: _merged(mine.get(name), one, name) for name, one in other.items()}
+    if isinstance(mine, list) and isinstance(other, list) and key not in ("command", "entrypoint", "test"):
+        return [*mine, *(one for one in other if one not in mine)]
+    return mine if other is None else other
 
 
 def part(stack: Stack, services: Iterable[str]) -> Stack:
@@ -106,19 +78,29 @@ def part(stack: Stack, services: Iterable[str]) -> Stack:
     return {**stack, "services": {name: one for name, one in stack["services"].items() if name in wanted}}
 
 
-def described(stack: Stack, name: str) -> dict[str, Any]:
-    """A service with its secrets, configs and networks resolved: new content only shows as a new name.
+def role(service: Mapping[str, Any]) -> str:
+    """`broker`, `redis`, `postgres`, `scheduler` or `worker`; "" for a service of the user's own."""
+    return str(service.get("deploy", {}).get("labels", {}).get(ROLE_LABEL, ""))
 
-    A network is included completely: Swarm cannot change one.
-    """
-    service = stack["services"][name]
-    names: dict[str, Any] = {}
-    for kind in ("secrets", "configs", "networks"):
-        for one in service.get(kind) or ():
-            key = one["source"] if isinstance(one, dict) else one
-            declared = stack.get(kind, {}).get(key) or {}
-            names[key] = declared if kind == "networks" else declared.get("name", key)
-    return {**service, "names": names}
+
+def brokers(stack: Stack) -> list[str]:
+    """The services that are members of the cluster, in order."""
+    return sorted(name for name, one in stack["services"].items() if role(one) == BROKER_ROLE)
+
+
+def expected_tasks(service: Mapping[str, Any]) -> int | None:
+    """How many keep running; None where the file does not say: a global service, a job, one that may end."""
+    deploy = service.get("deploy", {})
+    may_end = deploy.get("restart_policy", {}).get("condition", "any") != "any"
+    return None if may_end or deploy.get("mode", "replicated") != "replicated" else int(deploy.get("replicas", 1))
+
+
+def sources(service: Mapping[str, Any], kind: str) -> list[str]:
+    """Keys of the secrets, configs, networks or named volumes that a service uses."""
+    used = service.get(kind, ())
+    if kind == "volumes":
+        return [one["source"] for one in used if one["type"] == "volume" and one.get("source")]
+    return [one["source"] if isinstance(one, dict) else one for one in used]
 
 
 def marked(stack: Stack) -> Stack:
@@ -126,94 +108,23 @@ def marked(stack: Stack) -> Stack:
     services = {}
     for name, service in stack["services"].items():
         deploy = service.get("deploy") or {}
-        labels = _labels(deploy.get("labels")) | {RENDERED_LABEL: _as_json(described(stack, name))}
+        labels = {key: "" if one is None else one for key, one in short_forms.pairs(deploy.get("labels", {})).items()}
+        labels[RENDERED_LABEL] = stack_label.label(described(stack, name))
         services[name] = {**service, "deploy": {**deploy, "labels": labels}}
     return {**stack, "services": services}
 
 
 def absolute(stack: Stack, directory: Path) -> Stack:
-    """The stack with absolute paths for the files of its configs."""
-    configs = {key: {**one, "file": str(directory / one["file"])} for key, one in stack["configs"].items()}
-    return {**stack, "configs": configs}
+    """The stack with absolute paths for the files of its configs and secrets, and for its bind mounts."""
 
+    def whole(one: dict[str, Any], key: str) -> dict[str, Any]:
+        return {**one, key: str(directory / Path(one[key]).expanduser())} if key in one else one
 
-def _labels(found: Any) -> dict[str, str]:
-    """Compose allows a list of `name=value` as well."""
-    if isinstance(found, list):
-        return dict(one.partition("=")[::2] for one in found)
-    return dict(found or {})
-
-
-def _as_json(value: Any) -> str:
-    return json.dumps(value, sort_keys=True, separators=(",", ":"), default=str)
-
-
-class _Representer(SafeRepresenter):
-    """Values in quotes: in the YAML 1.1 of `docker stack deploy` a bare yes, on or 1:30 is not text."""
-
-    def represent_str(self, data: str) -> ScalarNode:
-        return self.represent_scalar("tag:yaml.org,2002:str", data, style='"')
-
-    def ignore_aliases(self, data: Any) -> bool:  # noqa: ARG002
-        return True
-
-
-_Representer.add_representer(str, _Representer.represent_str)
-
-
-def text(stack: Stack) -> str:
-    """YAML for `docker stack deploy`, every `$` escaped, as variables are filled in already."""
-    escaped = _escape(stack)
-    out = io.StringIO()
-    writer = YAML(typ="safe", pure=True)
-    writer.Representer = _Representer
-    writer.default_flow_style = False
-    writer.width = 4096
-    writer.dump(escaped, out)
-    return out.getvalue()
-
-
-def _escape(value: Any) -> Any:
-    if isinstance(value, str):
-        return value.replace("$", "$$")
-    if isinstance(value, list):
-        return [_escape(one) for one in value]
-    if isinstance(value, dict):
-        return {key: _escape(one) for key, one in value.items()}
-    return value
-
-
-def differences(service: Mapping[str, Any], label: str | None) -> tuple[str, ...] | None:
-    """What would change in a running service, one line each; () for nothing, None if unknown."""
-    if label is None:
-        return None
-    try:
-        before = parse_json(label)
-    except ValueError:
-        return None
-    now = parse_json(_as_json(service))
-    old, new = dict(_flat(before)), dict(_flat(now))
-    if "environment.RMQCLUSTER_SIZE" in new:
-        old.setdefault("environment.RMQCLUSTER_SIZE", "3")  # a member that is not told expects three
-    lines = []
-    for key in sorted(old.keys() | new.keys()):
-        if old.get(key) != new.get(key):
-            lines.append(f"{key}: {_change(old.get(key, 'not set'), new.get(key, 'not set'))}")
-    return tuple(lines)
-
-
-def _change(before: Any, now: Any) -> str:
-    """For two lists the items in only one of them; the complete lists if only their order differs."""
-    if isinstance(before, list) and isinstance(now, list):
-        gone, new = [one for one in before if one not in now], [one for one in now if one not in before]
-        before, now = (gone, new) if gone or new else (before, now)
-    return " -> ".join(one if isinstance(one, str) else _as_json(one) for one in (before, now))
-
-
-def _flat(value: Any, path: str = "") -> Iterable[tuple[str, Any]]:
-    """`a.b.c` -> value; lists as a whole, since the order means something."""
-    if isinstance(value, dict) and value:
-        for key, one in value.items():
-            yield from _flat(one, f"{path}.{key}" if path else str(key))
-    else:
-        yield path, value
+    found = dict(stack)
+    for kind in stack.keys() & {"configs", "secrets"}:
+        found[kind] = {key: whole(one, "file") for key, one in stack[kind].items()}
+    found["services"] = {name: dict(one) for name, one in stack["services"].items()}
+    for service in found["services"].values():
+        if "volumes" in service:
+            service["volumes"] = [whole(one, "source") if one["type"] == "bind" else one for one in service["volumes"]]
+    return found

@@ -43,6 +43,10 @@ def written(path: Path, text: str) -> Path:
         ("${ABSENT:-node.labels.a == true}", "node.labels.a == true"),
         ("$ABSENT", ""),
         ("${ABSENT}", ""),
+        ("${ABSENT:-${EMPTY:-${SET}}}}", "value}"),
+        ("${SET:-${ABSENT:?never needed}}", "value"),
+        ("${SET:+a$SET}${EMPTY:+b}${EMPTY+c}${ABSENT+d}", "avaluec"),
+        ("${ABSENT:-$$}", "$"),
         ("$$", "$"),
         ("$$SET", "$SET"),
         ("$${SET}", "${SET}"),
@@ -66,7 +70,7 @@ def test_a_required_variable_that_is_missing_is_told(text: str) -> None:
     assert found.endswith(" is not set: make sets it")
 
 
-@pytest.mark.parametrize("text", ["${SET", "$1", "${SET:+x}", "cost: 5$", "${A:-${SET}}"])
+@pytest.mark.parametrize("text", ["${SET", "$1", "${SET:x}", "cost: 5$", "${A:-${SET}", "${}"])
 def test_a_dollar_that_means_nothing_is_refused(text: str) -> None:
     """What `docker stack deploy` would refuse is refused, and never deployed as it stands."""
     with pytest.raises(ConfigurationError, match=r"compose\.yml: .*\$\$"):
@@ -75,28 +79,28 @@ def test_a_dollar_that_means_nothing_is_refused(text: str) -> None:
 
 def test_keys_are_never_filled_in(tmp_path: Path) -> None:
     """A variable in a key stays as it stands; in values at any depth it is filled in."""
-    path = written(tmp_path / "c.yml", "services: {a: {$SET: [$SET, {b: $SET}]}}")
+    path = written(tmp_path / "c.yml", "services: {a: {environment: {$SET: $SET}, command: [$SET]}}")
+    found = stack_file.load(path, GIVEN)["services"]["a"]
 
-    assert stack_file.load(path, GIVEN)["services"]["a"] == {"$SET": ["value", {"b": "value"}]}
+    assert (found["environment"], found["command"]) == ({"$SET": "value"}, ["value"])
 
 
 def test_ports_and_limits_are_numbers(tmp_path: Path) -> None:
     """What `docker stack deploy` wants as a number is one, and no other text of digits becomes one."""
     text = (
-        'services: {a: {ports: [{published: "$P"}], ulimits: {nofile: {soft: $P, hard: $P}}, environment: {N: "$P"}}}'
+        'services: {a: {ports: [{target: 1, published: "$P"}], ulimits: {nofile: $P}, environment: {soft: "$P"}}}'
     )
     found = stack_file.load(written(tmp_path / "c.yml", text), {"P": "15672"})["services"]["a"]
 
-    assert found["ports"] == [{"published": 15672}]
+    assert found["ports"] == [{"target": 1, "published": 15672, "protocol": "tcp", "mode": "ingress"}]
     assert found["ulimits"]["nofile"] == {"soft": 15672, "hard": 15672}
-    assert found["environment"] == {"N": "15672"}
+    assert found["environment"] == {"soft": "15672"}
 
 
 def test_digits_of_other_alphabets_are_no_numbers(tmp_path: Path) -> None:
-    """A value that only looks like a number is passed on as text, for Docker to refuse."""
-    found = stack_file.load(written(tmp_path / "c.yml", 'services: {a: {published: "²"}}'), {})
-
-    assert found["services"]["a"]["published"] == "²"
+    """A value that only looks like a number is refused."""
+    with pytest.raises(ConfigurationError, match=r'services\.a\.ports\.published: "²" is not allowed'):
+        stack_file.load(written(tmp_path / "c.yml", 'services: {a: {ports: [{target: 1, published: "²"}]}}'), {})
 
 
 @pytest.mark.parametrize(("text", "words"), [("a: [", "is not YAML"), ("a: 1", "names no services"), (None, "read")])
@@ -128,9 +132,9 @@ def test_text_comes_back_as_it_was(version: str) -> None:
 def test_text_filled_in_again_is_the_same() -> None:
     """`docker stack deploy` fills in what it is given; nothing in it is a variable to it any more."""
     stack = {"services": {"one": {"environment": {"A": "$SET", "B": "${ABSENT:?x}", "C": "$$"}}}}
-    again = stack_file._fill(parsed(stack_file.text(stack)), GIVEN, "deploy")
+    again = stack_file.filled(parsed(stack_file.text(stack)), GIVEN, "deploy")
 
-    assert again == stack
+    assert again["services"]["one"]["environment"] == stack["services"]["one"]["environment"]
 
 
 def test_long_values_stay_in_one_piece() -> None:
@@ -182,7 +186,7 @@ def test_of_a_list_only_what_changes_is_told() -> None:
         return stack_file.differences(described({**SERVICE, "ports": now}), label_of({**SERVICE, "ports": before}))
 
     assert told([one], [one, two]) == ('ports: [] -> [{"published":5672}]',)
-    assert told([1, 2], [2, 1]) == ("ports: [1,2] -> [2,1]",)
+    assert told([1, 2], [2, 1]) == ('ports: [{"target":1},{"target":2}] -> [{"target":2},{"target":1}]',)
 
 
 @pytest.mark.parametrize("label", [None, "", "{broken"])

@@ -13,6 +13,7 @@ from rmqcluster.swarm.project import Project, brokers
 
 TOP = Path(__file__).parent.parent.parent
 FILES = ("compose.yml", "compose.publish.yml", "rabbitmq.conf", "enabled_plugins", "definitions.json", "redis.conf")
+SCRIPTS = ("image/redis-start.sh", "image/postgres-start.sh")
 SECRETS = (
     *(
         "RABBITMQ_ERLANG_COOKIE",
@@ -36,7 +37,7 @@ USERS = {
 @pytest.fixture
 def checkout(tmp_path: Path) -> Path:
     """The stack's own files, to be changed at will."""
-    for name in (*FILES, "postgresql.conf", "image/redis-start.sh", ".env.example"):
+    for name in (*FILES, "compose.tasks.yml", "postgresql.conf", *SCRIPTS, ".env.example"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         shutil.copy(TOP / name, tmp_path / name)
     return tmp_path

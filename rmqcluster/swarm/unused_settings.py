@@ -1,0 +1,54 @@
+"""Settings in `.env` that do not reach the stack, each with the reason."""
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+
+from rmqcluster import assets
+from rmqcluster.config import table, variables
+from rmqcluster.swarm.stack_file import Stack, brokers, role
+from rmqcluster.swarm.wiring import PASSED_ON
+
+# The commands read these themselves.
+OF_COMMANDS = (
+    *("STACK", "NETWORK", "FOG_NETWORK", "SINGLE_HOST", "PUBLISH", "TASKS", "POSTGRES", "RMQCLUSTER_SIZE"),
+    *("REGISTRY", "RABBITMQ_BASE", "RABBITMQ_SERIES"),
+)
+_GENERATED = ("POSTGRES_PASS", "REDIS_PASS", "REDIS_ADMIN_PASS")  # every .env has them, whatever its stack has
+_OF_MEMBER = re.compile(r"RABBITMQ(?P<number>[0-9]+)_(?P<what>PLACEMENT|ADVERTISED_HOST|\w+_PORT)")
+_STREAMS = "it needs PUBLISH=1, and rabbitmq_stream in enabled_plugins"
+
+
+def warnings(given: Mapping[str, str], used: Collection[str], stack: Stack, *, is_published: bool) -> Iterator[str]:
+    """`given` is what `.env` sets. A value that holds anyway needs no warning."""
+    example = dict(re.findall(r"^#?([A-Z][A-Z0-9_]*)=(.*)$", (assets.ROOT / ".env.example").read_text(), re.MULTILINE))
+    settings = {one.name: one.default for one in (*table.SETTINGS, *table.CLIENT_SETTINGS, *table.TASK_SETTINGS)}
+    of_brokers = variables.HARMLESS | variables.SERVER_ONLY | variables.NOT_USED.keys() | variables.REFUSED.keys()
+    environments = [one["environment"] for one in stack["services"].values()]
+    for name, value in given.items():
+        is_known = name in example or name in of_brokers or table.is_known(name) or _OF_MEMBER.fullmatch(name)
+        if not value or not is_known or name in used or name in (*OF_COMMANDS, *_GENERATED):
+            continue
+        there = {str(one[name]) for one in environments if one.get(name)}
+        if value not in (there or {settings.get(name, example.get(name)) or ""}):
+            yield f"{name}: not used, {_why(name, stack, is_there=bool(there), is_published=is_published)}"
+
+
+def _why(name: str, stack: Stack, *, is_there: bool, is_published: bool) -> str:
+    member, size = _OF_MEMBER.fullmatch(name), len(brokers(stack))
+    roles = {role(one) for one in stack["services"].values()}
+    of_tasks = {one.name for one in (*PASSED_ON["scheduler"], *PASSED_ON["worker"])}
+    server = "redis" if "REDIS_" in name else "postgres" if re.search("POSTGRES_|DATABASE_", name) else ""
+    reasons = (
+        (name.endswith("_FILE") and table.is_known(name[:-5]), f"the stack takes the value itself, from {name[:-5]}"),
+        (member and not 1 <= int(member["number"][:9]) <= size, f"the stack has no such member (its size is {size})"),
+        ("ADVERTISED_STREAM" in name, "each member has its own; set RABBITMQ1_STREAM_PORT and so on"),
+        ("ADVERTISED" in name or name.endswith("_STREAM_PORT"), _STREAMS),
+        (not is_published and name.endswith(("_AMQP_PORT", "_PAGE_PORT", "_PUBLISHED_PORT")), "it needs PUBLISH=1"),
+        ("scheduler" not in roles and (name in of_tasks or name.startswith(("WORKER_", "SCHEDULER_"))), "TASKS is off"),
+        (server and server not in roles, f"the stack runs no {server}, and the address of another does not need it"),
+        (server and table.is_known(name), f"the stack has its own {server}; only a host outside it replaces that"),
+        (is_there, "the stack's files give it another value"),
+        (any(name == one.name for one in table.CLIENT_SETTINGS), "it is for applications outside the stack"),
+        (table.is_known(name), "the stack is built on its default; to change that, edit compose.yml"),
+    )
+    return next((words for holds, words in reasons if holds), "no service in the stack's files takes it")
