@@ -31,8 +31,7 @@ def placements(
 ) -> list[Prerequisite]:
     """One for every placement that no ready node fulfils; equal ones are reported once."""
     found: dict[str, Prerequisite] = {}
-    managers_first = sorted(nodes, key=lambda node: not node.is_manager)
-    free = [node.name for node in managers_first if node.is_ready and not node.labels]
+    free = [node.name for node in nodes if node.is_manager and node.is_ready and not node.labels]
     for service in filter(_needs_a_host, services.values()):
         constraints = _constraints(service)
         words = " and ".join(constraints)
@@ -147,7 +146,7 @@ def own_servers(
         setting = url if variables.get(url.name) else host
         place = _PLACE.match(variables.get(setting.name, ""))
         number = (setting is host and variables.get(port.name)) or (place and place["port"]) or port.default
-        if place and place["host"].lower() in hosts and number in map(str, leaving.get(name, ())):
+        if place and place["host"].lower() in hosts and str(number) in map(str, leaving.get(name, ())):
             what = f"{setting.name} names the stack's own {name}, which would be removed in favour of itself"
             found.append(Prerequisite(what, f"make up  (after removing {setting.name} from .env)"))
     return found
@@ -202,7 +201,7 @@ def images(missing: Sequence[str]) -> list[Prerequisite]:
 
 def to_load(names: Sequence[str], nodes: Sequence[Node], me: str) -> str:
     """The commands for hosts that cannot pull these images; "" on a single host."""
-    others = [node.name for node in nodes if node.id != me and node.is_manager]
+    others = [node.name for node in nodes if node.id != me and (node.is_manager or node.labels)]
     if not others or not names:
         return ""
     commands = [f"  docker save {' '.join(names)} | ssh {host} docker load" for host in others]

@@ -214,6 +214,7 @@ def test_other_managers_have_to_load_what_is_in_no_registry() -> None:
     """A command for each other manager with all images; none on one host, and none without such images."""
     words = preflight.to_load(["a:1", "b:1"], THREE, "id-manager1").splitlines()[1:]
 
+    assert "same image store" in words.pop()
     assert words == [f"  docker save a:1 b:1 | ssh {host} docker load" for host in ("manager2", "manager3")]
     assert preflight.to_load([], THREE, "id-manager1") == ""
     assert preflight.to_load(["a:1"], THREE[:1], "id-manager1") == ""
