@@ -85,6 +85,10 @@ class Broker:
         return self
 
     @property
+    def relocation(self) -> "Broker":
+        return self
+
+    @property
     def tables(self) -> "Broker":
         return self
 
