@@ -1,6 +1,7 @@
 """The address of a broker, and what stands for several: a name in DNS, or a supervisor that is asked."""
 
 import http.client
+import re
 import socket
 from dataclasses import dataclass, field, replace
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -8,7 +9,6 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from rmqcluster.config.parse import whole_number
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.strict_json import parse_json
-from rmqcluster.text import printable
 from rmqcluster.timed_http import TimedConnection, ask
 
 PORTS = {"amqp": 5672, "amqps": 5671}
@@ -21,6 +21,10 @@ ALLOWED = (
     "amqp://user@host:port/vhost, amqps://…, dns+amqp://name or http://supervisor; special characters percent-encoded"
 )
 OPTIONS = "?heartbeat=SECONDS (1 to 3600) and &connection_timeout=MILLISECONDS (100 to 600000)"
+# A separator counts only before the next scheme: a password may contain one.
+_BETWEEN = re.compile(r"(?<![\s,;])[\s,;]+(?=[A-Za-z+]+://)")
+# What is left of a list in which an address lacks its scheme: a comma outside of the password, or a line break.
+_JOINED = re.compile(r"[\x00-\x1f]|@.*,|^[^:]*://[^:]*,|^[^@]*,[^@]*$")
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,19 +75,39 @@ def check_timeouts(heartbeat_seconds: int | None, **others: float | None) -> Non
             raise ConfigurationError(f"{name} is {seconds!r}; give a number above 0")
 
 
-def parse_server(url: str, fallback: Server) -> Server:
-    """What the URL does not say is as in `fallback`. Raises ConfigurationError without repeating a password."""
+def parse_servers(text: str, fallback: Server, setting: str) -> list[Server]:
+    """Addresses separated by commas, semicolons, spaces or line breaks; a line that begins with # is a comment.
+
+    Raises ConfigurationError, which names the `setting` and the position of the address.
+    """
+    lines = (line for line in text.splitlines() if not line.lstrip().startswith("#"))
+    urls = _BETWEEN.split("\n".join(lines).strip(" \t\n,;"))
+    found = []
+    for number, url in enumerate(urls, 1):
+        what = f"{setting}: entry {number}" if len(urls) > 1 else f"{setting}: its value"
+        if _JOINED.search(url):
+            raise ConfigurationError(f"{what} is not one address; begin each with its scheme, as in {ALLOWED}")
+        found.append(parse_server(url, fallback, what))
+    return found
+
+
+def parse_server(url: str, fallback: Server, what: str = "this") -> Server:
+    """What the URL does not say is as in `fallback`.
+
+    Raises ConfigurationError without any part of the URL: in a malformed one, any part may be the password.
+    """
     try:
         parts = urlsplit(url.strip())
         every, scheme = parts.scheme.startswith("dns+"), parts.scheme.removeprefix("dns+")
         asks = parts.scheme == "http"
         if (scheme not in PORTS and not asks) or not parts.hostname or parts.fragment:
             raise ValueError
+        if re.search(r"""[\s,;"']""", parts.hostname):
+            raise ValueError
         port, fallback = parts.port, _with_options(fallback, parts.query)
     except ValueError:
-        shown = printable(url.rpartition("@")[2], 80)
         options = f"; the only options are {OPTIONS}" if "?" in url else ""
-        raise ConfigurationError(f'"{shown}" is not the address of a server; give {ALLOWED}{options}') from None
+        raise ConfigurationError(f"{what} is not the address of a server; give {ALLOWED}{options}") from None
     return replace(
         fallback,
         host=parts.hostname,

@@ -1,5 +1,6 @@
 """Which brokers a client may use, and which one it tries next."""
 
+import logging
 import os
 import random
 import ssl
@@ -19,11 +20,14 @@ from rmqcluster.client.server import (
     Server,
     check_timeouts,
     look_up,
-    parse_server,
+    parse_servers,
 )
 from rmqcluster.config import table
+from rmqcluster.config.secrets import spellings
 from rmqcluster.config.sources import Reader
 from rmqcluster.errors import ConfigurationError
+
+log = logging.getLogger("rmqcluster.client")
 
 DOTENV = Path(".env")
 SILENCE_SECONDS = DEFAULT_TIMEOUTS.silence_seconds
@@ -39,7 +43,7 @@ def configured(
     `account`, a name and its password, is used where they name none.
     """
     reader = Reader(environ, dotenv, lenient=False)
-    return _servers(reader, reader.value(table.SERVERS), account)
+    return _servers(reader, table.SERVERS, account)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,11 +61,12 @@ def configured_bus(
     """As `configured`; the bus may be on other servers than the application's own."""
     reader = Reader(environ, dotenv, lenient=False)
     exchange, interval_seconds = reader.value(table.BUS_EXCHANGE), reader.value(table.BUS_INTERVAL)
-    addresses = reader.optional(table.BUS_URL) or reader.value(table.SERVERS)
-    return BusSettings(_servers(reader, addresses, account), exchange, interval_seconds)
+    setting = table.BUS_URL if reader.optional(table.BUS_URL) else table.SERVERS
+    return BusSettings(_servers(reader, setting, account), exchange, interval_seconds)
 
 
-def _servers(reader: Reader, addresses: str, account: tuple[str, str] | None) -> "Servers":
+def _servers(reader: Reader, setting: table.Setting[str], account: tuple[str, str] | None) -> "Servers":
+    addresses = reader.value(setting)
     password = reader.secret(table.CLIENT_PASSWORD)
     own = reader.value(table.CLIENT_USER), password.value if password is not None else "guest"
     user, secret = own if account is None or reader.given(table.CLIENT_USER) else account
@@ -70,7 +75,9 @@ def _servers(reader: Reader, addresses: str, account: tuple[str, str] | None) ->
     heartbeat, connect = reader.value(table.CLIENT_HEARTBEAT), reader.value(table.CLIENT_CONNECT)
     if reader.problems:
         raise ConfigurationError("\n".join(reader.problems))
-    found = [parse_server(url, fallback) for url in addresses.split(",")]
+    if reader.skipped:
+        log.warning("%s; only the environment is used", reader.skipped)
+    found = parse_servers(addresses, fallback, setting.name)
     return Servers(
         found, silence_seconds=silence_seconds, heartbeat_seconds=heartbeat, connect_seconds=connect, tls=tls
     )
@@ -122,6 +129,7 @@ class Servers:
         self._servers: tuple[Server, ...] = ()
         self._records: dict[Server, _Record] = {}
         self._found: dict[Server, list[Server]] = {}  # what was looked up last
+        self._password: str | None = None  # the last one that worked
         self.set(servers)
         on_fork(self._replace_lock)
 
@@ -187,7 +195,9 @@ class Servers:
             now = self._monotonic()
             ready = [one for one in found if self._record(one).skipped_until <= now]
             if ready:
-                return random.choice(ready), 0.0
+                has_spellings = len(set(found)) > len({replace(one, password="") for one in found})
+                proven = [one for one in ready if has_spellings and one.password == self._password]
+                return random.choice(proven or ready), 0.0
             soonest = min(found, key=lambda one: (self._record(one).skipped_until, random.random()))
             return soonest, min(1.0, self._record(soonest).skipped_until - now)
 
@@ -195,9 +205,9 @@ class Servers:
         """When nobody says: what was found last, or whatever listens under that name."""
         seconds = ASK_SECONDS if server in self._found else min(self.silence_seconds, self.connect_seconds)
         try:
-            found = self._found[server] = look_up(server, seconds)
+            found = self._found[server] = _with_each_spelling(look_up(server, seconds))
         except (OSError, UnicodeError):  # the latter: a malformed name
-            return self._found.get(server) or [replace(server, every=False, supervisor_port=0)]
+            return self._found.get(server) or _with_each_spelling([replace(server, every=False, supervisor_port=0)])
         return found
 
     def failed(self, server: Server) -> bool:
@@ -211,9 +221,15 @@ class Servers:
     def worked(self, server: Server) -> None:
         with self._lock:
             self._records.pop(server, None)
+            self._password = server.password
 
     def _record(self, server: Server) -> _Record:
         return self._records.setdefault(server, _Record())
+
+
+def _with_each_spelling(servers: Iterable[Server]) -> list[Server]:
+    """A broker may store the password with the line end of its file: a login is refused only once both have failed."""
+    return [replace(one, password=password) for one in servers for password in spellings(one.password)]
 
 
 class FailedLogins:

@@ -29,7 +29,7 @@ def read_bytes(path: Path, limit_bytes: int = MIB, *, pipes: bool = False) -> by
     try:
         mode = path.stat().st_mode
         if stat.S_ISDIR(mode):
-            raise ConfigurationError(f"{name} is a directory; replace it with a file")
+            raise ConfigurationError(f"{name} is a directory, not a regular file; replace it with one")
         if not stat.S_ISREG(mode) and not pipes:
             raise ConfigurationError(f"{name} is not a regular file; replace it with one")
         with os.fdopen(os.open(path, os.O_RDONLY | (0 if pipes else os.O_NONBLOCK)), "rb") as stream:
@@ -50,9 +50,14 @@ def read_stream(stream: IO[bytes], name: str, limit_bytes: int = MIB) -> bytes:
     return content
 
 
-def as_text(content: bytes, name: str) -> str:
-    """What `read_text` makes of a file's content. Raises ConfigurationError."""
+def as_text(content: bytes, name: str, *, replace: bool = False) -> str:
+    """What `read_text` makes of a file's content. Raises ConfigurationError.
+
+    With `replace`, bytes that are not UTF-8 become U+FFFD: for formats in which only a comment can have them.
+    """
     text = re.sub(r"\r\n?", "\n", decode(content))
+    if replace:
+        text = re.sub("[\ud800-\udfff]", "\ufffd", text)
     if found := UNDECODABLE.search(text):
         line = text.count("\n", 0, found.start()) + 1
         what = "contains a NUL byte" if found[0] == "\0" else "is not UTF-8 text"

@@ -26,7 +26,7 @@ _AMBIGUOUS = re.compile(r"[\s\x00-\x1f\x7f]|#|^[^/]*//[^/?]*[/?].*@")
 REDIS_SCHEMES = ("redis", "rediss", "redis+sentinel")
 
 _YES, _NO = ("yes", "y", "true", "on", "1"), ("no", "n", "false", "off", "0")
-_NUMBER = r"(?:[0-9]{1,18}(?:\.[0-9]{1,18})?|\.[0-9]{1,18})"
+_NUMBER = r"(?:[0-9]{1,24}(?:\.[0-9]{1,24})?|\.[0-9]{1,24})"
 _SIZE = re.compile(rf"(?P<number>{_NUMBER})\s?(?:(?P<unit>(?a:[kmgtp]))(?a:i)?)?(?:b|bytes?)?", re.IGNORECASE)
 _DURATION_PART = re.compile(rf"({_NUMBER})\s?([a-z]+)\s?")
 _DURATION = re.compile(rf"(?:{_DURATION_PART.pattern}){{1,8}}")

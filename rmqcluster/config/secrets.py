@@ -1,55 +1,66 @@
 """Reads secrets from files: errors are specific, and the content is never shown."""
 
-import os
-import stat
+from contextlib import suppress
 from pathlib import Path
+
+from rmqcluster.config import files
+from rmqcluster.errors import ConfigurationError
 
 SECRET_BYTES_MAX = 64 * 1024
 # Swarm and Kubernetes mount secrets there, world-readable inside a container that has one user.
 MOUNTED_SECRETS = Path("/run/secrets")
 
 
+class Cleaned(str):
+    """A secret without the byte order mark or carriage return of its file.
+
+    A server may store it with them: earlier releases and a shell's `$(cat FILE)` keep both. This is a `str`
+    so that it reaches the code that logs in through every interface that takes a password.
+    """
+
+    __slots__ = ("verbatim",)
+    verbatim: str
+
+
+def cleaned(text: str, verbatim: str) -> str:
+    """`text`, which remembers `verbatim` if that differs."""
+    if text == verbatim:
+        return text
+    found = Cleaned(text)
+    found.verbatim = verbatim
+    return found
+
+
+def verbatim(text: str) -> str:
+    """The secret with the byte order mark and the carriage return of its file, if that has any."""
+    return text.verbatim if isinstance(text, Cleaned) else text
+
+
+def spellings(text: str) -> tuple[str, ...]:
+    """What to log in with, in this order."""
+    return (str(text), text.verbatim) if isinstance(text, Cleaned) else (text,)
+
+
 def read_secret_file(path: Path) -> tuple[str, str | None]:
-    """The secret, exactly one trailing newline stripped, and a warning or None.
+    """The secret, without a byte order mark and exactly one trailing line end, and a warning or None.
 
     Raises `ValueError` with what is wrong with the file, never with its content.
     """
-    content, mode = _read_limited(path)
-    if b"\0" in content:
-        raise ValueError(f"{path} contains a NUL byte; give a text file with the secret alone")
     try:
-        text = content.decode("utf-8")
-    except UnicodeDecodeError:
-        raise ValueError(f"{path} is not UTF-8 text; give a text file with the secret alone") from None
-    text = text.removesuffix("\n")
+        content = files.read_bytes(path, SECRET_BYTES_MAX)
+        mode = path.stat().st_mode
+    except (ConfigurationError, OSError) as error:
+        raise ValueError(str(error)) from None
+    text = files.decode(content).replace("\r\n", "\n")
+    if files.UNDECODABLE.search(text):
+        what = "contains a NUL byte" if "\0" in text else "is not UTF-8 text"
+        raise ValueError(f"{path} {what}; give a text file with the secret alone")
+    text = text[:-1] if text.endswith(("\n", "\r")) else text
     if not text:
         raise ValueError(f"{path} is empty; write the secret into it")
+    with suppress(UnicodeDecodeError):  # nothing has ever read UTF-16 in another way
+        text = cleaned(text, content.decode("utf-8").removesuffix("\n"))
     return text, _warning(path, mode, text)
-
-
-def _read_limited(path: Path) -> tuple[bytes, int]:
-    try:
-        # Without O_NONBLOCK a FIFO here would block the start forever.
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
-    except FileNotFoundError:
-        raise ValueError(f"{path} does not exist; create it or mount the secret there") from None
-    except (OSError, ValueError) as error:
-        reason = getattr(error, "strerror", None) or "not a usable path"
-        raise ValueError(f"{path} cannot be read ({reason}); check its owner and mode") from None
-    try:
-        mode = os.fstat(descriptor).st_mode
-        if not stat.S_ISREG(mode):
-            raise ValueError(f"{path} is not a regular file; give a text file with the secret alone")
-        content = b""
-        while len(content) <= SECRET_BYTES_MAX and (part := os.read(descriptor, SECRET_BYTES_MAX + 1)):
-            content += part
-    except OSError as error:
-        raise ValueError(f"{path} cannot be read ({error.strerror})") from None
-    finally:
-        os.close(descriptor)
-    if len(content) > SECRET_BYTES_MAX:
-        raise ValueError(f"{path} is larger than {SECRET_BYTES_MAX // 1024} KiB; is it the right file?")
-    return content, mode
 
 
 def _warning(path: Path, mode: int, text: str) -> str | None:
@@ -57,4 +68,9 @@ def _warning(path: Path, mode: int, text: str) -> str | None:
         return f"{path} can be read by other users of this machine; chmod 600 {path}"
     if text != text.strip():
         return f"{path} begins or ends with a space or line end, which is taken as part of the secret"
+    if isinstance(text, Cleaned):
+        return (
+            f"{path} has a byte order mark or a Windows line end, which is not part of the secret, "
+            "except on a server that already stores the secret with it"
+        )
     return None

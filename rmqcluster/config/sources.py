@@ -36,6 +36,7 @@ class Reader:
         self.problems: list[str] = []
         self.warnings: list[str] = []
         self.lenient = lenient  # a member's settings may be missing or wrong
+        self.skipped = ""  # why .env could not be read, if the environment has our settings
         self._bad_lines: dict[str, str] = {}  # by variable, until it is read
         from_file = self._read_dotenv(dotenv_path, environ, strict) if dotenv_path is not None else {}
         # Every variable that was given, known or not, with its text; secrets are among them.
@@ -113,8 +114,11 @@ class Reader:
         try:
             found = env_file.parse(files.read_bytes(path, env_file.BYTES_MAX), str(path))
         except ConfigurationError as error:
-            is_needed = strict or not any(name.startswith("RMQCLUSTER_") for name in environ)
-            (self.problems if is_needed else self.warnings).append(str(error))
+            if strict or not any(name.startswith("RMQCLUSTER_") for name in environ):
+                self.problems.append(str(error))
+            else:
+                self.skipped = str(error)
+                self.warnings.append(self.skipped)
             return {}
         bad = [(one.name, f"{path}: line {one.number} {one.problem}") for one in found.bad_lines]
         if strict:

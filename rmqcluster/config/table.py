@@ -238,7 +238,8 @@ ENABLED_PLUGINS = _path(
 SERVERS = Setting(
     "RMQCLUSTER_SERVERS",
     "dns+amqp://rabbitmq",
-    "the brokers, comma-separated: amqp://user@host:port/vhost, amqps://…, dns+amqp://name for all its addresses, "
+    "the brokers, separated by commas, semicolons or line breaks: "
+    "amqp://user@host:port/vhost, amqps://…, dns+amqp://name for all its addresses, "
     "or http://supervisor:15680 for the members that it lists",
     str,
     secret=True,
@@ -298,7 +299,7 @@ POSTGRES_HOST = Setting("POSTGRES_HOST", "postgres", "host name or address of Po
 POSTGRES_PORT = Setting("POSTGRES_PORT", "5432", "its port", parse.port)
 POSTGRES_DB = Setting("POSTGRES_DB", "schedulerdb", "the database", str)
 POSTGRES_USER = Setting("POSTGRES_USER", "scheduler", "its user", str)
-POSTGRES_PASSWORD = Setting("POSTGRES_PASSWORD", None, "the password of that user", str, secret=True)
+POSTGRES_PASSWORD = Setting("POSTGRES_PASSWORD", None, "the password of that user", parse.password, secret=True)
 RETENTION = Setting(
     "RMQCLUSTER_TASKS_RETENTION_DAYS",
     "30",
