@@ -7,6 +7,7 @@ import click
 
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.task_output import opened, show_table
+from rmqcluster.config import files
 from rmqcluster.errors import ExitCode, WrongArgument
 
 
@@ -33,8 +34,9 @@ def apply(session: Session, file: IO[bytes], yes: bool, as_json: bool) -> int:
     """Add or change the definitions of a TOML file (- for standard input), after showing the difference."""
     from rmqcluster.tasks.definition import read
 
+    name = str(getattr(file, "name", "<stdin>"))
+    wanted = read(files.as_text(files.read_stream(file, name), name, replace=True), name)
     with opened(session) as tasks:
-        wanted = read(file.read().decode("utf-8", "replace"))  # no value may have such a character
         differences = tasks.differences(wanted)
         if not (as_json and yes):
             click.echo("\n".join(differences) or "nothing differs", err=as_json)

@@ -2,16 +2,16 @@
 
 import os
 import sys
-from collections.abc import Callable
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
+from rmqcluster.cli.durations import Seconds, point_in_time
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.task_definitions import dead, definitions
 from rmqcluster.cli.task_output import opened, plain, show_table, word
+from rmqcluster.config import files
 from rmqcluster.errors import ExitCode, WrongArgument
 from rmqcluster.tasks.model import State
 from rmqcluster.text import printable
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from rmqcluster.tasks.client import TaskOutcome
 
 WAIT_SECONDS = 60.0
-PRIORITY = click.Choice(["high", "normal", "low"])
+PRIORITY = click.Choice(["high", "normal", "low"], case_sensitive=False)
 
 
 @click.group()
@@ -35,7 +35,7 @@ def task() -> None:
 )
 @click.option("--key", help="The same key with the same payload is the same task.")
 @click.option("--priority", type=PRIORITY)
-@click.option("--not-before", help="A time like 2026-12-24T18:00, in UTC, or seconds from now like +60.")
+@click.option("--not-before", help="A time like 2026-12-24T18:00, in UTC, or from now like +60 or +5m.")
 @click.option("--deadline", help="The same; after it the task expires.")
 @click.option("--wait", is_flag=True, help="Until it has ended, and print what it wrote.")
 @command_options()
@@ -52,7 +52,8 @@ def submit(
 ) -> int:
     """Submit a task of the definition NAME."""
     with opened(session) as tasks:
-        times = {"not_before": _time(not_before, tasks.now), "deadline": _time(deadline, tasks.now)}
+        given = {"not_before": not_before, "deadline": deadline}
+        times = {name: None if text is None else point_in_time(text, tasks.now) for name, text in given.items()}
         found = tasks.submit(name, _payload(payload), key=key, priority=priority, **times)
         if wait:
             return _tell(tasks.wait(found, WAIT_SECONDS), as_json)
@@ -62,7 +63,7 @@ def submit(
 
 @task.command()
 @click.argument("id")
-@click.option("--seconds", type=click.FloatRange(0, 86400), default=WAIT_SECONDS, show_default=True)
+@click.option("--seconds", type=Seconds(0, 86400), default=WAIT_SECONDS, show_default=True)
 @command_options()
 def wait(session: Session, id: str, seconds: float, as_json: bool) -> int:  # noqa: A002 - the name of the argument
     """Wait until a task has ended, and print what it wrote."""
@@ -83,7 +84,11 @@ def _tell(outcome: "TaskOutcome", as_json: bool) -> int:
 
 
 @task.command("list")
-@click.option("--state", type=click.Choice([state.value for state in State]), help="Only those in this state.")
+@click.option(
+    "--state",
+    type=click.Choice([state.value for state in State], case_sensitive=False),
+    help="Only those in this state.",
+)
 @click.option("--limit", type=click.IntRange(1, 10_000), default=20, show_default=True)
 @command_options()
 def list_tasks(session: Session, state: str | None, limit: int, as_json: bool) -> int:
@@ -205,23 +210,15 @@ for _group in (definitions, dead):
 
 
 def _payload(given: str) -> bytes:
+    from rmqcluster.worker.messages import PAYLOAD_BYTES_MAX
+
     if given == "-":
-        return sys.stdin.buffer.read()
+        return files.read_stream(sys.stdin.buffer, "the payload", PAYLOAD_BYTES_MAX)
     if given.startswith("@"):
+        path = Path(given[1:])
         try:
-            return Path(given[1:]).read_bytes()
+            with path.open("rb") as stream:
+                return files.read_stream(stream, f"the payload {path}", PAYLOAD_BYTES_MAX)
         except OSError as error:
             raise WrongArgument(f"{given[1:]}: {error.strerror}") from None
     return os.fsencode(given)
-
-
-def _time(given: str | None, now: Callable[[], datetime]) -> datetime | None:
-    if given is None:
-        return None
-    try:
-        if given.startswith("+"):
-            return now() + timedelta(seconds=float(given[1:]))
-        found = datetime.fromisoformat(given)
-    except (ValueError, OverflowError):
-        raise WrongArgument(f"{given!r} is no time; give one like 2026-12-24T18:00, or +60") from None
-    return found if found.tzinfo else found.replace(tzinfo=UTC)

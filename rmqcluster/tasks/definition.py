@@ -9,12 +9,14 @@ schedule = "0 6 * * 1-5"
 import re
 import tomllib
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import asdict, dataclass, fields
 from datetime import datetime
 from typing import Any
 
 from cronsim import CronSim, CronSimError
 
+from rmqcluster.config import parse
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.text import printable
 from rmqcluster.worker.messages import Limits
@@ -69,18 +71,31 @@ _RANGES: Mapping[str, tuple[float, float]] = {
     "most_per_minute": (0, 1_000_000),
 }
 _CHOICES = {"priority": PRIORITIES, "tier": TIERS, "missed": MISSED}
+_SCHEDULES = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
 
 
-def read(text: str) -> list[Definition]:
-    """The definitions of a file. Raises ConfigurationError with all that is wrong."""
+def read(text: str, source: str = "") -> list[Definition]:
+    """The definitions of a file, whose name is `source`. Raises ConfigurationError with all that is wrong."""
+    place = f"{printable(source, 400)}: " if source else ""
     try:
-        tables = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        raise ConfigurationError(f"no TOML: {error}") from None
+        tables = tomllib.loads(text.removeprefix("\ufeff"))
+    except ValueError as error:
+        advice = 'write [NAME] once, then KEY = VALUE; text, sizes and durations take straight quotes: "512MB"'
+        raise ConfigurationError(f"{place}no TOML: {printable(str(error), 200)}; {advice}") from None
+    except RecursionError:
+        raise ConfigurationError(f"{place}nested too deeply; the limit is one level, [NAME] with its keys") from None
     problems: list[str] = []
     found = [one for name, given in tables.items() if (one := _definition(name, given, problems)) is not None]
     if problems:
-        raise ConfigurationError("\n".join(problems))
+        raise ConfigurationError("\n".join(place + one for one in problems))
     return found
 
 
@@ -94,11 +109,36 @@ def _definition(name: str, given: object, problems: list[str]) -> Definition | N
     known = {field.name: field for field in fields(Definition) if field.name != "name"}
     for key in given.keys() - known.keys():
         problems.append(f"[{shown}] {printable(key, 50)}: no such setting; there are {', '.join(known)}")
+    given = {key: _understood(key, value, known[key].type) for key, value in given.items() if key in known}
     wrong = [text for key in known if key in given and (text := _problem(key, given[key], known[key].type))]
     if "run" not in given:
         wrong.append("run: missing; give the name of an executable")
     problems += [f"[{shown}] {text}" for text in wrong]
     return None if wrong else Definition(name=name, **{key: given[key] for key in known.keys() & given.keys()})
+
+
+def _understood(key: str, value: Any, kind: Any) -> Any:
+    """The value in the form that is stored; unchanged if it has no such form."""
+    if isinstance(value, str):
+        word = value.strip().lower()
+        with suppress(ValueError):
+            if key.endswith("_bytes"):
+                return parse.size(value)
+            if key.endswith("_seconds"):
+                return parse.duration(value)
+            if key in _RANGES:
+                return kind(value)
+        return word if key in _CHOICES else _SCHEDULES.get(word, value) if key == "schedule" else value
+    return int(value) if kind is int and isinstance(value, float) and value.is_integer() else value
+
+
+def _allowed(key: str, kind: Any) -> str:
+    low, high = _RANGES[key]
+    if key.endswith("_bytes"):
+        return 'a size from "1MB" to "1PB", like "512MB"; a plain number counts bytes'
+    if key.endswith("_seconds"):
+        return f'a duration from {low:g} seconds to "{high / 86400:g}d", like 30, "30s" or "1h30m"'
+    return f"a{' whole' if kind is int else ''} number from {low:.0f} to {high:.0f}"
 
 
 def _problem(key: str, value: Any, kind: Any) -> str:
@@ -107,7 +147,7 @@ def _problem(key: str, value: Any, kind: Any) -> str:
         low, high = _RANGES[key]
         allowed = int if kind is int else int | float
         if isinstance(value, bool) or not isinstance(value, allowed) or not low <= value <= high:
-            return f"{key}: give a{' whole' if kind is int else ''} number from {low:g} to {high:g}"
+            return f"{key}: give {_allowed(key, kind)}"
     elif key in _CHOICES:
         if value not in _CHOICES[key]:
             return f"{key}: give {' or '.join(_CHOICES[key])}"

@@ -21,6 +21,7 @@ from rmqcluster.process import prctl
 from rmqcluster.process.descendants import collect_orphans, end_below, usage_below
 from rmqcluster.process.launch import Program, launch
 from rmqcluster.process.pipes import Pipes
+from rmqcluster.worker import scripts
 from rmqcluster.worker.disk import remove, remove_all
 from rmqcluster.worker.messages import PAYLOAD_BYTES_MAX, Limits, Offer, Result, decode, encode
 
@@ -106,9 +107,13 @@ def _run(offer: Offer, connection: Connection, home: Home) -> Result:
             output, log = pipes.stdout, pipes.stderr[-LOG_CHARACTERS:].decode("utf-8", "replace").replace("\0", "")
         code = os.waitstatus_to_exitcode(status)
         error, again = why or _too_long(output) or _in_words(code), code == TRY_AGAIN and not why
+        if code in scripts.NOT_STARTED and (cause := scripts.wrong_line_endings(Path(argv[0]))):
+            error = f"{error}: {cause}"
         cpu_seconds, memory = used.ru_utime + used.ru_stime, max(memory, used.ru_maxrss * 1024)
     except (NotAllowed, CommandFailed) as refusal:
         error, again = str(refusal), isinstance(refusal, NotHere)
+        if isinstance(refusal, CommandFailed):
+            error = scripts.why_not_started(home.directory / offer.run) or error
         code, cpu_seconds, memory, log, output = CANNOT_RUN, 0.0, 0, "", b""
     except OSError as trouble:  # a full disk, no more processes: if it has not begun, another worker may run it
         error, again = f"this worker has a problem: {trouble}", not is_started

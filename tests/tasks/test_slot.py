@@ -208,3 +208,23 @@ def test_the_kernel_bounds_a_fork_bomb(runner: Runner) -> None:
     """It is faster than any look at its processes."""
     line = runner.run("grep processes /proc/self/limits", limits=Limits(processes=20)).output
     assert [int(word) for word in line.split()[2:4]] == [20 + SPARE_THREADS] * 2
+
+
+@pytest.mark.parametrize(
+    ("content", "words"),
+    [
+        (b"#!/bin/sh\r\necho hello\r\n", "Windows line endings (CRLF)"),
+        (b"#!/bin/sh -e\r\necho hello\r\n", "Windows line endings (CRLF)"),
+        (b"#!/usr/bin/env sh\r\necho hello\r\n", "Windows line endings (CRLF)"),
+        (b"\xef\xbb\xbf#!/bin/sh\necho hello\n", "byte order mark"),
+        (b"echo hello\n", "a line like #!/bin/sh"),
+        (b"#!/no/such/shell\n", "needs /no/such/shell"),
+    ],
+)
+def test_a_script_that_cannot_start_says_why(runner: Runner, content: bytes, words: str) -> None:
+    """The kernel's own words name neither the cause nor the fix."""
+    (runner.directory / "job").write_bytes(content)
+    (runner.directory / "job").chmod(0o755)
+    runner.start("job")
+
+    assert words in runner.result().error
