@@ -9,8 +9,10 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from rmqcluster.config import files
 from rmqcluster.config.sources import SHOWN_MAX, Reader
 from rmqcluster.config.table import KNOWN_NAMES
+from rmqcluster.errors import ConfigurationError
 from rmqcluster.text import printable
 
 ENV_FILE = "/etc/rabbitmq/rabbitmq-env.conf"
@@ -119,7 +121,10 @@ def _objection(name: str, text: str) -> str:
 def _file_problems(path: Path) -> Iterator[str]:
     """The broker reads this file itself, so unwanted variables are refused. Other names are the operator's own."""
     try:
-        content = path.read_text("utf-8", "replace") if path.is_file() else ""
+        content = files.as_text(files.read_bytes(path), str(path), replace=True) if path.is_file() else ""
+    except ConfigurationError as error:
+        yield str(error)
+        return
     except OSError as error:
         yield f"{path}: {error.strerror}; the broker's user must be able to read it"
         return

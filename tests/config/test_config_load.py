@@ -231,9 +231,6 @@ def test_no_secret_shows_in_the_settings():
     assert settings.redis.address == "redis:1"
 
 
-FOR_MAKE = ("RABBITMQ_BASE", "POSTGRES_PASS", "REDIS_ADMIN_PASS", "SINGLE_HOST", "PUBLISH", "REGISTRY", "TASKS")
-
-
 def stack_variables() -> dict[str, str]:
     """The variables of the stack's files with their defaults; what `make up` computes is in nobody's hand."""
     text = "".join((TOP / name).read_text() for name in ("compose.yml", "compose.publish.yml", "compose.tasks.yml"))
@@ -241,15 +238,15 @@ def stack_variables() -> dict[str, str]:
     return {name: default for name, default in found if not name.startswith(("HASH_", "REDIS_DEFAULT_"))}
 
 
-def test_env_example_names_exactly_the_known_settings():
-    """The example file explains every setting and every variable of the stack once, and invents none."""
+def test_env_example_names_all_known_settings():
+    """The example file explains every setting once; tests/test_stack_files.py checks that it invents none."""
     names = re.findall(r"^#?([A-Z][A-Z0-9_]*)=", (TOP / ".env.example").read_text(), re.MULTILINE)
 
     def general(name: str) -> str:
         return re.sub(r"^(MQ_NODE|MQ_APP)[0-9]", r"\1<n>", name)
 
     assert len(set(names)) == len(names)
-    assert set(map(general, names)) == KNOWN_NAMES | set(map(general, stack_variables())) | set(FOR_MAKE)
+    assert set(map(general, names)) >= KNOWN_NAMES
 
 
 def test_env_example_shows_the_stacks_defaults():
