@@ -1,23 +1,28 @@
 """The broker's configuration: the operator's, without what rmqcluster decides, and the generated part.
 
-The generated part depends on this boot and on RabbitMQ's version. It is read last, so it wins. The operator's own files
-are never changed: `write` copies what applies into our state directory, and `variables` point the broker there.
+The generated part depends on this boot and on RabbitMQ's version. It is read last, so it wins, except
+where `overrides` says otherwise. The operator's own files are never changed: `write` copies what applies into our
+state directory, and `variables` point the broker there.
 """
 
 import shutil
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from pathlib import Path
 
-from rmqcluster.broker import limits
+from rmqcluster.broker import limits, overrides, plugins
 from rmqcluster.broker.account import MONITOR_TAGS, MONITOR_USER
 from rmqcluster.broker.atomic import write_file
 from rmqcluster.broker.decided_keys import sift
-from rmqcluster.broker.operator_conf import ENCODING, ConfSetting, advanced_file, find
+from rmqcluster.broker.definitions import SHIPPED_VHOST
+from rmqcluster.broker.operator_conf import ENCODING, ConfSetting, advanced_file, find, needs_cleaning, read_text
 from rmqcluster.broker.version import as_numbers
 from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core.model import JoinMode, Purpose
 from rmqcluster.core.records import Boot
 
 OPERATORS, GENERATED = "10-operator.conf", "90-rmqcluster.conf"
+_PLUGINS, _ADVANCED = "enabled_plugins", "advanced.config"
 FOUNDING_VHOST = "rmqcluster-founding"  # the only one before the commit: clients with an external login find no other
 DEFAULT_VHOST = "default_vhost"
 _FOUNDING = f"{DEFAULT_VHOST} = {FOUNDING_VHOST}\n"
@@ -41,11 +46,21 @@ def render(boot: Boot, version: str | None, settings: Settings, monitor_password
     return "\n".join(lines) + "\n"
 
 
-def _management(settings: Settings, operators: tuple[ConfSetting, ...]) -> str:
+def _management(settings: Settings, kept: tuple[ConfSetting, ...]) -> str:
     """Where we query the broker, unless the operator offers its API over TLS only."""
-    keys = {".".join(one.key.split(".")[:2]) for one in operators}
+    keys = {".".join(one.key.split(".")[:2]) for one in kept}
     tls_alone = "management.ssl" in keys and "management.tcp" not in keys
     return "" if tls_alone else f"management.tcp.port = {settings.management_port}\n"
+
+
+def _advertised(settings: Settings, kept: Iterable[ConfSetting]) -> str:
+    """Stream clients connect to the address that the broker tells them: by default a name in the cluster's network."""
+    if not any(name.startswith("rabbitmq_stream") for name in plugins.listed(settings.paths.enabled_plugins)):
+        return ""
+    wanted = {"stream.advertised_host": settings.advertised_host}
+    wanted |= {"stream.advertised_port": str(settings.advertised_stream_port or "")}
+    given = {one.key for one in kept}
+    return "".join(f"{key} = {value}\n" for key, value in wanted.items() if value and key not in given)
 
 
 def _floor(monitor_password: Secret) -> list[str]:
@@ -100,16 +115,56 @@ def write(directory: Path, settings: Settings, content: str) -> tuple[ConfSettin
 
     Raises ConfigurationError for what the operator has to correct, OSError when it cannot be written.
     """
-    kept, _ = sift(settings.paths)
-    operators = "".join(f"# {one.place}\n{one.key} = {one.text}\n" for one in kept)
+    kept = operators(settings)
     if directory.exists():
         shutil.rmtree(directory)
     directory.mkdir(mode=0o700, parents=True)
-    write_file(directory / OPERATORS, operators.encode(ENCODING))
-    content += _management(settings, kept)
+    write_file(directory / OPERATORS, "".join(map(_written, kept)).encode(ENCODING))
+    for name, file in _read_by_broker(settings).items():
+        if needs_cleaning(file):
+            write_file(directory / name, read_text(file).encode(ENCODING))
+    content = overrides.applied(kept, completed(content, settings, kept))
     content += "".join(f"{line}\n" for line in limits.generated(kept, settings.paths.mnesia_base))
     write_file(directory / GENERATED, content.encode())
     return kept
+
+
+def operators(settings: Settings) -> tuple[ConfSetting, ...]:
+    """The operator's settings that the broker gets; the default vhost follows RMQCLUSTER_VHOST unless it is their own.
+
+    Raises ConfigurationError.
+    """
+    kept, _ = sift(settings.paths)
+    given = find(kept, DEFAULT_VHOST)
+    if settings.vhost == SHIPPED_VHOST or (given is not None and given.value != SHIPPED_VHOST):
+        return kept
+    name = settings.vhost.encode().decode(ENCODING)
+    ours = ConfSetting(Path("RMQCLUSTER_VHOST"), 1, DEFAULT_VHOST, f"'{name}'" if "#" in name else name)
+    return (*(one for one in kept if one.key != DEFAULT_VHOST), replace(given or ours, text=ours.text))
+
+
+def completed(content: str, settings: Settings, kept: tuple[ConfSetting, ...]) -> str:
+    """What `render` made, plus the generated lines that depend on the operator's."""
+    return content + _management(settings, kept) + _advertised(settings, kept)
+
+
+def _written(one: ConfSetting) -> str:
+    return f"# {ascii(one.place)[1:-1]}\n{one.key} = {one.text}\n"
+
+
+def written_at(kept: Sequence[ConfSetting], line: int) -> list[ConfSetting]:
+    """The setting in this line of the copy that `write` makes, if any."""
+    for one in kept:
+        line -= _written(one).count("\n")
+        if line <= 0:
+            return [one]
+    return []
+
+
+def _read_by_broker(settings: Settings) -> dict[str, Path]:
+    """The operator's files that the broker reads itself, by the names of their copies."""
+    paths = settings.paths
+    return {_PLUGINS: paths.enabled_plugins, _ADVANCED: advanced_file(paths) or paths.advanced_config}
 
 
 def leave_founding_vhost(directory: Path) -> None:
@@ -126,14 +181,17 @@ def leave_founding_vhost(directory: Path) -> None:
 
 def default_vhost(settings: Settings) -> str:
     """The final default vhost: the operator's, or RabbitMQ's own."""
-    given = find(sift(settings.paths)[0], DEFAULT_VHOST)
-    return given.value if given is not None else "/"
+    given = find(operators(settings), DEFAULT_VHOST)
+    return given.value.encode(ENCODING).decode("utf-8", "replace") if given is not None else "/"
 
 
 def variables(directory: Path, settings: Settings) -> dict[str, str]:
     """Variables that make the broker read this configuration and no other."""
+    copies = {name: directory / name for name in (_PLUGINS, _ADVANCED) if (directory / name).exists()}
+    files = _read_by_broker(settings) | copies
     return {
         "RABBITMQ_CONFIG_FILE": str(directory / OPERATORS),
         "RABBITMQ_CONFIG_FILES": str(directory / GENERATED),
-        "RABBITMQ_ADVANCED_CONFIG_FILE": str(advanced_file(settings.paths) or settings.paths.advanced_config),
+        "RABBITMQ_ADVANCED_CONFIG_FILE": str(files[_ADVANCED]),
+        "RABBITMQ_ENABLED_PLUGINS_FILE": str(files[_PLUGINS]),
     }

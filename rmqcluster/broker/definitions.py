@@ -8,11 +8,13 @@ import json
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
+from rmqcluster.config import files, parse
 from rmqcluster.config.settings import Paths
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.strict_json import parse_json
+from rmqcluster.text import printable
 
-_BYTES_MAX = 1024 * 1024
+SHIPPED_VHOST = "/fog"  # in the shipped files; it stands for the one that RMQCLUSTER_VHOST names
 _SECTIONS = ("vhosts", "users", "permissions", "topic_permissions", "parameters", "global_parameters", "policies")
 _TOPOLOGY = ("queues", "exchanges", "bindings")
 _NAMED = ("vhosts", "users", "policies", "queues", "exchanges")
@@ -20,7 +22,14 @@ _IN_VHOST = ("permissions", "topic_permissions", "parameters", "policies", "queu
 _PLAIN = frozenset(
     {"rabbit_version", "rabbitmq_version", "product_name", "product_version", "rabbitmq_definition_format"}
     | {"explanation", "original_cluster_name", "original_vhost_name", "metadata", "default_queue_type", "description"}
+    | {"limits"}
 )
+_IDENTITY = {
+    "permissions": ("vhost", "user"),
+    "topic_permissions": ("vhost", "user", "exchange"),
+    "parameters": ("vhost", "component", "name"),
+    "bindings": ("vhost", "source", "destination_type", "destination", "routing_key", "arguments"),
+}
 # Without them an import ends half-way, with an obscure message (measured on 3.10.8).
 _DEFAULTS: dict[str, dict[str, object]] = {
     "queues": {"auto_delete": False},
@@ -43,46 +52,95 @@ _OF_PLUGINS = {
 Definitions = dict[str, list[dict[str, object]]]
 
 
-def load(path: Path) -> Definitions | None:
+def load(path: Path, vhost: str = SHIPPED_VHOST) -> Definitions | None:
     """The checked content; None if the default file does not exist (nothing to provision).
 
-    Raises ConfigurationError naming the file and the place.
+    `vhost` is the configured one. Raises ConfigurationError naming the file and the place.
     """
     try:
-        content = path.read_bytes()
+        path.stat()
     except FileNotFoundError:
         if path == Paths().definitions:
             return None
         raise ConfigurationError(f"RMQCLUSTER_DEFINITIONS: {path} does not exist.") from None
     except OSError as error:
         raise ConfigurationError(f"RMQCLUSTER_DEFINITIONS: {path} cannot be read: {error.strerror}.") from error
-    if len(content) > _BYTES_MAX:
-        raise ConfigurationError(f"{path}: larger than 1 MiB, which no definitions file should be.")
+    text = files.read_text(path)
     try:
-        return check(parse_json(content))
+        return check(parse_json(text), vhost)
     except json.JSONDecodeError as error:
-        raise ConfigurationError(f"{path}: not JSON, line {error.lineno} column {error.colno}: {error.msg}.") from error
-    except (ValueError, UnicodeDecodeError) as error:
-        raise ConfigurationError(f"{path}: {error}.") from error
+        raise ConfigurationError(
+            f"{path}: not JSON, line {error.lineno} column {error.colno}: {error.msg}. Correct it."
+        ) from error
+    except ValueError as error:
+        raise ConfigurationError(f"{path}: {printable(str(error), 600)}") from error
 
 
-def check(document: object) -> Definitions:
+def repeated_key(path: Path) -> str | None:
+    """For a file that `load` accepts: a message if one object has a key twice, of which only the last counts."""
+    try:
+        parse_json(files.read_text(path), unique_keys=True)
+    except ValueError as error:
+        return f"{path}: {error}"
+    return None
+
+
+def identity(section: str, row: Mapping[str, object]) -> str:
+    """Equal for two rows that define the same thing."""
+    return json.dumps([row.get(key) or None for key in _IDENTITY.get(section, ("vhost", "name"))], sort_keys=True)
+
+
+def with_vhost(definitions: Definitions, vhost: str) -> Definitions:
+    """A copy that lists this virtual host."""
+    listed = definitions.get("vhosts", [])
+    return {**definitions, "vhosts": listed if any(x["name"] == vhost for x in listed) else [*listed, {"name": vhost}]}
+
+
+def check(document: object, vhost: str = SHIPPED_VHOST) -> Definitions:
     """Raises ValueError with the place and what is wrong."""
     if not isinstance(document, dict):
         raise ValueError("the file must be a JSON object")
     unknown = set(document) - {*_SECTIONS, *_TOPOLOGY} - _PLAIN
     if unknown:
-        raise ValueError(f"unknown section {sorted(unknown)[0]!r}")
+        name = min(unknown)[:80]
+        raise ValueError(f"unknown section {name!r}; {parse.meant(name, _SECTIONS + _TOPOLOGY) or 'remove it'}")
     definitions = {name: _section(document, name) for name in (*_SECTIONS, *_TOPOLOGY) if name in document}
+    definitions = _placed(definitions, document, vhost)
     vhosts = {row["name"] for row in definitions.get("vhosts", [])}
     for section in _IN_VHOST:
         for index, row in enumerate(definitions.get(section, [])):
-            if row.get("vhost") not in vhosts:
-                raise ValueError(f"{section}[{index}]: vhost {row.get('vhost')!r} is not among the file's vhosts")
+            if row.get("vhost") is None:
+                raise ValueError(f'{section}[{index}]: has no "vhost"; name one of those that the file lists')
+            if row["vhost"] not in vhosts:
+                raise ValueError(
+                    f"{section}[{index}]: vhost {row['vhost']!r} is not among the file's vhosts; add it there, or "
+                    "correct it"
+                )
     for index, row in enumerate(definitions.get("queues", [])):
         _check_queue(f"queues[{index}] ({row['name']})", row)
     _check_bindings(definitions)
     return definitions
+
+
+def _placed(definitions: Definitions, document: Mapping[str, object], vhost: str) -> Definitions:
+    """With every row in a virtual host. The configured one gets the rows that name none, and the shipped topology."""
+    listed = [row["name"] for row in definitions.get("vhosts", [])]
+    named = {row.get("vhost") for section in _IN_VHOST for row in definitions.get(section, [])}
+    # The export of one virtual host lists none, though its policies may name the one that they came from.
+    in_topology = {row.get("vhost") for section in _TOPOLOGY for row in definitions.get(section, [])}
+    is_export = not listed and in_topology == {None} and len(named) <= 2
+    moved = named if is_export else {None} if vhost in listed else {None, SHIPPED_VHOST}
+    if listed and {vhost, SHIPPED_VHOST}.isdisjoint(listed):
+        return definitions  # the file is about other virtual hosts: a row that names none has forgotten it
+    placed = dict(definitions)
+    for section in placed.keys() & _IN_VHOST:
+        placed[section] = [{**row, "vhost": vhost} if row.get("vhost") in moved else row for row in placed[section]]
+    if listed:
+        placed["vhosts"] = [{**row, "name": vhost} if row["name"] in moved else row for row in placed["vhosts"]]
+    elif named & {vhost, *moved}:
+        metadata = document.get("metadata")  # with its default queue type
+        placed["vhosts"] = [{"name": vhost, **({"metadata": metadata} if isinstance(metadata, dict) else {})}]
+    return placed
 
 
 def _section(document: Mapping[str, object], name: str) -> list[dict[str, object]]:
@@ -94,6 +152,9 @@ def _section(document: Mapping[str, object], name: str) -> list[dict[str, object
             raise ValueError(f"{name}[{index}]: must be an object")
         if name in _NAMED and (not isinstance(row.get("name"), str) or not row["name"]):
             raise ValueError(f"{name}[{index}]: has no name")
+        for key in ("vhost", "user", "source", "destination", "destination_type"):
+            if isinstance(row.get(key), list | dict):
+                raise ValueError(f'{name}[{index}]: "{key}" must be one name in quotes')
         if not isinstance(row.get("arguments", {}), dict):
             raise ValueError(f"{name}[{index}]: arguments must be an object")
     return [{**_DEFAULTS.get(name, {}), **row} for row in rows]
@@ -103,7 +164,9 @@ def _check_queue(place: str, row: Mapping[str, object]) -> None:
     arguments = row.get("arguments", {})
     assert isinstance(arguments, dict)
     if row.get("durable") is not True:
-        raise ValueError(f"{place}: must be durable (RabbitMQ 4.3 has no other permanent queues)")
+        raise ValueError(
+            f'{place}: must be durable (RabbitMQ 4.3 has no other permanent queues); give it "durable": true'
+        )
     if "x-queue-mode" in arguments or arguments.get("x-queue-version") == 1:
         raise ValueError(f"{place}: x-queue-mode and x-queue-version 1 are refused by RabbitMQ 4.3: remove them")
     if arguments.get("x-queue-type") == "quorum" and (row.get("auto_delete") or row.get("exclusive")):
@@ -132,8 +195,8 @@ def _check_bindings(definitions: Definitions) -> None:
             raise ValueError(f"bindings[{index}]: has no routing_key")
 
 
-def check_references(file: Path, definitions: Definitions, accounts: Collection[str], plugins: Collection[str]) -> None:
-    """Raises ConfigurationError for users and plugins that the definitions need and that are not configured."""
+def check_users(file: Path, definitions: Definitions, accounts: Collection[str]) -> None:
+    """Raises ConfigurationError for a user that the definitions need and that is not configured."""
     users = {row["name"] for row in definitions.get("users", [])}.union(accounts)
     for section in ("permissions", "topic_permissions"):
         for index, row in enumerate(definitions.get(section, [])):
@@ -142,6 +205,10 @@ def check_references(file: Path, definitions: Definitions, accounts: Collection[
                     f"{file}: {section}[{index}]: there is no user {row.get('user')!r}. Add it to the file's users, or "
                     f"remove the row."
                 )
+
+
+def check_plugins(file: Path, definitions: Definitions, plugins: Collection[str]) -> None:
+    """Raises ConfigurationError for a plugin that the definitions need and that is not enabled."""
     for place, feature in _features(definitions):
         wanted = _OF_PLUGINS.get(feature)
         if wanted is not None and not any(wanted in name for name in plugins):

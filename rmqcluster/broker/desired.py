@@ -7,13 +7,12 @@ from collections.abc import Collection, Mapping
 
 from rmqcluster.broker import leftovers
 from rmqcluster.broker.account import HASHING_ALGORITHM, MONITOR_TAGS, MONITOR_USER, monitor_password, password_hash
-from rmqcluster.broker.definitions import Definitions
+from rmqcluster.broker.definitions import SHIPPED_VHOST, Definitions
 from rmqcluster.broker.version import as_numbers
 from rmqcluster.config.derived import keyed_hash
 from rmqcluster.config.settings import Account, Rights, Secret, Settings
 
 PARAMETER = "rmqcluster"  # our global parameter: {"cluster_id", "stamp", "made": all that was ever provisioned}
-_DEFAULT_VHOST = "/fog"
 _NOTHING = "^$"
 _EVERYTHING = ".*"
 # Permissions to configure, write and read for each kind of account. NAME is the account's name.
@@ -48,7 +47,7 @@ CONNECTIONS_MAX = 256  # of one account in the whole cluster; each costs a broke
 
 def vhosts(definitions: Definitions | None) -> list[str]:
     """The virtual hosts that accounts may use."""
-    return [str(row["name"]) for row in (definitions or {}).get("vhosts", [])] or [_DEFAULT_VHOST]
+    return [str(row["name"]) for row in (definitions or {}).get("vhosts", [])] or [SHIPPED_VHOST]
 
 
 def with_own_vhosts(definitions: Definitions | None, accounts: Collection[Account]) -> Definitions | None:
@@ -58,7 +57,7 @@ def with_own_vhosts(definitions: Definitions | None, accounts: Collection[Accoun
         return definitions
     given = definitions or {}
     added: list[dict[str, object]] = [{"name": name} for name in missing]
-    return {**given, "vhosts": [*(given.get("vhosts") or [{"name": _DEFAULT_VHOST}]), *added]}
+    return {**given, "vhosts": [*(given.get("vhosts") or [{"name": SHIPPED_VHOST}]), *added]}
 
 
 def admitted(accounts: Collection[Account], vhost: str) -> list[Account]:
@@ -107,7 +106,7 @@ def document(settings: Settings, definitions: Definitions | None) -> dict[str, o
     permissions += _permissions(settings.accounts, definitions)
     filled: dict[str, object] = {name: rows for name, rows in given.items() if name != "global_parameters"}
     filled["global_parameters"] = [row for row in given.get("global_parameters", []) if row.get("name") != PARAMETER]
-    filled |= {"vhosts": given.get("vhosts") or [{"name": _DEFAULT_VHOST}], "users": users, "permissions": permissions}
+    filled |= {"vhosts": given.get("vhosts") or [{"name": SHIPPED_VHOST}], "users": users, "permissions": permissions}
     return filled
 
 

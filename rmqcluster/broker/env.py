@@ -43,7 +43,6 @@ def broker_environment(
     flags = environment.get("ERL_AFLAGS", ""), _peer_timeout(settings)  # of two, Erlang takes the first
     environment |= {
         **conf.variables(conf_directory, settings),
-        "RABBITMQ_ENABLED_PLUGINS_FILE": str(settings.paths.enabled_plugins),
         "RABBITMQ_NODE_PORT": str(settings.amqp_port),
         "RUNNING_UNDER_SYSTEMD": "true",
         "ERL_AFLAGS": " ".join(flags).strip(),

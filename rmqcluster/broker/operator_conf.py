@@ -6,14 +6,17 @@ file that contains them. Measured on 3.10.8; later versions also accept values i
 accepts several lines between triple quotes.
 """
 
+import codecs
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+from rmqcluster.config import files
 from rmqcluster.config.settings import Paths
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.text import printable
 
 _WORD = r"(?:\\\.|[A-Za-z0-9_-])+"
 _MULTILINE = r"'''(?:(?!''').)*'''"
@@ -24,6 +27,7 @@ _LINE = re.compile(
     re.DOTALL,
 )
 _FROM_FILE = re.compile(r"\$\(<(?:\s+(?=\S))?(.+)\)")
+_SECRET = re.compile(r"pass|secret|token|credential|key(?!file)|ur[il]|header|params", re.IGNORECASE)
 ENCODING = "latin-1"  # bytes pass through as they are
 
 
@@ -44,6 +48,17 @@ class ConfSetting:
         return self.text[1:-1] if quoted else self.text
 
     @property
+    def is_secret(self) -> bool:
+        """May its value be a secret, or stand for one?"""
+        return _SECRET.search(self.key) is not None or "$(" in self.text
+
+    @property
+    def shown(self) -> str:
+        """For a message: the key, and the value unless it may be a secret."""
+        text = self.text.encode(ENCODING).decode("utf-8", "replace")
+        return self.key if self.is_secret else f"{self.key} = {printable(text, 80)}"
+
+    @property
     def place(self) -> str:
         """Where an operator finds it."""
         return f"{self.file} line {self.line}"
@@ -52,8 +67,8 @@ class ConfSetting:
 def read(paths: Paths) -> tuple[ConfSetting, ...]:
     """Every setting, in the order in which they apply. Raises ConfigurationError naming file and line."""
     main = main_file(paths.config_file)
-    files = [main] if main is not None and not is_erlang(main) else []
-    return tuple(one for file in (*files, *_further_files(paths.config_files)) for one in _settings(file, ()))
+    first = [main] if main is not None and not is_erlang(main) else []
+    return tuple(one for file in (*first, *_further_files(paths.config_files)) for one in _settings(file, ()))
 
 
 def find(settings: Iterable[ConfSetting], key: str) -> ConfSetting | None:
@@ -89,11 +104,22 @@ def is_erlang(file: Path) -> bool:
 
 
 def read_text(file: Path) -> str:
-    """Raises ConfigurationError naming a file that cannot be read."""
-    try:
-        return file.read_bytes().decode(ENCODING)
-    except OSError as error:
-        raise ConfigurationError(f"{file}: {error.strerror}. The broker's configuration could not be read.") from error
+    """The bytes as RabbitMQ needs them: no byte order mark, no UTF-16, and lines that end with a line feed.
+
+    Bytes that are no UTF-8 stay, as RabbitMQ accepts them in comments. Raises ConfigurationError naming the file.
+    """
+    content = files.read_bytes(file)
+    text = files.decode(content)
+    if "\0" in text or content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        text = files.as_text(content, str(file))
+    if "\n" not in text:
+        text = text.replace("\r", "\n")
+    return text.encode("utf-8", "surrogateescape").decode(ENCODING)
+
+
+def needs_cleaning(file: Path) -> bool:
+    """Would RabbitMQ stumble over the way in which this file was saved?"""
+    return file.is_file() and read_text(file).encode(ENCODING) != files.read_bytes(file)
 
 
 def _further_files(pattern: Path) -> list[Path]:
@@ -119,7 +145,7 @@ def _entries(text: str) -> Iterator[tuple[int, str]]:
 
 
 def _settings(file: Path, within: tuple[Path, ...]) -> Iterator[ConfSetting]:
-    if file in within:
+    if file.resolve() in map(Path.resolve, within):
         raise ConfigurationError(f"{within[-1]}: includes {file}, which includes it. Remove one of the two.")
     for number, line in _entries(read_text(file)):
         found = _LINE.fullmatch(line.removesuffix("\r"))

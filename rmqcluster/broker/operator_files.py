@@ -1,15 +1,17 @@
 """The operator's other files, checked before a broker reads them: plugins, Erlang terms, definitions."""
 
 import re
+import tempfile
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from rmqcluster.broker import definitions, plugins
 from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.broker.definitions import Definitions
 from rmqcluster.broker.desired import with_own_vhosts
-from rmqcluster.broker.operator_conf import advanced_file, read_text
+from rmqcluster.broker.operator_conf import ENCODING, advanced_file, needs_cleaning, read_text
+from rmqcluster.broker.task_topology import with_tasks
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config.settings import Settings
 from rmqcluster.errors import CommandFailed, ConfigurationError
@@ -17,7 +19,7 @@ from rmqcluster.process.children import Children
 
 _ERLANG_SECONDS = 5.0
 _PLAIN = re.compile(r"(\s|%[^\n]*\n)*\[\s*([a-z]\w*\s*(,\s*[a-z]\w*\s*)*)?\]\s*\.\s*")  # it needs no Erlang
-_EMPTY = re.compile(r"(\s|%[^\n]*(\n|$))*")  # for RabbitMQ an empty list of plugins, but not an advanced.config
+_STRING = re.compile(r'".*')
 _CONSULT = """
 [File] = init:get_plain_arguments(),
 io:put_chars(case file:consult(File) of
@@ -31,10 +33,24 @@ def check(settings: Settings, scripts: Scripts) -> Definitions | None:
     """The definitions to provision. Raises ConfigurationError with the place of anything that a broker would refuse."""
     plugins.check(settings, scripts)
     file = settings.paths.definitions
-    found = definitions.load(file)
+    found = definitions.load(file, settings.vhost)
     if found is not None:
-        accounts = {MONITOR_USER, "guest", *(one.name for one in settings.accounts)}
-        definitions.check_references(file, found, accounts, plugins.listed(settings.paths.enabled_plugins))
+        definitions.check_users(file, found, account_names(settings))
+        definitions.check_plugins(file, found, plugins.listed(settings.paths.enabled_plugins))
+    return completed(found, settings)
+
+
+def account_names(settings: Settings) -> set[str]:
+    """The users that definitions may name without defining them."""
+    return {MONITOR_USER, "guest", *(one.name for one in settings.accounts)}
+
+
+def completed(found: Definitions | None, settings: Settings) -> Definitions | None:
+    """The file's definitions, plus the virtual hosts and the topology that the settings call for."""
+    if settings.tasks:
+        found = with_tasks(found, settings.vhost)
+    elif settings.vhost != definitions.SHIPPED_VHOST:
+        found = definitions.with_vhost(found or {}, settings.vhost)
     return with_own_vhosts(found, settings.accounts)
 
 
@@ -43,16 +59,34 @@ def check_terms(settings: Settings, runner: Children, environment: Mapping[str, 
 
     Without Erlang on this machine the broker's own message has to do.
     """
-    listed, advanced = settings.paths.enabled_plugins, advanced_file(settings.paths)
-    for file, good in ((listed, (_PLAIN, _EMPTY)), (advanced, (_PLAIN,))):
-        if file is not None and file.is_file() and not any(form.fullmatch(read_text(file)) for form in good):
-            with suppress(CommandFailed):
-                _consult(file, runner, environment)
+    listed = settings.paths.enabled_plugins
+    try:
+        plugins.check_syntax(listed)
+    except ConfigurationError:  # Erlang has the last word on whether a member starts
+        with suppress(CommandFailed, OSError):
+            _consult(listed, runner, environment, _ERLANG_SECONDS)
+    with suppress(CommandFailed, OSError):
+        check_advanced(settings, runner, environment, _ERLANG_SECONDS)
 
 
-def _consult(file: Path, runner: Children, environment: Mapping[str, str]) -> None:
-    argv = ["erl", "-noinput", "-boot", "start_clean", "-eval", " ".join(_CONSULT.split()), "-extra", str(file)]
-    done = runner.run(argv, env=environment, deadline_seconds=_ERLANG_SECONDS)
+def check_advanced(settings: Settings, runner: Children, environment: Mapping[str, str], seconds: float) -> None:
+    """The same for advanced.config alone. Raises CommandFailed if Erlang gives no answer."""
+    file = advanced_file(settings.paths)
+    if file is not None and not _PLAIN.fullmatch(read_text(file)):
+        _consult(file, runner, environment, seconds)
+
+
+def _consult(file: Path, runner: Children, environment: Mapping[str, str], seconds: float) -> None:
+    with ExitStack() as stack:
+        read = file
+        if needs_cleaning(file):
+            read = Path(stack.enter_context(tempfile.TemporaryDirectory()), file.name)
+            read.write_bytes(read_text(file).encode(ENCODING))
+        argv = ["erl", "-noinput", "-boot", "no_dot_erlang", "-eval", " ".join(_CONSULT.split()), "-extra", str(read)]
+        done = runner.run(argv, env=environment, deadline_seconds=seconds)
+    if done.status != 0:
+        raise CommandFailed(f"Erlang did not read {file}", timed_out=done.timed_out)
     found = re.match(r"(\d+): (.+)", done.stdout.decode("utf-8", "replace"), re.DOTALL)
     if found:
-        raise ConfigurationError(f"{file} line {found[1]}: {found[2].strip()}. Correct it.")
+        reason = _STRING.sub("a string", " ".join(found[2].split()))  # it may be a password
+        raise ConfigurationError(f"{file} line {found[1]}: {reason}. Correct it.")

@@ -30,6 +30,7 @@ JOBS = {  # the sections of --help: each command with its module in this package
     },
     "Diagnose": {
         "doctor": ("doctor", "Check settings, Redis, DNS, cookie, ports, clock and versions."),
+        "validate": ("validate", "Check a member's configuration files without starting it."),
         "explain": ("explain", "Show which rule each supervisor follows, and why."),
         "logs": ("logs", "Show the logs of the demo's members, merged by time."),
         "bundle": ("bundle", "Write an archive for support, without secrets."),

@@ -31,7 +31,7 @@ from rmqcluster.agent.threads import LongActRunner, Stepper
 from rmqcluster.agent.watcher import LISTEN_SECONDS, ExpiryWatcher, Watcher
 from rmqcluster.api.lookups import Ask, lookups
 from rmqcluster.api.server import ApiServer
-from rmqcluster.broker import operator_files
+from rmqcluster.broker import operator_files, review
 from rmqcluster.broker.boot import RabbitProcess
 from rmqcluster.broker.ctl import Ctl
 from rmqcluster.broker.decided_keys import sift
@@ -125,8 +125,9 @@ class Site:
 
 
 def _supervise(settings: Settings, environment: Mapping[str, str], journal: Journal, wakeup: Wakeup) -> int:
-    for warning in (*settings.warnings, *raise_limit(), *sift(settings.paths)[1]):
+    for warning in (*settings.warnings, *raise_limit()):
         journal.say(warning, kind="warning")
+    sift(settings.paths)  # what would move the data is refused before the volume is touched
     instance, volume = uuid.uuid4().hex, DataVolume(settings)
     volume.prepare()
     volume.read()  # an invalid marker is reported before anything starts
@@ -173,6 +174,8 @@ def _run(site: Site) -> int:
     api = ManagementApi(settings, by_command=ctl.broker_facts)
     operator_files.check_terms(settings, site.children, tool_environment(settings, site.environment))
     definitions = with_policies(operator_files.check(settings, scripts), scripts.version)
+    for warning in review.warnings(settings, scripts):
+        site.journal.say(warning, kind="warning")
     commands = Provisioner(settings, definitions, ctl)
     store = RedisStore(settings, node=settings.node, instance=site.instance, follow_seconds=LISTEN_SECONDS)
     worker = StoreWorker(store, policy, time, site.instance)

@@ -1,0 +1,57 @@
+"""`rmqcluster validate`: would a member start, and be provisioned, with these settings and files?"""
+
+# Python imports these on first use. By then root is given up, and the interpreter's directories may be unreadable.
+import encodings.cp437
+import encodings.unicode_escape  # noqa: F401
+import json
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+
+import click
+
+from rmqcluster.broker import review, validation
+from rmqcluster.broker.findings import Findings
+from rmqcluster.broker.version import find_scripts
+from rmqcluster.config.load import load
+from rmqcluster.errors import ConfigurationError, ExitCode
+from rmqcluster.process.privileges import step_down
+from rmqcluster.text import printable
+
+
+@click.command()
+@click.option("--json", "as_json", is_flag=True, help="JSON instead of text.")
+def validate(as_json: bool) -> int:
+    """Check a member's settings, rabbitmq.conf, plugins and definitions with RabbitMQ's own parser.
+
+    Run it in a member's environment. It starts no broker and changes nothing. Exits with 78 if there are problems.
+    """
+    version, found = _examine(dict(os.environ))
+    problems, warnings = [*map(printable, found.problems)], [*map(printable, dict.fromkeys(found.warnings))]
+    if as_json:
+        click.echo(json.dumps({"rabbitmq": version, "problems": problems, "warnings": warnings}))
+    else:
+        for line in (*(f"problem: {one}" for one in problems), *(f"warning: {one}" for one in warnings)):
+            click.echo(line)
+        verdict = "not valid" if problems else "valid"
+        click.echo(f"The configuration is {verdict}" + (f" for RabbitMQ {version}." if version else "."))
+    return int(ExitCode.CONFIGURATION if problems else ExitCode.OK)
+
+
+def _examine(environment: Mapping[str, str]) -> tuple[str | None, Findings]:
+    before, settings, scripts = Findings(), None, None
+    with before.collecting():
+        settings = load(environment)
+        before.warnings += settings.warnings
+    if settings is None:
+        with suppress(ConfigurationError):  # the files can still be checked, if their places are known
+            settings = load(environment, role="client")
+    with suppress(ConfigurationError):  # as a member does, so that what only root can read is found
+        step_down()
+    with before.collecting():
+        scripts = find_scripts(environment, settings.rabbitmq_dir if settings else None)
+    found = Findings()
+    if settings is not None:
+        found = validation.validate(settings, scripts, environment) if scripts else review.files(settings, None)
+    merged = Findings(before.refused + found.refused, found.mistakes, before.warnings + found.warnings)
+    return scripts.version if scripts else None, merged
