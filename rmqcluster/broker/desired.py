@@ -10,6 +10,7 @@ from rmqcluster.broker.account import HASHING_ALGORITHM, MONITOR_TAGS, MONITOR_U
 from rmqcluster.broker.definitions import SHIPPED_VHOST, Definitions
 from rmqcluster.broker.version import as_numbers
 from rmqcluster.config.derived import keyed_hash
+from rmqcluster.config.secrets import verbatim
 from rmqcluster.config.settings import Account, Rights, Secret, Settings
 
 PARAMETER = "rmqcluster"  # our global parameter: {"cluster_id", "stamp", "made": all that was ever provisioned}
@@ -113,13 +114,18 @@ def document(settings: Settings, definitions: Definitions | None) -> dict[str, o
 def wanted_stamp(settings: Settings, definitions: Definitions | None) -> str:
     """Hash of what should be provisioned. It changes with any password, and reveals nothing."""
     accounts = [
-        [account.name, account.rights, keyed_hash(settings.cookie, "account password", account.password.value.encode())]
+        [account.name, account.rights, keyed_hash(settings.cookie, "account password", _as_in_its_file(account))]
         for account in settings.accounts
     ]
     content = {"format": 3, "accounts": accounts, "definitions": definitions, "size": settings.policy.size}
     content |= {"connections": CONNECTIONS_MAX, "permissions": _permissions(settings.accounts, definitions)}
     canonical = json.dumps(content, sort_keys=True, separators=(",", ":")).encode()
     return keyed_hash(settings.cookie, "provisioning stamp", hashlib.sha256(canonical).digest())[:32]
+
+
+def _as_in_its_file(account: Account) -> bytes:
+    """Earlier releases stamp the same, and saving the file without its carriage return provisions again."""
+    return verbatim(account.password.value).encode()
 
 
 def _user(name: str, password: Secret, tags: tuple[str, ...], limits: Mapping[str, int]) -> dict[str, object]:

@@ -16,6 +16,7 @@ from rmqcluster.broker.ctl import Ctl
 from rmqcluster.broker.definitions import Definitions
 from rmqcluster.broker.desired import PARAMETER, document, wanted_stamp
 from rmqcluster.broker.leftovers import Thing
+from rmqcluster.broker.stored_passwords import with_stored_passwords
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.queues import QueueReport
 from rmqcluster.errors import CommandFailed
@@ -76,7 +77,9 @@ class Provisioner:
         before = self._acts.facts()
         ours = before["ours"] if isinstance(before["ours"], Mapping) else {}
         if (ours.get("cluster_id"), ours.get("stamp")) != (cluster_id, self._stamp) or self.queues().absent:
-            content = json.dumps(document(self._settings, self._definitions)).encode()
+            content = json.dumps(
+                document(with_stored_passwords(self._settings, self._acts), self._definitions)
+            ).encode()
             self._acts.import_definitions(content)
             if "guest" in before["users"]:
                 self._acts.delete_user("guest")

@@ -12,6 +12,7 @@ from psycopg.conninfo import make_conninfo
 from psycopg.rows import namedtuple_row
 
 from rmqcluster.config import table
+from rmqcluster.config.secrets import cleaned, spellings, verbatim
 from rmqcluster.config.sources import Reader
 from rmqcluster.errors import ConfigurationError, RmqclusterError, StoreUnavailable
 
@@ -55,6 +56,10 @@ def configured_database(environ: Mapping[str, str] = os.environ, dotenv: Path | 
     )
     if reader.problems:
         raise ConfigurationError("\n".join(reader.problems))
+    if url is not None:
+        return str(found)
+    if password is not None and len(spellings(password.value)) > 1:
+        return cleaned(found, make_conninfo(found, password=verbatim(password.value)))
     return found
 
 
@@ -77,6 +82,16 @@ def connect(where: str, name: str) -> Connection:
 
     Raises ConfigurationError for what is no address.
     """
+    first, *others = spellings(where)  # the server may store the password with the line end of its file
+    try:
+        return _connect(first, name)
+    except DatabaseUnavailable as error:
+        if not others or isinstance(error.__cause__, psycopg.errors.ConnectionTimeout):
+            raise
+    return _connect(others[0], name)
+
+
+def _connect(where: str, name: str) -> Connection:
     try:
         address = make_conninfo(where, application_name=name, options=SESSION, **NETWORK)
     except psycopg.ProgrammingError:  # its words hold the password
