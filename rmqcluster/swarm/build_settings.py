@@ -20,7 +20,7 @@ def settings(project: Project) -> dict[str, str]:
         raise ConfigurationError(
             f"{SERIES}: {found[SERIES][:40]!r} is not a series; give one like 4.3, or name an exact image in {BASE}"
         )
-    parts = {"broker": True, "redis": True, "postgres": True}
+    parts = {"broker": True, "redis": project.has_redis, "postgres": project.has_postgres}
     return found | {"TASKS": "yes" if project.has_tasks else "", "PARTS": " ".join(filter(parts.get, parts))}
 
 

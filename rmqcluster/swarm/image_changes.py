@@ -5,10 +5,9 @@ from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 
 from rmqcluster.core.versions import series
-from rmqcluster.swarm.facts import BROKER_ROLE, SERVICE_LABEL
+from rmqcluster.swarm.facts import BROKER_ROLE, POSTGRES_ROLE, REDIS_ROLE, SERVICE_LABEL
 from rmqcluster.swarm.images import BASE, SERIES, UNNAMED_SERIES
 
-POSTGRES_ROLE, REDIS_ROLE = "postgres", "redis"
 VARIABLES = {BROKER_ROLE: BASE, REDIS_ROLE: "REDIS_IMAGE", POSTGRES_ROLE: "POSTGRES_IMAGE"}
 POSTGRES_HOME = "/var/lib/postgresql"
 

@@ -4,7 +4,7 @@ A manager may lack the image that a service runs, so each service carries the fa
 """
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, fields, replace
 from pathlib import PurePosixPath
 from typing import Any
@@ -14,10 +14,10 @@ from docker.errors import APIError
 from docker.types import Mount
 
 from rmqcluster.strict_json import parse_json
-from rmqcluster.swarm import containers, image_changes, preflight
+from rmqcluster.swarm import containers, image_changes, preflight, stack_file
 from rmqcluster.swarm.engine import Engine, docker_errors
-from rmqcluster.swarm.facts import BROKER_ROLE, ROLE_LABEL, Missing, Service
-from rmqcluster.swarm.image_changes import POSTGRES_ROLE, REDIS_ROLE, VARIABLES, ImageChange, VolumeFacts
+from rmqcluster.swarm.facts import BROKER_ROLE, POSTGRES_ROLE, REDIS_ROLE, Missing, Service
+from rmqcluster.swarm.image_changes import VARIABLES, ImageChange, VolumeFacts
 from rmqcluster.swarm.image_changes import ImageFacts as ImageFacts
 from rmqcluster.swarm.project import Project
 from rmqcluster.swarm.stack_file import Stack
@@ -123,8 +123,8 @@ def _observe(
     image = inspect(engine, wanted["image"])
     if image is None:  # a missing prerequisite, and reported as one
         return None
-    role, mounts = _role(wanted), _mounts(name, stack, wanted)
-    new = _as_run(image, wanted.get("user"), _pairs(wanted.get("environment")))
+    role, mounts = stack_file.role(wanted), _mounts(name, stack, wanted)
+    new = _as_run(image, wanted.get("user"), wanted.get("environment") or {})
     change = ImageChange(name, key, role, wanted["image"], new, mounts)
     old = deployed(engine, name, service) if service else None
     # Only an image that runs says something about the volume: one that fails may be the mistake that is being undone.
@@ -216,32 +216,22 @@ def _may_run_here(engine: Engine, wanted: Mapping[str, Any]) -> bool:
 
 
 def _with_data(stack: Stack) -> dict[str, Any]:
-    return {name: one for name, one in stack["services"].items() if _role(one) in VARIABLES}
-
-
-def _role(service: Mapping[str, Any]) -> str:
-    return _pairs((service.get("deploy") or {}).get("labels")).get(ROLE_LABEL, "")
+    return {name: one for name, one in stack["services"].items() if stack_file.role(one) in VARIABLES}
 
 
 def _mounts(name: str, stack: Stack, service: Mapping[str, Any]) -> dict[str, str]:
     """Path in the container -> the volume's name in Docker, or a path on the host."""
     found = {}
     for one in service.get("volumes") or ():
-        source, target = (one.get("source"), one["target"]) if isinstance(one, dict) else [*one.split(":"), ""][:2]
-        if source and target:
+        if source := one.get("source"):
             declared = (stack.get("volumes") or {}).get(source) or {}
-            is_whole_name = declared.get("external") or "/" in source
-            found[str(PurePosixPath(target))] = declared.get("name") or (
-                source if is_whole_name else f"{name}_{source}"
-            )
+            usual = source if declared.get("external") or one["type"] == "bind" else f"{name}_{source}"
+            found[str(PurePosixPath(one["target"]))] = declared.get("name") or usual
     return found
 
 
-def _pairs(given: Any) -> dict[str, str]:
-    """From a mapping, or a list of `name=value`."""
-    if isinstance(given, Mapping):
-        return {name: str(value) for name, value in given.items() if value is not None}
-    return {name: value for name, _, value in (str(one).partition("=") for one in given or ())}
+def _pairs(lines: Iterable[str] | None) -> dict[str, str]:
+    return {name: value for name, _, value in (line.partition("=") for line in lines or ())}
 
 
 def _number(text: str | None) -> int | None:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 
 from rmqcluster.swarm.facts import Image
+from rmqcluster.swarm.project import Project
 
 BASE, SERIES = "RABBITMQ_BASE", "RABBITMQ_SERIES"
 UNNAMED_SERIES = "4.1"  # what a .env without a series has always meant; a new one names its series
@@ -47,6 +48,13 @@ def _repository(name: str) -> str:
     bare = name.partition("@")[0]
     head, slash, last = bare.rpartition("/")
     return f"{head}{slash}{last.partition(':')[0]}".removeprefix("docker.io/").removeprefix("library/")
+
+
+def of_project(project: Project, find_image: Callable[[str], Image | None]) -> tuple[list[Chosen], list[str]]:
+    """As `choose`, for the services that the stack has."""
+    needed = {"REDIS_IMAGE": project.has_redis, "POSTGRES_IMAGE": project.has_postgres}
+    without = [variable for variable, is_needed in needed.items() if not is_needed]
+    return choose(project.variables, find_image, has_tasks=project.has_tasks, without=without)
 
 
 def choose(

@@ -151,8 +151,8 @@ def test_a_label_of_another_image_is_not_believed(manager: Manager) -> None:
 
 def test_data_below_an_anonymous_volume_is_refused_until_it_is_moved(manager: Manager) -> None:
     assert f"PGDATA: {HOME}/17/docker" in manager.refusal("pg17")
-    assert manager.refusal("pg17", environment=[f"PGDATA={HOME}/17/docker/"]) == ""
-    assert manager.refusal("pg17", volumes=[f"data:{HOME}/data"]) == ""
+    assert manager.refusal("pg17", environment={"PGDATA": f"{HOME}/17/docker/"}) == ""
+    assert manager.refusal("pg17", volumes=[{"type": "volume", "source": "data", "target": f"{HOME}/data"}]) == ""
 
 
 def test_a_stack_that_is_down_is_judged_by_its_volume(manager: Manager) -> None:
@@ -161,7 +161,7 @@ def test_a_stack_that_is_down_is_judged_by_its_volume(manager: Manager) -> None:
     assert "data of PostgreSQL 18" in manager.refusal("pg19")
     assert "belongs to uid 70" in manager.refusal("4.1")
     assert manager.refusal("pg18") == ""
-    elsewhere = {"labels": ["rmqcluster.role=postgres"], "placement": {"constraints": ["node.role == worker"]}}
+    elsewhere = {"labels": {"rmqcluster.role": "postgres"}, "placement": {"constraints": ["node.role == worker"]}}
     assert manager.refusal("pg19", deploy=elsewhere) == ""
 
 

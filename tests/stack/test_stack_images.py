@@ -92,9 +92,16 @@ def test_build_reads_dotenv_as_up_does(programs: Path, lines: str) -> None:
 
 
 def test_a_value_is_never_run(programs: Path) -> None:
-    _, said, _ = build(programs, "IMAGE='a$(echo b); echo c'")
+    _, said, _ = build(programs, "RABBITMQ_BASE='here$(echo b); echo c'")
 
-    assert "building a$(echo b); echo c on" in said
+    assert "on here$(echo b); echo c\n" in said
+
+
+def test_an_external_server_needs_no_image(programs: Path) -> None:
+    code, said, asked = build(programs, "REDIS_HOST=redis.example\nPOSTGRES_HOST=postgres.example")
+
+    assert code == 0, said
+    assert "here:" not in asked
 
 
 @pytest.mark.parametrize(
