@@ -23,6 +23,7 @@ from rmqcluster.core.model import (
     Policy,
     Stage,
 )
+from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.records import Identity, Snapshot
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.rules import announcement as say
@@ -186,7 +187,7 @@ class Agent:
         prober, due = self._parts.prober, say.marker_due(o)
         prober.want_peers(say.brokers_to_ask(o))
         prober.want_disks(say.disks_to_ask(o))
-        if due is not None and due != o.disk.marker:
+        if due is not None and due != o.disk.marker and o.busy != OperationKind.RETIRE:  # that writes its own
             o = self._keep_marker(o, due)
         since = max(o.broker.since, self.memory.provisioned_at)
         prober.want_provisioned(since if say.needs_provisioning_state(o) else None)

@@ -6,10 +6,12 @@ unknown: the record then stays until its deadline, and nothing else starts befor
 
 import math
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 
 from rmqcluster.agent.memory import Memory
 from rmqcluster.agent.ports import Clock, Commands, Store, Volume
+from rmqcluster.core import placement
 from rmqcluster.core import queues as q
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import (
@@ -24,12 +26,15 @@ from rmqcluster.core.model import BrokerPhase, DiskKind, Marker, Observation, Si
 from rmqcluster.core.operations import (
     CATCH_UP_SECONDS,
     STOPPING_TAKES_SECONDS,
+    TOO_FEW_REPLICAS,
+    UNFINISHED,
     Operation,
     OperationKind,
     recovered_id,
     step,
 )
 from rmqcluster.core.records import Identity
+from rmqcluster.core.retirement import retiring
 from rmqcluster.core.versions import join_refusal
 from rmqcluster.errors import CommandFailed, OperationRefused, RmqclusterError, StoreUnavailable
 
@@ -82,6 +87,8 @@ class OperationRunner:
             OperationKind.REPLACE: self._forget,
             OperationKind.GROW: self._grow,
             OperationKind.REBALANCE: self._rebalance,
+            OperationKind.SPREAD: self._spread,
+            OperationKind.RETIRE: self._retire,
             OperationKind.PRUNE: self._prune,
             OperationKind.RECOVER: self._recover,
             OperationKind.JOIN: self._admit,
@@ -194,7 +201,11 @@ class OperationRunner:
             raise OperationRefused(f"{', '.join(sorted(away))} is already in maintenance: rmqcluster revive it first")
         critical = q.critical_without(report, self._me)
         if critical:
-            raise OperationRefused(f"{self._me} is needed by {u.listed(critical)}: try again when they are caught up")
+            small = all(len(one.members) == 2 for one in report.queues if one.label in critical)
+            lasting = small and q.METADATA_STORE not in critical
+            do = f"{TOO_FEW_REPLICAS} to serve without it; add one, or stop it without a drain"
+            do = do if lasting else "try again when they are caught up"
+            raise OperationRefused(f"{self._me} is needed by {u.listed(critical)}: {do}")
         self._memory.drained = True  # even if the outcome is unknown: no leader or replica is moved there
         try:
             self._commands.drain()
@@ -207,6 +218,40 @@ class OperationRunner:
         self._commands.revive()
         self._memory.drained = False
         return f"{self._me} serves again"
+
+    def _retire(self, act: Perform, o: Observation) -> str:
+        """The disk learns of it before the cluster: a member that is forgotten may look like a cluster of one."""
+        leaving, relocation = (act.operation.lost or frozenset()) | {self._me}, self._commands.relocation
+        staying = self._may_retire(self._inspect_queues(), leaving).members - leaving
+        was_drained, self._memory.drained, has_left = self._memory.drained, True, False
+        try:
+            if not relocation.evacuate(staying):
+                return UNFINISHED
+            members = self._may_retire(self._commands.queues(), leaving).members
+            self._still_mine(act, o)
+            assert o.disk.marker is not None, "a confirmed member has a marker"
+            self._volume.write_marker(retiring(o.disk.marker, self._me, members))
+            relocation.leave(staying)
+            has_left = True
+        finally:
+            if not (has_left or was_drained):
+                with suppress(CommandFailed):  # its application may be stopped: the next boot ends the maintenance
+                    self._revive(act, o)
+        return f"{self._me} is no longer a member"
+
+    def _may_retire(self, report: q.QueueReport, leaving: frozenset[str]) -> q.QueueReport:
+        if words := placement.why_not_retire(report, self._me, leaving):
+            raise OperationRefused(words)
+        return report
+
+    def _spread(self, act: Perform, o: Observation) -> str:
+        report, self._memory.queues = self._inspect_queues(), None
+        if words := placement.why_not_move(report, report.drained):
+            raise OperationRefused(words)
+        if not self._commands.relocation.spread():
+            return UNFINISHED
+        self._commands.rebalance(None)
+        return "replicas and leaders are spread over the members"
 
     def _forget(self, act: Perform, o: Observation) -> str:
         """Check a fresh queue inspection and a fresh reading; return when nothing lists the subject."""

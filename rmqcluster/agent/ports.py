@@ -119,8 +119,27 @@ class BrokerApi(Protocol):
         ...
 
 
+class Relocating(Protocol):
+    """Moves replicas between running members; slow. Raises CommandFailed. False: time ran out before the end."""
+
+    def spread(self) -> bool:
+        """Even out the replicas of quorum queues and streams over all members."""
+        ...
+
+    def evacuate(self, staying: frozenset[str]) -> bool:
+        """Enter maintenance, move all my replicas to these members, then disconnect my clients."""
+        ...
+
+    def leave(self, staying: frozenset[str]) -> None:
+        """Stop my broker's application; returns when these members no longer list it."""
+        ...
+
+
 class Commands(Protocol):
     """Acts on the broker through its own tools; slow. Raises CommandFailed."""
+
+    @property
+    def relocation(self) -> Relocating: ...
 
     def within(self, seconds: float) -> AbstractContextManager[None]:
         """Inside, no command starts that may still run after so many seconds."""

@@ -168,8 +168,8 @@ class Relocation:
 
         def left() -> Steps | None:
             report = self._replicas.queues()
-            if away := sorted(report.members - report.running):
-                raise CommandFailed(f"{', '.join(away)} went down: replicas move only while all members run")
+            if words := placement.why_not_move(report, report.drained - {self._node}):
+                raise CommandFailed(words)
             steps = plan(report)
             return steps if steps.labels else None
 

@@ -8,9 +8,14 @@ report their replicas without statistics, and a quorum queue whose only replica 
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from rmqcluster.broker.http import get_json
 from rmqcluster.cli.management import ask_a_broker
 from rmqcluster.cli.session import Session
+from rmqcluster.config.settings import Rights
+from rmqcluster.control import members
 from rmqcluster.core.model import StoreView
+from rmqcluster.core.placement import classic_queues_on
+from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.status.format import shown
@@ -18,6 +23,7 @@ from rmqcluster.status.queue_problems import queue_rows
 
 # Neither list is enough: with totals 4.2 leaves out the queues that are down, and without them 3.10 names no replicas.
 LISTS = ("/api/queues?disable_stats=true&enable_queue_totals=true", "/api/queues?disable_stats=true")
+COLUMNS = "vhost,name,type,node,durable,exclusive,messages"
 READ_SECONDS = 6.0  # the first request without statistics takes up to 5 s beside a paused peer (measured on 3.10.8)
 NAMED_MAX = 10
 NONE_SEEN = "No queue that can be seen from here has its only copy there."
@@ -44,6 +50,39 @@ def losses(session: Session, view: StoreView, gone: frozenset[str]) -> Losses:
     names = listed(tuple(shown(name, 200) for name in dying), NAMED_MAX)
     found = f"Queues that are LOST, their only copy is there ({len(dying)}): {names}." if dying else NONE_SEEN
     return Losses(dying, (*known, found, UNSEEN))
+
+
+def classic_queues(session: Session, view: StoreView, nodes: frozenset[str]) -> dict[str, tuple[str, ...]]:
+    """Node -> the classic queues that would be lost with it. Raises BrokerUnavailable.
+
+    Only an administrator sees all virtual hosts; without that account here, the provisioned ones are read.
+    """
+    rows: dict[tuple[object, object], Mapping[str, object]] = {}
+    for path in reversed(LISTS):
+        answer = _ask_as_administrator(session, view, f"{path}&columns={COLUMNS}")
+        rows |= {(row["vhost"], row["name"]): row for row in queue_rows(answer)}
+    lasting = (row for row in rows.values() if row.get("type", "classic") == "classic" and not row.get("exclusive"))
+    return classic_queues_on(QueueReport(tuple(map(_classic, lasting))), nodes)
+
+
+def _classic(row: Mapping[str, object]) -> QueueFacts:
+    vhost, name, node = (str(row.get(part)) for part in ("vhost", "name", "node"))
+    messages = count if isinstance(count := row.get("messages"), int) else 0
+    return QueueFacts(vhost, name, QueueKind.CLASSIC, row.get("durable") is not False, node, messages=messages)
+
+
+def _ask_as_administrator(session: Session, view: StoreView, path: str) -> object:
+    admin = next((one for one in session.settings.accounts if one.rights is Rights.ADMINISTRATOR), None)
+    known, running = session.brokers, members.broker_views(view).keys()
+    if admin is None:
+        return ask_a_broker(session, view if running else None, path, READ_SECONDS)
+    trouble = BrokerUnavailable("no broker is known to this machine; ask again on a host of a member")
+    for node in sorted(known.keys() & running or known):  # after a flush Redis names none
+        try:
+            return get_json(known[node], path, admin.name, admin.password, deadline_seconds=READ_SECONDS)
+        except BrokerUnavailable as error:
+            trouble = error
+    raise trouble
 
 
 def queues_only_on(rows: object, gone: frozenset[str]) -> tuple[str, ...]:

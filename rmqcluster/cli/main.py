@@ -42,6 +42,7 @@ JOBS = {  # the sections of --help: each command with its module in this package
         "failover": ("operation_commands", "Move the master label to another member."),
         "rebalance": ("operation_commands", "Spread the queue leaders over the members."),
         "finalize": ("finalize", "Enable the new feature flags after an upgrade."),
+        "retire": ("retire", "Take running members out of the cluster for good."),
         "pause": ("pause", "Stop automatic actions for a while."),
         "resume": ("pause", "End a pause."),
         "provision": ("leftovers", "Show or remove accounts and queues no longer configured."),

@@ -12,12 +12,13 @@ from rmqcluster.cli.losses import losses
 from rmqcluster.cli.operation_progress import OperationOutcome, ask
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import Say, waiting_for
-from rmqcluster.control import guards, members, plans
+from rmqcluster.cli.turns import TIMEOUT_SECONDS, Turns
+from rmqcluster.control import guards, members, plans, scaling
 from rmqcluster.control.names import resolve
 from rmqcluster.control.plans import Plan
 from rmqcluster.control.request import SENTENCE_CHARACTERS, OperationRequest, check_free, refuse
 from rmqcluster.core.model import StoreView
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.core.operations import UNFINISHED, OperationKind
 from rmqcluster.errors import Busy, ExitCode, OperationRefused, RmqclusterError
 from rmqcluster.retry import Retry, changes
 from rmqcluster.status.format import name, shown
@@ -68,11 +69,25 @@ def failover(session: Session, mode: Mode, target: str | None) -> int:
 
 
 @click.command()
+@click.option("--replicas", is_flag=True, help="First spread the replicas of quorum queues and streams.")
+@click.option("--timeout", type=click.FloatRange(0), default=TIMEOUT_SECONDS, show_default=True, help="For --replicas.")
 @operation_options()
-def rebalance(session: Session, mode: Mode) -> int:
+def rebalance(session: Session, mode: Mode, replicas: bool, timeout: float) -> int:
     """Spread the leaders of the quorum queues over the running members. Publishers may pause for a moment."""
+    if replicas:
+        return _spread(session, mode, timeout)
     view = session.store.snapshot()
     return _carry_out_plan(session, mode, view, plans.rebalance(view))
+
+
+def _spread(session: Session, mode: Mode, seconds: float) -> int:
+    if not mode.follow:
+        raise click.UsageError("--replicas may take several operations, so it does not go with --no-wait")
+    confirm(mode, ("Replicas are copied to other members, then leaders move; publishers may pause for a moment.",))
+    with waiting_for("rebalance --replicas", say) as tell:
+        outcome = Turns(session, scaling.spreading, seconds, tell).follow(lambda done: UNFINISHED not in done.text)
+    assert outcome is not None, "there is always a request"
+    return show(outcome, mode)
 
 
 @click.command()

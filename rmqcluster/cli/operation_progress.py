@@ -39,6 +39,7 @@ class OperationOutcome:
     word: str
     text: str
     exit_code: ExitCode
+    interrupted: bool = False  # the operator stopped waiting
 
     def as_json(self) -> dict[str, object]:
         return self.wanted.as_json(self.operation, self.by, self.word, self.text)
@@ -65,7 +66,7 @@ def ask(session: Session, wanted: OperationRequest, *, follow: bool, say: Say) -
         drawn = submit(store, wanted, by, seconds)
     except KeyboardInterrupt:
         text = f"no longer waiting for Redis, but {wanted.words} may have been requested. See: rmqcluster status"
-        return OperationOutcome(None, wanted, by, "unknown", text, ExitCode.UNAVAILABLE)
+        return OperationOutcome(None, wanted, by, "unknown", text, ExitCode.UNAVAILABLE, interrupted=True)
     try:
         if not follow:
             return OperationOutcome(drawn, wanted, by, "asked", f"{wanted.words} was requested", ExitCode.OK)
@@ -73,7 +74,7 @@ def ask(session: Session, wanted: OperationRequest, *, follow: bool, say: Say) -
         return _Following(session, wanted, by, drawn, seconds, say).to_the_end(last[-1].id if last else "0-0")
     except KeyboardInterrupt:
         text = f"no longer waiting, but {wanted.words} continues. See: rmqcluster status"
-        return OperationOutcome(drawn, wanted, by, "unknown", text, ExitCode.UNAVAILABLE)
+        return OperationOutcome(drawn, wanted, by, "unknown", text, ExitCode.UNAVAILABLE, interrupted=True)
 
 
 def _carried_out_by(store: RedisStore, wanted: OperationRequest) -> str:

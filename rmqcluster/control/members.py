@@ -1,6 +1,7 @@
 """Named questions about one reading of Redis, for operators' commands. Pure; unknown counts as no evidence."""
 
 from rmqcluster.core.model import BrokerPhase, DiskKind, StoreView, View
+from rmqcluster.core.operations import OperationKind
 
 BLANKS = (DiskKind.BLANK, DiskKind.AMNESIC)
 DATA = (DiskKind.DATA, DiskKind.UNMARKED)
@@ -70,6 +71,11 @@ def on_the_way(view: StoreView) -> list[str]:
     waiting = (BrokerPhase.STARTING, BrokerPhase.READY)
     said = view.announcements.items()
     return sorted(node for node, a in said if a.broker in waiting and a.mutual is not True and a.held is None)
+
+
+def unaware_of(view: StoreView, kind: OperationKind) -> list[str]:
+    """Nodes whose rmqcluster does not know this kind of operation: they would take its record for absent."""
+    return sorted(node for node, said in view.announcements.items() if kind.value not in said.operations)
 
 
 def alarms(view: StoreView) -> list[str]:

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from rmqcluster.errors import WrongArgument
 from rmqcluster.status.format import shown
+from rmqcluster.text import is_node_name
 
 
 def resolve(text: str, known: Iterable[str]) -> str:
@@ -17,6 +18,11 @@ def resolve(text: str, known: Iterable[str]) -> str:
     listed = ", ".join(shown(name, 120) for name in found or names) or "none"
     what = "matches more than one node" if found else "matches no known node"
     raise WrongArgument(f"{shown(text, 120)!r} {what}; {'these' if found else 'known'}: {listed}")
+
+
+def resolve_any(text: str, known: Iterable[str]) -> str:
+    """Like `resolve`, but a full node name need not be known: its node may have left."""
+    return text if is_node_name(text) else resolve(text, known)
 
 
 def _calls(node: str) -> set[str]:

@@ -17,6 +17,8 @@ FORGET_SECONDS = 310.0 + CATCH_UP_SECONDS  # its last attempt begins up to 10 s 
 GROW_SECONDS = 600.0
 COMMAND_SECONDS = 300.0
 RELOCATE_SECONDS = 300.0  # how long one operation moves replicas; the next one continues
+UNFINISHED = "more replicas have to move than one operation has time for"
+TOO_FEW_REPLICAS = "too few replicas"  # in the refusal of a drain that no waiting helps
 LATE = "it was requested long before it was read here and may have been carried out: repeat it if it is still wanted"
 
 
@@ -34,6 +36,8 @@ class OperationKind(StrEnum):
     FAILOVER = "failover"
     RECOVER = "recover"
     ACCEPT = "accept"  # an old copy of a disk is accepted: the newer one is gone for good
+    RETIRE = "retire"  # a running member hands its replicas over and leaves for good
+    SPREAD = "spread"  # replicas are spread evenly over the members, then the leaders
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +59,8 @@ class Operation:
     target: str | None = None  # the new master of a failover
     why: str = ""
     ready: bool = False  # for a join: nothing lists the subject's old self any more, so it may boot
-    lost: frozenset[str] | None = None  # for a recover or an accept: the members whose disks the operator gave up
+    lost: frozenset[str] | None = None  # for a recover or an accept: the members whose disks the operator gave up;
+    # for a retire: all members that leave
 
 
 class By(Enum):
@@ -107,6 +112,8 @@ KINDS = {
         By.SUBJECT, "a member continues alone after the majority was lost", 2 * GROW_SECONDS, destructive=True
     ),
     OperationKind.ACCEPT: Kind(By.SUBJECT, "an old copy of a disk is accepted", destructive=True),
+    OperationKind.RETIRE: Kind(By.SERVING, "a member leaves for good", 3 * RELOCATE_SECONDS, destructive=True),
+    OperationKind.SPREAD: Kind(By.MONITOR, "replicas are spread over the members", 2 * RELOCATE_SECONDS),
 }
 JOINS = frozenset(kind for kind, row in KINDS.items() if row.joins)
 ON_A_SERVING_BROKER = frozenset(kind for kind, row in KINDS.items() if row.by is By.SERVING)

@@ -14,6 +14,7 @@ from rmqcluster.core.upkeep import listed
 DEFAULT_TARGET = 3  # or all members, where there are fewer; the executor's own size may be the old one
 MOVING_MAX = 25  # queues that have an extra replica at a time while replicas are spread
 NAMED_MAX = 10
+NOBODY_STAYS = "no member would be left"
 
 Replica = tuple[QueueFacts, str]
 
@@ -74,6 +75,22 @@ def spreading(report: QueueReport) -> Steps:
     if not steps.labels:  # the load counts only when no move is under way
         _begin_moves(steps, complete, report.members, load)
     return steps
+
+
+def why_not_retire(report: QueueReport, node: str, leaving: frozenset[str]) -> str:
+    """Why `node` may not leave together with the others in `leaving`; "" if it may."""
+    if classic := classic_queues_on(report, leaving):
+        return "; ".join(classic_refusal(holder, labels) for holder, labels in classic.items())
+    if not report.members - leaving:
+        return NOBODY_STAYS
+    return why_not_move(report, report.drained - {node})
+
+
+def why_not_move(report: QueueReport, drained: frozenset[str]) -> str:
+    """Why no replica may move now; "" if they may."""
+    if down := ", ".join(sorted(report.members - report.running)):
+        return f"replicas move only while all members run: start {down}, or rmqcluster forget what is gone for good"
+    return f"{', '.join(sorted(drained))} is in maintenance: rmqcluster revive it first" if drained else ""
 
 
 def classic_queues_on(report: QueueReport, nodes: frozenset[str]) -> dict[str, tuple[str, ...]]:

@@ -4,6 +4,8 @@ from rmqcluster.core import evidence as e
 from rmqcluster.core.actions import ExitProcess, SetAside
 from rmqcluster.core.model import DiskKind, Observation
 from rmqcluster.core.operations import OperationKind
+from rmqcluster.core.records import FORGOTTEN
+from rmqcluster.core.retirement import retired
 from rmqcluster.errors import ExitCode
 from rmqcluster.rules.engine import Outcome, Rule, section
 from rmqcluster.rules.shared import (
@@ -34,6 +36,26 @@ def volume_of_another_node(o: Observation) -> bool:
 def may_rejoin(o: Observation) -> bool:
     found = e.operation_on_me(o, OperationKind.REJOIN)
     return found is not None and found.id not in o.handled
+
+
+def no_longer_listed(o: Observation) -> bool:
+    """Not by a member that is heard, or not by all: only a retirement that failed halfway boots again."""
+    return not e.listed_by(o) or bool(e.unlisted_by(o))
+
+
+def announcements_may_be_old(o: Observation) -> bool:
+    return not o.waited(max(o.started_at, o.broker.since), 2 * o.policy.ttl_seconds)
+
+
+def hold_retired(o: Observation) -> Outcome:
+    return holding(
+        f"{FORGOTTEN}: {o.me} has retired from its cluster. Its disk is kept, client ports stay closed.",
+        f"stop it, or rmqcluster rejoin {o.me} (it joins as a new member; the old directory is kept beside it)",
+    )
+
+
+def wait_for_listing(o: Observation) -> Outcome:
+    return Outcome(text="it began to retire: asking Redis whether the members still list it", state="waiting")
 
 
 def set_aside(o: Observation) -> Outcome:
@@ -73,7 +95,11 @@ RULES = section(broker_down,
     Rule(260, (has_member_data, foreign), hold_foreign, "two clusters must never mix"),
     Rule(268, (has_member_data, forgotten, join_is_granted, may_rejoin), set_aside,
          "the operator gave up the old data; a copy is kept"),
+    Rule(269, (has_member_data, retired, no_longer_listed), hold_retired,
+         "the broker of a member that has left would boot as a cluster of its own"),
     Rule(270, (has_member_data, forgotten), hold_forgotten, "only an operator may give up data"),
+    Rule(271, (has_member_data, retired, announcements_may_be_old), wait_for_listing,
+         "it boots again only if the cluster has not let it go"),
     Rule(272, (volume_of_another_node, not_listed, join_is_granted, may_rejoin), set_aside,
          "the operator gave up the old name; a copy of its data is kept"),
     Rule(274, (volume_of_another_node,), hold_renamed,

@@ -9,6 +9,7 @@ from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import Provision, RemoveMember, Report, RestoreRecord, SetMaster, StartOperation
 from rmqcluster.core.model import BrokerPhase, DiskKind, Observation
 from rmqcluster.core.operations import OperationKind, deadline_seconds, executor_of
+from rmqcluster.core.retirement import is_outside
 from rmqcluster.rules.engine import Outcome, Rule, section
 from rmqcluster.rules.shared import (
     candidates,
@@ -100,9 +101,16 @@ def leaders_to_spread(o: Observation) -> bool:
     return u.is_fully_replicated(o) and u.rebalance_pending(o) and u.is_quiet(o) and not u.failed_lately(o)
 
 
+def no_retirement_follows(o: Observation) -> bool:
+    """While there are more members than one of them expects, the next may be about to retire: it gets no replica."""
+    sizes = [o.policy.size, *(a.size for a in e.others(o).values() if a.mutual and a.size)]
+    surplus = o.view is not None and len(o.view.members) > min(sizes)
+    return not surplus or o.waited(o.members_changed_at, 2 * o.policy.settle_seconds)
+
+
 def differing_members(o: Observation) -> list[str]:
     """Live members whose accounts, passwords or definitions differ from mine."""
-    live = {n: a for n, a in e.others(o).items() if a.disk is DiskKind.DATA}
+    live = {n: a for n, a in e.others(o).items() if a.disk is DiskKind.DATA and not is_outside(a)}
     return sorted(n for n, a in live.items() if a.wanted != o.wanted_stamp)
 
 
@@ -209,7 +217,7 @@ RULES = (
         Rule(872, (inspection_due,), inspect_queues, "the replication of queues is read, never assumed"),
         Rule(876, (no_operation, a_member_can_be_replaced), replace,
              "a member without its data is a new node with an old name"),
-        Rule(878, (no_operation, replicas_missing), grow, "every queue keeps its own target"),
+        Rule(878, (no_operation, replicas_missing, no_retirement_follows), grow, "every queue keeps its own target"),
         Rule(880, (no_operation, leaders_to_spread), rebalance,
              "leaders move once, after everything is quiet and caught up"),
         Rule(885, (must_provision, configurations_differ), report_differences,

@@ -146,6 +146,15 @@ def join_is_complete(o: Observation) -> bool:
     return u.arrived_subject(o) is not None
 
 
+def subject_has_retired(o: Observation) -> bool:
+    """My broker no longer lists the member that retires, and its supervisor cannot report the end any more."""
+    found = e.operation(o)
+    if found is None or found.kind is not OperationKind.RETIRE or o.view is None or found.subject in o.view.members:
+        return False
+    said = e.others(o).get(found.subject)
+    return said is None or said.broker is BrokerPhase.DOWN
+
+
 def epoch_not_on_disk(o: Observation) -> bool:
     lease = store(o).lease
     return lease is not None and u.holds_lease(o) and lease.epoch > o.disk.epoch_high
@@ -235,6 +244,12 @@ def complete_join(o: Observation) -> Outcome:
     return Outcome((EndOperation(operation, "done", text),), text)
 
 
+def complete_retirement(o: Observation) -> Outcome:
+    operation = under_way(o)
+    text = f"{operation.subject} is no longer a member"
+    return Outcome((EndOperation(operation, "done", text),), text)
+
+
 # fmt: off
 RULES = (
     Rule(705, (operation_abandoned,), end_abandoned, "an abandoned operation would block all others"),
@@ -263,6 +278,7 @@ RULES = (
         Rule(749, (joiner_to_admit,), admit, "a blank node under a listed name would vote on data that it never had"),
         Rule(750, (joiner_lacks_replicas,), grow_for_join,
              "a join includes the replicas of the new member"),
+        Rule(752, (subject_has_retired,), complete_retirement, "its record would block all others until its deadline"),
         Rule(755, (join_under_way, joiner_inspection_due), inspect_queues,
              "the replication of queues is read, never assumed"),
     ),

@@ -4,7 +4,7 @@ from rmqcluster.core import evidence as e
 from rmqcluster.core.actions import EndOperation, KillBroker, LoadTables, RaiseEpoch, StopBroker, WriteMarker
 from rmqcluster.core.mnesia import APART, STANDING, have_waited, missed_by, patience_seconds
 from rmqcluster.core.model import Observation, Purpose, Stage
-from rmqcluster.core.operations import LATE, ON_A_SERVING_BROKER
+from rmqcluster.core.operations import LATE, ON_A_SERVING_BROKER, OperationKind
 from rmqcluster.core.records import NO_MAJORITY
 from rmqcluster.rules.engine import Outcome, Rule, section
 from rmqcluster.rules.shared import (
@@ -26,6 +26,7 @@ from rmqcluster.rules.shared import (
     take_name,
     under_way,
     unmarked,
+    unregister,
 )
 
 APART_SECONDS = 60.0  # how long a booting broker may need to reach the metadata of peers that run
@@ -81,6 +82,14 @@ def maintenance_requested_late(o: Observation) -> bool:
 def maintenance_requested(o: Observation) -> bool:
     found = e.operation_on_me(o, *ON_A_SERVING_BROKER)
     return found is not None and found.id not in o.handled and o.busy is None
+
+
+def retires(o: Observation) -> bool:
+    return o.busy == OperationKind.RETIRE
+
+
+def wait_to_be_forgotten(o: Observation) -> Outcome:
+    return Outcome(unregister(o), "it retires: its application has stopped, and the members forget it", "stopping")
 
 
 def refuse_late(o: Observation) -> Outcome:
@@ -170,6 +179,7 @@ def steady(o: Observation) -> Outcome:
 # fmt: off
 RULES = (
     Rule(602, (name_taken, owner_proven_dead), take_name, "the last owner of this name is dead"),
+    Rule(603, (broker_starting, retires), wait_to_be_forgotten, "of two members, one leaves only with its own vote"),
     Rule(604, (broker_ready, name_taken), report_duplicate, "one name, one live instance"),
     *section(broker_starting,
         Rule(605, (application_stopped,), restart_stopped,

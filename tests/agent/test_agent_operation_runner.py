@@ -482,3 +482,89 @@ def test_a_step_that_fails_is_tried_again() -> None:
     r.run(2)
     assert r.ends == []
     assert "op-1/2" not in r.memory.handled
+
+
+@dataclass
+class Relocating:
+    """Port `Relocating` of a rig; `then` is what happens while replicas move."""
+
+    rig: Rig
+    finishes: bool = True
+    then: Callable[[], object] = lambda: None
+    fails: CommandFailed | None = None
+
+    def spread(self) -> bool:
+        self.rig.broker.done.append("spread")
+        return self.finishes
+
+    def evacuate(self, staying: frozenset[str]) -> bool:
+        self.rig.broker.done.append(f"evacuate to {sorted(staying)}")
+        self.then()
+        return self.finishes
+
+    def leave(self, staying: frozenset[str]) -> None:
+        self.rig.broker.done.append(f"leave, marked {self.rig.markers[-1].members}")
+        if self.fails is not None:
+            raise self.fails
+
+
+def relocating(kind: OperationKind = OperationKind.RETIRE, report: QueueReport = WHOLE, **how: Any) -> Rig:
+    r = rig(kind, A if kind is OperationKind.RETIRE else "", report=report)
+    r.operation = r.recorded = replace(r.operation, lost=frozenset({A, C}))
+    r.broker.relocation = Relocating(r, **how)  # type: ignore[attr-defined]
+    return r
+
+
+AUDIT_ON_C = replace(WHOLE, queues=(QueueFacts("/", "audit", QueueKind.CLASSIC, leader=C),))
+
+
+def test_a_member_retires_after_its_replicas_moved_and_its_disk_knows() -> None:
+    r = relocating()
+    r.run()
+    assert r.broker.done == [f"evacuate to {[B]}", f"leave, marked {(B, C)}"]
+    assert r.ends == [("done", f"{A} is no longer a member")]
+
+
+def test_a_classic_queue_on_the_next_to_leave_refuses_before_any_change() -> None:
+    r = relocating(report=AUDIT_ON_C)
+    r.run()
+    assert (r.broker.done, r.markers, r.ends[0][0]) == ([], [], "refused")
+    assert f"{C}: / audit" in r.ends[0][1]
+
+
+def test_a_classic_queue_that_appears_meanwhile_refuses_and_the_member_serves_again() -> None:
+    r = relocating(then=lambda: setattr(r.broker, "report", AUDIT_ON_C))
+    r.run()
+    assert (r.broker.done[1:], r.markers, r.ends[0][0], r.memory.drained) == (["revive"], [], "refused", False)
+
+
+@pytest.mark.parametrize(
+    ("how", "outcome"), [({"finishes": False}, "done"), ({"fails": CommandFailed("no")}, "failed")]
+)
+def test_a_member_that_has_not_left_serves_again(how: dict[str, Any], outcome: str) -> None:
+    r = relocating(**how)
+    r.run()
+    assert (r.broker.done[-1], r.ends[0][0], r.memory.drained) == ("revive", outcome, False)
+    assert "no longer" not in r.ends[0][1]
+
+
+@pytest.mark.parametrize(
+    ("how", "done", "outcome"),
+    [
+        ({}, ["spread", "rebalance None"], "done"),
+        ({"finishes": False}, ["spread"], "done"),
+        ({"report": WITHOUT_C}, [], "refused"),
+    ],
+)
+def test_leaders_are_spread_after_all_replicas(how: dict[str, Any], done: list[str], outcome: str) -> None:
+    r = relocating(OperationKind.SPREAD, **how)
+    r.run()
+    assert (r.broker.done, r.ends[0][0]) == (done, outcome)
+
+
+@pytest.mark.parametrize(("members", "lasting"), [(frozenset({A, B}), True), (ALL, False)])
+def test_a_refused_drain_says_whether_waiting_helps(members: frozenset[str], lasting: bool) -> None:
+    r = rig(OperationKind.DRAIN, report=replace(WHOLE, queues=(queue(members, frozenset({A, B})),)))
+    r.run()
+    assert r.ends[0][0] == "refused"
+    assert ("too few replicas" in r.ends[0][1]) is lasting

@@ -1,0 +1,78 @@
+"""`retire`: running members leave the cluster for good, after their replicas have moved."""
+
+from functools import partial
+
+import click
+
+from rmqcluster.cli.losses import classic_queues
+from rmqcluster.cli.operation_commands import Mode, confirm, nothing_to_do, say, show
+from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.terminal import waiting_for
+from rmqcluster.cli.turns import TIMEOUT_SECONDS, Turns
+from rmqcluster.control import members, scaling
+from rmqcluster.control.names import resolve_any
+from rmqcluster.control.request import SENTENCE_CHARACTERS, refuse
+from rmqcluster.core.model import StoreView
+from rmqcluster.core.placement import NOBODY_STAYS, classic_refusal
+from rmqcluster.errors import BrokerUnavailable, ExitCode
+from rmqcluster.status.format import shown
+
+
+@click.command()
+@click.argument("nodes", metavar="N...", nargs=-1, required=True)
+@click.option("--plan", is_flag=True, help="Only show what would be refused; change nothing.")
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--timeout", type=click.FloatRange(0), default=TIMEOUT_SECONDS, show_default=True, help="In seconds.")
+@command_options()
+def retire(session: Session, nodes: tuple[str, ...], plan: bool, yes: bool, timeout: float, as_json: bool) -> int:
+    """Take running members out of the cluster for good. Their replicas move to the members that stay first.
+
+    Refused where a classic queue would be lost. If it is interrupted, run it again. Stop the retired members
+    afterwards; one that starts on its old volume stays out until `rmqcluster rejoin`.
+    """
+    view, mode = session.store.snapshot(), Mode(yes, True, as_json)
+    leaving = frozenset(resolve_any(node, members.known(view) | session.brokers.keys()) for node in nodes)
+    if plan:
+        return _show_plan(_refusals(session, view, leaving), leaving, as_json)
+    next_turn = partial(scaling.retirement, leaving=leaving)
+    first = Turns(session, next_turn, timeout, say).upcoming()
+    if first is None:
+        return nothing_to_do(mode, f"the cluster does not list {_named(leaving)}")
+    left = first.lost or leaving
+    try:
+        refuse("; ".join(_refusals(session, session.store.snapshot(), left)) or None)
+    except BrokerUnavailable as error:
+        say(f"the queues cannot be read from here ({error}); the members check them before any change")
+    confirm(mode, (f"Leaving the cluster for good: {_named(left)}.", "Replicas move first, then clients reconnect."))
+    with waiting_for(f"retire {_named(left)}", say) as tell:
+        trouble = Turns(session, next_turn, timeout, tell).follow(lambda _: False)
+    if trouble is not None:
+        return show(trouble, mode)
+    words = f"retired {_named(left)}; stop {'it' if len(left) == 1 else 'them'} now"
+    if as_json:
+        echo_json({"operation": None, "outcome": "done", "text": words, "retired": sorted(left)})
+    else:
+        click.echo(f"done: {words}")
+    return int(ExitCode.OK)
+
+
+def _refusals(session: Session, view: StoreView, leaving: frozenset[str]) -> list[str]:
+    """What no waiting cures. Raises BrokerUnavailable."""
+    listed = members.listed(view)
+    if listed and listed <= leaving:
+        return [NOBODY_STAYS]
+    found = classic_queues(session, view, leaving)
+    return [shown(classic_refusal(node, labels), SENTENCE_CHARACTERS) for node, labels in found.items()]
+
+
+def _show_plan(refusals: list[str], leaving: frozenset[str], as_json: bool) -> int:
+    if as_json:
+        echo_json({"refusals": refusals})
+    else:
+        fine = f"No classic queue would be lost with {_named(leaving)}."
+        click.echo("\n".join(f"would be refused: {words}" for words in refusals) or fine)
+    return int(ExitCode.OK)
+
+
+def _named(nodes: frozenset[str]) -> str:
+    return ", ".join(shown(node, 120) for node in sorted(nodes))
