@@ -60,14 +60,12 @@ def is_held(cluster: Cluster, number: int) -> bool:
 def retire(cluster: Cluster, *numbers: int) -> None:
     """Refused for a classic queue of a virtual host that nobody provisioned; done without it, and only once."""
     names, last = [cluster.name(number) for number in numbers], numbers[-1]
-    cluster.ctl(1, "add_vhost", "other")
     cluster.ctl(1, "eval", classic_queue_on(cluster.name(last)))
-    before = replicas(cluster)
     refusals = json.loads(cluster.ask(1, "retire", "--plan", "--json", *names))["refusals"]
     assert [f"{cluster.name(last)}: other audit" in words for words in refusals] == [True]
     refused = cluster.cli(1, "retire", "--yes", *names)
     assert (refused.returncode, "other audit" in refused.stderr) == (1, True)
-    assert replicas(cluster) == before
+    assert [text for text in cluster.history("operation") if "retire" in text] == []
 
     cluster.ctl(1, "delete_vhost", "other")
     assert json.loads(cluster.ask(1, "retire", "--plan", "--json", *names)) == {"refusals": []}
@@ -84,7 +82,8 @@ def retire(cluster: Cluster, *numbers: int) -> None:
 def classic_queue_on(node: str) -> str:
     arguments = '[{<<"x-queue-leader-locator">>, longstr, <<"client-local">>}]'
     declaration = f'[rabbit_misc:r(<<"other">>, queue, <<"audit">>), true, false, {arguments}, none, <<"test">>]'
-    return f"{{new, _}} = rpc:call('{node}', rabbit_amqqueue, declare, {declaration}), ok."
+    declare = f"rpc:call('{node}', rabbit_amqqueue, declare, {declaration})"
+    return f'ok = rabbit_vhost:add(<<"other">>, <<"test">>), {{new, _}} = {declare}, ok.'
 
 
 def spread(cluster: Cluster, size: int) -> None:

@@ -1,4 +1,4 @@
-"""A cluster grows while its members have different sizes, and Redis is emptied at every moment of that."""
+"""A cluster grows while its members have different sizes, and Redis is emptied meanwhile."""
 
 from dataclasses import replace
 
@@ -26,6 +26,7 @@ def restart(world: World, nodes: list[str]) -> None:
         wait(world, 20.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flushed_after", [0.0, 0.4, 1.5, 4.0])
 @pytest.mark.parametrize("old_first", [False, True], ids=["new first", "old first"])
 @pytest.mark.parametrize(("before", "after"), [(1, 3), (3, 7)])
@@ -33,6 +34,7 @@ def test_a_majority_of_blank_members_joins_and_never_founds(before, after, old_f
     world = World(5, Options(size=after, commands_fail=False))
     old, new = world.names[:before], world.names[before:]
     resize(world, before)
+    world.names = old
     for node in old:
         world.start(node)
     wait(world, 30.0)
@@ -40,11 +42,12 @@ def test_a_majority_of_blank_members_joins_and_never_founds(before, after, old_f
 
     resize(world, after)
     restart(world, old if old_first else [])
+    world.names = old + new
     for node in new:
         world.start(node)
     wait(world, flushed_after)
     world.flush()
-    wait(world, 120.0)
+    wait(world, 60.0)
     restart(world, [] if old_first else old)
     wait(world, 30.0)
 
