@@ -12,7 +12,7 @@ from rmqcluster.cli.losses import losses
 from rmqcluster.cli.operation_progress import OperationOutcome, ask
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import Say, waiting_for
-from rmqcluster.cli.turns import TIMEOUT_SECONDS, Turns
+from rmqcluster.cli.turns import TIMEOUT_SECONDS, OperationSeries
 from rmqcluster.control import guards, members, plans, scaling
 from rmqcluster.control.names import resolve
 from rmqcluster.control.plans import Plan
@@ -85,7 +85,9 @@ def _spread(session: Session, mode: Mode, seconds: float) -> int:
         raise click.UsageError("--replicas may take several operations, so it does not go with --no-wait")
     confirm(mode, ("Replicas are copied to other members, then leaders move; publishers may pause for a moment.",))
     with waiting_for("rebalance --replicas", say) as tell:
-        outcome = Turns(session, scaling.spreading, seconds, tell).follow(lambda done: UNFINISHED not in done.text)
+        outcome = OperationSeries(session, scaling.spreading, seconds, tell).follow(
+            lambda done: UNFINISHED not in done.text
+        )
     assert outcome is not None, "there is always a request"
     return show(outcome, mode)
 

@@ -8,7 +8,7 @@ from rmqcluster.cli.losses import classic_queues
 from rmqcluster.cli.operation_commands import Mode, confirm, nothing_to_do, say, show
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import waiting_for
-from rmqcluster.cli.turns import TIMEOUT_SECONDS, Turns
+from rmqcluster.cli.turns import TIMEOUT_SECONDS, OperationSeries
 from rmqcluster.control import members, scaling
 from rmqcluster.control.names import resolve_any
 from rmqcluster.control.request import SENTENCE_CHARACTERS, refuse
@@ -35,7 +35,7 @@ def retire(session: Session, nodes: tuple[str, ...], plan: bool, yes: bool, time
     if plan:
         return _show_plan(_refusals(session, view, leaving), leaving, as_json)
     next_turn = partial(scaling.retirement, leaving=leaving)
-    first = Turns(session, next_turn, timeout, say).upcoming()
+    first = OperationSeries(session, next_turn, timeout, say).upcoming()
     if first is None:
         return nothing_to_do(mode, f"the cluster does not list {_named(leaving)}")
     left = first.lost or leaving
@@ -45,7 +45,7 @@ def retire(session: Session, nodes: tuple[str, ...], plan: bool, yes: bool, time
         say(f"the queues cannot be read from here ({error}); the members check them before any change")
     confirm(mode, (f"Leaving the cluster for good: {_named(left)}.", "Replicas move first, then clients reconnect."))
     with waiting_for(f"retire {_named(left)}", say) as tell:
-        trouble = Turns(session, next_turn, timeout, tell).follow(lambda _: False)
+        trouble = OperationSeries(session, next_turn, timeout, tell).follow(lambda _: False)
     if trouble is not None:
         return show(trouble, mode)
     words = f"retired {_named(left)}; stop {'it' if len(left) == 1 else 'them'} now"

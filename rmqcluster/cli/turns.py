@@ -20,7 +20,7 @@ ATTEMPTS = 3  # in a row that fail; a member that restarts, or a flush of Redis,
 POLL_SECONDS = 0.5
 
 
-class Turns:
+class OperationSeries:
     """One command's way through its operations."""
 
     def __init__(self, session: Session, plan: Callable[[StoreView], Turn], seconds: float, say: Say) -> None:
