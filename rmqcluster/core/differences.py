@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from rmqcluster.core.model import Announcement, DiskKind
+from rmqcluster.core.retirement import is_outside
 
 
 class Difference(NamedTuple):
@@ -25,7 +26,7 @@ ACCOUNTS = Difference(
 
 def differences(announcements: Iterable[Announcement]) -> list[Difference]:
     """Empty when all members with data want the same."""
-    members = [one for one in announcements if one.wanted and one.disk is DiskKind.DATA]
+    members = [one for one in announcements if one.wanted and one.disk is DiskKind.DATA and not is_outside(one)]
     if len({one.wanted for one in members}) <= 1:
         return []
     found = []

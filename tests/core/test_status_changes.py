@@ -7,6 +7,7 @@ from flags_by_series import FLAGS
 from status_builder import ALL, BLANKS, BOOTING, REPLACE, A, B, C, said, status, store, view, without_c
 
 from rmqcluster.api.metrics import metrics_text
+from rmqcluster.core.differences import differences
 from rmqcluster.core.model import BrokerPhase, ChangeNote, Policy
 from rmqcluster.core.records import FORGOTTEN, Past
 from rmqcluster.status.model import Sources, Verdict
@@ -54,6 +55,12 @@ def test_an_expected_difference_is_a_fault_only_without_a_change_and_never_forbi
     assert (during.verdict, during.reasons, during.do) == (Verdict.HEALTHY, (), ())
     assert without.lacking == during.lacking == ""
     assert (without.as_json()["change"], during.as_json()["change"]) == (None, TEXT)
+
+
+def test_the_configuration_of_a_retired_node_differs_from_nobody():
+    retired = said(D, **BOOTING, held=FORGOTTEN, wanted="other", size=5)
+
+    assert differences(beside(cluster(), retired).announcements.values()) == []
 
 
 def test_waiting_for_the_whole_cluster_still_wants_its_size():
