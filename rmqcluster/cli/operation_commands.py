@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 import click
 
+from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.losses import losses
 from rmqcluster.cli.operation_progress import OperationOutcome, ask
 from rmqcluster.cli.session import Session, command_options, echo_json
@@ -70,7 +71,7 @@ def failover(session: Session, mode: Mode, target: str | None) -> int:
 
 @click.command()
 @click.option("--replicas", is_flag=True, help="First spread the replicas of quorum queues and streams.")
-@click.option("--timeout", type=click.FloatRange(0), default=TIMEOUT_SECONDS, show_default=True, help="For --replicas.")
+@click.option("--timeout", type=Seconds(0), default=TIMEOUT_SECONDS, show_default=True, help="For --replicas.")
 @operation_options()
 def rebalance(session: Session, mode: Mode, replicas: bool, timeout: float) -> int:
     """Spread the leaders of the quorum queues over the running members. Publishers may pause for a moment."""
@@ -95,7 +96,7 @@ def _spread(session: Session, mode: Mode, seconds: float) -> int:
 @click.command()
 @click.argument("node", metavar="N")
 @click.option("--wait", is_flag=True, help="While it is refused or another operation runs, retry until it is safe.")
-@click.option("--timeout", type=click.FloatRange(0), default=DRAIN_SECONDS, show_default=True, help="For --wait.")
+@click.option("--timeout", type=Seconds(0), default=DRAIN_SECONDS, show_default=True, help="For --wait.")
 @operation_options()
 def drain(session: Session, mode: Mode, node: str, wait: bool, timeout: float) -> int:
     """Take member N into maintenance: its leaders move away, its clients are disconnected and reconnect elsewhere."""

@@ -4,6 +4,7 @@ from functools import partial
 
 import click
 
+from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.losses import classic_queues
 from rmqcluster.cli.operation_commands import Mode, confirm, nothing_to_do, say, show
 from rmqcluster.cli.session import Session, command_options, echo_json
@@ -22,7 +23,7 @@ from rmqcluster.status.format import shown
 @click.argument("nodes", metavar="N...", nargs=-1, required=True)
 @click.option("--plan", is_flag=True, help="Only show what would be refused; change nothing.")
 @click.option("--yes", is_flag=True, help="Do not ask.")
-@click.option("--timeout", type=click.FloatRange(0), default=TIMEOUT_SECONDS, show_default=True, help="In seconds.")
+@click.option("--timeout", type=Seconds(0), default=TIMEOUT_SECONDS, show_default=True, help="For all of it.")
 @command_options()
 def retire(session: Session, nodes: tuple[str, ...], plan: bool, yes: bool, timeout: float, as_json: bool) -> int:
     """Take running members out of the cluster for good. Their replicas move to the members that stay first.
