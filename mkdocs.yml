@@ -29,15 +29,15 @@ markdown_extensions:
       custom_fences: [{name: mermaid, class: mermaid}]
 
 nav:
-  - index.md
+  - Home: index.md
   - Operate:
       - swarm.md
       - versions.md
+      - maintenance.md
       - restore-volumes.md
       - status-page.md
-      - metrics.md
+      - monitoring.md
       - troubleshooting.md
-      - failure-cases.md
       - security.md
   - Use:
       - connect.md
@@ -51,15 +51,15 @@ nav:
       - comparison.md
       - benchmarks.md
       - architecture.md
-      - decisions.md
-      - design-notes.md
+      - contributing.md
+      - adding-an-operation.md
   - Reference:
       - commands.md
       - settings.md
       - http.md
+      - metrics.md
+      - python.md
+      - failure-cases.md
       - rules.md
       - redis.md
       - changelog.md
-  - Develop:
-      - contributing.md
-      - adding-an-operation.md

@@ -1,8 +1,11 @@
 """Writes the generated parts of the documents. `make docs` runs it, a test checks it."""
 
+import ast
+import importlib
 import inspect
 import json
 import re
+import textwrap
 import tomllib
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -26,6 +29,8 @@ from rmqcluster.tasks.rules import RULES as TASK_RULES
 
 TOP = Path(__file__).parent.parent
 SHARED_BY = 4  # a flag with the same help in so many commands is explained once
+# Methods that only the library's own connection and bus call.
+CALLBACKS = {"hello", "joined", "left", "lost", "missed", "opened", "read", "refused", "serve", "tick"}
 
 
 def settings(table: tuple[Setting[Any], ...] = SETTINGS) -> str:
@@ -177,7 +182,46 @@ def layers() -> str:
     return "\n".join(["```", *next(one["layers"] for one in contracts if one["type"] == "layers"), "```"])
 
 
+def api() -> str:
+    """What the public packages export, with signatures as they are written in the source."""
+    parts = []
+    for package in map(importlib.import_module, ("rmqcluster.client", "rmqcluster.tasks")):
+        parts.append(f"## `{package.__name__}`")
+        for name in package.__all__:
+            parts += [f"### `{name}`", *_described(getattr(package, name))]
+    return "\n\n".join(parts)
+
+
+def _described(public: Any) -> list[str]:
+    if not inspect.isclass(public):
+        return _function(public, public.__name__)
+    [source] = ast.parse(inspect.getsource(public)).body
+    fields = [ast.unparse(one) for one in source.body if isinstance(one, ast.AnnAssign)]
+    bases = [f"`{base.__name__}`" for base in public.__bases__ if issubclass(base, Exception)]
+    parts = [ast.get_docstring(source), bases and f"Subclass of {', '.join(bases)}."]
+    parts.append("\n".join(f"- `{field}`" for field in fields if not field.startswith("_")))
+    ours = [base for base in reversed(public.__mro__) if base.__module__.startswith("rmqcluster.")]
+    for name, member in {name: member for base in ours for name, member in vars(base).items()}.items():
+        function = getattr(member, "fget", None) or getattr(member, "__func__", member)
+        is_written = inspect.isfunction(function) and function.__code__.co_filename.endswith(".py")
+        if is_written and name not in CALLBACKS and (name == "__init__" or not name.startswith("_")):
+            called = public.__name__ if name == "__init__" else f"{public.__name__}.{name}"
+            parts += _function(function, called, is_property=isinstance(member, property))
+    return [part for part in parts if part]
+
+
+def _function(function: Any, called: str, *, is_property: bool = False) -> list[str]:
+    [source] = ast.parse(textwrap.dedent(inspect.getsource(function))).body
+    arguments = re.sub(r"^(self|cls)(, |$)", "", ast.unparse(source.args))
+    arguments = re.sub(r"=([A-Z_]{2,})\b", lambda name: f"={function.__globals__[name[1]]!r}", arguments)
+    arguments = arguments.replace("=", " = ")
+    returns = ast.unparse(source.returns)
+    signature = f": {returns}" if is_property else f"({arguments}) -> {returns}".removesuffix(" -> None")
+    return list(filter(None, [f"```python\n{called}{signature}\n```", ast.get_docstring(source)]))
+
+
 BLOCKS = {
+    "docs/python.md": {"api": api},
     "docs/redis.md": {"keys": keys, "acl": acl},
     "image/redis-start.sh": {"rights": lambda: f"rights='{rights()}'"},
     "docs/applications.md": {"settings": lambda: settings(CLIENT_SETTINGS)},

@@ -9,7 +9,10 @@ from failure_cases import CASES, DOCUMENT, quoted, screen
 from rmqcluster.cli.main import cli
 
 TEXT = DOCUMENT.read_text()
-SECTIONS = TEXT.split("\n## ")[1:]
+TROUBLESHOOTING, MAINTENANCE = (
+    DOCUMENT.with_name(name).read_text() for name in ("troubleshooting.md", "maintenance.md")
+)
+SECTIONS = TROUBLESHOOTING.split("\n## ")[1:]
 
 
 def test_every_screen_is_quoted_once() -> None:
@@ -37,16 +40,21 @@ def test_screen_can_be_taken_in_at_a_glance(case: str) -> None:
 @pytest.mark.parametrize("section", SECTIONS, ids=lambda text: text.splitlines()[0])
 def test_every_case_says_what_to_type_and_what_not(section: str) -> None:
     """What happens by itself, what to type, what not to type, in this order."""
-    places = [section.find(words) for words in ("**By itself:**", "**Type:**", "**Do not type:**")]
+    places = [section.find(words) for words in ("| what happens |", "| what to do |", "**Do not**")]
 
     assert -1 not in places
     assert places == sorted(places)
+
+
+def test_every_screen_leads_to_advice() -> None:
+    assert [case.splitlines()[0] for case in TEXT.split("\n## ")[1:] if "[What to do](" not in case] == []
 
 
 def test_named_commands_exist() -> None:
     """Every command in the document and on its screens is one that can be typed."""
     known = set(cli.list_commands(click.Context(cli)))
     named = set(re.findall(r"\brmqcluster ([a-z]+)\b", TEXT))
+    named |= set(re.findall(r"(?:`|^)rmqcluster ([a-z]+)\b", TROUBLESHOOTING + MAINTENANCE, re.MULTILINE))
 
     assert named <= known
     assert {"forget", "replace", "rejoin", "recover", "drain", "revive", "pause", "resume"} <= named
