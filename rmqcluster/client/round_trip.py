@@ -1,6 +1,7 @@
 """Can a client work? One confirmed message through its own exchange and quorum queue and back."""
 
 import uuid
+from contextlib import suppress
 from threading import Thread
 
 import pika
@@ -8,6 +9,7 @@ from pika import exceptions as amqp
 from pika.adapters.blocking_connection import BlockingChannel
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 
+from rmqcluster.config.secrets import spellings
 from rmqcluster.config.settings import Account
 from rmqcluster.errors import BrokerUnavailable
 
@@ -65,12 +67,12 @@ class RoundTrip:
             host,
             port,
             vhost,
-            pika.PlainCredentials(account.name, account.password.value),
             socket_timeout=ANSWER_SECONDS,
             stack_timeout=2 * ANSWER_SECONDS,
             blocked_connection_timeout=ANSWER_SECONDS,
             client_properties={"connection_name": "rmqcluster doctor"},
         )
+        self._logins = [pika.PlainCredentials(account.name, one) for one in spellings(account.password.value)]
         self._queue = f"{account.name}.rmqcluster-{uuid.uuid4().hex[:8]}"  # a name that the account may declare
         self._step = CONNECT
         self._error: Exception | None = None
@@ -89,10 +91,20 @@ class RoundTrip:
 
     def _run(self) -> None:
         try:
-            with pika.BlockingConnection(self._parameters) as connection:
+            with self._connect() as connection:
                 self._send_and_receive(connection.channel())
         except (amqp.AMQPError, AMQPConnectorException, OSError) as error:
             self._error = error
+
+    def _connect(self) -> pika.BlockingConnection:
+        """The broker may store the password with the line end of its file."""
+        *firsts, last = self._logins
+        for login in firsts:
+            self._parameters.credentials = login
+            with suppress(amqp.ProbableAuthenticationError, amqp.AuthenticationError):
+                return pika.BlockingConnection(self._parameters)
+        self._parameters.credentials = last
+        return pika.BlockingConnection(self._parameters)
 
     def _send_and_receive(self, channel: BlockingChannel) -> None:
         name, text = self._queue, self._queue.encode()
