@@ -1,5 +1,7 @@
 """Swarms for the tests of this room, with the images of one Debian suite (`SUITE=sid`, see `images`) on every host.
 
+The hosts run the machine's Docker, or that of a Debian suite (`ENGINE=sid`, see `engine_suite`).
+
 The fixtures `single` and `three` are the same swarm for all tests of a module: each leaves it as it found it. A test
 that breaks more makes its own, `with Swarm(3, images)`.
 """

@@ -14,6 +14,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 
+import engine_suite
 from support import wait_until
 
 from rmqcluster.demo import proc
@@ -35,7 +36,10 @@ hostname "$1"
 mount -t tmpfs tmpfs /run
 mkdir -p /etc/docker
 mount --bind "$2" /etc/docker
-shift 2
+if [ -n "$3" ]; then
+  for part in /etc/alternatives /etc/ld.so.cache /usr; do mount --bind "$3$part" "$part"; done
+fi
+shift 3
 exec docker-init -- dockerd "$@"
 """
 
@@ -61,6 +65,9 @@ class Engine:
         self._first: ProcessId | None = None
         self._outer: subprocess.Popen[bytes] | None = None
         (directory / "settings").mkdir(parents=True, exist_ok=True)
+        self._client = engine_suite.client_environment()
+        if engine_suite.SUITE:
+            (directory / "settings/daemon.json").write_text(engine_suite.SETTINGS)
 
     @property
     def docker_host(self) -> str:
@@ -68,7 +75,7 @@ class Engine:
 
     def environment(self) -> dict[str, str]:
         """For any client of this engine: the `docker` command, make, the SDK."""
-        return {"DOCKER_HOST": self.docker_host}
+        return {"DOCKER_HOST": self.docker_host, **self._client}
 
     # What it is asked
 
@@ -122,7 +129,8 @@ class Engine:
         assert not self.is_running(), f"{self.name} runs already"
         options = ["--host", "unix:///var/run/docker.sock", "--host", self.docker_host, "--data-root", str(self.data)]
         options += ["--exec-opt", "native.cgroupdriver=cgroupfs", *self._options]
-        boot = [*NAMESPACES, "sh", "-c", BOOT, "boot", self.name, str(self.directory / "settings"), *options]
+        root = str(engine_suite.ROOT) if engine_suite.SUITE else ""
+        boot = [*NAMESPACES, "sh", "-c", BOOT, "boot", self.name, str(self.directory / "settings"), root, *options]
         with self._inside(), (self.directory / "log").open("ab") as log:
             self._outer = subprocess.Popen(
                 boot, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True

@@ -15,21 +15,27 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+import engine_suite
 from engine import Engine, end_leftover
+from engine_suite import SHARED
 
 from rmqcluster.demo import conda
 
 PROJECT = Path(__file__).parents[2]
 CACHE = PROJECT / ".swarm-test"
-SHARED = conda.ROOT_CACHE / "swarm-test"
 OFFICIAL = "official"
 OLDER_SERIES = ("4.1", "4.2")  # from conda-forge's builds
 IMAGE = "rmqcluster:latest"
 SCHEDULER_IMAGE = "rmqcluster-scheduler"
 BUILD_SECONDS = 1200.0
-LAYERS = ("image", "overlay2")  # of an engine's data: what is never changed in place
+# Of an engine's data: what is never changed in place, except containerd's databases.
+LAYERS = ("containerd",) if engine_suite.SUITE else ("image", "overlay2")
 ON_MACHINE_NETWORK = ("--bridge", "none", "--iptables=false", "--ip-forward=false", "--ip-masq=false")
-CLASSIC_BUILDER = {"DOCKER_BUILDKIT": "0", "BUILD_NETWORK": "host"}
+BUILDER = {
+    "DOCKER_BUILDKIT": "1" if engine_suite.SUITE else "0",
+    "BUILDX_NO_DEFAULT_ATTESTATIONS": "1",
+    "BUILD_NETWORK": "host",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +47,7 @@ class Images:
 
     def give(self, host: Engine) -> None:
         """An engine that has not started yet finds all images (and what they were built from) when it does."""
-        with _alone(CACHE / self.suite) as own:
+        with _alone(CACHE / _store(self.suite)) as own:
             _copy_layers(own / "data", host.data)
 
 
@@ -61,7 +67,7 @@ def build(suite: str, older: Iterable[str] = ()) -> Images:
 
     `older` are series of RabbitMQ on which the members' image is built as well, for `tag_member`.
     """
-    with _alone(SHARED / suite) as store:
+    with _alone(SHARED / _store(suite)) as store:
         end_leftover(store)
         engine = Engine("images", store, ON_MACHINE_NETWORK)
         try:
@@ -73,14 +79,14 @@ def build(suite: str, older: Iterable[str] = ()) -> Images:
             engine.stop()
         finally:
             engine.kill()
-        with _alone(CACHE / suite) as own:
+        with _alone(CACHE / _store(suite)) as own:
             shutil.rmtree(own / "data", ignore_errors=True)
             _copy_layers(engine.data, own / "data")
     return Images(suite, names)
 
 
 def _build(engine: Engine, suite: str) -> dict[str, str]:
-    variables = CLASSIC_BUILDER | ({"RABBITMQ_SERIES": "4.3"} if suite == OFFICIAL else {"STANDIN": suite})
+    variables = BUILDER | ({"RABBITMQ_SERIES": "4.3"} if suite == OFFICIAL else {"STANDIN": suite})
     said = _succeed(engine, [str(PROJECT / "scripts" / "images.sh")], variables)
     names = dict(line.split("=", 1) for line in said.splitlines())
     named = "no" if suite == OFFICIAL else "yes"  # as scripts/build.sh says, which then builds the same image
@@ -108,7 +114,7 @@ def _build_stages(engine: Engine, tag: str, file: str, *arguments: str) -> None:
 
 def _docker_build(engine: Engine, tag: str, file: str, arguments: Iterable[str], context: Path, *more: str) -> None:
     command = ["docker", "build", "--quiet", "--network", "host", "--tag", tag, "--file", str(PROJECT / file), *more]
-    _succeed(engine, [*command, *(f"--build-arg={one}" for one in arguments), str(context)], CLASSIC_BUILDER)
+    _succeed(engine, [*command, *(f"--build-arg={one}" for one in arguments), str(context)], BUILDER)
 
 
 def _copy_layers(source: Path, target: Path) -> None:
@@ -116,6 +122,14 @@ def _copy_layers(source: Path, target: Path) -> None:
     link = ["--link"] if source.stat().st_dev == target.stat().st_dev else []
     layers = [str(source / part) for part in LAYERS]
     subprocess.run(["cp", "--archive", *link, *layers, str(target)], timeout=BUILD_SECONDS, check=True)
+    for database in source.glob("containerd/daemon/*/*.db"):
+        copy = target / database.relative_to(source)
+        copy.unlink()
+        shutil.copy(database, copy)
+
+
+def _store(suite: str) -> str:
+    return f"{suite}-on-{engine_suite.SUITE}" if engine_suite.SUITE else suite
 
 
 def _succeed(engine: Engine, command: list[str], variables: dict[str, str]) -> str:
