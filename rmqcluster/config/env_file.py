@@ -136,6 +136,10 @@ def with_values(content: bytes, name: str, wanted: Mapping[str, str]) -> bytes:
 def _replaced(line: str, value: str) -> str:
     found = _ASSIGNMENT.fullmatch(line)
     assert found is not None, "every assignment has an equals sign"
+    # Quotes stay, and keep a new value from looking as if a # had cut it.
+    quote = found["value"][:1] or ("'" if found["tail"].startswith("#") else "")
+    if quote in ("'", '"') and value[0] not in "'\"":
+        value = f"{quote}{value}{quote}"
     if not found["value"]:  # the gap belongs to the comment
         return f"{found['head']}{value}{found['gap']}{found['tail']}"
     space = " " if found["tail"].startswith("#") else ""

@@ -64,13 +64,14 @@ def read_secret_file(path: Path) -> tuple[str, str | None]:
 
 
 def _warning(path: Path, mode: int, text: str) -> str | None:
+    found = []
     if mode & 0o077 and not path.resolve().is_relative_to(MOUNTED_SECRETS):
-        return f"{path} can be read by other users of this machine; chmod 600 {path}"
+        found.append(f"can be read by other users of this machine; chmod 600 {path}")
     if text != text.strip():
-        return f"{path} begins or ends with a space or line end, which is taken as part of the secret"
-    if isinstance(text, Cleaned):
-        return (
-            f"{path} has a byte order mark or a Windows line end, which is not part of the secret, "
+        found.append("begins or ends with a space or line end, which is taken as part of the secret")
+    elif isinstance(text, Cleaned):
+        found.append(
+            "has a byte order mark or a Windows line end, which is not part of the secret, "
             "except on a server that already stores the secret with it"
         )
-    return None
+    return f"{path} {'. It also '.join(found)}" if found else None

@@ -6,7 +6,7 @@ import re
 import secrets
 import stat
 import tempfile
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -51,9 +51,14 @@ def _create(path: Path, lines: Iterable[str]) -> None:
         out.write("\n".join(lines) + "\n")
 
 
-def complete(target: Path, names: Collection[str]) -> None:
-    """Add strong random values for these secrets, which `target` does not have. Sets its mode to 600."""
-    _edit(target, {name: secrets.token_urlsafe(SECRET_BYTES) for name in names}, 0o600)
+def complete(target: Path, names: Collection[str]) -> list[str]:
+    """Add strong random values for these secrets, unless `target` has them; returns which. Sets its mode to 600."""
+
+    def missing(present: Mapping[str, str]) -> dict[str, str]:
+        # An empty variable in the environment hides a secret of the file, which a running stack may use.
+        return {name: secrets.token_urlsafe(SECRET_BYTES) for name in names if not present.get(name)}
+
+    return _edit(target, missing, 0o600)
 
 
 def set_value(path: Path, name: str, value: str) -> None:
@@ -61,21 +66,23 @@ def set_value(path: Path, name: str, value: str) -> None:
 
     Raises ConfigurationError if the file is missing, has a bad line or cannot be written; it is unchanged then.
     """
-    _edit(path, {name: value}, None)
+    _edit(path, lambda _: {name: value}, None)
 
 
-def _edit(path: Path, values: Mapping[str, str], mode: int | None) -> None:
+def _edit(path: Path, changes: Callable[[Mapping[str, str]], Mapping[str, str]], mode: int | None) -> list[str]:
     real = path.resolve()
     try:
         with _locked(real.parent) as directory:
-            content = env_file.with_values(files.read_bytes(path, env_file.BYTES_MAX), str(path), values)
-            _replace(real, content, mode)
+            content = files.read_bytes(path, env_file.BYTES_MAX)
+            wanted = changes(env_file.parse(content, str(path)).values)
+            _replace(real, env_file.with_values(content, str(path), wanted), mode)
             with suppress(OSError):  # not every file system can, and the file has been replaced
                 os.fsync(directory)
     except OSError as error:
         raise ConfigurationError(
             f"{path} was not changed: {error.strerror}; it takes space and the right to write in {real.parent}"
         ) from error
+    return list(wanted)
 
 
 @contextmanager

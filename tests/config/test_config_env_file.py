@@ -166,11 +166,11 @@ def test_an_unreadable_file_stops_the_library_only_without_settings_in_the_envir
 @pytest.mark.parametrize(
     ("before", "after"),
     [
-        (b"\xef\xbb\xbfexport N = '3' # gr\xf6\xdfe\r\nB=1", b"\xef\xbb\xbfexport N = 5 # gr\xf6\xdfe\r\nB=1"),
+        (b"\xef\xbb\xbfexport N = '3' # gr\xf6\xdfe\r\nB=1", b"\xef\xbb\xbfexport N = '5' # gr\xf6\xdfe\r\nB=1"),
         (b"#N=3\r\nB=1", b"#N=3\r\nB=1\r\nN=5\r\n"),
         (b"N=1\n\nN=3  # why\n", b"N=1\n\nN=5  # why\n"),
-        (b"N= # why\n", b"N=5 # why\n"),
-        (b"N='a\nb'\nB='\nN=3\n'\n", b"N=5\nB='\nN=3\n'\n"),
+        (b"N= # why\n", b"N='5' # why\n"),
+        (b"N='a\nb'\nB='\nN=3\n'\n", b"N='5'\nB='\nN=3\n'\n"),
         ("N=3\r\n".encode("utf-16"), "N=5\r\n".encode("utf-16")),
     ],
 )
@@ -206,5 +206,12 @@ def test_missing_secrets_are_filled_in_where_they_stand(path: Path, mark: bytes,
     environment.complete(path, ["A_PASS", "B_PASS"])
     values = environment.read(path, {})
 
-    assert path.read_bytes() == mark + text.format(values["A_PASS"], values["B_PASS"]).encode(encoding)
+    assert path.read_bytes() == mark + text.format(f"'{values['A_PASS']}'", f'"{values["B_PASS"]}"').encode(encoding)
+    assert environment.read_with_warnings(path, {})[1] == []
     assert len(values["A_PASS"]) == len(values["B_PASS"]) == 32
+
+
+def test_a_secret_in_the_file_is_never_replaced(path: Path):
+    path.write_text("A_PASS=in-use\n")
+    assert environment.complete(path, ["A_PASS"]) == []
+    assert path.read_text() == "A_PASS=in-use\n"
