@@ -66,13 +66,4 @@ class OperationSeries:
             if refused or outcome.interrupted or failures == ATTEMPTS or (not failures and is_last(outcome)):
                 return outcome
             self._say(f"{outcome.word}: {outcome.text}")
-            if not failures:
-                self._await_news(wanted)
         return None
-
-    def _await_news(self, done: OperationRequest) -> None:
-        """What the members announce is a few seconds old: the same request again may be an echo."""
-        seconds = 2 * self._session.settings.policy.ttl_seconds
-        Retry(seconds, POLL_SECONDS, (StoreUnavailable,)).until(
-            lambda: self._plan(self._session.store.snapshot()).request != done
-        )

@@ -12,6 +12,7 @@ from rmqcluster.core.evidence import majority_of
 from rmqcluster.core.model import BrokerPhase, StoreView
 from rmqcluster.core.operations import OperationKind, in_words
 from rmqcluster.core.placement import NOBODY_STAYS
+from rmqcluster.core.retirement import is_outside
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,10 +73,11 @@ def _too_few(view: StoreView, staying: frozenset[str]) -> str | None:
 
 
 def _down(view: StoreView, leaving: frozenset[str]) -> str | None:
+    """One whose broker boots is waited for, and so is one that has left while a member's report is still old."""
     for node in sorted(leaving):
         said = view.announcements.get(node)
-        comes = said is not None and said.held is None and said.disk in m.DATA
-        if not comes and not m.seen_running_by(view, node):
+        is_busy = said is not None and (is_outside(said) or (said.held is None and said.disk in m.DATA))
+        if not is_busy and not m.seen_running_by(view, node):
             return f"{node} is down: start it, or if it is gone for good: rmqcluster forget {node}"
     return None
 

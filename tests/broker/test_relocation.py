@@ -1,0 +1,91 @@
+"""Moves end in time, and a member is forgotten only when nothing needs it."""
+
+from dataclasses import replace
+
+import pytest
+from rule_builder import ALL, A, B, C, queue, report
+
+from rmqcluster.broker import relocation
+from rmqcluster.broker.relocation import Relocation
+from rmqcluster.core.operations import RELOCATE_SECONDS
+from rmqcluster.core.queues import QueueKind
+from rmqcluster.errors import CommandFailed
+
+LAGGING = queue(caught_up=frozenset({A}))
+
+
+class Broker:
+    """Tools, replicas and clock in one; `found` gives the report for a time."""
+
+    def __init__(self, found, answer=True):
+        self.now, self.found, self.answer, self.done = 0.0, found, answer, []
+        self.relocation = Relocation(self, self, C, sleep=self.sleep, monotonic=lambda: self.now)
+
+    def sleep(self, seconds):
+        self.now += 10 * seconds
+
+    def queues(self):
+        return self.found(self.now)
+
+    def take(self, steps):
+        self.done.append("take")
+
+    def forget(self, node):
+        self.done.append(f"forget {node}")
+
+    def eval_json(self, expression, **_):
+        self.done += [word for word in ("close_all_client_connections", "rabbit:stop") if word in expression]
+
+    def read_json(self, expression, **_):
+        return self.answer
+
+
+def test_a_replica_that_stands_still_is_named():
+    broker = Broker(lambda _: report(LAGGING))
+
+    with pytest.raises(CommandFailed, match="/fog tasks do not move"):
+        broker.relocation.evacuate(ALL - {C})
+    assert broker.now < RELOCATE_SECONDS
+
+
+def test_one_that_catches_up_slowly_is_left_to_the_next_operation_and_clients_stay():
+    broker = Broker(lambda now: report(replace(LAGGING, behind=frozenset({(B, int(now))}))))
+
+    assert broker.relocation.evacuate(ALL - {C}) is False
+    assert set(broker.done) == {"take"}
+
+
+def test_clients_are_disconnected_after_the_last_replica_has_moved():
+    broker = Broker(lambda now: report(queue(members=ALL if now < 1 else {A, B})))
+
+    assert broker.relocation.evacuate(ALL - {C}) is True
+    assert broker.done == ["take", "close_all_client_connections"]
+
+
+def test_nothing_moves_once_a_member_is_down():
+    broker = Broker(lambda _: report(queue(members={A}), running={A, C}))
+
+    with pytest.raises(CommandFailed, match=f"start {B}"):
+        broker.relocation.spread()
+    assert broker.done == []
+
+
+@pytest.mark.parametrize(
+    ("last", "needed", "words"),
+    [
+        (queue(members={A, B}), False, ""),
+        (queue(members={A, B}), True, "stream coordinator"),
+        (queue(members={C}), False, "/fog tasks came"),
+        (queue(leader=C, members=(), kind=QueueKind.CLASSIC), False, "/fog tasks came"),
+    ],
+)
+def test_a_stopped_member_is_forgotten_only_if_nothing_came_to_it(monkeypatch, last, needed, words):
+    broker = Broker(lambda _: report(last), answer=needed)
+    monkeypatch.setattr(relocation, "Replicas", lambda *_, **__: broker)
+
+    if words:
+        with pytest.raises(CommandFailed, match=words):
+            broker.relocation.leave(ALL - {C})
+    else:
+        broker.relocation.leave(ALL - {C})
+    assert broker.done == ["rabbit:stop", *([] if words else [f"forget {C}"])]
