@@ -10,7 +10,7 @@ from scenes import ALL, ME, context, snapshot, store
 from rmqcluster.api.answers import Answer, Request
 from rmqcluster.api.page.words import sentences
 from rmqcluster.api.routes import answer
-from rmqcluster.core.model import View
+from rmqcluster.core.model import ChangeNote, View
 from rmqcluster.core.records import Event, Snapshot
 
 EVIL = "<script>alert(1)</script>\"'&"
@@ -105,3 +105,20 @@ def test_it_is_made_once_for_all_who_look() -> None:
     assert made[0] is made[1]
     assert made[1] is not made[2]
     assert "the broker exited" in made[3].body
+
+
+def test_every_colour_is_defined_for_both_schemes() -> None:
+    """A browser ignores an undefined variable in silence."""
+    [style] = re.findall("<style>(.*?)</style>", page(snapshot()).body, re.DOTALL)
+    light, dark = (set(re.findall(r"(--[\w-]+):", block)) for block in re.findall(r":root \{(.*?)\}", style, re.DOTALL))
+
+    assert set(re.findall(r"var\((--[\w-]+)\)", style)) == light == dark
+
+
+def test_it_shows_the_change_that_is_under_way() -> None:
+    """As text, at the top, and without degrading the verdict."""
+    body = page(snapshot(store=replace(store(), change=ChangeNote("up: 4.1.3 -> 4.2.5, step 2 of 4")))).body
+    [header] = re.findall('<header class="healthy">(.*?)</header>', body)
+
+    assert "<b>CHANGE</b> up: 4.1.3 -&gt; 4.2.5, step 2 of 4" in header
+    assert "CHANGE" not in page(snapshot()).body

@@ -1,24 +1,26 @@
 """The status page: one self-contained document, with the text of `status`, that shows what happens as it happens.
 
-It is complete without a script. With one (`script.py`) it reads itself again every second and at every event.
+It is complete without a script. With one (`page.js`) it reads itself again every second and at every event.
 """
 
 import base64
 import hashlib
 from collections.abc import Sequence
 from html import escape
+from pathlib import Path
 
 from rmqcluster.api.page.members import card
 from rmqcluster.api.page.recent_events import SHAPES, last_events, last_hour
-from rmqcluster.api.page.script import SCRIPT
-from rmqcluster.api.page.style import STYLE
 from rmqcluster.api.page.words import SIGNS, loud, sentences
 from rmqcluster.core.records import Event
 from rmqcluster.status.format import duration
 from rmqcluster.status.model import DONT, Status
 
+# Read on import: once the supervisor has given up root, it may not be allowed into the package's directory.
+SCRIPT = Path(__file__).with_name("page.js").read_text("utf-8")
+STYLE = Path(__file__).with_name("page.css").read_text("utf-8")
 REFRESH_SECONDS = 5  # without a script
-WHERE = "Commands work where rmqcluster runs; on Swarm in the shell that <code>make rabbitmq-cli</code> opens."
+WHERE = "Commands work where rmqcluster runs. On Swarm, <code>rmqcluster swarm cli rabbitmq</code> opens a shell."
 
 
 def _hash(text: str) -> str:

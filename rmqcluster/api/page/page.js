@@ -1,10 +1,8 @@
-"""What keeps the page up to date. A hidden page asks nothing: a browser has few connections for each member.
+// Keeps the page up to date. A hidden page requests nothing: a browser has few connections for each member.
+//
+// The page is fetched whole, and only what differs is changed, so that focus, selection and transitions survive. The
+// content of an element with `data-kept` is filled in here, and is kept until that value changes.
 
-The page is read whole, and only what differs is changed, so that focus, selection and movement last. What is inside of
-an element with `data-kept` is filled in here, and lasts as long as that value.
-"""
-
-SCRIPT = """
 const main = document.querySelector("main"), silent = document.getElementById("silent");
 const said = document.getElementById("said"), queues = document.getElementById("queues");
 let heard = Date.now(), asked = 0, looking = 0, counting = 0, news;
@@ -12,13 +10,13 @@ let heard = Date.now(), asked = 0, looking = 0, counting = 0, news;
 function become(old, now) {
   if (old.nodeName !== now.nodeName) return old.replaceWith(now);
   if (old.nodeType === 3) return old.data === now.data || (old.data = now.data);
-  if (old.dataset.kept !== now.dataset.kept) old.textContent = "";  // what was known is no longer true
-  for (const {name} of [...old.attributes]) if (!now.hasAttribute(name)) old.removeAttribute(name);
-  for (const {name, value} of now.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+  if (old.dataset.kept !== now.dataset.kept) old.textContent = ""; // what was known is no longer true
+  for (const { name } of [...old.attributes]) if (!now.hasAttribute(name)) old.removeAttribute(name);
+  for (const { name, value } of now.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   if ("kept" in now.dataset) return;
   const before = [...old.childNodes], after = [...now.childNodes];
   after.forEach((child, at) => before[at] ? become(before[at], child) : old.append(child));
-  before.slice(after.length).forEach(child => child.remove());
+  before.slice(after.length).forEach((child) => child.remove());
 }
 
 function lookIn(milliseconds) {
@@ -31,7 +29,7 @@ async function look() {
   if (document.hidden) return;
   const mine = ++asked;
   try {
-    const answer = await fetch("/", {signal: AbortSignal.timeout(2000)});
+    const answer = await fetch("/", { signal: AbortSignal.timeout(2000) });
     const text = await answer.text(), seen = new DOMParser().parseFromString(text, "text/html");
     const now = seen.querySelector("main");
     heard = Date.now();
@@ -43,8 +41,9 @@ async function look() {
     if (verdict) said.textContent = main.querySelector("h1").textContent;
   } catch {
     const since = new Date(heard).toISOString().slice(11, 19) + "Z";
-    if (Date.now() - heard > 1500)
+    if (Date.now() - heard > 1500) {
       silent.textContent = `No answer since ${since}: what you see is from then. Open another member's page.`;
+    }
   }
 }
 
@@ -55,12 +54,12 @@ function line(kind, text) {
 }
 
 async function read(path) {
-  const answer = await fetch(path, {signal: AbortSignal.timeout(5000)});
+  const answer = await fetch(path, { signal: AbortSignal.timeout(5000) });
   if (!answer.ok) throw new Error(await answer.text());
   return answer.json();
 }
 
-function taskLines({tasks, workers}) {
+function taskLines({ tasks, workers }) {
   if (!tasks) return [];
   const tiers = Object.entries(workers).map(([tier, count]) => `${count} ${tier}`);
   const counts = `${tasks.waiting} waiting, ${tasks.running} running, ${tasks.failed} failed in the last five minutes`;
@@ -68,18 +67,18 @@ function taskLines({tasks, workers}) {
 }
 
 function peerLines(peers) {
-  return peers.map(peer => {
+  return peers.map((peer) => {
     const row = line("li", ` ${peer.version} on ${peer.host} `);
     row.prepend(line("b", peer.name));
-    if (peer.console) row.append(Object.assign(line("a", "console"), {href: peer.console, rel: "noreferrer"}));
+    if (peer.console) row.append(Object.assign(line("a", "console"), { href: peer.console, rel: "noreferrer" }));
     return row;
   });
 }
 
 async function section(id, title, lines) {
   const wasShown = document.getElementById(id);
-  const rows = await read("/" + id).then(lines, error => wasShown ? [line("li", error.message)] : []);
-  const made = Object.assign(line("section", ""), {id}), list = Object.assign(line("ul", ""), {tabIndex: 0});
+  const rows = await read("/" + id).then(lines, (error) => wasShown ? [line("li", error.message)] : []);
+  const made = Object.assign(line("section", ""), { id }), list = Object.assign(line("ul", ""), { tabIndex: 0 });
   list.append(...rows);
   made.append(line("h2", title), list);
   return rows.length ? made : "";
@@ -136,8 +135,11 @@ async function count() {
   }
   for (const one of main.querySelectorAll("[data-node]")) {
     const mine = members[one.dataset.node];
-    one.textContent = !mine ? "" : mine.replicas_away
-      ? `${mine.replicas_away} replicas do not run` : `leads ${mine.leaders} queues`;
+    one.textContent = !mine
+      ? ""
+      : mine.replicas_away
+      ? `${mine.replicas_away} replicas do not run`
+      : `leads ${mine.leaders} queues`;
   }
 }
 
@@ -145,20 +147,23 @@ function follow() {
   if (news) news.close();
   if (document.hidden) return;
   news = new EventSource("/events");
-  for (const kind of ["status", "history"])
-    news.addEventListener(kind, () => lookIn(100 * Math.random()));  // not all pages at the same instant
+  for (const kind of ["status", "history"]) {
+    news.addEventListener(kind, () => lookIn(100 * Math.random())); // not all pages at the same instant
+  }
   news.addEventListener("status", () => countIn(1000 + 1000 * Math.random()));
 }
 
-document.addEventListener("click", ({target}) => {
+document.addEventListener("click", ({ target }) => {
   if (target.nodeName !== "BUTTON") return;
   getSelection().selectAllChildren(target.previousElementSibling);
-  document.execCommand("copy");  // the clipboard's own interface needs HTTPS
+  document.execCommand("copy"); // the clipboard's own interface needs HTTPS
   said.textContent = target.textContent = "copied";
 });
-document.addEventListener("visibilitychange", () => { follow(); look(); });
+document.addEventListener("visibilitychange", () => {
+  follow();
+  look();
+});
 lookIn(1000);
 follow();
 count();
 [showWork, showUptimes].forEach(repeat);
-"""
