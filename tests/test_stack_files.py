@@ -3,6 +3,9 @@
 import re
 from pathlib import Path
 
+from rmqcluster.config import table
+from rmqcluster.swarm.unused_settings import OF_COMMANDS
+
 TOP = Path(__file__).parent.parent
 
 
@@ -65,3 +68,14 @@ def test_only_the_consoles_are_published() -> None:
         *(("5672", "5672"), ("15681", "15680"), ("5672", "5673"), ("15681", "15681"), ("5672", "5674")),
         *(("15681", "15682"), ("6379", "6379"), ("5432", "5432")),
     ]
+
+
+def test_the_example_has_every_variable_of_the_stack_and_invents_none() -> None:
+    """Beside the settings of the table, it lists exactly what the stack's files and the commands read."""
+    listed = set(re.findall(r"^#?([A-Z][A-Z0-9_]*)=", (TOP / ".env.example").read_text(), re.M))
+    text = "".join((TOP / name).read_text() for name in ("compose.yml", "compose.publish.yml", "compose.tasks.yml"))
+    read = set(re.findall(r"\$\{(?!HASH_)(\w+)", text)) | {*OF_COMMANDS, "POSTGRES_PASS", "REDIS_ADMIN_PASS"}
+    read |= {f"RABBITMQ{n}_{what}" for n in (1, 2, 3) for what in ("STREAM_PORT", "ADVERTISED_HOST")}
+
+    assert read <= listed
+    assert [name for name in listed - read if not table.is_known(name)] == []

@@ -1,11 +1,11 @@
-"""`rmqcluster swarm init` and `build`: the stack without a checkout."""
+"""`rmqcluster swarm init`, `build` and `haproxy`: the stack without a checkout."""
 
 import os
 from pathlib import Path
 
 import click
 
-from rmqcluster.cli.swarm import swarm, write_env
+from rmqcluster.cli.swarm import project_here, swarm, write_env
 from rmqcluster.errors import OperationRefused
 from rmqcluster.swarm import directory, project
 
@@ -33,3 +33,9 @@ def init(place: Path, overwrite: bool) -> None:
 def build() -> int:
     """Build the image of the members, and where .env has TASKS=1 that of the schedulers; minutes the first time."""
     return directory.build(project.dotenv(Path.cwd(), os.environ))
+
+
+@swarm.command("haproxy")
+def haproxy() -> None:
+    """Print a configuration for HAProxy in front of the members, as many as RMQCLUSTER_SIZE says."""
+    click.echo(directory.haproxy(project_here().size), nl=False)

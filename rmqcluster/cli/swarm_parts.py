@@ -25,10 +25,10 @@ from rmqcluster.cli.terminal import echo
 from rmqcluster.errors import ExitCode, OperationRefused
 from rmqcluster.swarm import inside, report
 from rmqcluster.swarm.containers import Said
-from rmqcluster.swarm.facts import EngineUnavailable, Service
-from rmqcluster.swarm.inside import BROKERS, POSTGRES, REDIS, SCHEDULER, Inside
+from rmqcluster.swarm.facts import MEMBERS, EngineUnavailable, Service
+from rmqcluster.swarm.inside import POSTGRES, REDIS, SCHEDULER, Inside
 
-PARTS = {"rabbitmq": BROKERS, REDIS: (REDIS,), POSTGRES: (POSTGRES,)}
+PARTS = ("rabbitmq", REDIS, POSTGRES)
 LOG_LINES = 100
 DEBUG_LINES = 30
 REDIS_SHOWN = (
@@ -60,8 +60,19 @@ def show(part: str) -> int:
         return _show(here, part)
 
 
+def _names(here: Inside, part: str) -> Sequence[str]:
+    """The services of a part. Raises OperationRefused if the stack runs without it."""
+    services = _services(here)
+    members = [name for name in MEMBERS if name in services]
+    if part == "rabbitmq":
+        return members or MEMBERS  # without Swarm's view any of them may be on this host
+    if members and part not in services:
+        raise OperationRefused(report.why_absent(here.stack, part, services))
+    return [part]
+
+
 def _show(here: Inside, part: str) -> int:
-    say("\n".join(_histories(here, PARTS[part])))
+    say("\n".join(_histories(here, _names(here, part))))
     click.echo("")
     if part == "rabbitmq":
         codes = say_status(here), _print_result(here.member("python3", "-m", "rmqcluster.swarm.contents"))
@@ -106,7 +117,7 @@ def shell(part: str, arguments: tuple[str, ...]) -> int:
         POSTGRES: inside.postgres_tool("psql", *arguments),
     }[part]
     with place() as here:
-        return here.attach(PARTS[part], argv, terminal=sys.stdin.isatty() and sys.stdout.isatty())
+        return here.attach(_names(here, part), argv, terminal=sys.stdin.isatty() and sys.stdout.isatty())
 
 
 @swarm.command("run", context_settings={"ignore_unknown_options": True})
@@ -115,7 +126,7 @@ def run(arguments: tuple[str, ...]) -> int:
     """Run a command of rmqcluster inside the stack: swarm run drain rabbitmq2 --wait."""
     with place() as here:
         terminal = sys.stdin.isatty() and sys.stdout.isatty()
-        return here.attach(BROKERS, ["rmqcluster", *arguments], terminal=terminal)
+        return here.attach(_names(here, "rabbitmq"), ["rmqcluster", *arguments], terminal=terminal)
 
 
 @swarm.command("task", context_settings={"ignore_unknown_options": True})
@@ -124,7 +135,7 @@ def task(arguments: tuple[str, ...]) -> int:
     """Run a command of `rmqcluster task` where the schedulers are: swarm task submit hello --wait."""
     with place() as here:
         terminal = sys.stdin.isatty() and sys.stdout.isatty()
-        return here.attach((SCHEDULER,), ["rmqcluster", "task", *arguments], terminal=terminal)
+        return here.attach(_names(here, SCHEDULER), ["rmqcluster", "task", *arguments], terminal=terminal)
 
 
 @swarm.command("logs")
@@ -232,7 +243,7 @@ def purge(yes: bool) -> int:
     """Empty every queue: their messages are gone."""
     with place() as here:
         ask(f"This deletes every message in every queue of stack {here.stack}. Continue?", yes=yes)
-        return here.attach(BROKERS, ["python3", "-m", "rmqcluster.swarm.purge"])
+        return here.attach(_names(here, "rabbitmq"), ["python3", "-m", "rmqcluster.swarm.purge"])
 
 
 @swarm.command("redis-flush")
@@ -240,6 +251,7 @@ def purge(yes: bool) -> int:
 def redis_flush(yes: bool) -> int:
     """Empty Redis. The brokers keep running and write their coordination keys again."""
     with place() as here:
+        _names(here, REDIS)
         ask(f"This empties the Redis of stack {here.stack} (FLUSHALL). Continue?", yes=yes)
         return _print_result(here.run(REDIS, inside.redis_cli("-e", "FLUSHALL")))
 
@@ -260,7 +272,7 @@ def clear(yes: bool) -> int:
 def create_database(name: str) -> int:
     """Create a database."""
     with place() as here:
-        name = _database(name)
+        name = _database(here, name)
         code = _print_result(here.run(POSTGRES, inside.postgres_tool("createdb", "--", name)))
         if not code:
             click.echo(f"database {name} is created")
@@ -273,7 +285,7 @@ def create_database(name: str) -> int:
 def drop_database(name: str, yes: bool) -> int:
     """Delete a database with everything in it."""
     with place() as here:
-        name = _database(name)
+        name = _database(here, name)
         ask(f"This deletes the database {name} of stack {here.stack} with everything in it. Continue?", yes=yes)
         code = _print_result(here.run(POSTGRES, inside.postgres_tool("dropdb", "--force", "--", name)))
         if not code:
@@ -281,5 +293,6 @@ def drop_database(name: str, yes: bool) -> int:
         return code
 
 
-def _database(name: str) -> str:
+def _database(here: Inside, name: str) -> str:
+    _names(here, POSTGRES)
     return name or project_here().variables.get("POSTGRES_DB") or "schedulerdb"

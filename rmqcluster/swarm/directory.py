@@ -1,6 +1,7 @@
 """What a checkout gives to those who deploy, without one: the stack's files, and the image."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -10,6 +11,7 @@ from tempfile import TemporaryDirectory
 
 from rmqcluster import assets
 from rmqcluster.swarm import stack_file
+from rmqcluster.swarm.facts import MEMBERS
 from rmqcluster.swarm.project import COMPOSE, EXAMPLE, PUBLISH, TASKS
 
 BUILD = "scripts/build.sh"
@@ -39,6 +41,13 @@ def copy(names: Iterable[str], directory: Path) -> None:
         path = directory / name
         path.parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(assets.ROOT / name, path)
+
+
+def haproxy(size: int) -> str:
+    """The example for HAProxy, with a server for each member."""
+    example = (assets.ROOT / "haproxy.cfg").read_text()
+    servers = re.findall(r"^ +server rabbitmq\d .*\n", example, re.MULTILINE)
+    return example.replace("".join(servers), "".join(servers[0].replace(MEMBERS[0], name) for name in MEMBERS[:size]))
 
 
 def build(dotenv: Path) -> int:

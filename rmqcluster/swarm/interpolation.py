@@ -16,7 +16,8 @@ _TOKEN = re.compile(
     r"\$(?:(?P<escaped>\$)|(?P<bare>[A-Za-z_]\w*)|\{(?P<name>[A-Za-z_]\w*)(?P<how>\}|:?[-?+])|)|\}", re.ASCII
 )
 _SECRET_NAME = re.compile(
-    r"PASS|SECRET|TOKEN|COOKIE|CREDENTIAL|(?:^|[_.-])(?:(?:API)?KEY|PWD?|AUTH|DSN)(?:$|[_.-])|^REDIS_URL$|DATABASE_URL$",
+    r"PASS|SECRET|TOKEN|COOKIE|CREDENTIAL|(?:^|[_.-])(?:(?:API)?KEY|PW|AUTH|DSN)(?:$|[_.-])|_PWD"
+    r"|^REDIS_URL$|DATABASE_URL$",
     re.IGNORECASE,
 )
 _LOGIN = re.compile(r"://[^/@\s:]*:[^@\s]+@")

@@ -98,7 +98,8 @@ class _Walk:
         mode = "host" if deploy.get("endpoint_mode") == "dnsrr" else "ingress"
         for port in service.get("ports", ()):
             port.setdefault("protocol", "tcp")
-            port.setdefault("mode", mode)
+            if "image" in service:  # otherwise it adds to a service of another file, which decides
+                port.setdefault("mode", mode)
         for kind in service.keys() & {"secrets", "configs"}:
             service[kind] = [one["source"] if len(one) == 1 else one for one in service[kind]]
         if "networks" in service:

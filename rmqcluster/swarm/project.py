@@ -9,14 +9,14 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 from urllib.parse import quote
 
-from rmqcluster.broker import plugins
+from rmqcluster.broker import plugins, task_topology
 from rmqcluster.config import parse, table
 from rmqcluster.config.accounts import ACCOUNTS, accounts_in
 from rmqcluster.config.derived import keyed_hash
 from rmqcluster.config.files import read_bytes
 from rmqcluster.config.settings import Rights, Secret, Setting
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm import environment, members, stack_contents, stack_file, stack_rules, unused_settings
+from rmqcluster.swarm import environment, members, normal_form, stack_contents, stack_file, stack_rules, unused_settings
 from rmqcluster.swarm.facts import BROKER_ROLE, DEFAULT_SIZE, MEMBERS, POSTGRES_ROLE, REDIS_ROLE, ROLE_LABEL, SIZES
 from rmqcluster.swarm.interpolation import filled_from, is_secret
 from rmqcluster.swarm.stack_file import Stack
@@ -34,6 +34,7 @@ SINGLE_HOST_PLACEMENTS = dict.fromkeys(
     ),
     ON_ANY_MANAGER,
 )
+SECRET_MIN = 6  # characters; what is shorter, as in USE_TOKEN=1, is part of too much other text
 STREAM_PLUGINS = {"rabbitmq_stream", "rabbitmq_stream_management"}
 
 
@@ -114,7 +115,8 @@ class Project:
     def secret_values(self) -> set[str]:
         """What must never be shown."""
         named = set(self.secret_variables().values())
-        return {text for name, text in self.variables.items() if text and (name in named or is_secret(name, text))}
+        likely = {text for name, text in self.variables.items() if len(text) >= SECRET_MIN and is_secret(name, text)}
+        return likely | {self.variables[name] for name in named if self.variables.get(name)}
 
     def render(self, members: int | None = None) -> Stack:
         """The stack in its normal form, with `members` brokers, by default `size`. Each expects `size` members."""
@@ -143,6 +145,11 @@ class Project:
         if problems := list(stack_rules.problems(stack, self.stack)):
             raise ConfigurationError("\n".join(f"{self.directory / COMPOSE}: {one}" for one in problems))
         stack_contents.name_all(stack, self.directory, self.stack)
+        for name in brokers(stack) if self.has_tasks else ():
+            # Only where it is needed, so that switching TASKS restarts no broker with the shipped definitions.
+            file = self.members_file(stack, table.DEFINITIONS, name)
+            if file and task_topology.is_missing(file, self.vhost):
+                stack["services"][name]["environment"][table.TASKS.name] = "true"
         if self.is_published:
             files = {name: self.members_file(stack, table.ENABLED_PLUGINS, name) for name in brokers(stack)}
             wired.streams(
@@ -199,6 +206,7 @@ class Project:
                 whole = [key for key, one in found["services"].items() if "image" in one]
                 found = stack_file.part(found, [*stack["services"], *whole])
             stack = stack_file.merged(stack, found)
+        stack["services"] = {name: normal_form.service(one) for name, one in stack["services"].items()}
         for name in members.named(stack):
             stack["services"][name]["deploy"]["labels"][ROLE_LABEL] = BROKER_ROLE
         return stack, secrets

@@ -1,10 +1,11 @@
 """Swarm's view of the stack: where each service runs, since when, or why not; and hosts that are not ready."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 
 from rmqcluster.swarm.engine import Engine
-from rmqcluster.swarm.facts import BROKER_ROLE, ROLE_LABEL, EngineUnavailable, Node, SwarmTask
+from rmqcluster.swarm.facts import BROKER_ROLE, ROLE_LABEL, EngineUnavailable, Node, Service, SwarmTask
+from rmqcluster.swarm.stack_label import RENDERED_LABEL
 
 TASKS_SHOWN = 5
 CONSOLE, AMQP, PAGE = 15672, 5672, 15681
@@ -44,6 +45,21 @@ def schedulers_and_workers(engine: Engine, stack: str) -> list[str]:
         ]
     except EngineUnavailable:
         return ["schedulers and workers: unknown, as Swarm does not answer"]
+
+
+def why_absent(stack: str, part: str, services: Mapping[str, Service]) -> str:
+    """For a running stack without its `redis`, `postgres` or `scheduler`: what it has instead, and what to do."""
+    described = "".join(one.labels.get(RENDERED_LABEL, "") for one in services.values())
+    if part == "scheduler":
+        return f"stack {stack} runs no schedulers. Set TASKS=1 in .env, then type:  make build up"
+    if part == "redis" and '"REDIS_HOST":"redis"' not in described:
+        return f"stack {stack} uses an external Redis (REDIS_URL or REDIS_HOST in .env). Use redis-cli with that"
+    if part == "redis" or '"POSTGRES_HOST":"postgres"' in described:
+        return f"{part} of stack {stack} is not deployed. Type:  make up"
+    if '"POSTGRES_HOST":' in described or '"RMQCLUSTER_DATABASE_URL_FILE":' in described:
+        settings = "POSTGRES_HOST or RMQCLUSTER_DATABASE_URL in .env"
+        return f"stack {stack} uses an external PostgreSQL ({settings}). Use psql with that"
+    return f"stack {stack} runs no PostgreSQL. For one, set POSTGRES=yes in .env, then type:  make up"
 
 
 def history_text(engine: Engine, stack: str, name: str) -> str:

@@ -42,7 +42,7 @@ def _of_service(service: Mapping[str, Any]) -> Iterator[str]:
         yield "a job is not updated; remove deploy.update_config and deploy.rollback_config"
     if role(service) == BROKER_ROLE and expected_tasks({"deploy": {**deploy, "restart_policy": {}}}) != 1:
         yield "a member is one container; give deploy.replicas: 1, and set RMQCLUSTER_SIZE in .env"
-    if deploy.get("endpoint_mode") == "dnsrr" and any(one["mode"] == "ingress" for one in service.get("ports", ())):
+    if deploy.get("endpoint_mode") == "dnsrr" and any(one.get("mode") == "ingress" for one in service.get("ports", ())):
         yield "with endpoint_mode dnsrr a port cannot have mode ingress; give mode: host"
     if check.get("disable") and "test" in check:
         yield "its healthcheck has both disable and test; remove one"

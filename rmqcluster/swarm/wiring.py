@@ -10,6 +10,7 @@ from rmqcluster.config.accounts import accounts_in, general
 from rmqcluster.config.settings import Rights, Setting
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.swarm.facts import BROKER_ROLE, MEMBERS, POSTGRES_ROLE, REDIS_ROLE, STREAM_PORT, member_number
+from rmqcluster.swarm.interpolation import Filled
 from rmqcluster.swarm.stack_file import Stack, brokers, role, sources
 from rmqcluster.swarm.stack_label import with_login_in_health_check
 from rmqcluster.text import printable
@@ -76,6 +77,10 @@ class Wiring:
                         environment[setting.name] = text
                     if str(environment.get(setting.name) or text) == text:
                         self.used.add(setting.name)
+        for service in self._of("worker"):
+            slots = service["environment"].get(table.WORKER_SLOTS.name)
+            for name in slots.variables if isinstance(slots, Filled) else ():
+                given(self.variables, name, table.WORKER_SLOTS.parse)
         for service in self._of(BROKER_ROLE):
             if str(service["environment"].get(table.SIZE.name) or size) != str(size):
                 self.warnings.append(f"compose.yml: {table.SIZE.name} is not used there; set it in .env (now {size})")
@@ -117,9 +122,9 @@ class Wiring:
     def postgres(self, *, is_wanted: bool) -> None:
         """With the address of another PostgreSQL the schedulers use that; then, or if unwanted, ours is left out."""
         address = self._elsewhere(POSTGRES_ROLE, table.DATABASE_URL, table.POSTGRES_HOST)
-        services, place = self.stack["services"], (table.POSTGRES_HOST, table.POSTGRES_PORT)
         if address is not None or not is_wanted:
             self._remove(POSTGRES_ROLE)
+        services, place = self.stack["services"], (table.POSTGRES_HOST, table.POSTGRES_PORT)
         if address is None and POSTGRES_ROLE in services:
             services[POSTGRES_ROLE] = with_login_in_health_check(services[POSTGRES_ROLE])
             return

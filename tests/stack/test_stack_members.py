@@ -3,23 +3,18 @@
 from pathlib import Path
 
 import pytest
+from stack_places import GIVEN, assert_docker_takes, edit, made
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm import directory
+from rmqcluster.swarm.facts import MEMBERS
 from rmqcluster.swarm.project import Project, brokers
 
 TOP = Path(__file__).parent.parent.parent
 
 
-@pytest.fixture
-def place(tmp_path):
-    directory.copy(directory.names(), tmp_path)
-    return tmp_path
-
-
-def edit(path, old, new):
-    assert old in path.read_text()
-    path.write_text(path.read_text().replace(old, new))
+@pytest.fixture(params=[False, True], ids=["today", "released"])
+def place(tmp_path, request):
+    return made(tmp_path, released=request.param)
 
 
 def ports(stack, target):
@@ -28,8 +23,8 @@ def ports(stack, target):
 
 
 @pytest.mark.parametrize("size", [1, 3, 5, 7])
-def test_everything_of_a_member_follows_its_number(size):
-    stack = Project(TOP, {"RMQCLUSTER_SIZE": str(size), "PUBLISH": "1"}).render()
+def test_everything_of_a_member_follows_its_number(place, size):
+    stack = Project(place, GIVEN | {"RMQCLUSTER_SIZE": str(size), "PUBLISH": "1", "TASKS": "1"}).render()
 
     assert brokers(stack) == [f"rabbitmq{n + 1}" for n in range(size)]
     for target, first in ((15672, 15672), (5672, 5672), (15681, 15680)):
@@ -41,6 +36,7 @@ def test_everything_of_a_member_follows_its_number(size):
         assert (one["hostname"], one["volumes"][0]["source"]) == (name, f"{name}_data")
         assert f"{name}_data" in stack["volumes"]
         assert one["environment"]["RMQCLUSTER_SIZE"] == str(size)
+    assert_docker_takes(stack, place)
 
 
 @pytest.mark.parametrize("size", ["0", "2", "4", "9", "five", "-1", "3.0"])
@@ -84,3 +80,52 @@ def test_a_further_member_never_shares_a_volume(place, third, fourth):
     edit(place / "compose.yml", f"  {third}:\n", f"  {third}: {{name: storage}}\n")
     with pytest.raises(ConfigurationError, match=f"rabbitmq4 needs {fourth} in volumes.* its own name"):
         Project(place, {}).render(4)
+
+
+def test_ports_and_files_of_the_user_reach_further_members(place):
+    for n in (1, 2, 3):
+        own = f"configs: [{{source: cert{n}, target: /tls.pem}}]\n    ports:\n      - '{1882 + n}:1883'"
+        edit(place / "compose.yml", f"hostname: rabbitmq{n}\n    ports:", f"hostname: rabbitmq{n}\n    {own}")
+        edit(place / "compose.yml", "\nconfigs:\n", f"\nconfigs:\n  cert{n}: {{file: rabbitmq{n}.pem}}\n")
+        (place / f"rabbitmq{n}.pem").write_text(f"certificate {n}")
+    with pytest.raises(ConfigurationError, match=r"rabbitmq4\.pem, which compose\.yml names, cannot be read"):
+        Project(place, {}).render(4)
+
+    (place / "rabbitmq4.pem").write_text("certificate 4")
+    stack = Project(place, {}).render(4)
+    fourth = stack["services"]["rabbitmq4"]
+    assert ports(stack, 1883) == [1883, 1884, 1885, 1886]
+    assert {port["mode"] for port in fourth["ports"]} == {"host"}
+    assert stack["configs"][fourth["configs"][0]["source"]]["file"] == "rabbitmq4.pem"
+    assert_docker_takes(stack, place)
+
+
+def test_a_placement_written_into_the_file_is_not_copied(place):
+    edit(place / "compose.yml", "${RABBITMQ3_PLACEMENT:-node.labels.manager-rep2 == true}", "node.hostname == c")
+    fourth = Project(place, {}).render(4)["services"]["rabbitmq4"]
+    assert fourth["deploy"]["placement"]["constraints"] == ["node.labels.manager-rep3 == true"]
+
+
+def test_members_added_by_hand_are_not_scaled_away(place):
+    more = "".join(f"  rabbitmq{n}: {{<<: *broker, deploy: *deploy-broker}}\n" for n in (4, 5))
+    edit(place / "compose.yml", "\nservices:\n", f"\nservices:\n{more}")
+    assert len(brokers(Project(place, {}).render())) == Project(place, {}).size == 5
+
+
+@pytest.mark.parametrize("size", [1, 3, 7])
+def test_haproxy_has_a_server_for_each_member(run, size):
+    code, out, _ = run("haproxy", RMQCLUSTER_SIZE=str(size))
+    servers = [line.split() for line in out.splitlines() if line.startswith("    server ")]
+
+    assert code == 0
+    assert servers == [["server", name, f"{name}:5672", "check", "port", "15680"] for name in MEMBERS[:size]]
+
+
+def test_a_short_port_in_the_file_of_published_ones(place):
+    for n in (1, 2, 3):
+        start = f"  rabbitmq{n}:\n    ports:\n"
+        edit(place / "compose.publish.yml", start, f"{start}      - ${{RABBITMQ{n}_MQTT_PORT:-{1882 + n}}}:1883\n")
+    stack = Project(place, {"PUBLISH": "1", "RABBITMQ5_MQTT_PORT": "2000"}).render(5)
+
+    assert ports(stack, 1883) == [1883, 1884, 1885, 1886, 2000]
+    assert {port["mode"] for port in stack["services"]["rabbitmq5"]["ports"]} == {"host"}

@@ -190,3 +190,25 @@ def test_psql_is_in_the_database_of_the_stack(tmp_path: Path) -> None:
     done = subprocess.run(argv, env=variables, capture_output=True, text=True, timeout=10, check=True)
 
     assert done.stdout == "mine word -h postgres -U me -c select 1\n"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "described", "words"),
+    [
+        (("cli", "redis"), '"REDIS_URL_FILE":"/run/secrets/redis_url"', "uses an external Redis"),
+        (("redis-flush",), '"REDIS_HOST":"cache"', "uses an external Redis"),
+        (("show", "redis"), '"REDIS_HOST":"redis"', "redis of stack fog is not deployed"),
+        (("show", "postgres"), '"POSTGRES_HOST":"db"', "uses an external PostgreSQL"),
+        (("postgres-drop-db",), "", "runs no PostgreSQL"),
+        (("task", "list"), "", "runs no schedulers"),
+    ],
+)
+def test_a_part_that_the_stack_lacks_is_explained(deployed, run, arguments, described, words):
+    """Before any question, and without `.env`."""
+    member = deployed.answers["GET /services"][1][0]
+    member["Spec"]["Labels"] = {"rmqcluster.rendered": f'{{"environment":{{{described}}}}}'}
+    deployed.answers["GET /services"] = (200, [member])
+    code, out, err = run(*arguments, **deployed.environment)
+
+    assert (code, out) == (1, "")
+    assert words in err

@@ -266,3 +266,55 @@ def test_an_image_of_a_registry_is_named_by_its_digest_there(
     chosen, _ = images.choose(variables, lambda asked: Image("sha256:9", digests) if asked == name else None)
 
     assert [(one.reference, one.is_local) for one in chosen] == [(expected, False)]
+
+
+def test_services_of_the_user_need_only_the_hosts_that_they_run_on():
+    nowhere = {"placement": {"constraints": ["node.labels.gpu == true"]}}
+    idle = {"a": {"deploy": nowhere | {"replicas": 0}}, "b": {"deploy": nowhere | {"mode": "global"}}, "c": {}}
+    assert preflight.placements(idle, THREE) == []
+    (missing,) = preflight.placements({"a": {"deploy": nowhere}}, THREE[:1])
+    assert missing.fix == "docker node update --label-add gpu=true HOST"
+
+
+@pytest.mark.parametrize(
+    ("port", "deploy", "words"),
+    [
+        ({"published": 80, "mode": "ingress"}, {}, "is taken on manager2"),
+        ({"published": 80, "mode": "host"}, {"mode": "global"}, "is taken on manager2"),
+        ({"published": 81, "mode": "host"}, {"replicas": 4}, "each of the 4 replicas"),
+        ({"published": 80, "mode": "host"}, {"replicas": 2}, ""),
+        ({"published": 80, "mode": "ingress", "protocol": "udp"}, {}, ""),
+        ({"target": 80, "mode": "ingress"}, {}, ""),
+    ],
+)
+def test_ports_of_every_kind(port, deploy, words):
+    hosts = [node(f"manager{n}", address=f"10.0.0.{n}") for n in (1, 2, 3)]
+    app = {"app": {"ports": [port], "deploy": deploy}}
+    found = preflight.ports(app, hosts, {}, lambda host, number: (host, number) == ("10.0.0.2", 80))
+    assert [words in one.what for one in found] == [True] * bool(words)
+
+
+def test_what_is_external_has_to_exist():
+    secrets = {key: {"external": True, "name": key} for key in ("lost", "there", "ours", "unused")}
+    app = {"secrets": ["lost", "there", "ours"], "networks": {"edge": None}}
+    stack = {"services": {"app": app}, "secrets": secrets, "configs": {}, "networks": {"edge": {"external": True}}}
+    found = preflight.externals(stack, ["ours"], lambda kind, name: (kind, name) == ("secret", "there"))
+    assert [one.fix for one in found] == [
+        "docker secret create lost FILE",
+        "docker network create --driver overlay edge",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("variables", "is_own"),
+    [
+        ({"REDIS_HOST": "10.0.0.1"}, True),
+        ({"REDIS_URL": "redis://u:canary@manager2:6379/0"}, True),
+        ({"REDIS_HOST": "10.0.0.1", "REDIS_PORT": "7000"}, False),
+        ({"REDIS_HOST": "10.9.9.9"}, False),
+    ],
+)
+def test_the_published_redis_is_not_an_external_one(variables, is_own):
+    found = preflight.own_servers(variables, {"redis": [6379]}, THREE)
+    assert len(found) == is_own
+    assert "canary" not in str(found)
