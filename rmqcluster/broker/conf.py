@@ -138,9 +138,16 @@ def operators(settings: Settings) -> tuple[ConfSetting, ...]:
     given = find(kept, DEFAULT_VHOST)
     if settings.vhost == SHIPPED_VHOST or (given is not None and given.value != SHIPPED_VHOST):
         return kept
-    name = settings.vhost.encode().decode(ENCODING)
-    ours = ConfSetting(Path("RMQCLUSTER_VHOST"), 1, DEFAULT_VHOST, f"'{name}'" if "#" in name else name)
-    return (*(one for one in kept if one.key != DEFAULT_VHOST), replace(given or ours, text=ours.text))
+    others = tuple(one for one in kept if one.key != DEFAULT_VHOST)
+    if not is_plain(settings.vhost):
+        return others
+    ours = ConfSetting(Path("RMQCLUSTER_VHOST"), 1, DEFAULT_VHOST, settings.vhost)
+    return (*others, replace(given or ours, text=settings.vhost))
+
+
+def is_plain(value: str) -> bool:
+    """Do all versions read it from rabbitmq.conf as it is written?"""
+    return value.isascii() and value.isprintable() and value == value.strip() and set(value).isdisjoint("#'$")
 
 
 def completed(content: str, settings: Settings, kept: tuple[ConfSetting, ...]) -> str:

@@ -35,6 +35,7 @@ Tell = fun Tell([]) -> [];
     Tell([{error, {translation_unknown_error, {Term, _}}} | Rest]) ->
         [Say(term, Term, "RabbitMQ cannot use this value") | Tell(Rest)];
     Tell([{error, {conf_syntax, {_, {Line, _}}}} | Rest]) -> [Say(syntax, integer_to_list(Line), "") | Tell(Rest)];
+    Tell([{error, {conf_to_latin1, Line}} | Rest]) -> [Say(syntax, integer_to_list(Line), "") | Tell(Rest)];
     Tell([Other | Rest]) -> [Say(other, "", Words(Other)) | Tell(Rest)] end,
 Schema = {_, [_ | _], _} = cuttlefish_schema:files(Schemas),
 Without = fun(Keys, Conf) ->
@@ -86,7 +87,7 @@ def _explained(
         elif kind == "file":
             yield one, f"{one.key}: {printable(key, 200)} cannot be read ({why}); add the file, or correct its path"
         elif kind == "syntax":
-            yield one, f"{one.key}: this RabbitMQ cannot read the value; write it on one line, with its quotes paired"
+            yield one, f"{one.key}: this RabbitMQ cannot read the value; write it in ASCII, on one line, quotes paired"
         elif one.is_secret and kind != "check":
             yield one, f"{one.key}: RabbitMQ cannot use this value; correct it"
         else:

@@ -34,6 +34,11 @@ def files(settings: Settings, version: str | None, *, knows_accounts: bool = Tru
         found.warnings += sift(settings.paths)[1]
         kept = conf.operators(settings)
         overrides.check(kept, conf.completed(generated(settings, version), settings, kept), settings, found)
+        if not conf.is_plain(settings.vhost):
+            found.warnings.append(
+                "RMQCLUSTER_VHOST: rabbitmq.conf cannot hold this name as default_vhost, so every client has to name "
+                "it; prefer a name in ASCII without # ' and $"
+            )
     with found.collecting():
         _definitions(settings, version, found, knows_accounts)
     return found
