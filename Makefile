@@ -3,7 +3,8 @@ SHELL := /bin/bash
 PYTHON := .venv/bin/python
 RMQCLUSTER := $(PYTHON) -m rmqcluster
 SWARM := $(RMQCLUSTER) swarm
-ASKED := $(if $(filter 1 yes,$(YES)),--yes)
+ASKED := $(if $(filter 1 yes true on YES True TRUE,$(YES)),--yes)
+CHANGED := $(if $(filter demo,$(TARGET)),$(RMQCLUSTER) demo,$(SWARM))
 SITE := NO_MKDOCS_2_WARNING=1 $(PYTHON) -m mkdocs build --strict
 SEEDS ?= 1000
 export RABBITMQ ?= auto
@@ -11,7 +12,7 @@ export RABBITMQ ?= auto
 # wins over .env.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup client all up down render restart clean build env status health rabbitmq redis postgres rabbitmq-cli redis-cli \
+.PHONY: help setup client all plan up scale finalize down render restart clean build env status health rabbitmq redis postgres rabbitmq-cli redis-cli \
 	postgres-cli logs logs-follow tasks workers submit debug monitor rabbitmq-ui rabbitmq-purge redis-flush redis-clear-cluster \
 	postgres-create-db postgres-drop-db demo demo-status demo-kill demo-start demo-down test test-slow test-failover test-swarm \
 	test-versions test-matrix test-page lint bench sim chaos mutants docs
@@ -31,7 +32,7 @@ client:
 all: client ## check what is needed, build, up
 	@$(SWARM) check --before-build
 	@scripts/build.sh
-	@$(SWARM) up
+	@$(SWARM) up $(ASKED)
 
 env: client ## write .env with strong random secrets, or add missing ones; changes no value
 	@$(SWARM) env
@@ -39,8 +40,17 @@ env: client ## write .env with strong random secrets, or add missing ones; chang
 build: ## build the image (RABBITMQ_BASE=, REGISTRY= pushes it); stand-ins where no official image can be pulled
 	@scripts/build.sh
 
+plan: client ## what up would change, in which steps, and what clients would notice (TARGET=demo)
+	@$(CHANGED) up --plan
+
 up: client ## deploy, or update the running stack, one broker after the other (SINGLE_HOST=1 PUBLISH=1)
-	@$(SWARM) up
+	@$(SWARM) up $(ASKED)
+
+scale: client ## grow or shrink to N=1|3|5|7 members (TARGET=demo)
+	@$(CHANGED) scale '$(N)' $(ASKED)
+
+finalize: client ## end an upgrade: enable the new feature flags and Khepri (asks; TARGET=demo)
+	@$(if $(filter demo,$(TARGET)),$(RMQCLUSTER) --demo,$(SWARM)) finalize $(ASKED)
 
 down: client ## stop and remove the stack; volumes stay (asks)
 	@$(SWARM) down $(ASKED)
@@ -48,8 +58,8 @@ down: client ## stop and remove the stack; volumes stay (asks)
 render: client ## print the stack file as up deploys it, for docker stack deploy by hand
 	@$(SWARM) render
 
-restart: client ## restart the brokers one after the other, each when the last has caught up (asks)
-	@$(SWARM) restart $(ASKED)
+restart: client ## restart the brokers one after the other, each when the last has caught up (asks; TARGET=demo)
+	@$(CHANGED) restart $(ASKED)
 
 clean: client ## down, and remove all data on all hosts; asks for the stack's name (or append STACK=fog)
 	@$(SWARM) clean $(if $(filter command,$(firstword $(origin STACK))),--stack '$(STACK)')

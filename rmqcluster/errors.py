@@ -52,6 +52,12 @@ class BrokerRefused(BrokerUnavailable):
     """The broker answered that our account is not valid, or that its API is elsewhere (HTTP 401, 403, 404)."""
 
 
+class PlatformUnavailable(RmqclusterError):
+    """What runs the members, such as Docker, did not give a usable answer."""
+
+    exit_code = ExitCode.UNREACHABLE
+
+
 class CommandFailed(RmqclusterError):
     """A broker command ended with an error, or was still running at its deadline (then `timed_out`)."""
 

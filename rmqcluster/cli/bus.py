@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from rmqcluster.cli.brokers import bus_of, servers_of
+from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.errors import BrokerUnavailable, ExitCode
 from rmqcluster.strict_json import parse_json
@@ -115,7 +116,7 @@ def send(session: Session, topic: str, value: str | None, to: str | None, as_jso
 @bus.command()
 @click.argument("topic")
 @click.argument("value", required=False)
-@click.option("--seconds", type=click.FloatRange(0.1, 600), default=5.0, show_default=True, help="To wait for answers.")
+@click.option("--seconds", type=Seconds(0.1, 600), default=5.0, show_default=True, help="To wait for answers.")
 @command_options()
 def ask(session: Session, topic: str, value: str | None, seconds: float, as_json: bool) -> int:
     """Ask all instances, and show what each answers. Exits 1 if one of them does not."""

@@ -234,7 +234,7 @@ def client(settings: Settings, name: str | None, at: str | None) -> Iterator[Fin
     except ValueError as allowed:
         yield Finding("client", Level.WRONG, f"{shown(str(at))} is not an address", f"use {allowed}")
         return
-    listed = vhosts(definitions.load(settings.paths.definitions))
+    listed = vhosts(operator_files.completed(definitions.load(settings.paths.definitions, settings.vhost), settings))
     vhost = next((one for one in listed if account in admitted(settings.accounts, one)), account.vhost or listed[0])
     who = f"{account.name} at {host}:{port}, virtual host {shown(vhost)}"
     try:

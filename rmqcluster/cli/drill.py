@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from rmqcluster.cli.brokers import servers_of
+from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.errors import BrokerUnavailable, ExitCode
 
@@ -18,9 +19,7 @@ PROGRESS_SECONDS = 5.0
 
 
 @click.command()
-@click.option(
-    "--seconds", type=click.FloatRange(1, 86400), default=60.0, show_default=True, help="Ctrl-C ends it, too."
-)
+@click.option("--seconds", type=Seconds(1, 86400), default=60.0, show_default=True, help="Ctrl-C ends it, too.")
 @click.option("--queues", type=click.IntRange(1, 100), default=3, show_default=True, help="Quorum queues of its own.")
 @click.option("--publishers", type=click.IntRange(1, 100), default=3, show_default=True, help="Each has a connection.")
 @command_options()

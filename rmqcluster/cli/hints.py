@@ -11,10 +11,17 @@ BEHIND = {
     "demo": "demo up",
     **{f"demo-{name}": f"demo {name}" for name in ("status", "kill", "start", "down")},
     **{name: f"swarm {name}" for name in ("env", "build", "up", "down", "render", "restart", "clean", "status")},
+    "plan": "swarm up --plan",
+    **{name: f"swarm {name}" for name in ("scale", "finalize")},
     **{name: f"swarm show {name}" for name in ("rabbitmq", "redis", "postgres")},
     **{f"{name}-cli": f"swarm cli {name}" for name in ("rabbitmq", "redis", "postgres")},
 }
-ARGUMENTS = {("demo-kill", "NODE"): "{}", ("demo-start", "NODE"): "{}", ("demo", "TASKS"): "--tasks"}
+ARGUMENTS = {
+    ("demo-kill", "NODE"): "{}",
+    ("demo-start", "NODE"): "{}",
+    ("scale", "N"): "{}",
+    ("demo", "TASKS"): "--tasks",
+}
 _TARGET = rf"(?:{'|'.join(BEHIND)})(?![\w-])(?: [A-Z_]+=[^\s,;)`]+)*"
 _MAKE = re.compile(rf"\bmake((?: {_TARGET})+)")
 

@@ -26,6 +26,7 @@ JOBS = {  # the sections of --help: each command with its module in this package
         "queues": ("queues", "List the queues with their replicas and problems."),
         "history": ("history", "Show what happened, oldest first."),
         "monitor": ("monitor", "Follow and log the cluster's health, without a broker."),
+        "survey": ("survey", "Print the members' state as JSON, as a rollout reads it."),
         "wait": ("status", "Wait until the members are up."),
     },
     "Diagnose": {
@@ -101,7 +102,7 @@ def _summarise_subcommands(command: click.Command) -> None:
 def _swarm() -> click.Command:
     """It needs Docker's SDK, which the image does not have."""
     try:
-        from rmqcluster.cli import swarm, swarm_directory, swarm_parts  # noqa: F401 - they add their commands
+        from rmqcluster.cli import swarm, swarm_changes, swarm_directory, swarm_parts  # noqa: F401 - they add commands
     except ModuleNotFoundError as missing:
         words = f"the module {missing.name} is not here: the stack is deployed from outside of its containers"
 

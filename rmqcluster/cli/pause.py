@@ -1,26 +1,25 @@
 """`pause` and `resume`: no automatic actions for a while. A pause expires by itself, so none is forgotten."""
 
-import re
+from contextlib import suppress
 
 import click
 
 from rmqcluster.cli.operation_progress import operator
 from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.config import parse
 from rmqcluster.control import pauses
 from rmqcluster.status.format import duration, shown
-
-UNITS = {"s": 1, "m": 60, "h": 3600}
 
 
 def seconds_of(_context: click.Context, _option: click.Parameter, text: str | None) -> float | None:
     """`90s`, `10m`, `2h`; at most a week. Raises click.BadParameter."""
     if text is None:
         return None
-    found = re.fullmatch(r"([0-9]{1,6})([smh])", text.strip())
-    seconds = int(found[1]) * UNITS[found[2]] if found else 0
-    if not 0 < seconds <= pauses.SECONDS_MAX:
-        raise click.BadParameter(f"{shown(text, 60)!r} must be like 90s, 10m or 2h, and at most 168h")
-    return float(seconds)
+    with suppress(ValueError):
+        seconds = parse.duration(text)
+        if text.strip()[-1].isalpha() and 1 <= seconds <= pauses.SECONDS_MAX:  # a plain 10 may mean minutes
+            return seconds
+    raise click.BadParameter(f"{shown(text, 60)!r} must be like 90s, 10m or 2h, and at most 168h")
 
 
 @click.command()

@@ -13,7 +13,7 @@ import click
 from rmqcluster.broker.files import DataVolume
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import Settings
-from rmqcluster.core.node_address import own_address
+from rmqcluster.core.node_address import MEMBERS_VARIABLE, own_address
 from rmqcluster.demo import state
 from rmqcluster.demo.layout import default_directory
 from rmqcluster.errors import RmqclusterError
@@ -49,6 +49,8 @@ class Session:
         """
         if self.demo:
             return {node.name: f"127.0.0.1:{node.management_port}" for node in state.load(default_directory()).nodes}
+        if _stack_members():
+            return {node: f"{host}:{self.settings.management_port}" for node, host in _stack_members().items()}
         try:
             marker = DataVolume(self.settings).read().marker
         except RmqclusterError:
@@ -62,9 +64,16 @@ class Session:
         """ "host:port" -> node name of the supervisors that are known without Redis."""
         if self.demo:
             return {f"127.0.0.1:{node.http_port}": node.name for node in state.load(default_directory()).nodes}
+        if _stack_members():
+            return {f"{host}:{self.settings.http_port}": node for node, host in _stack_members().items()}
         bind = self.settings.http_bind
         local = "127.0.0.1" if bind in ("0.0.0.0", "::", "[::]") else bind  # noqa: S104 - compared, not bound
         return {f"{local}:{self.settings.http_port}": self.settings.node}
+
+
+def _stack_members() -> dict[str, str]:
+    """Node name -> host."""
+    return {node: node.partition("@")[2] for node in os.environ.get(MEMBERS_VARIABLE, "").split(",") if "@" in node}
 
 
 def command_options() -> Callable[[F], F]:

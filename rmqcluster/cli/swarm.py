@@ -11,14 +11,13 @@ from typing import TYPE_CHECKING
 import click
 
 from rmqcluster.cli.hints import hint, say
-from rmqcluster.cli.terminal import ended_in_order, waiting_for, watch
+from rmqcluster.cli.terminal import ended_in_order, watch
 from rmqcluster.errors import ExitCode, OperationRefused
 from rmqcluster.swarm import acts, environment, project, report, stack_file, up
 from rmqcluster.swarm.engine import Engine
-from rmqcluster.swarm.facts import EngineUnavailable
-from rmqcluster.swarm.inside import BROKERS, POSTGRES, REDIS, Inside
+from rmqcluster.swarm.facts import BROKERS, EngineUnavailable
+from rmqcluster.swarm.inside import POSTGRES, REDIS, Inside
 from rmqcluster.swarm.project import Project
-from rmqcluster.swarm.stack_lock import alone
 
 if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part
@@ -41,7 +40,7 @@ def project_here() -> Project:
     return Project(Path.cwd(), project.variables_here(Path.cwd(), os.environ))
 
 
-def _project(directory: Path | None = None) -> Project:
+def project_to_deploy(directory: Path | None = None) -> Project:
     """The project to deploy, by default the one here; prints warnings about its `.env`."""
     found = project.find(directory or Path.cwd(), os.environ)
     for line in found.warnings:
@@ -73,7 +72,7 @@ def write_env(directory: Path) -> None:
     """As the command `env`, in this directory."""
     path = project.dotenv(directory, os.environ)
     if path.exists():
-        missing = _project(directory).without_secrets()
+        missing = project_to_deploy(directory).without_secrets()
         environment.complete(path, missing)
         added = f"got random values for {', '.join(missing)}" if missing else "has all secrets"
         say(f"{path} {added}; its other values are unchanged (mode 600)")
@@ -84,42 +83,12 @@ def write_env(directory: Path) -> None:
     say(f"Check it, then: {there}make build up")
 
 
-@swarm.command("check")
-@click.option("--before-build", is_flag=True, help="Without the images.")
-def check(before_build: bool) -> None:
-    """What is missing before `up`, with the command that fixes it."""
-    with place() as here:
-        found = _project()
-        stack = up.check(found, here.engine) if before_build else up.prepare(found, here.engine).stack
-        there = "Swarm, labels, secrets" if before_build else "Swarm, labels, secrets and images"
-        say(f"ready: {there} are there ({len(stack['services'])} services)")
-
-
 @swarm.command("render")
 def render() -> None:
     """Print the stack file as `up` deploys it, for docker stack deploy by hand."""
     with place() as here:
         prepared = up.prepare(project.find(Path.cwd(), os.environ), here.engine)
-        click.echo(stack_file.text(stack_file.absolute(stack_file.marked(prepared.stack), Path.cwd())))
-
-
-@swarm.command("up")
-def up_command() -> int:
-    """Deploy the stack, or the differences to the running one, one broker after the other; ends when it is healthy."""
-    with place() as here:
-        found = _project()
-        prepared = up.prepare(found, here.engine)
-        with alone(here.engine, here.stack, "make up", say), waiting_for(f"stack {here.stack}", say) as tell:
-            up.up(prepared, here.engine, here, tell)
-        code = _health(here)
-        for line in report.consoles(here.engine, here.stack):
-            say(line)
-        say("\n".join([credentials(), *pages(here)]))
-        places = [(f"any broker inside {found.network}", f"rabbitmq:{report.AMQP}")]
-        for name, where in [*places, *report.published(here.engine, here.stack, report.AMQP)]:
-            url = project.amqp_url(found, project.dotenv(Path.cwd(), os.environ), where)
-            say(f'connect to {name}:  export AMQP_URL="{url}"')
-        return code
+        click.echo(stack_file.text(stack_file.absolute(prepared.deployable(prepared.stack), Path.cwd())))
 
 
 @swarm.command("down")
@@ -155,20 +124,6 @@ def clean(typed: str | None) -> int:
         return 0
 
 
-@swarm.command("restart")
-@yes_option
-def restart(yes: bool) -> int:
-    """Restart the brokers, one after the other, each only when the last has caught up."""
-    with place() as here:
-        deployed = [name for name in BROKERS if name in here.engine.services(here.stack)]
-        if not deployed:
-            raise OperationRefused(f"stack {here.stack} is not deployed. Type:  make up")
-        ask(f"This restarts {', '.join(deployed)}, one after the other. Continue?", yes=yes)
-        with alone(here.engine, here.stack, "make restart", say), waiting_for("the brokers", say) as tell:
-            acts.restart(here.engine, here.stack, deployed, here, tell)
-        return _health(here)
-
-
 @swarm.command("status")
 def status() -> int:
     """Where each service runs, and the cluster's own status. Exit codes as for `rmqcluster status`."""
@@ -193,7 +148,7 @@ def health(again: bool) -> int:
     """The health report; unreachable parts are reported as such."""
     with place() as here:
         if not again:
-            return _health(here)
+            return say_health(here)
 
         def refresh() -> tuple[int, list["Part"]]:
             code, text = _report(here)
@@ -220,7 +175,7 @@ def _secrets() -> str:
     return str(path) if path.exists() else ".env, where the stack was deployed"
 
 
-def _health(here: Inside) -> int:
+def say_health(here: Inside) -> int:
     code, text = _report(here)
     say(text)
     return code

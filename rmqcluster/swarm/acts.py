@@ -1,32 +1,18 @@
-"""Removes the stack or its volumes, and restarts brokers. Reports each step and asks nothing."""
+"""Removes the stack or its volumes. Reports each step and asks nothing."""
 
 from collections.abc import Callable
 from contextlib import suppress
 
-from rmqcluster.errors import CommandFailed, OperationRefused
+from rmqcluster.errors import CommandFailed
 from rmqcluster.retry import Retry, changes
 from rmqcluster.swarm import containers
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import STACK_LABEL, InUse, Missing
-from rmqcluster.swarm.inside import Inside
-from rmqcluster.swarm.rolling_update import roll
 from rmqcluster.swarm.service_progress import Say
 
 DOWN_SECONDS = 90.0  # a stop grace and a half
 VOLUMES_SECONDS = 120.0
 POLL_SECONDS = 1.0
-
-
-def restart(engine: Engine, stack: str, brokers: list[str], inside: Inside, say: Say) -> None:
-    """Restart every broker, one after the other."""
-
-    def renew(name: str) -> None:
-        service = engine.services(stack).get(name)
-        if service is None:
-            raise OperationRefused(f"{name} was removed in the meantime. Type:  make up")
-        engine.force(service)
-
-    roll(engine, stack, brokers, renew, inside, say)
 
 
 def is_there(engine: Engine, stack: str) -> bool:

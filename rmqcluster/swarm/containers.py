@@ -9,7 +9,7 @@ import time
 import uuid
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from select import select
 from typing import Any
 
@@ -47,6 +47,15 @@ class Said:
     err: str
 
 
+@dataclass(frozen=True, slots=True)
+class Overrides:
+    """Where a one-shot container differs from the service that it replaces."""
+
+    image: str = ""
+    environment: Mapping[str, str] = field(default_factory=dict)
+    stands_for: str = ""
+
+
 def local(engine: Engine, stack: str, service: str) -> str | None:
     """The running container of a service on this host; it is found without Swarm's managers."""
     with docker_errors():
@@ -54,12 +63,12 @@ def local(engine: Engine, stack: str, service: str) -> str | None:
     return str(found[0]["Id"]) if found else None
 
 
-def run(engine: Engine, container: str, argv: Sequence[str]) -> Said:
+def run(engine: Engine, container: str, argv: Sequence[str], seconds: float | None = None) -> Said:
     """Run a command and return its output. Raises EngineUnavailable on timeout or an unknown outcome."""
     with docker_errors():
         made = str(engine.api.exec_create(container, list(argv))["Id"])
         with _stream(engine, made) as stream:
-            said = _read(stream, f"`{argv[0]}` in container {container[:12]}")
+            said = _read(stream, f"`{argv[0]}` in container {container[:12]}", seconds or COMMAND_SECONDS)
     out, err = (text.decode("utf-8", "replace") for text in _apart(said))
     return Said(_exit_code(engine, made, argv[0]), out, err)
 
@@ -76,15 +85,15 @@ def _stream(engine: Engine, command: str) -> Iterator[Any]:
                 response.close()
 
 
-def _read(stream: Any, what: str) -> bytes:
+def _read(stream: Any, what: str, seconds: float) -> bytes:
     """Read to the end, within the time for a command: the SDK's own way of reading has no deadline."""
-    deadline, parts = time.monotonic() + COMMAND_SECONDS, list[bytes]()
+    deadline, parts = time.monotonic() + seconds, list[bytes]()
     while select([stream], [], [], max(0.0, deadline - time.monotonic()))[0]:
         part = stream.read(CHUNK_BYTES)  # as much as there is, including what TLS has buffered
         if not part:
             return b"".join(parts)
         parts.append(part)
-    words = f"{what} did not end within {COMMAND_SECONDS:g} s. It may hang: docker ps; make status"
+    words = f"{what} did not end within {seconds:g} s. It may hang: docker ps; make status"
     raise EngineUnavailable(words)
 
 
@@ -122,7 +131,12 @@ def is_running(engine: Engine, container: str) -> bool:
 
 @contextmanager
 def one_shot(
-    engine: Engine, stack: str, service: str, argv: Sequence[str] = (), ports: Sequence[int] = ()
+    engine: Engine,
+    stack: str,
+    service: str,
+    argv: Sequence[str] = (),
+    ports: Sequence[int] = (),
+    overrides: Overrides | None = None,
 ) -> Iterator[str]:
     """A container on this host in place of that service; it is gone afterwards.
 
@@ -141,7 +155,8 @@ def one_shot(
     on_free_ports = [{"Protocol": "tcp", "TargetPort": port, "PublishMode": "host"} for port in ports]
     endpoint = docker.types.EndpointSpec(mode="dnsrr", ports=on_free_ports)
     once = docker.types.ServiceMode("replicated", 1)
-    with _service(engine, stack, service, _visiting(spec, argv, me), once, endpoint) as made:
+    own = overrides or Overrides()
+    with _service(engine, stack, own.stands_for or service, _visiting(spec, argv, me, own), once, endpoint) as made:
         yield _started(engine, made, service).container
 
 
@@ -184,8 +199,13 @@ def on_hosts(
         return _ended(engine, made, ready, seconds)
 
 
-def _visiting(spec: Mapping[str, Any], argv: Sequence[str], node: str) -> dict[str, Any]:
+def _visiting(spec: Mapping[str, Any], argv: Sequence[str], node: str, own: Overrides) -> dict[str, Any]:
     container = dict(spec["ContainerSpec"])
+    if own.image:
+        container["Image"] = own.image
+    if own.environment:
+        kept = [line for line in container.get("Env") or () if line.partition("=")[0] not in own.environment]
+        container["Env"] = [*kept, *(f"{name}={value}" for name, value in own.environment.items())]
     for name in ("Hostname", "Healthcheck", "StopSignal", "StopGracePeriod"):
         container.pop(name, None)
     mounts = [{"Type": "tmpfs", "Target": mount["Target"]} for mount in container.get("Mounts") or ()]

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from rmqcluster.errors import ExitCode, RmqclusterError
+from rmqcluster.errors import PlatformUnavailable
 
 STACK_LABEL = "com.docker.stack.namespace"  # by docker stack deploy
 SERVICE_LABEL = "com.docker.swarm.service.name"  # by Swarm, on containers
@@ -23,10 +23,8 @@ def member_number(name: str) -> int:
     return MEMBERS.index(name) + 1
 
 
-class EngineUnavailable(RmqclusterError):
+class EngineUnavailable(PlatformUnavailable):
     """The engine did not give a usable answer."""
-
-    exit_code = ExitCode.UNREACHABLE
 
 
 class Missing(EngineUnavailable):

@@ -5,12 +5,13 @@ from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from typing import Any
 
+from rmqcluster.core.node_address import MEMBERS_VARIABLE
 from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm import containers
 from rmqcluster.swarm.containers import Said
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import BROKERS as BROKERS
-from rmqcluster.swarm.facts import EngineUnavailable, Missing
+from rmqcluster.swarm.facts import MEMBERS, EngineUnavailable, Missing
 
 REDIS, POSTGRES, SCHEDULER = "redis", "postgres", "scheduler"
 # Passwords come from the container's secrets, and are in no argument.
@@ -60,9 +61,12 @@ class Inside(ExitStack):
         deployed = self.engine.services(self.stack)
         chosen = next((service for service in services if service in deployed), None)
         if chosen is None:
-            raise Missing(f"{' and '.join(services)} of stack {self.stack} is not deployed. Type:  make up")
+            what = "rabbitmq" if services[0] in MEMBERS else " and ".join(services)
+            raise Missing(f"{what} of stack {self.stack} is not deployed. Type:  make up")
         if chosen not in self._visits or not containers.is_running(self.engine, self._visits[chosen]):
-            visit = containers.one_shot(self.engine, self.stack, chosen)
+            nodes = ",".join(f"rabbit@{name}" for name in MEMBERS if name in deployed)
+            own = containers.Overrides(environment={MEMBERS_VARIABLE: nodes} if chosen in MEMBERS else {})
+            visit = containers.one_shot(self.engine, self.stack, chosen, overrides=own)
             self._visits[chosen] = self.enter_context(visit)
         return self._visits[chosen]
 
@@ -71,7 +75,7 @@ class Inside(ExitStack):
 
     def member(self, *argv: str) -> Said:
         """Run a command in the place of a member."""
-        return containers.run(self.engine, self.container(*BROKERS), argv)
+        return containers.run(self.engine, self.container(*MEMBERS), argv)
 
     def rmqcluster(self, *arguments: str) -> Said:
         return self.member("rmqcluster", *arguments)

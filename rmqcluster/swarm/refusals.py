@@ -16,6 +16,10 @@ _NOT_ROLLED = {
     "redis_pass": "Redis would refuse the members that have not been restarted. Put the old one back, "
     "or accept an outage:  make down up",
 }
+_MEETING_PLACE = (
+    *(f"environment.{name}: " for name in ("RMQCLUSTER_PREFIX", "REDIS_HOST", "REDIS_PORT")),
+    "names.redis_url: ",
+)
 # What PostgreSQL's volume keeps, and where the description of its service has it.
 _OF_FIRST_START = {
     "POSTGRES_PASS": "names.postgres_pass",
@@ -58,12 +62,13 @@ def first_start(stack: stack_file.Stack, services: Mapping[str, Service], inside
 
 
 def two_halves(stack: stack_file.Stack, services: Mapping[str, Service]) -> None:
-    """With another network or prefix, updated members would not find the others.
+    """With another network, Redis or prefix, updated members would not find the others.
 
     Raises OperationRefused.
     """
-    keys = ("environment.RMQCLUSTER_PREFIX: ", *(f"names.{key}." for key in stack.get("networks", ())))
+    networks = [f"names.{key}." for key in stack.get("networks", ())]
     for name in sorted(stack["services"].keys() & services.keys()):
+        keys = (*networks, *(_MEETING_PLACE if name in stack_file.brokers(stack) else ()))
         found = services[name].labels.get(stack_file.RENDERED_LABEL)
         for line in stack_file.differences(stack_file.described(stack, name), found) or ():
             if line.startswith(keys):

@@ -1,36 +1,59 @@
-"""From an initialised Swarm to a healthy stack; on a running one, from the old description to the new one."""
+"""What `up` deploys: the project with this Swarm's images and limits, once all prerequisites are there."""
 
 import socket
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import cached_property
 
-from rmqcluster.errors import CommandFailed, ConfigurationError
-from rmqcluster.swarm import containers, images, preflight, refusals, settings, stack_file
+from rmqcluster.config import table
+from rmqcluster.config.files import read_text
+from rmqcluster.errors import ConfigurationError
+from rmqcluster.rollout.files import permitted_features
+from rmqcluster.swarm import containers, image_facts, images, preflight, settings, stack_file
 from rmqcluster.swarm.engine import Engine
-from rmqcluster.swarm.facts import BROKER_ROLE, ROLE_LABEL, Service
+from rmqcluster.swarm.facts import BROKER_ROLE, MEMBERS, ROLE_LABEL, Service
 from rmqcluster.swarm.images import Chosen
-from rmqcluster.swarm.inside import POSTGRES, Inside, postgres_tool
-from rmqcluster.swarm.project import Project, brokers
-from rmqcluster.swarm.replacements import replaced
-from rmqcluster.swarm.rolling_update import await_replication, roll
-from rmqcluster.swarm.service_progress import Say, await_running
+from rmqcluster.swarm.project import Project
 
-RUN_SECONDS = 300.0
-HEALTHY_SECONDS = 300.0
 PORT_SECONDS = 1.0  # until a silent port counts as free
+_SINCE_SIGNING = ("REDIS_USER", "RMQCLUSTER_HTTP_HOSTS", "RMQCLUSTER_SIZE")
 NOFILE, NOFILE_WANTED = "BROKER_NOFILE", 65536
-LINES_MAX = 12  # of one service's differences
-LINE_MAX = 160
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Prepared:
     """A project with what depends on this Swarm: images by digest or id, limits."""
 
+    given: Project  # as the operator wrote it
     project: Project
     chosen: tuple[Chosen, ...]
     stack: stack_file.Stack
+    version: str | None = None  # of RabbitMQ in the members' image
+    labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict)  # of services, on their images
+
+    @cached_property
+    def largest(self) -> stack_file.Stack:
+        """With every possible member: those beyond the size are deployed only in order to leave."""
+        more = self.project.render(len(MEMBERS))
+        return {**more, "services": {**more["services"], **self.stack["services"]}}
+
+    @cached_property
+    def secret_values(self) -> set[str]:
+        return self.project.secret_values()
+
+    @cached_property
+    def permitted(self) -> frozenset[str]:
+        """The deprecated features that the members' configuration allows."""
+        file = self.project.members_file(self.stack, table.CONFIG_FILE)
+        return permitted_features(read_text(file)) if file else frozenset()
+
+    def deployable(self, stack: stack_file.Stack) -> stack_file.Stack:
+        """With the labels by which the next deployment tells what differs."""
+        marked = stack_file.marked(stack)
+        for name, service in marked["services"].items():
+            service["deploy"]["labels"] |= self.labels.get(name, {})
+        return marked
 
 
 def prepare(project: Project, engine: Engine) -> Prepared:
@@ -41,21 +64,24 @@ def prepare(project: Project, engine: Engine) -> Prepared:
             "Old and new ones do not trust each other, so they cannot be replaced one by one. Run `make down`, then "
             "`make up`: the volumes stay, with all messages, and the cluster is unavailable for about a minute"
         )
-    chosen, missing = images.choose(project.variables, engine.image, has_tasks=project.has_tasks)
-    project = project.having({one.variable: one.reference for one in chosen})
+    chosen, missing = images.of_project(project, engine.image)
+    given, project = project, project.having({one.variable: one.reference for one in chosen})
     stack = check(project, engine, missing)
     if NOFILE not in project.variables:
         limit = containers.open_files_limit(engine, next(one.reference for one in chosen if one.variable == "IMAGE"))
         project = project.having({NOFILE: str(min(NOFILE_WANTED, limit))})
         stack = project.render()
-    return Prepared(project, tuple(chosen), stack)
+    facts = image_facts.inspect(engine, stack["services"][MEMBERS[0]]["image"])
+    labels = image_facts.service_labels(engine, project.render(len(MEMBERS)))
+    return Prepared(given, project, tuple(chosen), stack, facts.rabbitmq_version if facts else None, labels)
 
 
 def _signs_nothing(service: Service) -> bool:
-    """Is this a member of a version that did not sign records? Back then Redis had no separate user for the members."""
+    """Is this a member of the release that did not sign records? Its stack file had none of these settings."""
     if service.labels.get(ROLE_LABEL) != BROKER_ROLE:
         return False
-    return '"REDIS_USER":' not in service.labels.get(stack_file.RENDERED_LABEL, "")
+    described = service.labels.get(stack_file.RENDERED_LABEL)
+    return described is not None and not any(f'"{name}":' in described for name in _SINCE_SIGNING)
 
 
 def check(project: Project, engine: Engine, missing_images: Sequence[str] = ()) -> stack_file.Stack:
@@ -94,94 +120,3 @@ def broker_image(project: Project, engine: Engine) -> str:
             "this host does not have the members' image, which is needed for this. Type:  make build"
         )
     return found[0]
-
-
-def up(prepared: Prepared, engine: Engine, inside: Inside, say: Say) -> None:
-    """Deploy what differs and wait until all is healthy. Raises NotRunning, NotReplicated, CommandFailed."""
-    project, stack = prepared.project, stack_file.marked(prepared.stack)
-    name, services = project.stack, engine.services(project.stack)
-    _say_images(prepared, engine, say)
-    if services:
-        refusals.changed_secrets(project, engine)
-        refusals.two_halves(prepared.stack, services)
-        refusals.first_start(prepared.stack, services, inside)
-    _make_secrets(project, engine)
-    everything = list(stack["services"])
-    changed = [one for one in everything if one in services and _changes(prepared, services[one], say)]
-    absent = [one for one in everything if one not in services]
-    directory = str(project.directory)
-    if absent:
-        say(f"deploying {', '.join(absent)}")
-    rolled = [one for one in changed if one in brokers(stack)]
-    at_once = [one for one in everything if one not in rolled]
-
-    def deploy(*some: str) -> None:
-        engine.deploy(name, stack_file.text(stack_file.part(stack, some)), directory)
-
-    old: dict[str, str] = {}
-    together = [*absent, *(one for one in changed if one not in rolled)]
-    if together:  # and nothing else: a broker that was changed by hand would be restarted outside the rolling update
-        old = replaced(engine, name, together, lambda: deploy(*together))
-    elif not changed:
-        say("the running stack is up to date")
-    await_running(engine, name, at_once, RUN_SECONDS, say, old)
-    if rolled:
-        roll(engine, name, rolled, deploy, inside, say)
-    await_replication(inside, say, "for the cluster", HEALTHY_SECONDS)
-    _remove_old_names(project, stack, engine)
-    if POSTGRES in together:
-        _log_in_to_postgres(inside)
-
-
-def _log_in_to_postgres(inside: Inside) -> None:
-    """Its volume may be older: the user, password and database of the first start stay."""
-    said = inside.run(POSTGRES, postgres_tool("psql", "-qAtc", "select 1"))
-    if said.code != 0:
-        raise CommandFailed(
-            f"PostgreSQL runs, but the login in .env does not work: {said.err.strip()}. Its volume keeps the "
-            "POSTGRES_USER, POSTGRES_PASS and POSTGRES_DB of its first start: put those back and type make up"
-        )
-
-
-def _changes(prepared: Prepared, service: Service, say: Say) -> bool:
-    name = service.name
-    if service.replicas == 0:
-        say(f"{name}: was scaled to zero: it is deployed again")
-        return True
-    found = service.labels.get(stack_file.RENDERED_LABEL)
-    lines = stack_file.differences(stack_file.described(prepared.stack, name), found)
-    if lines is None:
-        say(f"{name}: differs, or was deployed by other means: it is deployed again")
-        return True
-    if lines:
-        say(f"{name}: differs")
-        for line in lines[:LINES_MAX]:
-            say(f"    {line[:LINE_MAX]}")
-        if len(lines) > LINES_MAX:
-            say(f"    and {len(lines) - LINES_MAX} more")
-    return bool(lines)
-
-
-def _say_images(prepared: Prepared, engine: Engine, say: Say) -> None:
-    for one in prepared.chosen:
-        if one.is_standin:
-            say(f"{one.variable}: {one.name}, a stand-in from Debian packages for the official image")
-    loaded = [one.name for one in prepared.chosen if one.is_local]
-    words = preflight.to_load(loaded, engine.nodes(), engine.my_node())
-    if words:
-        say(words)
-
-
-def _make_secrets(project: Project, engine: Engine) -> None:
-    there = engine.secrets(project.stack)
-    for name, value in project.secrets().items():
-        if name not in there:
-            engine.make_secret(project.stack, name, value)
-
-
-def _remove_old_names(project: Project, stack: stack_file.Stack, engine: Engine) -> None:
-    """Remove old versions of secrets and configs that no service uses any more."""
-    secrets = {str(one["name"]) for one in stack["secrets"].values()}
-    configs = {str(one["name"]) for one in stack["configs"].values()}
-    engine.remove_secrets([key for name, key in engine.secrets(project.stack).items() if name not in secrets])
-    engine.remove_configs([key for name, key in engine.configs(project.stack).items() if name not in configs])

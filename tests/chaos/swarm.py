@@ -18,8 +18,7 @@ from rmqcluster.retry import Retry
 from rmqcluster.swarm import containers
 from rmqcluster.swarm.facts import SERVICE_LABEL, SwarmTask
 from rmqcluster.swarm.inside import BROKERS, POSTGRES, REDIS, SCHEDULER, Inside
-from rmqcluster.swarm.rolling_update import await_replication
-from tests.failover.swarm import SwarmTarget
+from tests.failover.swarm import SwarmTarget, await_whole
 
 from .load import END_SECONDS, RECORD, SCHEDULERS, Load, Say
 
@@ -90,7 +89,7 @@ class SwarmTrial(Load):
         for part in (*SCHEDULERS, *self.workers, *BROKERS, POSTGRES, REDIS):
             self._running(part)
         with Inside(self._engine, self._stack) as inside:
-            await_replication(inside, lambda words: None, "after a fault", END_SECONDS)
+            await_whole(inside, lambda words: None, "after a fault", END_SECONDS)
 
     def record(self) -> str:
         return containers.run(self._engine, self._witness, ["cat", NOTES]).out

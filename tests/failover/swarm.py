@@ -15,11 +15,11 @@ import docker
 from rmqcluster.client import Server, Servers
 from rmqcluster.core.model import Policy
 from rmqcluster.errors import OperationRefused
+from rmqcluster.retry import Retry, changes
 from rmqcluster.swarm import containers, project
 from rmqcluster.swarm.engine import Engine, docker_errors
-from rmqcluster.swarm.facts import Service, SwarmTask
+from rmqcluster.swarm.facts import EngineUnavailable, Service, SwarmTask
 from rmqcluster.swarm.inside import BROKERS, REDIS, Inside, redis_cli
-from rmqcluster.swarm.rolling_update import await_replication
 
 from . import gate
 
@@ -47,6 +47,21 @@ _WIPE = "find /disk -mindepth 1 -delete"
 Request = tuple[str, str, object]
 
 
+def await_whole(inside: Inside, say: Callable[[str], None], when: str, seconds: float) -> None:
+    """Raises OperationRefused unless the cluster is healthy and all replicas have caught up in time."""
+
+    def lacking() -> str:
+        try:
+            said = inside.rmqcluster("wait", "--whole", "--timeout", "0")
+        except EngineUnavailable as error:
+            return str(error)
+        return "" if said.code == 0 else said.err.partition("\n")[0] or f"wait exited with {said.code}"
+
+    tell = changes(lambda words: say(f"  {when}: {words}"))
+    if words := Retry(seconds, 1.0).until_gone(lambda: tell(lacking())):
+        raise OperationRefused(f"not within {seconds:g} s, {when}: {words}. See: make status")
+
+
 class SwarmTarget:
     """The stack that `make up` deployed from this directory. Raises OperationRefused when it is not whole."""
 
@@ -64,7 +79,7 @@ class SwarmTarget:
             self._inside = self._ends.enter_context(Inside(self.engine, self._stack))
             if not set(BROKERS) <= self.engine.services(self._stack).keys():
                 raise OperationRefused(f"stack {self._stack} is not deployed. Type:  make up")
-            await_replication(self._inside, say, "before the test", WELL_SECONDS)
+            await_whole(self._inside, say, "before the test", WELL_SECONDS)
             self._host, self._ports = self._open_gate(further)
             unfinished.pop_all()
         variables = self.project.variables

@@ -40,7 +40,11 @@ def kill_during_the_migration(cluster):
         said = next((line for line in command.stderr if "enable khepri_db" in line), None)
         try:
             assert said
-            wait_until(lambda: cluster.logged(1, "`khepri_db`: syncing cluster membership"), PATIENCE_SECONDS, "the migration begins")
+            wait_until(
+                lambda: cluster.logged(1, "`khepri_db`: syncing cluster membership"),
+                PATIENCE_SECONDS,
+                "the migration begins",
+            )
         finally:
             command.kill()
 

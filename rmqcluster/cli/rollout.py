@@ -1,0 +1,73 @@
+"""What `up`, `restart` and `scale` share on every platform: show the plan, ask for consent, follow the rollout."""
+
+import functools
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+import click
+
+from rmqcluster.cli.hints import say
+from rmqcluster.cli.session import echo_json
+from rmqcluster.cli.terminal import waiting_for
+from rmqcluster.errors import ExitCode, OperationRefused, WrongArgument
+from rmqcluster.rollout.loop import Rollout
+from rmqcluster.rollout.model import SIZES, RolloutPlan
+from rmqcluster.rollout.platform import Platform
+from rmqcluster.rollout.text import plan_text, refusal_text
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+@dataclass(frozen=True, slots=True)
+class PlanOptions:
+    only_plan: bool = False
+    as_json: bool = False
+    yes: bool = False
+
+
+def plan_options(function: F) -> F:
+    """Adds `--plan`, `--json` and `--yes`; the command gets them as `options`."""
+
+    @functools.wraps(function)
+    def with_options(*args: Any, only_plan: bool, as_json: bool, yes: bool, **more: Any) -> Any:
+        if as_json and not only_plan:
+            raise click.UsageError("--json prints the plan: add --plan")
+        return function(*args, options=PlanOptions(only_plan, as_json, yes), **more)
+
+    decorated: Any = click.option("--yes", is_flag=True, help="Agree to the steps that need consent.")(with_options)
+    decorated = click.option("--json", "as_json", is_flag=True, help="The plan as JSON.")(decorated)
+    plan = click.option("--plan", "only_plan", is_flag=True, help="Show what would happen, and change nothing.")
+    return plan(decorated)  # type: ignore[no-any-return]
+
+
+def size_of(text: str) -> int:
+    """Raises WrongArgument."""
+    if text.strip() not in map(str, SIZES):
+        raise WrongArgument(f'a cluster has 1, 3, 5 or 7 members, not "{text}"')
+    return int(text)
+
+
+def show(plan: RolloutPlan, options: PlanOptions, *, unchanged: str, where: str = "") -> int:
+    """Print the plan; returns the exit code of `--plan`. Raises OperationRefused for its refusals, unless as JSON."""
+    if options.as_json:
+        echo_json({"target": where, **plan.as_json()})
+        return int(ExitCode.DEGRADED if plan.refusals else ExitCode.OK)
+    nothing = "" if plan.steps or plan.refusals else unchanged
+    say("\n".join(filter(None, (where, plan_text(plan), nothing))))
+    if plan.refusals:
+        raise OperationRefused(refusal_text(plan))
+    return int(ExitCode.OK)
+
+
+def agree(plan: RolloutPlan, options: PlanOptions) -> None:
+    """Ask if a step needs consent. Raises click.Abort for anything but yes."""
+    reasons = dict.fromkeys(step.consent for step in plan.steps if step.consent)
+    if reasons and not options.yes:
+        click.confirm(f"This needs your consent ({'; '.join(reasons)}; --yes or YES=1 gives it). Continue?", abort=True)
+
+
+def follow(platform: Platform, plan: RolloutPlan, command: str, what: str, *, yes: bool = False) -> None:
+    """`command` is what continues the change; `what` is shown as being waited for."""
+    with waiting_for(what, say) as tell:
+        Rollout(platform, plan, command, tell).run(yes=yes)

@@ -1,0 +1,34 @@
+"""`survey`: what `up` asks the cluster between two steps."""
+
+from contextlib import suppress
+from dataclasses import asdict
+from typing import Any
+
+import click
+
+from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.status_sources import read_sources
+from rmqcluster.errors import StoreUnavailable
+from rmqcluster.rollout.survey import survey_of
+
+NOTE_SECONDS = 60.0
+
+
+@click.command()
+@click.option("--note", metavar="TEXT", help="Show this change in the status for a minute.")
+@click.option("--node", default="", metavar="N", help="The member that the change restarts now.")
+@click.option("--end-note", is_flag=True, help="The change has ended.")
+@command_options()
+def survey(session: Session, note: str | None, node: str, end_note: bool, as_json: bool) -> None:  # noqa: ARG001
+    """Print the members' state as JSON, for a rollout."""
+    echo_json(surveyed(session, note, node, end_note), indent=None)
+
+
+def surveyed(session: Session, note: str | None, node: str, end_note: bool) -> dict[str, Any]:
+    """Record or end the note; returns the survey as a document."""
+    with suppress(StoreUnavailable):  # the survey reports that
+        if note:
+            session.store.note_change(note, NOTE_SECONDS, node)
+        elif end_note:
+            session.store.end_change()
+    return asdict(survey_of(read_sources(session)))

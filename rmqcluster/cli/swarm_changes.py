@@ -1,0 +1,149 @@
+"""`rmqcluster swarm check`, `up`, `scale`, `restart` and `finalize`: what changes a stack while it serves."""
+
+import os
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import click
+
+from rmqcluster.cli import rollout
+from rmqcluster.cli.hints import say
+from rmqcluster.cli.rollout import PlanOptions, plan_options
+from rmqcluster.cli.swarm import ask, credentials, pages, place, project_to_deploy, say_health, swarm, yes_option
+from rmqcluster.cli.terminal import waiting_for
+from rmqcluster.config.table import SIZE
+from rmqcluster.errors import ConfigurationError, OperationRefused
+from rmqcluster.rollout.loop import request_restart
+from rmqcluster.rollout.model import RolloutPlan
+from rmqcluster.rollout.questions import Observer
+from rmqcluster.swarm import deployment, environment, project, report, up, validation
+from rmqcluster.swarm.facts import MEMBERS
+from rmqcluster.swarm.inside import Inside
+from rmqcluster.swarm.platform import SwarmPlatform
+from rmqcluster.swarm.stack_lock import alone
+
+UP, RESTART = "make up", "make restart"
+UP_TO_DATE = "the running stack is up to date"
+
+
+@swarm.command("check")
+@click.option("--before-build", is_flag=True, help="Without the images.")
+def check(before_build: bool) -> None:
+    """What is missing or invalid before `up`, with the command that fixes it."""
+    with place() as here:
+        found = project_to_deploy()
+        if before_build:
+            stack = up.check(found, here.engine)
+            checked = validation.without_image(found, stack)
+        else:
+            stack = up.prepare(found, here.engine).stack
+            checked = validation.validate(here.engine, stack, found.directory)
+        for line in checked.warnings:
+            say(f"warning: {line}", err=True)
+        if checked.problems:
+            raise ConfigurationError("\n".join(["not ready:", *(f"  {line}" for line in checked.problems)]))
+        there = "Swarm, labels, secrets" if before_build else "Swarm, labels, secrets and images"
+        say(f"ready: {there} are there ({len(stack['services'])} services)")
+
+
+@swarm.command("up")
+@plan_options
+def up_command(options: PlanOptions) -> int:
+    """Deploy the stack, or the differences to the running one, one broker after the other; ends when it is healthy."""
+    return _up(options, {})
+
+
+@swarm.command("scale")
+@click.argument("size", metavar="N")
+@plan_options
+def scale(size: str, options: PlanOptions) -> int:
+    """Grow or shrink to 1, 3, 5 or 7 members: sets RMQCLUSTER_SIZE in .env, and runs `up`."""
+    wanted, path = str(rollout.size_of(size)), project.dotenv(Path.cwd(), os.environ)
+    if os.environ.get(SIZE.name, wanted) != wanted:
+        raise ConfigurationError(f"{SIZE.name} is set in the environment, where it wins over {path}. Unset it")
+    return _up(options, {SIZE.name: wanted}, lambda: environment.set_value(path, SIZE.name, wanted))
+
+
+def _up(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[], None] = lambda: None) -> int:
+    with place() as here:
+        try:
+            prepared = up.prepare(project_to_deploy().having(edits), here.engine)
+        except ConfigurationError as error:
+            if not options.as_json:
+                raise
+            return rollout.show(RolloutPlan(refusals=(str(error),)), options, unchanged="", where=_where(here))
+        with _platform(here, prepared, "" if options.only_plan else UP) as platform:
+            with waiting_for("the plan", say):
+                plan = deployment.plan(prepared, platform, here)
+            if plan.steps and not options.as_json:
+                plan = replace(plan, afterwards=(*plan.afterwards, *deployment.about_images(prepared, here.engine)))
+            code = rollout.show(plan, options, unchanged=UP_TO_DATE, where=_where(here))
+            if options.only_plan:
+                return code
+            rollout.agree(plan, options)
+            agreed()
+            rollout.follow(platform, plan, UP, f"stack {here.stack}", yes=options.yes)
+            deployment.finish(prepared, platform, here)
+        code = say_health(here)
+        _say_addresses(here, prepared.project)
+        return code
+
+
+@swarm.command("restart")
+@yes_option
+def restart(yes: bool) -> int:
+    """Restart the brokers, one after the other, each only when the last has caught up."""
+    with place() as here:
+        deployed = _members(here)
+        how = ", one after the other" if len(deployed) > 1 else ": an outage"
+        ask(f"This restarts {', '.join(deployed)}{how}. Continue?", yes=yes)
+        with _platform(here, None, RESTART) as platform:
+            request_restart(platform)
+            rollout.follow(platform, Observer(platform).plan(), RESTART, "the brokers", yes=True)
+        return say_health(here)
+
+
+@swarm.command("finalize", context_settings={"ignore_unknown_options": True})
+@click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
+def finalize(arguments: tuple[str, ...]) -> int:
+    """End an upgrade: `rmqcluster finalize` with its options, inside the stack."""
+    with place() as here:
+        _members(here)
+        return here.attach(MEMBERS, ["rmqcluster", "finalize", *arguments])
+
+
+def _members(here: Inside) -> list[str]:
+    services = here.engine.services(here.stack)
+    deployed = [name for name in MEMBERS if name in services]
+    if not deployed:
+        raise OperationRefused(f"stack {here.stack} is not deployed. Type:  make up")
+    return deployed
+
+
+@contextmanager
+def _platform(here: Inside, prepared: up.Prepared | None, command: str) -> Iterator[SwarmPlatform]:
+    """With the stack's lock for a `command`; without one, it may only be observed."""
+    platform = SwarmPlatform(here.engine, here.stack, prepared, say)
+    if not command:
+        with platform.probe:
+            yield platform
+        return
+    with alone(here.engine, here.stack, command, say) as platform.guard, platform.probe:
+        platform.probe.take_over()
+        yield platform
+
+
+def _where(here: Inside) -> str:
+    return f"stack {here.stack} on {here.engine.name}"
+
+
+def _say_addresses(here: Inside, found: project.Project) -> None:
+    for line in report.consoles(here.engine, here.stack):
+        say(line)
+    say("\n".join([credentials(), *pages(here)]))
+    places = [(f"any broker inside {found.network}", f"rabbitmq:{report.AMQP}")]
+    for name, where in [*places, *report.published(here.engine, here.stack, report.AMQP)]:
+        url = project.amqp_url(found, project.dotenv(Path.cwd(), os.environ), where)
+        say(f'connect to {name}:  export AMQP_URL="{url}"')

@@ -1,0 +1,143 @@
+"""What a platform reports, and the plan that follows from it."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field
+from enum import StrEnum
+
+from rmqcluster.rollout.survey import Survey
+from rmqcluster.strict_json import parse_json
+
+SIZES = (1, 3, 5, 7)
+
+
+@dataclass(frozen=True, slots=True)
+class Seat:
+    """One possible member, as it is deployed and as it is wanted. A platform reports all of them, in order."""
+
+    name: str
+    node: str
+    wanted: bool
+    deployed: bool = False
+    runs: bool = False  # its container or process, whatever its broker does
+    revision: str = ""  # changes as soon as a restart has been ordered
+    instance: str = ""  # changes when the restart has happened
+    version: str | None = None  # of the RabbitMQ that is deployed; None unknown
+    size: int | None = None  # its RMQCLUSTER_SIZE
+    differences: tuple[str, ...] = ()  # to what is wanted, the size apart
+    progress: str = ""  # the platform's words on it, while it does not run
+    failure: str = ""  # why the platform cannot keep it running
+
+
+@dataclass(frozen=True, slots=True)
+class Companion:
+    """A service beside the members that has to be deployed or removed."""
+
+    name: str
+    differences: tuple[str, ...]
+    wanted: bool = True
+    early: bool = False  # comes before the members; all others are their clients
+
+
+@dataclass(frozen=True, slots=True)
+class Underway:
+    """A member that is being restarted, added or retired, as it was before."""
+
+    revision: str = ""
+    instance: str = ""
+    supervisor: str = ""
+    reversible: bool = False  # it worked before, and its disk meets no other RabbitMQ
+    joins: bool = False  # if it is wanted and its volume turns out to be a former member's, that is set aside
+    leaves: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Intent:
+    """What cannot be observed. The platform keeps it, so that any manager can continue."""
+
+    restart: Mapping[str, str] = field(default_factory=dict)  # member -> the revision that has to go
+    underway: Mapping[str, Underway] = field(default_factory=dict)
+    spread: bool = False  # members were added, and replicas have not moved onto them yet
+
+    def as_text(self) -> str:
+        """Empty if there is nothing to keep."""
+        return "" if self == Intent() else json.dumps(asdict(self), sort_keys=True)
+
+    @classmethod
+    def from_text(cls, text: str) -> "Intent":
+        """An unreadable record counts as none: every step checks the cluster itself before it acts."""
+        try:
+            found = parse_json(text)
+            underway = {
+                name: Underway(**{key: one[key] for key in Underway.__slots__})
+                for name, one in found["underway"].items()
+            }
+            return cls(dict(found["restart"]), underway, bool(found["spread"]))
+        except (ValueError, KeyError, TypeError, AttributeError):
+            return cls()
+
+
+@dataclass(frozen=True, slots=True)
+class Deployment:
+    """A platform's answer. Without a `size`, the members are wanted as they are."""
+
+    seats: tuple[Seat, ...]
+    size: int | None = None
+    version: str | None = None  # of the wanted RabbitMQ; None unknown
+    companions: tuple[Companion, ...] = ()
+    intent: Intent = field(default_factory=Intent)
+    permitted: frozenset[str] = frozenset()  # deprecated features that the wanted configuration allows
+
+    def seat(self, name: str) -> Seat:
+        return next(one for one in self.seats if one.name == name)
+
+
+@dataclass(frozen=True, slots=True)
+class FeatureFacts:
+    """The cluster's feature flags, and the deprecated features that it uses. None is unknown."""
+
+    enabled: frozenset[str] | None = None
+    pending: frozenset[str] | None = None
+    deprecated: frozenset[str] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Observed:
+    deployment: Deployment
+    survey: Survey
+    features: FeatureFacts = field(default_factory=FeatureFacts)  # read only for an upgrade
+
+
+class StepKind(StrEnum):
+    DEPLOY = "deploy"  # companions, and members that need not wait for anything
+    REPAIR = "repair"  # members that do not serve get the wanted description together
+    FLAGS = "enable-flags"
+    RESTART = "restart"
+    ADD = "add"
+    CATCH_UP = "catch-up"
+    RETIRE = "retire"
+    REMOVE = "remove"
+    SPREAD = "spread"
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    kind: StepKind
+    names: tuple[str, ...]
+    words: str
+    consent: str = ""  # why the operator has to agree
+
+
+@dataclass(frozen=True, slots=True)
+class RolloutPlan:
+    """Nothing is done while there are `refusals`."""
+
+    differences: tuple[str, ...] = ()
+    steps: tuple[Step, ...] = ()
+    effects: tuple[str, ...] = ()  # what clients will notice
+    afterwards: tuple[str, ...] = ()
+    refusals: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+
+    def as_json(self) -> dict[str, object]:
+        return asdict(self)

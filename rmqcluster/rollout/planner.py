@@ -1,0 +1,163 @@
+"""From what is observed to the steps that remain. Pure.
+
+No step is recorded as done: it is done when it no longer follows from the observation. Several changes at once come in
+this order: what members depend on, members that are down, feature flags, restarts, the size, everything else.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
+
+from rmqcluster.rollout import upgrade
+from rmqcluster.rollout.model import Companion, Observed, RolloutPlan, Seat, Step, StepKind
+
+IRREVERSIBLE, OUTAGE, SHRINKS = "cannot be undone", "an outage", "shrinks the cluster"
+REDUNDANT = 3  # members, so that a majority serves without one of them
+
+
+def plan(o: Observed) -> RolloutPlan:
+    found = steps(o)
+    return RolloutPlan(
+        differences=tuple(_differences(o)),
+        steps=found,
+        effects=tuple(_effects(found)),
+        afterwards=upgrade.afterwards(o),
+        refusals=upgrade.refusals(o),
+        warnings=upgrade.warnings(o),
+    )
+
+
+def steps(o: Observed) -> tuple[Step, ...]:
+    seats, companions = o.deployment.seats, o.deployment.companions
+    started, added, leaving = _started(o), _added(o), leavers(o)
+    stale = sorted((one for one in seats if is_stale(o, one)), key=lambda one: _restart_order(o, one))
+    down = [one for one in stale if is_down(o, one)]
+    rolled = [one for one in stale if one not in down]
+    # New members join a cluster of one version and configuration. A new size alone waits for them, since more members
+    # make its restarts safer.
+    first = [one for one in rolled if one.differences or one.name in o.deployment.intent.underway]
+    early = [one for one in companions if one.wanted and one.early]
+    late = [one for one in companions if one.wanted and one not in early]
+    surplus = [one for one in seats if one not in leaving and one.deployed and not one.wanted]
+    members = _members(o)
+    found = (
+        _step(StepKind.DEPLOY, [*started, *early], "deploy {}"),
+        _step(StepKind.REPAIR, down, "restart {}: not serving now"),
+        _step(StepKind.CATCH_UP, _catching_up(o, stale), "wait until {} has caught up"),
+        _flags(o),
+        *(_restart(o, one, members) for one in first),
+        *(_step(StepKind.ADD, [one], "add {}") for one in added),
+        *(_restart(o, one, members + len(added)) for one in rolled if one not in first),
+        _step(StepKind.RETIRE, leaving, "move all replicas off {}, which leave the cluster", SHRINKS),
+        _step(StepKind.REMOVE, [*leaving, *surplus], "remove {}; volumes stay"),
+        _spread(o, added),
+        _step(StepKind.DEPLOY, late, "deploy {}"),
+        _step(StepKind.REMOVE, [one for one in companions if not one.wanted], "remove {}; volumes stay"),
+    )
+    return tuple(filter(None, found))
+
+
+def leavers(o: Observed) -> list[Seat]:
+    """Members beyond the wanted size, the last one first. While nobody lists members, each may be one."""
+    if o.deployment.size is None:
+        return []
+    unwanted = [one for one in reversed(o.deployment.seats) if not one.wanted]
+    return [one for one in unwanted if (one.deployed if o.survey.listed is None else o.survey.lists(one.node))]
+
+
+def is_stale(o: Observed, seat: Seat) -> bool:
+    """Does it have to be restarted? One that leaves keeps its size, and one that has left keeps everything."""
+    if not seat.deployed or not (seat.wanted or seat in leavers(o)):
+        return False
+    intent, size = o.deployment.intent, o.deployment.size
+    begun = intent.underway.get(seat.name)
+    ordered = seat.revision in (intent.restart.get(seat.name), begun.revision if begun else None)
+    return ordered or bool(seat.differences) or (seat.wanted and size not in (None, seat.size))
+
+
+def is_down(o: Observed, seat: Seat) -> bool:
+    """Is it known not to serve? Stopping it then costs nothing, and the wanted description may be its cure."""
+    serves = o.survey.member(seat.node).serves
+    return serves is False or (serves is None and not seat.runs)
+
+
+def _members(o: Observed) -> int:
+    return len(o.survey.listed or [one for one in o.deployment.seats if one.deployed])
+
+
+def _started(o: Observed) -> list[Seat]:
+    """All members of a new cluster, and known members that are missing: those have to run even to leave."""
+    if o.deployment.size is None:
+        return []
+    missing = [one for one in o.deployment.seats if not one.deployed]
+    is_new = o.survey.listed == () or len(missing) == len(o.deployment.seats)
+    return [one for one in missing if (one.wanted if is_new else o.survey.lists(one.node))]
+
+
+def _added(o: Observed) -> list[Seat]:
+    started = _started(o)
+    return [one for one in o.deployment.seats if one.wanted and not one.deployed and one not in started]
+
+
+def _catching_up(o: Observed, stale: Sequence[Seat]) -> list[Seat]:
+    underway = o.deployment.intent.underway
+    begun = [one for one in o.deployment.seats if one.name in underway and one.deployed and one not in stale]
+    return [one for one in begun if one.wanted or (one in leavers(o) and not underway[one.name].leaves)]
+
+
+def _restart_order(o: Observed, seat: Seat) -> tuple[bool, bool, bool]:
+    """One that is out of service already comes first, and the master last, so that its label moves only once."""
+    begun = seat.name in o.deployment.intent.underway
+    return not begun, not o.survey.member(seat.node).drained, seat.node == o.survey.master
+
+
+def _restart(o: Observed, seat: Seat, members: int) -> Step:
+    name = f"{seat.name} (the master)" if seat.node == o.survey.master and members > 1 else seat.name
+    if members < REDUNDANT:
+        return Step(StepKind.RESTART, (seat.name,), f"restart {name}", OUTAGE)
+    return Step(StepKind.RESTART, (seat.name,), f"drain, restart and catch up {name}")
+
+
+def _flags(o: Observed) -> Step | None:
+    flags = upgrade.flags_to_enable(o)
+    words = f"enable the feature flags of the running RabbitMQ: {', '.join(flags)}"
+    return Step(StepKind.FLAGS, (), words, IRREVERSIBLE) if flags else None
+
+
+def _spread(o: Observed, added: Sequence[Seat]) -> Step | None:
+    is_due = o.deployment.size is not None and (added or o.deployment.intent.spread)
+    return Step(StepKind.SPREAD, (), "spread replicas and leaders over all members") if is_due else None
+
+
+def _step(kind: StepKind, things: Iterable[Seat | Companion], words: str, consent: str = "") -> Step | None:
+    names = tuple(one.name for one in things)
+    return Step(kind, names, words.format(", ".join(names)), consent) if names else None
+
+
+def _differences(o: Observed) -> Iterator[str]:
+    """What all members have in common is said once."""
+    deployed = [one for one in o.deployment.seats if one.deployed]
+    size, members = o.deployment.size, _members(o)
+    if change := upgrade.change(o):
+        yield change
+    if deployed and size not in (None, members):
+        yield f"members: {members} -> {size}"
+    stale = [one for one in deployed if is_stale(o, one)]
+    if size == members and (behind := [one.name for one in stale if one.wanted and one.size != size]):
+        yield f"{', '.join(behind)}: RMQCLUSTER_SIZE becomes {size}"
+    for line in dict.fromkeys(chain.from_iterable(one.differences for one in stale)):
+        names = [one.name for one in stale if line in one.differences]
+        yield line if len(names) == len(deployed) else f"{', '.join(names)}: {line}"
+    for companion in o.deployment.companions if deployed else ():
+        yield from (f"{companion.name}: {line}" for line in companion.differences)
+
+
+def _effects(found: Sequence[Step]) -> Iterator[str]:
+    kinds = {step.kind for step in found}
+    if any(step.consent == OUTAGE for step in found):
+        yield "No client is served while a member restarts: the cluster has too few members for a majority without it."
+    elif StepKind.RESTART in kinds:
+        yield "Clients of each restarted member reconnect. One member is away at a time, and so are its classic queues."
+    if StepKind.RETIRE in kinds:
+        yield "Clients of the members that leave reconnect to the others: take those members out of their server lists."
+    if kinds & {StepKind.RETIRE, StepKind.SPREAD}:
+        yield "Publishers pause for a moment when the leader of their queue moves."

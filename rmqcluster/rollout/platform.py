@@ -1,0 +1,36 @@
+"""What a rollout needs from the place where the members run."""
+
+from collections.abc import Sequence
+from typing import NamedTuple, Protocol
+
+from rmqcluster.rollout.model import Deployment, Intent
+
+
+class CommandOutput(NamedTuple):
+    code: int
+    out: str
+    err: str
+
+
+class Platform(Protocol):
+    """Knows what is deployed and what is wanted. Any method may raise PlatformUnavailable, and is then tried again."""
+
+    def observe(self) -> Deployment: ...
+
+    def invoke(self, arguments: Sequence[str], seconds: float) -> CommandOutput:
+        """Run a command of rmqcluster with the cluster's settings and the wanted size."""
+
+    def remember(self, intent: Intent) -> None:
+        """Keep it, so that `observe` returns it from now on, on any machine."""
+
+    def deploy(self, names: Sequence[str]) -> None:
+        """Give these members and companions the wanted description. Members that run are restarted in any case.
+
+        When it returns, their `revision` has changed, and early companions run.
+        """
+
+    def roll_back(self, name: str) -> None:
+        """Restart a member as it was before its last `deploy`."""
+
+    def remove(self, names: Sequence[str]) -> None:
+        """Stop them for good, and keep their data."""

@@ -1,0 +1,90 @@
+"""Asks the cluster, by commands that the platform runs inside it. Changes nothing."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from rmqcluster.errors import ExitCode, PlatformUnavailable
+from rmqcluster.rollout import planner, survey, upgrade
+from rmqcluster.rollout.model import FeatureFacts, Observed, RolloutPlan, StepKind
+from rmqcluster.rollout.platform import CommandOutput, Platform
+from rmqcluster.rollout.survey import Survey
+from rmqcluster.strict_json import parse_json
+
+ANSWER_SECONDS = 90.0
+OLD_IMAGE = "the image has an older rmqcluster, which cannot {}. Type:  make build"
+
+
+class Observer:
+    """Feature flags are read once, as only the rollout itself changes them."""
+
+    def __init__(self, platform: Platform) -> None:
+        self._platform = platform
+        self._features: FeatureFacts | None = None
+        self._is_old = False
+
+    def observe(self, *note: str) -> Observed:
+        """`note`: further options of `survey`. Raises PlatformUnavailable."""
+        deployment = self._platform.observe()
+        if not any(one.deployed for one in deployment.seats):
+            return Observed(deployment, survey.unanswered("no member is deployed"))
+        found = Observed(deployment, self.survey(*note))
+        if upgrade.is_hop(found) and (self._features is None or self._features.pending is None):
+            self._features = self._read_features()
+        return replace(found, features=self._features or FeatureFacts())
+
+    def forget_features(self) -> None:
+        self._features = None
+
+    def plan(self) -> RolloutPlan:
+        """With the refusals that only the cluster knows. Raises PlatformUnavailable."""
+        found = self.observe()
+        plan = planner.plan(found)
+        kinds = {step.kind for step in plan.steps}
+        if self._is_old and (upgrade.begins(found) or kinds & {StepKind.ADD, StepKind.RETIRE}):
+            return replace(plan, refusals=(OLD_IMAGE.format("upgrade or scale the cluster"),))
+        leaving = [one.node for one in planner.leavers(found) if one.deployed]
+        return replace(plan, refusals=(*plan.refusals, *(self.retire_refusals(leaving) if leaving else ())))
+
+    def retire_refusals(self, nodes: Sequence[str], *, unknown: bool = True) -> list[str]:
+        """What no waiting cures. With `unknown`, a question that is not answered refuses as well."""
+        said = self._platform.invoke(("retire", "--plan", "--json", *nodes), ANSWER_SECONDS)
+        found = _document(said).get("refusals")
+        if isinstance(found, list):
+            return [str(one) for one in found]
+        return [f"the queues on {', '.join(nodes)} cannot be read: {last_words(said)}"] if unknown else []
+
+    def survey(self, *note: str) -> Survey:
+        """Never raises: a cluster that cannot be asked is one of which nothing is known."""
+        try:
+            if not self._is_old:
+                said = self._platform.invoke(("survey", *note), ANSWER_SECONDS)
+                self._is_old = said.code == ExitCode.USAGE
+            if self._is_old:
+                whole = self._platform.invoke(("wait", "--whole", "--timeout", "0"), ANSWER_SECONDS)
+                lacking = "" if whole.code == ExitCode.OK else whole.err.partition("\n")[0] or last_words(whole)
+                said = self._platform.invoke(("status", "--json"), ANSWER_SECONDS)
+                return survey.from_status(_document(said), lacking)
+            return survey.from_json(_document(said))
+        except PlatformUnavailable as error:
+            return survey.unanswered(str(error))
+        except (KeyError, TypeError, AttributeError):
+            return survey.unanswered(f"the cluster cannot be asked: {last_words(said)}")
+
+    def _read_features(self) -> FeatureFacts:
+        found = _document(self._platform.invoke(("finalize", "--plan", "--json"), ANSWER_SECONDS))
+        lists = (found.get(name) for name in ("enabled", "pending", "deprecated"))
+        return FeatureFacts(*(frozenset(one) if isinstance(one, list) else None for one in lists))
+
+
+def last_words(said: CommandOutput) -> str:
+    lines = (said.err.strip() or said.out.strip()).splitlines()
+    return lines[-1].removeprefix("rmqcluster: ") if lines else f"the command exited with {said.code}"
+
+
+def _document(said: CommandOutput) -> Mapping[str, Any]:
+    try:
+        found = parse_json(said.out)
+    except ValueError:
+        return {}
+    return found if isinstance(found, dict) else {}

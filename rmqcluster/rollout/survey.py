@@ -1,0 +1,122 @@
+"""The cluster's own view of its members, reduced to what a rollout decides by. Pure."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from rmqcluster.core.operations import in_words
+from rmqcluster.core.records import FORGOTTEN
+from rmqcluster.status.format import in_full
+from rmqcluster.status.model import MemberStatus, Sources, Status
+from rmqcluster.status.picture import Picture, picture_of
+from rmqcluster.status.summary import summarise
+
+
+@dataclass(frozen=True, slots=True)
+class SurveyedMember:
+    serves: bool | None = False  # None: unknown
+    ready: bool = False  # it also has a heartbeat, and is registered
+    drained: bool = False
+    version: str | None = None
+    instance: str = ""  # unique to one run of its supervisor
+    state: str = ""
+    failure: str = ""  # why it will not come up by itself
+
+    @property
+    def is_forgotten(self) -> bool:
+        return self.failure.startswith(FORGOTTEN)
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """`listed` is empty before a cluster is founded, and None while nobody tells who its members are."""
+
+    members: Mapping[str, SurveyedMember] = field(default_factory=dict)
+    listed: tuple[str, ...] | None = None
+    master: str | None = None
+    operation: str = ""
+    lacking: str = ""  # why no member may be stopped now
+    unsettled: str = ""  # why the cluster is not healthy at its configured size
+
+    def member(self, node: str) -> SurveyedMember:
+        return self.members.get(node) or SurveyedMember(serves=None if self.listed is None else False)
+
+    def lists(self, node: str) -> bool:
+        return node in (self.listed or ())
+
+
+def unanswered(why: str) -> Survey:
+    return Survey(lacking=why, unsettled=why)
+
+
+def survey_of(sources: Sources) -> Survey:
+    picture, status = picture_of(sources), summarise(sources)
+    return Survey(
+        members={one.node: _member(one, picture) for one in picture.members} | _exited(picture),
+        listed=tuple(sorted(picture.listed)) if picture.listed or _is_blank(sources) else None,
+        master=status.master,
+        operation=in_words(picture.operation) if picture.operation else "",
+        lacking=status.lacking,
+        unsettled=_unsettled(status),
+    )
+
+
+def _is_blank(sources: Sources) -> bool:
+    """Do nodes announce themselves, none of them with data?"""
+    announced = sources.store.announcements.values() if sources.store else ()
+    return bool(announced) and not any(one.has_identity for one in announced)
+
+
+def _unsettled(status: Status) -> str:
+    if len(status.proven) < status.size:
+        return f"{len(status.proven)} of {status.size} members are confirmed and registered"
+    return status.not_whole or next(iter(status.reasons), "")
+
+
+def _member(one: MemberStatus, picture: Picture) -> SurveyedMember:
+    said = picture.said(one.node)
+    is_down = one.running is False or one.mutual is False
+    failure = picture.failure(one.node)
+    return SurveyedMember(
+        serves=False if is_down else one.running,
+        ready=one.proven,
+        drained=bool(one.drained),
+        version=one.version,
+        instance=said.instance if said else "",
+        state=": ".join(filter(None, (one.state, in_full(said.trouble) if said else ""))),
+        failure=one.held or (in_full(failure[1]) if failure and not one.running else ""),
+    )
+
+
+def _exited(picture: Picture) -> dict[str, SurveyedMember]:
+    """Nodes that failed before they became known in any other way."""
+    known = {one.node for one in picture.members}
+    found = {node: picture.failure(node) for node in picture.sources.past.failed if node not in known}
+    return {node: SurveyedMember(failure=in_full(failure[1])) for node, failure in found.items() if failure}
+
+
+def from_json(document: Mapping[str, Any]) -> Survey:
+    """The output of `rmqcluster survey`, which may be of a later release. Raises KeyError or TypeError."""
+    members = {
+        node: SurveyedMember(**{name: one[name] for name in SurveyedMember.__slots__})
+        for node, one in document["members"].items()
+    }
+    listed = None if document["listed"] is None else tuple(document["listed"])
+    return Survey(members, listed, *(document[name] for name in ("master", "operation", "lacking", "unsettled")))
+
+
+def from_status(document: Mapping[str, Any], lacking: str) -> Survey:
+    """The same from `status --json` and `wait --whole`, for an image that has no `survey`."""
+    members = {
+        row["node"]: SurveyedMember(
+            serves=False if False in (row["running"], row["mutual"]) else row["running"],
+            ready=bool(row["mutual"] and row["registered"]),
+            drained=row["state"] == "drained",
+            version=row["version"],
+            state=row["state"] or "",
+            failure=row["held"] or "",
+        )
+        for row in document["members"]
+    }
+    operation = document["operation"]["kind"] if document["operation"] else ""
+    return Survey(members, tuple(sorted(members)) or None, document["master"], operation, lacking, lacking)

@@ -1,0 +1,25 @@
+"""A plan as the operator reads it. Pure."""
+
+from rmqcluster.rollout.model import RolloutPlan
+from rmqcluster.text import printable
+
+LINES_MAX = 40
+LINE_MAX = 200
+
+
+def plan_text(plan: RolloutPlan) -> str:
+    """Without the refusals, which are an error."""
+    differences = [printable(line, LINE_MAX) for line in plan.differences[:LINES_MAX]]
+    if len(plan.differences) > LINES_MAX:
+        differences.append(f"and {len(plan.differences) - LINES_MAX} more; --plan --json lists all")
+    steps = [
+        f"{number:3}. {step.words}" + (f"  [{step.consent}]" if step.consent else "")
+        for number, step in enumerate(plan.steps, 1)
+    ]
+    doing = [] if plan.refusals else [*steps, *plan.effects, *plan.afterwards]
+    parts = (differences, doing, [f"warning: {line}" for line in plan.warnings])
+    return "\n\n".join("\n".join(lines) for lines in parts if lines)
+
+
+def refusal_text(plan: RolloutPlan) -> str:
+    return "\n".join(["refused, and nothing was changed:", *(f"  {line}" for line in plan.refusals)])

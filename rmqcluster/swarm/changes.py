@@ -1,0 +1,48 @@
+"""How a running service differs from its description, in the operator's terms."""
+
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from rmqcluster.rollout.files import file_differences
+from rmqcluster.swarm import stack_file
+from rmqcluster.swarm.facts import Service
+from rmqcluster.swarm.up import Prepared
+
+SIZE = "environment.RMQCLUSTER_SIZE"
+UNKNOWN = "was deployed by other means, so what differs is unknown"
+
+
+def differences(prepared: Prepared, service: Service, content: Callable[[str], bytes | None]) -> tuple[str, ...]:
+    """The size apart, which the planner compares itself. `content` reads a config of Swarm by its name."""
+    stack, directory = prepared.largest, prepared.project.directory
+    label = service.labels.get(stack_file.RENDERED_LABEL)
+    lines = stack_file.differences(stack_file.described(stack, service.name), label, prepared.secret_values)
+    found = [UNKNOWN] if lines is None else [one for line in lines for one in _words(line, stack, directory, content)]
+    is_stopped = service.replicas == 0 and stack_file.expected_tasks(stack["services"][service.name])
+    return tuple(dict.fromkeys([*(["was scaled to zero"] if is_stopped else []), *found]))
+
+
+def _words(
+    line: str, stack: Mapping[str, Any], directory: Path, content: Callable[[str], bytes | None]
+) -> Iterator[str]:
+    key, _, change = line.partition(": ")
+    before, _, after = change.partition(" -> ")
+    named = key.removeprefix("names.")
+    if key == SIZE:
+        return
+    if key == "image":
+        yield f"image: {_short(before)} -> {_short(after)}"
+    elif named != key and named in stack.get("secrets", ()):
+        yield f"secret {named.upper()}: {'added' if before == 'not set' else 'changed'}"
+    elif named != key and (file := (stack.get("configs", {}).get(named) or {}).get("file")):
+        yield from file_differences(Path(file).name, content(before), (directory / file).read_bytes())
+    elif key.startswith("environment.") and (before or "not set") != (after or "not set"):
+        yield f"{key.removeprefix('environment.')}: {before or 'not set'} -> {after or 'not set'}"
+    else:
+        yield line
+
+
+def _short(image: str) -> str:
+    name, marker, digest = image.partition("sha256:")
+    return f"{name}{marker}{digest[:12]}"

@@ -1,0 +1,86 @@
+"""What comes before and after a rollout on Swarm: the refusals that only Swarm has, and the tidying up."""
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from functools import partial
+
+from rmqcluster.errors import CommandFailed, OperationRefused
+from rmqcluster.rollout.model import RolloutPlan
+from rmqcluster.rollout.questions import Observer
+from rmqcluster.swarm import image_facts, preflight, refusals, validation
+from rmqcluster.swarm.engine import Engine
+from rmqcluster.swarm.facts import MEMBERS, ROLE_LABEL, Service
+from rmqcluster.swarm.inside import POSTGRES, Inside, postgres_tool
+from rmqcluster.swarm.platform import SwarmPlatform
+from rmqcluster.swarm.up import Prepared
+
+
+def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside) -> RolloutPlan:
+    """Changes nothing. The files are validated if a member would be started with them."""
+    engine, project = inside.engine, prepared.project
+    services = engine.services(project.stack)
+    refused = tuple(_refusals(prepared, services, inside))
+    found = Observer(platform).plan()
+    checked = validation.Validated()
+    if any(name in MEMBERS for step in found.steps for name in step.names):
+        checked = validation.validate(engine, prepared.stack, project.directory)
+    return replace(
+        found,
+        refusals=(*checked.problems, *refused, *found.refusals),
+        warnings=(*checked.warnings, *found.warnings, *_strays(prepared, services)),
+    )
+
+
+def _refusals(prepared: Prepared, services: Mapping[str, Service], inside: Inside) -> Iterator[str]:
+    engine = inside.engine
+    checks: list[Callable[[], None]] = [
+        partial(refusals.changed_secrets, prepared.project, engine),
+        partial(refusals.two_halves, prepared.stack, services),
+        partial(refusals.first_start, prepared.stack, services, inside),
+    ]
+    for check in checks if services else ():
+        try:
+            check()
+        except OperationRefused as error:
+            yield str(error)
+    yield from image_facts.refusals(engine, prepared.given, prepared.stack, services)
+
+
+def _strays(prepared: Prepared, services: Mapping[str, Service]) -> Iterator[str]:
+    for name, service in sorted(services.items()):
+        if name not in prepared.largest["services"] and ROLE_LABEL not in service.labels:
+            full = f"{prepared.project.stack}_{name}"
+            yield f"{name} is not in the stack's files, and keeps running. To remove it:  docker service rm {full}"
+
+
+def about_images(prepared: Prepared, engine: Engine) -> list[str]:
+    """Which are stand-ins, and which each host has to load."""
+    lines = [
+        f"{one.variable}: {one.name}, a stand-in from Debian packages for the official image"
+        for one in prepared.chosen
+        if one.is_standin
+    ]
+    loaded = [one.name for one in prepared.chosen if one.is_local]
+    return [*lines, *filter(None, [preflight.to_load(loaded, engine.nodes(), engine.my_node())])]
+
+
+def finish(prepared: Prepared, platform: SwarmPlatform, inside: Inside) -> None:
+    """Wait for the other services, and remove old versions of secrets and configs. Raises NotRunning, CommandFailed."""
+    engine, name, stack = inside.engine, prepared.project.stack, prepared.stack
+    platform.probe.close()  # it has borrowed secrets and configs
+    platform.await_companions(list(stack["services"]))
+    secrets, configs = ({str(one["name"]) for one in stack[kind].values()} for kind in ("secrets", "configs"))
+    engine.remove_secrets([key for one, key in engine.secrets(name).items() if one not in secrets])
+    engine.remove_configs([key for one, key in engine.configs(name).items() if one not in configs])
+    if POSTGRES in platform.deployed:
+        _log_in_to_postgres(inside)
+
+
+def _log_in_to_postgres(inside: Inside) -> None:
+    """Its volume may be older: the user, password and database of the first start stay."""
+    said = inside.run(POSTGRES, postgres_tool("psql", "-qAtc", "select 1"))
+    if said.code != 0:
+        raise CommandFailed(
+            f"PostgreSQL runs, but the login in .env does not work: {said.err.strip()}. Its volume keeps the "
+            "POSTGRES_USER, POSTGRES_PASS and POSTGRES_DB of its first start: put those back and type make up"
+        )

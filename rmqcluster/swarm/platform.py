@@ -1,0 +1,190 @@
+"""Swarm as the platform of a rollout: members are services, and the intent is a label."""
+
+import hashlib
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import cache, partial
+from typing import Any
+
+from rmqcluster.core.node_address import MEMBERS_VARIABLE
+from rmqcluster.rollout.model import Companion, Deployment, Intent, Seat
+from rmqcluster.rollout.platform import CommandOutput
+from rmqcluster.strict_json import parse_json
+from rmqcluster.swarm import changes, image_facts, specs, stack_file
+from rmqcluster.swarm.engine import Engine, docker_errors
+from rmqcluster.swarm.facts import (
+    BROKER_ROLE,
+    DEFAULT_SIZE,
+    MEMBERS,
+    ROLE_LABEL,
+    STACK_LABEL,
+    Missing,
+    Service,
+    SwarmTask,
+)
+from rmqcluster.swarm.inside import POSTGRES, REDIS
+from rmqcluster.swarm.probe import Probe
+from rmqcluster.swarm.project import brokers
+from rmqcluster.swarm.replacements import replaced
+from rmqcluster.swarm.service_progress import FAILURES_MAX, Say, await_running, explain, in_words
+from rmqcluster.swarm.up import Prepared
+
+INTENT_LABEL = "rmqcluster.intent"
+EARLY = (REDIS, POSTGRES)
+RUN_SECONDS = 300.0
+
+
+class SwarmPlatform:
+    """Without `prepared`, everything is wanted as it is deployed. `guard` is called before each change."""
+
+    def __init__(self, engine: Engine, stack: str, prepared: Prepared | None, say: Say) -> None:
+        self._engine, self._stack, self._prepared, self._say = engine, stack, prepared, say
+        self._wanted: Mapping[str, Any] = prepared.stack["services"] if prepared else {}
+        self._failed_before: dict[str, set[str]] = {}
+        self._versions: dict[str, str | None] = {}  # by image
+        self._old_tasks: dict[str, str] = {}
+        self._content = cache(partial(specs.config_content, engine))
+        self.deployed: set[str] = set()  # by this command
+        self.guard: Callable[[], None] = lambda: None
+        services = engine.services(stack)
+        known = [name for name in MEMBERS if name in self._wanted or name in services]
+        environment = {MEMBERS_VARIABLE: ",".join(map(_node, known))}
+        if prepared:
+            environment["RMQCLUSTER_SIZE"] = str(prepared.project.size)
+        self.probe = Probe(engine, stack, self._wanted[MEMBERS[0]]["image"] if prepared else "", environment)
+
+    def observe(self) -> Deployment:
+        services, prepared = self._engine.services(self._stack), self._prepared
+        hosts = {node.id: node.name for node in self._engine.nodes()}
+        record = specs.find_config(self._engine, f"{self._stack}_change")
+        return Deployment(
+            seats=tuple(self._seat(name, services.get(name), hosts) for name in MEMBERS),
+            size=prepared.project.size if prepared else None,
+            version=prepared.version if prepared else None,
+            companions=self._companions(services) if prepared else (),
+            permitted=prepared.permitted if prepared else frozenset(),
+            intent=Intent.from_text(specs.labels_of(record).get(INTENT_LABEL, "")) if record else Intent(),
+        )
+
+    def invoke(self, arguments: Sequence[str], seconds: float) -> CommandOutput:
+        if "--yes" in arguments:
+            self.guard()
+        services = self._engine.services(self._stack)
+        source = next((services[name] for name in MEMBERS if name in services), None)
+        if source is None:
+            raise Missing(f"no member of stack {self._stack} is deployed. Type:  make up")
+        return self.probe.invoke((source.name, str(_container(source).get("Secrets"))), arguments, seconds)
+
+    def remember(self, intent: Intent) -> None:
+        self.guard()
+        name, text = f"{self._stack}_change", intent.as_text()
+        record, labels = specs.find_config(self._engine, name), {STACK_LABEL: self._stack, INTENT_LABEL: text}
+        if record is not None and text:
+            specs.relabel_config(self._engine, record, labels)
+        elif record is not None:
+            self._engine.remove_configs([str(record["ID"])])
+        elif text:
+            with docker_errors():
+                self._engine.api.create_config(name, b"an unfinished change: see the labels\n", labels=labels)
+
+    def deploy(self, names: Sequence[str]) -> None:
+        self.guard()
+        engine, before = self._engine, self._engine.services(self._stack)
+        for name in names:
+            self._failed_before.pop(name, None)
+        if self._prepared:
+            self._old_tasks |= replaced(engine, self._stack, names, partial(self._deploy, self._prepared, names))
+        for name, now in engine.services(self._stack).items():
+            if name in names and name in MEMBERS and name in before and now.template == before[name].template:
+                engine.force(now)
+        self.deployed.update(names)
+        self.await_companions([name for name in names if name in EARLY])
+
+    def roll_back(self, name: str) -> None:
+        self.guard()
+        self._failed_before.pop(name, None)
+        if service := self._engine.services(self._stack).get(name):
+            specs.roll_back(self._engine, service.id)
+
+    def remove(self, names: Sequence[str]) -> None:
+        self.guard()
+        for name, service in self._engine.services(self._stack).items():
+            if name in names:
+                with suppress(Missing):
+                    self._engine.remove_service(service.id)
+
+    def await_companions(self, names: Sequence[str]) -> None:
+        """Until they run, as far as they are meant to keep running. Raises NotRunning."""
+        lasting = [name for name in names if name not in MEMBERS and stack_file.expected_tasks(self._wanted[name])]
+        await_running(self._engine, self._stack, lasting, RUN_SECONDS, self._say, self._old_tasks)
+
+    def _deploy(self, prepared: Prepared, names: Sequence[str]) -> None:
+        """These alone: a broker that was changed by hand would otherwise be restarted out of turn."""
+        there = self._engine.secrets(self._stack)
+        for name, value in prepared.project.secrets().items():
+            if name not in there:
+                self._engine.make_secret(self._stack, name, value)
+        text = stack_file.text(stack_file.part(prepared.deployable(prepared.largest), names))
+        self._engine.deploy(self._stack, text, str(prepared.project.directory))
+
+    def _seat(self, name: str, service: Service | None, hosts: Mapping[str, str]) -> Seat:
+        wanted = name in self._wanted if self._prepared else service is not None
+        if service is None:
+            return Seat(name, _node(name), wanted)
+        tasks = self._engine.tasks(service.id)
+        newest = tasks[0] if tasks else None
+        environment = dict(line.partition("=")[::2] for line in _container(service).get("Env") or ())
+        size = environment.get("RMQCLUSTER_SIZE", "")
+        return Seat(
+            name,
+            _node(name),
+            wanted,
+            deployed=True,
+            runs=newest is not None and newest.runs,
+            revision=hashlib.sha256(service.template.encode()).hexdigest()[:12],
+            instance=newest.id if newest else "",
+            version=self._version(service),
+            size=int(size) if size.isdecimal() else DEFAULT_SIZE,
+            differences=self._differences(service),
+            progress=in_words(newest, hosts),
+            failure=self._failure(service, tasks, hosts),
+        )
+
+    def _version(self, service: Service) -> str | None:
+        if service.image not in self._versions:
+            facts = image_facts.deployed(self._engine, self._stack, service)
+            self._versions[service.image] = facts.rabbitmq_version if facts else None
+        return self._versions[service.image]
+
+    def _differences(self, service: Service) -> tuple[str, ...]:
+        if self._prepared is None:
+            return ()
+        return changes.differences(self._prepared, service, self._content)
+
+    def _failure(self, service: Service, tasks: Sequence[SwarmTask], hosts: Mapping[str, str]) -> str:
+        """Of tasks that failed while this command was watching."""
+        before = self._failed_before.setdefault(service.name, {task.id for task in tasks if task.has_failed})
+        failed = [task for task in tasks if task.has_failed and task.id not in before]
+        if len(failed) >= FAILURES_MAX or (failed and service.update == "paused" and not tasks[0].runs):
+            return explain(self._engine, self._stack, service, failed[0], hosts)
+        return ""
+
+    def _companions(self, services: Mapping[str, Service]) -> tuple[Companion, ...]:
+        assert self._prepared is not None
+        found = []
+        for name in self._wanted.keys() - brokers(self._prepared.stack):
+            if lines := self._differences(services[name]) if name in services else ("new",):
+                found.append(Companion(name, lines, early=name in EARLY))
+        for name, service in services.items():
+            if name not in self._wanted and service.labels.get(ROLE_LABEL) not in (None, BROKER_ROLE):
+                found.append(Companion(name, ("no longer wanted",), wanted=False))
+        return tuple(sorted(found, key=lambda one: one.name))
+
+
+def _node(name: str) -> str:
+    return f"rabbit@{name}"
+
+
+def _container(service: Service) -> Mapping[str, Any]:
+    found: Mapping[str, Any] = parse_json(service.template)[0]["ContainerSpec"]
+    return found
