@@ -6,11 +6,16 @@ from pathlib import Path
 
 import click
 
+from rmqcluster.cli import demo_rollout
+from rmqcluster.cli.demo_rollout import DemoRequest
 from rmqcluster.cli.hints import say
+from rmqcluster.cli.rollout import PlanOptions, plan_options, size_of
 from rmqcluster.cli.status import status as cluster_status
 from rmqcluster.cli.terminal import waiting_for
+from rmqcluster.config import parse
 from rmqcluster.demo import acts, layout, state, upgrade, watch
 from rmqcluster.demo.state import ADMIN_USER, HOST, DemoState
+from rmqcluster.errors import WrongArgument
 
 HEALTHY_SECONDS = 30.0
 
@@ -29,27 +34,81 @@ def demo(directory: Path | None) -> None:
 
 
 @demo.command()
-@click.option("--nodes", metavar="1|3|5", help="How many members; 3 when the demo is new.")
-@click.option("--tasks", is_flag=True, help="With PostgreSQL, a scheduler and two workers.")
+@click.option("--nodes", metavar="1|3|5|7", help="How many members; 3 when the demo is new.")
+@click.option(
+    "--tasks/--no-tasks",
+    default=None,
+    help="With PostgreSQL, a scheduler and two workers; without, they stop and keep their data.  [env var: TASKS]",
+)
 @click.option(
     "--rabbitmq",
     envvar="RABBITMQ",
     show_envvar=True,
     metavar="3.13|4.1|4.2|system|auto",
-    help="For a new demo: a series from conda-forge, the installed RabbitMQ (default), or auto: 4.2 if possible.",
+    help="A series from conda-forge, or the installed RabbitMQ (default of a new demo). auto: what an existing demo "
+    "has, else 4.2 if possible.",
 )
-def up(nodes: str | None, tasks: bool, rabbitmq: str | None) -> None:
-    """Form the cluster, or start its missing members; ends when all members are confirmed and registered."""
+@plan_options
+def up(nodes: str | None, tasks: bool | None, rabbitmq: str | None, options: PlanOptions) -> int:
+    """Form the cluster, start its missing parts, or roll out what has changed.
+
+    Edit rabbitmq.conf, definitions.json or enabled_plugins in the demo's directory, or name another size or RabbitMQ.
+    An interrupted change continues when this runs again.
+    """
+    size = None if nodes is None else size_of(nodes)
+    return _up(DemoRequest(size, rabbitmq, _tasks_variable() if tasks is None else tasks), options)
+
+
+@demo.command()
+@click.argument("size", metavar="1|3|5|7")
+@plan_options
+def scale(size: str, options: PlanOptions) -> int:
+    """Add or remove members; the same as `up --nodes` on an existing demo."""
+    request = DemoRequest(size_of(size))
+    state.load(layout.default_directory())
+    return _up(request, options)
+
+
+@demo.command()
+@plan_options
+def restart(options: PlanOptions) -> int:
+    """Restart the members as they are, one after the other, each when the last has caught up."""
     link = layout.default_directory()
-    with acts.exclusive(link), waiting_for("all members", say) as tell:
-        found = acts.up(link, None if nodes is None else acts.size_of(nodes), tell, with_tasks=tasks, choice=rabbitmq)
+    if options.only_plan:
+        return demo_rollout.restart(link, options)
+    with acts.exclusive(link):
+        demo_rollout.restart(link, options)
+    return _status(as_json=False)
+
+
+def _tasks_variable() -> bool | None:
+    text = os.environ.get("TASKS", "")
+    try:
+        return parse.boolean(text) if text.strip() else None
+    except ValueError as error:
+        raise WrongArgument(f"TASKS has to be {error}") from None
+
+
+def _up(request: DemoRequest, options: PlanOptions) -> int:
+    link = layout.default_directory()
+    if options.only_plan:
+        return (
+            demo_rollout.up(link, request, options) if acts.is_there(link) else demo_rollout.new(link, request, options)
+        )
+    with acts.exclusive(link):
+        if acts.is_there(link):
+            demo_rollout.up(link, request, options)
+        else:
+            with waiting_for("all members", say) as tell:
+                acts.up(link, request.size, tell, with_tasks=bool(request.tasks), choice=request.rabbitmq)
+        found = state.load(link)
     with waiting_for("the first inspection of the queues", say):
         watch.await_healthy(found, HEALTHY_SECONDS)  # the status reports what is missing
     code = _status(as_json=False)
     say("")
     for line in _addresses(found):
         say(line)
-    sys.exit(code)
+    return code
 
 
 @demo.command()
@@ -115,5 +174,6 @@ def _addresses(found: DemoState) -> list[str]:
         f"client library:  export RMQCLUSTER_SERVERS={servers} {account}",
         f"live page:  {page}/",
         f'request:  curl -X POST -H "Authorization: Bearer $(cat {token})" {page}/rebalance',
+        f"change it:  edit rabbitmq.conf, definitions.json or enabled_plugins in {found.directory}, then make demo",
         "next: make demo-status, make demo-kill NODE=2, make demo-start NODE=2, make demo-down",
     ]

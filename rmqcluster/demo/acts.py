@@ -11,14 +11,14 @@ from pathlib import Path
 
 from rmqcluster.broker.version import Scripts, find_scripts
 from rmqcluster.config.table import SCHEDULER_ADDRESS
-from rmqcluster.demo import layout, node, proc, rabbitmq, services, state, tasks, upgrade, watch
+from rmqcluster.demo import layout, node, proc, rabbitmq, services, setups, state, tasks, watch
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoState, NodeState, ServiceState
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.demo.watch import Say
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused, WrongArgument
 
-SIZES = (1, 3, 5)
+DEFAULT_SIZE = 3
 READY_SECONDS = 180.0
 STOP_SECONDS = 8.0
 LOSS_SECONDS = 20.0
@@ -49,47 +49,21 @@ def node_number(text: str) -> int:
     raise WrongArgument(f"{given}: give 1, 2, … for instance  make demo-kill NODE=2")
 
 
-def size_of(text: str) -> int:
-    """Raises WrongArgument unless it is a number of nodes that is offered."""
-    if text.strip() not in [str(size) for size in SIZES]:
-        raise WrongArgument(f'a demo has 1, 3 or 5 nodes, not "{text}"')
-    return int(text)
-
-
 def is_there(link: Path) -> bool:
     return (link / layout.STATE_FILE).exists()
 
 
 def up(link: Path, size: int | None, say: Say, *, with_tasks: bool = False, choice: str | None = None) -> DemoState:
-    """Form the cluster, or start the missing parts of an existing one; returns when all members are back.
+    """Form a new demo; returns when all members are there. Raises NotRunning naming what did not come up.
 
-    One that runs is left alone. `size` None means what is there, else 3. Raises NotRunning naming what did not come up.
-    `choice` is that of `rabbitmq.choose`; None means what the demo has, else the installed one.
+    `choice` is that of `rabbitmq.choose`; None means the installed one. An existing demo is changed by a rollout.
     """
-    owner = layout.find_owner()
-    if is_there(link):
-        demo = state.load(link)
-        if size is not None and size != demo.size:
-            raise OperationRefused(f"a demo of {demo.size} nodes exists already. Type: make demo-down, then try again")
-        scripts = rabbitmq.of_demo(demo, say)
-        rabbitmq.check_same(scripts, choice or rabbitmq.AUTO)
-        say(f"this demo runs {scripts}")
-        demo = upgrade.apply(demo, owner)
-        if with_tasks and upgrade.lacks_accounts(demo):
-            raise OperationRefused(
-                "this demo is older than tasks, and gets their accounts when all members start together. "
-                "Type make demo-kill NODE=1 for each member, then try again; the data stays"
-            )
-        if is_running(demo) and (not with_tasks and not demo.tasks):
-            say("the demo is already running")
-            return demo
-    else:
-        scripts = rabbitmq.choose(choice or rabbitmq.SYSTEM, say)
-        demo = create(link, size or 3, owner, {}, scripts)
-        say(f"a new demo of {demo.size} nodes in {demo.directory}, with {scripts}")
+    owner, scripts = layout.find_owner(), rabbitmq.choose(choice or rabbitmq.SYSTEM, say)
+    demo = setups.pinned(create(link, size or DEFAULT_SIZE, owner, {}, scripts), owner)
+    say(f"a new demo of {demo.size} nodes in {demo.directory}, with {scripts}")
     demo = start_missing(demo, owner, say)
     watch.await_members(demo, [one.number for one in demo.nodes], say, READY_SECONDS)
-    return tasks.start(demo, owner, say) if with_tasks or demo.tasks else demo
+    return tasks.start(demo, owner, say) if with_tasks else demo
 
 
 def is_running(demo: DemoState) -> bool:
@@ -102,10 +76,10 @@ def create(
 ) -> DemoState:
     """Lay out the directory of a new demo: ports, secrets, copies of the shipped files. Nothing is started."""
     scripts = scripts or find_scripts(os.environ)
-    if not layout.is_reachable(scripts.directory, owner):
-        raise OperationRefused(f"user {owner.name} cannot read {scripts}: install it outside of a private directory")
+    rabbitmq.check_readable(scripts, owner)
     services.find_program(services.REDIS, services.REDIS)
     shipped = {name: layout.shipped(name) for name in ("rabbitmq.conf", "definitions.json")}
+    shipped[setups.PLUGINS] = setups.DEFAULT_PLUGINS
     directory = layout.create(link, owner)
     ports = iter(free_ports(3 + 4 * size))
     demo = DemoState(
@@ -129,8 +103,8 @@ def create(
     return demo
 
 
-def start_missing(demo: DemoState, owner: Owner, say: Say) -> DemoState:
-    """Start Redis, epmd and the supervisors that do not run, all supervisors at once."""
+def start_services(demo: DemoState, owner: Owner, say: Say) -> DemoState:
+    """Start Redis and epmd unless they run."""
     if not demo.redis.is_up:
         demo = services.start_redis(demo, owner)
         state.save(demo)
@@ -138,6 +112,12 @@ def start_missing(demo: DemoState, owner: Owner, say: Say) -> DemoState:
     if not demo.epmd.is_up:
         demo = services.start_epmd(demo, owner)
         state.save(demo)
+    return demo
+
+
+def start_missing(demo: DemoState, owner: Owner, say: Say) -> DemoState:
+    """Start Redis, epmd and the supervisors that do not run, all supervisors at once."""
+    demo = start_services(demo, owner, say)
     for one in demo.nodes:
         if not one.is_up:
             demo = start_supervisor(demo, one.number, owner)
@@ -152,7 +132,7 @@ def start_supervisor(demo: DemoState, number: int, owner: Owner, extra: Mapping[
 
 
 def start(link: Path, number: int, say: Say) -> DemoState:
-    """Start a node that was killed and wait until it is back. Raises OperationRefused when it runs."""
+    """Start a killed node as it was, and wait until it is back. Raises OperationRefused when it runs."""
     demo = state.load(link)
     one = demo.node(number)
     if one.is_up:
@@ -161,6 +141,8 @@ def start(link: Path, number: int, say: Say) -> DemoState:
         )
     if not demo.redis.is_up or not demo.epmd.is_up:
         raise OperationRefused("the demo's Redis or epmd does not run. Type: make demo, which starts what is missing")
+    if edited := setups.edited(demo, one):
+        say(f"{one.name} starts as it was. To roll out the edits of {', '.join(edited)}, type: make demo")
     demo = start_supervisor(demo, number, layout.find_owner())
     watch.await_members(demo, [number], say, READY_SECONDS, held_seconds=HELD_SECONDS)
     return demo

@@ -4,8 +4,9 @@
     DIR/secrets/     cookie and passwords, one file each, for the owner alone
     DIR/redis/       configuration (with the password: 0600), log
     DIR/epmd.log
-    DIR/rabbitmq.conf, DIR/definitions.json   copies of the shipped files
+    DIR/rabbitmq.conf, DIR/definitions.json, DIR/enabled_plugins   for the user to edit; `up` rolls them out
     DIR/nodeN/       mnesia/, conf.d/, log/, enabled_plugins; the home of that broker
+    DIR/nodeN/setups/REVISION/   its copies of the user's files, as it runs now and as it ran before
 
 Started as root, the brokers run as `rabbitmq` and so do Redis and epmd; DIR must then be reachable for that
 user. Below a directory that is closed to it (root's home, say) DIR becomes a link to one that is not.
@@ -95,13 +96,13 @@ def make_directory(path: Path, owner: Owner, mode: int = 0o755) -> Path:
     return path
 
 
-def write(path: Path, text: str, owner: Owner, mode: int = 0o644) -> Path:
+def write(path: Path, text: str | bytes, owner: Owner, mode: int = 0o644) -> Path:
     """Write a file that is never more accessible than `mode`."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC, mode)
-    with os.fdopen(descriptor, "w", encoding="utf-8") as file:
+    with os.fdopen(descriptor, "wb") as file:
         os.fchmod(descriptor, mode)
         os.fchown(descriptor, owner.uid, owner.gid)
-        file.write(text)
+        file.write(text.encode() if isinstance(text, str) else text)
     return path
 
 
@@ -113,12 +114,12 @@ def shipped(name: str) -> str:
         raise NotRunning(f"{assets.ROOT / name} is missing: there is no demo inside the image") from None
 
 
-def tail(path: Path, lines: int = 15, most_bytes: int = 64 * 1024) -> list[str]:
-    """The last lines of a log; empty when there is none."""
+def tail(path: Path, lines: int = 15, most_bytes: int = 64 * 1024, start: int = 0) -> list[str]:
+    """The last lines of a log, from byte `start` on; empty when there is none."""
     try:
         with path.open("rb") as file:
             size = file.seek(0, os.SEEK_END)
-            file.seek(max(0, size - most_bytes))
+            file.seek(max(start, size - most_bytes))
             text = file.read().decode("utf-8", "replace")
     except FileNotFoundError:
         return []

@@ -7,18 +7,19 @@ from dataclasses import replace
 from pathlib import Path
 
 import rmqcluster
-from rmqcluster.demo import layout, proc, rabbitmq, services
+from rmqcluster.demo import layout, proc, rabbitmq, services, setups
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import HOST, MARKER, DemoState, NodeState, common_environment
+from rmqcluster.errors import CommandFailed
 from rmqcluster.process.procfs import ProcessId
 
 KILL_SECONDS = 10.0
+STOP_SECONDS = 30.0  # well above what a supervisor allows itself
 # The demo must not raise a disk alarm on a nearly full machine, and its page is for this machine only.
 CONFIGURATION = f"""\
 management.tcp.ip = {HOST}
 disk_free_limit.absolute = 50MB
 """
-PLUGINS = "[rabbitmq_management].\n"
 LOOPBACK_ONLY = "-kernel inet_dist_use_interface {127,0,0,1}"
 
 
@@ -28,9 +29,11 @@ def prepare(state: DemoState, node: NodeState, owner: Owner) -> None:
     for name in ("mnesia", "log", "conf.d"):
         layout.make_directory(home / name, owner)
     layout.write(home / "conf.d" / "50-demo.conf", CONFIGURATION, owner)
-    layout.write(home / "enabled_plugins", PLUGINS, owner)
+    layout.write(
+        home / setups.PLUGINS, setups.plugins(state.files_directory(node)), owner
+    )  # rabbitmq-plugins writes it
     # Our own empty files, so that the machine's files for another broker do not apply to this one.
-    layout.write(home / "rabbitmq-env.conf", "", owner)
+    layout.write(home / setups.WRITTEN_AT_START, "", owner)
     layout.write(home / "advanced.config", "[].\n", owner)
     log = state.log_file(node.number)
     if not log.exists():
@@ -40,9 +43,10 @@ def prepare(state: DemoState, node: NodeState, owner: Owner) -> None:
 def environment(state: DemoState, node: NodeState) -> dict[str, str]:
     """The whole environment of one supervisor: nothing is inherited from the caller."""
     home, token = state.node_directory(node.number), state.secret_file("http")
+    files = state.files_directory(node)
     return {
         **({"RMQCLUSTER_HTTP_TOKEN_FILE": str(token)} if token.exists() else {}),  # not in a demo of an older version
-        "PATH": rabbitmq.of_demo(state).first_on_path(os.environ)["PATH"],
+        "PATH": rabbitmq.of_demo(node.setup or state).first_on_path(os.environ)["PATH"],
         "LANG": "C.UTF-8",
         "HOME": str(home),
         "PYTHONPATH": str(Path(rmqcluster.__file__).parent.parent),
@@ -55,7 +59,7 @@ def environment(state: DemoState, node: NodeState) -> dict[str, str]:
         "RABBITMQ_DIST_PORT": str(node.dist_port),
         "RABBITMQ_MNESIA_BASE": str(home / "mnesia"),
         "RABBITMQ_LOG_BASE": str(home / "log"),
-        "RABBITMQ_CONFIG_FILE": str(state.directory / "rabbitmq.conf"),
+        "RABBITMQ_CONFIG_FILE": str(files / "rabbitmq.conf"),
         "RABBITMQ_CONFIG_FILES": str(home / "conf.d"),
         "RABBITMQ_ADVANCED_CONFIG_FILE": str(home / "advanced.config"),
         "RABBITMQ_CONF_ENV_FILE": str(home / "rabbitmq-env.conf"),
@@ -68,6 +72,8 @@ def environment(state: DemoState, node: NodeState) -> dict[str, str]:
         "RMQCLUSTER_HTTP_PORT": str(node.http_port),
         "RMQCLUSTER_HOST_ID": f"demo-host{node.number}",
         **common_environment(state),
+        **({"RMQCLUSTER_SIZE": str(node.setup.size)} if node.setup else {}),
+        **({"RMQCLUSTER_DEFINITIONS": str(files / "definitions.json")} if node.setup else {}),
     }
 
 
@@ -92,6 +98,16 @@ def processes(state: DemoState, number: int) -> list[ProcessId]:
     if node.supervisor is not None and node.is_up and node.supervisor not in found:
         found.insert(0, node.supervisor)  # as another user than root its environment cannot be read
     return found
+
+
+def stop(state: DemoState, number: int) -> None:
+    """In order if it can be, else by force. Raises CommandFailed if something of it remains."""
+    supervisor = state.node(number).supervisor
+    proc.end([supervisor] if supervisor else [], STOP_SECONDS)
+    # A broker whose supervisor was killed, or a supervisor whose start could not be recorded any more.
+    if left := proc.end(processes(state, number), STOP_SECONDS):
+        pids = ", ".join(str(process.pid) for process in left)
+        raise CommandFailed(f"{state.node(number).name}: still there after SIGKILL: pids {pids}")
 
 
 def kill(state: DemoState, number: int) -> list[ProcessId]:

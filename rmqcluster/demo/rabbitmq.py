@@ -8,7 +8,7 @@ from pathlib import Path
 
 from rmqcluster.broker.version import DEBIAN_SCRIPTS, DIRECTORY_VARIABLE, Scripts, as_numbers, find_scripts, scripts_in
 from rmqcluster.demo import conda, layout
-from rmqcluster.demo.state import DemoState
+from rmqcluster.demo.state import DemoState, Setup
 from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused, WrongArgument
 
 AUTO, SYSTEM = "auto", "system"
@@ -20,7 +20,7 @@ def choose(choice: str, say: Callable[[str], None]) -> Scripts:
     """`system` is the installed one. A series, like `4.1`, comes from conda-forge unless it is installed. `auto` is the
     one that the setting names, else the default series if it can be had, else the installed one.
     """
-    _check(choice)
+    check_choice(choice)
     if choice == SYSTEM or (choice == AUTO and os.environ.get(DIRECTORY_VARIABLE)):
         return find_scripts(os.environ)
     try:
@@ -40,8 +40,8 @@ def activate() -> Scripts:
     return scripts
 
 
-def of_demo(demo: DemoState, say: Callable[[str], None] = print) -> Scripts:
-    """The series that wrote the demo's data, whatever was installed since: another one may not open it."""
+def of_demo(demo: DemoState | Setup, say: Callable[[str], None] = print) -> Scripts:
+    """The series that the demo or a member recorded, whatever was installed since: another may not open its data."""
     # A demo without a record ran Debian's wherever there was one.
     found = scripts_in(Path(demo.rabbitmq_directory or DEBIAN_SCRIPTS))
     if demo.rabbitmq_series is None:
@@ -49,15 +49,21 @@ def of_demo(demo: DemoState, say: Callable[[str], None] = print) -> Scripts:
     return found if found and found.series == demo.rabbitmq_series else _of_series(demo.rabbitmq_series, say)
 
 
-def check_same(used: Scripts, choice: str) -> None:
-    """Raises OperationRefused when `choice` asks an existing demo for another series."""
-    _check(choice)
-    wanted = find_scripts(os.environ).series if choice == SYSTEM else choice
-    if wanted not in (AUTO, used.series):
-        raise OperationRefused(f"this demo keeps {used}. For {wanted}, type: make demo-down, then try again")
+def wanted(demo: DemoState, choice: str, say: Callable[[str], None]) -> Scripts:
+    """What `choice` means for an existing demo: only another series than its own changes anything."""
+    check_choice(choice)
+    used = of_demo(demo, say)
+    series = find_scripts(os.environ).series if choice == SYSTEM else choice
+    return used if series in (AUTO, used.series) else choose(choice, say)
 
 
-def _check(choice: str) -> None:
+def check_readable(scripts: Scripts, owner: layout.Owner) -> None:
+    """Raises OperationRefused."""
+    if not layout.is_reachable(scripts.directory, owner):
+        raise OperationRefused(f"user {owner.name} cannot read {scripts}: install it outside of a private directory")
+
+
+def check_choice(choice: str) -> None:
     is_series = re.fullmatch(r"[0-9]{1,2}\.[0-9]{1,2}", choice) and (as_numbers(choice) or ()) >= OLDEST
     if not is_series and choice not in (AUTO, SYSTEM):
         raise WrongArgument(f'"{choice}" is not a supported RabbitMQ series: give 3.13, 4.1, 4.2, {SYSTEM} or {AUTO}')

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from rmqcluster.broker.atomic import write_file
+from rmqcluster.config.table import SCHEDULER_ADDRESS
 from rmqcluster.demo import layout
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.process.procfs import ProcessId
@@ -24,8 +25,22 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
+class Setup:
+    """What one member is started with. `revision` also names the directory of its copies of the demo's files."""
+
+    revision: str
+    size: int
+    rabbitmq_directory: str | None
+    rabbitmq_series: str | None
+    unknown: tuple[str, ...] = ()  # files that were edited between its start and the copy
+
+
+@dataclass(frozen=True, slots=True)
 class NodeState:
-    """One member: its name, its ports, and the supervisor that was started last."""
+    """One member: its name, its ports, and the supervisor that was started last.
+
+    Without a `setup`, as earlier releases left it, it starts with the demo's own files, size and RabbitMQ.
+    """
 
     number: int
     amqp_port: int
@@ -33,6 +48,8 @@ class NodeState:
     dist_port: int
     http_port: int
     supervisor: ProcessId | None = None
+    setup: Setup | None = None
+    previous: Setup | None = None  # what a rollback restores
 
     @property
     def name(self) -> str:
@@ -57,7 +74,10 @@ class ServiceState:
 
 @dataclass(frozen=True, slots=True)
 class DemoState:
-    """Everything about one demo. `settings` are added for every supervisor and client."""
+    """Everything about one demo. `settings` are added for every supervisor and client.
+
+    `size` and the RabbitMQ are the wanted ones, from which `nodes` differ during a change.
+    """
 
     id: str
     directory: Path
@@ -69,6 +89,10 @@ class DemoState:
     tasks: Mapping[str, ServiceState] = field(default_factory=dict)  # PostgreSQL, scheduler and workers, if wanted
     rabbitmq_directory: str | None = None  # of its scripts
     rabbitmq_series: str | None = None
+    removed: tuple[NodeState, ...] = ()  # they keep their ports and directories for their return
+    intent: str = ""  # of a rollout
+    tasks_stopped: bool = False
+    tasks_size: int | None = None  # how many servers the scheduler and the workers were told; None: all
 
     def node(self, number: int) -> NodeState:
         """Raises WrongArgument when there is no such node."""
@@ -80,6 +104,18 @@ class DemoState:
 
     def with_node(self, changed: NodeState) -> "DemoState":
         return replace(self, nodes=tuple(changed if node.number == changed.number else node for node in self.nodes))
+
+    def ports(self) -> set[int]:
+        """All that belong to the demo, whether or not anything listens there."""
+        found = {self.redis.port, self.epmd.port, *(one.port for one in self.tasks.values())}
+        for one in (*self.nodes, *self.removed):
+            found |= {one.amqp_port, one.management_port, one.dist_port, one.http_port}
+        metrics = self.settings.get(SCHEDULER_ADDRESS.name, "").rpartition(":")[2]
+        return found | ({int(metrics)} if metrics.isdecimal() else set())
+
+    def files_directory(self, node: NodeState) -> Path:
+        """Where this member reads rabbitmq.conf, definitions.json and enabled_plugins."""
+        return self.node_directory(node.number) / "setups" / node.setup.revision if node.setup else self.directory
 
     def secret_file(self, name: str) -> Path:
         return self.directory / "secrets" / name
@@ -119,6 +155,7 @@ def client_environment(directory: Path) -> dict[str, str]:
     state = load(directory)
     first = next((node for node in state.nodes if node.is_up), state.nodes[0])
     own = {"RABBITMQ_NODENAME": first.name, "RABBITMQ_NODE_PORT": str(first.amqp_port)}
+    own["RMQCLUSTER_DEFINITIONS"] = str(state.files_directory(first) / "definitions.json")
     return common_environment(state) | own
 
 
@@ -151,12 +188,24 @@ def _account(state: DemoState, stem: str, user: str, secret: str) -> dict[str, s
 def _parse(record: Any) -> DemoState:
     if record["format"] != FORMAT:
         raise ValueError(f"format {record['format']!r}, this version reads {FORMAT}")
-    nodes = tuple(_part(NodeState, node, "supervisor") for node in record["nodes"])
+    nodes = tuple(map(_node, record["nodes"]))
     redis, epmd = (_part(ServiceState, record[name], "process") for name in ("redis", "epmd"))
     tasks = {name: _part(ServiceState, one, "process") for name, one in record.get("tasks", {}).items()}
     directory, settings = Path(record["directory"]), record["settings"]
     rabbitmq = record.get("rabbitmq_directory"), record.get("rabbitmq_series")
-    return DemoState(record["id"], directory, record["size"], nodes, redis, epmd, settings, tasks, *rabbitmq)
+    later = {name: record[name] for name in ("intent", "tasks_stopped", "tasks_size") if name in record}
+    later["removed"] = tuple(map(_node, record.get("removed", ())))
+    return DemoState(record["id"], directory, record["size"], nodes, redis, epmd, settings, tasks, *rabbitmq, **later)
+
+
+def _node(record: dict[str, Any]) -> NodeState:
+    setups = {name: _setup(record[name]) if record.get(name) else None for name in ("setup", "previous")}
+    return _part(NodeState, {**record, **setups}, "supervisor")
+
+
+def _setup(record: dict[str, Any]) -> Setup:
+    known = {field.name: record[field.name] for field in fields(Setup)}
+    return Setup(**known | {"unknown": tuple(record["unknown"])})
 
 
 def _part(kind: type[T], record: dict[str, Any], process: str) -> T:

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import signal
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
@@ -20,6 +21,7 @@ from rmqcluster.retry import Retry
 
 WORKERS = ("worker1", "worker2")
 PREFIX = "tasks-"  # of what marks their processes
+STOP_SECONDS = 30.0
 SECONDS, POLL_SECONDS = 60.0, 0.1
 INITDB = ("--auth=scram-sha-256", "--username=scheduler", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync")
 
@@ -29,6 +31,8 @@ def database(directory: Path | None = None) -> str:
     demo = state.load(directory or layout.default_directory())
     if "postgres" not in demo.tasks:
         raise OperationRefused("this demo has no tasks. Type: make demo TASKS=1")
+    if demo.tasks_stopped:
+        raise OperationRefused("this demo's tasks are stopped. Type: make demo TASKS=1")
     return _url(demo)
 
 
@@ -43,7 +47,7 @@ def start(demo: DemoState, owner: Owner, say: Say, names: Sequence[str] = ("sche
     from rmqcluster.tasks.database import DatabaseUnavailable, migrate
 
     if "postgres" not in demo.tasks:
-        demo = replace(demo, tasks={"postgres": ServiceState(free_ports(1)[0])})
+        demo = replace(demo, tasks={"postgres": ServiceState(free_ports(1, demo.ports())[0])})
         _create_database(demo, owner)
         place = layout.make_directory(programs(demo), owner)
         layout.write(place / "hello", layout.shipped("image/tasks/hello"), owner, 0o755)
@@ -63,6 +67,29 @@ def start(demo: DemoState, owner: Owner, say: Say, names: Sequence[str] = ("sche
             lines = "\n".join(f"  | {line}" for name in names for line in layout.tail(_log(demo, name), 5))
             raise NotRunning(f"the workers are not heard of within {SECONDS:g} s. Their last lines:\n{lines}")
     return demo
+
+
+def are_wanted(demo: DemoState) -> bool:
+    return bool(demo.tasks) and not demo.tasks_stopped
+
+
+def missing(demo: DemoState) -> list[str]:
+    return [name for name in ("postgres", "scheduler", *WORKERS) if not (name in demo.tasks and demo.tasks[name].is_up)]
+
+
+def stop_clients(demo: DemoState) -> None:
+    """Workers and schedulers, in order."""
+    names = [name for name in demo.tasks if name != "postgres"]
+    proc.end([process for name in names for process in processes(demo, name)], STOP_SECONDS)
+
+
+def stop(demo: DemoState) -> None:
+    """All of it; the data stays."""
+    stop_clients(demo)
+    server = [one.process for one in demo.tasks.values() if one.process and one.is_up]
+    proc.send(server, signal.SIGINT)  # after SIGTERM, PostgreSQL waits for every client to leave
+    proc.wait_gone(server, STOP_SECONDS)
+    proc.end(processes(demo), term_seconds=0)
 
 
 def processes(demo: DemoState, name: str = "") -> list[ProcessId]:

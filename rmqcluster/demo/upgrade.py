@@ -39,9 +39,7 @@ def _add_accounts_and_tasks(demo: DemoState, owner: Owner) -> DemoState:
     except (OSError, ValueError, TypeError, AttributeError) as error:
         raise ConfigurationError(f"{file} cannot be read as definitions ({error}). Correct it.") from error
     layout.write(file.with_suffix(".new"), json.dumps(merged, indent=1) + "\n", owner).replace(file)
-    taken = {demo.redis.port, demo.epmd.port}
-    taken |= {port for one in demo.nodes for port in (one.amqp_port, one.management_port, one.dist_port, one.http_port)}
-    port = min(set(free_ports(len(taken) + 1)) - taken)
+    [port] = free_ports(1, demo.ports())
     demo = replace(demo, settings={SCHEDULER_ADDRESS.name: f"{state.HOST}:{port}", **demo.settings})
     state.save(demo)
     for name in _ADDED_SECRETS:

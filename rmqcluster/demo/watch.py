@@ -24,6 +24,7 @@ MOST_BYTES = 4 * 1024 * 1024
 POLL_SECONDS = 0.15
 LOGIN_POLL_SECONDS = 0.5  # each refusal is a line in the brokers' logs
 LOG_LINES = 15
+EXITED = "its supervisor exited"
 CHATTER = (" [info] ", " [notice] ", " [debug] ")
 
 Say = Callable[[str], None]
@@ -112,13 +113,15 @@ def await_members(
     if provisioned and not sick:
         sick = Retry(seconds - (time.monotonic() - began), LOGIN_POLL_SECONDS).until_gone(closed)
     for number, why in sick.items():
-        raise NotRunning(_failure_text(state, number, f"not back after {seconds:.0f} s: {why}"))
+        raise NotRunning(
+            f"{state.node(number).name}: {with_log(state, number, f'not back after {seconds:.0f} s: {why}')}"
+        )
 
 
 def _living(state: DemoState, sick: dict[int, str]) -> dict[int, str]:
     for number in sick:
         if not state.node(number).is_up:
-            raise NotRunning(_failure_text(state, number, "its supervisor exited"))
+            raise NotRunning(f"{state.node(number).name}: {with_log(state, number, EXITED)}")
     return sick
 
 
@@ -147,15 +150,16 @@ def await_loss(state: DemoState, number: int, seconds: float) -> bool:
     return Retry(seconds, POLL_SECONDS).until(lambda: any(has_noticed(node) for node in state.nodes if node.is_up))
 
 
-def _failure_text(state: DemoState, number: int, what: str) -> str:
+def with_log(state: DemoState, number: int, what: str, start: int = 0) -> str:
+    """`what`, and the telling lines of the member's log from byte `start` on."""
     log = state.log_file(number)
-    lines = "\n".join(f"  | {line}" for line in telling_lines(log, LOG_LINES)) or "  | (nothing)"
-    return f"{state.node(number).name}: {what}. The last lines of {log}:\n{lines}"
+    lines = "\n".join(f"  | {line}" for line in telling_lines(log, LOG_LINES, start)) or "  | (nothing)"
+    return f"{what}. The last lines of {log}:\n{lines}"
 
 
-def telling_lines(log: Path, count: int) -> list[str]:
+def telling_lines(log: Path, count: int, start: int = 0) -> list[str]:
     """The last lines of a member's log without the broker's routine messages."""
-    lines = [line for line in layout.tail(log, 2000) if not any(level in line for level in CHATTER)]
+    lines = [line for line in layout.tail(log, 2000, start=start) if not any(level in line for level in CHATTER)]
     return lines[-count:]
 
 

@@ -17,8 +17,10 @@ from support import arguments_of, wait_until
 
 from rmqcluster.broker.env import tool_environment
 from rmqcluster.cli.demo import _addresses
+from rmqcluster.cli.main import run
 from rmqcluster.config.load import load
-from rmqcluster.demo import acts, layout, node, proc, services, state, upgrade, watch
+from rmqcluster.demo import acts, change, layout, node, proc, rabbitmq, services, setups, state, upgrade, watch
+from rmqcluster.demo.platform import WantedDemo
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.errors import Busy, NotRunning, OperationRefused, WrongArgument
 from rmqcluster.process.procfs import ProcessId, identify
@@ -98,10 +100,11 @@ def test_there_is_no_demo_without_a_record(place: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["0", "2", "4", "-1", "three", ""])
-def test_a_size_that_is_not_offered_is_a_usage_error(text: str) -> None:
-    """A demo has 1, 3 or 5 nodes."""
-    with pytest.raises(WrongArgument, match="1, 3 or 5"):
-        acts.size_of(text)
+def test_a_size_that_is_not_offered_is_a_usage_error(text, place, capsys, monkeypatch):
+    monkeypatch.setenv(layout.DIRECTORY_VARIABLE, str(place / ".demo"))
+    assert run(["demo", "up", "--nodes", text]) == 64
+    assert "1, 3, 5 or 7" in capsys.readouterr().err
+    assert not list(place.iterdir())
 
 
 def test_killing_what_does_not_run_is_refused(demo: state.DemoState, place: Path) -> None:
@@ -191,9 +194,9 @@ def test_a_running_old_demo_keeps_its_accounts(old_demo: state.DemoState) -> Non
     assert [account.name for account in member.accounts] == ["admin", "worker1", "worker2", "worker3"]
     assert load(state.client_environment(running.directory), None, role="client").redis.port == running.redis.port
     assert "app1" not in str(_addresses(running))
-    state.save(running)
-    with pytest.raises(OperationRefused, match="make demo-kill"):
-        acts.up(running.directory, None, print, with_tasks=True)
+    running = setups.pinned(running, layout.find_owner())
+    with_tasks = WantedDemo(3, rabbitmq.of_demo(running), setups.wanted_files(running), tasks=True)
+    assert "make demo-kill" in change.checked(running, with_tasks).refusals[-1]
 
 
 def test_a_stopped_old_demo_gains_accounts_and_task_queues(old_demo: state.DemoState) -> None:

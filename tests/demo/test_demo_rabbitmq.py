@@ -10,7 +10,7 @@ import pytest
 from rmqcluster.broker import version
 from rmqcluster.broker.version import DIRECTORY_VARIABLE, find_scripts
 from rmqcluster.demo import acts, conda, layout, node, rabbitmq, state
-from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused, WrongArgument
+from rmqcluster.errors import ConfigurationError, NotRunning, WrongArgument
 
 ME = layout.Owner(None, os.geteuid(), os.getegid())
 MICROMAMBA = """
@@ -141,8 +141,8 @@ def test_a_demo_keeps_its_series(root, monkeypatch):
     assert version_of_member(root / "demo") == "4.1.3"
     shutil.rmtree(root / "cache")
     assert version_of_member(root / "demo") == "4.1.3"
-    with pytest.raises(OperationRefused, match=r"keeps RabbitMQ 4\.1\.3 .* make demo-down"):
-        acts.up(root / "demo", None, print, choice="4.2")
+    wanted = {one: rabbitmq.wanted(state.load(root / "demo"), one, print).series for one in ("auto", "4.1", "4.2")}
+    assert wanted == {"auto": "4.1", "4.1": "4.1", "4.2": "4.2"}
 
 
 def test_a_demo_that_recorded_no_series_keeps_debians(root, monkeypatch):

@@ -1,0 +1,117 @@
+"""`demo up`, `scale` and `restart` on an existing demo: check, plan, ask, roll out."""
+
+import json
+import re
+from collections.abc import Sequence
+from contextlib import closing
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from rmqcluster.cli import rollout
+from rmqcluster.cli.hints import say
+from rmqcluster.cli.rollout import PlanOptions
+from rmqcluster.cli.session import Session
+from rmqcluster.cli.survey import survey, surveyed
+from rmqcluster.cli.terminal import waiting_for
+from rmqcluster.demo import acts, change, layout, rabbitmq, setups, state, tasks, upgrade
+from rmqcluster.demo.platform import DemoPlatform, WantedDemo
+from rmqcluster.demo.state import DemoState
+from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
+from rmqcluster.rollout.loop import Rollout, request_restart
+from rmqcluster.rollout.model import RolloutPlan, Step, StepKind
+from rmqcluster.rollout.platform import CommandOutput
+from rmqcluster.rollout.questions import Observer
+
+UP, RESTART = "make demo", "make restart TARGET=demo"
+_STACK_TARGET = re.compile(r"\bmake (status|finalize)\b(?! TARGET)")
+
+
+@dataclass(frozen=True, slots=True)
+class DemoRequest:
+    """None keeps what the demo has."""
+
+    size: int | None = None
+    rabbitmq: str | None = None
+    tasks: bool | None = None
+
+
+def new(link: Path, request: DemoRequest, options: PlanOptions) -> int:
+    """Show the plan for a demo that does not exist yet. Downloads nothing."""
+    size, choice = request.size or acts.DEFAULT_SIZE, request.rabbitmq or rabbitmq.SYSTEM
+    rabbitmq.check_choice(choice)
+    parts = [
+        ("redis", "epmd", *(f"rmq{number + 1}" for number in range(size))),
+        *([("tasks",)] if request.tasks else []),
+    ]
+    steps = tuple(Step(StepKind.DEPLOY, names, f"deploy {', '.join(names)}") for names in parts)
+    plan = RolloutPlan((f"a new demo of {size} nodes, with RABBITMQ={choice}",), steps)
+    return rollout.show(plan, options, unchanged="", where=f"demo in {link.absolute()}")
+
+
+def up(link: Path, request: DemoRequest, options: PlanOptions) -> int:
+    """Returns the exit code of `--plan`. Raises OperationRefused, or what ended the rollout."""
+    owner, demo = layout.find_owner(), state.load(link)
+    scripts = rabbitmq.wanted(demo, request.rabbitmq or rabbitmq.AUTO, lambda words: say(words, err=options.as_json))
+    rabbitmq.check_readable(scripts, owner)
+    if not options.only_plan:
+        demo = upgrade.apply(demo, owner)
+    with_tasks = tasks.are_wanted(demo) if request.tasks is None else request.tasks
+    wanted = WantedDemo(request.size or demo.size, scripts, setups.wanted_files(demo), with_tasks)
+    with waiting_for("the plan", say) as tell:
+        checks = change.checked(demo, wanted)
+        if not (options.only_plan or checks.refusals):
+            demo = change.made_whole(demo, wanted, owner, tell)
+        platform = DemoPlatform(demo, wanted, owner, say, _survey)
+        plan = Observer(platform).plan()
+    plan = replace(plan, refusals=checks.refusals + plan.refusals, warnings=checks.warnings + plan.warnings)
+    return _carry_out(platform, plan, options, UP)
+
+
+def restart(link: Path, options: PlanOptions) -> int:
+    """Like `up`, for members that keep their files, size and RabbitMQ."""
+    demo = state.load(link)
+    if not acts.is_running(demo):
+        raise OperationRefused(f"not all parts of the demo run. Type: {UP}, which starts what is missing")
+    platform = DemoPlatform(demo, None, layout.find_owner(), say, _survey)
+    request_restart(platform)
+    plan = Observer(platform).plan()
+    if edited := sorted({name for one in demo.nodes for name in setups.edited(demo, one)}):
+        plan = replace(plan, warnings=(f"the edits of {', '.join(edited)} take effect only with: {UP}",))
+    return _carry_out(platform, plan, options, RESTART)
+
+
+def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, command: str) -> int:
+    plan = replace(
+        plan, afterwards=tuple(map(_for_demo, plan.afterwards)), refusals=tuple(map(_for_demo, plan.refusals))
+    )
+    try:
+        code = rollout.show(plan, options, unchanged="the demo is already running", where=_where(platform.demo))
+        if options.only_plan:
+            return code
+        rollout.agree(plan, options)
+        platform.commit()
+        if plan.steps:
+            with waiting_for("the members", say) as tell:
+                platform.say = tell
+                Rollout(platform, plan, command, tell).run()
+        platform.tidy()
+    except RmqclusterError as error:
+        back = change.way_back(platform.demo)
+        more = f"\nThe demo has an unfinished change. To withdraw it, type: {back}" if back else ""
+        raise type(error)(_for_demo(str(error)) + more) from error
+    return int(ExitCode.OK)
+
+
+def _where(demo: DemoState) -> str:
+    return f"demo in {demo.directory}, with {rabbitmq.of_demo(demo, say)}"
+
+
+def _for_demo(text: str) -> str:
+    return _STACK_TARGET.sub(r"make \1 TARGET=demo", text)
+
+
+def _survey(arguments: Sequence[str]) -> CommandOutput:
+    """The `survey` command within this process."""
+    given, session = survey.make_context("survey", list(arguments)).params, Session(demo=True)
+    with closing(session.store):
+        return CommandOutput(0, json.dumps(surveyed(session, given["note"], given["node"], given["end_note"])), "")

@@ -1,0 +1,100 @@
+"""What is wanted of an existing demo, and what is known to fail before the cluster is asked."""
+
+from contextlib import suppress
+from dataclasses import replace
+
+from rmqcluster.broker.files import DataVolume
+from rmqcluster.config.load import load
+from rmqcluster.core import versions
+from rmqcluster.demo import acts, node, platform, rabbitmq, setups, upgrade, watch
+from rmqcluster.demo.layout import Owner
+from rmqcluster.demo.platform import WantedDemo
+from rmqcluster.demo.state import MARKER, DemoState, NodeState
+from rmqcluster.errors import NotRunning, RmqclusterError
+from rmqcluster.rollout.model import SIZES, RolloutPlan
+from rmqcluster.rollout.questions import last_words
+from rmqcluster.strict_json import parse_json
+
+VALIDATE_SECONDS = 120.0
+TOO_OLD = (
+    "this demo is older than tasks, and gets their accounts when all members start together. "
+    "Type make demo-kill NODE=1 for each member, then try again; the data stays"
+)
+
+
+def checked(demo: DemoState, wanted: WantedDemo) -> RolloutPlan:
+    """Only its refusals and warnings. Changes nothing."""
+    is_new = not all(_has(demo, one, wanted) for one in demo.nodes)
+    problems, warnings = _validated(demo, wanted) if is_new else ([], [])
+    if wanted.tasks and upgrade.lacks_accounts(demo) and any(one.is_up for one in demo.nodes):
+        problems.append(TOO_OLD)
+    problems += filter(None, (_disk_refusal(demo, one, wanted) for one in demo.nodes if not one.is_up))
+    return RolloutPlan(refusals=tuple(problems), warnings=tuple(warnings))
+
+
+def made_whole(demo: DemoState, wanted: WantedDemo, owner: Owner, say: watch.Say) -> DemoState:
+    """Start what the plan depends on. Only a cluster that runs can tell whether it may be upgraded or resized.
+
+    A member that does not come back is left to the rollout, as the change may be its cure.
+    """
+    demo = acts.start_services(demo, owner, say)
+    is_upgrade = all(_series(demo, one) < _target(wanted) for one in demo.nodes)
+    if acts.is_running(demo) or not (is_upgrade or wanted.size != len(demo.nodes)):
+        return demo
+    demo = acts.start_missing(demo, owner, say)
+    with suppress(NotRunning):
+        numbers = [one.number for one in demo.nodes]
+        watch.await_members(demo, numbers, say, acts.READY_SECONDS, held_seconds=acts.HELD_SECONDS)
+    return demo
+
+
+def way_back(demo: DemoState) -> str:
+    """The command that withdraws a stored size or version which the members have not reached; "" if there is none."""
+    used = [rabbitmq.of_demo(setups.of_node(demo, one)).series for one in demo.nodes if one.is_up]
+    count = len(demo.nodes)
+    nearest = min((size for size in SIZES if size != demo.size), key=lambda size: abs(size - count))
+    words = [f"NODES={nearest}"] if count != demo.size else []
+    if used and demo.rabbitmq_series and demo.rabbitmq_series not in used:
+        words.append(f"RABBITMQ={used[0]}")
+    return " ".join(["make demo", *words]) if words else ""
+
+
+def _has(demo: DemoState, one: NodeState, wanted: WantedDemo) -> bool:
+    """Is it known to have been started with the wanted files and series?"""
+    is_known = not setups.of_node(demo, one).unknown and (one.is_up or one.setup is not None)
+    return is_known and not setups.edited(demo, one) and _series(demo, one) == _target(wanted)
+
+
+def _target(wanted: WantedDemo) -> versions.Series:
+    return versions.series(wanted.scripts.version) or (0, 0)
+
+
+def _series(demo: DemoState, one: NodeState) -> versions.Series:
+    return versions.series(rabbitmq.of_demo(setups.of_node(demo, one)).version) or (0, 0)
+
+
+def _validated(demo: DemoState, wanted: WantedDemo) -> tuple[list[str], list[str]]:
+    """Problems and warnings of the user's files, by the wanted RabbitMQ."""
+    scripts, first = wanted.scripts, replace(demo.nodes[0], setup=None)
+    target = replace(demo, rabbitmq_directory=str(scripts.directory), rabbitmq_series=scripts.series)
+    environment = node.environment(target, first)
+    del environment[MARKER]  # it is no process of that member
+    if (demo.directory / setups.PLUGINS).exists():
+        environment["RABBITMQ_ENABLED_PLUGINS_FILE"] = str(demo.directory / setups.PLUGINS)
+    said = platform.run(("validate", "--json"), environment, demo.directory, VALIDATE_SECONDS)
+    try:
+        found = parse_json(said.out)
+        return list(map(str, found["problems"])), list(map(str, found["warnings"]))
+    except (ValueError, KeyError, TypeError):
+        return [f"the files in {demo.directory} could not be validated: {last_words(said)}"], []
+
+
+def _disk_refusal(demo: DemoState, one: NodeState, wanted: WantedDemo) -> str:
+    """For a member that cannot be asked. Missing flags are no reason: the rollout enables them."""
+    try:
+        disk = DataVolume(load(node.environment(demo, one), None)).read()
+    except RmqclusterError:
+        return ""  # its supervisor reports that
+    last = disk.marker.version if disk.marker else None
+    found = versions.disk_refusal(wanted.scripts.version, last, None if last else disk.flags)
+    return f"{one.name}: {found.why}. To do: {found.fix}" if found else ""

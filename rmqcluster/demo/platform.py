@@ -1,0 +1,227 @@
+"""The demo as the platform of a rollout: members are processes, and the intent is part of its record."""
+
+import secrets
+import subprocess
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import cache
+from pathlib import Path
+
+import rmqcluster
+from rmqcluster.broker.version import Scripts
+from rmqcluster.demo import acts, layout, node, rabbitmq, services, setups, state, tasks, watch
+from rmqcluster.demo.layout import Owner
+from rmqcluster.demo.state import DemoState, NodeState, Setup
+from rmqcluster.demo.tcp_ports import free_ports
+from rmqcluster.errors import NotRunning, PlatformUnavailable
+from rmqcluster.rollout.files import file_differences
+from rmqcluster.rollout.model import SIZES, Companion, Deployment, Intent, Seat
+from rmqcluster.rollout.platform import CommandOutput
+
+NUMBERS = {f"rmq{number}": number for number in range(1, max(SIZES) + 1)}
+SERVICES, TASKS = ("redis", "epmd"), "tasks"
+Command = Callable[[Sequence[str]], CommandOutput]
+
+
+@dataclass(frozen=True, slots=True)
+class WantedDemo:
+    size: int
+    scripts: Scripts
+    files: Mapping[str, bytes]
+    tasks: bool
+
+
+class DemoPlatform:
+    """Without `wanted`, members are wanted as they are. Nothing is written before `commit`.
+
+    `survey` answers that command without a new process, which every second would take the brokers' processor time.
+    """
+
+    def __init__(
+        self, demo: DemoState, wanted: WantedDemo | None, owner: Owner, say: watch.Say, survey: Command | None = None
+    ) -> None:
+        self.demo, self.say = demo, say
+        self._wanted, self._owner, self._survey = wanted, owner, survey
+        self._is_committed = False
+        self._started: dict[int, int] = {}  # by this command: member -> the length of its log until then
+        self._scripts = cache(rabbitmq.of_demo)
+
+    def commit(self) -> None:
+        """The operator has agreed: from now on, a command that asks for nothing continues this change."""
+        demo, wanted = setups.pinned(self.demo, self._owner), self._wanted
+        if wanted:
+            demo = replace(
+                demo,
+                size=wanted.size,
+                rabbitmq_directory=str(wanted.scripts.directory),
+                rabbitmq_series=wanted.scripts.series,
+                tasks_stopped=not wanted.tasks and bool(demo.tasks),
+                tasks_size=demo.tasks_size or len(demo.nodes),
+            )
+        self._is_committed = True
+        self._keep(demo)
+
+    def tidy(self) -> None:
+        """After a rollout: members beyond the size that were stopped already have not been its business."""
+        if self._wanted:
+            self.remove([name for name, number in NUMBERS.items() if number > self._wanted.size])
+
+    def observe(self) -> Deployment:
+        wanted = self._wanted
+        return Deployment(
+            seats=tuple(map(self._seat, NUMBERS)),
+            size=wanted.size if wanted else None,
+            version=wanted.scripts.version if wanted else None,
+            companions=self._companions(wanted) if wanted else (),
+            intent=Intent.from_text(self.demo.intent),
+        )
+
+    def invoke(self, arguments: Sequence[str], seconds: float) -> CommandOutput:
+        if self._survey and arguments[0] == "survey":
+            return self._survey(arguments[1:])
+        environment = {layout.DIRECTORY_VARIABLE: str(self.demo.directory)}
+        return run(("--demo", *arguments), environment, self.demo.directory, seconds)
+
+    def remember(self, intent: Intent) -> None:
+        """A member's way back is fixed as its change begins: a second attempt must not make the first one that."""
+        demo, before = self.demo, Intent.from_text(self.demo.intent).underway
+        for name, begun in intent.underway.items():
+            one = self._node(name)
+            if one and begun.reversible and not (name in before and before[name].reversible):
+                demo = demo.with_node(replace(one, previous=one.setup))
+        self._keep(replace(demo, intent=intent.as_text()))
+
+    def deploy(self, names: Sequence[str]) -> None:
+        if set(names) & set(SERVICES):
+            self.demo = acts.start_services(self.demo, self._owner, self.say)
+        for name in names:
+            if name in NUMBERS:
+                one = self._node(name) or self._add(NUMBERS[name])
+                self._restart(one.number, self._next_setup(one))
+        if TASKS in names:
+            self._deploy_tasks()
+
+    def roll_back(self, name: str) -> None:
+        one = self.demo.node(NUMBERS[name])
+        self._restart(one.number, one.previous or setups.of_node(self.demo, one))
+
+    def remove(self, names: Sequence[str]) -> None:
+        for one in filter(None, (self._node(name) for name in names if name in NUMBERS)):
+            node.stop(self.demo, one.number)
+            self._started.pop(one.number, None)
+            staying = tuple(other for other in self.demo.nodes if other.number != one.number)
+            self._keep(replace(self.demo, nodes=staying, removed=(*self.demo.removed, replace(one, supervisor=None))))
+        if TASKS in names:
+            tasks.stop(self.demo)
+
+    def _keep(self, demo: DemoState) -> None:
+        self.demo = demo
+        if self._is_committed:
+            state.save(demo)
+
+    def _node(self, name: str) -> NodeState | None:
+        return next((one for one in self.demo.nodes if one.number == NUMBERS.get(name)), None)
+
+    def _add(self, number: int) -> NodeState:
+        """It is recorded together with its setup, by the start that follows."""
+        demo = self.demo
+        one = next((one for one in demo.removed if one.number == number), None)
+        if one is None:
+            amqp, management, distribution, http = free_ports(4, demo.ports())
+            one = NodeState(number, amqp, management, distribution, http)
+        nodes = tuple(sorted((*demo.nodes, one), key=lambda member: member.number))
+        self.demo = replace(demo, nodes=nodes, removed=tuple(other for other in demo.removed if other != one))
+        return one
+
+    def _next_setup(self, one: NodeState) -> Setup:
+        """With its files written. A member that leaves keeps its size."""
+        wanted, setup = self._wanted, replace(setups.of_node(self.demo, one), revision=secrets.token_hex(4), unknown=())
+        if wanted:
+            size = wanted.size if one.number <= wanted.size else setup.size
+            setup = Setup(setup.revision, size, str(wanted.scripts.directory), wanted.scripts.series)
+        files = wanted.files if wanted else setups.files_of(self.demo, one)
+        setups.copied(self.demo, replace(one, setup=setup), files, self._owner)
+        return setup
+
+    def _restart(self, number: int, setup: Setup) -> None:
+        """The record changes between the stop and the start, so it never describes another process than runs."""
+        node.stop(self.demo, number)
+        one, log = replace(self.demo.node(number), supervisor=None, setup=setup), self.demo.log_file(number)
+        self._keep(self.demo.with_node(one))
+        self._started[number] = log.stat().st_size if log.exists() else 0
+        with suppress(NotRunning):  # it has exited at once, which is observed as its failure
+            self.demo = acts.start_supervisor(self.demo, number, self._owner)
+        setups.prune(self.demo, one)
+
+    def _deploy_tasks(self) -> None:
+        demo = self.demo
+        watch.await_members(demo, [one.number for one in demo.nodes], lambda _: None, acts.READY_SECONDS)
+        if demo.tasks_size != len(demo.nodes):
+            tasks.stop_clients(demo)
+            self._keep(replace(demo, tasks_size=len(demo.nodes)))
+        self.demo = tasks.start(self.demo, self._owner, self.say)
+
+    def _seat(self, name: str) -> Seat:
+        number, one = NUMBERS[name], self._node(name)
+        seat = Seat(name, f"{name}@localhost", number <= self._wanted.size if self._wanted else one is not None)
+        runs = one is not None and one.is_up
+        if one is None or not (runs or number in self._started):
+            return seat
+        setup = setups.of_node(self.demo, one)
+        return replace(
+            seat,
+            deployed=True,
+            runs=runs,
+            revision=setup.revision,
+            instance=f"{one.supervisor.pid}-{one.supervisor.start_ticks}" if one.supervisor else "",
+            # Nothing can be rolled back to files that are unknown, and nothing is to an unknown version.
+            version=None if setup.unknown else self._scripts(setup).version,
+            size=setup.size,
+            differences=tuple(self._differences(one, setup, self._wanted)) if self._wanted else (),
+            failure="" if runs else watch.with_log(self.demo, number, watch.EXITED, self._started[number]),
+        )
+
+    def _differences(self, one: NodeState, setup: Setup, wanted: WantedDemo) -> list[str]:
+        used = self._scripts(setup).directory
+        found = [f"{name}: edited since the start" for name in setup.unknown]
+        if used != wanted.scripts.directory:
+            found.append(f"installation: {used.parent} -> {wanted.scripts.directory.parent}")
+        for name, content in setups.files_of(self.demo, one).items():
+            if content != wanted.files[name]:
+                found += file_differences(name, content, wanted.files[name])
+        return found
+
+    def _companions(self, wanted: WantedDemo) -> tuple[Companion, ...]:
+        demo = self.demo
+        stopped = [name for name in SERVICES if not getattr(demo, name).is_up]
+        found = [Companion(name, ("not running",), early=True) for name in stopped]
+        told = demo.tasks_size or len(demo.nodes)
+        if wanted.tasks and (missing := tasks.missing(demo)):
+            found.append(Companion(TASKS, (f"not running: {', '.join(missing)}",)))
+        elif wanted.tasks and told != wanted.size:
+            found.append(Companion(TASKS, (f"servers of scheduler and workers: {told} -> {wanted.size}",)))
+        elif not wanted.tasks and any(one.is_up for one in demo.tasks.values()):
+            found.append(Companion(TASKS, ("no longer wanted",), wanted=False))
+        return tuple(found)
+
+
+def run(arguments: Sequence[str], environment: Mapping[str, str], directory: Path, seconds: float) -> CommandOutput:
+    """A command of this rmqcluster, with none of the machine's settings. Raises PlatformUnavailable."""
+    own = {"PATH": services.SYSTEM_PATH, "LANG": "C.UTF-8", "PYTHONPATH": str(Path(rmqcluster.__file__).parent.parent)}
+    try:
+        done = subprocess.run(
+            [sys.executable, "-m", "rmqcluster", *arguments],
+            env=own | dict(environment),
+            cwd=directory,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            encoding="utf-8",
+            errors="replace",
+            timeout=seconds,
+            check=False,
+        )
+    except subprocess.TimeoutExpired:
+        raise PlatformUnavailable(f"rmqcluster {' '.join(arguments)} did not end within {seconds:g} s") from None
+    return CommandOutput(done.returncode, done.stdout, done.stderr)

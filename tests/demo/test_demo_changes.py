@@ -1,0 +1,170 @@
+"""Edit, then `up`: the real commands on real brokers."""
+
+from contextlib import contextmanager
+
+import pytest
+from support import PATIENCE_SECONDS, wait_until
+from typed_demo import typed_demo
+
+from rmqcluster.client.ledger import Ledger
+from rmqcluster.demo import clients, layout, tasks
+from rmqcluster.process.procfs import read_file
+
+pytestmark = pytest.mark.broker
+UP = ("demo", "up")
+REFUSED = "refused, and nothing was changed"
+
+
+def heartbeat(value):
+    return lambda text: text.replace("heartbeat = 60", f"heartbeat = {value}")
+
+
+@contextmanager
+def under_ledger(demo):
+    ledger = Ledger(clients.servers(demo.state), queues=3, publishers=2)
+    ledger.declare()
+    ledger.start()
+    try:
+        yield ledger
+        goes_on(ledger)
+    finally:
+        ledger.stop()
+    summary = ledger.drain()
+    print(summary)
+    assert summary.is_clean
+
+
+def goes_on(ledger):
+    before = ledger.confirmed()
+    wait_until(lambda: ledger.confirmed() > before + 50, PATIENCE_SECONDS, "publishing goes on")
+    print(f"longest pause: {ledger.longest_pause_seconds():.2f} s")
+    ledger.reset_pauses()
+
+
+def replicas(demo):
+    """The members that have a replica of any quorum queue."""
+    return {node[:4] for queue in demo.json("--demo", "queues") for node in queue["replicas"]}
+
+
+def test_an_edited_file_is_rolled_out():
+    with typed_demo(1) as demo, demo.edited("rabbitmq.conf", heartbeat(30)):
+        assert "rabbitmq.conf: heartbeat 60 -> 30" in demo.run(*UP, "--yes")
+        assert demo.heartbeats() == [30]
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(2400)
+def test_two_upgrades_and_scaling_lose_nothing():
+    with typed_demo(3, "3.13") as demo, under_ledger(demo) as ledger:
+        with demo.killed_when(lambda said: "step 2 of" in said, *UP, "--rabbitmq", "4.1", "--yes"):
+            wait_until(lambda: "-> 4.1" in str(demo.json("demo", "status")["change"]), 10, "status names the change")
+            second = [one for one in demo.state.nodes if one.setup.rabbitmq_series == "3.13"]
+            wait_until(lambda: not all(one.is_up for one in second), PATIENCE_SECONDS, "the next member has stopped")
+        demo.flush_redis()
+        demo.run(*UP, "--rabbitmq", "auto")
+        assert demo.series() == ["4.1"] * 3
+        goes_on(ledger)
+
+        before = demo.brokers()
+        assert "needs your consent" in demo.run(*UP, "--rabbitmq", "4.2", code=1)  # to the flags of 4.1
+        assert (demo.brokers(), demo.state.rabbitmq_series) == (before, "4.1")
+        demo.run(*UP, "--rabbitmq", "4.2", "--yes")
+        assert demo.series() == ["4.2"] * 3
+        goes_on(ledger)
+
+        assert "khepri_db" in demo.run("--demo", "finalize", "--yes")
+        assert demo.json("--demo", "finalize", "--plan")["pending"] == []
+        goes_on(ledger)
+
+        with demo.killed_when(lambda _: len(demo.state.nodes) == 5, "demo", "scale", "5"):
+            pass
+        assert "rmq5@localhost  http" in demo.run(*UP)
+        assert replicas(demo) == {"rmq1", "rmq2", "rmq3", "rmq4", "rmq5"}
+        ledger.use(clients.servers(demo.state).listed)
+        goes_on(ledger)
+
+        with demo.killed_when(
+            lambda said: "move all replicas" in said.partition("step 1")[2], "demo", "scale", "3", "--yes"
+        ):
+            wait_until(lambda: demo.json("demo", "status")["operation"], PATIENCE_SECONDS, "replicas move")
+        assert "rmq4@localhost  http" not in demo.run(*UP, "--yes")
+        assert replicas(demo) == {"rmq1", "rmq2", "rmq3"}
+        assert [one.number for one in demo.state.nodes] == [1, 2, 3]
+        assert demo.json(*UP, "--plan")["steps"] == []
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1200)
+def test_what_would_fail_is_refused_or_rolled_back():
+    with typed_demo(3, "4.2") as demo, under_ledger(demo):
+        before, record = demo.brokers(), demo.state
+        assert "downgrade" in demo.run(*UP, "--rabbitmq", "4.1", "--yes", code=1).partition(REFUSED)[2]
+        with demo.edited("rabbitmq.conf", heartbeat("sixty")):
+            said = demo.run(*UP, "--yes", code=1).partition(REFUSED)[2]
+        assert f"{demo.directory}/rabbitmq.conf line " in said
+        assert "heartbeat" in said
+        with demo.connection(3) as connection:
+            classic = {"x-queue-type": "classic", "x-queue-leader-locator": "client-local"}
+            connection.channel().queue_declare("only.here", durable=True, arguments=classic)
+        assert "only.here" in demo.run("demo", "scale", "1", "--yes", code=1).partition(REFUSED)[2]
+        assert (demo.brokers(), demo.state) == (before, record)
+
+        # Only a boot finds that this port is taken.
+        with demo.edited("rabbitmq.conf", lambda text: f"{text}listeners.tcp.more = 127.0.0.1:{record.redis.port}\n"):
+            said = demo.run(*UP, code=69)
+        assert str(record.redis.port) in said.partition(" failed: ")[2]
+        assert "was rolled back, and serves again" in said
+        assert sum(now != then for now, then in zip(demo.brokers(), before, strict=True)) == 1
+        assert "already running" in demo.run(*UP)
+
+        with demo.edited("rabbitmq.conf", heartbeat(30)):
+            demo.run("demo", "kill", "2")
+            assert "starts as it was" in demo.run("demo", "start", "2")
+            assert demo.heartbeats() == [60] * 3
+            demo.run("demo", "kill", "2")
+            demo.run(*UP)
+            assert demo.heartbeats() == [30] * 3
+
+        before = demo.brokers()
+        assert "take effect only with" in demo.run("demo", "restart")
+        assert set(demo.brokers()).isdisjoint(before)
+        assert demo.heartbeats() == [30] * 3
+
+
+@pytest.mark.slow
+def test_a_skipped_series_is_refused_whether_or_not_the_demo_runs():
+    with typed_demo(1, "3.10") as demo:
+        before = demo.brokers()
+        assert "3.10 -> 3.11" in demo.run(*UP, "--rabbitmq", "4.2", "--yes", code=1).partition(REFUSED)[2]
+        assert demo.brokers() == before
+        demo.run("demo", "kill", "1")
+        assert "3.10 -> 3.11" in demo.run(*UP, "--rabbitmq", "4.2", "--yes", code=1).partition(REFUSED)[2]
+        demo.run(*UP)
+        assert demo.series() == ["3.10"]
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1200)
+def test_tasks_follow_the_size_and_keep_their_data_while_stopped():
+    def servers_of_worker():
+        return read_file(demo.state.tasks["worker1"].process.pid, "environ").count(b"amqp://")
+
+    submit = ("--demo", "task", "submit", "hello", "--payload", "Ada", "--wait")
+    with typed_demo(1, "4.2") as demo:
+        demo.run(*UP, "--tasks")
+        assert "Hello, Ada!" in demo.run(*submit)
+        demo.run("demo", "scale", "3")
+        ports = demo.state.ports()
+        assert "Hello, Ada!" in demo.run(*submit)
+        assert demo.state.tasks_size == 3
+        assert layout.find_owner().name is None or servers_of_worker() == 3  # only root may read its environment
+
+        demo.environment["TASKS"] = "no"
+        demo.run("demo", "up", "--nodes", "1", "--yes")
+        assert tasks.processes(demo.state) == []
+        del demo.environment["TASKS"]
+        demo.run("demo", "scale", "3")  # over the old volumes
+        assert (tasks.processes(demo.state), demo.state.ports()) == ([], ports)
+        assert replicas(demo) == {"rmq1", "rmq2", "rmq3"}
+        demo.run(*UP, "--tasks")
+        assert demo.run("--demo", "task", "list").count("succeeded") == 2

@@ -1,0 +1,254 @@
+"""The demo as a rollout's platform. Its supervisors are real processes that do nothing, or fail on request."""
+
+import json
+import os
+import tempfile
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from rmqcluster.rollout.model import Intent, Underway
+from support import wait_until
+
+from rmqcluster.broker.version import find_scripts
+from rmqcluster.cli.main import run
+from rmqcluster.demo import acts, change, layout, node, rabbitmq, services, setups, state, tasks
+from rmqcluster.demo.platform import DemoPlatform, WantedDemo
+from rmqcluster.errors import ConfigurationError, OperationRefused
+
+SUPERVISOR = """
+trap 'echo SIGTERM; exit' TERM
+grep fails "$RABBITMQ_CONFIG_FILE" && exit 78
+echo runs
+while :; do sleep 0.05; done
+"""
+
+
+class Rig:
+    def __init__(self, top):
+        self.top, self.directory, self.owner = top, top / "demo", layout.find_owner()
+
+    @property
+    def demo(self):
+        return state.load(self.directory)
+
+    def rabbitmq(self, version):
+        place = self.top / f"rabbitmq_server-{version}" / "sbin"
+        place.mkdir(parents=True, exist_ok=True)
+        for name in ("rabbitmq-server", "rabbitmq-env"):
+            (place / name).touch(0o755)
+        return find_scripts({}, place)
+
+    def wanted(self, size=None, version=None, with_tasks=False):
+        scripts = self.rabbitmq(version) if version else rabbitmq.of_demo(self.demo)
+        return WantedDemo(size or self.demo.size, scripts, setups.wanted_files(self.demo), with_tasks)
+
+    def platform(self, agreed=True, **wishes):
+        """As a new command finds it."""
+        made = DemoPlatform(self.demo, self.wanted(**wishes), self.owner, print)
+        if agreed:
+            made.commit()
+        return made
+
+    def edit(self, line):
+        file = self.directory / "rabbitmq.conf"
+        file.write_text(f"{line}\n")
+        later = file.stat().st_mtime + 1
+        os.utime(file, (later, later))
+
+    def runs_on(self, number):
+        """The last line of its configuration, its size and its RabbitMQ, at its next start."""
+        found = node.environment(self.demo, self.demo.node(number))
+        last = Path(found["RABBITMQ_CONFIG_FILE"]).read_text().splitlines()[-1]
+        return last, int(found["RMQCLUSTER_SIZE"]), find_scripts(found).version
+
+    def log(self, number):
+        return self.demo.log_file(number).read_text()
+
+    def files(self):
+        return {path: path.read_bytes() for path in self.directory.rglob("*") if path.is_file()}
+
+
+@pytest.fixture
+def rig(monkeypatch):
+    """Three running members, as an earlier release has started them."""
+    spawn = services.spawn
+    monkeypatch.setattr(services, "spawn", lambda _, *more: spawn(["/bin/sh", "-c", SUPERVISOR], *more))
+    with tempfile.TemporaryDirectory(prefix="rmqdemo-") as name:
+        made = Rig(Path(name))
+        made.top.chmod(0o755)
+        monkeypatch.setenv(layout.DIRECTORY_VARIABLE, str(made.directory))
+        acts.create(made.directory, 3, made.owner, {}, made.rabbitmq("4.1.3"))
+        (made.directory / "rabbitmq.conf").write_text("heartbeat = 60\n")
+        (made.directory / setups.PLUGINS).unlink()
+        for number in (1, 2, 3):
+            acts.start_supervisor(made.demo, number, made.owner)
+            wait_until(lambda number=number: "runs" in made.log(number), 10, "it runs")
+        yield made
+        acts.stop_everything(made.demo, print)
+
+
+def begin(platform, name):
+    seat = platform.observe().seat(name)
+    platform.remember(Intent(underway={name: Underway(seat.revision, seat.instance, reversible=True)}))
+
+
+def test_the_record_of_an_earlier_release_opens_and_its_members_stay(rig):
+    file = rig.directory / layout.STATE_FILE
+    record = json.loads(file.read_text())
+    for name in ("removed", "intent", "tasks_stopped", "tasks_size"):
+        del record[name]
+    for one in record["nodes"]:
+        del one["setup"], one["previous"]
+    file.write_text(json.dumps(record))
+    before = rig.platform(agreed=False).observe()
+
+    assert [(one.deployed, one.differences, one.version) for one in before.seats[:3]] == [(True, (), "4.1.3")] * 3
+    assert rig.platform().observe() == before
+    assert (rig.directory / setups.PLUGINS).read_text() == setups.DEFAULT_PLUGINS
+    assert json.loads(file.read_text())["format"] == 1
+
+
+def test_an_edit_since_an_earlier_release_started_is_rolled_out_with_no_way_back(rig):
+    rig.edit("heartbeat = 30")
+    rig.platform()
+    platform = rig.platform()
+    seat = platform.observe().seat("rmq1")
+    assert (seat.differences, seat.version) == (("rabbitmq.conf: edited since the start",), None)
+    platform.deploy(["rmq1"])
+    assert platform.observe().seat("rmq1").differences == ()
+
+
+def test_nothing_is_written_before_the_operator_has_agreed(rig):
+    before = rig.files()
+    platform = rig.platform(agreed=False, size=5, version="4.2.5")
+    platform.remember(Intent(spread=True))
+    found = platform.observe()
+    assert (found.size, found.version, found.intent.spread) == (5, "4.2.5", True)
+    assert rig.files() == before
+
+
+def test_a_change_reaches_only_the_member_that_is_deployed(rig):
+    rig.platform()
+    rig.edit("heartbeat = 30")
+    platform = rig.platform(size=5, version="4.2.5")
+    before = platform.observe().seat("rmq2")
+    platform.deploy(["rmq2"])
+    after = platform.observe().seat("rmq2")
+
+    assert "rabbitmq.conf: heartbeat 60 -> 30" in before.differences
+    assert (after.differences, after.size, after.version, after.runs) == ((), 5, "4.2.5", True)
+    assert after.revision != before.revision
+    assert after.instance != before.instance
+    assert "SIGTERM" in rig.log(2)
+    assert rig.runs_on(2) == ("heartbeat = 30", 5, "4.2.5")
+    assert rig.runs_on(1) == ("heartbeat = 60", 3, "4.1.3")
+    assert rig.platform().observe() == platform.observe()  # the next command asks for nothing, and continues
+
+
+def test_a_killed_member_is_not_deployed_and_one_that_exits_has_failed(rig):
+    rig.platform()
+    node.kill(rig.demo, 2)
+    rig.edit("this fails")
+    platform = rig.platform()
+    assert not platform.observe().seat("rmq2").deployed
+
+    platform.deploy(["rmq2"])
+    failure = wait_until(lambda: platform.observe().seat("rmq2").failure, 10, "it has exited")
+    assert failure.endswith("supervisor.log:\n  | this fails")  # nothing of its earlier runs
+    assert not rig.platform().observe().seat("rmq2").deployed
+
+
+def test_a_rollback_restores_what_ran_before_the_first_attempt(rig):
+    rig.platform()
+    for line in ("this fails", "this fails too"):
+        rig.edit(line)
+        platform = rig.platform()
+        begin(platform, "rmq1")
+        platform.deploy(["rmq1"])
+    platform.roll_back("rmq1")
+
+    assert rig.runs_on(1) == ("heartbeat = 60", 3, "4.1.3")
+    assert platform.observe().seat("rmq1").runs
+    assert len(list(rig.demo.node_directory(1).glob("setups/*"))) == 1
+
+
+def test_a_restart_keeps_the_files(rig):
+    rig.platform()
+    rig.edit("heartbeat = 30")
+    platform = DemoPlatform(rig.demo, None, rig.owner, print)
+    platform.commit()
+    before = platform.observe().seat("rmq1")
+    platform.deploy(["rmq1"])
+    assert platform.observe().seat("rmq1").revision != before.revision
+    assert rig.runs_on(1)[0] == "heartbeat = 60"
+
+
+def test_a_supervisor_that_was_never_recorded_is_stopped_first(rig):
+    unrecorded = rig.demo.node(1).supervisor
+    state.save(rig.demo.with_node(replace(rig.demo.node(1), supervisor=None)))
+    rig.platform().deploy(["rmq1"])
+    assert not unrecorded.is_alive()
+
+
+def test_removed_members_return_with_their_ports_and_directories(rig):
+    rig.platform(size=5).deploy(["rmq4", "rmq5"])
+    grown = rig.demo
+    assert len(grown.ports()) == 3 + 5 * 4
+    node.kill(grown, 5)
+    platform = rig.platform(size=3)
+    platform.remove(["rmq4"])
+    platform.tidy()
+    assert [one.number for one in rig.demo.nodes] == [1, 2, 3]
+    assert not grown.node(4).is_up
+    assert (grown.node_directory(4) / "mnesia").is_dir()
+
+    rig.platform(size=5).deploy(["rmq5", "rmq4"])
+    assert [one.amqp_port for one in rig.demo.nodes] == [one.amqp_port for one in grown.nodes]
+    assert rig.demo.removed == ()
+
+
+def test_a_member_that_leaves_keeps_its_size(rig):
+    rig.platform(size=1).deploy(["rmq1", "rmq3"])
+    assert [rig.runs_on(number)[1] for number in (1, 3)] == [1, 3]
+
+
+@pytest.mark.parametrize(
+    ("wishes", "back"),
+    [({}, ""), ({"size": 5}, "make demo NODES=3"), ({"size": 1, "version": "4.2.5"}, "make demo NODES=3 RABBITMQ=4.1")],
+)
+def test_an_unfinished_change_can_be_withdrawn(rig, wishes, back):
+    assert change.way_back(rig.platform(**wishes).demo) == back
+
+
+def test_tasks_follow_the_size_and_the_wish(rig):
+    def companion(**wishes):
+        return [(one.wanted, *one.differences) for one in rig.platform(**wishes).observe().companions if not one.early]
+
+    assert companion() == []
+    assert companion(with_tasks=True) == [(True, "not running: postgres, scheduler, worker1, worker2")]
+    running = state.ServiceState(0, rig.demo.node(1).supervisor)
+    state.save(replace(rig.demo, tasks=dict.fromkeys(tasks.missing(rig.demo), running)))
+    assert companion(with_tasks=True) == []
+    assert companion(with_tasks=True, size=5) == [(True, "servers of scheduler and workers: 3 -> 5")]
+    assert companion() == [(False, "no longer wanted")]
+    with pytest.raises(OperationRefused, match="tasks are stopped"):
+        tasks.database(rig.directory)
+
+
+def test_a_missing_file_is_named_with_its_copy(rig):
+    rig.platform()
+    (rig.directory / "definitions.json").unlink()
+    with pytest.raises(ConfigurationError, match=r"demo/definitions\.json cannot be read.*node1/setups/first"):
+        rig.wanted()
+
+
+def test_the_plan_of_a_new_demo_creates_nothing(tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv(layout.DIRECTORY_VARIABLE, str(tmp_path / "below" / "demo"))
+    assert run(["demo", "up", "--nodes", "5", "--plan", "--json"]) == 0
+    assert "rmq5" in json.loads(capsys.readouterr().out)["steps"][0]["names"]
+    assert run(["demo", "scale", "5"]) == 1
+    monkeypatch.setenv("TASKS", "perhaps")
+    assert run(["demo", "up"]) == 64
+    assert "TASKS has to be yes or no" in capsys.readouterr().err
+    assert not list(tmp_path.iterdir())

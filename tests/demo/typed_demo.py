@@ -1,0 +1,132 @@
+"""A real demo that is changed only by the commands that a person types."""
+
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import contextmanager
+from pathlib import Path
+
+import pika
+import redis
+from support import broker_of, wait_until
+
+from rmqcluster.demo import acts, clients, layout, state, watch
+from rmqcluster.demo.state import HOST
+
+COMMAND_SECONDS = 900
+
+
+class TypedDemo:
+    def __init__(self, top):
+        self.top, self.directory = top, top / "demo"
+        self.environment = {name: value for name, value in os.environ.items() if name not in ("RABBITMQ", "TASKS")}
+        self.environment |= {layout.DIRECTORY_VARIABLE: str(self.directory), "PYTHONUNBUFFERED": "1"}
+
+    @property
+    def state(self):
+        return state.load(self.directory)
+
+    def run(self, *words, code=0):
+        """What the command printed. Without `--yes` its questions are answered with no."""
+        began = time.monotonic()
+        with self.running(*words) as (command, output):
+            command.wait(COMMAND_SECONDS)
+        print(f"({time.monotonic() - began:.0f} s)")
+        assert command.returncode == code, output()
+        return output()
+
+    @contextmanager
+    def running(self, *words):
+        """The process and a function for its output so far. It gets SIGKILL at the end of the block."""
+        log = self.top / f"{time.monotonic_ns()}.out"
+        with log.open("wb") as file:
+            command = subprocess.Popen(
+                [sys.executable, "-m", "rmqcluster", *words],
+                env=self.environment,
+                stdin=subprocess.DEVNULL,
+                stdout=file,
+                stderr=file,
+            )
+        try:
+            yield command, log.read_text
+        finally:
+            command.kill()
+            command.wait()
+            print(f"$ rmqcluster {' '.join(words)}\n{log.read_text()}", flush=True)
+
+    @contextmanager
+    def killed_when(self, condition, *words):
+        """The block runs just before the SIGKILL."""
+        with self.running(*words) as (command, output):
+            wait_until(lambda: command.poll() is not None or condition(output()), COMMAND_SECONDS, "the moment")
+            yield
+            assert command.poll() is None, output()
+
+    def json(self, *words):
+        done = subprocess.run(
+            [sys.executable, "-m", "rmqcluster", *words, "--json"],
+            env=self.environment,
+            capture_output=True,
+            text=True,
+            timeout=COMMAND_SECONDS,
+            check=False,
+        )
+        assert done.stdout, done.stderr
+        return json.loads(done.stdout)
+
+    def series(self):
+        """Of each member, by its own word."""
+        rows = (watch.read_report(one).row for one in self.state.nodes)
+        return [row["version"].rpartition(".")[0] for row in rows]
+
+    def brokers(self):
+        return [broker_of(self.state, one.number) for one in self.state.nodes]
+
+    @contextmanager
+    def edited(self, name, more):
+        """The edit is taken back at the end of the block."""
+        file = self.directory / name
+        before = file.read_text()
+        file.write_text(more(before))
+        yield
+        file.write_text(before)
+
+    def flush_redis(self):
+        password = self.state.secret_file("redis").read_text().strip()
+        with redis.Redis(HOST, self.state.redis.port, password=password, socket_timeout=10) as client:
+            client.flushall()
+
+    def connection(self, number):
+        account = clients.servers(self.state).listed[0]
+        credentials = pika.PlainCredentials(account.user, account.password)
+        port = self.state.node(number).amqp_port
+        return pika.BlockingConnection(pika.ConnectionParameters(HOST, port, "/fog", credentials))
+
+    def heartbeats(self):
+        """What each broker proposes to its clients."""
+        found = []
+        for one in self.state.nodes:
+            with self.connection(one.number) as connection:
+                found.append(connection._impl.params.heartbeat)
+        return found
+
+
+@contextmanager
+def typed_demo(size, series=None):
+    """Formed in this process, which knows the ports that this part of the tests may use."""
+    with tempfile.TemporaryDirectory(prefix="rmqcluster-test-") as name:
+        demo = TypedDemo(Path(name))
+        demo.top.chmod(0o755)
+        try:
+            acts.up(demo.directory, size, print, choice=series)
+            yield demo
+        except BaseException:
+            for log in sorted(demo.directory.glob("node*/log/supervisor.log")):
+                print(f"--- {log} ---", *watch.telling_lines(log, 60), sep="\n")
+            raise
+        finally:
+            if acts.is_there(demo.directory):
+                acts.down(demo.directory, print)
