@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from rmqcluster.broker.http import get_json
-from rmqcluster.cli import status_sources
 from rmqcluster.config.settings import Secret
 from rmqcluster.demo import watch
 from rmqcluster.errors import BrokerUnavailable
+from rmqcluster.operate import status_sources
 from rmqcluster.swarm import purge
 
 SECONDS = 0.5

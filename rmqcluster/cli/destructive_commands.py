@@ -2,15 +2,15 @@
 
 import click
 
-from rmqcluster.cli.losses import losses
 from rmqcluster.cli.operation_commands import Mode, carry_out, operation_options
 from rmqcluster.cli.session import Session, warn
-from rmqcluster.cli.status_sources import read_status
 from rmqcluster.control import guards, members
 from rmqcluster.control.names import resolve
 from rmqcluster.control.request import OperationRequest, check_free, refuse
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.errors import OperationRefused
+from rmqcluster.operate.losses import losses
+from rmqcluster.operate.status_sources import read_status
 from rmqcluster.status.format import name
 
 SAY_SO = "refused: this may lose data; confirm with --accept-data-loss. Nothing was changed"

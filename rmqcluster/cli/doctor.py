@@ -2,15 +2,15 @@
 
 import click
 
-from rmqcluster.cli import doctor_checks
-from rmqcluster.cli.doctor_checks import Finding, Level
-from rmqcluster.cli.doctor_queues import delivery_limits
-from rmqcluster.cli.management import ask_a_broker
 from rmqcluster.cli.session import Session, command_options, echo_json
-from rmqcluster.cli.status_sources import read_status
 from rmqcluster.cli.terminal import echo
 from rmqcluster.core.model import StoreView
 from rmqcluster.errors import ConfigurationError, ExitCode, StoreUnavailable
+from rmqcluster.operate import doctor_checks
+from rmqcluster.operate.doctor_checks import Finding, Level
+from rmqcluster.operate.doctor_queues import delivery_limits
+from rmqcluster.operate.management import ask_a_broker
+from rmqcluster.operate.status_sources import read_status
 
 READ_SECONDS = 10.0
 

@@ -13,7 +13,6 @@ import click
 
 from rmqcluster.broker.flags_api import REPLY_SECONDS, Features, FlagsApi, StillEnabling
 from rmqcluster.cli.operation_commands import Mode, confirm, say
-from rmqcluster.cli.operation_progress import operator
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import ended_in_order, waiting_for
 from rmqcluster.control import finalizing, guards
@@ -22,6 +21,7 @@ from rmqcluster.core.model import StoreView
 from rmqcluster.core.records import Event
 from rmqcluster.core.versions import FINALIZE, KHEPRI
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ExitCode, OperationRefused, StoreUnavailable
+from rmqcluster.operate.operation_progress import operator
 from rmqcluster.retry import Retry, changes
 
 ENABLE_SECONDS = 1800.0  # for one flag: the migration to Khepri copies every queue and binding

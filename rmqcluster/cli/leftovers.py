@@ -4,11 +4,11 @@ import click
 
 from rmqcluster.cli.operation_commands import Mode, carry_out, nothing_to_do, operation_options
 from rmqcluster.cli.session import Session, echo_json
-from rmqcluster.cli.status_sources import read_status
 from rmqcluster.control.request import OperationRequest
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queue_notes import is_leftover
 from rmqcluster.errors import ExitCode
+from rmqcluster.operate.status_sources import read_status
 
 
 @click.command()

@@ -6,9 +6,9 @@ from functools import partial
 import click
 
 from rmqcluster.cli.session import Session, command_options
-from rmqcluster.cli.status_sources import read_status_again
 from rmqcluster.demo.state import HOST
 from rmqcluster.errors import ExitCode
+from rmqcluster.operate.status_sources import read_status_again
 from rmqcluster.run.monitor import run_monitor
 
 

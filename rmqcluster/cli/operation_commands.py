@@ -9,8 +9,6 @@ from typing import Any, TypeVar
 import click
 
 from rmqcluster.cli.durations import Seconds
-from rmqcluster.cli.losses import losses
-from rmqcluster.cli.operation_progress import OperationOutcome, ask
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import Say, waiting_for
 from rmqcluster.cli.turns import TIMEOUT_SECONDS, OperationSeries
@@ -21,6 +19,8 @@ from rmqcluster.control.request import SENTENCE_CHARACTERS, OperationRequest, ch
 from rmqcluster.core.model import StoreView
 from rmqcluster.core.operations import UNFINISHED, OperationKind
 from rmqcluster.errors import Busy, ExitCode, OperationRefused, RmqclusterError
+from rmqcluster.operate.losses import losses
+from rmqcluster.operate.operation_progress import OperationOutcome, ask
 from rmqcluster.retry import Retry, changes
 from rmqcluster.status.format import name, shown
 

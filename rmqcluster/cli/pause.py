@@ -4,10 +4,10 @@ from contextlib import suppress
 
 import click
 
-from rmqcluster.cli.operation_progress import operator
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.config import parse
 from rmqcluster.control import pauses
+from rmqcluster.operate.operation_progress import operator
 from rmqcluster.status.format import duration, shown
 
 

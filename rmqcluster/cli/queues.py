@@ -4,7 +4,6 @@ from dataclasses import asdict
 
 import click
 
-from rmqcluster.cli.management import ask_a_broker
 from rmqcluster.cli.operation_commands import Mode, carry_out
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import echo
@@ -12,6 +11,7 @@ from rmqcluster.control import guards
 from rmqcluster.control.request import OperationRequest, refuse
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.errors import StoreUnavailable
+from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.status.format import short_name, shown
 from rmqcluster.status.queue_problems import PATH, Queue, queues_of
 

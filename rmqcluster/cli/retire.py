@@ -5,7 +5,6 @@ from functools import partial
 import click
 
 from rmqcluster.cli.durations import Seconds
-from rmqcluster.cli.losses import classic_queues
 from rmqcluster.cli.operation_commands import Mode, confirm, nothing_to_do, say, show
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import waiting_for
@@ -16,6 +15,7 @@ from rmqcluster.control.request import SENTENCE_CHARACTERS, refuse
 from rmqcluster.core.model import StoreView
 from rmqcluster.core.placement import NOBODY_STAYS, classic_refusal
 from rmqcluster.errors import BrokerUnavailable, ExitCode
+from rmqcluster.operate.losses import classic_queues
 from rmqcluster.status.format import shown
 
 

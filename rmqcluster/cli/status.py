@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING
 import click
 
 from rmqcluster.cli import terminal
-from rmqcluster.cli.management import ask_a_broker
-from rmqcluster.cli.postgres import WELL, postgres_word
 from rmqcluster.cli.session import Session, command_options, echo_json
-from rmqcluster.cli.status_sources import read_status
 from rmqcluster.core import bus_peers
 from rmqcluster.errors import BrokerUnavailable, ExitCode
+from rmqcluster.operate.management import ask_a_broker
+from rmqcluster.operate.postgres import WELL, postgres_word
+from rmqcluster.operate.status_sources import read_status
 from rmqcluster.retry import Retry, changes
 from rmqcluster.status.model import Status
 from rmqcluster.status.text import health_text, member_table, member_word, redis_word, status_text

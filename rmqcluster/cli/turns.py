@@ -3,7 +3,6 @@
 import time
 from collections.abc import Callable
 
-from rmqcluster.cli.operation_progress import OperationOutcome, ask
 from rmqcluster.cli.session import Session
 from rmqcluster.cli.terminal import Say
 from rmqcluster.control.request import SENTENCE_CHARACTERS, OperationRequest
@@ -11,6 +10,7 @@ from rmqcluster.control.scaling import Turn
 from rmqcluster.core.model import StoreView
 from rmqcluster.core.operations import LATE
 from rmqcluster.errors import Busy, ExitCode, OperationRefused, StoreUnavailable
+from rmqcluster.operate.operation_progress import OperationOutcome, ask
 from rmqcluster.retry import Retry, changes
 from rmqcluster.status.format import shown
 

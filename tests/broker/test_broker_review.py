@@ -251,7 +251,10 @@ def test_files_that_name_the_configured_vhost_are_taken_as_written(files):
 def test_the_stamp_of_the_shipped_files_is_that_of_the_last_release(files):
     """Members with different stamps provision nothing. The value is what 934320d computes."""
     for tasks in (False, True):
-        assert wanted_stamp(SETTINGS, with_policies(files.provisioned(tasks=tasks), "4.2.5")) == "a44e54749b184e8f3d272deac8405069"
+        assert (
+            wanted_stamp(SETTINGS, with_policies(files.provisioned(tasks=tasks), "4.2.5"))
+            == "a44e54749b184e8f3d272deac8405069"
+        )
 
 
 def test_tasks_bring_the_shipped_topology(files):

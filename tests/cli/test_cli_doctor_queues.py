@@ -2,7 +2,7 @@
 
 import pytest
 
-from rmqcluster.cli.doctor_queues import EXCHANGES, OVERVIEW, QUEUES, VHOSTS, delivery_limits
+from rmqcluster.operate.doctor_queues import EXCHANGES, OVERVIEW, QUEUES, VHOSTS, delivery_limits
 
 LIFTED = {"delivery-limit": 10**9}
 

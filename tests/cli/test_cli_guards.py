@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 from cli_bench import CLUSTER_ID
 
-from rmqcluster.cli.losses import queues_only_on
 from rmqcluster.control import guards
 from rmqcluster.control.names import resolve
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.errors import BrokerUnavailable, WrongArgument
+from rmqcluster.operate.losses import queues_only_on
 from rmqcluster.status.model import Verdict
 
 A, B, C, D, E = NODES = tuple(f"rabbit@{letter}" for letter in "abcde")

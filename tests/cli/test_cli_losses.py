@@ -14,9 +14,9 @@ from broker_rig import rigs
 from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.broker.account import MONITOR_USER
-from rmqcluster.cli.losses import UNSEEN, losses
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Purpose, StoreView, View
 from rmqcluster.core.records import Boot
+from rmqcluster.operate.losses import UNSEEN, losses
 
 pytestmark = pytest.mark.broker
 
@@ -45,7 +45,7 @@ def definitions() -> bytes:
 def test_h3_queues_of_a_node_that_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
     """They are named while it runs and after it died, as far as they are shown; the list is never called complete."""
     # An answer that comes late is reported as none, which is right and not what is looked at here.
-    monkeypatch.setattr("rmqcluster.cli.losses.READ_SECONDS", PATIENCE_SECONDS)
+    monkeypatch.setattr("rmqcluster.operate.losses.READ_SECONDS", PATIENCE_SECONDS)
     with rigs(2) as [one, two]:  # of two, the one that is left goes on answering
         one.start_ready()
         two.start_ready(Boot(Purpose.JOIN, "c1", one.settings.node))

@@ -19,7 +19,7 @@ from support import PATIENCE_SECONDS, wait_until
 from rmqcluster.api.answers import Request
 from rmqcluster.api.monitor import STALE_SECONDS, MonitorApi
 from rmqcluster.cli.session import Session
-from rmqcluster.cli.status_sources import fetch, read_status_again
+from rmqcluster.operate.status_sources import fetch, read_status_again
 from rmqcluster.run.monitor import HealthLog
 
 pytestmark = pytest.mark.redis

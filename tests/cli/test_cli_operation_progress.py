@@ -13,11 +13,11 @@ from cli_bench import NODES, OPERATION_KEY, Bench, Executor, Run
 from cli_scenes import A, B, C, Scene, drained, healthy, idle, wiped
 from support import wait_until
 
-from rmqcluster.cli import operation_progress
 from rmqcluster.core.actions import StartOperation
 from rmqcluster.core.model import View
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.errors import StoreUnavailable
+from rmqcluster.operate import operation_progress
 from rmqcluster.store.redis_store import RedisStore
 
 pytestmark = pytest.mark.redis

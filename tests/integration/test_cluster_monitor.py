@@ -8,9 +8,9 @@ import pytest
 from cluster import HOST, Cluster
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.cli.status_sources import fetch
 from rmqcluster.demo.state import MARKER
 from rmqcluster.demo.tcp_ports import free_ports
+from rmqcluster.operate.status_sources import fetch
 
 
 @pytest.mark.slow

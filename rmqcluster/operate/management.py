@@ -2,10 +2,10 @@
 
 from rmqcluster.broker.account import MONITOR_USER, monitor_password
 from rmqcluster.broker.http import get_json
-from rmqcluster.cli.session import Session
 from rmqcluster.control import members
 from rmqcluster.core.model import StoreView
 from rmqcluster.errors import BrokerUnavailable
+from rmqcluster.operate.session import Session
 
 ASKED_MAX = 2
 

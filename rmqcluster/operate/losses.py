@@ -9,8 +9,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from rmqcluster.broker.http import get_json
-from rmqcluster.cli.management import ask_a_broker
-from rmqcluster.cli.session import Session
 from rmqcluster.config.settings import Rights
 from rmqcluster.control import members
 from rmqcluster.core.model import StoreView
@@ -18,6 +16,8 @@ from rmqcluster.core.placement import classic_queues_on
 from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable
+from rmqcluster.operate.management import ask_a_broker
+from rmqcluster.operate.session import Session
 from rmqcluster.status.format import shown
 from rmqcluster.status.queue_problems import queue_rows
 

@@ -14,11 +14,11 @@ from rmqcluster.broker.decided_keys import sift
 from rmqcluster.broker.desired import admitted, vhosts
 from rmqcluster.broker.http import resolved
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.cli.status_sources import NoAnswer, fetch
 from rmqcluster.config import parse
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.model import StoreView
 from rmqcluster.errors import ConfigurationError, StoreRefused, StoreUnavailable
+from rmqcluster.operate.status_sources import NoAnswer, fetch
 from rmqcluster.process.reserve import raise_limit
 from rmqcluster.status.format import shown
 from rmqcluster.status.model import Status

@@ -5,9 +5,9 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 
 from rmqcluster.broker.desired import DELIVERY_LIMIT
 from rmqcluster.broker.version import as_numbers
-from rmqcluster.cli.doctor_checks import Finding, Level
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable
+from rmqcluster.operate.doctor_checks import Finding, Level
 from rmqcluster.status.format import shown
 from rmqcluster.status.queue_problems import queue_rows
 

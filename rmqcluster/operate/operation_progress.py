@@ -7,16 +7,16 @@ import getpass
 import os
 import socket
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
-from rmqcluster.cli.session import Session
-from rmqcluster.cli.terminal import Say
 from rmqcluster.control.request import OperationRequest, executor_in_words, submit
 from rmqcluster.core.actions import StartOver
 from rmqcluster.core.operations import Operation, deadline_seconds, executor_of
 from rmqcluster.core.records import Event
 from rmqcluster.errors import ExitCode, StoreUnavailable
+from rmqcluster.operate.session import Session
 from rmqcluster.retry import Retry, changes
 from rmqcluster.status.format import shown
 from rmqcluster.store.redis_store import RedisStore
@@ -54,7 +54,7 @@ def operator() -> str:
     return f"operator {user}@{socket.gethostname()} pid {os.getpid()}"
 
 
-def ask(session: Session, wanted: OperationRequest, *, follow: bool, say: Say) -> OperationOutcome:
+def ask(session: Session, wanted: OperationRequest, *, follow: bool, say: Callable[[str], None]) -> OperationOutcome:
     """Write the record and wait for its end, at most until its deadline.
 
     Raises Busy when another operation is under way, StoreUnavailable when Redis is silent until the deadline.
@@ -89,7 +89,13 @@ class _Following:
     """One wait for one end."""
 
     def __init__(
-        self, session: Session, wanted: OperationRequest, by: str, drawn: str, seconds: float, say: Say
+        self,
+        session: Session,
+        wanted: OperationRequest,
+        by: str,
+        drawn: str,
+        seconds: float,
+        say: Callable[[str], None],
     ) -> None:
         self._store, self._patience = session.store, session.settings.policy.heartbeat_seconds + TELLING_SECONDS
         self._wanted, self._by, self._id, self._seconds, self._say = wanted, by, drawn, seconds, say

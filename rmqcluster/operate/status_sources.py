@@ -16,13 +16,13 @@ from typing import Any, TypeVar
 
 from rmqcluster.api.document import FROM_MONITOR
 from rmqcluster.broker.management import ManagementApi
-from rmqcluster.cli.postgres import WELL, postgres_word
-from rmqcluster.cli.session import Session
 from rmqcluster.config import parse
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.core.records import Past
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError, StoreUnavailable
+from rmqcluster.operate.postgres import WELL, postgres_word
+from rmqcluster.operate.session import Session
 from rmqcluster.status.history import EVENTS_READ, read_past
 from rmqcluster.status.model import Sources, Status
 from rmqcluster.status.summary import summarise
