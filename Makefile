@@ -6,6 +6,7 @@ SWARM := $(RMQCLUSTER) swarm
 ASKED := $(if $(filter 1 yes true on YES True TRUE,$(YES)),--yes)
 CHANGED := $(if $(filter demo,$(TARGET)),$(RMQCLUSTER) demo,$(SWARM))
 SITE := NO_MKDOCS_2_WARNING=1 $(PYTHON) -m mkdocs build --strict
+DENO := DENO_NO_UPDATE_CHECK=1 .venv/bin/deno
 SEEDS ?= 1000
 export RABBITMQ ?= auto
 # What is given to make (STACK=, SINGLE_HOST=, any variable of .env.example) is in the environment of what it runs, and
@@ -176,12 +177,14 @@ test-swarm: setup ## deploy the stack to real Swarms in network namespaces and b
 chaos: setup ## random faults under load for MINUTES=10; exit 1 on a lost message (TARGET=demo|swarm SEED= TASKS=1)
 	@$(PYTHON) -m tests.chaos --target '$(or $(TARGET),demo)' --minutes '$(or $(MINUTES),10)' $(if $(SEED),--seed '$(SEED)') $(if $(TASKS),--tasks)
 
-lint: ## ruff check, ruff format --check, mypy, the import rules, and the links of the documentation
-	@scripts/setup.sh docs
+lint: ## ruff, mypy, the import rules, the status page's JavaScript and CSS, and the links of the documentation
+	@scripts/setup.sh lint
 	@$(PYTHON) -m ruff check .
 	@$(PYTHON) -m ruff format --check .
 	@$(PYTHON) -m mypy
 	@.venv/bin/lint-imports --no-logo --no-cache
+	@$(DENO) lint
+	@$(DENO) fmt --check
 	@$(SITE)
 
 bench: setup ## measure on this machine and write docs/benchmarks.md

@@ -87,7 +87,8 @@ def test_keys_are_never_filled_in(tmp_path: Path) -> None:
 
 def test_ports_and_limits_are_numbers(tmp_path: Path) -> None:
     """What `docker stack deploy` wants as a number is one, and no other text of digits becomes one."""
-    text = 'services: {a: {image: x, ports: [{target: 1, published: $P}], ulimits: {nofile: $P}, environment: {soft: "$P"}}}'
+    keys = 'ports: [{target: 1, published: $P}], ulimits: {nofile: $P}, environment: {soft: "$P"}'
+    text = "services: {a: {image: x, " + keys + "}}"
     found = stack_file.load(written(tmp_path / "c.yml", text), {"P": "15672"})["services"]["a"]
 
     assert found["ports"] == [{"target": 1, "published": 15672, "protocol": "tcp", "mode": "ingress"}]
