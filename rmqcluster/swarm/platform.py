@@ -7,6 +7,7 @@ from functools import cache, partial
 from typing import Any
 
 from rmqcluster.core.node_address import MEMBERS_VARIABLE
+from rmqcluster.errors import OperationRefused
 from rmqcluster.rollout.model import Companion, Deployment, Intent, Seat
 from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.strict_json import parse_json
@@ -40,9 +41,10 @@ class SwarmPlatform:
     def __init__(self, engine: Engine, stack: str, prepared: Prepared | None, say: Say) -> None:
         self._engine, self._stack, self._prepared, self._say = engine, stack, prepared, say
         self._wanted: Mapping[str, Any] = prepared.stack["services"] if prepared else {}
-        self._failed_before: dict[str, set[str]] = {}
+        self._ignored: dict[str, set[str]] = {}  # tasks, by service
         self._versions: dict[str, str | None] = {}  # by image
         self._old_tasks: dict[str, str] = {}
+        self._had_members = False
         self._content = cache(partial(specs.config_content, engine))
         self.deployed: set[str] = set()  # by this command
         self.guard: Callable[[], None] = lambda: None
@@ -55,6 +57,10 @@ class SwarmPlatform:
 
     def observe(self) -> Deployment:
         services, prepared = self._engine.services(self._stack), self._prepared
+        has_members = not services.keys().isdisjoint(MEMBERS)
+        if self._had_members and not has_members:
+            raise OperationRefused(f"stack {self._stack} was removed in the meantime. Type:  make up")
+        self._had_members = has_members
         hosts = {node.id: node.name for node in self._engine.nodes()}
         record = specs.find_config(self._engine, f"{self._stack}_change")
         return Deployment(
@@ -91,7 +97,7 @@ class SwarmPlatform:
         self.guard()
         engine, before = self._engine, self._engine.services(self._stack)
         for name in names:
-            self._failed_before.pop(name, None)
+            self._ignore_tasks(name, before.get(name))
         if self._prepared:
             self._old_tasks |= replaced(engine, self._stack, names, partial(self._deploy, self._prepared, names))
         for name, now in engine.services(self._stack).items():
@@ -102,8 +108,8 @@ class SwarmPlatform:
 
     def roll_back(self, name: str) -> None:
         self.guard()
-        self._failed_before.pop(name, None)
         if service := self._engine.services(self._stack).get(name):
+            self._ignore_tasks(name, service)
             specs.roll_back(self._engine, service.id)
 
     def remove(self, names: Sequence[str]) -> None:
@@ -161,9 +167,13 @@ class SwarmPlatform:
             return ()
         return changes.differences(self._prepared, service, self._content)
 
+    def _ignore_tasks(self, name: str, service: Service | None) -> None:
+        """Before it gets another description, of which the present tasks say nothing."""
+        self._ignored[name] = {task.id for task in self._engine.tasks(service.id)} if service else set()
+
     def _failure(self, service: Service, tasks: Sequence[SwarmTask], hosts: Mapping[str, str]) -> str:
         """Of tasks that failed while this command was watching."""
-        before = self._failed_before.setdefault(service.name, {task.id for task in tasks if task.has_failed})
+        before = self._ignored.setdefault(service.name, {task.id for task in tasks if task.has_failed})
         failed = [task for task in tasks if task.has_failed and task.id not in before]
         if len(failed) >= FAILURES_MAX or (failed and service.update == "paused" and not tasks[0].runs):
             return explain(self._engine, self._stack, service, failed[0], hosts)

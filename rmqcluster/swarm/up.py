@@ -10,14 +10,13 @@ from rmqcluster.config import table
 from rmqcluster.config.files import read_text
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.rollout.files import permitted_features
-from rmqcluster.swarm import containers, image_facts, images, preflight, settings, stack_file
+from rmqcluster.swarm import containers, image_facts, images, preflight, settings, stack_file, stack_label
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import BROKER_ROLE, MEMBERS, ROLE_LABEL, Service
 from rmqcluster.swarm.images import Chosen
 from rmqcluster.swarm.project import Project
 
 PORT_SECONDS = 1.0  # until a silent port counts as free
-_SINCE_SIGNING = ("REDIS_USER", "RMQCLUSTER_HTTP_HOSTS", "RMQCLUSTER_SIZE")
 NOFILE, NOFILE_WANTED = "BROKER_NOFILE", 65536
 
 
@@ -77,11 +76,8 @@ def prepare(project: Project, engine: Engine) -> Prepared:
 
 
 def _signs_nothing(service: Service) -> bool:
-    """Is this a member of the release that did not sign records? Its stack file had none of these settings."""
-    if service.labels.get(ROLE_LABEL) != BROKER_ROLE:
-        return False
-    described = service.labels.get(stack_file.RENDERED_LABEL)
-    return described is not None and not any(f'"{name}":' in described for name in _SINCE_SIGNING)
+    label = service.labels.get(stack_file.RENDERED_LABEL)
+    return service.labels.get(ROLE_LABEL) == BROKER_ROLE and stack_label.signs_nothing(label)
 
 
 def check(project: Project, engine: Engine, missing_images: Sequence[str] = ()) -> stack_file.Stack:

@@ -1,13 +1,10 @@
 """Swarm as far as rolling and waiting see it: services with tasks, in memory; time passes as a test says."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from ruamel.yaml import YAML
-
-from rmqcluster.swarm.containers import Said
-from rmqcluster.swarm.facts import EngineUnavailable, Image, Node, Service, SwarmTask
+from rmqcluster.swarm.facts import Node, Service, SwarmTask
 
 STACK = "fog"
 MANAGERS = ("manager1", "manager2", "manager3")
@@ -38,7 +35,6 @@ class FakeEngine:
     looks: list[Callable[[], object]] = field(default_factory=list)
     hosts: tuple[Node, ...] = tuple(map(node, MANAGERS))
     lines: list[str] = field(default_factory=list)
-    deployed: list[str] = field(default_factory=list)
 
     def start(self, name: str, *tasks: SwarmTask, **changes: Any) -> None:
         """A service with these tasks; one that runs when none is given."""
@@ -54,15 +50,6 @@ class FakeEngine:
     def relabel(self, name: str) -> None:
         """A change that starts no task."""
         self.there[name] = replace(self.there[name], version=self.there[name].version + 1)
-
-    def deploy(self, stack: str, text: str, directory: str) -> None:
-        """As `docker stack deploy` does: what is new is started, and what is named is replaced."""
-        for name in sorted(YAML(typ="safe", pure=True).load(text)["services"]):
-            self.deployed.append(name)
-            if name in self.there:
-                self.renew(name)
-            else:
-                self.start(name)
 
     def nodes(self) -> tuple[Node, ...]:
         return self.hosts
@@ -81,49 +68,3 @@ class FakeEngine:
 
     def my_node(self) -> str:
         return self.hosts[0].id
-
-    def secrets(self, stack: str) -> dict[str, str]:
-        return {}
-
-    def configs(self, stack: str) -> dict[str, str]:
-        return {}
-
-    def make_secret(self, stack: str, name: str, value: str) -> None:
-        return
-
-    def remove_secrets(self, ids: Iterable[str]) -> None:
-        return
-
-    def remove_configs(self, ids: Iterable[str]) -> None:
-        return
-
-    def image(self, name: str) -> Image | None:
-        return None
-
-
-WHOLE = Said(0, "3 members", "")
-
-
-@dataclass
-class FakeInside:
-    """A cluster that is whole, unless stated otherwise."""
-
-    engine: FakeEngine
-    told: dict[str, Any] | None = None
-    answers: list[Said | EngineUnavailable] = field(default_factory=list)  # to `wait --whole`; afterwards it is whole
-    asked: list[tuple[str, ...]] = field(default_factory=list)
-
-    logged_in: Said = field(default_factory=lambda: Said(0, "1", ""))  # what PostgreSQL says to a visitor
-
-    def status(self) -> dict[str, Any] | None:
-        return self.told
-
-    def run(self, service: str, argv: Sequence[str]) -> Said:
-        return self.logged_in
-
-    def rmqcluster(self, *arguments: str) -> Said:
-        self.asked.append(arguments)
-        answer = self.answers.pop(0) if self.answers else WHOLE
-        if isinstance(answer, EngineUnavailable):
-            raise answer
-        return answer

@@ -9,6 +9,7 @@ binds it reaches the engine of its own host.
 import os
 import signal
 import subprocess
+import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
@@ -94,6 +95,30 @@ class Engine:
                 _end_session(child)
                 raise
         return subprocess.CompletedProcess(argv, child.returncode, out, err)
+
+    def kill_at(self, words: str, *argv: str, after: float = 0.0, seconds: float = COMMAND_SECONDS) -> str:
+        """SIGKILL of a command and its children, `after` seconds after it has printed `words`; what it had printed."""
+        with (
+            tempfile.NamedTemporaryFile() as output,
+            subprocess.Popen(
+                argv,
+                env=os.environ | self.environment(),
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=subprocess.STDOUT,
+                start_new_session=True,
+            ) as child,
+        ):
+            said = Path(output.name).read_text
+            try:
+                wait_until(lambda: words in said() or child.poll() is not None, seconds, f'it prints "{words}"')
+                with suppress(subprocess.TimeoutExpired):
+                    child.wait(after)
+                assert child.poll() is None, f"it ended before it was killed:\n{said()}"
+            finally:
+                with suppress(ProcessLookupError):
+                    os.killpg(child.pid, signal.SIGKILL)
+            return said()
 
     def docker(self, *arguments: str, seconds: float = COMMAND_SECONDS) -> str:
         """What `docker ARGUMENTS` printed, without the last line end; fails the test when it fails."""

@@ -75,15 +75,26 @@ class Stack:
     def run_make(
         self, *targets: str, host: Host | None = None, said: str = "", before: Sequence[str] = (), **variables: str
     ) -> "subprocess.CompletedProcess[str]":
-        given = {**self._variables, **variables}
-        words = [f"{name}={value}" for name, value in given.items() if value]
-        command = [*before, "make", "--directory", str(PROJECT), "--no-print-directory", *targets, *words]
+        command = [*before, *self._make(targets, variables)]
         return (host or self.swarm.manager).run(*command, seconds=MAKE_SECONDS, said=said)
+
+    def killed(self, target: str, *, host: Host, at: str, after: float = 0.0, **variables: str) -> str:
+        """What a target printed until it got SIGKILL, `after` seconds after the words `at`."""
+        return host.kill_at(at, *self._make([target], variables), after=after, seconds=MAKE_SECONDS)
+
+    def _make(self, targets: Sequence[str], variables: Mapping[str, str]) -> list[str]:
+        words = [f"{name}={value}" for name, value in {**self._variables, **variables}.items() if value]
+        return ["make", "--directory", str(PROJECT), "--no-print-directory", *targets, *words]
+
+    def run_swarm(self, *words: str, directory: Path = PROJECT) -> "subprocess.CompletedProcess[str]":
+        """`rmqcluster swarm` in a project's directory."""
+        command = ["env", "--chdir", str(directory), sys.executable, "-m", "rmqcluster", "swarm", *words]
+        variables = {"PYTHONPATH": str(PROJECT), **{k: v for k, v in self._variables.items() if v}}
+        return self.swarm.manager.run(*command, environment=variables, seconds=MAKE_SECONDS)
 
     def render(self) -> str:
         """The stack file as `make up` would deploy it now."""
-        command = [sys.executable, "-m", "rmqcluster", "swarm", "render"]
-        done = self.swarm.manager.run(*command, environment={k: v for k, v in self._variables.items() if v})
+        done = self.run_swarm("render")
         assert done.returncode == 0, done.stderr
         return done.stdout
 
@@ -184,6 +195,11 @@ def member(status: Mapping[str, Any], name: str) -> dict[str, Any]:
     """The row of `rabbitmq2` in a status; empty when it has none."""
     rows = [row for row in status.get("members", ()) if row["node"] == f"rabbit@{name}"]
     return dict(rows[0]) if rows else {}
+
+
+def restarted(said: str) -> list[str]:
+    """The members that a rollout says it has restarted, in order."""
+    return re.findall(r"^  (rabbitmq\d): restarted$", said, re.M)
 
 
 def assert_rejoined(stack: Stack, name: str, seen: list[str]) -> None:

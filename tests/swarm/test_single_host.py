@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from hosts import Host
 from images import OFFICIAL, PROJECT, Images
-from stack import BROKERS, MAKE_SECONDS, NAME, POSTGRES, REDIS, SERVICES, Stack, assert_rejoined, goes_on
+from stack import BROKERS, MAKE_SECONDS, NAME, POSTGRES, REDIS, SERVICES, Stack, assert_rejoined, goes_on, restarted
 from support import wait_until
 from swarms import Swarm
 
@@ -120,8 +120,8 @@ def test_x3_up_restarts_one_broker_after_the_other(stack: Stack) -> None:
         said = stack.make("up")
     after = {name: stack.container(name, host) for name in BROKERS}
 
-    assert said.count("RMQCLUSTER_SETTLE_SECONDS:  -> 5") == len(BROKERS)
-    assert re.findall(r"restarted \((\d) of 3\)", said) == ["1", "2", "3"]
+    assert "RMQCLUSTER_SETTLE_SECONDS: not set -> 5" in said.splitlines()
+    assert sorted(restarted(said)) == list(BROKERS)
     assert all(before[name] != after[name] for name in BROKERS)
     assert "rabbitmq1: healthy" in said
     host.docker("exec", after["rabbitmq2"], "rabbitmqctl", "authenticate_user", worker, password)
@@ -330,7 +330,7 @@ def test_ports_are_published_one_broker_after_the_other(stack: Stack) -> None:
         said = stack.make("up")
     print(said)
     assert '"published":5673' in said
-    assert re.findall(r"restarted \((\d) of 3\)", said) == ["1", "2", "3"]
+    assert sorted(restarted(said)) == list(BROKERS)
     with socket.create_connection((stack.swarm.manager.address, 5673), 5):
         pass
     page = re.findall(r"page of rabbitmq2 +http://([\d.]+):(15681)/", stack.make("rabbitmq-ui"))

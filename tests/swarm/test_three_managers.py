@@ -4,7 +4,7 @@ import re
 
 import pytest
 from hosts import Host
-from stack import BROKERS, NAME, POSTGRES, REDIS, SERVICES, Stack, assert_rejoined, member
+from stack import BROKERS, NAME, POSTGRES, REDIS, SERVICES, Stack, assert_rejoined, member, restarted
 from support import wait_until
 from swarms import Swarm
 
@@ -75,7 +75,7 @@ def test_up_restarts_one_host_after_the_other(stack: Stack) -> None:
         said = stack.make("up", host=last)
     after = {name: stack.container(name, _host_of(stack, name)) for name in BROKERS}
 
-    assert re.findall(r"restarted \((\d) of 3\)", said) == ["1", "2", "3"]
+    assert sorted(restarted(said)) == list(BROKERS)
     assert all(before[name] != after[name] for name in BROKERS)
     assert "the running stack is up to date" in stack.make("up", host=second)
 
