@@ -32,7 +32,12 @@ nav:
   - Home: index.md
   - Operate:
       - swarm.md
+      - own-stack.md
+      - hosts.md
+      - change.md
+      - configure.md
       - versions.md
+      - scale.md
       - maintenance.md
       - restore-volumes.md
       - status-page.md
