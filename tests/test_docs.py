@@ -5,8 +5,10 @@ import re
 from pathlib import Path
 from types import ModuleType
 
+import click
 import pytest
 
+from rmqcluster.cli.main import cli
 from rmqcluster.errors import ExitCode
 from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 
@@ -69,3 +71,34 @@ def test_make_targets_in_the_documents_exist() -> None:
 
     assert set(re.findall(r"[`\n]make ([a-z]+(?:-[a-z]+)*)", pages)) <= targets
     assert readme.index("make demo") < readme.index("make test") < 400
+
+
+def _mistake(words: list[str]) -> str:
+    """The first word of a command line that is no subcommand or option there."""
+    here = click.Context(cli)
+    for word in words:
+        command = here.command
+        if word.startswith("--"):
+            if not any(word in (*one.opts, *one.secondary_opts) for one in command.get_params(here)):
+                return word
+        elif isinstance(command, click.Group):
+            below = command.get_command(here, word)
+            if below is None:
+                return word
+            if command.name == "swarm" and word in ("run", "task", "finalize"):  # these pass their arguments on
+                below = cli if word == "run" else cli.get_command(here, word)
+            here = click.Context(below, parent=here)
+    return ""
+
+
+def test_commands_in_the_documents_exist() -> None:
+    """With their subcommands and options, in code blocks and in the text."""
+    pages = [TOP / "README.md", TOP / "CHANGELOG.md", *(TOP / "docs").glob("*.md")]
+    texts = [path.read_text() for path in pages if path.name != "commands.md"]
+    fenced = re.findall(r"^```(\w*)\n(.*?)^```$", "\n".join(texts), re.S | re.M)
+    blocks = "\n".join(block for language, block in fenced if not language)
+    lines = re.findall(r"^rmqcluster ([^#&\n]+)", blocks, re.M) + re.findall(r"`rmqcluster ([^`]+)`", "\n".join(texts))
+
+    assert len(lines) > 100
+    assert [line for line in lines if _mistake(line.replace("…", "").split())] == []
+    assert _mistake(["swarm", "run", "drain", "2", "--plan"]) == "--plan"

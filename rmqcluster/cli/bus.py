@@ -52,7 +52,7 @@ def bus() -> None:
 @bus.command()
 @command_options()
 def peers(session: Session, as_json: bool) -> int:
-    """List them."""
+    """List the instances on the bus."""
     with _joined(session) as here:
         found = [peer for peer in here.peers() if not peer.is_self]
     if as_json:

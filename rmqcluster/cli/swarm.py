@@ -59,7 +59,7 @@ yes_option = click.option("--yes", is_flag=True, help="Do not ask.")
 
 @click.group("swarm")
 def swarm() -> None:
-    """The stack on Docker Swarm, from any manager; run in the project's directory."""
+    """Deploy and manage the stack on Docker Swarm. Run it in the stack's directory, on any manager."""
 
 
 @swarm.command("env")
@@ -107,7 +107,7 @@ def down(yes: bool) -> None:
 @swarm.command("clean")
 @click.option("--stack", "typed", help="The stack's name, to confirm in scripts.")
 def clean(typed: str | None) -> int:
-    """Down, and remove the stack's volumes on all hosts: every message and every row is gone."""
+    """Remove the stack and its volumes on all hosts: every message and every row is lost."""
     with place() as here:
         if typed is None:
             say(f"This removes stack {here.stack} and ALL ITS DATA on all hosts: queues, messages, Redis, PostgreSQL.")
@@ -126,7 +126,7 @@ def clean(typed: str | None) -> int:
 
 @swarm.command("status")
 def status() -> int:
-    """Where each service runs, and the cluster's own status. Exit codes as for `rmqcluster status`."""
+    """Show where each service runs, and the cluster's own status. Exit codes as for `rmqcluster status`."""
     with place() as here:
         say(swarms_view(here))
         say("")
@@ -145,7 +145,7 @@ def say_status(here: Inside) -> int:
 @swarm.command("health")
 @click.option("--watch", "again", is_flag=True, help=f"Show it again every {REFRESH_SECONDS:g} s until Ctrl-C.")
 def health(again: bool) -> int:
-    """The health report; unreachable parts are reported as such."""
+    """Show one line of health for each service, reachable or not."""
     with place() as here:
         if not again:
             return say_health(here)

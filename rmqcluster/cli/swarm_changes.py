@@ -31,7 +31,7 @@ UP_TO_DATE = "the running stack is up to date"
 @swarm.command("check")
 @click.option("--before-build", is_flag=True, help="Without the images.")
 def check(before_build: bool) -> None:
-    """What is missing or invalid before `up`, with the command that fixes it."""
+    """Report what is missing or invalid before `up`, with the command that fixes it."""
     with place() as here:
         found = project_to_deploy()
         if before_build:
@@ -51,7 +51,7 @@ def check(before_build: bool) -> None:
 @swarm.command("up")
 @plan_options
 def up_command(options: PlanOptions) -> int:
-    """Deploy the stack, or the differences to the running one, one broker after the other; ends when it is healthy."""
+    """Deploy the stack, or roll out what has changed, one member at a time. Run it again if it is interrupted."""
     return _up(options, {})
 
 
@@ -94,7 +94,7 @@ def _up(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[], Non
 @swarm.command("restart")
 @yes_option
 def restart(yes: bool) -> int:
-    """Restart the brokers, one after the other, each only when the last has caught up."""
+    """Restart the members one at a time, without applying any edit."""
     with place() as here:
         deployed = _members(here)
         how = ", one after the other" if len(deployed) > 1 else ": an outage"

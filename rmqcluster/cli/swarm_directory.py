@@ -31,7 +31,7 @@ def init(place: Path, overwrite: bool) -> None:
 
 @swarm.command("build")
 def build() -> int:
-    """Build the image of the members, and where .env has TASKS=1 that of the schedulers; minutes the first time."""
+    """Build the members' image, and with TASKS=1 the schedulers'. The first build takes minutes."""
     return directory.build(project.dotenv(Path.cwd(), os.environ))
 
 

@@ -55,7 +55,7 @@ DATABASE = click.option("--name", default="", help="Default is POSTGRES_DB.")
 @swarm.command("show")
 @click.argument("part", type=click.Choice(list(PARTS)))
 def show(part: str) -> int:
-    """One part of the stack: its tasks and its state."""
+    """Show the tasks and the state of one part of the stack."""
     with place() as here:
         return _show(here, part)
 
@@ -110,7 +110,7 @@ def _print_result(said: Said) -> int:
 @click.argument("part", type=click.Choice(list(PARTS)))
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def shell(part: str, arguments: tuple[str, ...]) -> int:
-    """A shell in a part of the stack; with arguments after `--`, one command of redis-cli, psql or the member's."""
+    """Open a shell in a part of the stack. With arguments after `--`, run one command there instead."""
     argv = {
         "rabbitmq": arguments or inside.MEMBER_SHELL,
         REDIS: inside.redis_cli(*arguments),
@@ -143,7 +143,7 @@ def task(arguments: tuple[str, ...]) -> int:
 @click.option("--lines", type=click.IntRange(1), default=LOG_LINES, show_default=True, help="Per service.")
 @click.argument("names", nargs=-1)
 def logs(follow: bool, lines: int, names: tuple[str, ...]) -> int:
-    """The last lines of all services, or of the named ones, in the order of time."""
+    """Show the logs of all services, or of the named ones, merged by time."""
     with place() as here:
         services = here.engine.services(here.stack)
         if not services:
@@ -191,7 +191,7 @@ def _follow(here: Inside, services: list[Service], lines: int) -> int:
 
 @swarm.command("debug")
 def debug() -> int:
-    """Everything that helps to find a fault: tasks with their errors, doctor, explain, last lines of each service."""
+    """Show everything that helps to find a fault: task errors, doctor, explain and each service's last lines."""
     with place() as here:
         say(swarms_view(here))
         services = _services(here)
@@ -227,7 +227,7 @@ def _histories(here: Inside, names: Sequence[str]) -> list[str]:
 
 @swarm.command("ui")
 def ui() -> int:
-    """Where the management consoles and the status page are."""
+    """Print the addresses of the management consoles and the status page."""
     with place() as here:
         lines = report.consoles(here.engine, here.stack)
         say("\n".join(lines) if lines else f"no broker of stack {here.stack} runs. Type:  make status")
@@ -240,7 +240,7 @@ def ui() -> int:
 @swarm.command("purge")
 @yes_option
 def purge(yes: bool) -> int:
-    """Empty every queue: their messages are gone."""
+    """Delete every message in every queue."""
     with place() as here:
         ask(f"This deletes every message in every queue of stack {here.stack}. Continue?", yes=yes)
         return here.attach(_names(here, "rabbitmq"), ["python3", "-m", "rmqcluster.swarm.purge"])

@@ -13,13 +13,13 @@ from rmqcluster.errors import ExitCode, WrongArgument
 
 @click.group()
 def definitions() -> None:
-    """What can be run, and how."""
+    """Manage what can be run, and how."""
 
 
 @definitions.command("list")
 @command_options()
 def list_definitions(session: Session, as_json: bool) -> int:
-    """List them."""
+    """List the task definitions."""
     from rmqcluster.tasks.listings import DEFINITIONS
 
     with opened(session) as tasks:
@@ -67,13 +67,13 @@ for _name, _enabled, _help in (
 
 @click.group()
 def dead() -> None:
-    """Messages that no worker would have and no scheduler knows, from the queue `dlq`."""
+    """Manage the messages in `dlq` that no worker accepted and no scheduler knows."""
 
 
 @dead.command("list")
 @command_options()
 def list_dead(session: Session, as_json: bool) -> int:
-    """List them."""
+    """List the task definitions."""
     from rmqcluster.tasks.listings import DEAD_LETTERS
 
     with opened(session) as tasks:
