@@ -3,8 +3,11 @@ SHELL := /bin/bash
 PYTHON := .venv/bin/python
 RMQCLUSTER := $(PYTHON) -m rmqcluster
 SWARM := $(RMQCLUSTER) swarm
-ASKED := $(if $(filter 1 yes true on YES True TRUE,$(YES)),--yes)
+is_on = $(filter 1 y yes true on,$(shell tr A-Z a-z <<<'$(1)'))
+ASKED := $(if $(call is_on,$(YES)),--yes)
+OF_DEMO := $(if $(NODES),--nodes '$(NODES)')
 CHANGED := $(if $(filter demo,$(TARGET)),$(RMQCLUSTER) demo,$(SWARM))
+UP := $(CHANGED) up $(if $(filter demo,$(TARGET)),$(OF_DEMO))
 SITE := NO_MKDOCS_2_WARNING=1 $(PYTHON) -m mkdocs build --strict
 DENO := DENO_NO_UPDATE_CHECK=1 .venv/bin/deno
 SEEDS ?= 1000
@@ -42,10 +45,10 @@ build: ## build the image (RABBITMQ_BASE=, REGISTRY= pushes it); stand-ins where
 	@scripts/build.sh
 
 plan: client ## what up would change, in which steps, and what clients would notice (TARGET=demo)
-	@$(CHANGED) up --plan
+	@$(UP) --plan
 
-up: client ## deploy, or update the running stack, one broker after the other (SINGLE_HOST=1 PUBLISH=1)
-	@$(SWARM) up $(ASKED)
+up: client ## deploy, or update the running stack, one broker after the other (SINGLE_HOST=1 PUBLISH=1; TARGET=demo)
+	@$(UP) $(ASKED)
 
 scale: client ## grow or shrink to N=1|3|5|7 members (TARGET=demo)
 	@$(CHANGED) scale '$(N)' $(ASKED)
@@ -130,8 +133,8 @@ postgres-drop-db: client ## delete a database with everything in it (DB=schedule
 
 ##@ the demo: a real cluster on this machine, no Docker
 
-demo: setup ## form it (NODES=1|3|5; RABBITMQ=3.13|4.1|4.2|system; TASKS=1 with a scheduler and workers)
-	@$(RMQCLUSTER) demo up $(if $(NODES),--nodes '$(NODES)') $(if $(TASKS),--tasks)
+demo: setup ## form it, or roll out a change (NODES=1|3|5|7; RABBITMQ=3.13|4.1|4.2|system; TASKS=1 with a scheduler and workers)
+	@$(RMQCLUSTER) demo up $(OF_DEMO) $(if $(call is_on,$(TASKS)),--tasks) $(ASKED)
 
 demo-status: setup ## its members, master and verdict
 	@$(RMQCLUSTER) demo status
@@ -172,10 +175,10 @@ test-page: ## the status page in a browser, while a cluster loses its parts (SCR
 
 test-swarm: setup ## deploy the stack to real Swarms in network namespaces and break it, as root (SMOKE=1 for a short one)
 	@scripts/setup.sh swarm
-	@$(PYTHON) -m pytest tests/swarm $(if $(SMOKE),-m smoke) $(if $(ROW),-k '_$(ROW)_')
+	@$(PYTHON) -m pytest tests/swarm $(if $(call is_on,$(SMOKE)),-m smoke) $(if $(ROW),-k '_$(ROW)_')
 
 chaos: setup ## random faults under load for MINUTES=10; exit 1 on a lost message (TARGET=demo|swarm SEED= TASKS=1)
-	@$(PYTHON) -m tests.chaos --target '$(or $(TARGET),demo)' --minutes '$(or $(MINUTES),10)' $(if $(SEED),--seed '$(SEED)') $(if $(TASKS),--tasks)
+	@$(PYTHON) -m tests.chaos --target '$(or $(TARGET),demo)' --minutes '$(or $(MINUTES),10)' $(if $(SEED),--seed '$(SEED)') $(if $(call is_on,$(TASKS)),--tasks)
 
 lint: ## ruff, mypy, the import rules, the status page's JavaScript and CSS, and the links of the documentation
 	@scripts/setup.sh lint

@@ -16,11 +16,18 @@ BEHIND = {
     **{name: f"swarm show {name}" for name in ("rabbitmq", "redis", "postgres")},
     **{f"{name}-cli": f"swarm cli {name}" for name in ("rabbitmq", "redis", "postgres")},
 }
+ON_DEMO = "TARGET=demo"
+BEHIND_ON_DEMO = {
+    **{name: f"demo {name}" for name in ("up", "scale", "restart")},
+    **{name: f"--demo {name}" for name in ("status", "finalize")},
+    "plan": "demo up --plan",
+}
 ARGUMENTS = {
     ("demo-kill", "NODE"): "{}",
     ("demo-start", "NODE"): "{}",
     ("scale", "N"): "{}",
-    ("demo", "TASKS"): "--tasks",
+    ("demo", "TASKS=1"): "--tasks",
+    **{(target, "NODES"): "--nodes {}" for target in ("demo", "up", "plan")},
 }
 _TARGET = rf"(?:{'|'.join(BEHIND)})(?![\w-])(?: [A-Z_]+=[^\s,;)`]+)*"
 _MAKE = re.compile(rf"\bmake((?: {_TARGET})+)")
@@ -45,11 +52,11 @@ def _commands(words: str) -> str:
 
 def _command(target: str, *variables: str) -> str:
     """What is no argument of the command is a variable in its environment."""
-    words = ["rmqcluster", BEHIND[target]]
+    words = ["rmqcluster", (BEHIND | BEHIND_ON_DEMO if ON_DEMO in variables else BEHIND)[target]]
     for variable in variables:
         name, _, value = variable.partition("=")
-        if (target, name) in ARGUMENTS:
-            words.append(ARGUMENTS[target, name].format(value))
-        else:
+        if argument := ARGUMENTS.get((target, name)) or ARGUMENTS.get((target, variable)):
+            words.append(argument.format(value))
+        elif variable != ON_DEMO:
             words.insert(0, variable)
     return " ".join(words)

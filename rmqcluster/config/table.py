@@ -284,7 +284,7 @@ BUS_EXCHANGE = Setting("RMQCLUSTER_BUS_EXCHANGE", "system.fanout", "the fanout e
 BUS_INTERVAL = Setting(
     "RMQCLUSTER_BUS_SECONDS",
     "5",
-    "an instance says so often that it is there, and is missed after three times as long",
+    "interval of the presence heartbeat; an instance is missed after three",
     parse.seconds(0.2, 600),
 )
 

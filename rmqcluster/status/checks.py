@@ -221,7 +221,7 @@ def count(picture: Picture) -> Iterator[Note]:
             f"{placed} members are known, RMQCLUSTER_SIZE is {size}",
             "",
             f"to grow: set RMQCLUSTER_SIZE={placed} on every node; "
-            "to shrink: rmqcluster drain N, stop N, rmqcluster forget N",
+            "to shrink: rmqcluster retire N (on Swarm: rmqcluster swarm scale)",
         )
     if size % 2 == 0:
         yield Note(f"RMQCLUSTER_SIZE is {size}: an even size tolerates no more losses than {size - 1}", harmless=True)

@@ -65,25 +65,38 @@ PLAIN = {"PATH": "/usr/local/bin:/usr/bin:/bin"}
 @pytest.mark.parametrize("target", ON_THE_STACK)
 def test_targets_of_the_stack_call_commands_that_exist(target: str, swarm: click.Group) -> None:
     """One command of `rmqcluster swarm` does the work, and takes what the recipe gives it."""
-    (line,) = [line for line in RULES[target][4].splitlines() if line.strip()]
-    assert line.startswith(("\t@$(SWARM) ", "\t@$(if $(filter demo,$(TARGET))"))
-    (words,) = re.findall(r"-m rmqcluster swarm (.*)", recipe(target, "YES=1", "NAME=redis", "DB=x", "STACK=y"))
-    name, *arguments = words.replace("'", "").split()
+    (line,) = recipe(target, "YES=1", "NAME=redis", "DB=x", "STACK=y").splitlines()
+    start = ".venv/bin/python -m rmqcluster swarm "
+    assert line.startswith(start)
+    name, *arguments = line.removeprefix(start).replace("'", "").split()
     command = swarm.commands[name]
 
     command.make_context(name, arguments, parent=click.Context(swarm))
 
 
-@pytest.mark.parametrize("target", sorted(hints.BEHIND.keys() - {"build"}))
-def test_without_a_makefile_messages_name_what_it_runs(target: str, monkeypatch: pytest.MonkeyPatch) -> None:
+WITH_VALUES = ("demo-kill NODE=2", "demo-start NODE=2", "scale N=5", "scale N=5 TARGET=demo")
+
+
+@pytest.mark.parametrize(
+    "typed",
+    [
+        *sorted(hints.BEHIND.keys() - {"build", *(one.split()[0] for one in WITH_VALUES)}),
+        *(f"{target} TARGET=demo" for target in sorted(hints.BEHIND_ON_DEMO.keys() - {"scale"})),
+        *(*WITH_VALUES, "demo NODES=5 TASKS=1", "up TARGET=demo NODES=5"),
+    ],
+)
+def test_without_a_makefile_messages_name_what_it_runs(typed: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each command that takes the place of a target in a message is the one that the target runs."""
     monkeypatch.setattr(hints, "is_checkout", lambda: False)
-    variables = ["NODE=2"] * (target in ("demo-kill", "demo-start")) + ["TASKS=1"] * (target == "demo")
-    (run,) = re.findall(r"-m (rmqcluster .*)", recipe(target, *variables))
+    (run,) = re.findall(r"-m (rmqcluster .*)", recipe(*typed.split()))
 
-    assert hints.hint(
-        f"Type: {' '.join(['make', target, *variables])}, then"
-    ) == f"Type: {' '.join(run.split())}, then".replace("'", "")
+    assert hints.hint(f"Type: make {typed}, then") == f"Type: {' '.join(run.split())}, then".replace("'", "")
+
+
+@pytest.mark.parametrize(("word", "is_on"), [("1", True), ("Yes", True), ("ON", True), ("no", False), ("0", False)])
+def test_switches_mean_what_they_mean_in_dotenv(word: str, is_on: bool) -> None:
+    run = recipe("demo", f"TASKS={word}", f"YES={word}").split()
+    assert ("--tasks" in run, "--yes" in run) == (is_on, is_on)
 
 
 def test_a_message_may_name_several_targets(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -92,6 +105,7 @@ def test_a_message_may_name_several_targets(monkeypatch: pytest.MonkeyPatch) -> 
 
     assert hints.hint("make down up") == "rmqcluster swarm down && rmqcluster swarm up"
     assert hints.hint("(make up SINGLE_HOST=1)") == "(SINGLE_HOST=1 rmqcluster swarm up)"
+    assert hints.hint("make demo TASKS=no") == "TASKS=no rmqcluster demo up"
     assert hints.hint("make uppercase; make its volume writable") == "make uppercase; make its volume writable"
 
 
