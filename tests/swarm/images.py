@@ -122,10 +122,9 @@ def _copy_layers(source: Path, target: Path) -> None:
     link = ["--link"] if source.stat().st_dev == target.stat().st_dev else []
     layers = [str(source / part) for part in LAYERS]
     subprocess.run(["cp", "--archive", *link, *layers, str(target)], timeout=BUILD_SECONDS, check=True)
-    for database in source.glob("containerd/daemon/*/*.db"):
-        copy = target / database.relative_to(source)
+    for copy in list(target.glob("containerd/daemon/*/*.db")):
         copy.unlink()
-        shutil.copy(database, copy)
+        shutil.copy(source / copy.relative_to(target), copy)
 
 
 def _store(suite: str) -> str:
