@@ -33,7 +33,7 @@ x-deploy-broker: &deploy-broker
 x-broker: &broker
   image: ${IMAGE:-rmqcluster:latest}
   environment:
-    RMQCLUSTER_HOST_ID: "{{.Node.ID}}"
+    RMQCLUSTER_HOST_ID: "{{.Node.Hostname}}:{{.Node.ID}}"
     REDIS_HOST: redis
     REDIS_USER: rmqcluster
     POSTGRES_HOST: postgres

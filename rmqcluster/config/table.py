@@ -170,7 +170,7 @@ DEFINITIONS = _path(
 HOST_ID = Setting(
     "RMQCLUSTER_HOST_ID",
     None,
-    "identity of the machine; in a stack file {{.Node.ID}}",
+    "identity of the machine; in a stack file {{.Node.Hostname}}:{{.Node.ID}}",
     parse.pattern(r"[A-Za-z0-9_.:-]{1,128}", "up to 128 of A-Z a-z 0-9 _ . : -"),
     member_only=True,
 )

@@ -3,6 +3,7 @@
 from rmqcluster.core import evidence as e
 from rmqcluster.core import generations as g
 from rmqcluster.core import queues as q
+from rmqcluster.core.host_ids import host_name, is_same_host
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, StoreView
 from rmqcluster.core.operations import KINDS, Operation
 from rmqcluster.core.versions import join_refusal
@@ -164,7 +165,11 @@ def disk_may_return(o: Observation, node: str, announced: Announcement | None) -
     before = dict(o.disk.marker.hosts).get(node) if o.disk.marker is not None else None
     if here is None or before is None:
         return "the host of its good disk is unknown (RMQCLUSTER_HOST_ID), it may return"
-    return "" if here == before else f"its disk was last on {before} and may return; this is {here}"
+    if is_same_host(here, before):
+        return ""
+    if host_name(here) != host_name(before):
+        here, before = host_name(here), host_name(before)
+    return f"its disk was last on {before} and may return; this is {here}"
 
 
 def _stray(report: q.QueueReport, node: str) -> str:

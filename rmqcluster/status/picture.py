@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from rmqcluster.core.host_ids import host_name
 from rmqcluster.core.model import Announcement, BrokerPhase, ChangeNote, DiskKind
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.queues import LASTING_SECONDS
@@ -181,7 +182,7 @@ class Picture:
         announced = [*self.sources.reports.values(), *(store.announcements if store else {}).values()]
         seen = dict(pair.split(" ", 1) for one in announced for pair in one.hosts if " " in pair)
         host = (said.host if said else None) or seen.get(node)
-        return f" (host {shown(host, 60)})" if host else ""
+        return f" (host {shown(host_name(host), 60)})" if host else ""
 
 
 def picture_of(sources: Sources) -> Picture:

@@ -188,7 +188,9 @@ def test_the_supervisors_own_trouble_is_in_every_answer() -> None:
 def test_lost_members_are_told_since_when_they_are_missed() -> None:
     """By the history; while Redis is silent, by its broker's word. Its disk knows where each was last seen."""
     seen = snapshot(store=replace(store(), announcements={}, heartbeats={}), view=View(ALL, frozenset({ME})))
-    seen = replace(seen, said=replace(seen.said, hosts=("rabbit@b manager2",)), past=Past({"rabbit@b": 40.0}))
+    seen = replace(
+        seen, said=replace(seen.said, hosts=(f"rabbit@b manager2:{'x' * 25}",)), past=Past({"rabbit@b": 40.0})
+    )
     blind = replace(
         seen,
         observation=replace(
