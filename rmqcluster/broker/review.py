@@ -14,6 +14,7 @@ from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core.model import Purpose
 from rmqcluster.core.records import Boot
 
+MANAGEMENT = "rabbitmq_management"
 _SHOWN_MAX = 50  # of one kind: a generated file may repeat its mistake in every row
 
 
@@ -71,9 +72,11 @@ def _definitions(settings: Settings, version: str | None, found: Findings, knows
 
 
 def unread(settings: Settings, installed: Installation) -> Iterator[str]:
-    """Settings that RabbitMQ accepts and then ignores. Raises ConfigurationError."""
+    """Settings that RabbitMQ accepts and then ignores, and a plugin that we miss. Raises ConfigurationError."""
     listed, advanced = settings.paths.enabled_plugins, advanced_file(settings.paths)
     known, running = list(installed.known()), installed.running(plugins.listed(listed))
+    if MANAGEMENT not in running:
+        yield f"{listed}: {MANAGEMENT} is missing, and rmqcluster reads the brokers through it; add it"
     beating = {term: line for line, term in terms(advanced)} if advanced is not None else {}
     for one in _applying(settings):
         readers = [x for x in known if x.key[:1] == one.key[:1] and x.matches(one.key)]

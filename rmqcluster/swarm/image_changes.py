@@ -59,6 +59,15 @@ def refusals(change: ImageChange, variables: Mapping[str, str]) -> list[str]:
     return [words for words in found if words][:1]
 
 
+def other_series(version: str | None, variables: Mapping[str, str]) -> list[str]:
+    """A warning if the members' image, with this RabbitMQ, is not of the series that `.env` names."""
+    asked, found = variables.get(SERIES, "").strip(), series(version)
+    if not asked or found is None or found == series(asked) or variables.get(BASE):
+        return []
+    advice = "Type:  make build  (a stand-in, or an image that you built yourself, keeps its version)"
+    return [f"{SERIES} is {asked}, but the members' image has RabbitMQ {version}. {advice}"]
+
+
 def mount_of(image: ImageFacts, mounts: Mapping[str, str]) -> str | None:
     """The path of the mount that keeps the image's data; None if that would be deleted with the task."""
     directory = PurePosixPath(image.data_directory or POSTGRES_HOME)

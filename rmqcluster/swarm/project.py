@@ -22,7 +22,7 @@ from rmqcluster.swarm.interpolation import filled_from, is_secret
 from rmqcluster.swarm.stack_file import Stack
 from rmqcluster.swarm.stack_file import brokers as brokers
 from rmqcluster.swarm.stack_label import slow_hash
-from rmqcluster.swarm.wiring import Wiring, given
+from rmqcluster.swarm.wiring import Wiring, given, vhost_owner
 
 COMPOSE, PUBLISH, TASKS, EXAMPLE = "compose.yml", "compose.publish.yml", "compose.tasks.yml", ".env.example"
 REDIS_ADMIN = "REDIS_ADMIN_PASS"
@@ -59,7 +59,9 @@ class Project:
 
     @property
     def vhost(self) -> str:
-        return self.variables.get(table.VHOST.name) or str(table.VHOST.default)
+        """The shared one, of the shipped topology and of tasks."""
+        named = None if vhost_owner(self.variables) else self.variables.get(table.VHOST.name)
+        return named or str(table.VHOST.default)
 
     @property
     def size(self) -> int:

@@ -1,12 +1,16 @@
 """Settings in `.env` that do not reach the stack, each with the reason."""
 
+import difflib
 import re
 from collections.abc import Collection, Iterator, Mapping
 
 from rmqcluster import assets
 from rmqcluster.config import table, variables
+from rmqcluster.config.load import ACCOUNTS_PREFIX, OWN_PREFIX
+from rmqcluster.swarm.environment import ALIASES
 from rmqcluster.swarm.stack_file import Stack, brokers, role
-from rmqcluster.swarm.wiring import PASSED_ON
+from rmqcluster.swarm.wiring import PASSED_ON, vhost_owner
+from rmqcluster.text import printable
 
 # The commands read these themselves.
 OF_COMMANDS = (
@@ -15,6 +19,7 @@ OF_COMMANDS = (
 )
 _GENERATED = ("POSTGRES_PASS", "REDIS_PASS", "REDIS_ADMIN_PASS")  # every .env has them, whatever its stack has
 _OF_MEMBER = re.compile(r"RABBITMQ(?P<number>[0-9]+)_(?P<what>PLACEMENT|ADVERTISED_HOST|\w+_PORT)")
+LIKENESS = 0.88  # TASK for TASKS, not REDIS_DB for REDIS_URL
 _STREAMS = "it needs PUBLISH=1, and rabbitmq_stream in enabled_plugins"
 
 
@@ -26,11 +31,25 @@ def warnings(given: Mapping[str, str], used: Collection[str], stack: Stack, *, i
     environments = [one["environment"] for one in stack["services"].values()]
     for name, value in given.items():
         is_known = name in example or name in of_brokers or table.is_known(name) or _OF_MEMBER.fullmatch(name)
-        if not value or not is_known or name in used or name in (*OF_COMMANDS, *_GENERATED):
+        if not value or name in used or name in (*OF_COMMANDS, *_GENERATED):
+            continue
+        if not is_known:
+            yield from _misspelt(name, [*example, *OF_COMMANDS])
+            continue
+        if name == table.VHOST.name and (owner := vhost_owner(given)):
+            yield f"{name}: not used, {owner} gives that virtual host to one application; give one of them another"
             continue
         there = {str(one[name]) for one in environments if one.get(name)}
         if value not in (there or {settings.get(name, example.get(name)) or ""}):
             yield f"{name}: not used, {_why(name, stack, is_there=bool(there), is_published=is_published)}"
+
+
+def _misspelt(name: str, known: Collection[str]) -> Iterator[str]:
+    """`.env` may hold variables of other programs, so only a close likeness counts."""
+    is_said_elsewhere = name.startswith((OWN_PREFIX, ACCOUNTS_PREFIX)) or table.is_known(name.upper())
+    if not is_said_elsewhere and name not in ALIASES:
+        for meant in difflib.get_close_matches(name.upper(), known, n=1, cutoff=LIKENESS):
+            yield f"{printable(name, 80)}: not used; did you mean {meant}?"
 
 
 def _why(name: str, stack: Stack, *, is_there: bool, is_published: bool) -> str:

@@ -38,6 +38,13 @@ def given(variables: Mapping[str, str], name: str, parser: parse.Parser[Any], de
         raise ConfigurationError(f'{name}: "{printable(text, 60)}" is not allowed; give {allowed}') from None
 
 
+def vhost_owner(variables: Mapping[str, str]) -> str | None:
+    """The variable that gives RMQCLUSTER_VHOST to one application; then it is a client's setting, as for a member."""
+    vhost, names = variables.get(table.VHOST.name), [name for name, text in variables.items() if text]
+    own = [one.vhost.name for one in accounts_in(names) if one.vhost]
+    return next((name for name in own if vhost and variables.get(name) == vhost), None)
+
+
 @dataclass
 class Wiring:
     """Changes `stack` in place. Methods raise ConfigurationError."""
@@ -67,9 +74,10 @@ class Wiring:
 
     def settings(self, size: int) -> None:
         """A value that the file itself has wins; that of the size does not, as it decides which services there are."""
+        withheld = table.VHOST if vhost_owner(self.variables) else None
         for whose, settings in PASSED_ON.items():
             for service in self._of(whose):
-                for setting in (one for one in settings if self.variables.get(one.name)):
+                for setting in (one for one in settings if self.variables.get(one.name) and one is not withheld):
                     text, environment = self.variables[setting.name], service["environment"]
                     if whose != BROKER_ROLE:  # the members' are checked together
                         given(self.variables, setting.name, setting.parse)

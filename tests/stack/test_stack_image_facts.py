@@ -10,7 +10,7 @@ import pytest
 from engine_server import EngineServer, frame
 from stack_fakes import service
 
-from rmqcluster.swarm import image_facts
+from rmqcluster.swarm import image_changes, image_facts
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import Service
 from rmqcluster.swarm.project import Project
@@ -196,3 +196,17 @@ def test_postgres_never_starts_empty_beside_a_database(tmp_path: Path, there: li
 
     assert (done.returncode, done.stdout) == ((0, "started postgres\n") if starts else (78, ""))
     assert starts or "holds a database of PostgreSQL 18" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("version", "variables", "is_said"),
+    [
+        ("4.2.5", {"RABBITMQ_SERIES": "4.3"}, True),
+        ("4.3.6", {"RABBITMQ_SERIES": "4.3"}, False),
+        ("4.2.5", {"RABBITMQ_SERIES": "4.3", "RABBITMQ_BASE": "mine"}, False),
+        ("4.2.5", {}, False),
+        (None, {"RABBITMQ_SERIES": "4.3"}, False),
+    ],
+)
+def test_a_series_that_was_raised_and_not_built(version: str | None, variables: dict[str, str], is_said: bool) -> None:
+    assert any("make build" in line for line in image_changes.other_series(version, variables)) is is_said

@@ -184,3 +184,25 @@ def test_the_url_never_gets_a_wrong_password(tmp_path, line):
     (tmp_path / ".env").write_text(f"{line}\n")
     url = project.amqp_url(project.find(tmp_path, {}), tmp_path / ".env", "h:1")
     assert url == "amqp://admin:<MQ_ADMIN_PASS, percent-encoded>@h:1/%2Ffog"
+
+
+def test_an_applications_own_vhost_stays_its_own(place):
+    """The members refuse to share it, so schedulers and workers would look for their queues in the wrong one."""
+    own = {"MQ_APP1_VHOST": "shop"}
+    mine, stack, _ = checked(place, RMQCLUSTER_VHOST="shop", **own)
+    assert (mine.vhost, stack) == ("/fog", checked(place, **own)[1])
+
+    (place / ".env").touch(0o600)
+    (place / ".env").write_text("".join(f"{name}={value}\n" for name, value in mine.variables.items()))
+    (warning,) = project.find(place, {}).warnings
+    assert warning.startswith("RMQCLUSTER_VHOST: not used, MQ_APP1_VHOST gives that virtual host to one application")
+
+
+def test_a_misspelt_name_is_a_warning_and_a_foreign_one_is_not(tmp_path):
+    meant = {"TASK": "TASKS", "publish": "PUBLISH", "RABBITMQ_SERIE": "RABBITMQ_SERIES", "SINGLEHOST": "SINGLE_HOST"}
+    foreign = ("REDIS_DB", "DEBUG", "PG_USER", "POSTGRES_SCHEMA", "DATABASE_URL", "APP_IMAGE")
+    (made(tmp_path) / ".env").touch(0o600)
+    (tmp_path / ".env").write_text("".join(f"{name}=x\n" for name in (*meant, *foreign)))
+
+    expected = tuple(f"{name}: not used; did you mean {right}?" for name, right in meant.items())
+    assert project.find(tmp_path, {}).warnings == expected
