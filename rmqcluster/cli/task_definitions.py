@@ -73,7 +73,7 @@ def dead() -> None:
 @dead.command("list")
 @command_options()
 def list_dead(session: Session, as_json: bool) -> int:
-    """List the task definitions."""
+    """List the messages in `dlq`."""
     from rmqcluster.tasks.listings import DEAD_LETTERS
 
     with opened(session) as tasks:
