@@ -144,18 +144,18 @@ class Cluster:
         self.brokers[number] = services.spawn(argv, environment, self.demo.log_file(number), home, self.owner)
 
     def kill_broker(self, number: int) -> None:
-        broker = self._broker(number)
+        broker = self.broker(number)
         proc.send([broker], signal.SIGKILL)
         proc.wait_gone([broker], 10)
 
     def kill_node(self, number: int) -> None:
         """The host is gone: SIGKILL of the broker and, where there is one, its supervisor, both at once."""
         supervisor = self.demo.node(number).supervisor
-        proc.send([p for p in (supervisor, self._broker(number)) if p is not None], signal.SIGKILL)
+        proc.send([p for p in (supervisor, self.broker(number)) if p is not None], signal.SIGKILL)
         assert not node.kill(self.demo, number), "nothing survives SIGKILL"
         self.demo = self.demo.with_node(replace(self.demo.node(number), supervisor=None))
 
-    def _broker(self, number: int) -> ProcessId:
+    def broker(self, number: int) -> ProcessId:
         broker = self.brokers.get(number) or broker_of(self.demo, number)
         assert broker is not None, "the broker runs"
         return broker
@@ -196,7 +196,7 @@ class Cluster:
         numbers = self._leaders(asked)
         return bool(numbers) and max(numbers) - min(numbers) <= 1
 
-    def _is_spread_enough(self, asked: int) -> bool:
+    def is_spread_enough(self, asked: int) -> bool:
         """By RabbitMQ's own measure, beyond which its command moves nothing: nobody leads more than his share."""
         numbers = self._leaders(asked)
         return bool(numbers) and max(numbers) <= math.ceil(sum(numbers) / len(numbers))
@@ -217,7 +217,7 @@ class Cluster:
         return all(self.has_replicas(number % len(self.numbers) + 1, number) for number in self.numbers)
 
     def _spread_by_hand(self) -> bool:
-        if self._is_spread_enough(1):
+        if self.is_spread_enough(1):
             return True
         self.ask(1, "POST", "/api/rebalance/queues", b"{}")  # refused while another one is under way
         return False

@@ -1,9 +1,11 @@
 """How long publishers stand still while all members are restarted: by `demo up`, and by a plain rolling restart.
 
-One cluster, under the same load, takes turns. `up` rolls out an edited rabbitmq.conf. The plain restart sends SIGTERM
-to a supervisor, starts it again and waits until it is a member, one after the other, without a drain.
+Two clusters of the same version take turns under the same load. `up` rolls out an edited rabbitmq.conf. The other
+cluster has no rmqcluster, and is restarted with RabbitMQ's own commands, in the order of its upgrade guide. Pauses
+count until the leaders are spread again.
 """
 
+import os
 import subprocess
 import sys
 import time
@@ -11,12 +13,14 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from bench.pause import QUEUES, WARM_UP_MESSAGES, await_calm
-from bench.rivals import FORM_SECONDS, Cluster, Say, laid_out, until
+from bench.rivals import SPREAD_POLL_SECONDS, Cluster, Say, all_mutual, laid_out, until
 from bench.table import middle, row, spread
-from rmqcluster.demo import node, setups, state, watch
+from rmqcluster.broker.version import find_scripts
+from rmqcluster.demo import node, proc, setups, state
 
 TARGET_SECONDS = 1.0
-UP_SECONDS = 900.0
+COMMAND_SECONDS = 900.0
+STOP_SECONDS = 120.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,24 +34,25 @@ class Round:
 def measure(rounds: int, say: Say) -> list[str]:
     """The rows of the report."""
     ours: list[Round] = []
-    plain: list[Round] = []
-    with laid_out() as cluster:
-        cluster.demo = setups.pinned(cluster.demo, cluster.owner)
-        cluster.form_supervised()
+    theirs: list[Round] = []
+    with laid_out() as supervised, laid_out() as plain:
+        supervised.demo = setups.pinned(supervised.demo, supervised.owner)
+        supervised.form_supervised()
+        plain.form_plain()
         for turn in range(rounds):
-            ours.append(_under_load(cluster, _by_up))
-            plain.append(_under_load(cluster, _plainly))
-            a, b = ours[-1], plain[-1]
+            ours.append(_under_load(supervised, _by_up))
+            theirs.append(_under_load(plain, _by_hand))
+            a, b = ours[-1], theirs[-1]
             say(f"round {turn + 1}/{rounds}: pause {a.pause_seconds:.2f} s in {a.seconds:.0f} s, "
-                f"plain {b.pause_seconds:.2f} s in {b.seconds:.0f} s")  # fmt: skip
-    return _rows(ours, plain)
+                f"without rmqcluster {b.pause_seconds:.2f} s in {b.seconds:.0f} s")  # fmt: skip
+    return _rows(ours, theirs)
 
 
 def _under_load(cluster: Cluster, restart: Callable[[Cluster], None]) -> Round:
     ledger = cluster.ledger(queues=QUEUES, first=1)
     ledger.declare()
     cluster.make_whole()
-    before = {one.supervisor for one in cluster.demo.nodes}
+    before = set(map(cluster.broker, cluster.numbers))
     ledger.start()
     try:
         until(lambda: ledger.confirmed() > WARM_UP_MESSAGES, "a load that runs")
@@ -55,10 +60,11 @@ def _under_load(cluster: Cluster, restart: Callable[[Cluster], None]) -> Round:
         began = time.monotonic()
         restart(cluster)
         seconds = time.monotonic() - began
+        until(lambda: cluster.is_spread_enough(1), "spread leaders", SPREAD_POLL_SECONDS)
         await_calm(ledger.longest_pause_seconds)
     finally:
         ledger.stop()
-    assert before.isdisjoint(one.supervisor for one in cluster.demo.nodes), "every member was restarted"
+    assert before.isdisjoint(map(cluster.broker, cluster.numbers)), "every broker was restarted"
     summary = ledger.drain()
     ledger.delete()
     return Round(summary.longest_pause_seconds, seconds, ledger.confirmed(), len(summary.lost))
@@ -68,41 +74,44 @@ def _by_up(cluster: Cluster) -> None:
     directory = cluster.demo.directory
     with (directory / "rabbitmq.conf").open("a") as file:
         file.write("# edited\n")
-    command = [
-        sys.executable,
-        "-m",
-        "rmqcluster",
-        "demo",
-        "--dir",
-        str(directory),
-        "up",
-        "--rabbitmq",
-        "auto",
-        "--no-tasks",
-    ]
+    up = ("demo", "--dir", str(directory), "up", "--rabbitmq", "auto", "--no-tasks")
     try:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=UP_SECONDS, check=False)
+        _run([sys.executable, "-m", "rmqcluster", *up])
     finally:
         cluster.demo = state.load(directory)
+
+
+def _by_hand(cluster: Cluster) -> None:
+    for number in cluster.numbers:
+        _tool(cluster, number, "rabbitmq-upgrade", "await_online_quorum_plus_one")
+        _tool(cluster, number, "rabbitmq-upgrade", "drain")
+        _tool(cluster, number, "rabbitmqctl", "stop")
+        assert not proc.wait_gone([cluster.broker(number)], STOP_SECONDS), "the broker stops"
+        cluster.start_node(number)
+        until(lambda: all_mutual(cluster.demo), "the restarted node", SPREAD_POLL_SECONDS)
+    cluster.make_whole()
+
+
+def _tool(cluster: Cluster, number: int, name: str, *arguments: str) -> None:
+    demo = cluster.demo
+    environment = node.environment(demo, demo.node(number))
+    _run([find_scripts(os.environ).path(name), *arguments], environment)
+
+
+def _run(argv: list[str], environment: dict[str, str] | None = None) -> None:
+    done = subprocess.run(argv, env=environment, capture_output=True, text=True, timeout=COMMAND_SECONDS, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def _plainly(cluster: Cluster) -> None:
-    for number in cluster.numbers:
-        node.stop(cluster.demo, number)
-        cluster.start_node(number)
-        watch.await_members(cluster.demo, [number], lambda _words: None, FORM_SECONDS)
-
-
-def _rows(ours: list[Round], plain: list[Round]) -> list[str]:
-    a, b = ([one.pause_seconds for one in side] for side in (ours, plain))
-    c, d = ([one.seconds for one in side] for side in (ours, plain))
+def _rows(ours: list[Round], theirs: list[Round]) -> list[str]:
+    a, b = ([one.pause_seconds for one in side] for side in (ours, theirs))
+    c, d = ([one.seconds for one in side] for side in (ours, theirs))
     return [
         row("longest pause of a publisher while `up` restarts three members", spread(a),
-            f"a plain rolling restart {spread(b)}", f"{middle(a) / middle(b):.2f}", f"≤ {TARGET_SECONDS:g} s",
-            middle(a) <= TARGET_SECONDS),
-        row("duration of these rollouts", spread(c), spread(d), f"{middle(c) / middle(d):.2f}", "-", None),
-        row("in these rollouts, messages lost", _counts(ours), _counts(plain), "-", "none",
+            f"`rabbitmq-upgrade drain`, stop and start, without rmqcluster {spread(b)}",
+            f"{middle(a) / middle(b):.2f}", f"≤ {TARGET_SECONDS:g} s", middle(a) <= TARGET_SECONDS),
+        row("duration of these restarts", spread(c), spread(d), f"{middle(c) / middle(d):.2f}", "-", None),
+        row("in these restarts, messages lost", _counts(ours), _counts(theirs), "-", "none",
             not any(one.lost for one in ours)),
     ]  # fmt: skip
 

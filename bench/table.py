@@ -1,6 +1,6 @@
 """The report: a section for each RabbitMQ series, in it a table for each group of measurements.
 
-A run replaces the tables of the groups that it measured, and leaves all others and the remarks below any table.
+A run replaces the tables of the groups that it measured, and leaves the introduction, all others and all remarks.
 """
 
 import os
@@ -12,14 +12,8 @@ from datetime import UTC, datetime
 
 from rmqcluster.broker.version import find_scripts
 
-HEAD = """# Benchmarks
-
-Written by `make bench`, a section for each RabbitMQ series that it was run with. All ratios come from one run,
-interleaved; the middle value counts, all are shown. Both sides use the same plugins, ports, disk and machine;
-heartbeat 1 s, TTL 3 s (before 2026-12-22: 5 and 15 s), settle time 10 s where nothing else is said. `python -m bench
---only GROUP` measures one table again.
-"""
-COLUMNS = ("| what | rmqcluster | against | ratio | reach | |", "|---|---|---|---|---|---|")
+HEAD = "# Benchmarks\n"
+COLUMNS = ("| what | rmqcluster | against | ratio | target | |", "|---|---|---|---|---|---|")
 REMARKS = "\nRemarks: "
 Tables = dict[str, dict[str, str]]  # series -> title of the group -> what stands below it
 
@@ -35,8 +29,9 @@ def row(what: str, ours: str, against: str, ratio: str, reach: str, met: bool | 
 
 
 def spread(values: Sequence[float]) -> str:
-    """The middle value and all of them, in seconds."""
-    return f"{middle(values):.2f} s ({', '.join(f'{v:.2f}' for v in values)})"
+    """The median and the range, in seconds."""
+    least, most = f"{min(values):.2f}", f"{max(values):.2f}"
+    return f"{middle(values):.2f} s" + (f" ({least} to {most})" if least != most else "")
 
 
 def version() -> str:
@@ -77,7 +72,7 @@ def report(old: str, titles: Sequence[str], measured: Mapping[str, tuple[str, Se
         remarks = section.get(title, "").partition(REMARKS)[1:]
         section[title] = "\n".join([machine(how_often), "", *COLUMNS, *rows]) + ("\n" if remarks[1] else "")
         section[title] += "".join(remarks)
-    text = HEAD
+    text = old.partition("\n## ")[0] or HEAD
     for name, groups in tables.items():
         text += f"\n## {name}\n"
         for title in sorted(groups, key=lambda t: titles.index(t) if t in titles else len(titles)):
