@@ -102,9 +102,7 @@ def _up(request: DemoRequest, options: PlanOptions) -> int:
             with waiting_for("all members", say) as tell:
                 acts.up(link, request.size, tell, with_tasks=bool(request.tasks), choice=request.rabbitmq)
         found = state.load(link)
-    with waiting_for("the first inspection of the queues", say):
-        watch.await_healthy(found, HEALTHY_SECONDS)  # the status reports what is missing
-    code = _status(as_json=False)
+    code = _settled_status(found)
     say("")
     for line in _addresses(found):
         say(line)
@@ -135,8 +133,8 @@ def start(node: str) -> None:
     """Start a killed NODE again and wait until it is a member."""
     link = layout.default_directory()
     with acts.exclusive(link), waiting_for("the member", say) as tell:
-        acts.start(link, acts.node_number(node), tell)
-    _status(as_json=False)
+        found = acts.start(link, acts.node_number(node), tell)
+    _settled_status(found)
 
 
 @demo.command()
@@ -146,6 +144,14 @@ def down() -> None:
     with acts.exclusive(link), waiting_for("the end of all processes", say) as tell:
         acts.down(link, tell)
     say("The demo is gone: nothing of it runs, its data is removed.")
+
+
+def _settled_status(found: DemoState) -> int:
+    """The last inspection of the queues may be from before a member's start."""
+    if acts.is_running(found):
+        with waiting_for("an inspection of the queues", say):
+            watch.await_healthy(found, HEALTHY_SECONDS)  # the status reports what is missing
+    return _status(as_json=False)
 
 
 def _status(as_json: bool) -> int:

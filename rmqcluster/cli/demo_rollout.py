@@ -93,7 +93,7 @@ def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, 
         if plan.steps:
             with waiting_for("the members", say) as tell:
                 platform.say = tell
-                Rollout(platform, plan, command, tell).run()
+                Rollout(platform, plan, command, tell).run(yes=options.yes)
         platform.tidy()
     except RmqclusterError as error:
         back = change.way_back(platform.demo)

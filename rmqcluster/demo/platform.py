@@ -16,7 +16,7 @@ from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoState, NodeState, Setup
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.errors import NotRunning, PlatformUnavailable
-from rmqcluster.rollout.files import file_differences
+from rmqcluster.rollout.files import file_differences, permitted_features
 from rmqcluster.rollout.model import SIZES, Companion, Deployment, Intent, Seat
 from rmqcluster.rollout.platform import CommandOutput
 
@@ -70,12 +70,14 @@ class DemoPlatform:
 
     def observe(self) -> Deployment:
         wanted = self._wanted
+        conf = wanted.files["rabbitmq.conf"].decode("utf-8-sig", "replace") if wanted else ""
         return Deployment(
             seats=tuple(map(self._seat, NUMBERS)),
             size=wanted.size if wanted else None,
             version=wanted.scripts.version if wanted else None,
             companions=self._companions(wanted) if wanted else (),
             intent=Intent.from_text(self.demo.intent),
+            permitted=permitted_features(conf),
         )
 
     def invoke(self, arguments: Sequence[str], seconds: float) -> CommandOutput:
