@@ -45,7 +45,7 @@ class Heartbeat:
     keep_lease: bool
     keep_claim: bool
     operation: Operation | None = None  # the one I am carrying out: written again if Redis was emptied
-    operation_left_seconds: float = 0.0
+    operation_left_seconds: float = field(default=0.0, compare=False)  # falls with every tick, which is no change
     written_at: float = 0.0  # my last write that I have read back: a Redis without it accepts no heartbeat
 
 

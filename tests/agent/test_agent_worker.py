@@ -2,10 +2,12 @@
 
 import pytest
 from fakes.memory_store import MemoryState, MemoryStore
+from status_builder import said
 
 from rmqcluster.agent.store_worker import StoreWorker
 from rmqcluster.core.actions import ReleaseLease, TakeLease
 from rmqcluster.core.model import Policy
+from rmqcluster.core.records import Heartbeat
 
 
 class Clock:
@@ -29,3 +31,14 @@ def test_an_act_does_not_outlive_a_failure_of_redis(away: bool) -> None:
     worker.step()
 
     assert (state.lease is None) is away
+
+
+def test_the_countdown_of_an_operation_is_no_news() -> None:
+    """Each write causes a tick: if each tick caused a write, the two would never rest while an operation lasts."""
+    clock, woken = Clock(), []
+    worker = StoreWorker(MemoryStore(MemoryState(clock.monotonic), "rabbit@a", "i", Policy()), Policy(), clock, "i")
+    worker.wake = lambda: woken.append(True)
+    for left in (60.0, 59.9, 59.8):
+        worker.announce(Heartbeat(said("rabbit@a"), True, True, False, operation_left_seconds=left))
+
+    assert len(woken) == 1
