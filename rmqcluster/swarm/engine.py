@@ -50,11 +50,8 @@ class Engine:
         """Raises ConfigurationError for an engine that cannot be used."""
         self._endpoint = endpoint.find(environment)
         self.environment = self._endpoint.environment
-        try:
-            with docker_errors():
-                self.client = docker.DockerClient.from_env(timeout=ANSWER_SECONDS, environment=dict(self.environment))
-        except EngineUnavailable as error:
-            raise EngineUnavailable(f"{error} (asked: {self._endpoint})") from error
+        with docker_errors(f"{self._endpoint}: "):
+            self.client = docker.DockerClient.from_env(timeout=ANSWER_SECONDS, environment=dict(self.environment))
         self.api = self.client.api
 
     @property
@@ -288,7 +285,7 @@ class Engine:
 
 
 @contextmanager
-def docker_errors() -> Iterator[None]:
+def docker_errors(place: str = "") -> Iterator[None]:
     """Translate errors of the SDK, and of the libraries whose errors it passes on."""
     try:
         yield
@@ -302,7 +299,7 @@ def docker_errors() -> Iterator[None]:
         words = f"Docker did not answer within {ANSWER_SECONDS} s: it is busy, or something that it depends on hangs"
         raise EngineUnavailable(f"{words}. See: docker ps; journalctl -u docker") from error
     except (DockerException, OSError, HTTPError) as error:
-        raise EngineUnavailable(f"no Docker engine answers: {error}. Start it, or set DOCKER_HOST") from error
+        raise EngineUnavailable(f"no Docker engine answers: {place}{error}. Start it, or set DOCKER_HOST") from error
 
 
 def _timed(chunk: bytes) -> tuple[bytes, bytes]:

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 from engine_server import HERE, TEMPLATE, EngineServer, Run, frame
+from stack_places import made
 from terminal import Terminal
 
 from rmqcluster.cli.swarm import place
@@ -141,7 +142,7 @@ def test_without_an_engine(run: Run, arguments: tuple[str, ...]) -> None:
     code, _, err = run(*arguments)
 
     assert code == 69
-    assert err.startswith("rmqcluster: no Docker engine answers: ")
+    assert err.startswith(f"rmqcluster: no Docker engine answers: {os.environ['DOCKER_HOST']}: ")
     assert err.endswith("Start it, or set DOCKER_HOST\n")
 
 
@@ -149,7 +150,7 @@ def test_up_says_what_is_missing(server: EngineServer, run: Run) -> None:
     """Swarm, `.env`, labels, secrets, images: each with its command, and nothing is deployed."""
     assert "make env" in run("up", **server.environment)[2]
     server.answers["GET /info"] = (200, {"Swarm": {"LocalNodeState": "inactive"}})
-    Path(".env").write_text("")
+    (made(Path.cwd()) / ".env").write_text("")
     code, _, err = run("up", **server.environment)
 
     assert (code, err) == (78, "rmqcluster: not ready: this engine is in no Swarm. Type:  docker swarm init\n")

@@ -44,7 +44,7 @@ SPEC: dict[str, Any] = {
 
 
 def visiting(*argv: str) -> dict[str, Any]:
-    return containers._visiting(SPEC, argv, "id-manager2")
+    return containers._visiting(SPEC, argv, "id-manager2", containers.Overrides())
 
 
 def test_a_visitor_has_no_data_and_no_name() -> None:
