@@ -9,11 +9,11 @@ from typing import Any
 
 import redis
 from redis.backoff import NoBackoff
-from redis.credentials import CredentialProvider
+from redis.credentials import CredentialProvider, UsernamePasswordCredentialProvider
 from redis.retry import Retry
 from redis.sentinel import Sentinel, SentinelConnectionPool
 
-from rmqcluster.config.secrets import read_secret_file
+from rmqcluster.config.secrets import read_secret_file, verbatim
 from rmqcluster.config.settings import Settings
 from rmqcluster.store.address import Address, Login, read_address
 from rmqcluster.store.trouble import PasswordUnreadable
@@ -44,6 +44,23 @@ class FreshLogin(CredentialProvider):
                 return user, self._login.password.value
             raise PasswordUnreadable(f"REDIS_PASS_FILE: {error}") from None
         return user, password
+
+
+def _greet(connection: Any) -> None:
+    """Log in; if that is refused, once more as the password's file has it: Redis may store its line end."""
+    login = connection.credential_provider
+    try:
+        connection.on_connect()
+    except redis.AuthenticationError:
+        user, password = login.get_credentials() if isinstance(login, FreshLogin) else ("", "")
+        if verbatim(password) == password:
+            raise
+        connection.disconnect()
+        connection.credential_provider = UsernamePasswordCredentialProvider(user, verbatim(password))
+        try:
+            connection.connect()
+        finally:
+            connection.credential_provider = login
 
 
 def reply_seconds(settings: Settings) -> float:
@@ -103,7 +120,7 @@ def _options(address: Address, name: str, seconds: float, connect_seconds: float
         **_without_library_name(),
     }
     if address.login:
-        options["credential_provider"] = FreshLogin(address.login)
+        options |= {"credential_provider": FreshLogin(address.login), "redis_connect_func": _greet}
     if address.tls:
         options |= {"ssl_cert_reqs": "required", "ssl_check_hostname": True, **address.tls_files}
     return options
