@@ -35,6 +35,7 @@ Tell = fun Tell([]) -> [];
     Tell([{error, {translation_unknown_error, {Term, _}}} | Rest]) ->
         [Say(term, Term, "RabbitMQ cannot use this value") | Tell(Rest)];
     Tell([{error, {conf_syntax, {_, {Line, _}}}} | Rest]) -> [Say(syntax, integer_to_list(Line), "") | Tell(Rest)];
+    Tell([{error, {in_file, {_, Error}}} | Rest]) -> Tell([{error, Error} | Rest]);
     Tell([{error, {conf_to_latin1, Line}} | Rest]) -> [Say(syntax, integer_to_list(Line), "") | Tell(Rest)];
     Tell([Other | Rest]) -> [Say(other, "", Words(Other)) | Tell(Rest)] end,
 Schema = {_, [_ | _], _} = cuttlefish_schema:files(Schemas),

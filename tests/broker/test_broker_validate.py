@@ -104,7 +104,6 @@ def test_the_settings_of_the_operators_own_plugin_are_checked(home):
     ("line", "said"),
     [
         ("cluster_name = $(<absent)", "cluster_name: absent cannot be read"),
-        ("cluster_name = 日本", "cluster_name: this RabbitMQ cannot read the value"),
         ("auth_backends.1.nonsense = internal", "this RabbitMQ has no setting"),
     ],
 )
@@ -112,6 +111,16 @@ def test_other_refusals_have_their_place(home, line, said):
     (home / "rabbitmq.conf").write_text(f"heartbeat = 5\n{line}\n")
     [problem] = validate(home)["problems"]
     assert problem.startswith(f"rabbitmq.conf line 2: {said}")
+
+
+@pytest.mark.slow
+def test_text_beyond_latin_1_is_refused_where_rabbitmq_cannot_read_it(home):
+    (home / "rabbitmq.conf").write_text("heartbeat = 5\ncluster_name = 日本\n")
+    found = validate(home)
+
+    refusal = ["rabbitmq.conf line 2: cluster_name: this RabbitMQ cannot read the value"]
+    expected = refusal if found["rabbitmq"].startswith("3.10.") else []
+    assert [one.partition(";")[0] for one in found["problems"]] == expected
 
 
 def test_without_rabbitmq_the_answer_is_still_json(home):
