@@ -23,6 +23,7 @@ ROOT = Path(__file__).parents[2]
 @pytest.fixture
 def children():
     made = Children()
+    made.reap()  # what other tests of this process started, and has ended since
     yield made
     for child in list(made._living.values()):
         made.end(child, 0.1)

@@ -27,7 +27,18 @@ from rmqcluster.text import is_node_name, printable
 
 COOKIE = Secret("c")  # of the bench
 GOOD = announcement("rabbit@a", "i", listed=frozenset({"rabbit@a"}), view=View(frozenset({"rabbit@a"}), frozenset()))
-LATER_FIELDS = ("drained", "notes", "findings", "whole", "size", "trouble", "generation", "generations", "hosts")
+LATER_FIELDS = (
+    "operations",
+    "drained",
+    "notes",
+    "findings",
+    "whole",
+    "size",
+    "trouble",
+    "generation",
+    "generations",
+    "hosts",
+)
 GARBAGE = [
     "",
     "\0\xff",
