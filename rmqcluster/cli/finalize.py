@@ -32,7 +32,7 @@ AGAIN = f"Flags that were enabled stay so; to continue, run again: {FINALIZE}"
 
 
 @dataclass(frozen=True, slots=True)
-class Survey:
+class FlagSurvey:
     """What the brokers report together. None is unknown."""
 
     versions: dict[str, str | None]
@@ -86,7 +86,7 @@ def _view_if_any(session: Session) -> StoreView:
         return StoreView()
 
 
-def _survey(session: Session, api: FlagsApi, view: StoreView, keep_mnesia: bool) -> Survey:
+def _survey(session: Session, api: FlagsApi, view: StoreView, keep_mnesia: bool) -> FlagSurvey:
     """Raises BrokerUnavailable if no broker answers."""
     announced = finalizing.running_versions(view)
     asked = {node: address for node, address in session.brokers.items() if node in announced} or session.brokers
@@ -106,7 +106,7 @@ def _survey(session: Session, api: FlagsApi, view: StoreView, keep_mnesia: bool)
     versions = (announced or dict.fromkeys(asked)) | {node: one.version for node, one in answers.items()}
     enabled, pending = _flags(answers.values())
     used = [one.deprecated for one in answers.values() if one.deprecated is not None]
-    return Survey(
+    return FlagSurvey(
         versions=dict(sorted(versions.items())),
         enabled=None if enabled is None else sorted(enabled),
         pending=None if pending is None else finalizing.in_order(pending - {KHEPRI} if keep_mnesia else pending),
@@ -196,7 +196,7 @@ def _note(session: Session, step: str | None) -> None:
             session.store.note_change(NOTE + step, REPLY_SECONDS + 5) if step else session.store.end_change()
 
 
-def _in_words(found: Survey) -> str:
+def _in_words(found: FlagSurvey) -> str:
     def listed(names: list[str] | None) -> str:
         return "unknown" if names is None else ", ".join(names) or "none"
 
