@@ -7,7 +7,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from rmqcluster.rollout.model import Intent, Underway
 from support import wait_until
 
 from rmqcluster.broker.version import find_scripts
@@ -15,6 +14,7 @@ from rmqcluster.cli.main import run
 from rmqcluster.demo import acts, change, layout, node, rabbitmq, services, setups, state, tasks
 from rmqcluster.demo.platform import DemoPlatform, WantedDemo
 from rmqcluster.errors import ConfigurationError, OperationRefused
+from rmqcluster.rollout.model import Intent, Underway
 
 SUPERVISOR = """
 trap 'echo SIGTERM; exit' TERM
