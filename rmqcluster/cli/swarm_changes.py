@@ -18,7 +18,7 @@ from rmqcluster.errors import ConfigurationError, OperationRefused
 from rmqcluster.rollout.loop import request_restart
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
-from rmqcluster.swarm import deployment, environment, project, report, up, validation
+from rmqcluster.swarm import deployment, environment, image_changes, project, report, up, validation
 from rmqcluster.swarm.facts import MEMBERS
 from rmqcluster.swarm.inside import Inside
 from rmqcluster.swarm.platform import SwarmPlatform
@@ -38,8 +38,10 @@ def check(before_build: bool) -> None:
             stack = up.check(found, here.engine)
             checked = validation.without_image(found, stack)
         else:
-            stack = up.prepare(found, here.engine).stack
-            checked = validation.validate(here.engine, stack, found.directory)
+            prepared = up.prepare(found, here.engine)
+            stack, checked = prepared.stack, validation.validate(here.engine, prepared.stack, found.directory)
+            unbuilt = image_changes.other_series(prepared.version, found.variables)
+            checked = checked._replace(warnings=(*unbuilt, *checked.warnings))
         for line in checked.warnings:
             say(f"warning: {line}", err=True)
         if checked.problems:

@@ -160,6 +160,8 @@ class Rollout:
             self._observer.forget_features()
         if said.code == ExitCode.OK:
             return ""
+        if said.code == ExitCode.TRY_AGAIN:
+            return f"{command} has to wait: {words.partition(' since ')[0]}"
         if command == "drain" and TOO_FEW_REPLICAS in words:
             self._tell(f"not drained, and these queues pause until it is back: {words}")
             return ""

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from enum import StrEnum
 
 from rmqcluster.rollout.survey import Survey
@@ -140,4 +140,4 @@ class RolloutPlan:
     warnings: tuple[str, ...] = ()
 
     def as_json(self) -> dict[str, object]:
-        return asdict(self)
+        return asdict(replace(self, steps=(), effects=(), afterwards=()) if self.refusals else self)

@@ -1,5 +1,6 @@
 """The cluster's own view of its members, reduced to what a rollout decides by. Pure."""
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -10,6 +11,8 @@ from rmqcluster.status.format import in_full
 from rmqcluster.status.model import MemberStatus, Sources, Status
 from rmqcluster.status.picture import Picture, picture_of
 from rmqcluster.status.summary import summarise
+
+_CRASH_LOOP = re.compile(r"its broker exited \d+ times")  # a supervisor never gives up, unless the files are invalid
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,15 +79,16 @@ def _unsettled(status: Status) -> str:
 def _member(one: MemberStatus, picture: Picture) -> SurveyedMember:
     said = picture.said(one.node)
     is_down = one.running is False or one.mutual is False
-    failure = picture.failure(one.node)
+    failure, trouble = picture.failure(one.node), in_full(said.trouble) if said else ""
+    why = in_full(failure[1]) if failure else trouble if _CRASH_LOOP.search(trouble) else ""
     return SurveyedMember(
         serves=False if is_down else one.running,
         ready=one.proven,
         drained=bool(one.drained),
         version=one.version,
         instance=said.instance if said else "",
-        state=": ".join(filter(None, (one.state, in_full(said.trouble) if said else ""))),
-        failure=one.held or (in_full(failure[1]) if failure and not one.running else ""),
+        state=": ".join(filter(None, (one.state, trouble))),
+        failure=one.held or ("" if one.running else why),
     )
 
 

@@ -7,11 +7,11 @@ from functools import partial
 from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
-from rmqcluster.swarm import image_facts, preflight, refusals, validation
+from rmqcluster.swarm import image_changes, image_facts, preflight, refusals, validation
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import MEMBERS, ROLE_LABEL, Service
 from rmqcluster.swarm.inside import POSTGRES, Inside, postgres_tool
-from rmqcluster.swarm.platform import SwarmPlatform
+from rmqcluster.swarm.platform import EARLY, SwarmPlatform
 from rmqcluster.swarm.up import Prepared
 
 
@@ -24,10 +24,11 @@ def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside) -> Rollout
     checked = validation.Validated()
     if any(name in MEMBERS for step in found.steps for name in step.names):
         checked = validation.validate(engine, prepared.stack, project.directory)
+    unbuilt = image_changes.other_series(prepared.version, prepared.given.variables)
     return replace(
         found,
         refusals=(*checked.problems, *refused, *found.refusals),
-        warnings=(*checked.warnings, *found.warnings, *_strays(prepared, services)),
+        warnings=(*unbuilt, *checked.warnings, *found.warnings, *_strays(prepared, services)),
     )
 
 
@@ -54,13 +55,16 @@ def _strays(prepared: Prepared, services: Mapping[str, Service]) -> Iterator[str
 
 
 def about_images(prepared: Prepared, engine: Engine) -> list[str]:
-    """Which are stand-ins, and which each host has to load."""
+    """Of the images that some service has yet to get: which are stand-ins, and which each host has to load."""
+    deployed = {name: one.image for name, one in engine.services(prepared.project.stack).items()}
+    due = {one["image"] for name, one in prepared.stack["services"].items() if one["image"] != deployed.get(name)}
+    new = [one for one in prepared.chosen if one.reference in due]
     lines = [
         f"{one.variable}: {one.name}, a stand-in from Debian packages for the official image"
-        for one in prepared.chosen
+        for one in new
         if one.is_standin
     ]
-    loaded = [one.name for one in prepared.chosen if one.is_local]
+    loaded = [one.name for one in new if one.is_local]
     return [*lines, *filter(None, [preflight.to_load(loaded, engine.nodes(), engine.my_node())])]
 
 
@@ -68,7 +72,7 @@ def finish(prepared: Prepared, platform: SwarmPlatform, inside: Inside) -> None:
     """Wait for the other services, and remove old versions of secrets and configs. Raises NotRunning, CommandFailed."""
     engine, name, stack = inside.engine, prepared.project.stack, prepared.stack
     platform.probe.close()  # it has borrowed secrets and configs
-    platform.await_companions(list(stack["services"]))
+    platform.await_companions([one for one in stack["services"] if one not in platform.deployed.intersection(EARLY)])
     secrets, configs = ({str(one["name"]) for one in stack[kind].values()} for kind in ("secrets", "configs"))
     engine.remove_secrets([key for one, key in engine.secrets(name).items() if one not in secrets])
     engine.remove_configs([key for one, key in engine.configs(name).items() if one not in configs])

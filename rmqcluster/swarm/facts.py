@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from rmqcluster.errors import PlatformUnavailable
+from rmqcluster.rollout.model import SIZES as SIZES
 
 STACK_LABEL = "com.docker.stack.namespace"  # by docker stack deploy
 SERVICE_LABEL = "com.docker.swarm.service.name"  # by Swarm, on containers
@@ -11,7 +12,6 @@ ROLE_LABEL = "rmqcluster.role"  # in compose.yml
 ONE_SHOT_LABEL = "rmqcluster.one-shot"
 BROKER_ROLE, REDIS_ROLE, POSTGRES_ROLE = "broker", "redis", "postgres"
 STREAM_PORT = 5552
-SIZES = (1, 3, 5, 7)
 DEFAULT_SIZE = 3
 MEMBERS = tuple(f"rabbitmq{number}" for number in range(1, max(SIZES) + 1))  # every name that a broker can have
 BROKERS = MEMBERS[:DEFAULT_SIZE]  # those of a stack of the default size

@@ -152,7 +152,7 @@ class SwarmPlatform:
             version=self._version(service),
             size=int(size) if size.isdecimal() else DEFAULT_SIZE,
             differences=self._differences(service),
-            progress=in_words(newest, hosts),
+            progress=_progress(tasks, hosts),
             failure=self._failure(service, tasks, hosts),
         )
 
@@ -189,6 +189,14 @@ class SwarmPlatform:
             if name not in self._wanted and service.labels.get(ROLE_LABEL) not in (None, BROKER_ROLE):
                 found.append(Companion(name, ("no longer wanted",), wanted=False))
         return tuple(sorted(found, key=lambda one: one.name))
+
+
+def _progress(tasks: Sequence[SwarmTask], hosts: Mapping[str, str]) -> str:
+    """Until the last task has released its port, Swarm says of the next that no host is suitable."""
+    last = next((task for task in tasks[1:] if task.state == "running"), None)
+    if last and tasks[0].state == "pending":
+        return f"stopping on {hosts.get(last.node_id, last.node_id)}"
+    return in_words(tasks[0] if tasks else None, hosts)
 
 
 def _node(name: str) -> str:

@@ -5,6 +5,7 @@ The container has no network and no volume, and stand-ins for the secrets of `.e
 
 import io
 import json
+import re
 import tarfile
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path, PurePosixPath
@@ -48,7 +49,7 @@ def without_image(project: Project, stack: Stack) -> Validated:
     conf, plugins, definitions = (project.members_file(stack, one) for one in settings)
     if not (conf and plugins and definitions):
         return Validated()
-    problems, warnings = static_problems(conf, plugins, definitions, project.variables.get(table.VHOST.name) or None)
+    problems, warnings = static_problems(conf, plugins, definitions, project.vhost)
     return Validated(tuple(problems), tuple(warnings))
 
 
@@ -68,7 +69,15 @@ def _of_member(engine: Engine, stack: Stack, name: str, directory: Path) -> Vali
     unseen = [*(path for path, content in files.items() if content is None), *mounts, *(["plugin"] if mounts else [])]
     doubtful = [line for line in problems if any(part in line for part in unseen)]
     warnings += [f"{line} (perhaps only because the member's mounts are missing in this check)" for line in doubtful]
-    return Validated(tuple(line for line in problems if line not in doubtful), tuple(warnings))
+    certain = [line for line in problems if line not in doubtful]
+    names = {path: one["file"] for _, path, one in _mounted(stack, service) if one.get("file")}
+    return Validated(*(tuple(_as_here(line, names) for line in lines) for lines in (certain, warnings)))
+
+
+def _as_here(line: str, names: Mapping[str, str]) -> str:
+    """With the name of the file that the operator edits, not that of its copy in the container."""
+    path = next((one for one in names if re.match(rf"{re.escape(one)}[ ,:]", line)), None)
+    return str(PurePosixPath(names[path])) + line.removeprefix(path) if path else line
 
 
 def _environment(service: Mapping[str, Any]) -> dict[str, str]:
@@ -81,14 +90,19 @@ def _files(
     engine: Engine, stack: Stack, service: Mapping[str, Any], directory: Path
 ) -> Iterator[tuple[str, bytes | None]]:
     """Path in the container, and content; None for a secret that cannot be read."""
+    for kind, path, declared in _mounted(stack, service):
+        if declared.get("file"):
+            yield path, (directory / declared["file"]).read_bytes()
+        else:
+            yield path, specs.config_content(engine, declared["name"]) if kind == "configs" else None
+
+
+def _mounted(stack: Stack, service: Mapping[str, Any]) -> Iterator[tuple[str, str, Mapping[str, Any]]]:
+    """Of each config and secret: its kind, its path in the container, and its declaration."""
     for kind, place in PLACES.items():
         for one in service.get(kind) or ():
             source, target = (one["source"], one.get("target")) if isinstance(one, dict) else (one, None)
-            declared, path = stack[kind][source], str(place / (target or source))
-            if declared.get("file"):
-                yield path, (directory / declared["file"]).read_bytes()
-            else:
-                yield path, specs.config_content(engine, declared.get("name", source)) if kind == "configs" else None
+            yield kind, str(place / (target or source)), {"name": source, **stack[kind][source]}
 
 
 def _run(

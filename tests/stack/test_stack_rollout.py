@@ -169,6 +169,20 @@ def test_a_member_that_swarm_rejects_is_rolled_back(operator: Operator) -> None:
     assert operator.up() == []
 
 
+def test_a_member_that_stops_is_not_said_to_lack_a_host(operator: Operator) -> None:
+    waiting = task("next", state="pending", node_id="", words="no suitable node (host-mode port already in use)")
+    operator.swarm.running["rabbitmq1"] = [waiting, task("last", wanted="shutdown")]
+    operator.swarm.running["rabbitmq2"] = [waiting, task("last", wanted="shutdown", state="shutdown")]
+    first, second, *_ = operator.platform().observe().seats
+
+    assert (first.progress, second.progress) == ("stopping on manager1", f"pending: {waiting.words}")
+
+
+def test_a_series_that_was_not_built_is_pointed_out(operator: Operator) -> None:
+    assert operator.up(RABBITMQ_SERIES="4.3") == []
+    assert operator.said[0].startswith("warning: RABBITMQ_SERIES is 4.3, but the members' image has RabbitMQ 4.2.5")
+
+
 def test_a_restart_forces_one_member_after_the_other(operator: Operator) -> None:
     platform = operator.platform()
     request_restart(platform)

@@ -33,6 +33,7 @@ def test_a_skipped_series_is_refused(stack: Stack) -> None:
 
     assert re.search(r"4\.1\S* -> 4\.2\S* -> 4\.3", said)
     assert [line for line in plan["refusals"] if "4.2" in line]
+    assert plan["steps"] == []
 
 
 def test_an_invalid_configuration_is_refused(stack: Stack, tmp_path: Path) -> None:
@@ -43,7 +44,7 @@ def test_an_invalid_configuration_is_refused(stack: Stack, tmp_path: Path) -> No
     before = _containers(stack)
 
     for command in ("check", "up"):
-        assert re.search(rf"rabbitmq\.conf\D+{len(lines) + 1}\b.*heartbeat", _swarm(stack, command, directory=tmp_path))
+        assert f"  rabbitmq.conf line {len(lines) + 1}: heartbeat" in _swarm(stack, command, directory=tmp_path)
     assert _containers(stack) == before
 
 

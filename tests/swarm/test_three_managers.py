@@ -105,7 +105,7 @@ def test_x5_a_member_on_another_host_is_held_until_it_returns(stack: Stack) -> N
         stack.await_whole()
 
     print(held, status.stdout, sep="\n")
-    assert all(_id(host) in str(held) for host in (home, other)), held
+    assert all(host.name in str(held) for host in (home, other)), held
     assert status.returncode != 0
     assert re.search(r"^DO .*rmqcluster replace rabbit@rabbitmq2", status.stdout, re.M)
     assert re.search(r"^rabbit@rabbitmq2 .*HELD", status.stdout, re.M)
@@ -165,11 +165,6 @@ def _is_replaced(stack: Stack, name: str) -> bool:
     print(done.stdout, done.stderr)
     assert done.returncode in (0, ExitCode.TRY_AGAIN), done.stderr
     return done.returncode == 0
-
-
-def _id(host: Host) -> str:
-    """As Swarm calls it."""
-    return host.docker("info", "--format", "{{.Swarm.NodeID}}")
 
 
 def _one_shots(stack: Stack) -> str:
