@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
 
+from rmqcluster.config import parse
 from rmqcluster.config.settings import RedisSettings, Secret
 from rmqcluster.errors import ConfigurationError
 
@@ -73,15 +74,16 @@ def _sentinels(parts: SplitResult, settings: RedisSettings) -> Address:
         raise _wrong("the name of the Sentinel service is missing after the hosts, as in /mymaster")
     password = options.pop("sentinel_password", "")
     login = Login(options.pop("sentinel_username", None), Secret(password) if password else None)
-    tls = options.pop("tls", "false")
-    if tls not in ("true", "false"):
-        raise _wrong("tls must be true or false")
+    try:
+        tls = parse.boolean(options.pop("tls", "false"))
+    except ValueError:
+        raise _wrong("tls must be true or false") from None
     return Address(
         _places(parts, SENTINEL_PORT),
         _login(parts, settings),
         service=service,
         sentinel_login=login,
-        tls=tls == "true",
+        tls=tls,
         tls_files=options,
         database=_database(database),
     )

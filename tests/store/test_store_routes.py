@@ -60,7 +60,7 @@ def test_a_url_without_a_port_has_the_default_one():
 
 def test_sentinels_have_a_login_of_their_own():
     """The URL's login is for Redis; the Sentinels' one is an option."""
-    url = "redis+sentinel://u:p@s1,s2/fog/2?sentinel_username=w&sentinel_password=x&tls=true"
+    url = "redis+sentinel://u:p@s1,s2/fog/2?sentinel_username=w&sentinel_password=x&tls=True"
     address = read_address(RedisSettings(url=Secret(url)))
     assert (address.service, address.database, address.tls) == ("fog", 2, True)
     assert (address.login, address.sentinel_login) == (Login("u", Secret("p")), Login("w", Secret("x")))
