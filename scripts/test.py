@@ -1,4 +1,4 @@
-"""Runs the tests in three processes, since the simulation only computes and the others mostly wait.
+"""Runs the tests in three processes, since the simulations only compute and the others mostly wait.
 
 The first failure of a part ends the others. Tests marked `slow` are left to `make test-slow`.
 """
@@ -13,13 +13,15 @@ from pathlib import Path
 from typing import IO
 
 PYTEST = [sys.executable, "-m", "pytest", "-m", "not slow", "--durations=15"]
-SIMULATION, CLUSTERS = "tests/sim", "tests/integration"  # their output is shown when they have ended
+# The output of these two parts is shown when they have ended.
+SIMULATIONS = [path for path in ("tests/sim", "tests/rollout", "tests/tasks/test_task_world.py") if Path(path).exists()]
+CLUSTERS = "tests/integration"
 # These share no cluster with others, and run in front so that both parts with brokers take about as long.
 OWN_CLUSTER = ("federation", "cluster_ledger", "cluster_growth", "cluster_mnesia", "cluster_upgrades")
 IN_FRONT = [f"{CLUSTERS}/test_{name}.py" for name in OWN_CLUSTER]
 # The port of a killed member looks free, so parts that run at once must not draw from the same range.
 FRONT_PORTS, BACKGROUND_PORTS = "20000-25999", "26000-32000"
-# The parts with brokers take longest, so the simulation gets the time in which they wait.
+# The parts with brokers take longest, so the simulations get the time in which they wait.
 WHEN_IDLE = ["nice", "-n", "10", "env", "PYTEST_TIMEOUT=1200"]
 CLEAN_UP_SECONDS = 120.0
 
@@ -27,11 +29,11 @@ CLEAN_UP_SECONDS = 120.0
 def main() -> int:
     with ExitStack() as stack:
         elsewhere = {str(path) for path in Path(CLUSTERS).glob("test_*.py")} - set(IN_FRONT)
-        parts = [_start(stack, _without(SIMULATION, *elsewhere), FRONT_PORTS, None)]
-        for path in (SIMULATION, CLUSTERS):
+        parts = [_start(stack, _without(*SIMULATIONS, *elsewhere), FRONT_PORTS, None)]
+        for paths in (SIMULATIONS, [CLUSTERS]):
             output = stack.enter_context(tempfile.TemporaryFile())
             stack.callback(_show, output)
-            parts.append(_start(stack, [path, *_without(*IN_FRONT)], BACKGROUND_PORTS, output))
+            parts.append(_start(stack, [*paths, *_without(*IN_FRONT)], BACKGROUND_PORTS, output))
         try:
             return _first_failure(parts)
         except KeyboardInterrupt:  # the terminal has interrupted them too; a second signal would end their clean-up
@@ -57,7 +59,7 @@ def _without(*paths: str) -> list[str]:
 
 def _start(stack: ExitStack, arguments: list[str], ports: str, output: IO[bytes] | None) -> "subprocess.Popen[bytes]":
     part = subprocess.Popen(
-        [*(WHEN_IDLE if SIMULATION in arguments else []), *PYTEST, *arguments],
+        [*(WHEN_IDLE if SIMULATIONS[0] in arguments else []), *PYTEST, *arguments],
         env={**os.environ, "TEST_PORTS": ports},
         stdout=output,
         stderr=subprocess.STDOUT,
