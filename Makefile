@@ -9,7 +9,6 @@ OF_DEMO := $(if $(NODES),--nodes '$(NODES)')
 CHANGED := $(if $(filter demo,$(TARGET)),$(RMQCLUSTER) demo,$(SWARM))
 UP := $(CHANGED) up $(if $(filter demo,$(TARGET)),$(OF_DEMO))
 SITE := NO_MKDOCS_2_WARNING=1 $(PYTHON) -m mkdocs build --strict
-DENO := DENO_NO_UPDATE_CHECK=1 .venv/bin/deno
 SEEDS ?= 1000
 export RABBITMQ ?= auto
 # What is given to make (STACK=, SINGLE_HOST=, any variable of .env.example) is in the environment of what it runs, and
@@ -186,8 +185,8 @@ lint: ## ruff, mypy, the import rules, the status page's JavaScript and CSS, and
 	@$(PYTHON) -m ruff format --check .
 	@$(PYTHON) -m mypy
 	@.venv/bin/lint-imports --no-logo --no-cache
-	@$(DENO) lint
-	@$(DENO) fmt --check
+	@.venv/bin/deno lint
+	@.venv/bin/deno fmt --check
 	@$(SITE)
 
 bench: setup ## measure on this machine and write docs/benchmarks.md
