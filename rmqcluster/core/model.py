@@ -167,7 +167,7 @@ class NameOwner:
 
 @dataclass(frozen=True, slots=True)
 class ChangeNote:
-    """Names a planned change that is under way. For people only: no rule depends on it."""
+    """Names a planned change that is under way. It only postpones a rebalance, so it may be lost."""
 
     text: str
     node: str = ""  # the member that is being restarted now

@@ -101,7 +101,12 @@ def is_unfinished(o: Observation) -> bool:
 
 
 def is_quiet(o: Observation) -> bool:
-    """The settle time has passed since members last changed, none is missing or joining, and there is no alarm."""
+    """The settle time has passed since members last changed, none is missing or joining, and there is no alarm.
+
+    Nor is a rollout under way: its next drain would move the leaders back.
+    """
+    if o.store is not None and o.store.change is not None:
+        return False
     alarms = o.view.alarms if o.view is not None else ()
     stopping = any(a.broker is BrokerPhase.STOPPING for a in e.others(o).values())
     drained = any(a.drained for a in e.others(o).values()) or o.drained

@@ -119,7 +119,7 @@ class Rollout:
         self._begun.append(step)
         progress = f"step {len(self._begun)} of {len(self._begun) + len(steps) - 1}: {step.words}"
         self._say(progress)
-        what = "; ".join(self._plan.differences[:2])
+        what = next(iter(self._plan.differences), "")
         self._note = ("--note", ": ".join(filter(None, (self._command, what, progress))))
         if step.kind in (StepKind.RESTART, StepKind.ADD):
             self._note += ("--node", found.deployment.seat(step.names[0]).node)

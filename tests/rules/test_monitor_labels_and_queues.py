@@ -25,7 +25,7 @@ from rule_builder import (
 from rule_checks import fires
 
 from rmqcluster.core import actions as act
-from rmqcluster.core.model import BrokerPhase, DiskKind, Purpose, Record, View
+from rmqcluster.core.model import BrokerPhase, ChangeNote, DiskKind, Purpose, Record, View
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues import QueueFacts, QueueKind
 from rmqcluster.rules.engine import decide
@@ -264,6 +264,7 @@ def test_880_spreads_leaders_once_quiet() -> None:
 
     assert fires(880, o, act.StartOperation).actions[0].kind is OperationKind.REBALANCE  # type: ignore[attr-defined]
     fires(990, replace(o, rebalanced_at=NOW - 1.0))
+    fires(990, replace(o, store=replace(o.store, change=ChangeNote("make up"))))
 
 
 @pytest.mark.parametrize(
