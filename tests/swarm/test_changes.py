@@ -77,7 +77,7 @@ def test_killed_changes_continue_from_another_manager(stack: Stack) -> None:
         assert [row["version"][:3] for row in stack.status()["members"]] == ["4.3"] * 3
         goes_on(ledger)
 
-        print(stack.killed("scale", N="5", host=three, at="add rabbitmq5\n  "))
+        print(stack.killed("scale", N="5", host=three, at=": add rabbitmq5", after=10))
         stack.make("redis-flush")
         print(stack.make("up", host=one))
         assert _members(stack) == list(MEMBERS[:5])
