@@ -13,7 +13,7 @@ from rmqcluster.retry import Retry, changes
 from rmqcluster.rollout import moves, planner, upgrade
 from rmqcluster.rollout.background import repeating
 from rmqcluster.rollout.model import Observed, RolloutPlan, Step, StepKind
-from rmqcluster.rollout.moves import Await, Deploy, Failing, Invoke, NextMove, Remember, Remove
+from rmqcluster.rollout.moves import Await, Deploy, Failing, Invoke, NextMove, Remember, Undeploy
 from rmqcluster.rollout.platform import Platform
 from rmqcluster.rollout.questions import Observer, last_words
 
@@ -136,7 +136,7 @@ class Rollout:
                 self._tell(words)
             case Deploy(names):
                 self._deploy(names)
-            case Remove(names):
+            case Undeploy(names):
                 self._platform.remove(names)
             case Invoke(arguments) if refusal := self._invoke(arguments):
                 return refusal

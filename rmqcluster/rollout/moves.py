@@ -39,7 +39,7 @@ class Deploy:
 
 
 @dataclass(frozen=True, slots=True)
-class Remove:
+class Undeploy:
     names: tuple[str, ...]
 
 
@@ -50,7 +50,7 @@ class Invoke:
     arguments: tuple[str, ...]
 
 
-NextMove = Await | Failing | Remember | Deploy | Remove | Invoke
+NextMove = Await | Failing | Remember | Deploy | Undeploy | Invoke
 SPREAD = Invoke(("rebalance", "--replicas", "--yes"))
 ENABLE_FLAGS = Invoke(("finalize", "--keep-mnesia", "--yes"))
 
@@ -131,7 +131,7 @@ def _retire(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
 def _remove(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
     """A node that is joining just now would be a member a moment later."""
     has_member = any(one.name in step.names for one in o.deployment.seats)
-    return Await(o.survey.operation) if has_member and o.survey.operation else Remove(step.names)
+    return Await(o.survey.operation) if has_member and o.survey.operation else Undeploy(step.names)
 
 
 def _spread(o: Observed, _step: Step, done: list[NextMove]) -> NextMove:

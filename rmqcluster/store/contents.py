@@ -35,7 +35,7 @@ class Add:
 
 
 @dataclass(frozen=True, slots=True)
-class RemoveFromSet:
+class Remove:
     key: str
     name: str
 
@@ -44,7 +44,7 @@ class NewerFormat(Exception):
     """This key holds a value that only a later rmqcluster fully understands."""
 
 
-Change = Put | Delete | Add | RemoveFromSet | Event
+Change = Put | Delete | Add | Remove | Event
 
 
 class _Value(Generic[T]):
@@ -71,7 +71,7 @@ class Contents:
         self.values: dict[str, tuple[Any, float | None]] = {}  # with the time at which it expires
         self.newer: frozenset[str] = frozenset()  # written by a later rmqcluster: not ours to change
         self.foreign: dict[str, Any] = {}  # unsigned, or signed with another cookie: never trusted, but not ignored
-        self.strange: list[RemoveFromSet] = []  # invalid node names, to be removed from the sets of names
+        self.strange: list[Remove] = []  # invalid node names, to be removed from the sets of names
         self.warnings: tuple[str, ...] = ()  # about values that could not be used
         self.begin()
 
@@ -111,7 +111,7 @@ class Contents:
     def remove(self, key: str, name: str) -> None:
         if name in self.names(key):
             self.values[key] = (self.names(key) - {name}, None)
-            self.changes.append(RemoveFromSet(key, name))
+            self.changes.append(Remove(key, name))
 
     def tell(self, event: Event) -> None:
         self.changes.append(event)

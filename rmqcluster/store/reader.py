@@ -8,7 +8,7 @@ from typing import Any
 from rmqcluster.config.settings import Secret
 from rmqcluster.store import codec, fields
 from rmqcluster.store.codec import Opened
-from rmqcluster.store.contents import Contents, RemoveFromSet
+from rmqcluster.store.contents import Contents, Remove
 from rmqcluster.store.fields import NAMES_LIMIT, Malformed, Part
 from rmqcluster.store.keys import OF_NODE, Keys
 from rmqcluster.text import is_node_name, printable
@@ -66,7 +66,7 @@ class ReplyReader:
         for key, names, fingerprint in sets:
             prints[key] = fingerprint
             found.values[key] = (self._names(key, names, fingerprint) & looked_at, None)
-            found.strange += [RemoveFromSet(key, name) for name in names if not is_node_name(name)][:STRANGE_LIMIT]
+            found.strange += [Remove(key, name) for name in names if not is_node_name(name)][:STRANGE_LIMIT]
         for key, fingerprint, left_ms, raw in texts:
             prints[key] = fingerprint
             name = key.rpartition(":")[2]

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from rmqcluster.config.settings import Secret
 from rmqcluster.core.records import Event
 from rmqcluster.store import codec, events
-from rmqcluster.store.contents import Add, Change, Contents, Delete, Put, RemoveFromSet
+from rmqcluster.store.contents import Add, Change, Contents, Delete, Put, Remove
 from rmqcluster.store.reader import ANOTHER_TYPE, DECODERS, SETS
 
 
@@ -35,7 +35,7 @@ def _command(change: Change, s: Contents, cookie: Secret) -> list[str]:
             return ["DEL", key]
         case Add(key, name):
             return ["SADD", key, name]
-        case RemoveFromSet(key, name):
+        case Remove(key, name):
             return ["SREM", key, name]
         case Event():
             return ["XADD", s.keys.events, *events.to_fields(change, s.keys.events, cookie)]
