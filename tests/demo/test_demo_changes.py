@@ -1,5 +1,6 @@
 """Edit, then `up`: the real commands on real brokers."""
 
+import json
 from contextlib import contextmanager
 
 import pytest
@@ -17,6 +18,16 @@ REFUSED = "refused, and nothing was changed"
 
 def heartbeat(value):
     return lambda text: text.replace("heartbeat = 60", f"heartbeat = {value}")
+
+
+def with_plugin(name):
+    return lambda text: text.replace("]", f",rabbitmq_{name}]")
+
+
+def with_queue(text):
+    found = json.loads(text)
+    found["queues"].append({"vhost": "/fog", "name": "added", "durable": True, "arguments": {"x-queue-type": "quorum"}})
+    return json.dumps(found)
 
 
 @contextmanager
@@ -41,8 +52,13 @@ def goes_on(ledger):
     ledger.reset_pauses()
 
 
+def declare_stream(demo):
+    with demo.connection(1) as connection:
+        connection.channel().queue_declare("events", durable=True, arguments={"x-queue-type": "stream"})
+
+
 def replicas(demo):
-    """The members that have a replica of any quorum queue."""
+    """The members that have a replica of any queue."""
     return {node[:4] for queue in demo.json("--demo", "queues") for node in queue["replicas"]}
 
 
@@ -94,7 +110,7 @@ def test_two_upgrades_and_scaling_lose_nothing():
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(1200)
+@pytest.mark.timeout(2400)
 def test_what_would_fail_is_refused_or_rolled_back():
     with typed_demo(3, "4.2") as demo, under_ledger(demo):
         before, record = demo.brokers(), demo.state
@@ -103,6 +119,10 @@ def test_what_would_fail_is_refused_or_rolled_back():
             said = demo.run(*UP, "--yes", code=1).partition(REFUSED)[2]
         assert f"{demo.directory}/rabbitmq.conf line " in said
         assert "heartbeat" in said
+        with demo.edited("enabled_plugins", with_plugin("shovle")):
+            assert "rabbitmq_shovle" in demo.run(*UP, "--yes", code=1).partition(REFUSED)[2]
+        with demo.edited("definitions.json", lambda text: text + "]"):
+            assert "definitions.json" in demo.run(*UP, "--yes", code=1).partition(REFUSED)[2]
         with demo.connection(3) as connection:
             classic = {"x-queue-type": "classic", "x-queue-leader-locator": "client-local"}
             connection.channel().queue_declare("only.here", durable=True, arguments=classic)
@@ -119,16 +139,33 @@ def test_what_would_fail_is_refused_or_rolled_back():
 
         with demo.edited("rabbitmq.conf", heartbeat(30)):
             demo.run("demo", "kill", "2")
-            assert "starts as it was" in demo.run("demo", "start", "2")
+            said = demo.run("demo", "start", "2")
+            assert "starts as it was" in said
+            assert "HEALTHY" in said
             assert demo.heartbeats() == [60] * 3
             demo.run("demo", "kill", "2")
-            demo.run(*UP)
+            with demo.edited("definitions.json", with_queue), demo.edited("enabled_plugins", with_plugin("shovel")):
+                assert "enabled_plugins: rabbitmq_shovel enabled" in demo.run(*UP)
             assert demo.heartbeats() == [30] * 3
+            assert all("rabbitmq_shovel" in demo.plugins(number) for number in (1, 2, 3))
+            assert "added" in [queue["name"] for queue in demo.json("--demo", "queues")]
 
         before = demo.brokers()
         assert "take effect only with" in demo.run("demo", "restart")
         assert set(demo.brokers()).isdisjoint(before)
         assert demo.heartbeats() == [30] * 3
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(2400)
+def test_members_return_over_their_old_data():
+    with typed_demo(3, "4.1") as demo, under_ledger(demo) as ledger:
+        declare_stream(demo)
+        for size in (5, 3, 5):
+            demo.run("demo", "scale", str(size), "--yes")
+            assert replicas(demo) == {f"rmq{number + 1}" for number in range(size)}
+            ledger.use(clients.servers(demo.state).listed)
+            goes_on(ledger)
 
 
 @pytest.mark.slow
@@ -144,13 +181,14 @@ def test_a_skipped_series_is_refused_whether_or_not_the_demo_runs():
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(1200)
+@pytest.mark.timeout(2400)
 def test_tasks_follow_the_size_and_keep_their_data_while_stopped():
     def servers_of_worker():
         return read_file(demo.state.tasks["worker1"].process.pid, "environ").count(b"amqp://")
 
     submit = ("--demo", "task", "submit", "hello", "--payload", "Ada", "--wait")
-    with typed_demo(1, "4.2") as demo:
+    with typed_demo(1, "4.2") as demo, under_ledger(demo):
+        declare_stream(demo)
         demo.run(*UP, "--tasks")
         assert "Hello, Ada!" in demo.run(*submit)
         demo.run("demo", "scale", "3")

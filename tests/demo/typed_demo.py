@@ -15,6 +15,7 @@ from support import broker_of, wait_until
 
 from rmqcluster.demo import acts, clients, layout, state, watch
 from rmqcluster.demo.state import HOST
+from rmqcluster.timed_http import TimedConnection, ask, login
 
 COMMAND_SECONDS = 900
 
@@ -104,6 +105,13 @@ class TypedDemo:
         credentials = pika.PlainCredentials(account.user, account.password)
         port = self.state.node(number).amqp_port
         return pika.BlockingConnection(pika.ConnectionParameters(HOST, port, "/fog", credentials))
+
+    def plugins(self, number):
+        """Those that its broker runs."""
+        account, one = clients.servers(self.state).listed[0], self.state.node(number)
+        connection = TimedConnection(HOST, one.management_port, timeout=30)
+        _, body = ask(connection, "GET", f"/api/nodes/{one.name}", login(account.user, account.password), 2**22)
+        return json.loads(body)["enabled_plugins"]
 
     def heartbeats(self):
         """What each broker proposes to its clients."""
