@@ -21,16 +21,17 @@ from typing import Any
 from failover.scenario import await_whole
 from failover.swarm import SwarmTarget
 from hosts import Host
-from images import PROJECT
+from images import OLDER_SERIES, PROJECT, tag_member
 from support import wait_until
 from swarms import Swarm
 
 from rmqcluster.client.ledger import Ledger
+from rmqcluster.swarm.facts import MEMBERS
 from rmqcluster.swarm.inside import BROKERS, POSTGRES, REDIS, redis_cli
 
 NAME = "fog"
 SERVICES = (*BROKERS, REDIS, POSTGRES)
-MAKE_SECONDS = 600.0
+MAKE_SECONDS = 1200.0  # growing to five members takes two joins and three restarts
 GLIMPSE_SECONDS = 8.0
 SERVE_SECONDS = 60.0
 WHOLE_SECONDS = 180.0
@@ -104,6 +105,11 @@ class Stack:
         lines += [f"{name}={value}" for name, value in variables.items()]
         self.env_file.write_text("\n".join(lines) + "\n")
 
+    def choose_series(self, series: str) -> None:
+        """As an edit of `.env` and `make build`; the suite's own RabbitMQ is the newest."""
+        self.set(RABBITMQ_SERIES=series)
+        tag_member(self.swarm.hosts, series if series in OLDER_SERIES else None)
+
     def secrets(self) -> dict[str, str]:
         found = dict(line.partition("=")[::2] for line in self.env_file.read_text().splitlines())
         return {name: value for name, value in found.items() if re.search(r"_(PASS|COOKIE|TOKEN)$", name) and value}
@@ -155,6 +161,10 @@ class Stack:
         """Id of the running container of a service on a host, or nothing."""
         label = f"label=com.docker.swarm.service.name={NAME}_{service}"
         return host.run("docker", "ps", "--quiet", "--filter", label).stdout.strip()
+
+    def brokers(self) -> dict[str, str]:
+        """Member -> the id of its running container."""
+        return {name: one for name in MEMBERS for host in self.swarm.hosts if (one := self.container(name, host))}
 
     def host_of(self, service: str) -> Host | None:
         """Where it runs, by what the engines themselves say; None while it runs nowhere, or cannot be seen."""

@@ -1,12 +1,10 @@
-"""Upgrades and scaling on three hosts, under load. The tests follow each other, as a stack's life does."""
+"""Changes on three hosts that are killed or fail, under load. The tests follow each other, as a stack's life does."""
 
 import json
-import re
-from pathlib import Path
 
 import pytest
-from images import PROJECT, Images, tag_member
-from stack import BROKERS, NAME, Stack, goes_on, restarted
+from images import Images
+from stack import BROKERS, NAME, Stack, goes_on
 from swarms import Swarm
 
 from rmqcluster.swarm.facts import MEMBERS, ONE_SHOT_LABEL
@@ -16,62 +14,20 @@ pytestmark = pytest.mark.timeout(2400)
 
 @pytest.fixture(scope="module")
 def stack(upgrade_images: Images, three: Swarm, tmp_path_factory: pytest.TempPathFactory) -> Stack:
-    """On RabbitMQ 4.1. The fourth and fifth member will share the hosts of the first two."""
+    """On RabbitMQ 4.2. The fourth and fifth member will share the hosts of the first two."""
     for host, label in zip(three.hosts, ("manager-rep3", "manager-rep4"), strict=False):
         three.manager.docker("node", "update", "--label-add", f"{label}=true", host.name)
     found = Stack(three, tmp_path_factory.mktemp("stack"))
-    _choose(found, "4.1")
+    found.choose_series("4.2")
     print(found.make("up"))
     return found
-
-
-def test_a_skipped_series_is_refused(stack: Stack) -> None:
-    _choose(stack, "4.3")
-    said = _refused(stack)
-    plan = json.loads(_swarm(stack, "up", "--plan", "--json"))
-    _choose(stack, "4.1")
-
-    assert re.search(r"4\.1\S* -> 4\.2\S* -> 4\.3", said)
-    assert [line for line in plan["refusals"] if "4.2" in line]
-    assert plan["steps"] == []
-
-
-def test_an_invalid_configuration_is_refused(stack: Stack, tmp_path: Path) -> None:
-    _swarm(stack, "init", str(tmp_path))
-    lines = (tmp_path / "rabbitmq.conf").read_text().splitlines()
-    lines = [line for line in lines if not line.startswith("heartbeat")]
-    (tmp_path / "rabbitmq.conf").write_text("\n".join([*lines, "heartbeat = sixty", ""]))
-    before = _containers(stack)
-
-    for command in ("check", "up"):
-        assert f"  rabbitmq.conf line {len(lines) + 1}: heartbeat" in _swarm(stack, command, directory=tmp_path)
-    assert _containers(stack) == before
-
-
-def test_an_upgrade_waits_for_finalize_and_has_no_way_back(stack: Stack) -> None:
-    with stack.under_load():
-        _choose(stack, "4.2")
-        plan = stack.make("plan")
-        said = stack.make("up")
-        print(said)
-        _choose(stack, "4.1")
-        downgrade = _refused(stack)
-        _choose(stack, "4.3")
-        too_early = _refused(stack)
-        _choose(stack, "4.2")
-        print(stack.make("finalize"))
-
-    assert re.search(r"^RabbitMQ: 4\.1\.\d+ -> 4\.2\.\d+$", plan, re.M)
-    assert sorted(restarted(said)) == list(BROKERS)
-    assert "downgrade" in downgrade
-    assert "finalize" in too_early
 
 
 def test_killed_changes_continue_from_another_manager(stack: Stack) -> None:
     """4.2 -> 4.3, then 3 -> 5 -> 3 members, under one ledger."""
     one, two, three = stack.swarm.hosts
     with stack.under_load(one) as ledger:
-        _choose(stack, "4.3")
+        stack.choose_series("4.3")
         print(stack.killed("up", host=two, at=": restarted", after=15))
         print(stack.make("up", host=three))
         assert [row["version"][:3] for row in stack.status()["members"]] == ["4.3"] * 3
@@ -89,7 +45,7 @@ def test_killed_changes_continue_from_another_manager(stack: Stack) -> None:
         assert _members(stack) == list(BROKERS)
         assert _replicas(stack, ledger.queues) == set(BROKERS)
 
-    assert set(_containers(stack)) == set(BROKERS)
+    assert set(stack.brokers()) == set(BROKERS)
     assert f"{NAME}_rabbitmq4_data" in one.docker("volume", "ls", "--quiet")
     assert "the running stack is up to date" in stack.make("up")
     assert not [name for name in one.docker("config", "ls", "--format", "{{.Name}}").split() if name.count("_") == 1]
@@ -98,11 +54,11 @@ def test_killed_changes_continue_from_another_manager(stack: Stack) -> None:
 
 def test_a_member_that_fails_is_rolled_back(stack: Stack) -> None:
     """On another host it finds no data, and is held."""
-    before = _containers(stack)
+    before = stack.brokers()
     with stack.under_load():
         said = stack.fails("up", RABBITMQ2_PLACEMENT="node.hostname == manager3")
         print(said)
-    after = _containers(stack)
+    after = stack.brokers()
 
     assert "rabbitmq2 failed: " in said
     assert "rabbitmq2 was rolled back, and serves again." in said
@@ -115,32 +71,6 @@ def test_a_stack_grows_again_over_old_volumes(stack: Stack) -> None:
 
     assert _members(stack) == list(MEMBERS[:5])
     assert "HEALTHY  5 of 5 members serve" in stack.make("status")
-
-
-def _choose(stack: Stack, series: str) -> None:
-    """As `make build` after an edit of `.env`."""
-    stack.set(RABBITMQ_SERIES=series)
-    tag_member(stack.swarm.hosts, None if series == "4.3" else series)
-
-
-def _refused(stack: Stack) -> str:
-    before = _containers(stack)
-    said = stack.fails("up")
-    print(said)
-    assert "refused, and nothing was changed" in said
-    assert _containers(stack) == before
-    return said
-
-
-def _swarm(stack: Stack, *words: str, directory: Path = PROJECT) -> str:
-    """What the command prints, without make."""
-    done = stack.run_swarm(*words, directory=directory)
-    print(done.stdout, done.stderr)
-    return done.stdout if "--json" in words else done.stdout + done.stderr
-
-
-def _containers(stack: Stack) -> dict[str, str]:
-    return {name: found for name in MEMBERS for host in stack.swarm.hosts if (found := stack.container(name, host))}
 
 
 def _members(stack: Stack) -> list[str]:
