@@ -37,13 +37,13 @@ def test_killed_changes_continue_from_another_manager(stack: Stack) -> None:
         stack.make("redis-flush")
         print(stack.make("up", host=one))
         assert _members(stack) == list(MEMBERS[:5])
-        assert _replicas(stack, ledger.queues) == set(MEMBERS[:5])
+        assert _replicas(stack) == set(MEMBERS[:5])
         goes_on(ledger)
 
         print(stack.killed("scale", N="3", host=one, at=": move all replicas off", after=10))
         print(stack.make("up", host=two))
         assert _members(stack) == list(BROKERS)
-        assert _replicas(stack, ledger.queues) == set(BROKERS)
+        assert _replicas(stack) == set(BROKERS)
 
     assert set(stack.brokers()) == set(BROKERS)
     assert f"{NAME}_rabbitmq4_data" in one.docker("volume", "ls", "--quiet")
@@ -77,9 +77,9 @@ def _members(stack: Stack) -> list[str]:
     return [row["node"].partition("@")[2] for row in stack.status()["members"] if row["mutual"]]
 
 
-def _replicas(stack: Stack, queues: list[str]) -> set[str]:
-    """The members that hold one of any of these queues."""
+def _replicas(stack: Stack) -> set[str]:
+    """The members that hold a replica of any queue."""
     host = stack.swarm.manager
     command = ["rabbitmqctl", "list_queues", "--vhost", "/fog", "--formatter", "json", "name", "members"]
     rows = json.loads(host.docker("exec", stack.container("rabbitmq1", host), *command))
-    return {node.partition("@")[2] for row in rows if row["name"] in queues for node in row["members"]}
+    return {node.partition("@")[2] for row in rows for node in row["members"]}
