@@ -98,10 +98,14 @@ class SwarmPlatform:
         engine, before = self._engine, self._engine.services(self._stack)
         for name in names:
             self._ignore_tasks(name, before.get(name))
+        gone: dict[str, str] = {}
         if self._prepared:
-            self._old_tasks |= replaced(engine, self._stack, names, partial(self._deploy, self._prepared, names))
+            gone = replaced(engine, self._stack, names, partial(self._deploy, self._prepared, names))
+            self._old_tasks |= gone
+        # Only if Swarm replaces no task by itself: it rolls back one update, and would not undo the first of two.
         for name, now in engine.services(self._stack).items():
-            if name in names and name in MEMBERS and name in before and now.template == before[name].template:
+            old = before.get(name) if name in names and name in MEMBERS else None
+            if old and now.template == old.template and not (name in gone and now.constraints != old.constraints):
                 engine.force(now)
         self.deployed.update(names)
         self.await_companions([name for name in names if name in EARLY])
@@ -147,7 +151,7 @@ class SwarmPlatform:
             wanted,
             deployed=True,
             runs=newest is not None and newest.runs,
-            revision=hashlib.sha256(service.template.encode()).hexdigest()[:12],
+            revision=hashlib.sha256(repr((service.template, service.constraints)).encode()).hexdigest()[:12],
             instance=newest.id if newest else "",
             version=self._version(service),
             size=int(size) if size.isdecimal() else DEFAULT_SIZE,

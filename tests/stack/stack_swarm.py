@@ -11,6 +11,7 @@ from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.survey import Survey, SurveyedMember
 from rmqcluster.swarm.containers import Said
 from rmqcluster.swarm.facts import MEMBERS, STACK_LABEL
+from rmqcluster.swarm.preflight import fulfils
 
 
 @dataclass
@@ -42,15 +43,17 @@ class FakeSwarm(FakeEngine):
             names = [found[kind][_key(used)]["name"] for kind in ("configs", "secrets") for used in one.get(kind, ())]
             container = {"Env": [f"{key}={value}" for key, value in one.get("environment", {}).items()], "Uses": names}
             template = json.dumps([{"ContainerSpec": container, "Image": one["image"]}, one.get("ports")])
-            self.update(service(name, image=one["image"], labels=one["deploy"]["labels"], template=template))
+            new = service(name, image=one["image"], labels=one["deploy"]["labels"], template=template)
+            self.update(replace(new, constraints=tuple(one["deploy"].get("placement", {}).get("constraints", ()))))
 
     def update(self, new):
         old = self.previous[new.name] = self.there.get(new.name)
         self.there[new.name] = replace(new, version=old.version + 1 if old else 1)
         tasks = self.running.setdefault(new.name, [])
-        if old is None or old.template != new.template or not tasks:
+        has_to_move = old and old.constraints != new.constraints and not fulfils(self.hosts[0], new.constraints)
+        if old is None or old.template != new.template or has_to_move or not tasks:
             tasks.insert(0, task(f"{new.name}.{len(tasks) + 1}"))
-            if self.rejects and self.rejects in new.template:
+            if self.rejects and self.rejects in repr((new.template, new.constraints)):
                 tasks[0] = replace(tasks[0], state="rejected", words="No such image: x")
                 self.there[new.name] = replace(self.there[new.name], update="paused")
 

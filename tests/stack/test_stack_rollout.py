@@ -160,13 +160,18 @@ def test_our_services_go_when_they_are_not_wanted_and_the_users_stay(operator: O
     assert "warning: shop is not in the stack's files" in "".join(operator.said)
 
 
-def test_a_member_that_swarm_rejects_is_rolled_back(operator: Operator) -> None:
-    operator.swarm.rejects = "rmqcluster:missing"
+@pytest.mark.parametrize("change", [{"IMAGE": "rmqcluster:bad"}, {"RABBITMQ2_PLACEMENT": "node.hostname == bad"}])
+def test_a_member_that_swarm_rejects_is_rolled_back(operator: Operator, change: dict[str, str]) -> None:
+    [operator.swarm.rejects] = change.values()
 
     with pytest.raises(NotRunning, match=r"(?s)rabbitmq2 failed: .*No such image.*was rolled back, and serves again"):
-        operator.up(IMAGE="rmqcluster:missing")
+        operator.up(**change)
     assert operator.swarm.changes == [*ROLLED[:2], "roll back rabbitmq2"]
     assert operator.up() == []
+
+
+def test_a_drained_member_is_restarted_even_if_its_task_would_stay(operator: Operator) -> None:
+    assert operator.up(RABBITMQ2_PLACEMENT="node.role == manager") == [*ROLLED[:2], "force rabbitmq2"]
 
 
 def test_a_member_that_stops_is_not_said_to_lack_a_host(operator: Operator) -> None:
