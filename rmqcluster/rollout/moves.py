@@ -105,8 +105,9 @@ def _catch_up(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
     for seat in seats:
         before, now = intent.underway[seat.name], o.survey.member(seat.node)
         is_new = seat.runs and seat.instance != before.instance
-        if is_new and now.is_forgotten and before.joins:  # a volume from when it was a member before
-            return Await(o.survey.operation) if o.survey.operation else Invoke(("rejoin", seat.node, "--yes"))
+        if now.is_forgotten and before.joins and not seat.failure:  # a volume from when it was a member before
+            why = o.survey.operation or ("" if is_new else f"{seat.name}: {seat.progress or 'starting'}")
+            return Await(why) if why else Invoke(("rejoin", seat.node, "--yes"))
         if is_new and now.ready and not now.drained and (not now.instance or now.instance != before.supervisor):
             rest = {name: one for name, one in intent.underway.items() if name != seat.name}
             words = f"{seat.name}: {'joined' if before.joins else 'restarted'}"

@@ -7,10 +7,13 @@ import pytest
 from rollout_world import BROKEN, Killed, Spec, World
 
 from rmqcluster.errors import ExitCode, NotRunning, OperationRefused
+from rmqcluster.rollout import planner
 from rmqcluster.rollout.files import file_differences
 from rmqcluster.rollout.loop import NotReplicated
 from rmqcluster.rollout.model import Intent, RolloutPlan, Underway
+from rmqcluster.rollout.moves import Await, next_move
 from rmqcluster.rollout.platform import CommandOutput
+from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.text import LINE_MAX, LINES_MAX, plan_text
 
 
@@ -175,6 +178,17 @@ def test_scaling_out_again_sets_the_old_volumes_aside():
 
     assert [one for one in world.actions if one[0] == "rejoin"] == [("rejoin", "m4"), ("rejoin", "m5")]
     world.assert_arrived()
+
+
+def test_an_old_volume_is_no_failure_while_the_platform_still_starts_its_member():
+    world = World()
+    world.members["m3"].state = "forgotten"
+    world.remember(Intent(underway={"m3": Underway(joins=True)}))
+    found = Observer(world).observe()
+    seats = tuple(replace(one, runs=one.name != "m3") for one in found.deployment.seats)
+    found = replace(found, deployment=replace(found.deployment, seats=seats))
+
+    assert next_move(found, planner.steps(found)[0]) == Await("m3: starting")
 
 
 def test_a_forgotten_member_is_not_rejoined_unasked():
