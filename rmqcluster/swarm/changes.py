@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from rmqcluster.rollout.files import file_differences
+from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm import stack_file
 from rmqcluster.swarm.facts import Service
 from rmqcluster.swarm.up import Prepared
@@ -33,6 +34,10 @@ def _words(
         return
     if key == "image":
         yield f"image: {_short(before)} -> {_short(after)}"
+    elif key == "ports" and (ports := _ports(before, after)):
+        yield from ports
+    elif key == "deploy.placement.constraints":
+        yield f"placement: {change}"
     elif named != key and named in stack.get("secrets", ()):
         yield f"secret {named.upper()}: {'added' if before == 'not set' else 'changed'}"
     elif named != key and (file := (stack.get("configs", {}).get(named) or {}).get("file")):
@@ -41,6 +46,16 @@ def _words(
         yield f"{key.removeprefix('environment.')}: {before or 'not set'} -> {after or 'not set'}"
     else:
         yield line
+
+
+def _ports(before: str, after: str) -> list[str]:
+    """Of two lists in JSON; nothing if more than the ports' numbers differs."""
+    try:
+        old, new = ({f"{one['published']} for {one['target']}" for one in parse_json(side)} for side in (before, after))
+    except (ValueError, KeyError, TypeError):
+        return []
+    closed = [f"port {one}: no longer published" for one in sorted(old - new)]
+    return [] if old & new else [*closed, *(f"port {one}: published" for one in sorted(new - old))]
 
 
 def _short(image: str) -> str:

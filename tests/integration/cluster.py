@@ -417,8 +417,13 @@ class Cluster:
         assert all(self.member_names(number) == names for number in self.numbers)
 
     def member_names(self, number: int) -> set[str]:
-        """Whom this broker lists."""
-        return {one["name"] for one in self.api(number, "/api/nodes?columns=name", *self._monitor())[1]}
+        """Whom this broker lists. Between opening its ports and the end of its boot, it answers with status 500."""
+
+        def rows() -> Any:
+            status, found = self.api(number, "/api/nodes?columns=name", *self._monitor())
+            return None if status == 500 else found
+
+        return {one["name"] for one in wait_until(rows, PATIENCE_SECONDS, "the broker lists its members")}
 
     def broker_cluster_ids(self) -> set[str]:
         """RabbitMQ's own id of the cluster, asked of every broker as soon as it lets the administrator in."""

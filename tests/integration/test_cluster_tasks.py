@@ -88,7 +88,7 @@ def test_json_does_not_mean_yes(trial: Trial, submitter: Tasks) -> None:
 def test_the_clock_of_a_submitter_does_not_count(trial: Trial, monkeypatch: pytest.MonkeyPatch) -> None:
     """It is ten minutes behind: a deadline in a minute has not passed."""
     behind = Mock(now=lambda zone: datetime.now(zone) - timedelta(minutes=10))
-    monkeypatch.setattr("rmqcluster.cli.tasks.datetime", behind)
+    monkeypatch.setattr("rmqcluster.cli.durations.datetime", behind)
     monkeypatch.setenv("RMQCLUSTER_DATABASE_URL", tasks.database(trial.demo.directory))
     assert run(["task", "submit", "hello", "--deadline", "+60", "--wait"]) == 0
 

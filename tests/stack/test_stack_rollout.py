@@ -113,6 +113,13 @@ def test_a_changed_file_is_shown_by_its_settings(operator: Operator) -> None:
     assert [name.rpartition("_")[0] for name in before ^ set(operator.swarm.stored)] == ["fog_rabbitmq_conf"] * 2
 
 
+def test_ports_are_named(operator: Operator) -> None:
+    operator.up(PUBLISH="1", RABBITMQ1_CONSOLE_PORT="8080")
+
+    assert "rabbitmq2: port 5673 for 5672: published" in operator.said
+    assert "rabbitmq1: port 15672 for 15672: no longer published" in operator.said
+
+
 def test_a_changed_password_is_named_and_not_shown(operator: Operator) -> None:
     assert operator.up(MQ_APP1_PASS="another-canary") == ROLLED
     assert "secret MQ_APP1_PASS: changed" in operator.said

@@ -329,7 +329,7 @@ def test_ports_are_published_one_broker_after_the_other(stack: Stack) -> None:
     with stack.under_load():
         said = stack.make("up")
     print(said)
-    assert '"published":5673' in said
+    assert "rabbitmq2: port 5673 for 5672: published" in said
     assert sorted(restarted(said)) == list(BROKERS)
     with socket.create_connection((stack.swarm.manager.address, 5673), 5):
         pass
