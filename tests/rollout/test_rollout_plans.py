@@ -60,6 +60,21 @@ def test_the_status_names_the_change_while_it_runs():
     assert world.note == "make up: config differs: step 2 of 3: drain, restart and catch up m3"
 
 
+def test_ctrl_c_ends_the_note_and_says_how_to_continue():
+    world = World()
+    world.edit(config="b")
+
+    def interrupt(names):
+        assert world.note
+        raise KeyboardInterrupt
+
+    world.deploy = interrupt
+    with pytest.raises(KeyboardInterrupt):
+        world.up()
+    assert not world.note
+    assert world.said[-1].endswith("To continue it, type: make up")
+
+
 def test_an_upgrade_in_words():
     world = World(pending=["khepri_db", "rabbitmq_4.1.0"])
     world.edit(version="4.2.5")
