@@ -172,7 +172,7 @@ test-page: ## the status page in a browser, while a cluster loses its parts (SCR
 	@scripts/setup.sh page
 	@$(PYTHON) -m pytest tests/page
 
-test-swarm: setup ## deploy the stack to real Swarms in network namespaces and break it, as root (SMOKE=1 for a short one)
+test-swarm: setup ## deploy the stack to real Swarms in network namespaces and break it, as root (SMOKE=1 for a short one; ENGINE=sid)
 	@scripts/setup.sh swarm
 	@$(PYTHON) -m pytest tests/swarm $(if $(call is_on,$(SMOKE)),-m smoke) $(if $(ROW),-k '_$(ROW)_')
 

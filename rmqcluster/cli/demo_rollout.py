@@ -107,7 +107,7 @@ def _where(demo: DemoState) -> str:
 
 
 def _for_demo(text: str) -> str:
-    return _STACK_TARGET.sub(r"make \1 TARGET=demo", text)
+    return _STACK_TARGET.sub(r"make \1 TARGET=demo", text).replace("rmqcluster finalize", "rmqcluster --demo finalize")
 
 
 def _survey(arguments: Sequence[str]) -> CommandOutput:
