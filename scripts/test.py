@@ -17,7 +17,7 @@ PYTEST = [sys.executable, "-m", "pytest", "-m", "not slow", "--durations=15"]
 SIMULATIONS = [path for path in ("tests/sim", "tests/rollout", "tests/tasks/test_task_world.py") if Path(path).exists()]
 CLUSTERS = "tests/integration"
 # These share no cluster with others, and run in front so that both parts with brokers take about as long.
-OWN_CLUSTER = ("federation", "cluster_ledger", "cluster_growth", "cluster_mnesia", "cluster_upgrades")
+OWN_CLUSTER = ("cluster_ledger", "cluster_growth", "cluster_mnesia", "cluster_upgrades")
 IN_FRONT = [f"{CLUSTERS}/test_{name}.py" for name in OWN_CLUSTER]
 # The port of a killed member looks free, so parts that run at once must not draw from the same range.
 FRONT_PORTS, BACKGROUND_PORTS = "20000-25999", "26000-32000"

@@ -150,6 +150,9 @@ def test_a_scheduler_tells_prometheus_of_tasks_and_workers(trial: Trial, submitt
 
 def test_what_workers_and_strangers_say_is_checked(formed: Cluster, trial: Trial, submitter: Tasks) -> None:
     """A worker's account forges and spoils what it can: tasks end all the same, and only once."""
+    trial.submit(0.5)  # meanwhile the scheduler buries what other tests have left in `dlq`
+    [earlier] = submitter.rows("select coalesce(max(number), 0) as last from dead_letter")
+    new = f"select body, routing_key from dead_letter where number > {earlier['last']} order by number"
     with formed.channel(1, "worker2", formed.secret("worker")) as channel:
         for kind, body in (
             ("result", b"{"),
@@ -167,7 +170,7 @@ def test_what_workers_and_strangers_say_is_checked(formed: Cluster, trial: Trial
         trial.submit(2.0)
     with formed.channel(1) as channel:
         channel.basic_publish("tasks.direct", "normal", b"from elsewhere")
-    letters = wait_until(lambda: submitter.rows("select * from dead_letter"), 60, "the stranger is buried")
+    letters = wait_until(lambda: submitter.rows(new), 60, "the stranger is buried")
     assert (letters[0]["body"], letters[0]["routing_key"]) == (b"from elsewhere", "normal")
     trial.await_ends()
     assert trial.account().problems == []
