@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from rmqcluster.config import table
+from rmqcluster.config import parse, table
 from rmqcluster.swarm.facts import Node
 from rmqcluster.swarm.stack_file import Stack, sources
 
@@ -138,7 +138,7 @@ def own_servers(
     `leaving`: the published ports of running services that are no longer described.
     """
     found = []
-    hosts = {one.lower() for node in nodes for one in (node.name, node.address)}
+    hosts = {_short(one) for node in nodes for one in (node.name, node.address)}
     for name, url, host, port in (
         ("redis", table.REDIS_URL, table.REDIS_HOST, table.REDIS_PORT),
         ("postgres", table.DATABASE_URL, table.POSTGRES_HOST, table.POSTGRES_PORT),
@@ -146,10 +146,15 @@ def own_servers(
         setting = url if variables.get(url.name) else host
         place = _PLACE.match(variables.get(setting.name, ""))
         number = (setting is host and variables.get(port.name)) or (place and place["port"]) or port.default
-        if place and place["host"].lower() in hosts and str(number) in map(str, leaving.get(name, ())):
+        if place and _short(place["host"]) in hosts and str(number) in map(str, leaving.get(name, ())):
             what = f"{setting.name} names the stack's own {name}, which would be removed in favour of itself"
             found.append(Prerequisite(what, f"make up  (after removing {setting.name} from .env)"))
     return found
+
+
+def _short(host: str) -> str:
+    """Swarm may know a host with or without its domain."""
+    return host if parse.is_ip_address(host) else host.lower().partition(".")[0]
 
 
 def _not_ready(node: Node, words: str) -> Prerequisite:

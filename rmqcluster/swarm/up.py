@@ -4,14 +4,14 @@ import socket
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 
 from rmqcluster.config import table
 from rmqcluster.config.files import read_text
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.rollout.files import permitted_features
 from rmqcluster.swarm import containers, image_facts, images, preflight, settings, stack_file, stack_label
-from rmqcluster.swarm.engine import Engine
+from rmqcluster.swarm.engine import Engine, docker_errors
 from rmqcluster.swarm.facts import BROKER_ROLE, MEMBERS, ROLE_LABEL, Service
 from rmqcluster.swarm.images import Chosen
 from rmqcluster.swarm.project import Project
@@ -92,10 +92,23 @@ def check(project: Project, engine: Engine, missing_images: Sequence[str] = ()) 
     missing += preflight.names(project.stack, project.network, engine.network_owners(project.network))
     held = {name: one.ports.values() for name, one in engine.services(project.stack).items()}
     missing += preflight.ports(stack["services"], nodes, held, answers)
+    leaving = {name: ports for name, ports in held.items() if name not in stack["services"]}
+    missing += preflight.own_servers(project.variables, leaving, nodes)
+    made = {stack["secrets"][key]["name"] for key in project.secret_variables()}
+    missing += preflight.externals(stack, made, partial(_exists, engine))
     if missing:
         raise ConfigurationError("\n".join(["not ready:", *(f"  {one.what}. Type:  {one.fix}" for one in missing)]))
     settings.check(project, stack)
     return stack
+
+
+def _exists(engine: Engine, kind: str, name: str) -> bool:
+    """Does Swarm have a secret, config or network with this name, of whichever stack?"""
+    if kind == "network":
+        return bool(engine.network_owners(name))
+    with docker_errors():
+        found = (engine.api.secrets if kind == "secret" else engine.api.configs)(filters={"name": name})
+    return any(one["Spec"]["Name"] == name for one in found)  # the filter matches by prefix
 
 
 def answers(host: str, port: int) -> bool:

@@ -1,0 +1,131 @@
+"""The command `up` on the in-memory Swarm: what it refuses before it changes anything."""
+
+from contextlib import nullcontext
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+import pytest
+from stack_fakes import STACK, node
+from stack_places import GIVEN, add, made
+from stack_swarm import Api, FakeSwarm
+
+from rmqcluster.cli import swarm_changes
+from rmqcluster.rollout import loop
+from rmqcluster.swarm import image_facts, loader, service_progress, specs, validation
+from rmqcluster.swarm.facts import Image
+from rmqcluster.swarm.image_facts import ImageFacts
+from rmqcluster.swarm.probe import Probe
+
+
+class ApiWithSecrets(Api):
+    def secrets(self, filters):
+        return [{"Spec": {"Name": name}} for name in self.swarm.known_secrets if name.startswith(filters["name"])]
+
+
+@dataclass
+class WholeSwarm(FakeSwarm):
+    """With all that the command asks before it plans."""
+
+    hosts: tuple = (node("manager1"),)
+    other_networks: set = field(default_factory=set)
+    version: str = "4.2.5"  # in the members' image
+    stack, name = STACK, "manager1"
+
+    @property
+    def api(self):
+        return ApiWithSecrets(self)
+
+    def swarm_trouble(self):
+        return ""
+
+    def image(self, name):
+        return Image(f"sha256:{self.version if name.startswith('rmqcluster:') else 1}")
+
+    def network_owners(self, name):
+        return [""] if name in self.other_networks else []
+
+    def secrets(self, stack):
+        return {name: name for name in self.known_secrets if name.startswith(stack)}
+
+    def configs(self, stack):
+        return {name: name for name in self.stored if name.startswith(stack)}
+
+    def publish(self, name, port):
+        self.there[name] = replace(self.there[name], ports={port: port})
+
+
+@pytest.fixture
+def swarm(run, monkeypatch):
+    found = WholeSwarm()
+    (made(Path.cwd()) / ".env").write_text("".join(f"{name}={value}\n" for name, value in GIVEN.items()))
+    for name, value in (("SINGLE_HOST", "1"), ("BROKER_NOFILE", "1024")):
+        monkeypatch.setenv(name, value)
+    for where, name, value in (
+        (swarm_changes, "place", lambda: nullcontext(found)),
+        (swarm_changes, "alone", lambda *_: nullcontext(lambda: None)),
+        (swarm_changes, "say_health", lambda _: 0),
+        (swarm_changes, "_say_addresses", lambda *_: None),
+        (Probe, "invoke", found.invoke),
+        (Probe, "take_over", lambda _: None),
+        (specs, "_update", FakeSwarm.post),
+        (image_facts, "inspect", lambda _, image: ImageFacts(image.removeprefix("sha256:"))),
+        (image_facts, "refusals", lambda *_: []),
+        (validation, "validate", lambda *_: validation.Validated()),
+        (loader, "objection", lambda *_: ""),
+        (loop, "POLL_SECONDS", 0.001),
+        (service_progress, "POLL_SECONDS", 0.001),
+    ):
+        monkeypatch.setattr(where, name, value)
+    return found
+
+
+@pytest.fixture
+def running(swarm, run):
+    code, _, err = run("up")
+    assert code == 0, err
+    swarm.changes.clear()
+    return swarm
+
+
+def test_an_address_of_the_stacks_own_server_does_not_remove_it(running, run, monkeypatch):
+    running.publish("postgres", 5432)
+    running.publish("redis", 6379)
+    for name, value in (
+        ("POSTGRES_HOST", "manager1"),
+        ("POSTGRES_HOST", "Manager1.example.org"),
+        ("RMQCLUSTER_DATABASE_URL", "postgresql://u:canary@10.0.0.1/tasks"),
+        ("REDIS_HOST", "10.0.0.1"),
+    ):
+        code, _, err = run("up", "--yes", **{name: value})
+        monkeypatch.delenv(name)
+
+        assert (code, running.changes) == (78, [])
+        assert f"{name} names the stack's own" in err
+        assert "canary" not in err
+
+
+def test_a_server_elsewhere_replaces_the_stacks_own(running, run):
+    running.publish("postgres", 5432)
+
+    assert run("up", POSTGRES_HOST="10.9.9.9")[0] == 0
+    assert running.changes[-1] == "remove postgres"
+
+
+def test_what_is_external_has_to_be_there_before_anything_is_deployed(swarm, run):
+    place = Path.cwd()
+    app = "app: {image: app, secrets: [key], configs: [page], networks: [edge]}"
+    add(place, services=app, secrets="key: {external: true}", networks="edge: {external: {name: outer}}")
+    add(place, configs="page: {external: true, name: index}")
+    swarm.known_secrets.add("key-of-another")
+
+    code, _, err = run("up")
+    assert (code, swarm.changes) == (78, [])
+    assert [line.rpartition("Type:  ")[2] for line in err.splitlines() if "Type:" in line] == [
+        *("docker secret create key FILE", "docker config create index FILE"),
+        "docker network create --driver overlay outer",
+    ]
+
+    swarm.known_secrets.add("key")
+    swarm.api.create_config("index", b"text", {})
+    swarm.other_networks.add("outer")
+    assert run("up", "--plan")[0] == 0
