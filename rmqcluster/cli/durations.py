@@ -1,5 +1,6 @@
 """Options that take a length of time, or a point in time."""
 
+import math
 import re
 from collections.abc import Callable
 from contextlib import suppress
@@ -12,11 +13,11 @@ from rmqcluster.config.parse import duration
 from rmqcluster.errors import WrongArgument
 from rmqcluster.text import printable
 
-# Python alone takes any character as the separator, 18.30 for 18:00:00.3, and 18-15 for a time zone.
+# Python alone takes a sign as the separator, 18.30 for 18:00:00.3, and 18-15 for a time zone.
 _TIME = re.compile(
     r"""(?P<date>\d{4}-?(?:\d\d-?\d\d|W\d\d(?:-?\d)?))
-    (?:(?:[T_]|\s+)(?P<time>\d?\d:\d\d(?::\d\d(?:[.,]\d+)?)?|\d{6}(?:[.,]\d+)?|\d{4}|\d\d(?!-))
-    \s*(?:Z|UTC|GMT|(?P<offset>[+-](?:0\d|1[0-4])(?::?[0-5]\d)?))?)?""",
+    (?:(?:\s+|[^\d+-])(?P<time>\d?\d:\d\d(?::\d\d(?:[.,]\d+)?)?|\d{6}(?:[.,]\d+)?|\d{4}|\d\d(?!-))
+    \s*(?:Z|UTC|GMT|(?P<offset>[+-](?:0\d|1[0-4])(?::?[0-5]\d){0,2}))?)?""",
     re.ASCII | re.VERBOSE,
 )
 
@@ -27,11 +28,18 @@ class Seconds(click.FloatRange):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if isinstance(value, str):
             try:
-                value = duration(value)
+                value = _seconds(value)
             except ValueError as allowed:
-                if not re.fullmatch(r"[-+0-9.e_]+|inf", value):  # other spellings of a number
-                    self.fail(f"give {allowed}", param, ctx)
+                self.fail(f"give {allowed}", param, ctx)
         return super().convert(value, param, ctx)
+
+
+def _seconds(text: str) -> float:
+    """A number in any spelling, such as `1e3` or `-60`, or a duration. Raises ValueError with what is allowed."""
+    with suppress(ValueError):
+        if not math.isnan(number := float(text)):
+            return number
+    return duration(text)
 
 
 def point_in_time(given: str, now: Callable[[], datetime]) -> datetime:
@@ -39,7 +47,7 @@ def point_in_time(given: str, now: Callable[[], datetime]) -> datetime:
     text = given.strip()
     with suppress(ValueError, OverflowError):
         if text.startswith("+"):
-            ahead = timedelta(seconds=duration(text[1:]))
+            ahead = timedelta(seconds=_seconds(text[1:]))
             return now() + ahead
         if found := _TIME.fullmatch(text.upper()):
             time = re.sub(r"^\d:", r"0\g<0>", found["time"] or "00")

@@ -1,12 +1,15 @@
 """Definitions, times and payloads as people write them."""
 
+from contextlib import nullcontext
 from datetime import UTC, datetime
 from pathlib import Path
+from types import SimpleNamespace
 
 import click
 import pytest
 
 from rmqcluster.cli.durations import Seconds, point_in_time
+from rmqcluster.cli.main import run
 from rmqcluster.cli.tasks import _payload
 from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.tasks.definition import Definition, read
@@ -57,6 +60,7 @@ def test_a_refusal_names_the_file_and_what_is_allowed(line: str, words: str) -> 
     [
         *("2026-12-24T18:30", "2026-12-24 18:30:00", "2026-12-24t18:30z", "2026-12-24 18:30 UTC", "20261224T1830"),
         *("2026-12-24T19:30+01:00", "2026-12-24 9:30 -0900", "2026-12-24T18:30:00.000Z", "+300", "+5m", " +5 min"),
+        *("+3e2", "+3E2", "++300", "+3_00", "+ 300", "2026-12-24/18:30", "2026-12-24T19:30:30+01:00:30"),
     ],
 )
 def test_times(text: str) -> None:
@@ -67,7 +71,7 @@ def test_times(text: str) -> None:
     "text",
     [
         *("2026-12-24 18.30", "2026-12-24 18,30", "2026-12-24 18:30.5", "2026-12-24 08-10", "2026-12-24+02:00"),
-        *("2026-12-24 18:30-19:00", "2026-12-24 6:30 pm", "01/02/2026", "18:30", "2026-02-30", "+nan", "+-5", "5m"),
+        *("2026-12-24 18:30-19:00", "2026-12-24 6:30 pm", "01/02/2026", "18:30", "2026-02-30", "+nan", "+inf", "5m"),
         "+999999999999d",
     ],
 )
@@ -76,9 +80,18 @@ def test_what_could_be_another_time_is_refused(text: str) -> None:
         point_in_time(text, now)
 
 
+def test_submit_takes_any_number_of_seconds_from_now(monkeypatch: pytest.MonkeyPatch) -> None:
+    given = {}
+    client = SimpleNamespace(now=now, submit=lambda *_, **options: given.update(options) or "id")
+    monkeypatch.setattr("rmqcluster.cli.tasks.opened", lambda _: nullcontext(client))
+
+    assert run(["task", "submit", "report", "--not-before", "+-60", "--deadline", "+1e3"]) == 0
+    assert [(given[name] - now()).total_seconds() for name in ("not_before", "deadline")] == [-60, 1000]
+
+
 def test_options_in_seconds_take_durations() -> None:
     kind = Seconds(0, 3600)
-    assert [kind.convert(one, None, None) for one in ("90", "1m30s", "9e1", 90.0)] == [90] * 4
+    assert [kind.convert(one, None, None) for one in ("90", "1m30s", "9e1", "9E1", 90.0)] == [90] * 5
     for wrong in ("2h", "soon", "nan", "-1"):
         with pytest.raises(click.BadParameter):
             kind.convert(wrong, None, None)
