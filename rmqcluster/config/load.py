@@ -10,7 +10,17 @@ from urllib.parse import unquote, urlsplit
 from rmqcluster.config import parse, table, variables
 from rmqcluster.config.accounts import AccountSettings, accounts_in, general
 from rmqcluster.config.masking import masked
-from rmqcluster.config.settings import MONITOR_USER, Account, Paths, RedisSettings, Rights, Secret, Settings
+from rmqcluster.config.settings import (
+    MONITOR_USER,
+    Account,
+    Paths,
+    RedisSettings,
+    Rights,
+    Secret,
+    Settings,
+    TlsMode,
+    TlsSettings,
+)
 from rmqcluster.config.sources import SHOWN_MAX, Reader
 from rmqcluster.core.model import JoinMode, Policy
 from rmqcluster.errors import ConfigurationError
@@ -52,11 +62,11 @@ def load(
     reader = Reader(environ, dotenv_path, lenient=role == "client", strict=role == "member")
     _check_names(reader)
     variables.check(reader)
-    accounts = _accounts(reader)
+    accounts, tls = _accounts(reader), _tls(reader)
     settings = Settings(
         node=_node(reader, hostname or socket.gethostname()),
         cookie=_cookie(reader),
-        redis=_redis(reader),
+        redis=_redis(reader, tls.ca),
         policy=_policy(reader),
         paths=_paths(reader),
         prefix=reader.value(table.PREFIX),
@@ -79,6 +89,7 @@ def load(
         tasks=reader.value(table.TASKS),
         advertised_host=reader.optional(table.ADVERTISED_HOST),
         advertised_stream_port=reader.optional(table.ADVERTISED_STREAM_PORT),
+        tls=tls,
     )
     _check_ports(reader, settings)
     if reader.problems:
@@ -148,7 +159,23 @@ def _http_token(reader: Reader) -> Secret | None:
     return token
 
 
-def _redis(reader: Reader) -> RedisSettings:
+def _tls(reader: Reader) -> TlsSettings:
+    tls = TlsSettings(
+        mode=TlsMode(reader.value(table.TLS)),
+        ca=reader.optional(table.TLS_CA),
+        cert=reader.optional(table.TLS_CERT),
+        key=reader.optional(table.TLS_KEY),
+        amqp_port=reader.value(table.AMQPS_PORT),
+        management_port=reader.value(table.MANAGEMENT_TLS_PORT),
+    )
+    if tls.is_on and not reader.lenient:
+        for setting in (table.TLS_CA, table.TLS_CERT, table.TLS_KEY):
+            if not reader.given(setting):
+                reader.problem(setting, f"required with {table.TLS.name}={tls.mode}; give the path of a PEM file")
+    return tls
+
+
+def _redis(reader: Reader, ca: Path | None) -> RedisSettings:
     redis = RedisSettings(
         host=reader.value(table.REDIS_HOST),
         port=reader.value(table.REDIS_PORT),
@@ -156,11 +183,15 @@ def _redis(reader: Reader) -> RedisSettings:
         password=reader.secret(table.REDIS_PASS),
         password_file=reader.file_of(table.REDIS_PASS),
         url=reader.secret(table.REDIS_URL),
+        tls=reader.value(table.REDIS_TLS),
+        ca=ca,
     )
     if redis.url is None:
         return redis
     unused = [setting.name for setting in (table.REDIS_HOST, table.REDIS_PORT) if reader.given(setting)]
     url = urlsplit(redis.url.value)
+    if redis.tls and url.scheme != "rediss":
+        unused.append(table.REDIS_TLS.name)
     if url.username and redis.user not in (None, unquote(url.username)):
         unused.append(table.REDIS_USER.name)
         redis = replace(redis, user=None)
@@ -275,6 +306,8 @@ def _check_ports(reader: Reader, settings: Settings) -> None:
     for setting, port in (
         (table.NODE_PORT, settings.amqp_port),
         (table.MANAGEMENT_PORT, settings.management_port),
+        (table.AMQPS_PORT, settings.tls.amqp_port if settings.tls.is_on else None),
+        (table.MANAGEMENT_TLS_PORT, settings.tls.management_port if settings.tls.is_on else None),
         (table.HTTP_PORT, settings.http_port),
         (table.HTTP_LOGIN_PORT, settings.http_login_port),
     ):

@@ -17,7 +17,8 @@ HARMLESS = frozenset(
         *(table.HTTP_HOSTS, table.SCHEDULER_ADDRESS, table.MANAGEMENT_PORT, table.FROZEN, table.PEER_TIMEOUT),
         *(table.DEFINITIONS, table.HOST_ID, table.LOG, table.NODE_PORT, table.EPMD_PORT, table.MNESIA_BASE),
         *(table.CONFIG_FILE, table.CONFIG_FILES, table.ADVANCED_CONFIG_FILE, table.ENABLED_PLUGINS),
-        *(table.VHOST, table.TASKS, table.ADVERTISED_HOST, table.ADVERTISED_STREAM_PORT),
+        *(table.TLS, table.TLS_CA, table.TLS_CERT, table.TLS_KEY, table.AMQPS_PORT, table.MANAGEMENT_TLS_PORT),
+        *(table.REDIS_TLS, table.VHOST, table.TASKS, table.ADVERTISED_HOST, table.ADVERTISED_STREAM_PORT),
     )
 )
 

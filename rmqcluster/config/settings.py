@@ -69,6 +69,8 @@ class RedisSettings:
     password: Secret | None = None
     password_file: Path | None = None  # read again at every reconnect, so that a rotation needs no restart
     url: Secret | None = None
+    tls: bool = False  # of `host` and `port`; a URL has its scheme
+    ca: Path | None = None  # trusted beside the system's CAs
 
     @property
     def address(self) -> str:
@@ -76,6 +78,32 @@ class RedisSettings:
         if self.url is None:
             return f"{self.host}:{self.port}"
         return self.url.value.split("://", 1)[-1].rsplit("@", 1)[-1].split("/", 1)[0].split("?", 1)[0]
+
+
+class TlsMode(StrEnum):
+    OFF = "off"
+    BOTH = "both"  # TLS ports beside the plain ones; members still talk to each other in plain
+    ONLY = "only"
+
+
+@dataclass(frozen=True, slots=True)
+class TlsSettings:
+    """RMQCLUSTER_TLS, its PEM files and its ports. A member with TLS has all three files."""
+
+    mode: TlsMode = TlsMode.OFF
+    ca: Path | None = None
+    cert: Path | None = None
+    key: Path | None = None
+    amqp_port: int = 5671
+    management_port: int = 15671
+
+    @property
+    def is_on(self) -> bool:
+        return self.mode is not TlsMode.OFF
+
+    @property
+    def is_only(self) -> bool:
+        return self.mode is TlsMode.ONLY
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,6 +150,7 @@ class Settings:
     tasks: bool = False  # provision the queues of tasks, whatever the definitions hold
     advertised_host: str | None = None  # for stream clients
     advertised_stream_port: int | None = None
+    tls: TlsSettings = field(default_factory=TlsSettings)
 
     @property
     def host(self) -> str:

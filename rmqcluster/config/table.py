@@ -16,6 +16,7 @@ _VISIBLE = "up to 255 visible ASCII characters, no spaces"
 
 REDIS_HOST = Setting("REDIS_HOST", "redis", "host name or address of Redis", parse.host)
 REDIS_PORT = Setting("REDIS_PORT", "6379", "port of Redis", parse.port)
+REDIS_TLS = Setting("REDIS_TLS", "false", "whether that port speaks TLS; RMQCLUSTER_TLS_CA verifies it", parse.boolean)
 REDIS_USER = Setting("REDIS_USER", None, "ACL user of Redis, if not the default one", parse.user)
 REDIS_PASS = Setting(
     "REDIS_PASS", None, "password of Redis; from a file it is read again at every reconnect", parse.password, True
@@ -162,6 +163,16 @@ SCHEDULER_ADDRESS = Setting(
     parse.address,
 )
 MANAGEMENT_PORT = Setting("RMQCLUSTER_MANAGEMENT_PORT", "15672", "port of the broker's management API", parse.port)
+TLS = Setting(
+    "RMQCLUSTER_TLS",
+    "off",
+    "off; both: TLS ports beside the plain ones; only: no plain ports, and mutual TLS between brokers",
+    parse.choice("off", "both", "only"),
+)
+AMQPS_PORT = Setting("RMQCLUSTER_AMQPS_PORT", "5671", "port of AMQP over TLS", parse.port)
+MANAGEMENT_TLS_PORT = Setting(
+    "RMQCLUSTER_MANAGEMENT_TLS_PORT", "15671", "port of the broker's management API over TLS", parse.port
+)
 DEFINITIONS = _path(
     "RMQCLUSTER_DEFINITIONS",
     "/etc/rabbitmq/definitions.json",
@@ -267,11 +278,11 @@ CLIENT_CONNECT = Setting(
 TLS_CA = Setting(
     "RMQCLUSTER_TLS_CA",
     None,
-    "for amqps: the brokers' authority, if not one of the system's",
+    "PEM file of the CAs that verify brokers and Redis; clients default to the system's",
     parse.absolute_path,
 )
-TLS_CERT = Setting("RMQCLUSTER_TLS_CERT", None, "for amqps: this client's certificate", parse.absolute_path)
-TLS_KEY = Setting("RMQCLUSTER_TLS_KEY", None, "for amqps: the key of that certificate", parse.absolute_path)
+TLS_CERT = Setting("RMQCLUSTER_TLS_CERT", None, "PEM file of its own certificate or chain", parse.absolute_path)
+TLS_KEY = Setting("RMQCLUSTER_TLS_KEY", None, "PEM file of that certificate's key", parse.absolute_path)
 
 BUS_URL = Setting(
     "RMQCLUSTER_BUS_URL",
@@ -341,12 +352,13 @@ CLIENT_SETTINGS: tuple[Setting[Any], ...] = (
     *(BUS_URL, BUS_EXCHANGE, BUS_INTERVAL),
 )
 SETTINGS: tuple[Setting[Any], ...] = (
-    *(REDIS_HOST, REDIS_PORT, REDIS_USER, REDIS_PASS, REDIS_URL),
+    *(REDIS_HOST, REDIS_PORT, REDIS_TLS, REDIS_USER, REDIS_PASS, REDIS_URL),
     *(NODENAME, USE_LONGNAME, ERLANG_COOKIE),
     *(setting for one in ACCOUNTS for setting in one.settings),
     *(SIZE, PREFIX, HEARTBEAT, TTL, REDIS_WAIT, MASTER_WAIT, SETTLE, STOP, FROZEN, PEER_TIMEOUT, JOIN),
     *(HTTP_BIND, HTTP_PORT, HTTP_LOGIN_PORT, HTTP_HOSTS, HTTP_TOKEN, SCHEDULER_ADDRESS),
     *(MANAGEMENT_PORT, DEFINITIONS, VHOST, TASKS, ADVERTISED_HOST, ADVERTISED_STREAM_PORT),
+    *(TLS, TLS_CA, TLS_CERT, TLS_KEY, AMQPS_PORT, MANAGEMENT_TLS_PORT),
     *(HOST_ID, RABBITMQ_DIR, LOG),
     *(NODE_PORT, EPMD_PORT, MNESIA_BASE, CONFIG_FILE, CONFIG_FILES, ADVANCED_CONFIG_FILE, ENABLED_PLUGINS),
 )
