@@ -17,9 +17,11 @@ _FOLLOWERS = {"": ("[",), "[": ("name", "]"), "name": (",", "]"), ",": ("name",)
 
 def listed(file: Path) -> dict[str, int]:
     """Each plugin with its line. Without the file there are none, as in RabbitMQ."""
-    if not file.exists():
-        return {}
-    text = _COMMENT.sub("", read_text(file))
+    return listed_in(read_text(file)) if file.exists() else {}
+
+
+def listed_in(content: str) -> dict[str, int]:
+    text = _COMMENT.sub("", content)
     found = re.finditer(r"'([^']+)'|[a-z]\w*", text)
     return {one[1] or one[0]: text.count("\n", 0, one.start()) + 1 for one in found}
 
