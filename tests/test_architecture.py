@@ -32,6 +32,7 @@ CLIENT_ROOMS = {
     "sqlalchemy": {"tasks"},
     "alembic": {"tasks"},
     "cronsim": {"tasks"},
+    "cryptography": {"pki"},
 }
 PURE_MODULES_ALLOWED = {
     "collections",

@@ -16,7 +16,7 @@ def _pinned(name: str) -> dict[str, set[str]]:
 
 
 def test_the_image_gets_what_the_runtime_is_tested_with() -> None:
-    """The image's lock is the runtime's without the Docker client, and what that one and rich's Markdown need."""
+    """The image's lock is the runtime's without what only the deploying side and rich's Markdown need."""
     image, runtime = _pinned("image.txt"), _pinned("runtime.txt")
     left_out = {name.split("==")[0] for name in runtime.keys() - image.keys()}
 
@@ -24,6 +24,7 @@ def test_the_image_gets_what_the_runtime_is_tested_with() -> None:
     assert left_out == {
         *("docker", "requests", "urllib3", "certifi", "charset-normalizer", "idna", "ruamel-yaml"),
         *("markdown-it-py", "mdurl", "pygments"),
+        *("cryptography", "cffi", "pycparser"),
     }
 
 

@@ -1,0 +1,123 @@
+"""Would servers and their clients accept these files? The common mistakes by name, then a handshake in memory."""
+
+import ssl
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from rmqcluster.errors import ConfigurationError
+from rmqcluster.pki import pem
+from rmqcluster.pki.model import Leaf, PemFiles, Trust
+
+_WRONG_HOST = (62, 64)  # OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH
+_FLIGHTS = 3  # of a handshake, from each side
+
+
+def check(files: PemFiles, leaf: Leaf) -> Trust:
+    """Raises ConfigurationError with the file and what to do."""
+    trusted, chain = pem.authorities(files.ca), pem.certificates(files.cert)
+    _check_key(files, chain)
+    path = _path_to_root(files, chain, trusted)
+    for one in path:
+        _check_dates(one, files.cert if one in chain else files.ca)
+    _check_usage(files.cert, chain[0], is_client=leaf.is_client)
+    if missing := [host for host in leaf.hosts if not _is_valid_for(host, files, is_client=leaf.is_client)]:
+        raise ConfigurationError(
+            f"the certificate in {files.cert} is not valid for {', '.join(missing)}. "
+            f"Have one issued with these subject alternative names: {', '.join(leaf.hosts)}"
+        )
+    needs = [one for one in path if one not in chain or one is path[-1]]
+    trusts, needed = (frozenset(map(pem.fingerprint, some)) for some in (trusted, needs))
+    return Trust(trusts, needed, min(one.not_valid_after_utc for one in path))
+
+
+def _check_key(files: PemFiles, chain: Sequence[x509.Certificate]) -> None:
+    public = pem.public_bytes(pem.private_key(files.key).public_key())
+    matches = [pem.public_bytes(one.public_key()) == public for one in chain]
+    if not any(matches):
+        raise ConfigurationError(
+            f"the key in {files.key} does not belong to the certificate in {files.cert}. "
+            "Name the key with which that certificate was requested"
+        )
+    if not matches[0]:
+        raise ConfigurationError(f"{files.cert} is in the wrong order. Put the server's certificate before its issuers")
+
+
+def _path_to_root(
+    files: PemFiles, chain: Sequence[x509.Certificate], trusted: Sequence[x509.Certificate]
+) -> list[x509.Certificate]:
+    """Erlang and libpq trust only a chain that ends in a root."""
+    path = [chain[0]]
+    if pem.is_issuer(chain[0], of=chain[0]):
+        raise ConfigurationError(f"the certificate in {files.cert} is self-signed. Use one that a CA has issued")
+    while not (path[-1] in trusted and pem.is_issuer(path[-1], of=path[-1])):
+        issuers = [one for one in (*trusted, *chain) if one not in path and pem.is_issuer(one, of=path[-1])]
+        if not issuers:
+            raise ConfigurationError(
+                f"the chain of {files.cert} does not reach a root in {files.ca}: "
+                f"{path[-1].issuer.rfc4514_string()!r} is missing. "
+                f"Append intermediate CAs to {files.cert}, and the root to {files.ca}"
+            )
+        path.append(max(issuers, key=lambda one: (one in trusted, one.not_valid_after_utc)))
+    return path
+
+
+def _check_dates(certificate: x509.Certificate, file: Path) -> None:
+    now, what = datetime.now(UTC), f"the certificate {certificate.subject.rfc4514_string()!r} in {file}"
+    if certificate.not_valid_after_utc < now:
+        raise ConfigurationError(f"{what} expired at {certificate.not_valid_after_utc:%Y-%m-%d %H:%MZ}. Renew it")
+    if certificate.not_valid_before_utc > now:
+        raise ConfigurationError(
+            f"{what} is not valid before {certificate.not_valid_before_utc:%Y-%m-%d %H:%MZ}. "
+            "Wait until then, or correct this host's clock"
+        )
+
+
+def _check_usage(file: Path, certificate: x509.Certificate, *, is_client: bool) -> None:
+    try:
+        allowed = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+    except x509.ExtensionNotFound:
+        return  # then any is allowed
+    needed = {"serverAuth": ExtendedKeyUsageOID.SERVER_AUTH}
+    needed |= {"clientAuth": ExtendedKeyUsageOID.CLIENT_AUTH} if is_client else {}
+    if missing := [name for name, usage in needed.items() if usage not in allowed]:
+        why = ", since members are each other's clients" if is_client else ""
+        raise ConfigurationError(
+            f"the certificate in {file} lacks the extended key usage {' and '.join(missing)}. "
+            f"Have one issued with {' and '.join(needed)}{why}"
+        )
+
+
+def _is_valid_for(host: str, files: PemFiles, *, is_client: bool) -> bool:
+    try:
+        _shake_hands(host, files, is_client=is_client)
+    except ssl.SSLError as error:
+        if getattr(error, "verify_code", None) in _WRONG_HOST:
+            return False
+        reason = getattr(error, "verify_message", None) or error.reason or "a file that OpenSSL cannot read"
+        raise ConfigurationError(
+            f"a strict TLS client refuses {files.cert} with {files.ca}: {reason}. Have the certificate, or its CA, "
+            "issued again as RFC 5280 asks; this shows which:  "
+            f"openssl verify -x509_strict -auth_level 2 -CAfile {files.ca} -untrusted {files.cert} {files.cert}"
+        ) from None
+    return True
+
+
+def _shake_hands(host: str, files: PemFiles, *, is_client: bool) -> None:
+    server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.hostname_checks_common_name = False
+    for context in (server, client):
+        context.verify_flags |= ssl.VERIFY_X509_STRICT  # the default from Python 3.13 on
+        context.load_verify_locations(files.ca)
+        if is_client or context is server:
+            context.load_cert_chain(files.cert, files.key)
+    server.verify_mode = ssl.CERT_REQUIRED if is_client else ssl.CERT_NONE
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = client.wrap_bio(back, there, server_hostname=host), server.wrap_bio(there, back, server_side=True)
+    for end in ends * _FLIGHTS:
+        with suppress(ssl.SSLWantReadError):
+            end.do_handshake()
