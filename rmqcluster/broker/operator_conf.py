@@ -27,7 +27,8 @@ _LINE = re.compile(
     re.DOTALL,
 )
 _FROM_FILE = re.compile(r"\$\(<(?:\s+(?=\S))?(.+)\)")
-_SECRET = re.compile(r"pass|secret|token|credential|key(?!file)|ur[il]|header|params", re.IGNORECASE)
+_SECRET = re.compile(r"pass|secret|token|credential|key(?!file)|ur[il]|header|params|cookie", re.IGNORECASE)
+_SECRET_VALUE = re.compile(r"\$\(|://[^/]*@|password\s*=", re.IGNORECASE)  # a reference, a URL or a connection string
 ENCODING = "latin-1"  # bytes pass through as they are
 
 
@@ -50,7 +51,7 @@ class ConfSetting:
     @property
     def is_secret(self) -> bool:
         """May its value be a secret, or stand for one?"""
-        return _SECRET.search(self.key) is not None or "$(" in self.text
+        return _SECRET.search(self.key) is not None or _SECRET_VALUE.search(self.text) is not None
 
     @property
     def shown(self) -> str:
@@ -69,6 +70,12 @@ def read(paths: Paths) -> tuple[ConfSetting, ...]:
     main = main_file(paths.config_file)
     first = [main] if main is not None and not is_erlang(main) else []
     return tuple(one for file in (*first, *_further_files(paths.config_files)) for one in _settings(file, ()))
+
+
+def written_in(file: Path, content: bytes) -> tuple[ConfSetting, ...]:
+    """The settings in one version of a file, without those that it includes. Raises ConfigurationError."""
+    lines = _lines(file, cleaned(file, content))
+    return tuple(ConfSetting(file, number, found["key"], found["text"]) for number, found in lines if found["key"])
 
 
 def find(settings: Iterable[ConfSetting], key: str) -> ConfSetting | None:
@@ -104,11 +111,15 @@ def is_erlang(file: Path) -> bool:
 
 
 def read_text(file: Path) -> str:
+    """Raises ConfigurationError naming the file."""
+    return cleaned(file, files.read_bytes(file))
+
+
+def cleaned(file: Path, content: bytes) -> str:
     """The bytes as RabbitMQ needs them: no byte order mark, no UTF-16, and lines that end with a line feed.
 
     Bytes that are no UTF-8 stay, as RabbitMQ accepts them in comments. Raises ConfigurationError naming the file.
     """
-    content = files.read_bytes(file)
     text = files.decode(content)
     if "\0" in text or content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         text = files.as_text(content, str(file))
@@ -144,13 +155,18 @@ def _entries(text: str) -> Iterator[tuple[int, str]]:
         number += entry.count("\n")
 
 
-def _settings(file: Path, within: tuple[Path, ...]) -> Iterator[ConfSetting]:
-    if file.resolve() in map(Path.resolve, within):
-        raise ConfigurationError(f"{within[-1]}: includes {file}, which includes it. Remove one of the two.")
-    for number, line in _entries(read_text(file)):
+def _lines(file: Path, text: str) -> Iterator[tuple[int, re.Match[str]]]:
+    for number, line in _entries(text):
         found = _LINE.fullmatch(line.removesuffix("\r"))
         if found is None:  # the line itself may hold a password
             raise ConfigurationError(f"{file}: syntax error in line {number}, which is not `key = value`. Correct it.")
+        yield number, found
+
+
+def _settings(file: Path, within: tuple[Path, ...]) -> Iterator[ConfSetting]:
+    if file.resolve() in map(Path.resolve, within):
+        raise ConfigurationError(f"{within[-1]}: includes {file}, which includes it. Remove one of the two.")
+    for number, found in _lines(file, read_text(file)):
         if found["include"]:
             included = file.parent / found["include"]
             for one in _matching(included.parent, included.name):
