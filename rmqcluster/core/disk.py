@@ -38,6 +38,7 @@ class Marker:
     generations: tuple[tuple[str, int], ...] = ()  # (node name, the highest generation heard of its disk)
     supervisors: tuple[tuple[str, str], ...] = ()  # (node name, address of its HTTP) last known, like `peers`
     version: str | None = None  # of the RabbitMQ that last finished a boot on this disk
+    adopting: bool = False  # rmqcluster did not found the cluster, and the operator has not agreed to its adoption
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +68,11 @@ class Disk:
         if self.others:
             return DiskKind.RENAMED
         return DiskKind.AMNESIC if proven else DiskKind.BLANK
+
+    @property
+    def adopting(self) -> bool:
+        """Is it data of a cluster that may not be changed yet?"""
+        return self.marker.adopting if self.marker else self.has_data
 
     @property
     def cluster_id(self) -> str | None:

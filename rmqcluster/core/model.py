@@ -122,6 +122,7 @@ class Announcement:
     flags: frozenset[str] | None = None  # RabbitMQ's feature flags that are enabled on its disk; None unknown
     restart_seconds: int | None = None  # until its frozen broker is restarted, rounded up; None: no restart is coming
     operations: frozenset[str] = frozenset()  # the kinds of operations that it knows; empty from older releases
+    adopting: bool = False  # its disk waits for the operator's consent to the adoption
 
     @property
     def has_identity(self) -> bool:

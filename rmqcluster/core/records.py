@@ -71,6 +71,7 @@ class Boot:
     cluster_id: str | None = None
     target: str | None = None
     committed: bool = False  # is there a committed cluster by now?
+    adopting: bool = False  # nothing that it is told may change accounts or replicas
 
 
 @dataclass(frozen=True, slots=True)
