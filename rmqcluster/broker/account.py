@@ -6,8 +6,9 @@ import hmac
 import secrets
 
 from rmqcluster.config.derived import keyed_hash
+from rmqcluster.config.keyring import keyring
 from rmqcluster.config.settings import MONITOR_USER as MONITOR_USER
-from rmqcluster.config.settings import Secret
+from rmqcluster.config.settings import Secret, Settings
 
 MONITOR_TAGS = ("monitoring",)  # with `policymaker` its password could delete queues: {"expires": 500}
 HASHING_ALGORITHM = "rabbit_password_hashing_sha256"
@@ -21,6 +22,12 @@ def monitor_password(cookie: Secret) -> Secret:
 def earlier_monitor_password(cookie: Secret) -> Secret:
     """The password of the previous version: a cluster keeps it during an update, until it is provisioned again."""
     return Secret(hmac.new(cookie.value.encode(), b"rmqcluster monitor account", hashlib.sha256).hexdigest())
+
+
+def monitor_passwords(settings: Settings) -> tuple[Secret, ...]:
+    """All that the account may have now, the likeliest first."""
+    cookies = keyring(settings).accepted
+    return (*map(monitor_password, cookies), *map(earlier_monitor_password, cookies[:1]))
 
 
 def password_hash(password: Secret, salt: bytes | None = None) -> str:

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from rmqcluster.broker import conf
+from rmqcluster.config.keyring import KEYRING_FILE, KEYRING_VARIABLE
 from rmqcluster.config.settings import Settings
 from rmqcluster.config.variables import HARMLESS, SERVER_ONLY
 
@@ -44,6 +45,7 @@ def broker_environment(
     environment |= {
         **conf.variables(conf_directory, settings),
         "RABBITMQ_NODE_PORT": str(settings.amqp_port),
+        KEYRING_VARIABLE: str(settings.paths.home / KEYRING_FILE),
         "RUNNING_UNDER_SYSTEMD": "true",
         "ERL_AFLAGS": " ".join(flags).strip(),
     }

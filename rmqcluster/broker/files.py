@@ -221,7 +221,7 @@ class DataVolume:
         )
 
 
-def write_cookie(home: Path, cookie: Secret) -> None:
+def write_cookie(home: Path, cookie: Secret, *, overwrite: bool = False) -> None:
     """Put the Erlang cookie where broker and tools look for it, readable by its owner alone.
 
     Raises ConfigurationError when another cookie is there: changing it would cut this node off from its
@@ -237,7 +237,7 @@ def write_cookie(home: Path, cookie: Secret) -> None:
     wanted = cookie.value.encode()
     try:
         fits = present is not None and present.rstrip(b"\r\n") == wanted
-        if present is None or (fits and path.is_symlink()):  # the target of a link may belong to others
+        if present is None or overwrite or (fits and path.is_symlink()):  # the target of a link may belong to others
             write_file(path, wanted, mode=0o400)
         elif fits:
             path.chmod(0o400)

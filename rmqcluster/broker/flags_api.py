@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from urllib.parse import quote
 
-from rmqcluster.broker.account import MONITOR_USER, earlier_monitor_password, monitor_password
+from rmqcluster.broker.account import MONITOR_USER, monitor_passwords
 from rmqcluster.broker.http import connect, get_json
 from rmqcluster.config import parse
 from rmqcluster.config.settings import Rights, Settings
@@ -41,8 +41,7 @@ class FlagsApi:
 
     def __init__(self, settings: Settings) -> None:
         self._admin = next((one for one in settings.accounts if one.rights is Rights.ADMINISTRATOR), None)
-        derived = (monitor_password, earlier_monitor_password) if settings.cookie else ()
-        self._logins = [(MONITOR_USER, password(settings.cookie)) for password in derived]
+        self._logins = [(MONITOR_USER, password) for password in monitor_passwords(settings)]
         self._logins += [(self._admin.name, self._admin.password)] if self._admin else []
 
     def features(self, address: str) -> Features:

@@ -7,9 +7,10 @@ until that peer is given up. Alarms need no peer and are asked first, so a broke
 
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import partial
 
-from rmqcluster.broker.account import MONITOR_USER, earlier_monitor_password, monitor_password
+from rmqcluster.broker.account import MONITOR_USER, monitor_password, monitor_passwords
 from rmqcluster.broker.http import LOOPBACK, get_json
 from rmqcluster.broker.life import signs_of_life
 from rmqcluster.config.settings import Settings
@@ -40,7 +41,7 @@ class ManagementApi:
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
         self._own = f"{LOOPBACK}:{settings.management_port}"
-        self._passwords = monitor_password(settings.cookie), earlier_monitor_password(settings.cookie)
+        self._settings, self._password = settings, monitor_password(settings.cookie)
         self._by_command, self._node = by_command, settings.node
         self._monotonic, self._epmd_port = monotonic, settings.epmd_port
         self._asked_by_command: tuple[float, BrokerFacts] | None = None
@@ -95,14 +96,15 @@ class ManagementApi:
         return parse_view(nodes, alarms)
 
     def _get(self, address: str, path: str, seconds: float, also_accept: int = 200) -> object:
-        password, other = self._passwords
         ask = partial(get_json, address, path, MONITOR_USER, deadline_seconds=seconds, also_accept=also_accept)
         try:
-            return ask(password)
+            return ask(self._password)
         except BrokerRefused:
-            answer = ask(other)
-            self._passwords = other, password
-            return answer
+            for other in [one for one in monitor_passwords(self._settings) if one != self._password]:
+                with suppress(BrokerRefused):
+                    answer, self._password = ask(other), other
+                    return answer
+            raise
 
 
 def _is_closed(error: BrokerUnavailable) -> bool:

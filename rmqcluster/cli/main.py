@@ -43,6 +43,7 @@ JOBS = {  # the sections of --help: each command with its module in this package
         "failover": ("operation_commands", "Move the master label to another member."),
         "rebalance": ("operation_commands", "Spread the queue leaders over the members."),
         "finalize": ("finalize", "Enable the new feature flags after an upgrade."),
+        "switch-cookie": ("switch_cookie", "Switch the running members to a new Erlang cookie."),
         "retire": ("retire", "Take running members out of the cluster for good."),
         "pause": ("pause", "Stop automatic actions for a while."),
         "resume": ("pause", "End a pause."),
@@ -81,7 +82,8 @@ class _Commands(click.Group):
     def get_command(self, _context: click.Context, name: str) -> click.Command | None:
         if name not in MODULES:
             return None
-        command = _swarm() if name == "swarm" else getattr(import_module(f"rmqcluster.cli.{MODULES[name]}"), name)
+        module, function = f"rmqcluster.cli.{MODULES[name]}", name.replace("-", "_")
+        command = _swarm() if name == "swarm" else getattr(import_module(module), function)
         _summarise_subcommands(command)
         return command
 

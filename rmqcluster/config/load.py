@@ -1,5 +1,6 @@
 """Fills and checks `Settings`: every problem is found in one pass and reported in one error, one line each."""
 
+import os
 import socket
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
@@ -10,6 +11,7 @@ from urllib.parse import unquote, urlsplit
 from rmqcluster.config import parse, table, variables
 from rmqcluster.config.accounts import AccountSettings, accounts_in, general
 from rmqcluster.config.masking import masked
+from rmqcluster.config.secrets import read_secret_file
 from rmqcluster.config.settings import (
     MONITOR_USER,
     Account,
@@ -28,6 +30,8 @@ from rmqcluster.text import printable
 
 Role = Literal["member", "client"]
 
+# Files, as in PATH. Without our prefix, since earlier releases refuse settings that they do not know.
+OTHER_COOKIES_VARIABLE = "STACK_COOKIE_FILES"
 OWN_PREFIX = "RMQCLUSTER_"
 ACCOUNTS_PREFIX = "MQ_"  # other programs may use variables with it, too
 RESERVED_USERS = {
@@ -67,6 +71,7 @@ def load(
         node=_node(reader, hostname or socket.gethostname()),
         cookie=_cookie(reader),
         redis=_redis(reader, tls.ca),
+        other_cookies=_other_cookies(reader) if role == "client" else (),
         policy=_policy(reader),
         paths=_paths(reader),
         prefix=reader.value(table.PREFIX),
@@ -146,6 +151,16 @@ def _cookie(reader: Reader) -> Secret:
             )
         return Secret("")
     return reader.secret(table.ERLANG_COOKIE) or Secret("")
+
+
+def _other_cookies(reader: Reader) -> tuple[Secret, ...]:
+    found = []
+    for name in filter(None, reader.values.get(OTHER_COOKIES_VARIABLE, "").split(os.pathsep)):
+        try:
+            found.append(Secret(read_secret_file(Path(name))[0]))
+        except ValueError as error:
+            reader.warnings.append(f"{OTHER_COOKIES_VARIABLE}: {error}")
+    return tuple(found)
 
 
 def _http_token(reader: Reader) -> Secret | None:

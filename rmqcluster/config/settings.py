@@ -151,6 +151,7 @@ class Settings:
     advertised_host: str | None = None  # for stream clients
     advertised_stream_port: int | None = None
     tls: TlsSettings = field(default_factory=TlsSettings)
+    other_cookies: tuple[Secret, ...] = ()  # of a rotation, for a command that runs beside no member's volume
 
     @property
     def host(self) -> str:

@@ -15,6 +15,7 @@ from rmqcluster.broker.desired import admitted, vhosts
 from rmqcluster.broker.http import resolved
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.config import parse
+from rmqcluster.config.keyring import keyring
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.model import StoreView
 from rmqcluster.errors import ConfigurationError, StoreRefused, StoreUnavailable
@@ -186,7 +187,7 @@ def cookie_file(settings: Settings) -> Iterator[Finding]:
         return
     if mode & 0o077:
         yield Finding("cookie file", Level.WRONG, f"{path} has mode {mode:04o}", f"chmod 600 {path}")
-    elif content != settings.cookie.value:
+    elif content != (keyring(settings).own or settings.cookie).value:
         fix = "give the node its old cookie, or remove the file while its broker is stopped"
         yield Finding("cookie file", Level.WRONG, f"{path} is not RABBITMQ_ERLANG_COOKIE", fix)
     else:

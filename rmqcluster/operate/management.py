@@ -1,10 +1,10 @@
 """Questions to the management API of whichever broker answers, with the monitoring account."""
 
-from rmqcluster.broker.account import MONITOR_USER, monitor_password
+from rmqcluster.broker.account import MONITOR_USER, monitor_passwords
 from rmqcluster.broker.http import get_json
 from rmqcluster.control import members
 from rmqcluster.core.model import StoreView
-from rmqcluster.errors import BrokerUnavailable
+from rmqcluster.errors import BrokerRefused, BrokerUnavailable
 from rmqcluster.operate.session import Session
 
 ASKED_MAX = 2
@@ -19,15 +19,17 @@ def ask_a_broker(
     """
     if not session.settings.cookie:
         raise BrokerUnavailable("the brokers' cookie is not configured here (RABBITMQ_ERLANG_COOKIE)")
-    password = monitor_password(session.settings.cookie)
     trouble = "no running broker is known to this machine's disk; ask again on a host of a member"
     known = session.brokers
     running = known.keys() if view is None else members.broker_views(view).keys()
     master = None if view is None else view.master
     order = sorted((running & known.keys()) - without, key=lambda node: (node != master, node))
     for node in order[: len(order) if view is None else ASKED_MAX]:
-        try:
-            return get_json(known[node], path, MONITOR_USER, password, deadline_seconds=seconds)
-        except BrokerUnavailable as error:
-            trouble = str(error)
+        for password in monitor_passwords(session.settings):
+            try:
+                return get_json(known[node], path, MONITOR_USER, password, deadline_seconds=seconds)
+            except BrokerUnavailable as error:
+                trouble = str(error)
+                if not isinstance(error, BrokerRefused):
+                    break
     raise BrokerUnavailable(trouble)

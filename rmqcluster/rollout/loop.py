@@ -13,7 +13,7 @@ from rmqcluster.retry import Retry, changes
 from rmqcluster.rollout import moves, planner, upgrade
 from rmqcluster.rollout.background import repeating
 from rmqcluster.rollout.model import Observed, RolloutPlan, Step, StepKind
-from rmqcluster.rollout.moves import Await, Deploy, Failing, Invoke, NextMove, Remember, Undeploy
+from rmqcluster.rollout.moves import Await, Deploy, Failing, Install, Invoke, NextMove, Remember, Undeploy
 from rmqcluster.rollout.platform import Platform
 from rmqcluster.rollout.questions import Observer, last_words
 
@@ -140,6 +140,9 @@ class Rollout:
                 self._deploy(names)
             case Undeploy(names):
                 self._platform.remove(names)
+            case Install(credential):
+                self._platform.install(credential)
+                return ""
             case Invoke(arguments) if refusal := self._invoke(arguments):
                 return refusal
         if move in self._done:  # no progress, so the deadline keeps running

@@ -9,6 +9,7 @@ from rmqcluster.rollout.survey import Survey
 from rmqcluster.strict_json import parse_json
 
 SIZES = (1, 3, 5, 7)
+COOKIE = "RABBITMQ_ERLANG_COOKIE"
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +28,17 @@ class Seat:
     differences: tuple[str, ...] = ()  # to what is wanted, the size apart
     progress: str = ""  # the platform's words on it, while it does not run
     failure: str = ""  # why the platform cannot keep it running
+    secrets: tuple[str, ...] = ()  # those among its differences that get another value
+    together: str = ""  # why it cannot talk to members with the wanted description, so that all restart at once
+
+
+@dataclass(frozen=True, slots=True)
+class Credential:
+    """A new secret that its server has to accept before any client uses it. Installing it again does no harm."""
+
+    name: str
+    words: str
+    early: bool = False  # the members are its clients; the server keeps accepting the old one for them
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +70,7 @@ class Intent:
     restart: Mapping[str, str] = field(default_factory=dict)  # member -> the revision that has to go
     underway: Mapping[str, Underway] = field(default_factory=dict)
     spread: bool = False  # members were added, and replicas have not moved onto them yet
+    rotating: tuple[str, ...] = ()  # secrets: `rotate` continues with their new values instead of making others
 
     def as_text(self) -> str:
         """Empty if there is nothing to keep."""
@@ -72,7 +85,7 @@ class Intent:
                 name: Underway(**{key: one[key] for key in Underway.__slots__})
                 for name, one in found["underway"].items()
             }
-            return cls(dict(found["restart"]), underway, bool(found["spread"]))
+            return cls(dict(found["restart"]), underway, bool(found["spread"]), tuple(found.get("rotating", ())))
         except (ValueError, KeyError, TypeError, AttributeError):
             return cls()
 
@@ -87,6 +100,7 @@ class Deployment:
     companions: tuple[Companion, ...] = ()
     intent: Intent = field(default_factory=Intent)
     permitted: frozenset[str] = frozenset()  # deprecated features that the wanted configuration allows
+    credentials: tuple[Credential, ...] = ()  # that this command has not installed yet
 
     def seat(self, name: str) -> Seat:
         return next(one for one in self.seats if one.name == name)
@@ -111,6 +125,8 @@ class Observed:
 class StepKind(StrEnum):
     DEPLOY = "deploy"  # companions, and members that need not wait for anything
     REPAIR = "repair"  # members that do not serve get the wanted description together
+    INSTALL = "install-secret"
+    FULL_STOP = "full-stop"
     FLAGS = "enable-flags"
     RESTART = "restart"
     ADD = "add"

@@ -6,8 +6,8 @@ Each move either changes what is observed or can be repeated, so a rollout may b
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from rmqcluster.rollout import planner
-from rmqcluster.rollout.model import Intent, Observed, Seat, Step, StepKind, Underway
+from rmqcluster.rollout import planner, rotation
+from rmqcluster.rollout.model import COOKIE, Intent, Observed, Seat, Step, StepKind, Underway
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,13 +50,21 @@ class Invoke:
     arguments: tuple[str, ...]
 
 
-NextMove = Await | Failing | Remember | Deploy | Undeploy | Invoke
+@dataclass(frozen=True, slots=True)
+class Install:
+    credential: str
+
+
+NextMove = Await | Failing | Remember | Deploy | Undeploy | Invoke | Install
 SPREAD = Invoke(("rebalance", "--replicas", "--yes"))
 ENABLE_FLAGS = Invoke(("finalize", "--keep-mnesia", "--yes"))
 
 
 def next_move(o: Observed, step: Step, done: Iterable[NextMove] = ()) -> NextMove:
     """`done`: the moves of this run that succeeded. Forgetting them only repeats a command."""
+    intent = o.deployment.intent
+    if new := [name for name in rotation.changing(o.deployment) if name not in intent.rotating]:
+        return Remember(replace(intent, rotating=(*intent.rotating, *new)))
     return _MOVES[step.kind](o, step, list(done))
 
 
@@ -72,8 +80,20 @@ def drain(seat: Seat) -> Invoke:
     return Invoke(("drain", seat.node, "--yes"))
 
 
-def _deploy(_o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
-    return Deploy(step.names)
+def _deploy(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
+    are_clients = any(one.name in step.names and not one.early for one in o.deployment.companions)
+    return (_unprovisioned(o) if are_clients else None) or Deploy(step.names)
+
+
+def _install(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
+    is_early = any(one.name in step.names and one.early for one in o.deployment.credentials)
+    return (None if is_early else _unprovisioned(o)) or Install(step.names[0])
+
+
+def _unprovisioned(o: Observed) -> Await | None:
+    """The clients of the brokers keep their old passwords for as long as those are valid."""
+    is_due = o.deployment.intent.rotating and o.survey.provisioned is False
+    return Await("the brokers do not have the new passwords yet") if is_due else None
 
 
 def _repair(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
@@ -144,6 +164,8 @@ def _spread(o: Observed, _step: Step, done: list[NextMove]) -> NextMove:
 _MOVES: Mapping[StepKind, Callable[[Observed, Step, list[NextMove]], NextMove]] = {
     StepKind.DEPLOY: _deploy,
     StepKind.REPAIR: _repair,
+    StepKind.INSTALL: _install,
+    StepKind.FULL_STOP: _repair,
     StepKind.FLAGS: _flags,
     StepKind.RESTART: _restart,
     StepKind.ADD: _add,
@@ -163,7 +185,8 @@ def _begin(o: Observed, seats: list[Seat]) -> Remember | None:
         if before.revision != seat.revision:
             changes = bool(seat.differences) or o.deployment.size not in (None, seat.size)
             same = seat.version is not None and seat.version == o.deployment.version
-            reversible = changes and same and (now.ready or before.reversible)
+            fits = same and COOKIE not in seat.secrets and not seat.together  # its volume and its peers, as it was
+            reversible = changes and fits and (now.ready or before.reversible)
             underway[seat.name] = Underway(seat.revision, seat.instance, now.instance, reversible, before.joins)
     return None if underway == intent.underway else Remember(replace(intent, underway=underway))
 

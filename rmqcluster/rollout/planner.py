@@ -1,13 +1,14 @@
 """From what is observed to the steps that remain. Pure.
 
 No step is recorded as done: it is done when it no longer follows from the observation. Several changes at once come in
-this order: what members depend on, members that are down, feature flags, restarts, the size, everything else.
+this order: what members depend on, their new secrets, members that are down, feature flags, restarts, the
+size, everything else.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 
-from rmqcluster.rollout import upgrade
+from rmqcluster.rollout import rotation, upgrade
 from rmqcluster.rollout.model import Companion, Observed, RolloutPlan, Seat, Step, StepKind
 
 IRREVERSIBLE, OUTAGE, SHRINKS = "cannot be undone", "an outage", "shrinks the cluster"
@@ -21,7 +22,7 @@ def plan(o: Observed) -> RolloutPlan:
         steps=found,
         effects=tuple(_effects(found)),
         afterwards=upgrade.afterwards(o),
-        refusals=upgrade.refusals(o),
+        refusals=(*upgrade.refusals(o), *rotation.refusals(o)),
         warnings=upgrade.warnings(o),
     )
 
@@ -30,8 +31,9 @@ def steps(o: Observed) -> tuple[Step, ...]:
     seats, companions = o.deployment.seats, o.deployment.companions
     started, added, leaving = _started(o), _added(o), leavers(o)
     stale = sorted((one for one in seats if is_stale(o, one)), key=lambda one: _restart_order(o, one))
-    down = [one for one in stale if is_down(o, one)]
-    rolled = [one for one in stale if one not in down]
+    together = [one for one in seats if one in stale] if any(one.together for one in stale) else []
+    down = [one for one in stale if is_down(o, one) and not together]
+    rolled = [one for one in stale if one not in down and not together]
     # New members join a cluster of one version and configuration. A new size alone waits for them, since more members
     # make its restarts safer.
     first = [one for one in rolled if one.differences or one.name in o.deployment.intent.underway]
@@ -40,6 +42,8 @@ def steps(o: Observed) -> tuple[Step, ...]:
     surplus = [one for one in seats if one not in leaving and one.deployed and not one.wanted]
     members = _members(o)
     found = (
+        *_installs(o, early=True),
+        _full_stop(together),
         _step(StepKind.DEPLOY, [*started, *early], "deploy {}"),
         _step(StepKind.REPAIR, down, "restart {}: not serving now"),
         _step(StepKind.CATCH_UP, _catching_up(o, stale), "wait until {} has caught up"),
@@ -50,6 +54,7 @@ def steps(o: Observed) -> tuple[Step, ...]:
         _step(StepKind.RETIRE, leaving, "move all replicas off {}, which leave the cluster", SHRINKS),
         _step(StepKind.REMOVE, [*leaving, *surplus], "remove {}; volumes stay"),
         _spread(o, added),
+        *_installs(o, early=False),
         _step(StepKind.DEPLOY, late, "deploy {}"),
         _step(StepKind.REMOVE, [one for one in companions if not one.wanted], "remove {}; volumes stay"),
     )
@@ -117,6 +122,15 @@ def _restart(o: Observed, seat: Seat, members: int) -> Step:
     return Step(StepKind.RESTART, (seat.name,), f"drain, restart and catch up {name}")
 
 
+def _full_stop(seats: Sequence[Seat]) -> Step | None:
+    names, why = tuple(one.name for one in seats), next((one.together for one in seats if one.together), "")
+    return Step(StepKind.FULL_STOP, names, f"restart {', '.join(names)} together: {why}", OUTAGE) if seats else None
+
+
+def _installs(o: Observed, *, early: bool) -> list[Step]:
+    return [Step(StepKind.INSTALL, (one.name,), one.words) for one in o.deployment.credentials if one.early == early]
+
+
 def _flags(o: Observed) -> Step | None:
     flags = upgrade.flags_to_enable(o)
     words = f"enable the feature flags of the running RabbitMQ: {', '.join(flags)}"
@@ -153,7 +167,9 @@ def _differences(o: Observed) -> Iterator[str]:
 
 def _effects(found: Sequence[Step]) -> Iterator[str]:
     kinds = {step.kind for step in found}
-    if any(step.consent == OUTAGE for step in found):
+    if StepKind.FULL_STOP in kinds:
+        yield "No client is served until the members are back. Confirmed messages stay."
+    elif any(step.consent == OUTAGE for step in found):
         yield "No client is served while a member restarts: the cluster has too few members for a majority without it."
     elif StepKind.RESTART in kinds:
         yield "Clients of each restarted member reconnect. One member is away at a time, and so are its classic queues."

@@ -29,6 +29,9 @@ class Platform(Protocol):
         When it returns, their `revision` has changed, and early companions run.
         """
 
+    def install(self, credential: str) -> None:
+        """Let its server accept it. `observe` leaves it out from then on, unless the server may have lost it."""
+
     def roll_back(self, name: str) -> None:
         """Restart a member as it was before its last `deploy`."""
 

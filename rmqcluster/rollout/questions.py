@@ -6,7 +6,7 @@ from typing import Any
 
 from rmqcluster.errors import ExitCode, PlatformUnavailable
 from rmqcluster.rollout import planner, survey, upgrade
-from rmqcluster.rollout.model import FeatureFacts, Observed, RolloutPlan, StepKind
+from rmqcluster.rollout.model import COOKIE, FeatureFacts, Observed, RolloutPlan, StepKind
 from rmqcluster.rollout.platform import CommandOutput, Platform
 from rmqcluster.rollout.survey import Survey
 from rmqcluster.strict_json import parse_json
@@ -43,8 +43,18 @@ class Observer:
         kinds = {step.kind for step in plan.steps}
         if self._is_old and (upgrade.begins(found) or kinds & {StepKind.ADD, StepKind.RETIRE}):
             return replace(plan, refusals=(OLD_IMAGE.format("upgrade or scale the cluster"),))
+        if not plan.refusals and any(one.name == COOKIE for one in found.deployment.credentials):
+            plan = replace(plan, refusals=self._cookie_refusals(found))
         leaving = [one.node for one in planner.leavers(found) if one.deployed]
         return replace(plan, refusals=(*plan.refusals, *(self.retire_refusals(leaving) if leaving else ())))
+
+    def _cookie_refusals(self, found: Observed) -> tuple[str, ...]:
+        if COOKIE in found.deployment.intent.rotating:
+            return ()
+        said = self._platform.invoke(("switch-cookie", "--plan"), ANSWER_SECONDS)
+        if said.code == ExitCode.USAGE:
+            return (OLD_IMAGE.format("change the cookie") + " up, with the old cookie in .env",)
+        return () if said.code == ExitCode.OK else (last_words(said),)
 
     def retire_refusals(self, nodes: Sequence[str], *, unknown: bool = True) -> list[str]:
         """What no waiting cures. With `unknown`, a question that is not answered refuses as well."""

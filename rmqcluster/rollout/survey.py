@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from rmqcluster.core.operations import in_words
@@ -40,6 +40,7 @@ class Survey:
     operation: str = ""
     lacking: str = ""  # why no member may be stopped now
     unsettled: str = ""  # why the cluster is not healthy at its configured size
+    provisioned: bool | None = None  # do the brokers have the accounts that all members are configured with?
 
     def member(self, node: str) -> SurveyedMember:
         return self.members.get(node) or SurveyedMember(serves=None if self.listed is None else False)
@@ -61,6 +62,7 @@ def survey_of(sources: Sources) -> Survey:
         operation=in_words(picture.operation) if picture.operation else "",
         lacking=status.lacking,
         unsettled=_unsettled(status),
+        provisioned=_is_provisioned(sources),
     )
 
 
@@ -68,6 +70,12 @@ def _is_blank(sources: Sources) -> bool:
     """Do nodes announce themselves, none of them with data?"""
     announced = sources.store.announcements.values() if sources.store else ()
     return bool(announced) and not any(one.has_identity for one in announced)
+
+
+def _is_provisioned(sources: Sources) -> bool | None:
+    announced = sources.store.announcements.values() if sources.store else ()
+    wanted, stamps = {one.wanted for one in announced}, {one.stamp for one in announced if one.stamp}
+    return len(wanted) == 1 and wanted <= stamps if stamps else None
 
 
 def _unsettled(status: Status) -> str:
@@ -106,7 +114,8 @@ def from_json(document: Mapping[str, Any]) -> Survey:
         for node, one in document["members"].items()
     }
     listed = None if document["listed"] is None else tuple(document["listed"])
-    return Survey(members, listed, *(document[name] for name in ("master", "operation", "lacking", "unsettled")))
+    words = (document[name] for name in ("master", "operation", "lacking", "unsettled"))
+    return replace(Survey(members, listed, *words), provisioned=document.get("provisioned"))
 
 
 def from_status(document: Mapping[str, Any], lacking: str) -> Survey:

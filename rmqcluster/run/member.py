@@ -37,7 +37,7 @@ from rmqcluster.broker.ctl import Ctl
 from rmqcluster.broker.decided_keys import sift
 from rmqcluster.broker.desired import wanted_stamp, with_policies
 from rmqcluster.broker.env import tool_environment
-from rmqcluster.broker.files import DataVolume, write_cookie
+from rmqcluster.broker.files import DataVolume
 from rmqcluster.broker.http import get_json
 from rmqcluster.broker.management import ManagementApi
 from rmqcluster.broker.provision import Provisioner
@@ -52,6 +52,7 @@ from rmqcluster.process.notify import NotifySocket
 from rmqcluster.process.privileges import BROKER_USER, confine, step_down
 from rmqcluster.process.reserve import raise_limit
 from rmqcluster.process.signals import Wakeup
+from rmqcluster.run.cookie import settle_cookie
 from rmqcluster.run.failed_start import failure_recorded
 from rmqcluster.store.redis_store import RedisStore
 
@@ -137,7 +138,7 @@ def _supervise(settings: Settings, environment: Mapping[str, str], journal: Jour
         stack.callback(lock.close)  # last: a process that waits for the directory needs the HTTP port, too
         stack.callback(http.stop)
         lock_directory(settings, journal, wakeup, lock, http)
-        write_cookie(settings.paths.home, settings.cookie)
+        settle_cookie(settings, volume.read().marker, journal)
         notify = stack.enter_context(closing(NotifySocket()))
         return _run(Site(settings, environment, journal, instance, volume, children, wakeup, lock, notify, http))
 

@@ -8,6 +8,7 @@ back after its end is ignored. A reader ignores unknown fields, so a newer membe
 
 import hmac
 import json
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -38,6 +39,7 @@ class Opened:
     until: float | None
     newer: bool
     foreign: Any = None  # what it would say if it had our signature
+    signer: Secret | None = None
 
 
 def sign(key: str, value: Signed, until: float | None, cookie: Secret) -> str:
@@ -50,13 +52,16 @@ def sign(key: str, value: Signed, until: float | None, cookie: Secret) -> str:
     return f'{body[:-1]}{MAC}{_mac(key, body, cookie)}"}}'
 
 
-def open_signed(key: str, raw: str, cookie: Secret | None, read: Part) -> Opened:
-    """Raises Foreign or Malformed. Without a cookie nothing is verified."""
+def open_signed(key: str, raw: str, cookie: Secret | None, read: Part, others: Sequence[Secret] = ()) -> Opened:
+    """Raises Foreign or Malformed. Without a cookie nothing is verified; `others` are those of a rotation."""
     if len(raw.encode(errors="replace")) > VALUE_LIMIT_BYTES:
         raise Malformed(f"longer than {VALUE_LIMIT_BYTES} bytes")
     head, _, mac = raw.rpartition(MAC)
     body = head + "}"
-    if cookie is not None and not hmac.compare_digest(f'{_mac(key, body, cookie)}"}}'.encode(), mac.encode()):
+    cookies = () if cookie is None else (cookie, *others)
+    fitting = (one for one in cookies if hmac.compare_digest(f'{_mac(key, body, one)}"}}'.encode(), mac.encode()))
+    signer = next(fitting, None)
+    if cookies and signer is None:
         raise Foreign("it carries no signature of this cluster")
     found = parsed(body)
     newer = found["v"] > VERSION
@@ -66,7 +71,7 @@ def open_signed(key: str, raw: str, cookie: Secret | None, read: Part) -> Opened
         if not newer:
             raise
         value = None
-    return Opened(value, maybe(seconds)(found.get("until")), newer)
+    return Opened(value, maybe(seconds)(found.get("until")), newer, signer=signer)
 
 
 def unsigned(raw: str, read: Part) -> Any:

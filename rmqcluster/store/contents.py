@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
+from rmqcluster.config.settings import Secret
 from rmqcluster.core.model import Announcement, Claim, Lease, NameOwner, Record
 from rmqcluster.core.operations import Operation
 from rmqcluster.core.records import Event
@@ -71,6 +72,7 @@ class Contents:
         self.values: dict[str, tuple[Any, float | None]] = {}  # with the time at which it expires
         self.newer: frozenset[str] = frozenset()  # written by a later rmqcluster: not ours to change
         self.foreign: dict[str, Any] = {}  # unsigned, or signed with another cookie: never trusted, but not ignored
+        self.signers: dict[str, Secret] = {}  # the cookie of each signed value
         self.strange: list[Remove] = []  # invalid node names, to be removed from the sets of names
         self.warnings: tuple[str, ...] = ()  # about values that could not be used
         self.begin()

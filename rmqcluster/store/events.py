@@ -2,7 +2,7 @@
 
 import hmac
 import json
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from rmqcluster.config.derived import keyed_hash
 from rmqcluster.config.settings import Secret
@@ -33,14 +33,25 @@ def _mac(fields: Mapping[str, str], key: str, cookie: Secret) -> str:
     return keyed_hash(cookie, "redis event", json.dumps([key, sorted(fields.items())]).encode())
 
 
-def from_row(row: Row, key: str, cookie: Secret | None) -> Event:
+def _is_signed(row: Mapping[str, str], key: str, cookies: Collection[Secret]) -> bool:
+    fields = dict(row)
+    mac = fields.pop("mac", "").encode(errors="replace")
+    return any(hmac.compare_digest(_mac(fields, key, one).encode(), mac) for one in cookies)
+
+
+def signed_again(row: Mapping[str, str], key: str, accepted: Collection[Secret], cookie: Secret) -> Mapping[str, str]:
+    """With the signature of `cookie`, if it has that of an accepted one."""
+    fields = {name: text for name, text in row.items() if name != "mac"}
+    return {**fields, "mac": _mac(fields, key, cookie)} if _is_signed(row, key, accepted) else row
+
+
+def from_row(row: Row, key: str, cookie: Secret | None, others: Collection[Secret] = ()) -> Event:
     """An event without this cluster's signature is reported as such, and belongs to no operation.
 
     Never left out, since readers go on after the last one. Without a cookie nothing is verified.
     """
     row_id, fields = row[0], dict(row[1] or {})
-    mac = fields.pop("mac", "").encode(errors="replace")
-    signed = cookie is None or hmac.compare_digest(_mac(fields, key, cookie).encode(), mac)
+    signed = cookie is None or _is_signed(fields, key, (cookie, *others))
     return Event(
         actor=printable(fields.get("actor", "?"), WORD_LIMIT),
         kind=printable(fields.get("kind", "?"), WORD_LIMIT) if signed else UNSIGNED,

@@ -1,4 +1,4 @@
-"""The two scripts that Redis runs: one reads all under the prefix, one writes if what was read is unchanged.
+"""The scripts that Redis runs: one reads all under the prefix, the others write if what was read is unchanged.
 
 They interpret nothing: Python decides what a value means, with the same code that the simulation runs. Each value comes
 with a fingerprint, by which the second script recognises it; a value of the wrong type reads as absent.
@@ -127,6 +127,20 @@ while at <= #ARGV do
       redis.call('XADD', arguments[1], 'MAXLEN', '~', {EVENTS_KEPT}, '*', unpack(arguments, 2))
     end
   end
+end
+return 1
+""")
+
+REWRITE = _script("""
+-- ARGV: a stream; the ID of its last entry; then all entries, oldest first: ID, how many texts, the texts
+local last = redis.call('XREVRANGE', ARGV[1], '+', '-', 'COUNT', 1)[1]
+if not last or last[1] ~= ARGV[2] then return 0 end
+redis.call('DEL', ARGV[1])
+local at = 3
+while at <= #ARGV do
+  local count = tonumber(ARGV[at + 1])
+  redis.call('XADD', ARGV[1], ARGV[at], unpack(ARGV, at + 2, at + 1 + count))
+  at = at + 2 + count
 end
 return 1
 """)

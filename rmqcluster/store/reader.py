@@ -45,6 +45,7 @@ class ReplyReader:
     cookie: Secret | None
     ttl_seconds: float
     warnings: list[str] = field(default_factory=list)
+    others: tuple[Secret, ...] = ()  # cookies of a rotation
     _opened: dict[str, tuple[str, Opened]] = field(default_factory=dict)
 
     def arguments(self, nodes: frozenset[str]) -> list[str]:
@@ -76,6 +77,8 @@ class ReplyReader:
                 one = self._open(key, raw, DECODERS[name], before.get(key))
                 found.values[key] = (one.value, one.until)
                 newer |= {key} if one.newer else set()
+                if one.signer is not None:
+                    found.signers[key] = one.signer
                 if one.foreign is not None:
                     found.foreign[key] = one.foreign
             elif fingerprint:
@@ -91,7 +94,7 @@ class ReplyReader:
     def _open(self, key: str, raw: str, read: Part, before: tuple[str, Opened] | None) -> Opened:
         try:
             same = before is not None and before[0] == raw
-            opened = before[1] if before and same else codec.open_signed(key, raw, self.cookie, read)
+            opened = before[1] if before and same else codec.open_signed(key, raw, self.cookie, read, self.others)
         except Malformed as error:
             self._warn(key, f"is ignored: {error}")
             return Opened(None, None, newer=False, foreign=codec.unsigned(raw, read))

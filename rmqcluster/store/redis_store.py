@@ -16,14 +16,15 @@ from typing import Any, TypeVar
 
 import redis
 
-from rmqcluster.config.settings import Settings
+from rmqcluster.config.keyring import keyring
+from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core import actions as a
-from rmqcluster.core.model import ChangeNote, Lease, StoreView
+from rmqcluster.core.model import Announcement, ChangeNote, Lease, StoreView
 from rmqcluster.core.operations import Operation
 from rmqcluster.core.records import Event, Heartbeat
 from rmqcluster.errors import StoreRefused, StoreUnavailable
 from rmqcluster.retry import Retry
-from rmqcluster.store import client, events, facts, lua
+from rmqcluster.store import client, events, facts, lua, resign
 from rmqcluster.store.actor import Actor
 from rmqcluster.store.acts import carry_out
 from rmqcluster.store.address import read_address
@@ -32,7 +33,7 @@ from rmqcluster.store.expiry import Expiries
 from rmqcluster.store.facts import ServerFacts
 from rmqcluster.store.founding import clear_identity
 from rmqcluster.store.heartbeat import write_heartbeat
-from rmqcluster.store.keys import Keys
+from rmqcluster.store.keys import EVENTS_KEPT, Keys
 from rmqcluster.store.membership import clear
 from rmqcluster.store.reader import ReplyReader
 from rmqcluster.store.trouble import translated
@@ -82,6 +83,7 @@ class RedisStore:
         self._actor = Actor(node, instance, self._policy, lambda digits: uuid.uuid4().hex[:digits])
         self._reading = threading.Lock()
         self._reader = ReplyReader(self._keys, settings.cookie or None, self._policy.ttl_seconds)
+        self._in_use = settings.cookie  # what the members were last seen to sign with
         self._names: frozenset[str] = frozenset({node})  # nodes whose keys are read, whatever the sets hold
         self._server_warnings: tuple[str, ...] = ()
         self._server_checked_at: float | None = None
@@ -172,6 +174,25 @@ class RedisStore:
     def end_change(self) -> None:
         self._act(lambda contents: contents.drop(self._keys.change))
 
+    def announced_with(self, cookie: Secret) -> list[Announcement]:
+        """The announcements that are signed with this cookie."""
+        found = self._read()[0]
+        signed = {key for key, signer in found.signers.items() if signer == cookie}
+        return [one for node, one in found.announcements.items() if self._keys.announcement(node) in signed]
+
+    def sign_again(self, cookie: Secret) -> None:
+        """Give all values and the history the signature of this cookie, if they have that of an accepted one."""
+
+        def history() -> None:
+            with self._calling(self._redis):
+                rows = self._redis.xrevrange(self._keys.events, count=2 * EVENTS_KEPT)
+            given = resign.history(rows, self._keys.events, keyring(self._settings).accepted, cookie)
+            if given and not self._run(lua.REWRITE, given):
+                raise Overtaken(f"Redis at {self._address}: other clients keep adding to the history; find out which")
+
+        self._act(lambda contents: resign.values(contents, cookie), cookie=cookie)
+        self._racing.call(history)
+
     def ping_facts(self) -> ServerFacts:
         """The server's state for `doctor`."""
         with self._calling(self._redis):
@@ -183,14 +204,22 @@ class RedisStore:
         self._expiries.close()
 
     def _events(self, rows: Iterable[events.Row]) -> list[Event]:
-        return [events.from_row(row, self._keys.events, self._settings.cookie or None) for row in rows]
+        others = keyring(self._settings).accepted
+        return [events.from_row(row, self._keys.events, self._settings.cookie or None, others) for row in rows]
 
     def _read(self, about: frozenset[str] = frozenset()) -> tuple[Contents, dict[str, str]]:
         reply = self._run(lua.READ, self._reader.arguments(self._names | about))
         with self._reading:
-            return self._reader.contents(reply)
+            # Read after the reply: a member learns a cookie before any other signs with it.
+            self._reader.others = keyring(self._settings).accepted
+            found, prints = self._reader.contents(reply)
+        signers = (one for key, one in found.signers.items() if key.endswith(":announcement"))
+        self._in_use = next(signers, self._in_use)
+        return found, prints
 
-    def _act(self, act: Callable[[Contents], T], about: frozenset[str] = frozenset()) -> T:
+    def _act(
+        self, act: Callable[[Contents], T], about: frozenset[str] = frozenset(), cookie: Secret | None = None
+    ) -> T:
         """Let `act` change what was read, and write its changes if what it read is unchanged."""
 
         def once() -> T:
@@ -199,7 +228,7 @@ class RedisStore:
                 done = act(contents)
             except NewerFormat as key:
                 raise StoreRefused(f"Redis key {key} is a later rmqcluster's: update this one") from None
-            if done is False or not contents.changes or self._write(contents, prints):
+            if done is False or not contents.changes or self._write(contents, prints, cookie):
                 return done
             raise Overtaken(f"Redis at {self._address}: other clients keep changing the same keys; find out which")
 
@@ -208,11 +237,12 @@ class RedisStore:
         except Overtaken:
             return self._racing.call(once)
 
-    def _write(self, contents: Contents, prints: Mapping[str, str]) -> bool:
+    def _write(self, contents: Contents, prints: Mapping[str, str], cookie: Secret | None = None) -> bool:
         """False if anything that was read has changed."""
         if not self._settings.cookie:
             raise StoreRefused("Redis was not changed: it takes the brokers' cookie (RABBITMQ_ERLANG_COOKIE) to sign")
-        return bool(self._run(lua.WRITE, arguments(contents, prints, self._settings.cookie)))
+        cookie = cookie or keyring(self._settings).own or self._in_use
+        return bool(self._run(lua.WRITE, arguments(contents, prints, cookie)))
 
     def _run(self, script: lua.Script, given: list[str]) -> Any:
         with self._calling(self._redis):

@@ -1,0 +1,35 @@
+"""Decides at the start which cookie a volume gets."""
+
+from contextlib import closing, suppress
+
+from rmqcluster.agent.journal import Journal
+from rmqcluster.broker.files import write_cookie
+from rmqcluster.config.keyring import COOKIE_FILE, KEYRING_FILE, keyring, lines
+from rmqcluster.config.settings import Secret, Settings
+from rmqcluster.core.model import Marker
+from rmqcluster.errors import RmqclusterError
+from rmqcluster.store.redis_store import RedisStore
+
+
+def settle_cookie(settings: Settings, marker: Marker | None, journal: Journal) -> None:
+    """Raises ConfigurationError for a volume with another cookie, unless its own cluster has left that one behind."""
+    home, found = settings.paths.home, keyring(settings)
+    newest, cookie = found.next or settings.cookie, found.own or settings.cookie
+    has_missed = lines(home / COOKIE_FILE) not in ((), (newest,)) and _is_in_use(settings, marker, newest)
+    if has_missed:
+        journal.say("the cluster has changed its Erlang cookie; this volume gets the new one")
+    cookie = newest if has_missed else cookie
+    write_cookie(home, cookie, overwrite=has_missed)
+    if cookie != settings.cookie:
+        journal.say("RABBITMQ_ERLANG_COOKIE is out of date: configure the cookie that was switched to", kind="warning")
+    elif cookie == newest:
+        with suppress(OSError):  # it counts for nothing now
+            (home / KEYRING_FILE).unlink()
+
+
+def _is_in_use(settings: Settings, marker: Marker | None, cookie: Secret) -> bool:
+    """Does a running member of this volume's cluster sign with it?"""
+    with suppress(RmqclusterError), closing(RedisStore(settings, node=settings.node, instance="")) as store:
+        others = [one for one in store.announced_with(cookie) if one.node != settings.node]
+        return marker is not None and any(one.cluster_id == marker.cluster_id for one in others)
+    return False
