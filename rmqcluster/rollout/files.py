@@ -1,36 +1,62 @@
 """What a plan has to know of configuration files: what changed, without a secret, and what they permit. Pure."""
 
-import re
+from contextlib import suppress
+from pathlib import Path
 
-_SETTING = re.compile(r"^\s*([\w.$-]+)\s*=\s*(.*?)\s*$", re.MULTILINE)
-_SECRET = re.compile(r"pass|secret|token|key|cookie|ur[il]|credential", re.IGNORECASE)
+from rmqcluster.broker import operator_conf, plugins
+from rmqcluster.broker.operator_conf import ConfSetting
+from rmqcluster.errors import ConfigurationError
+
 _PERMIT = "deprecated_features.permit."
-_PLUGIN = re.compile(r"\w+")
 
 
 def file_differences(name: str, before: bytes | None, after: bytes) -> list[str]:
     """Never empty: the caller knows that it has changed."""
     if before is None:
         return [f"{name}: added"]
-    old, new = (one.decode("utf-8-sig", "replace") for one in (before, after))
     found: list[str] = []
-    if name.endswith(".conf"):
-        found = _settings(dict(_SETTING.findall(old)), dict(_SETTING.findall(new)))
-    elif name == "enabled_plugins":
-        was, now = (set(_PLUGIN.findall(re.sub("%.*", "", text))) for text in (old, new))
-        found = [*(f"{one} enabled" for one in sorted(now - was)), *(f"{one} disabled" for one in sorted(was - now))]
+    with suppress(ConfigurationError):  # in a file that cannot be parsed, any line may be part of a secret
+        if name.endswith(".conf"):
+            found = _changed_settings(_settings(name, before), _settings(name, after))
+        elif name == "enabled_plugins":
+            found = _changed_plugins(_plugins(name, before), _plugins(name, after))
     return [f"{name}: {line}" for line in found or ["changed"]]
 
 
-def permitted_features(conf: str) -> frozenset[str]:
-    """The deprecated features that this text of `rabbitmq.conf` keeps available."""
-    allowed = (key for key, value in dict(_SETTING.findall(conf)).items() if value.partition("#")[0].strip() == "true")
+def permitted_features(conf: str | bytes) -> frozenset[str]:
+    """The deprecated features that this `rabbitmq.conf` keeps available. Its mistakes are left to validation."""
+    try:
+        found = _settings("rabbitmq.conf", conf.encode() if isinstance(conf, str) else conf)
+    except ConfigurationError:
+        return frozenset()
+    allowed = (key for key, one in found.items() if one.value == "true")
     return frozenset(key.removeprefix(_PERMIT) for key in allowed if key.startswith(_PERMIT))
 
 
-def _settings(old: dict[str, str], new: dict[str, str]) -> list[str]:
-    return [
-        f"{key} changed" if _SECRET.search(key) else f"{key} {old.get(key, 'not set')} -> {new.get(key, 'not set')}"
-        for key in sorted(old.keys() | new.keys())
-        if old.get(key) != new.get(key)
-    ]
+def _settings(name: str, content: bytes) -> dict[str, ConfSetting]:
+    found = operator_conf.written_in(Path(name), content)
+    if unclosed := next((one for one in found if one.value.startswith("'")), None):  # its further lines look like keys
+        raise ConfigurationError(f"{unclosed.place}: the quotes are not closed. Correct it.")
+    return {one.key: one for one in found}
+
+
+def _changed_settings(old: dict[str, ConfSetting], new: dict[str, ConfSetting]) -> list[str]:
+    found = []
+    for key in sorted(old.keys() | new.keys()):
+        both = old.get(key), new.get(key)
+        was, now = map(_value, both)
+        if was != now:
+            found.append(f"{key} changed" if any(one.is_secret for one in both if one) else f"{key} {was} -> {now}")
+    return found
+
+
+def _value(setting: ConfSetting | None) -> str:
+    return setting.value.encode(operator_conf.ENCODING).decode("utf-8", "replace") if setting else "not set"
+
+
+def _plugins(name: str, content: bytes) -> set[str]:
+    return set(plugins.listed_in(operator_conf.cleaned(Path(name), content)))
+
+
+def _changed_plugins(was: set[str], now: set[str]) -> list[str]:
+    return [*(f"{one} enabled" for one in sorted(now - was)), *(f"{one} disabled" for one in sorted(was - now))]

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from functools import cached_property, partial
 
 from rmqcluster.config import table
-from rmqcluster.config.files import read_text
+from rmqcluster.config.files import read_bytes
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.rollout.files import permitted_features
 from rmqcluster.swarm import containers, image_facts, images, preflight, settings, stack_file, stack_label
@@ -45,7 +45,7 @@ class Prepared:
     def permitted(self) -> frozenset[str]:
         """The deprecated features that the members' configuration allows."""
         file = self.project.members_file(self.stack, table.CONFIG_FILE)
-        return permitted_features(read_text(file)) if file else frozenset()
+        return permitted_features(read_bytes(file)) if file else frozenset()
 
     def deployable(self, stack: stack_file.Stack) -> stack_file.Stack:
         """With the labels by which the next deployment tells what differs."""

@@ -129,3 +129,24 @@ def test_what_is_external_has_to_be_there_before_anything_is_deployed(swarm, run
     swarm.api.create_config("index", b"text", {})
     swarm.other_networks.add("outer")
     assert run("up", "--plan")[0] == 0
+
+
+def test_a_plan_shows_no_secret_of_a_file(running, run):
+    lines = (
+        "auth_oauth2.discovery_endpoint_params.appid = canary",
+        "management.headers.authorization = canary",
+        "auth_oauth2.issuer = https://user:canary@example.org",
+        "channel_max = 100 # canary",
+        "ssl_options.password = '''\ncanary==\n'''",
+    )
+    with Path("rabbitmq.conf").open("ab") as file:
+        file.write("\n".join([*lines, "# caf\xe9\n"]).encode("latin-1"))
+    with Path("postgresql.conf").open("a") as file:
+        file.write("primary_conninfo = 'host=db password=canary'\n")
+
+    for options in ((), ("--json",)):
+        code, out, err = run("up", "--plan", *options)
+        assert code == 0, err
+        assert "canary" not in out + err
+        assert "auth_oauth2.discovery_endpoint_params.appid changed" in out
+        assert "channel_max 2047 -> 100" in out
