@@ -279,6 +279,7 @@ def _parse_marker(content: bytes, node: str) -> Marker:
         generations=tuple((str(name), int(value)) for name, value in record.get("generations", [])),
         supervisors=_pairs(record.get("supervisors", [])),
         version=None if record.get("version") is None else str(record["version"]),
+        adopting=record.get("adopting", False) is not False,
     )
 
 

@@ -67,7 +67,12 @@ class ManagementApi:
         return self._by_command(self._node)
 
     def peer_view(self, node: str, address: str) -> View:
-        """Whom another member's broker lists; of `address`, "host:port" of its management API, only the port counts."""
+        """Whom another member's broker lists; of `address`, "host:port" of its management API, only the port counts.
+
+        Without an address it is asked by a command, which needs no account.
+        """
+        if not address and self._by_command is not None and (listed := self._by_command(node).view) is not None:
+            return listed
         try:
             return self._view(own_address(node, address) or "", VIEW_SECONDS)
         except BrokerUnavailable as error:

@@ -129,7 +129,7 @@ _ANNOUNCEMENT = record(
         maybe(record(View, {nodes: "members running", _short: "alarms"})): "view",
     },
     {
-        flag: "drained",
+        flag: "drained adopting",
         text: "trouble",
         number: "size inspected_seconds generation restart_seconds",
         each(counted): "generations",

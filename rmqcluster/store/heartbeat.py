@@ -1,5 +1,6 @@
 """The heartbeat: what one member writes about itself, and what it keeps alive."""
 
+from rmqcluster.core.model import Announcement
 from rmqcluster.core.records import Heartbeat
 from rmqcluster.store.actor import Actor, holds_claim, holds_lease, name_belongs_to_another, note_write, own_name
 from rmqcluster.store.contents import Contents
@@ -13,7 +14,7 @@ def write_heartbeat(s: Contents, me: Actor, heartbeat: Heartbeat) -> bool:
     ttl_seconds, said = me.policy.ttl_seconds, heartbeat.announcement
     if heartbeat.keep_lease and holds_lease(s, me):
         s.put(s.keys.lease, s.lease, ttl_seconds)
-    _call_the_roll(s, me)
+    _call_the_roll(s, me, said)
     s.put(s.keys.announcement(me.node), said, ttl_seconds)
     note_write(s, me, heartbeat.written_at)
     own_name(s, me, said.beat_sequence)
@@ -29,16 +30,17 @@ def write_heartbeat(s: Contents, me: Actor, heartbeat: Heartbeat) -> bool:
     return True
 
 
-def _call_the_roll(s: Contents, me: Actor) -> None:
+def _call_the_roll(s: Contents, me: Actor, said: Announcement) -> None:
     """Add my name to the known ones and drop those gone for good; the first node to do so starts the roll call."""
     announced = {name for name in s.known if s.has(s.keys.announcement(name))}
     for name in sorted(s.known - announced - s.members):
         if not s.has(s.keys.owner(name)):  # the owner key outlives heartbeat and announcement
             s.remove(s.keys.known, name)
-    for name in sorted(s.members - announced - {me.node}):
+    unconverted = (said.listed or s.members) if said.adopting else frozenset()  # their scripts may have registered them
+    for name in sorted(s.members - announced - unconverted - {me.node}):
         if not any(s.has(key(name)) for key in (s.keys.written, s.keys.owner, s.keys.announcement)):
             s.remove(s.keys.members, name)  # no node with this name was ever here
-    s.changes += s.strange
+    s.changes += [] if said.adopting else s.strange
     s.add(s.keys.known, me.node)
     age = s.roll_call_seconds
     if not announced or age is None or age < 0:
