@@ -21,7 +21,7 @@ _PATTERNS = {
     Rights.ADMINISTRATOR: (_EVERYTHING, _EVERYTHING, _EVERYTHING),
     # The default exchange is where direct replies go.
     Rights.SCHEDULER: (
-        _NOTHING,
+        r"^scheduler\.database$",  # an exchange, by which the cluster remembers that it had a task database
         r"^(tasks\.direct|amq\.default)$",
         r"^(scheduler\.inbox|results\.(success|failed)|metrics\.node|dlq)$",
     ),

@@ -68,6 +68,7 @@ class QueueReport:
     # The stamp of the last provisioning; accounts, permissions and queues that were ever provisioned and still exist.
     provisioned: tuple[str, frozenset[tuple[str, str, str]]] = ("", frozenset())
     leftovers: tuple[str, ...] = ()  # those of them that are no longer configured
+    backup_at: float | None = None  # Unix time of the last backup; None if there was none
 
 
 @dataclass(frozen=True, slots=True)

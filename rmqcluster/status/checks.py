@@ -37,6 +37,14 @@ def postgres(picture: Picture) -> Iterator[Note]:
     if picture.sources.postgres:
         then = "the cluster serves without it; applications that need it wait"
         yield Note(f"postgres: {shown(picture.sources.postgres)}", then, "see: make postgres", restarts_fix=True)
+    if picture.sources.tasks_lost:
+        yield Note(
+            f"postgres: started EMPTY at {shown(picture.sources.tasks_lost)}; earlier tasks and definitions are gone",
+            "new tasks run; a restore replaces them",
+            "restore a backup (restore FILE --only tasks, see docs/backup.md), or keep it empty (task accept-empty)",
+            restarts_fix=True,
+            essential=True,
+        )
 
 
 def went_back(picture: Picture) -> Iterator[Note]:

@@ -50,6 +50,7 @@ class Sources:
     past: Past = field(default_factory=Past)
     cluster_id: str | None = None  # from another source than Redis
     postgres: str = ""  # what is wrong with the database beside the cluster, if it was checked
+    tasks_lost: str = ""  # when PostgreSQL started empty in place of a task database, as a scheduler reports
 
 
 @dataclass(frozen=True, slots=True)
