@@ -15,7 +15,7 @@ export RABBITMQ ?= auto
 # wins over .env.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup client all plan up scale finalize down render restart clean build env status health rabbitmq redis postgres rabbitmq-cli redis-cli \
+.PHONY: help setup client all plan up scale rotate finalize down render restart clean build env status health rabbitmq redis postgres rabbitmq-cli redis-cli \
 	postgres-cli logs logs-follow tasks workers submit debug monitor rabbitmq-ui rabbitmq-purge redis-flush redis-clear-cluster \
 	postgres-create-db postgres-drop-db demo demo-status demo-kill demo-start demo-down test test-slow test-failover test-swarm \
 	test-versions test-matrix test-page lint bench sim chaos mutants docs
@@ -51,6 +51,9 @@ up: client ## deploy, or update the running stack, one broker after the other (S
 
 scale: client ## grow or shrink to N=1|3|5|7 members (TARGET=demo)
 	@$(CHANGED) scale '$(N)' $(ASKED)
+
+rotate: client ## replace secrets while it serves (NAME=cookie|accounts|redis|postgres|http-token|certificates|ca or ALL=1; TARGET=demo)
+	@$(CHANGED) rotate $(if $(filter command,$(firstword $(origin NAME))),$(foreach one,$(NAME),'$(one)')) $(if $(call is_on,$(ALL)),--all) $(ASKED)
 
 finalize: client ## end an upgrade: enable the new feature flags and Khepri (asks; TARGET=demo)
 	@$(if $(filter demo,$(TARGET)),$(RMQCLUSTER) --demo,$(SWARM)) finalize $(ASKED)

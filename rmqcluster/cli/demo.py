@@ -9,7 +9,7 @@ import click
 from rmqcluster.cli import demo_rollout
 from rmqcluster.cli.demo_rollout import DemoRequest
 from rmqcluster.cli.hints import say
-from rmqcluster.cli.rollout import PlanOptions, plan_options, size_of
+from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options, size_of
 from rmqcluster.cli.status import status as cluster_status
 from rmqcluster.cli.terminal import waiting_for
 from rmqcluster.config import parse
@@ -78,6 +78,19 @@ def restart(options: PlanOptions) -> int:
         return demo_rollout.restart(link, options)
     with acts.exclusive(link):
         demo_rollout.restart(link, options)
+    return _status(as_json=False)
+
+
+@demo.command()
+@rotation_options
+@plan_options
+def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> int:
+    """Replace secrets while the demo serves: cookie, accounts, redis, postgres, http-token, or one variable."""
+    link = layout.default_directory()
+    if options.only_plan:
+        return demo_rollout.rotate(link, names, options, everything=everything)
+    with acts.exclusive(link):
+        demo_rollout.rotate(link, names, options, everything=everything)
     return _status(as_json=False)
 
 

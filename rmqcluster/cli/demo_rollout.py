@@ -2,9 +2,9 @@
 
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import closing
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from rmqcluster.cli import rollout
@@ -13,7 +13,7 @@ from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.session import Session
 from rmqcluster.cli.survey import survey, surveyed
 from rmqcluster.cli.terminal import waiting_for
-from rmqcluster.demo import acts, change, layout, rabbitmq, setups, state, tasks, upgrade
+from rmqcluster.demo import acts, change, layout, rabbitmq, rotation, setups, state, tasks, upgrade
 from rmqcluster.demo.platform import DemoPlatform, WantedDemo
 from rmqcluster.demo.state import DemoState
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
@@ -21,6 +21,7 @@ from rmqcluster.rollout.loop import Rollout, request_restart
 from rmqcluster.rollout.model import RolloutPlan, Step, StepKind
 from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.questions import Observer
+from rmqcluster.rollout.rotation import chosen, is_continued
 
 UP, RESTART = "make demo", "make restart TARGET=demo"
 _STACK_TARGET = re.compile(r"\bmake (status|finalize)\b(?! TARGET)")
@@ -33,6 +34,7 @@ class DemoRequest:
     size: int | None = None
     rabbitmq: str | None = None
     tasks: bool | None = None
+    secrets: Mapping[str, bytes] = field(default_factory=dict, repr=False)
 
 
 def new(link: Path, request: DemoRequest, options: PlanOptions) -> int:
@@ -56,7 +58,8 @@ def up(link: Path, request: DemoRequest, options: PlanOptions) -> int:
     if not options.only_plan:
         demo = upgrade.apply(demo, owner)
     with_tasks = tasks.are_wanted(demo) if request.tasks is None else request.tasks
-    wanted = WantedDemo(request.size or demo.size, scripts, setups.wanted_files(demo), with_tasks)
+    new_secrets = rotation.pending(demo) | dict(request.secrets)
+    wanted = WantedDemo(request.size or demo.size, scripts, setups.wanted_files(demo), with_tasks, new_secrets)
     with waiting_for("the plan", say) as tell:
         checks = change.checked(demo, wanted)
         if not (options.only_plan or checks.refusals):
@@ -65,6 +68,17 @@ def up(link: Path, request: DemoRequest, options: PlanOptions) -> int:
         plan = Observer(platform).plan()
     plan = replace(plan, refusals=checks.refusals + plan.refusals, warnings=checks.warnings + plan.warnings)
     return _carry_out(platform, plan, options, UP)
+
+
+def rotate(link: Path, names: Sequence[str], options: PlanOptions, *, everything: bool) -> int:
+    """Like `up`, with new secrets; or with those of a rotation that was interrupted."""
+    demo = state.load(link)
+    variables = chosen(names, rotation.variables(demo), everything=everything)
+    found = Observer(DemoPlatform(demo, None, layout.find_owner(), say, _survey)).observe()
+    if is_continued(variables, found, UP):
+        say("continuing the rotation that was interrupted", err=options.as_json)
+        return up(link, DemoRequest(), options)
+    return up(link, DemoRequest(secrets=rotation.fresh(variables)), options)
 
 
 def restart(link: Path, options: PlanOptions) -> int:

@@ -41,6 +41,12 @@ def plan_options(function: F) -> F:
     return plan(decorated)  # type: ignore[no-any-return]
 
 
+def rotation_options(function: F) -> F:
+    """Adds `NAME...` and `--all`; the command gets them as `names` and `everything`."""
+    decorated = click.option("--all", "everything", is_flag=True, help="Every secret except the CA.")(function)
+    return click.argument("names", metavar="[NAME]...", nargs=-1)(decorated)
+
+
 def size_of(text: str) -> int:
     """Raises WrongArgument."""
     if text.strip() not in map(str, SIZES):

@@ -1,4 +1,4 @@
-"""`rmqcluster swarm check`, `up`, `scale`, `restart` and `finalize`: what changes a stack while it serves."""
+"""`rmqcluster swarm check`, `up`, `scale`, `rotate`, `restart` and `finalize`: what changes a stack while it serves."""
 
 import os
 from collections.abc import Callable, Iterator, Mapping
@@ -10,7 +10,7 @@ import click
 
 from rmqcluster.cli import rollout
 from rmqcluster.cli.hints import say
-from rmqcluster.cli.rollout import PlanOptions, plan_options
+from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options
 from rmqcluster.cli.swarm import ask, credentials, pages, place, project_to_deploy, say_health, swarm, yes_option
 from rmqcluster.cli.terminal import waiting_for
 from rmqcluster.config.table import SIZE
@@ -18,7 +18,8 @@ from rmqcluster.errors import ConfigurationError, OperationRefused
 from rmqcluster.rollout.loop import request_restart
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
-from rmqcluster.swarm import deployment, environment, image_changes, project, report, up, validation
+from rmqcluster.rollout.rotation import chosen, is_continued
+from rmqcluster.swarm import deployment, environment, image_changes, project, report, rotation, up, validation
 from rmqcluster.swarm.facts import MEMBERS
 from rmqcluster.swarm.inside import Inside
 from rmqcluster.swarm.platform import SwarmPlatform
@@ -68,6 +69,29 @@ def scale(size: str, options: PlanOptions) -> int:
     return _up(options, {SIZE.name: wanted}, lambda: environment.set_value(path, SIZE.name, wanted))
 
 
+@swarm.command("rotate")
+@rotation_options
+@plan_options
+def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> int:
+    """Replace secrets while the stack serves: writes new values to .env, and runs `up`.
+
+    NAME is cookie, accounts, redis, postgres, http-token, certificates, ca, or a variable such as MQ_APP1_PASS. Run it
+    again if it is interrupted: it continues with the same values.
+    """
+    path = project.dotenv(Path.cwd(), os.environ)
+    with place() as here:
+        _members(here)
+        found = project_to_deploy()
+        variables = chosen(names, rotation.variables(found), everything=everything)
+        with _platform(here, None, "") as platform, waiting_for("the members", say):
+            continued = is_continued(variables, Observer(platform).observe(), UP)
+    if continued:
+        say("continuing the rotation that was interrupted", err=options.as_json)
+        return _up(options, {})
+    edits = rotation.fresh(variables, path, os.environ)
+    return _up(options, edits, lambda: rotation.store(path, edits))
+
+
 def _up(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[], None] = lambda: None) -> int:
     with place() as here:
         try:
@@ -88,6 +112,7 @@ def _up(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[], Non
             agreed()
             rollout.follow(platform, plan, UP, f"stack {here.stack}", yes=options.yes)
             deployment.finish(prepared, platform, here)
+            rotation.previous(project.dotenv(Path.cwd(), os.environ)).unlink(missing_ok=True)
         code = say_health(here)
         _say_addresses(here, prepared.project)
         return code

@@ -33,13 +33,14 @@ def checked(demo: DemoState, wanted: WantedDemo) -> RolloutPlan:
 
 
 def made_whole(demo: DemoState, wanted: WantedDemo, owner: Owner, say: watch.Say) -> DemoState:
-    """Start what the plan depends on. Only a cluster that runs can tell whether it may be upgraded or resized.
+    """Start what the plan depends on. Only a cluster that runs can tell whether it may be upgraded or resized,
+    and take a new cookie.
 
     A member that does not come back is left to the rollout, as the change may be its cure.
     """
     demo = acts.start_services(demo, owner, say)
     is_upgrade = all(_series(demo, one) < _target(wanted) for one in demo.nodes)
-    if acts.is_running(demo) or not (is_upgrade or wanted.size != len(demo.nodes)):
+    if acts.is_running(demo) or not (is_upgrade or wanted.secrets or wanted.size != len(demo.nodes)):
         return demo
     demo = acts.start_missing(demo, owner, say)
     with suppress(NotRunning):

@@ -1,7 +1,7 @@
 """The demo's files, and who may read them.
 
     DIR/state.json   what runs: names, ports, process ids; no secret
-    DIR/secrets/     cookie and passwords, one file each, for the owner alone
+    DIR/secrets/     cookie and passwords, one file each, for the owner alone; next/ has those of a rotation
     DIR/redis/       configuration (with the password: 0600), log
     DIR/epmd.log
     DIR/rabbitmq.conf, DIR/definitions.json, DIR/enabled_plugins   for the user to edit; `up` rolls them out

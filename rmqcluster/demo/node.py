@@ -9,7 +9,7 @@ from pathlib import Path
 import rmqcluster
 from rmqcluster.demo import layout, proc, rabbitmq, services, setups
 from rmqcluster.demo.layout import Owner
-from rmqcluster.demo.state import HOST, MARKER, DemoState, NodeState, common_environment
+from rmqcluster.demo.state import HOST, LOOPBACK_ONLY, MARKER, DemoState, NodeState, common_environment
 from rmqcluster.errors import CommandFailed
 from rmqcluster.process.procfs import ProcessId
 
@@ -20,7 +20,6 @@ CONFIGURATION = f"""\
 management.tcp.ip = {HOST}
 disk_free_limit.absolute = 50MB
 """
-LOOPBACK_ONLY = "-kernel inet_dist_use_interface {127,0,0,1}"
 
 
 def prepare(state: DemoState, node: NodeState, owner: Owner) -> None:
@@ -42,7 +41,7 @@ def prepare(state: DemoState, node: NodeState, owner: Owner) -> None:
 
 def environment(state: DemoState, node: NodeState) -> dict[str, str]:
     """The whole environment of one supervisor: nothing is inherited from the caller."""
-    home, token = state.node_directory(node.number), state.secret_file("http")
+    home, token = state.node_directory(node.number), state.secret_file("http", node)
     files = state.files_directory(node)
     return {
         **({"RMQCLUSTER_HTTP_TOKEN_FILE": str(token)} if token.exists() else {}),  # not in a demo of an older version
@@ -71,7 +70,7 @@ def environment(state: DemoState, node: NodeState) -> dict[str, str]:
         "RMQCLUSTER_HTTP_BIND": HOST,
         "RMQCLUSTER_HTTP_PORT": str(node.http_port),
         "RMQCLUSTER_HOST_ID": f"demo-host{node.number}",
-        **common_environment(state),
+        **common_environment(state, node),
         **({"RMQCLUSTER_SIZE": str(node.setup.size)} if node.setup else {}),
         **({"RMQCLUSTER_DEFINITIONS": str(files / "definitions.json")} if node.setup else {}),
     }

@@ -5,23 +5,25 @@ import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cache
 from pathlib import Path
 
 import rmqcluster
 from rmqcluster.broker.version import Scripts
-from rmqcluster.demo import acts, layout, node, rabbitmq, services, setups, state, tasks, watch
+from rmqcluster.demo import acts, layout, node, rabbitmq, rotation, services, setups, state, tasks, watch
 from rmqcluster.demo.layout import Owner
-from rmqcluster.demo.state import DemoState, NodeState, Setup
+from rmqcluster.demo.state import SECRET_SUFFIX, DemoState, NodeState, Setup
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.errors import NotRunning, PlatformUnavailable
 from rmqcluster.rollout.files import file_differences, permitted_features
-from rmqcluster.rollout.model import SIZES, Companion, Deployment, Intent, Seat
+from rmqcluster.rollout.model import COOKIE, SIZES, Companion, Credential, Deployment, Intent, Seat
 from rmqcluster.rollout.platform import CommandOutput
+from rmqcluster.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS_PASS, check_switched
 
 NUMBERS = {f"rmq{number}": number for number in range(1, max(SIZES) + 1)}
-SERVICES, TASKS = ("redis", "epmd"), "tasks"
+SERVICES, TASKS, SECRETS = ("redis", "epmd"), "tasks", "secrets"
+SWITCH_SECONDS = 600.0
 Command = Callable[[Sequence[str]], CommandOutput]
 
 
@@ -31,6 +33,7 @@ class WantedDemo:
     scripts: Scripts
     files: Mapping[str, bytes]
     tasks: bool
+    secrets: Mapping[str, bytes] = field(default_factory=dict, repr=False)  # new values, by file name
 
 
 class DemoPlatform:
@@ -46,6 +49,8 @@ class DemoPlatform:
         self._wanted, self._owner, self._survey = wanted, owner, survey
         self._is_committed = False
         self._started: dict[int, int] = {}  # by this command: member -> the length of its log until then
+        self._installed: set[str] = set()
+        self._secrets = dict(wanted.secrets) if wanted else {}  # until they are published
         self._scripts = cache(rabbitmq.of_demo)
 
     def commit(self) -> None:
@@ -60,6 +65,7 @@ class DemoPlatform:
                 tasks_stopped=not wanted.tasks and bool(demo.tasks),
                 tasks_size=demo.tasks_size or len(demo.nodes),
             )
+        rotation.keep(demo, self._secrets, self._owner)
         self._is_committed = True
         self._keep(demo)
 
@@ -71,8 +77,10 @@ class DemoPlatform:
     def observe(self) -> Deployment:
         wanted = self._wanted
         conf = wanted.files["rabbitmq.conf"].decode("utf-8-sig", "replace") if wanted else ""
+        seats = tuple(map(self._seat, NUMBERS))
         return Deployment(
-            seats=tuple(map(self._seat, NUMBERS)),
+            seats=seats,
+            credentials=self._credentials(seats),
             size=wanted.size if wanted else None,
             version=wanted.scripts.version if wanted else None,
             companions=self._companions(wanted) if wanted else (),
@@ -98,12 +106,26 @@ class DemoPlatform:
     def deploy(self, names: Sequence[str]) -> None:
         if set(names) & set(SERVICES):
             self.demo = acts.start_services(self.demo, self._owner, self.say)
+            self._installed.discard(REDIS_PASS)
+        if SECRETS in names:
+            rotation.publish(self.demo, self._owner)
+            self._secrets = {}
         for name in names:
             if name in NUMBERS:
                 one = self._node(name) or self._add(NUMBERS[name])
                 self._restart(one.number, self._next_setup(one))
         if TASKS in names:
             self._deploy_tasks()
+
+    def install(self, credential: str) -> None:
+        if credential == COOKIE:
+            file = self.demo.next_secret_file("cookie")
+            check_switched(self.invoke(("switch-cookie", str(file), "--yes"), SWITCH_SECONDS))
+        elif credential == REDIS_PASS:
+            rotation.install_redis(self.demo, keep_old=True)
+        else:
+            self.demo = rotation.install_postgres(self.demo, self._owner)
+        self._installed.add(credential)
 
     def roll_back(self, name: str) -> None:
         one = self.demo.node(NUMBERS[name])
@@ -144,7 +166,10 @@ class DemoPlatform:
             size = wanted.size if one.number <= wanted.size else setup.size
             setup = Setup(setup.revision, size, str(wanted.scripts.directory), wanted.scripts.series)
         files = wanted.files if wanted else setups.files_of(self.demo, one)
-        setups.copied(self.demo, replace(one, setup=setup), files, self._owner)
+        own = {name: self.demo.secret_file(name, one) for name in state.SECRETS}
+        kept = {name: path.read_bytes() for name, path in own.items() if path.suffix == SECRET_SUFFIX}
+        copies = {f"{name}{SECRET_SUFFIX}": value for name, value in (self._secrets if wanted else kept).items()}
+        setups.copied(self.demo, replace(one, setup=setup), {**files, **copies}, self._owner)
         return setup
 
     def _restart(self, number: int, setup: Setup) -> None:
@@ -182,6 +207,7 @@ class DemoPlatform:
             version=None if setup.unknown else self._scripts(setup).version,
             size=setup.size,
             differences=tuple(self._differences(one, setup, self._wanted)) if self._wanted else (),
+            secrets=tuple(rotation.changing(self.demo, one, self._secrets)),
             failure="" if runs else watch.with_log(self.demo, number, watch.EXITED, self._started[number]),
         )
 
@@ -193,12 +219,22 @@ class DemoPlatform:
         for name, content in setups.files_of(self.demo, one).items():
             if content != wanted.files[name]:
                 found += file_differences(name, content, wanted.files[name])
-        return found
+        return found + [f"secret {name}: changed" for name in rotation.changing(self.demo, one, self._secrets)]
+
+    def _credentials(self, seats: Sequence[Seat]) -> tuple[Credential, ...]:
+        due = {
+            REDIS_PASS: "redis" in self._secrets and self.demo.redis.is_up,
+            COOKIE: any(COOKIE in one.secrets for one in seats),
+            POSTGRES_PASS: "scheduler" in self._secrets and "postgres" in self.demo.tasks,
+        }
+        return tuple(one for name, one in CREDENTIALS.items() if due[name] and name not in self._installed)
 
     def _companions(self, wanted: WantedDemo) -> tuple[Companion, ...]:
         demo = self.demo
         stopped = [name for name in SERVICES if not getattr(demo, name).is_up]
         found = [Companion(name, ("not running",), early=True) for name in stopped]
+        if self._secrets:
+            found.append(Companion(SECRETS, ("the files that applications read get the new values",)))
         told = demo.tasks_size or len(demo.nodes)
         if wanted.tasks and (missing := tasks.missing(demo)):
             found.append(Companion(TASKS, (f"not running: {', '.join(missing)}",)))

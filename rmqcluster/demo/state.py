@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from rmqcluster.broker.atomic import write_file
+from rmqcluster.config.load import OTHER_COOKIES_VARIABLE
 from rmqcluster.config.table import SCHEDULER_ADDRESS
 from rmqcluster.demo import layout
 from rmqcluster.errors import OperationRefused, WrongArgument
@@ -18,6 +19,8 @@ FORMAT = 1
 HOST = "127.0.0.1"
 MARKER = "RABBITMQ_DEMO"  # the broker's tools only pass on variables that begin with RABBITMQ_
 SECRETS = ("cookie", "redis", "admin", "scheduler", "worker", "application", "http")
+SECRET_SUFFIX = ".secret"  # noqa: S105 - of a file name
+LOOPBACK_ONLY = "-kernel inet_dist_use_interface {127,0,0,1}"
 ADMIN_USER = "admin"
 PREFIX = "rabbitmq"
 OWN_VHOST = {"MQ_APP1_VHOST": "app1"}  # stored in `settings`: the running members of an older demo do not have it
@@ -117,8 +120,13 @@ class DemoState:
         """Where this member reads rabbitmq.conf, definitions.json and enabled_plugins."""
         return self.node_directory(node.number) / "setups" / node.setup.revision if node.setup else self.directory
 
-    def secret_file(self, name: str) -> Path:
-        return self.directory / "secrets" / name
+    def secret_file(self, name: str, node: NodeState | None = None) -> Path:
+        """A member that was started during a rotation has its own copy."""
+        own = self.files_directory(node) / f"{name}{SECRET_SUFFIX}" if node and node.setup else None
+        return own if own and os.access(own, os.F_OK) else self.directory / "secrets" / name
+
+    def next_secret_file(self, name: str) -> Path:
+        return self.directory / "secrets" / "next" / name
 
     def node_directory(self, number: int) -> Path:
         return self.directory / f"node{number}"
@@ -156,32 +164,37 @@ def client_environment(directory: Path) -> dict[str, str]:
     first = next((node for node in state.nodes if node.is_up), state.nodes[0])
     own = {"RABBITMQ_NODENAME": first.name, "RABBITMQ_NODE_PORT": str(first.amqp_port)}
     own["RMQCLUSTER_DEFINITIONS"] = str(state.files_directory(first) / "definitions.json")
+    own |= {"ERL_EPMD_PORT": str(state.epmd.port), "RABBITMQ_CTL_ERL_ARGS": LOOPBACK_ONLY}
+    if directory_of_scripts := (first.setup or state).rabbitmq_directory:
+        own["RMQCLUSTER_RABBITMQ_DIR"] = directory_of_scripts
+    if os.access(state.next_secret_file("cookie"), os.F_OK):
+        own[OTHER_COOKIES_VARIABLE] = str(state.next_secret_file("cookie"))
     return common_environment(state) | own
 
 
-def common_environment(state: DemoState) -> dict[str, str]:
+def common_environment(state: DemoState, node: NodeState | None = None) -> dict[str, str]:
     """The settings that members and clients share."""
     return {
         "REDIS_HOST": HOST,
         "REDIS_PORT": str(state.redis.port),
-        "REDIS_PASS_FILE": str(state.secret_file("redis")),
-        "RABBITMQ_ERLANG_COOKIE_FILE": str(state.secret_file("cookie")),
+        "REDIS_PASS_FILE": str(state.secret_file("redis", node)),
+        "RABBITMQ_ERLANG_COOKIE_FILE": str(state.secret_file("cookie", node)),
         "RMQCLUSTER_SIZE": str(state.size),
         "RMQCLUSTER_PREFIX": PREFIX,
         "RMQCLUSTER_DEFINITIONS": str(state.directory / "definitions.json"),
         "MQ_ADMIN_USER": ADMIN_USER,
-        "MQ_ADMIN_PASS_FILE": str(state.secret_file("admin")),
-        **_account(state, "MQ_SCHEDULER", "scheduler", "scheduler"),
-        **_account(state, "MQ_APP1", "app1", "application"),
+        "MQ_ADMIN_PASS_FILE": str(state.secret_file("admin", node)),
+        **_account(state, node, "MQ_SCHEDULER", "scheduler", "scheduler"),
+        **_account(state, node, "MQ_APP1", "app1", "application"),
         **{f"MQ_NODE{number}_WORKER": f"worker{number}" for number in (1, 2, 3)},
-        **{f"MQ_NODE{number}_PASS_FILE": str(state.secret_file("worker")) for number in (1, 2, 3)},
+        **{f"MQ_NODE{number}_PASS_FILE": str(state.secret_file("worker", node)) for number in (1, 2, 3)},
         **state.settings,
     }
 
 
-def _account(state: DemoState, stem: str, user: str, secret: str) -> dict[str, str]:
+def _account(state: DemoState, node: NodeState | None, stem: str, user: str, secret: str) -> dict[str, str]:
     """Empty for an older demo that does not have this account yet."""
-    file = state.secret_file(secret)
+    file = state.secret_file(secret, node)
     return {f"{stem}_USER": user, f"{stem}_PASS_FILE": str(file)} if os.access(file, os.F_OK) else {}
 
 

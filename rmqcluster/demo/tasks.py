@@ -33,7 +33,7 @@ def database(directory: Path | None = None) -> str:
         raise OperationRefused("this demo has no tasks. Type: make demo TASKS=1")
     if demo.tasks_stopped:
         raise OperationRefused("this demo's tasks are stopped. Type: make demo TASKS=1")
-    return _url(demo)
+    return url(demo)
 
 
 def programs(demo: DemoState) -> Path:
@@ -55,8 +55,8 @@ def start(demo: DemoState, owner: Owner, say: Say, names: Sequence[str] = ("sche
     if not demo.tasks["postgres"].is_up:
         demo = _start_postgres(demo, owner)
         say(f"PostgreSQL on port {demo.tasks['postgres'].port}")
-    Retry(SECONDS, POLL_SECONDS, (DatabaseUnavailable,)).call(lambda: migrate(_url(demo)))  # after a crash it recovers
-    with Tasks(_url(demo), by="demo") as tasks:
+    Retry(SECONDS, POLL_SECONDS, (DatabaseUnavailable,)).call(lambda: migrate(url(demo)))  # after a crash it recovers
+    with Tasks(url(demo), by="demo") as tasks:
         for name in names:
             if name not in demo.tasks or not demo.tasks[name].is_up:
                 demo = _start(demo, name)
@@ -67,6 +67,10 @@ def start(demo: DemoState, owner: Owner, say: Say, names: Sequence[str] = ("sche
             lines = "\n".join(f"  | {line}" for name in names for line in layout.tail(_log(demo, name), 5))
             raise NotRunning(f"the workers are not heard of within {SECONDS:g} s. Their last lines:\n{lines}")
     return demo
+
+
+def with_postgres(demo: DemoState, owner: Owner) -> DemoState:
+    return demo if demo.tasks["postgres"].is_up else _start_postgres(demo, owner)
 
 
 def are_wanted(demo: DemoState) -> bool:
@@ -100,7 +104,7 @@ def processes(demo: DemoState, name: str = "") -> list[ProcessId]:
     return [process for process in recorded if process not in found] + found
 
 
-def _url(demo: DemoState) -> str:
+def url(demo: DemoState) -> str:
     password = demo.secret_file("scheduler").read_text().strip()
     return f"postgresql://scheduler:{password}@{HOST}:{demo.tasks['postgres'].port}/postgres"
 
@@ -154,7 +158,7 @@ def _start(demo: DemoState, name: str) -> DemoState:
     if is_worker:
         variables["RMQCLUSTER_TASKS_DIRECTORY"] = str(programs(demo))
     else:
-        variables["RMQCLUSTER_DATABASE_URL"] = _url(demo)
+        variables["RMQCLUSTER_DATABASE_URL"] = url(demo)
     if name == "scheduler":
         host, _, port = demo.settings.get("RMQCLUSTER_SCHEDULER_ADDRESS", "").partition(":")
         variables |= {"RMQCLUSTER_HTTP_BIND": host, "RMQCLUSTER_TASKS_METRICS_PORT": port}

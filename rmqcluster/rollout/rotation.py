@@ -3,18 +3,30 @@
 A server learns a new secret before its clients use it, and forgets the old one after the last of them has restarted.
 """
 
-from rmqcluster.errors import ExitCode, OperationRefused, PlatformUnavailable
+import re
+from collections.abc import Collection
+
+from rmqcluster.errors import ExitCode, OperationRefused, PlatformUnavailable, WrongArgument
 from rmqcluster.rollout.model import COOKIE, Credential, Deployment, Observed
 from rmqcluster.rollout.platform import CommandOutput
+from rmqcluster.text import printable
 
-REDIS_PASS, POSTGRES_PASS = "REDIS_PASS", "POSTGRES_PASS"
+REDIS_PASS, REDIS_ADMIN_PASS, POSTGRES_PASS = "REDIS_PASS", "REDIS_ADMIN_PASS", "POSTGRES_PASS"
+CERTIFICATES, AUTHORITY = "certificates", "ca"  # files, not variables
+GROUPS = {
+    "cookie": COOKIE,
+    "accounts": r"MQ_\w+_PASS",
+    "redis": f"{REDIS_PASS}|{REDIS_ADMIN_PASS}",
+    "postgres": POSTGRES_PASS,
+    "http-token": "RMQCLUSTER_HTTP_TOKEN",
+    CERTIFICATES: CERTIFICATES,
+    AUTHORITY: AUTHORITY,
+}
 CREDENTIALS = {
     one.name: one
     for one in (
         Credential(REDIS_PASS, "let Redis accept the new password beside the old one", early=True),
-        Credential(
-            COOKIE, "switch the running members to the new cookie", early=True
-        ),
+        Credential(COOKIE, "switch the running members to the new cookie", early=True),
         Credential(POSTGRES_PASS, "set the new password in PostgreSQL"),
     )
 }
@@ -53,3 +65,37 @@ def check_switched(said: CommandOutput) -> None:
         raise OperationRefused(f"the cookie was not changed: {words}")
     if said.code != ExitCode.OK:
         raise PlatformUnavailable(f"switch-cookie: {words}")
+
+
+def group_of(variable: str) -> str | None:
+    return next((name for name, pattern in GROUPS.items() if re.fullmatch(pattern, variable)), None)
+
+
+def chosen(names: Collection[str], variables: Collection[str], *, everything: bool) -> list[str]:
+    """The variables that these names stand for, of those that the platform can rotate. Raises WrongArgument."""
+    groups = {name: [one for one in variables if group_of(one) == name] for name in GROUPS}
+    groups = {name: found for name, found in groups.items() if found}
+    if everything == bool(names):
+        raise WrongArgument(f"give either --all or names: {', '.join(groups)}, or a variable such as MQ_APP1_PASS")
+    if everything:
+        return [one for one in variables if one != AUTHORITY]
+    found = {name: groups.get(name) or [one for one in variables if one == name] for name in names}
+    for name in (name for name, some in found.items() if not some):
+        raise WrongArgument(
+            f'"{printable(name, 60)}" is no secret that can be rotated here. Give {", ".join(groups)}, or one of '
+            f"{', '.join(one for one in variables if one not in GROUPS)}"
+        )
+    return list(dict.fromkeys(one for some in found.values() for one in some))
+
+
+def is_continued(variables: Collection[str], o: Observed, command: str) -> bool:
+    """Is this the rotation that was interrupted? Raises OperationRefused if a new one may not begin.
+
+    New values on top of half-installed ones would lock the command out of PostgreSQL.
+    """
+    rotating = set(o.deployment.intent.rotating)
+    if not rotating and (refused := blocked(o)):
+        raise OperationRefused(f"{refused[0]}. Nothing was changed")
+    if rotating and not set(variables) - {REDIS_ADMIN_PASS} <= rotating:
+        raise OperationRefused(f"the rotation of {', '.join(sorted(rotating))} is unfinished. First type: {command}")
+    return bool(rotating)

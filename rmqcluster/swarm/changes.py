@@ -24,6 +24,20 @@ def differences(prepared: Prepared, service: Service, content: Callable[[str], b
     return tuple(dict.fromkeys([*(["was scaled to zero"] if is_stopped else []), *found]))
 
 
+def changed_secrets(prepared: Prepared, service: Service) -> tuple[str, ...]:
+    """The secrets that it has with another value, in capitals."""
+    stack = prepared.largest
+    if service.name not in stack["services"]:
+        return ()
+    try:
+        before = dict(parse_json(service.labels.get(stack_file.RENDERED_LABEL, ""))["names"])
+    except (ValueError, KeyError, TypeError):
+        return ()
+    used = stack_file.sources(stack["services"][service.name], "secrets")
+    names = {key: stack["secrets"][key].get("name", key) for key in used}
+    return tuple(sorted(key.upper() for key, name in names.items() if before.get(key, name) != name))
+
+
 def _words(
     line: str, stack: Mapping[str, Any], directory: Path, content: Callable[[str], bytes | None]
 ) -> Iterator[str]:

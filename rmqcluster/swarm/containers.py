@@ -9,12 +9,13 @@ import time
 import uuid
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from select import select
 from typing import Any
 
 import docker
 
+from rmqcluster.config.load import OTHER_COOKIES_VARIABLE
 from rmqcluster.retry import Retry
 from rmqcluster.swarm.engine import Engine, docker_errors
 from rmqcluster.swarm.facts import (
@@ -34,6 +35,7 @@ CHUNK_BYTES, FRAME_BYTES = 65536, 8
 CODE_SECONDS, CODE_POLL_SECONDS = 3.0, 0.05
 LIFE_SECONDS = 3600  # of a one-shot container whose creator has died
 UNLIMITED = 1024 * 1024
+COOKIE_KEY = "rabbitmq_erlang_cookie"
 ALL_HOSTS = "hosts"  # what such a job stands for
 READABLE_LOG = {"type": "json-file"}  # whatever this engine sends its logs to
 
@@ -54,6 +56,12 @@ class Overrides:
     image: str = ""
     environment: Mapping[str, str] = field(default_factory=dict)
     stands_for: str = ""
+    secrets: Sequence[str] = ()  # further ones, by their names in Swarm
+
+
+def mounted(secret: str) -> str:
+    """Where a one-shot container has one of its further secrets."""
+    return f"/run/secrets/{secret}"
 
 
 def local(engine: Engine, stack: str, service: str) -> str | None:
@@ -155,9 +163,23 @@ def one_shot(
     on_free_ports = [{"Protocol": "tcp", "TargetPort": port, "PublishMode": "host"} for port in ports]
     endpoint = docker.types.EndpointSpec(mode="dnsrr", ports=on_free_ports)
     once = docker.types.ServiceMode("replicated", 1)
-    own = overrides or Overrides()
-    with _service(engine, stack, own.stands_for or service, _visiting(spec, argv, me, own), once, endpoint) as made:
+    own, ids = overrides or Overrides(), engine.secrets(stack)
+    if len(cookies := _cookies(spec, ids)) > 1:  # a rotation is under way, and it has no volume to learn that from
+        files = {OTHER_COOKIES_VARIABLE: ":".join(map(mounted, cookies))}
+        own = replace(own, environment={**own.environment, **files}, secrets=(*own.secrets, *cookies))
+    template = _visiting(spec, argv, me, own)
+    if own.secrets:
+        more = [docker.types.SecretReference(ids[name], name) for name in own.secrets]
+        template["ContainerSpec"]["Secrets"] = [*(template["ContainerSpec"].get("Secrets") or ()), *more]
+    with _service(engine, stack, own.stands_for or service, template, once, endpoint) as made:
         yield _started(engine, made, service).container
+
+
+def _cookies(spec: Mapping[str, Any], secrets: Collection[str]) -> list[str]:
+    """All versions of the service's cookie: their names differ in the hash at the end."""
+    used = [one for one in spec["ContainerSpec"].get("Secrets") or () if one.get("File", {}).get("Name") == COOKIE_KEY]
+    stems = {one["SecretName"].rpartition("_")[0] for one in used}
+    return sorted(name for name in secrets if name.rpartition("_")[0] in stems)
 
 
 @contextmanager

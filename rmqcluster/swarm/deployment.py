@@ -35,7 +35,6 @@ def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside) -> Rollout
 def _refusals(prepared: Prepared, services: Mapping[str, Service], inside: Inside) -> Iterator[str]:
     engine = inside.engine
     checks: list[Callable[[], None]] = [
-        partial(refusals.changed_secrets, prepared.project, engine),
         partial(refusals.two_halves, prepared.stack, services),
         partial(refusals.first_start, prepared.stack, services, inside),
     ]

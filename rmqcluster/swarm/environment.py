@@ -69,6 +69,11 @@ def set_value(path: Path, name: str, value: str) -> None:
     _edit(path, lambda _: {name: value}, None)
 
 
+def set_values(path: Path, values: Mapping[str, str]) -> None:
+    """`set_value` for several variables in one step."""
+    _edit(path, lambda _: values, None)
+
+
 def _edit(path: Path, changes: Callable[[Mapping[str, str]], Mapping[str, str]], mode: int | None) -> list[str]:
     real = path.resolve()
     try:

@@ -8,10 +8,11 @@ from typing import Any
 
 from rmqcluster.core.node_address import MEMBERS_VARIABLE
 from rmqcluster.errors import OperationRefused
-from rmqcluster.rollout.model import Companion, Deployment, Intent, Seat
+from rmqcluster.rollout.model import COOKIE, Companion, Credential, Deployment, Intent, Seat
 from rmqcluster.rollout.platform import CommandOutput
+from rmqcluster.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS_PASS, check_switched
 from rmqcluster.strict_json import parse_json
-from rmqcluster.swarm import changes, image_facts, specs, stack_file
+from rmqcluster.swarm import changes, containers, credentials, image_facts, refusals, specs, stack_file
 from rmqcluster.swarm.engine import Engine, docker_errors
 from rmqcluster.swarm.facts import (
     BROKER_ROLE,
@@ -41,10 +42,12 @@ class SwarmPlatform:
     def __init__(self, engine: Engine, stack: str, prepared: Prepared | None, say: Say) -> None:
         self._engine, self._stack, self._prepared, self._say = engine, stack, prepared, say
         self._wanted: Mapping[str, Any] = prepared.stack["services"] if prepared else {}
+        self._made = prepared.project.secret_variables() if prepared else {}
         self._ignored: dict[str, set[str]] = {}  # tasks, by service
         self._versions: dict[str, str | None] = {}  # by image
         self._old_tasks: dict[str, str] = {}
         self._had_members = False
+        self._installed: dict[str, str] = {}  # credential -> the task of its server, where a restart loses it
         self._content = cache(partial(specs.config_content, engine))
         self.deployed: set[str] = set()  # by this command
         self.guard: Callable[[], None] = lambda: None
@@ -63,11 +66,14 @@ class SwarmPlatform:
         self._had_members = has_members
         hosts = {node.id: node.name for node in self._engine.nodes()}
         record = specs.find_config(self._engine, f"{self._stack}_change")
+        seats = tuple(self._seat(name, services.get(name), hosts) for name in MEMBERS)
+        due = self._due(services, seats)
         return Deployment(
-            seats=tuple(self._seat(name, services.get(name), hosts) for name in MEMBERS),
+            seats=seats,
+            credentials=self._credentials(due),
             size=prepared.project.size if prepared else None,
             version=prepared.version if prepared else None,
-            companions=self._companions(services) if prepared else (),
+            companions=self._companions(services, due) if prepared else (),
             permitted=prepared.permitted if prepared else frozenset(),
             intent=Intent.from_text(specs.labels_of(record).get(INTENT_LABEL, "")) if record else Intent(),
         )
@@ -79,7 +85,8 @@ class SwarmPlatform:
         source = next((services[name] for name in MEMBERS if name in services), None)
         if source is None:
             raise Missing(f"no member of stack {self._stack} is deployed. Type:  make up")
-        return self.probe.invoke((source.name, str(_container(source).get("Secrets"))), arguments, seconds)
+        cookies = sorted(name for name in self._engine.secrets(self._stack) if containers.COOKIE_KEY in name)
+        return self.probe.invoke((source.name, str((_container(source).get("Secrets"), cookies))), arguments, seconds)
 
     def remember(self, intent: Intent) -> None:
         self.guard()
@@ -110,6 +117,23 @@ class SwarmPlatform:
         self.deployed.update(names)
         self.await_companions([name for name in names if name in EARLY])
 
+    def install(self, credential: str) -> None:
+        assert self._prepared is not None
+        self.guard()
+        self._make_secrets(self._prepared)
+        services, secret = (
+            self._engine.services(self._stack),
+            self._prepared.stack["secrets"][credential.lower()]["name"],
+        )
+        server = self._redis_task(services) if credential == REDIS_PASS else ""
+        if credential == COOKIE:
+            check_switched(self.invoke(("switch-cookie", containers.mounted(secret), "--yes"), RUN_SECONDS))
+        elif credential == REDIS_PASS:
+            credentials.add_to_redis(self._engine, self._stack, secret, self._wanted[MEMBERS[0]]["environment"])
+        else:
+            credentials.set_in_postgres(self._engine, self._stack, secret)
+        self._installed[credential] = server
+
     def roll_back(self, name: str) -> None:
         self.guard()
         if service := self._engine.services(self._stack).get(name):
@@ -130,12 +154,33 @@ class SwarmPlatform:
 
     def _deploy(self, prepared: Prepared, names: Sequence[str]) -> None:
         """These alone: a broker that was changed by hand would otherwise be restarted out of turn."""
+        self._make_secrets(prepared)
+        text = stack_file.text(stack_file.part(prepared.deployable(prepared.largest), names))
+        self._engine.deploy(self._stack, text, str(prepared.project.directory))
+
+    def _make_secrets(self, prepared: Prepared) -> None:
         there = self._engine.secrets(self._stack)
         for name, value in prepared.project.secrets().items():
             if name not in there:
                 self._engine.make_secret(self._stack, name, value)
-        text = stack_file.text(stack_file.part(prepared.deployable(prepared.largest), names))
-        self._engine.deploy(self._stack, text, str(prepared.project.directory))
+
+    def _due(self, services: Mapping[str, Service], seats: Sequence[Seat]) -> dict[str, str]:
+        """New secrets whose server runs with the old one, and the task that would lose them by restarting."""
+        due = {COOKIE: ""} if any(COOKIE in one.secrets for one in seats) else {}
+        if REDIS_PASS in self._secrets(services.get(REDIS)) and any(one.deployed for one in seats):
+            due[REDIS_PASS] = self._redis_task(services)
+        if self._prepared and refusals.login_changes(self._prepared.stack, services) == [POSTGRES_PASS]:
+            due[POSTGRES_PASS] = ""
+        return {name: task for name, task in due.items() if name.lower() in self._made}
+
+    def _credentials(self, due: Mapping[str, str]) -> tuple[Credential, ...]:
+        return tuple(one for name, one in CREDENTIALS.items() if name in due and self._installed.get(name) != due[name])
+
+    def _redis_task(self, services: Mapping[str, Service]) -> str:
+        return next((task.id for task in self._engine.tasks(services[REDIS].id) if task.runs), "")
+
+    def _secrets(self, service: Service | None) -> tuple[str, ...]:
+        return changes.changed_secrets(self._prepared, service) if self._prepared and service else ()
 
     def _seat(self, name: str, service: Service | None, hosts: Mapping[str, str]) -> Seat:
         wanted = name in self._wanted if self._prepared else service is not None
@@ -156,6 +201,7 @@ class SwarmPlatform:
             version=self._version(service),
             size=int(size) if size.isdecimal() else DEFAULT_SIZE,
             differences=self._differences(service),
+            secrets=self._secrets(service),
             progress=_progress(tasks, hosts),
             failure=self._failure(service, tasks, hosts),
         )
@@ -183,12 +229,14 @@ class SwarmPlatform:
             return explain(self._engine, self._stack, service, failed[0], hosts)
         return ""
 
-    def _companions(self, services: Mapping[str, Service]) -> tuple[Companion, ...]:
+    def _companions(self, services: Mapping[str, Service], due: Mapping[str, str]) -> tuple[Companion, ...]:
         assert self._prepared is not None
+        # A restart with the new password would lock out the clients that still have the old one.
+        early = [name for name, secret in ((REDIS, REDIS_PASS), (POSTGRES, POSTGRES_PASS)) if secret not in due]
         found = []
         for name in self._wanted.keys() - brokers(self._prepared.stack):
             if lines := self._differences(services[name]) if name in services else ("new",):
-                found.append(Companion(name, lines, early=name in EARLY))
+                found.append(Companion(name, lines, early=name in early))
         for name, service in services.items():
             if name not in self._wanted and service.labels.get(ROLE_LABEL) not in (None, BROKER_ROLE):
                 found.append(Companion(name, ("no longer wanted",), wanted=False))

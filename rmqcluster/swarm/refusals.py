@@ -4,18 +4,9 @@ from collections.abc import Mapping
 
 from rmqcluster.errors import OperationRefused
 from rmqcluster.swarm import stack_file
-from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import Service
 from rmqcluster.swarm.inside import POSTGRES, Inside, postgres_tool
-from rmqcluster.swarm.project import Project
 
-# Secrets that all their users have to change at the same moment.
-_NOT_ROLLED = {
-    "rabbitmq_erlang_cookie": "members with two cookies refuse each other, and each keeps its own on its volume. "
-    "Put the old one back",
-    "redis_pass": "Redis would refuse the members that have not been restarted. Put the old one back, "
-    "or accept an outage:  make down up",
-}
 _MEETING_PLACE = (
     *(f"environment.{name}: " for name in ("RMQCLUSTER_PREFIX", "REDIS_HOST", "REDIS_PORT")),
     "names.redis_url: ",
@@ -28,14 +19,13 @@ _OF_FIRST_START = {
 }
 
 
-def changed_secrets(project: Project, engine: Engine) -> None:
-    """Raises OperationRefused."""
-    there, wanted = engine.secrets(project.stack), project.secrets()
-    for key, why in _NOT_ROLLED.items():
-        start = f"{project.stack}_{key}_"
-        old = [name for name in there if name.startswith(start)]
-        if old and not any(name in wanted for name in old):
-            raise OperationRefused(f"{key.upper()} in .env is not that of the running stack: {why}")
+def login_changes(stack: stack_file.Stack, services: Mapping[str, Service]) -> list[str]:
+    """The variables of PostgreSQL's login that its service has with another value."""
+    if POSTGRES not in services.keys() & stack["services"].keys():
+        return []
+    found = services[POSTGRES].labels.get(stack_file.RENDERED_LABEL)
+    lines = stack_file.differences(stack_file.described(stack, POSTGRES), found) or ()
+    return [name for name, key in _OF_FIRST_START.items() if any(line.startswith(f"{key}: ") for line in lines)]
 
 
 def first_start(stack: stack_file.Stack, services: Mapping[str, Service], inside: Inside) -> None:
@@ -43,12 +33,8 @@ def first_start(stack: stack_file.Stack, services: Mapping[str, Service], inside
 
     Raises OperationRefused, while the old ones still open it.
     """
-    if POSTGRES not in services.keys() & stack["services"].keys():
-        return
-    found = services[POSTGRES].labels.get(stack_file.RENDERED_LABEL)
-    lines = stack_file.differences(stack_file.described(stack, POSTGRES), found) or ()
-    changed = [name for name, key in _OF_FIRST_START.items() if any(line.startswith(f"{key}: ") for line in lines)]
-    if not changed:
+    changed = login_changes(stack, services)
+    if changed in ([], ["POSTGRES_PASS"]):  # that alone is a rotation
         return
     new, options = stack["services"][POSTGRES]["environment"], {"POSTGRES_USER": "-U", "POSTGRES_DB": "-d"}
     login = [f"{options[name]}{new[name]}" for name in changed if name in options]

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 from support import PATIENCE_SECONDS, wait_until
-from typed_demo import typed_demo
+from typed_demo import goes_on, typed_demo
 
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.demo import clients, layout, tasks
@@ -43,13 +43,6 @@ def under_ledger(demo):
     summary = ledger.drain()
     print(summary)
     assert summary.is_clean
-
-
-def goes_on(ledger):
-    before = ledger.confirmed()
-    wait_until(lambda: ledger.confirmed() > before + 50, PATIENCE_SECONDS, "publishing goes on")
-    print(f"longest pause: {ledger.longest_pause_seconds():.2f} s")
-    ledger.reset_pauses()
 
 
 def declare_stream(demo):

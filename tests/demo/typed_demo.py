@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pika
 import redis
-from support import broker_of, wait_until
+from support import PATIENCE_SECONDS, broker_of, wait_until
 
 from rmqcluster.demo import acts, clients, layout, state, watch
 from rmqcluster.demo.state import HOST
@@ -123,13 +123,13 @@ class TypedDemo:
 
 
 @contextmanager
-def typed_demo(size, series=None):
+def typed_demo(size, series=None, **more):
     """Formed in this process, which knows the ports that this part of the tests may use."""
     with tempfile.TemporaryDirectory(prefix="rmqcluster-test-") as name:
         demo = TypedDemo(Path(name))
         demo.top.chmod(0o755)
         try:
-            acts.up(demo.directory, size, print, choice=series)
+            acts.up(demo.directory, size, print, choice=series, **more)
             yield demo
         except BaseException:
             for log in sorted(demo.directory.glob("node*/log/supervisor.log")):
@@ -138,3 +138,10 @@ def typed_demo(size, series=None):
         finally:
             if acts.is_there(demo.directory):
                 acts.down(demo.directory, print)
+
+
+def goes_on(ledger):
+    before = ledger.confirmed()
+    wait_until(lambda: ledger.confirmed() > before + 50, PATIENCE_SECONDS, "publishing goes on")
+    print(f"longest pause: {ledger.longest_pause_seconds():.2f} s")
+    ledger.reset_pauses()

@@ -1,0 +1,102 @@
+"""New secrets for the demo.
+
+They wait in `secrets/next` while servers and members get them. Applications read `secrets`, so that is replaced last,
+when the brokers have the new passwords.
+"""
+
+import secrets
+import shutil
+from collections.abc import Collection
+from pathlib import Path
+
+from rmqcluster.broker.atomic import write_file
+from rmqcluster.config.load import load
+from rmqcluster.config.settings import Secret
+from rmqcluster.demo import layout, services, state, tasks
+from rmqcluster.demo.layout import Owner
+from rmqcluster.demo.state import DemoState, NodeState
+from rmqcluster.errors import PlatformUnavailable, StoreUnavailable
+from rmqcluster.rollout.model import COOKIE
+from rmqcluster.rollout.rotation import POSTGRES_PASS, REDIS_PASS
+from rmqcluster.store.passwords import accept_only
+
+FILES = {  # the workers share a password, and PostgreSQL has the scheduler's
+    COOKIE: "cookie",
+    REDIS_PASS: "redis",
+    POSTGRES_PASS: "scheduler",
+    "MQ_ADMIN_PASS": "admin",
+    "MQ_SCHEDULER_PASS": "scheduler",
+    **{f"MQ_NODE{number}_PASS": "worker" for number in (1, 2, 3)},
+    "MQ_APP1_PASS": "application",
+    "RMQCLUSTER_HTTP_TOKEN": "http",
+}
+
+
+def variables(demo: DemoState) -> list[str]:
+    """Those that this demo has."""
+    return [
+        one for one, name in FILES.items() if demo.secret_file(name).exists() and (demo.tasks or one != POSTGRES_PASS)
+    ]
+
+
+def fresh(names: Collection[str]) -> dict[str, bytes]:
+    """File name -> a new random value."""
+    return {FILES[one]: f"{secrets.token_urlsafe(24)}\n".encode() for one in names if one in FILES}
+
+
+def pending(demo: DemoState) -> dict[str, bytes]:
+    return {name: path.read_bytes() for name in state.SECRETS if (path := demo.next_secret_file(name)).exists()}
+
+
+def keep(demo: DemoState, values: dict[str, bytes], owner: Owner) -> None:
+    for name, value in values.items():
+        layout.make_directory(demo.next_secret_file(name).parent, owner, 0o700)
+        _write(demo.next_secret_file(name), value, owner)
+
+
+def changing(demo: DemoState, node: NodeState, values: dict[str, bytes]) -> list[str]:
+    """The variables of which this member has another value."""
+    names = {name for name, value in values.items() if demo.secret_file(name, node).read_bytes() != value}
+    return [one for one, name in FILES.items() if name in names and one != POSTGRES_PASS]
+
+
+def install_redis(demo: DemoState, *, keep_old: bool) -> None:
+    """Raises PlatformUnavailable."""
+    files = [*([demo.secret_file("redis")] if keep_old else []), demo.next_secret_file("redis")]
+    settings = load(state.client_environment(demo.directory), None, role="client")
+    try:
+        accept_only(settings, [Secret(one.read_text().strip()) for one in files])
+    except StoreUnavailable as error:
+        raise PlatformUnavailable(str(error)) from error
+
+
+def install_postgres(demo: DemoState, owner: Owner) -> DemoState:
+    """It is started for this if need be. Raises PlatformUnavailable."""
+    from rmqcluster.tasks.password import change_password
+
+    demo = tasks.with_postgres(demo, owner)
+    try:
+        change_password(tasks.url(demo), demo.next_secret_file("scheduler").read_text().strip())
+    except StoreUnavailable as error:
+        raise PlatformUnavailable(str(error)) from error
+    return demo
+
+
+def publish(demo: DemoState, owner: Owner) -> None:
+    """Redis forgets its old password. Schedulers and workers stop, to be started with the new ones."""
+    values = pending(demo)
+    if "redis" in values:
+        services.write_redis_configuration(demo, values["redis"].decode().strip(), owner)
+    for name, value in values.items():
+        _write(demo.secret_file(name), value, owner)
+    if "redis" in values:
+        install_redis(demo, keep_old=False)
+    if values.keys() & {"scheduler", "worker"}:
+        tasks.stop_clients(demo)
+    for name in values:
+        demo.next_secret_file(name).unlink()
+
+
+def _write(path: Path, value: bytes, owner: Owner) -> None:
+    write_file(path, value)
+    shutil.chown(path, owner.uid, owner.gid)

@@ -1,0 +1,107 @@
+"""Secrets change while real brokers serve."""
+
+import subprocess
+from contextlib import contextmanager
+
+import pika
+import pytest
+import redis
+from typed_demo import goes_on, typed_demo
+
+from rmqcluster.client.ledger import Ledger
+from rmqcluster.client.servers import configured
+from rmqcluster.demo import node, state, tasks
+from rmqcluster.demo.state import HOST
+from rmqcluster.tasks.database import DatabaseUnavailable, connect
+from rmqcluster.timed_http import TimedConnection, ask
+
+pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(1800)]
+
+
+def secrets_of(demo):
+    return {name: demo.state.secret_file(name).read_text().strip() for name in state.SECRETS}
+
+
+@contextmanager
+def under_ledger(demo):
+    """As an application that has its password in a file."""
+    places = ",".join(f"amqp://{HOST}:{one.amqp_port}" for one in demo.state.nodes)
+    given = {"RMQCLUSTER_SERVERS": places, "RMQCLUSTER_USER": "admin"}
+    given["RMQCLUSTER_PASSWORD_FILE"] = str(demo.state.secret_file("admin"))
+    ledger = Ledger(configured(given, None), queues=3, publishers=2)
+    ledger.declare()
+    ledger.start()
+    try:
+        yield ledger
+        goes_on(ledger)
+    finally:
+        ledger.stop()
+    summary = ledger.drain()
+    print(summary)
+    assert summary.is_clean
+
+
+def accepts_cookie(demo, number, cookie, tmp_path):
+    (tmp_path / ".erlang.cookie").unlink(missing_ok=True)
+    (tmp_path / ".erlang.cookie").write_text(cookie)
+    (tmp_path / ".erlang.cookie").chmod(0o400)
+    given = node.environment(demo.state, demo.state.node(number))
+    program = f"halt(case net_kernel:connect_node('rmq{number}@localhost') of true -> 0; false -> 3 end)."
+    command = ["erl", "-noshell", "-sname", "undefined", "-eval", program]
+    environment = {name: given[name] for name in ("PATH", "ERL_EPMD_PORT")} | {"HOME": str(tmp_path)}
+    code = subprocess.run(command, env=environment, timeout=60, check=False).returncode
+    assert code in (0, 3)
+    return code == 0
+
+
+def test_all_secrets_rotate_and_the_old_ones_are_refused(tmp_path):
+    with typed_demo(3, "4.2", with_tasks=True) as demo, under_ledger(demo):
+        old, old_database = secrets_of(demo), tasks.url(demo.state)
+        demo.run("demo", "kill", "2")
+        assert "rmq2 does not" in demo.run("demo", "rotate", "--all", code=1)
+        demo.run("demo", "start", "2")
+        assert "RABBITMQ_ERLANG_COOKIE: changed" in demo.run("demo", "rotate", "--all", "--plan")
+        assert not demo.state.next_secret_file("cookie").exists()
+
+        with demo.killed_when(lambda said: "step 3 of" in said, "demo", "rotate", "--all"):
+            new_cookie = demo.state.next_secret_file("cookie").read_text().strip()
+        # It crashes with the old cookie in its settings, and the new one in use.
+        stale = next(one for one in demo.state.nodes if one.is_up)
+        demo.run("demo", "kill", str(stale.number))
+        demo.run("demo", "start", str(stale.number))
+        assert "continuing" in demo.run("demo", "rotate", "--all")
+
+        new = secrets_of(demo)
+        assert new["cookie"] == new_cookie
+        assert not set(old.values()) & set(new.values())
+        for one in demo.state.nodes:
+            assert [accepts_cookie(demo, one.number, each["cookie"], tmp_path) for each in (old, new)] == [False, True]
+            headers = {"Authorization": f"Bearer {old['http']}"}
+            assert ask(TimedConnection(HOST, one.http_port, timeout=30), "POST", "/rebalance", headers, 2**16)[0] == 401
+        with (
+            pytest.raises(redis.AuthenticationError),
+            redis.Redis(HOST, demo.state.redis.port, password=old["redis"]) as r,
+        ):
+            r.ping()
+        with pytest.raises(DatabaseUnavailable, match="password authentication failed"):
+            connect(old_database, "test")
+        for user, name in (("admin",) * 2, ("app1", "application"), ("scheduler",) * 2, ("worker1", "worker")):
+            place = (HOST, demo.state.node(1).amqp_port, "/fog")
+            pika.BlockingConnection(pika.ConnectionParameters(*place, pika.PlainCredentials(user, new[name]))).close()
+            with pytest.raises(pika.exceptions.ProbableAuthenticationError):
+                pika.BlockingConnection(pika.ConnectionParameters(*place, pika.PlainCredentials(user, old[name])))
+        assert "unsigned" not in demo.run("--demo", "history")
+        assert demo.json("demo", "status")["verdict"] == "healthy"
+        assert demo.run("--demo", "task", "submit", "hello", "--wait")
+        assert demo.json("demo", "up", "--plan")["steps"] == []
+
+
+def test_five_cookie_rotations_in_a_row_lose_nothing():
+    with typed_demo(3, "4.2") as demo, under_ledger(demo) as ledger:
+        cookies = {secrets_of(demo)["cookie"]}
+        for _ in range(5):
+            demo.run("demo", "rotate", "cookie")
+            cookies.add(secrets_of(demo)["cookie"])
+            goes_on(ledger)
+        assert len(cookies) == 6
+        assert "unsigned" not in demo.run("--demo", "history", "--count", "1000")
