@@ -92,7 +92,7 @@ def test_all_secrets_rotate_and_the_old_ones_are_refused(tmp_path):
                 pika.BlockingConnection(pika.ConnectionParameters(*place, pika.PlainCredentials(user, old[name])))
         assert "unsigned" not in demo.run("--demo", "history")
         assert demo.json("demo", "status")["verdict"] == "healthy"
-        assert demo.run("--demo", "task", "submit", "hello", "--wait")
+        assert "Hello, Ada" in demo.run("--demo", "task", "submit", "hello", "--payload", "Ada", "--wait")
         assert demo.json("demo", "up", "--plan")["steps"] == []
 
 
