@@ -16,7 +16,7 @@ from rmqcluster.rollout import text
 from rmqcluster.rollout.loop import Rollout, Timer, request_restart
 from rmqcluster.rollout.model import Intent, Underway
 from rmqcluster.rollout.questions import Observer
-from rmqcluster.swarm import deployment, image_facts, report, service_progress, specs, up, validation
+from rmqcluster.swarm import credentials, deployment, image_facts, report, service_progress, specs, up, validation
 from rmqcluster.swarm.containers import Said
 from rmqcluster.swarm.image_facts import ImageFacts
 from rmqcluster.swarm.platform import SwarmPlatform
@@ -62,6 +62,8 @@ def swarm(monkeypatch: pytest.MonkeyPatch) -> FakeSwarm:
     found = FakeSwarm()
     monkeypatch.setattr(service_progress, "POLL_SECONDS", 0.001)
     monkeypatch.setattr(Probe, "invoke", found.invoke)
+    monkeypatch.setattr(credentials, "add_to_redis", lambda *_: found.changes.append("teach redis"))
+    monkeypatch.setattr(credentials, "set_in_postgres", lambda *_: found.changes.append("teach postgres"))
     monkeypatch.setattr(specs, "_update", FakeSwarm.post)
     monkeypatch.setattr(image_facts, "deployed", lambda *_: ImageFacts(VERSION))
     monkeypatch.setattr(image_facts, "refusals", lambda *_: [])
@@ -242,8 +244,6 @@ def test_nothing_changes_without_the_lock(operator: Operator, change: Callable[[
 @pytest.mark.parametrize(
     ("variables", "words"),
     [
-        ({"REDIS_PASS": "new"}, "REDIS_PASS in .env is not that of the running stack"),
-        ({"RABBITMQ_ERLANG_COOKIE": "new"}, "RABBITMQ_ERLANG_COOKIE in .env is not that of the running stack"),
         ({"RMQCLUSTER_PREFIX": "b"}, "environment.RMQCLUSTER_PREFIX: .*b: .*make down up"),
         ({"NETWORK": "other"}, "fog-network -> other.*make down up"),
         ({"REDIS_HOST": "elsewhere"}, "REDIS_HOST: redis -> elsewhere.*make down up"),
@@ -253,6 +253,35 @@ def test_what_would_part_the_members_is_refused(operator: Operator, variables: d
     with pytest.raises(OperationRefused, match=words):
         operator.up(**variables)
     assert operator.swarm.changes == []
+
+
+def test_servers_learn_a_secret_before_their_clients_and_restart_after_them(operator: Operator) -> None:
+    before = set(operator.swarm.known_secrets)
+    new = dict.fromkeys(("REDIS_PASS", "RABBITMQ_ERLANG_COOKIE", "POSTGRES_PASS"), "another")
+
+    done = operator.up(**new)
+
+    (cookie,) = (name for name in operator.swarm.known_secrets if "cookie" in name)
+    early = ["switch-cookie --plan", "teach redis", f"switch-cookie /run/secrets/{cookie}"]
+    assert done == [*early, *ROLLED, "teach postgres", "deploy postgres", "deploy redis"]
+    assert len(before - operator.swarm.known_secrets) == len(new)
+    assert operator.up(**new) == []
+
+
+def test_a_redis_that_restarts_learns_the_password_again(operator: Operator) -> None:
+    project = Project(operator.place, GIVEN | {"REDIS_PASS": "another"})
+    platform = operator.platform(up.Prepared(project, project, (), project.render(), VERSION))
+    platform.install("REDIS_PASS")
+    assert platform.observe().credentials == ()
+
+    operator.swarm.force(operator.swarm.there["redis"])
+
+    assert [one.name for one in platform.observe().credentials] == ["REDIS_PASS"]
+
+
+def test_a_new_user_with_a_new_password_has_to_exist_in_postgres(operator: Operator) -> None:
+    with pytest.raises(OperationRefused, match=r"POSTGRES_PASS and POSTGRES_USER in \.env differs"):
+        operator.up(POSTGRES_USER="other", POSTGRES_PASS="another")
 
 
 def test_a_network_cannot_be_changed(operator: Operator) -> None:
@@ -283,8 +312,6 @@ def test_many_differences_are_cut(operator: Operator) -> None:
 @pytest.mark.parametrize(
     ("changed", "answer", "refused"),
     [
-        ("POSTGRES_PASS", LOGIN, True),
-        ("POSTGRES_PASS", NO_LOGIN, False),
         ("POSTGRES_USER", LOGIN, False),
         ("POSTGRES_USER", NO_LOGIN, True),
         ("POSTGRES_DB", NO_LOGIN, True),
