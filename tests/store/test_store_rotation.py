@@ -25,6 +25,7 @@ class Node:
         home.mkdir()
         self.home, self.name = home, f"rabbit@{home.name}"
         self.settings = replace(settings_for(port), node=self.name, cookie=cookie, paths=Paths(home=home), **more)
+        self.settings = replace(self.settings, prefix="shared")
         self.store = RedisStore(self.settings, node=self.name, instance=home.name)
 
     def has(self, own, *listed):
