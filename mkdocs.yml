@@ -38,6 +38,7 @@ nav:
       - configure.md
       - versions.md
       - scale.md
+      - rotate.md
       - maintenance.md
       - restore-volumes.md
       - status-page.md

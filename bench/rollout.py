@@ -2,7 +2,7 @@
 
 Two clusters of the same version take turns under the same load. `up` rolls out an edited rabbitmq.conf. The other
 cluster has no rmqcluster, and is restarted with RabbitMQ's own commands, in the order of its upgrade guide. Pauses
-count until the leaders are spread again.
+count until the leaders are spread again. Then the first cluster rotates its cookie several times.
 """
 
 import os
@@ -19,6 +19,7 @@ from rmqcluster.broker.version import find_scripts
 from rmqcluster.demo import node, proc, setups, state
 
 TARGET_SECONDS = 1.0
+ROTATIONS = 5
 COMMAND_SECONDS = 900.0
 STOP_SECONDS = 120.0
 
@@ -35,6 +36,7 @@ def measure(rounds: int, say: Say) -> list[str]:
     """The rows of the report."""
     ours: list[Round] = []
     theirs: list[Round] = []
+    rotations: list[Round] = []
     with laid_out() as supervised, laid_out() as plain:
         supervised.demo = setups.pinned(supervised.demo, supervised.owner)
         supervised.form_supervised()
@@ -45,7 +47,10 @@ def measure(rounds: int, say: Say) -> list[str]:
             a, b = ours[-1], theirs[-1]
             say(f"round {turn + 1}/{rounds}: pause {a.pause_seconds:.2f} s in {a.seconds:.0f} s, "
                 f"without rmqcluster {b.pause_seconds:.2f} s in {b.seconds:.0f} s")  # fmt: skip
-    return _rows(ours, theirs)
+        for turn in range(ROTATIONS):
+            rotations.append(last := _under_load(supervised, _by_rotate))
+            say(f"rotation {turn + 1}/{ROTATIONS}: pause {last.pause_seconds:.2f} s in {last.seconds:.0f} s")
+    return _rows(ours, theirs) + _rotation_rows(rotations, theirs)
 
 
 def _under_load(cluster: Cluster, restart: Callable[[Cluster], None]) -> Round:
@@ -71,12 +76,21 @@ def _under_load(cluster: Cluster, restart: Callable[[Cluster], None]) -> Round:
 
 
 def _by_up(cluster: Cluster) -> None:
-    directory = cluster.demo.directory
-    with (directory / "rabbitmq.conf").open("a") as file:
+    with (cluster.demo.directory / "rabbitmq.conf").open("a") as file:
         file.write("# edited\n")
-    up = ("demo", "--dir", str(directory), "up", "--rabbitmq", "auto", "--no-tasks")
+    _demo(cluster, "up", "--rabbitmq", "auto", "--no-tasks")
+
+
+def _by_rotate(cluster: Cluster) -> None:
+    before = cluster.demo.secret_file("cookie").read_text()
+    _demo(cluster, "rotate", "cookie")
+    assert cluster.demo.secret_file("cookie").read_text() != before
+
+
+def _demo(cluster: Cluster, *arguments: str) -> None:
+    directory = cluster.demo.directory
     try:
-        _run([sys.executable, "-m", "rmqcluster", *up])
+        _run([sys.executable, "-m", "rmqcluster", "demo", "--dir", str(directory), *arguments])
     finally:
         cluster.demo = state.load(directory)
 
@@ -113,6 +127,16 @@ def _rows(ours: list[Round], theirs: list[Round]) -> list[str]:
         row("duration of these restarts", spread(c), spread(d), f"{middle(c) / middle(d):.2f}", "-", None),
         row("in these restarts, messages lost", _counts(ours), _counts(theirs), "-", "none",
             not any(one.lost for one in ours)),
+    ]  # fmt: skip
+
+
+def _rotation_rows(rotations: list[Round], theirs: list[Round]) -> list[str]:
+    a, b = ([one.pause_seconds for one in side] for side in (rotations, theirs))
+    return [
+        row(f"longest pause in each of {len(a)} cookie rotations in a row", spread(a), f"the plain restart {spread(b)}",
+            f"{middle(a) / middle(b):.2f}", f"≤ {TARGET_SECONDS:g} s in all", max(a) <= TARGET_SECONDS),
+        row("in these rotations, messages lost", _counts(rotations), "-", "-", "none",
+            not any(one.lost for one in rotations)),
     ]  # fmt: skip
 
 
