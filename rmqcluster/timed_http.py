@@ -2,27 +2,51 @@
 
 import http.client
 import socket
+import ssl
 import time
 from base64 import b64encode
 from collections.abc import Mapping
 from typing import Any
 
 
-class TimedSocket(socket.socket):
-    """Takes over a connected socket; every read of it times out so many seconds from now."""
+class Timed(socket.socket):
+    """A socket whose reads share one deadline."""
 
-    def __init__(self, connected: socket.socket, seconds: float) -> None:
-        super().__init__(fileno=connected.detach())
+    def allow(self, seconds: float) -> None:
+        """Every read times out so many seconds from now."""
         self.settimeout(seconds)
         self._ends_at = time.monotonic() + seconds
 
-    def recv_into(self, buffer: Any, nbytes: int = 0, flags: int = 0) -> int:
+    def recv_into(self, buffer: Any, nbytes: Any = 0, flags: int = 0) -> int:
         """Used by `http.client` for all reads, status line and headers included. Raises TimeoutError."""
         left = self._ends_at - time.monotonic()
         if left <= 0:
             raise TimeoutError("the answer took too long")
         self.settimeout(left)
-        return super().recv_into(buffer, nbytes, flags)
+        return super().recv_into(buffer, nbytes or len(buffer), flags)
+
+
+class TimedSocket(Timed):
+    """Takes over a connected socket; every read of it times out so many seconds from now."""
+
+    def __init__(self, connected: socket.socket, seconds: float) -> None:
+        super().__init__(fileno=connected.detach())
+        self.allow(seconds)
+
+
+class _TimedTlsSocket(Timed, ssl.SSLSocket):
+    pass
+
+
+def secured(connected: socket.socket, context: ssl.SSLContext, name: str, seconds: float) -> Timed:
+    """The same over TLS; the handshake may take as long again. `context` serves only this. Raises OSError."""
+    context.sslsocket_class = _TimedTlsSocket
+    connected.settimeout(seconds)
+    connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # or the request waits for the handshake's ACK
+    found = context.wrap_socket(connected, server_hostname=name)
+    assert isinstance(found, Timed)
+    found.allow(seconds)
+    return found
 
 
 class TimedConnection(http.client.HTTPConnection):

@@ -60,6 +60,6 @@ class Connections:
 
 def _shut(connection: socket.socket) -> None:
     try:
-        connection.shutdown(socket.SHUT_RDWR)
+        socket.socket.shutdown(connection, socket.SHUT_RDWR)  # a TLS socket's own would drop TLS under its thread
     except OSError:
         return  # already gone

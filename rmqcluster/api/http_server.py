@@ -15,6 +15,7 @@ from typing import Any
 from rmqcluster.api.answers import TEXT, Answer, Request, not_now
 from rmqcluster.api.connections import Connections
 from rmqcluster.config.parse import is_ip_address
+from rmqcluster.config.tls_context import ReloadingContext
 from rmqcluster.process.reserve import VITAL_PORTIONS, Reserve
 
 REQUEST_SECONDS = 5.0
@@ -29,13 +30,17 @@ class HttpServer(ThreadingHTTPServer):
     request_queue_size = 64  # the kernel delays connections beyond it by a second
 
     def __init__(
-        self, address: tuple[str, int], respond: Callable[[Request], Answer], names: tuple[str, ...] | None
+        self,
+        address: tuple[str, int],
+        respond: Callable[[Request], Answer],
+        names: tuple[str, ...] | None,
+        tls: ReloadingContext | None = None,
     ) -> None:
         """`names` are the host names by which it may be called; None for any, where each request takes a password."""
         if ":" in address[0]:
             self.address_family = socket.AF_INET6
         self.respond, self._names = respond, None if names is None else {name.lower() for name in names}
-        self.connections = Connections()
+        self.connections, self._tls = Connections(), tls
         self._reserve = Reserve(RESERVED_DESCRIPTORS, VITAL_PORTIONS)
         super().__init__(address, Handler)
 
@@ -48,7 +53,10 @@ class HttpServer(ThreadingHTTPServer):
 
     def get_request(self) -> Any:
         with self._reserve.lent():
-            return super().get_request()
+            connection, address = super().get_request()
+        if self._tls is not None:  # the connection's own thread shakes hands, with its first read
+            connection = self._tls.current().wrap_socket(connection, server_side=True, do_handshake_on_connect=False)
+        return connection, address
 
     def server_close(self) -> None:
         super().server_close()

@@ -11,6 +11,7 @@ from rmqcluster.api.feed import Feed
 from rmqcluster.api.http_server import HttpServer
 from rmqcluster.api.routes import answer, answer_after_login
 from rmqcluster.config.settings import Settings
+from rmqcluster.config.tls_context import ReloadingContext, server_context
 from rmqcluster.control.request import OperatorStore
 from rmqcluster.core.records import Event, Snapshot
 from rmqcluster.errors import ConfigurationError
@@ -77,15 +78,22 @@ class ApiServer:
         try:
             self._listen(mine.http_port, self.respond, (mine.host, *mine.http_hosts))
             if mine.http_login_port is not None and mine.http_token:
-                self._listen(mine.http_login_port, self._respond_after_login, None)
+                tls = ReloadingContext(server_context, mine.tls) if mine.tls.is_on else None
+                self._listen(mine.http_login_port, self._respond_after_login, None, tls)
         except ConfigurationError:
             self._close()
             raise
 
-    def _listen(self, port: int, respond: Callable[[Request], Answer], names: tuple[str, ...] | None) -> None:
+    def _listen(
+        self,
+        port: int,
+        respond: Callable[[Request], Answer],
+        names: tuple[str, ...] | None,
+        tls: ReloadingContext | None = None,
+    ) -> None:
         address = (self._settings.http_bind.strip("[]"), port)
         try:
-            server = HttpServer(address, respond, names)
+            server = HttpServer(address, respond, names, tls)
         except OSError as error:
             raise ConfigurationError(
                 f"RMQCLUSTER_HTTP_BIND/_PORT {address[0]}:{address[1]} cannot be used: {error.strerror or error}. "

@@ -10,7 +10,7 @@ import socket
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from rmqcluster.broker import conf
+from rmqcluster.broker import conf, distribution
 from rmqcluster.broker.account import monitor_password
 from rmqcluster.broker.env import broker_environment
 from rmqcluster.broker.operator_conf import ConfSetting, place_in_words
@@ -90,7 +90,8 @@ class RabbitProcess:
             environment = broker_environment(self._settings, self._inherited, self._conf_directory, self._notify_socket)
             self._start_epmd(environment)
             self._child = self._spawn(
-                [self._scripts.path("rabbitmq-server")],
+                # Not in ERL_AFLAGS: the node that the broker starts for peer discovery would get them twice.
+                [self._scripts.path("rabbitmq-server"), *distribution.flags(self._settings.tls)],
                 env=environment,
                 cwd=self._settings.paths.mnesia_base,
                 stdout=self.output.write_end,
@@ -201,7 +202,9 @@ class RabbitProcess:
             self.output.tell(f"its configuration could not be written; restart it after the founding: {error}")
 
     def _port_names(self) -> dict[int, str]:
-        return {self._settings.amqp_port: "AMQP", self._settings.management_port: "management"}
+        mine = self._settings
+        encrypted = {mine.tls.amqp_port: "AMQPS", mine.tls.management_port: "management over TLS"}
+        return encrypted | {mine.amqp_port: "AMQP", mine.management_port: "management"}
 
     def _start_epmd(self, environment: Mapping[str, str]) -> None:
         """Run epmd as our own child in the foreground: RabbitMQ's would be a daemon that outlives everything.

@@ -10,11 +10,12 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from rmqcluster.broker import limits, overrides, plugins
+from rmqcluster.broker import limits, listeners, overrides, plugins
 from rmqcluster.broker.account import MONITOR_TAGS, MONITOR_USER
 from rmqcluster.broker.atomic import write_file
 from rmqcluster.broker.decided_keys import sift
 from rmqcluster.broker.definitions import SHIPPED_VHOST
+from rmqcluster.broker.endpoints import is_tls_alone
 from rmqcluster.broker.operator_conf import ENCODING, ConfSetting, advanced_file, find, needs_cleaning, read_text
 from rmqcluster.broker.version import as_numbers
 from rmqcluster.config.settings import Secret, Settings
@@ -27,6 +28,7 @@ FOUNDING_VHOST = "rmqcluster-founding"  # the only one before the commit: client
 DEFAULT_VHOST = "default_vhost"
 _FOUNDING = f"{DEFAULT_VHOST} = {FOUNDING_VHOST}\n"
 _LOG = ("log.console = true", "log.console.level = info", "log.console.use_colors = off", "log.file = false")
+_NEEDS_CONSENT = ("loopback_users.", "quorum_queue.")  # in an existing cluster they lock `guest` out, and add replicas
 _MAX_REPLICAS = 3
 _RECONCILE_MILLISECONDS = 60_000  # RabbitMQ's default of an hour is long for a queue whose first attempt failed
 _RETRIES = 1_000_000  # `unlimited` is not understood by all versions; running out means booting alone
@@ -35,7 +37,9 @@ _RETRIES = 1_000_000  # `unlimited` is not understood by all versions; running o
 def render(boot: Boot, version: str | None, settings: Settings, monitor_password: Secret) -> str:
     """Content of the generated file for this boot. An unknown version gets only keys that all versions know."""
     lines = ["# Generated for one boot; changes are lost.", *_LOG, *_floor(monitor_password)]
-    lines += _versioned(version, settings)
+    lines += _versioned(version, settings) + listeners.closed(settings, version)
+    if boot.adopting:
+        lines = [line for line in lines if not line.startswith(_NEEDS_CONSENT)]
     by_discovery = boot.purpose is Purpose.JOIN and settings.policy.join is JoinMode.BOOT
     if boot.purpose is not Purpose.DATA and not (by_discovery and boot.committed):
         lines.append(_FOUNDING.strip())
@@ -47,9 +51,8 @@ def render(boot: Boot, version: str | None, settings: Settings, monitor_password
 
 
 def _management(settings: Settings, kept: tuple[ConfSetting, ...]) -> str:
-    """Where we query the broker, unless the operator offers its API over TLS only."""
-    keys = {".".join(one.key.split(".")[:2]) for one in kept}
-    tls_alone = "management.ssl" in keys and "management.tcp" not in keys
+    """Where we query the broker, unless its API is offered over TLS only."""
+    tls_alone = settings.tls.is_only if settings.tls.is_on else is_tls_alone(kept)
     return "" if tls_alone else f"management.tcp.port = {settings.management_port}\n"
 
 
@@ -58,7 +61,9 @@ def _advertised(settings: Settings, kept: Iterable[ConfSetting]) -> str:
     if not any(name.startswith("rabbitmq_stream") for name in plugins.listed(settings.paths.enabled_plugins)):
         return ""
     wanted = {"stream.advertised_host": settings.advertised_host}
-    wanted |= {"stream.advertised_port": str(settings.advertised_stream_port or "")}
+    wanted |= {"stream.advertised_tls_host": settings.advertised_host if settings.tls.is_on else None}
+    port = "stream.advertised_tls_port" if settings.tls.is_only else "stream.advertised_port"
+    wanted |= {port: str(settings.advertised_stream_port or "")}
     given = {one.key for one in kept}
     return "".join(f"{key} = {value}\n" for key, value in wanted.items() if value and key not in given)
 
@@ -134,7 +139,7 @@ def operators(settings: Settings) -> tuple[ConfSetting, ...]:
 
     Raises ConfigurationError.
     """
-    kept, _ = sift(settings.paths)
+    kept = listeners.applying(settings, sift(settings.paths)[0])
     given = find(kept, DEFAULT_VHOST)
     if settings.vhost == SHIPPED_VHOST or (given is not None and given.value != SHIPPED_VHOST):
         return kept
@@ -152,7 +157,10 @@ def is_plain(value: str) -> bool:
 
 def completed(content: str, settings: Settings, kept: tuple[ConfSetting, ...]) -> str:
     """What `render` made, plus the generated lines that depend on the operator's."""
-    return content + _management(settings, kept) + _advertised(settings, kept)
+    encrypted = listeners.encrypted(settings, sift(settings.paths)[0]) if settings.tls.is_on else ()
+    return (
+        content + "".join(f"{line}\n" for line in encrypted) + _management(settings, kept) + _advertised(settings, kept)
+    )
 
 
 def _written(one: ConfSetting) -> str:

@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-from rmqcluster.broker import conf
+from rmqcluster.broker import conf, distribution
 from rmqcluster.config.keyring import KEYRING_FILE, KEYRING_VARIABLE
 from rmqcluster.config.settings import Settings
 from rmqcluster.config.variables import HARMLESS, SERVER_ONLY
@@ -21,6 +21,9 @@ def tool_environment(settings: Settings, inherited: Mapping[str, str]) -> dict[s
     passed = {name: value for name, value in inherited.items() if _OF_EVERY_PROGRAM.match(name)}
     passed |= {name: value for name, value in settings.variables if name in HARMLESS}
     passed.setdefault("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
+    if settings.tls.is_only:
+        name = distribution.TOOL_ARGUMENTS
+        passed[name] = distribution.tool_arguments(settings.tls, passed.get(name, ""))
     if "." in settings.host:  # Erlang refuses a dot in short names
         passed["RABBITMQ_USE_LONGNAME"] = "true"
     return passed | {

@@ -28,7 +28,7 @@ def evaluator(host: str, flags: str) -> list[str]:
     """The command that evaluates its standard input on the node in RABBITMQ_NODENAME, and prints the value.
 
     It gets its own name from that node, so that it needs no port, and leaves no new name behind in it. `flags` are
-    the operator's, for distribution over TLS.
+    those of the tools, for distribution over TLS.
     """
     name = ["-name", f"undefined@{host}"] if "." in host else ["-sname", "undefined"]
     program = " ".join(_EVALUATE.split())

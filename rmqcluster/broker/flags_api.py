@@ -7,14 +7,15 @@ from dataclasses import dataclass
 from urllib.parse import quote
 
 from rmqcluster.broker.account import MONITOR_USER, monitor_passwords
-from rmqcluster.broker.http import connect, get_json
+from rmqcluster.broker.endpoints import management_endpoint
+from rmqcluster.broker.http import get_json, open_connection
 from rmqcluster.config import parse
 from rmqcluster.config.settings import Rights, Settings
 from rmqcluster.core.versions import series
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed, ConfigurationError
 from rmqcluster.strict_json import parse_json
 from rmqcluster.text import printable
-from rmqcluster.timed_http import TimedSocket, ask, login
+from rmqcluster.timed_http import ask, login
 
 READ_SECONDS = 15.0
 REPLY_SECONDS = 45.0  # RabbitMQ closes a connection that is idle for 60 s
@@ -41,6 +42,7 @@ class FlagsApi:
 
     def __init__(self, settings: Settings) -> None:
         self._admin = next((one for one in settings.accounts if one.rights is Rights.ADMINISTRATOR), None)
+        self._tls = management_endpoint(settings).tls
         self._logins = [(MONITOR_USER, password) for password in monitor_passwords(settings)]
         self._logins += [(self._admin.name, self._admin.password)] if self._admin else []
 
@@ -71,9 +73,8 @@ class FlagsApi:
         """For the whole cluster; may be repeated. Raises CommandFailed, StillEnabling or BrokerUnavailable."""
         headers = {**self.administrator(), "Content-Type": "application/json"}
         host, port = parse.address(address)
-        connection = http.client.HTTPConnection(host, port)
         try:
-            connection.sock = TimedSocket(connect(host, port, READ_SECONDS), REPLY_SECONDS)
+            connection = open_connection(host, port, self._tls, REPLY_SECONDS)
         except OSError as error:
             raise BrokerUnavailable(f"the management API at {address} does not answer: {error}") from error
         try:
@@ -101,7 +102,7 @@ class FlagsApi:
         refusal = BrokerRefused("neither RABBITMQ_ERLANG_COOKIE nor MQ_ADMIN_USER is configured here")
         for user, password in self._logins:
             try:
-                return get_json(address, path, user, password, deadline_seconds=READ_SECONDS)
+                return get_json(address, path, user, password, deadline_seconds=READ_SECONDS, tls=self._tls)
             except BrokerRefused as error:
                 refusal = error
         raise refusal

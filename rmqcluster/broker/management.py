@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import partial
 
 from rmqcluster.broker.account import MONITOR_USER, monitor_password, monitor_passwords
+from rmqcluster.broker.endpoints import management_endpoint
 from rmqcluster.broker.http import LOOPBACK, get_json
 from rmqcluster.broker.life import signs_of_life
 from rmqcluster.config.settings import Settings
@@ -29,8 +30,8 @@ _NAME_CHARACTERS_MAX = 255
 class ManagementApi:
     """Port `BrokerApi`.
 
-    A broker whose management API we cannot use (no plugin, TLS only, another interface or path, accounts that
-    are kept elsewhere) is queried by a command instead, if one is given: `by_command` takes a node name.
+    A broker whose management API we cannot use (no plugin, a certificate that we cannot verify, another interface or
+    path, accounts that are kept elsewhere) is queried by a command instead, if one is given: `by_command` takes a node.
     """
 
     def __init__(
@@ -40,7 +41,8 @@ class ManagementApi:
         by_command: Callable[[str], BrokerFacts] | None = None,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._own = f"{LOOPBACK}:{settings.management_port}"
+        endpoint = management_endpoint(settings)
+        self._own, self._get_json = f"{LOOPBACK}:{endpoint.port}", partial(get_json, tls=endpoint.tls)
         self._settings, self._password = settings, monitor_password(settings.cookie)
         self._by_command, self._node = by_command, settings.node
         self._monotonic, self._epmd_port = monotonic, settings.epmd_port
@@ -101,7 +103,7 @@ class ManagementApi:
         return parse_view(nodes, alarms)
 
     def _get(self, address: str, path: str, seconds: float, also_accept: int = 200) -> object:
-        ask = partial(get_json, address, path, MONITOR_USER, deadline_seconds=seconds, also_accept=also_accept)
+        ask = partial(self._get_json, address, path, MONITOR_USER, deadline_seconds=seconds, also_accept=also_accept)
         try:
             return ask(self._password)
         except BrokerRefused:

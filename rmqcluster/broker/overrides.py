@@ -23,9 +23,11 @@ _INSTEAD = {
     "log.file": _PRINTED,
     "loopback_users.guest": "there is no account guest; use MQ_ADMIN_USER",
     "management.tcp.port": "set RMQCLUSTER_MANAGEMENT_PORT instead",
+    "management.ssl.port": "set RMQCLUSTER_MANAGEMENT_TLS_PORT instead",
     _GROUP: "rmqcluster would add the replicas that RMQCLUSTER_SIZE calls for; use x-quorum-initial-group-size",
     f"{_RECONCILIATION}.auto_remove": "only `rmqcluster forget` removes the replicas of a member; remove it",
 }
+_TLS_FILES = {"cacertfile": "RMQCLUSTER_TLS_CA", "certfile": "RMQCLUSTER_TLS_CERT", "keyfile": "RMQCLUSTER_TLS_KEY"}
 _OF_OFFICIAL_IMAGE = "10-defaults.conf"  # not the operator's, who cannot act on a warning about it
 _SWITCH = {"on": "true", "off": "false"}
 
@@ -46,6 +48,8 @@ def check(operators: Iterable[ConfSetting], generated: str, settings: Settings, 
             found.mistakes.append(f"{one.place}: {one.shown} is not valid; give {_DEFAULTS[key][1]}")
         elif key in ours and not _wins(one, ours[key]) and _switch(one.value) != _switch(ours[key]):
             instead = _INSTEAD.get(key, "rmqcluster depends on its own value; remove it")
+            if variable := _TLS_FILES.get(key.rpartition(".")[2]):
+                instead = f"with RMQCLUSTER_TLS the file is {variable}"
             found.warnings.append(f"{one.place}: {one.shown} is not used; {instead}")
         elif key.startswith("log.file."):
             found.warnings.append(f"{one.place}: {key} is not used; {_PRINTED}")

@@ -3,16 +3,28 @@
 from collections.abc import Iterator
 from itertools import islice
 
-from rmqcluster.broker import conf, definition_mistakes, definitions, operator_files, overrides, plugins, task_topology
+from rmqcluster.broker import (
+    conf,
+    definition_mistakes,
+    definitions,
+    distribution,
+    listeners,
+    operator_files,
+    overrides,
+    plugins,
+    task_topology,
+)
 from rmqcluster.broker.decided_keys import sift, terms
 from rmqcluster.broker.desired import vhosts
 from rmqcluster.broker.findings import Findings
 from rmqcluster.broker.installation import Installation
 from rmqcluster.broker.operator_conf import ENCODING, ConfSetting, advanced_file
 from rmqcluster.broker.version import Scripts
+from rmqcluster.config import certificates
 from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core.model import Purpose
 from rmqcluster.core.records import Boot
+from rmqcluster.errors import ConfigurationError
 
 MANAGEMENT = "rabbitmq_management"
 _SHOWN_MAX = 50  # of one kind: a generated file may repeat its mistake in every row
@@ -26,13 +38,30 @@ def warnings(settings: Settings, scripts: Scripts) -> list[str]:
     return [*found.problems, *found.warnings]
 
 
+def check_tls(settings: Settings, host: str | None) -> None:
+    """Raises ConfigurationError if a member would not be reachable over TLS as `host`, or would keep a plain port."""
+    if not settings.tls.is_on:
+        return
+    found = Findings()
+    with found.collecting():
+        certificates.check(settings.tls, host)
+    with found.collecting():
+        distribution.check(settings)
+    with found.collecting():
+        listeners.review(settings, sift(settings.paths)[0], found)
+    if found.refused:
+        raise ConfigurationError("\n".join(found.refused))
+
+
 def files(settings: Settings, version: str | None, *, knows_accounts: bool = True) -> Findings:
     """What can be said about the files without an installation of RabbitMQ."""
     found = Findings()
     with found.collecting():
         plugins.check_syntax(settings.paths.enabled_plugins)
     with found.collecting():
-        found.warnings += sift(settings.paths)[1]
+        given, left_out = sift(settings.paths)
+        found.warnings += left_out
+        listeners.review(settings, given, found)
         kept = conf.operators(settings)
         overrides.check(kept, conf.completed(generated(settings, version), settings, kept), settings, found)
         if not conf.is_plain(settings.vhost):

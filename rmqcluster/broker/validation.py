@@ -43,6 +43,8 @@ def validate(settings: Settings, scripts: Scripts, inherited: Mapping[str, str])
     found = review.files(settings, scripts.version)
     with found.collecting():
         plugin_list.check(settings, scripts)
+    with found.collecting():
+        review.check_tls(settings, None)  # this may run under another name than the member's
     try:
         with tempfile.TemporaryDirectory(prefix="rmqcluster-validate-") as directory, found.collecting():
             _ask_rabbitmq(settings, scripts, scripts.first_on_path(inherited), Path(directory), found)

@@ -1,5 +1,6 @@
 """Can a client work? One confirmed message through its own exchange and quorum queue and back."""
 
+import ssl
 import uuid
 from contextlib import suppress
 from threading import Thread
@@ -36,6 +37,11 @@ _CAUSES: tuple[tuple[type[Exception] | tuple[type[Exception], ...], str, str], .
         "the brokers accept no messages: there is a memory or disk alarm",
         "free memory or disk on the member that `rmqcluster status` names",
     ),
+    (
+        ssl.SSLError,
+        "the TLS handshake failed",
+        "use a TLS port and a name that the broker's certificate has, and give its CA in RMQCLUSTER_TLS_CA",
+    ),
     (amqp.NackError, "the broker refused the message", "see `rmqcluster status`: does the queue have its majority?"),
     (
         amqp.ChannelClosedByBroker,
@@ -62,7 +68,7 @@ class ClientFailed(BrokerUnavailable):
 class RoundTrip:
     """One attempt, in its own thread: pika waits for a confirm without a timeout."""
 
-    def __init__(self, host: str, port: int, vhost: str, account: Account) -> None:
+    def __init__(self, host: str, port: int, vhost: str, account: Account, tls: ssl.SSLContext | None = None) -> None:
         self._parameters = pika.ConnectionParameters(
             host,
             port,
@@ -70,6 +76,7 @@ class RoundTrip:
             socket_timeout=ANSWER_SECONDS,
             stack_timeout=2 * ANSWER_SECONDS,
             blocked_connection_timeout=ANSWER_SECONDS,
+            ssl_options=pika.SSLOptions(tls, host) if tls else None,
             client_properties={"connection_name": "rmqcluster doctor"},
         )
         self._logins = [pika.PlainCredentials(account.name, one) for one in spellings(account.password.value)]

@@ -9,9 +9,10 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from enum import StrEnum
 
-from rmqcluster.broker import definitions, operator_files
+from rmqcluster.broker import definitions, distribution, operator_files, review
 from rmqcluster.broker.decided_keys import sift
 from rmqcluster.broker.desired import admitted, vhosts
+from rmqcluster.broker.endpoints import amqps_context, amqps_port, management_endpoint
 from rmqcluster.broker.http import resolved
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.config import parse
@@ -64,11 +65,15 @@ def broker_files(settings: Settings) -> Iterator[Finding]:
         _, found = sift(settings.paths)
         if settings.paths.enabled_plugins.exists():  # a member's files are here, and so is RabbitMQ
             operator_files.check(settings, find_scripts(os.environ, settings.rabbitmq_dir))
+            review.check_tls(settings, None)
     except ConfigurationError as error:
         yield from (Finding("broker files", Level.WRONG, line) for line in str(error).splitlines())
         return
     yield from (Finding("broker files", Level.WARN, warning) for warning in found)
     yield from (Finding("descriptors", Level.WARN, warning) for warning in raise_limit())
+    if settings.tls.is_only:
+        words = f'takes {distribution.TOOL_ARGUMENTS}="{distribution.tool_arguments(settings.tls)}"'
+        yield Finding("rabbitmqctl", Level.OK, words)
 
 
 def redis_server(store: RedisStore, settings: Settings) -> Iterator[Finding]:
@@ -201,7 +206,8 @@ def ports(settings: Settings) -> Iterator[Finding]:
         ours = True
     except NoAnswer:
         ours = False
-    wanted = {"supervisor": settings.http_port, "amqp": settings.amqp_port, "management": settings.management_port}
+    wanted = {"supervisor": settings.http_port, "amqp": amqps_port(settings) or settings.amqp_port}
+    wanted["management"] = management_endpoint(settings).port
     for name, port in wanted.items():
         answers = _answers(port)
         if answers and not ours:
@@ -230,16 +236,22 @@ def client(settings: Settings, name: str | None, at: str | None) -> Iterator[Fin
         fix = "give MQ_ADMIN_USER and MQ_ADMIN_PASS, as the members have them"
         yield Finding("client", Level.WRONG, f"no password of {shown(name or 'any account')} is configured here", fix)
         return
+    tls_port = amqps_port(settings)
     try:
-        host, port = parse.address(at or f"127.0.0.1:{settings.amqp_port}")
+        host, port = parse.address(
+            at or (f"{settings.host}:{tls_port}" if tls_port else f"127.0.0.1:{settings.amqp_port}")
+        )
     except ValueError as allowed:
         yield Finding("client", Level.WRONG, f"{shown(str(at))} is not an address", f"use {allowed}")
         return
     listed = vhosts(operator_files.completed(definitions.load(settings.paths.definitions, settings.vhost), settings))
     vhost = next((one for one in listed if account in admitted(settings.accounts, one)), account.vhost or listed[0])
-    who = f"{account.name} at {host}:{port}, virtual host {shown(vhost)}"
+    over_tls = tls_port is not None or (settings.tls.is_on and port == settings.tls.amqp_port)
+    who = f"{account.name} at {host}:{port}{' over TLS' * over_tls}, virtual host {shown(vhost)}"
     try:
-        RoundTrip(host, port, vhost, account).check()
+        RoundTrip(host, port, vhost, account, amqps_context(settings) if over_tls else None).check()
+    except OSError as error:
+        yield Finding("client", Level.WRONG, f"{who}: {error}", "correct RMQCLUSTER_TLS_CA, _CERT and _KEY")
     except ClientFailed as error:
         yield Finding("client", Level.WRONG, f"{who}: {shown(str(error))}", error.fix)
     else:

@@ -1,6 +1,7 @@
 """Questions to the management API of whichever broker answers, with the monitoring account."""
 
 from rmqcluster.broker.account import MONITOR_USER, monitor_passwords
+from rmqcluster.broker.endpoints import management_endpoint
 from rmqcluster.broker.http import get_json
 from rmqcluster.control import members
 from rmqcluster.core.model import StoreView
@@ -20,14 +21,14 @@ def ask_a_broker(
     if not session.settings.cookie:
         raise BrokerUnavailable("the brokers' cookie is not configured here (RABBITMQ_ERLANG_COOKIE)")
     trouble = "no running broker is known to this machine's disk; ask again on a host of a member"
-    known = session.brokers
+    known, tls = session.brokers, management_endpoint(session.settings).tls
     running = known.keys() if view is None else members.broker_views(view).keys()
     master = None if view is None else view.master
     order = sorted((running & known.keys()) - without, key=lambda node: (node != master, node))
     for node in order[: len(order) if view is None else ASKED_MAX]:
         for password in monitor_passwords(session.settings):
             try:
-                return get_json(known[node], path, MONITOR_USER, password, deadline_seconds=seconds)
+                return get_json(known[node], path, MONITOR_USER, password, deadline_seconds=seconds, tls=tls)
             except BrokerUnavailable as error:
                 trouble = str(error)
                 if not isinstance(error, BrokerRefused):

@@ -53,7 +53,7 @@ def read_address(settings: RedisSettings) -> Address:
     """
     if settings.url is None:
         login = Login(settings.user, settings.password, settings.password_file)
-        return Address(((settings.host, settings.port),), login)
+        return Address(((settings.host, settings.port),), login, tls=settings.tls, tls_files=_with_ca({}, settings))
     parts = urlsplit(settings.url.value)
     if parts.scheme == "redis+sentinel":
         return _sentinels(parts, settings)
@@ -62,7 +62,7 @@ def read_address(settings: RedisSettings) -> Address:
         _places(parts, REDIS_PORT)[:1],
         _login(parts, settings),
         tls=parts.scheme == "rediss",
-        tls_files=options,
+        tls_files=_with_ca(options, settings),
         database=_database(parts.path.strip("/")),
     )
 
@@ -84,9 +84,14 @@ def _sentinels(parts: SplitResult, settings: RedisSettings) -> Address:
         service=service,
         sentinel_login=login,
         tls=tls,
-        tls_files=options,
+        tls_files=_with_ca(options, settings),
         database=_database(database),
     )
+
+
+def _with_ca(options: dict[str, str], settings: RedisSettings) -> dict[str, str]:
+    """redis-py reads these files for every connection, and trusts the system's CAs as well."""
+    return options if settings.ca is None else {"ssl_ca_certs": str(settings.ca)} | options
 
 
 def _places(parts: SplitResult, port: int) -> tuple[tuple[str, int], ...]:

@@ -1,0 +1,143 @@
+"""A member's own PEM files: whether peers will accept them, and when they expire. With the standard library alone."""
+
+import re
+import ssl
+from base64 import b64decode
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from pathlib import Path
+
+from rmqcluster.config import files, table
+from rmqcluster.config.settings import TlsSettings
+from rmqcluster.config.tls_context import client_context, server_context
+from rmqcluster.errors import ConfigurationError
+
+_PEM = re.compile(rb"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END CERTIFICATE-----")
+_VERSION, _UTC_TIME = 0xA0, 0x17  # DER tags
+_FLIGHTS = 4  # a handshake takes at most three
+_WRONG_NAME = (62, 64)  # OpenSSL's codes for a host name and an IP address
+_WRONG_TIME = (9, 10)
+_WRONG_PURPOSE = 26
+
+
+@dataclass(frozen=True, slots=True)
+class _Certificate:
+    subject: bytes
+    issuer: bytes
+    not_after: int
+
+
+def check(tls: TlsSettings, host: str | None) -> None:
+    """Shake hands with itself, as a peer would that calls it `host`. Raises ConfigurationError."""
+    if tls.ca is None or tls.cert is None or tls.key is None:
+        return  # `load` has refused that for a member
+    for setting, path in ((table.TLS_CA, tls.ca), (table.TLS_CERT, tls.cert)):
+        if not _PEM.search(_content(setting.name, path)):
+            raise ConfigurationError(f"{setting.name}: {path} holds no certificate; give a PEM file")
+    _content(table.TLS_KEY.name, tls.key)
+    try:
+        server = server_context(tls)
+    except OSError as error:
+        what = "belongs to another certificate than" if "MISMATCH" in str(error) else "cannot be used with"
+        raise ConfigurationError(
+            f"{table.TLS_KEY.name}: {tls.key} {what} {tls.cert}; give that certificate's key as PEM, without a password"
+        ) from error
+    try:
+        client = client_context(tls)
+        if tls.is_only:
+            server.verify_mode = ssl.CERT_REQUIRED
+            server.load_verify_locations(tls.ca)
+    except OSError as error:
+        raise ConfigurationError(f"{table.TLS_CA.name}: {tls.ca} is damaged; give a PEM file") from error
+    client.check_hostname = host is not None
+    try:
+        names = _shake_hands(client, server, host)
+    except ssl.SSLError as error:
+        raise ConfigurationError(f"{table.TLS_CERT.name}: {tls.cert} {_why_refused(error, tls.ca, host)}") from error
+    if (
+        tls.is_only
+        and host is not None
+        and host.lower() not in names
+        and f"*.{host.lower().partition('.')[2]}" in names
+    ):
+        raise ConfigurationError(
+            f"{table.TLS_CERT.name}: {tls.cert} covers {host} only by a wildcard, which Erlang does not accept between "
+            "brokers; issue one that names it"
+        )
+
+
+def _content(setting: str, path: Path) -> bytes:
+    try:
+        return files.read_bytes(path)
+    except ConfigurationError as error:
+        raise ConfigurationError(f"{setting}: {error}") from error
+
+
+def _shake_hands(client: ssl.SSLContext, server: ssl.SSLContext, host: str | None) -> set[str]:
+    """The names in the server's certificate. Raises SSLError."""
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    caller, called = client.wrap_bio(down, up, server_hostname=host), server.wrap_bio(up, down, server_side=True)
+    for side in (caller, called) * _FLIGHTS:
+        with suppress(ssl.SSLWantReadError):
+            side.do_handshake()
+    return {str(one[1]).lower() for one in (caller.getpeercert() or {}).get("subjectAltName", ())}
+
+
+def _why_refused(error: ssl.SSLError, ca: Path, host: str | None) -> str:
+    if not isinstance(error, ssl.SSLCertVerificationError):
+        return f"cannot be used ({error.reason}); issue a new one"
+    if error.verify_code in _WRONG_NAME:
+        return f"is not valid for {host}, the host in this member's node name; issue one with that name"
+    if error.verify_code in _WRONG_TIME:
+        return f"or its CA is not valid now ({error.verify_message}); renew it, or correct this machine's clock"
+    if error.verify_code == _WRONG_PURPOSE:
+        return "is restricted to another purpose; issue one for both serverAuth and clientAuth"
+    return (
+        f"is not verified by {ca} ({error.verify_message}); give its CA in {table.TLS_CA.name}, "
+        "and append any intermediate certificates to it"
+    )
+
+
+def expiry(tls: TlsSettings) -> tuple[int | None, int | None]:
+    """When the certificate expires, and the first of the CAs above it, in Unix seconds. None is unknown."""
+    chain, trusted = _certificates(tls.cert), _certificates(tls.ca)
+    if not chain:
+        return None, None
+    # A bundle may hold CAs that have nothing to do with this certificate, and a renewed one beside the old one.
+    by_name = {one.subject: one for one in sorted(chain[1:] + trusted, key=lambda one: one.not_after)}
+    above, name = [], chain[0].issuer
+    while issuer := by_name.pop(name, None):
+        above.append(issuer.not_after)
+        name = issuer.issuer
+    return chain[0].not_after, min(above, default=None)
+
+
+def _certificates(path: Path | None) -> list[_Certificate]:
+    try:
+        return [_parsed(b64decode(one)) for one in _PEM.findall(files.read_bytes(path))] if path else []
+    except (ConfigurationError, ValueError, IndexError):
+        return []
+
+
+def _parsed(der: bytes) -> _Certificate:
+    """RFC 5280, section 4.1. Raises ValueError or IndexError."""
+    signed = _elements(_elements(der)[0][1])[0][1]
+    _serial, _algorithm, issuer, validity, subject, *_ = (body for tag, body in _elements(signed) if tag != _VERSION)
+    tag, time = _elements(validity)[1]
+    century = "" if tag != _UTC_TIME else "19" if time >= b"50" else "20"
+    digits = century + time.decode()
+    not_after = datetime.fromisoformat(f"{digits[:8]}T{digits[8:]}")
+    return _Certificate(subject, issuer, max(0, int(not_after.timestamp())))
+
+
+def _elements(der: bytes) -> list[tuple[int, bytes]]:
+    """Tag and content of each."""
+    found, at = [], 0
+    while at < len(der):
+        tag, length, at = der[at], der[at + 1], at + 2
+        if length >= 0x80:  # the number of bytes that hold the length
+            length, at = int.from_bytes(der[at : at + length - 0x80]), at + length - 0x80
+        found.append((tag, der[at : at + length]))
+        at += length
+    return found
