@@ -65,7 +65,7 @@ def test_a_dripping_server_holds_nobody(ask: Callable[[int], None], port: int, m
     """One deadline covers status line, headers and body."""
     for module in (status_sources, watch, purge):
         monkeypatch.setattr(module, "ANSWER_SECONDS", SECONDS)
-    monkeypatch.setattr(purge, "PORT", port)
+    monkeypatch.setenv("RMQCLUSTER_MANAGEMENT_PORT", str(port))
     began = time.monotonic()
     ask(port)
 

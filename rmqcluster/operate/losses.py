@@ -8,6 +8,7 @@ report their replicas without statistics, and a quorum queue whose only replica 
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from rmqcluster.broker.endpoints import management_endpoint
 from rmqcluster.broker.http import get_json
 from rmqcluster.config.settings import Rights
 from rmqcluster.control import members
@@ -76,10 +77,11 @@ def _ask_as_administrator(session: Session, view: StoreView, path: str) -> objec
     known, running = session.brokers, members.broker_views(view).keys()
     if admin is None:
         return ask_a_broker(session, view if running else None, path, READ_SECONDS)
+    tls = management_endpoint(session.settings).tls
     trouble = BrokerUnavailable("no broker is known to this machine; ask again on a host of a member")
     for node in sorted(known.keys() & running or known):  # after a flush Redis names none
         try:
-            return get_json(known[node], path, admin.name, admin.password, deadline_seconds=READ_SECONDS)
+            return get_json(known[node], path, admin.name, admin.password, deadline_seconds=READ_SECONDS, tls=tls)
         except BrokerUnavailable as error:
             trouble = error
     raise trouble

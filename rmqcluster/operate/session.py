@@ -5,6 +5,7 @@ import uuid
 from dataclasses import dataclass
 from functools import cached_property
 
+from rmqcluster.broker.endpoints import management_endpoint
 from rmqcluster.broker.files import DataVolume
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import Settings
@@ -41,14 +42,15 @@ class Session:
         """
         if self.demo:
             return {node.name: f"127.0.0.1:{node.management_port}" for node in state.load(default_directory()).nodes}
+        port = management_endpoint(self.settings).port
         if _stack_members():
-            return {node: f"{host}:{self.settings.management_port}" for node, host in _stack_members().items()}
+            return {node: f"{host}:{port}" for node, host in _stack_members().items()}
         try:
             marker = DataVolume(self.settings).read().marker
         except RmqclusterError:
             marker = None  # the disk belongs to another user
         found = {node: own_address(node, address) for node, address in (marker.peers if marker else ())}
-        own = {self.settings.node: f"127.0.0.1:{self.settings.management_port}"}
+        own = {self.settings.node: f"127.0.0.1:{port}"}
         return {node: address for node, address in found.items() if address} | own
 
     @property

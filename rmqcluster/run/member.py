@@ -36,6 +36,7 @@ from rmqcluster.broker.boot import RabbitProcess
 from rmqcluster.broker.ctl import Ctl
 from rmqcluster.broker.decided_keys import sift
 from rmqcluster.broker.desired import wanted_stamp, with_policies
+from rmqcluster.broker.endpoints import management_endpoint
 from rmqcluster.broker.env import tool_environment
 from rmqcluster.broker.files import DataVolume
 from rmqcluster.broker.http import get_json
@@ -129,6 +130,7 @@ def _supervise(settings: Settings, environment: Mapping[str, str], journal: Jour
     for warning in (*settings.warnings, *raise_limit()):
         journal.say(warning, kind="warning")
     sift(settings.paths)  # what would move the data is refused before the volume is touched
+    review.check_tls(settings, settings.host)
     instance, volume = uuid.uuid4().hex, DataVolume(settings)
     volume.prepare()
     volume.read()  # an invalid marker is reported before anything starts
@@ -228,7 +230,7 @@ def _identity(site: Site, wanted_stamp: str | None) -> Identity:
         me=settings.node,
         instance=site.instance,
         host=settings.host_id,
-        management=f"{settings.host}:{settings.management_port}",
+        management=f"{settings.host}:{management_endpoint(settings).port}",
         http=f"{settings.host}:{settings.http_port}",
         predecessor=before.instance if before else None,
         wanted_stamp=wanted_stamp,

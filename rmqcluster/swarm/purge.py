@@ -11,11 +11,12 @@ from pathlib import Path
 from urllib.parse import quote
 
 from rmqcluster import timed_http
+from rmqcluster.broker.endpoints import management_endpoint
+from rmqcluster.broker.http import open_connection
+from rmqcluster.config.load import load
 from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm.facts import DEFAULT_SIZE, MEMBERS
-from rmqcluster.timed_http import TimedConnection
 
-PORT = 15672
 ANSWER_SECONDS = 20.0
 
 
@@ -64,7 +65,8 @@ def _purge(host: str, header: dict[str, str]) -> int:
 
 def ask(host: str, method: str, path: str, header: dict[str, str]) -> bytes:
     """Raises OSError or HTTPException without an answer, ValueError if it is a refusal."""
-    status, body = timed_http.ask(TimedConnection(host, PORT, timeout=ANSWER_SECONDS), method, path, header)
+    api = management_endpoint(load(os.environ, None, role="client"))
+    status, body = timed_http.ask(open_connection(host, api.port, api.tls, ANSWER_SECONDS), method, path, header)
     if status >= 300:
         raise ValueError(f"HTTP {status}")
     return body

@@ -63,7 +63,7 @@ def management(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Mana
         thread = threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True)
         thread.start()
         monkeypatch.setattr(purge, "MEMBERS", ("127.0.0.2", "127.0.0.1"))
-        monkeypatch.setattr(purge, "PORT", server.server_port)
+        monkeypatch.setenv("RMQCLUSTER_MANAGEMENT_PORT", str(server.server_port))
         yield server
         server.shutdown()
         thread.join(10)
