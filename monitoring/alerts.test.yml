@@ -192,3 +192,20 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 135m
         exp_samples: []
+
+  - name: A certificate and its CA near their end, and the certificate is renewed
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rmqcluster", instance="a"}', values: 1x40}
+      - {series: 'rmqcluster_member_certificate_days{instance="a", node="rabbit@a"}', values: 30x9 29x14 364x15}
+      - {series: 'rmqcluster_member_ca_days{instance="a", node="rabbit@a"}', values: 30x24 29x15}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{alertname="RabbitMQCertificateExpires"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples: [{labels: '{alertname="RabbitMQCAExpires"}', value: 1}]

@@ -131,6 +131,24 @@ groups:
           description: "Its broker may run all the same. Compare with what its peers see: rmqcluster status"
           runbook: docs/failure-cases.md#a-supervisor-cannot-do-its-work
 
+      - alert: RabbitMQCertificateExpires
+        expr: min by (node) (rmqcluster_member_certificate_days) < 30
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.node }} expires in {{ $value }} days"
+          description: "Then neither clients nor other members can connect to it. Renew it: rmqcluster swarm rotate certificates"
+          runbook: docs/failure-cases.md#a-certificate-expires
+
+      - alert: RabbitMQCAExpires
+        expr: min(rmqcluster_member_ca_days) < 30
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The CA of the members expires in {{ $value }} days"
+          description: "Then no certificate that it has issued is valid. Clients need the new CA first."
+          runbook: docs/failure-cases.md#a-certificate-expires
+
       # A stack counts as one with tasks if a scheduler was discovered in the last week.
       - alert: RabbitMQNoScheduler
         expr: count(last_over_time(up{job="rmqcluster-tasks"}[7d])) unless max(rmqcluster_scheduler_leads) == 1

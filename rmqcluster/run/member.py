@@ -22,6 +22,7 @@ from typing import Any
 from rmqcluster.agent.act import Parts
 from rmqcluster.agent.agent import Agent
 from rmqcluster.agent.budget import StopBudget
+from rmqcluster.agent.certificate_watch import CertificateWatch
 from rmqcluster.agent.journal import Journal
 from rmqcluster.agent.name_check import NameCheck
 from rmqcluster.agent.prober import Prober
@@ -202,6 +203,10 @@ def _run(site: Site) -> int:
     names = NameCheck(lambda: agent.snapshot)
     agent.name_trouble = names.trouble
     steppers.append(Stepper("names", names.step, site.journal))
+    if settings.tls.is_on:
+        certificates = CertificateWatch(settings.tls)
+        agent.tls_state = lambda: certificates.state
+        steppers.append(Stepper("certificates", certificates.step, site.journal))
 
     def snapshot() -> Snapshot | None:
         found = agent.snapshot

@@ -6,6 +6,7 @@ from enum import StrEnum
 from functools import partial
 from typing import Any, TypeVar
 
+from rmqcluster.core.certificates import TlsState
 from rmqcluster.core.model import Announcement, BrokerPhase, ChangeNote, Claim, DiskKind, Lease, NameOwner, Record, View
 from rmqcluster.core.node_address import own_address
 from rmqcluster.core.operations import Operation, OperationKind
@@ -135,6 +136,7 @@ _ANNOUNCEMENT = record(
         each(counted): "generations",
         _remarks: "notes findings",
         _short: "hosts",
+        record(TlsState, {word: "mode", maybe(number): "certificate_days ca_days"}): "tls",
         lambda value: frozenset(_short(value)): "whole flags operations",
     },
 )
