@@ -11,6 +11,7 @@ from rmqcluster.agent.memory import Memory, observe
 from rmqcluster.core import evidence as e
 from rmqcluster.core import queue_notes
 from rmqcluster.core.actions import ExitProcess
+from rmqcluster.core.certificates import TlsState
 from rmqcluster.core.generations import while_running
 from rmqcluster.core.model import (
     Announcement,
@@ -50,6 +51,7 @@ class Agent:
         self.on_snapshot: Callable[[Snapshot], None] = lambda _snapshot: None
         self.sign_of_life: Callable[[str], None] = lambda _words: None  # until the first snapshot exists
         self.name_trouble: Callable[[], str] = lambda: ""
+        self.tls_state: Callable[[], TlsState | None] = lambda: None
         self.member_rules: tuple[Rule, ...] = MEMBER_RULES
         self.monitor_rules: tuple[Rule, ...] = MONITOR_RULES
 
@@ -160,7 +162,7 @@ class Agent:
         memory, parts = self.memory, self._parts
         memory.was_registered = registered = e.registers(o)
         troubles = say.troubles(o, decision, [self.trouble, self.name_trouble(), *memory.failing_acts(o.now)])
-        said = say.announcement(o, decision, self._identity, self._notes(o), troubles)
+        said = replace(say.announcement(o, decision, self._identity, self._notes(o), troubles), tls=self.tls_state())
         held = say.held_operation(o, memory.held, memory.left_open)
         if held != memory.held:
             memory.held = held

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any, TypeVar
 
+from rmqcluster.core.certificates import TlsState
 from rmqcluster.core.disk import Disk as Disk
 from rmqcluster.core.disk import DiskKind as DiskKind
 from rmqcluster.core.disk import DiskReport as DiskReport
@@ -123,6 +124,7 @@ class Announcement:
     restart_seconds: int | None = None  # until its frozen broker is restarted, rounded up; None: no restart is coming
     operations: frozenset[str] = frozenset()  # the kinds of operations that it knows; empty from older releases
     adopting: bool = False  # its disk waits for the operator's consent to the adoption
+    tls: TlsState | None = None  # None without TLS
 
     @property
     def has_identity(self) -> bool:

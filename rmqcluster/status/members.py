@@ -68,7 +68,7 @@ def describe_members(sources: Sources) -> tuple[MemberStatus, ...]:
 def _describe_member(node: str, sources: Sources, views: Mapping[str, View]) -> MemberStatus:
     store = sources.store
     said = sources.reports.get(node) or (store.announcements.get(node) if store else None)
-    running = is_running(node, said, views)
+    running, tls = is_running(node, said, views), said.tls if said else None
     mutual = False if running is False else membership_confirmed(node, sources.policy, views)
     if running is not False and said is not None and said.mutual is not None and node not in sources.views:
         mutual = said.mutual
@@ -85,6 +85,9 @@ def _describe_member(node: str, sources: Sources, views: Mapping[str, View]) -> 
         management=_optional(own_address(node, (said.management if said else None) or sources.management.get(node))),
         held=in_full(said.held) if said and said.held else None,
         drained=said.drained if said else None,
+        tls=_optional(tls.mode if tls else None),
+        certificate_days=tls.certificate_days if tls else None,
+        ca_days=tls.ca_days if tls else None,
     )
 
 

@@ -69,6 +69,9 @@ class MemberStatus:
     management: str | None = None
     held: str | None = None
     drained: bool | None = None  # shown as its state, and not in the JSON
+    tls: str | None = None  # `both` or `only`
+    certificate_days: int | None = None  # whole days left
+    ca_days: int | None = None
 
     @property
     def serves(self) -> bool:

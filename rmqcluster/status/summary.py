@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from rmqcluster.core.records import Moved
 from rmqcluster.status import absence as absence
-from rmqcluster.status import changes, safety
+from rmqcluster.status import certificates, changes, safety
 from rmqcluster.status import checks as checks
 from rmqcluster.status import operations as acts
 from rmqcluster.status.format import duration, in_full, name, short_name, shown
@@ -41,6 +41,7 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     checks.labels,
     checks.count,
     changes.versions,
+    certificates.expiring,
 )
 
 

@@ -103,6 +103,8 @@ def _identity_line(status: Status, unix_seconds: float | None) -> str:
     silent = "" if status.redis_reachable or contact is None else f", Redis last heard {duration(contact)} ago"
     age = status.inspected_seconds
     silent += "" if age is None else f", queues inspected {duration(age)} ago"
+    days = [left for one in status.members for left in (one.certificate_days, one.ca_days) if left is not None]
+    silent += f", certificates valid {min(days)} d" if days else ""
     when = "" if unix_seconds is None else f", {utc(unix_seconds)}"
     return f"master {master}{_move(status, unix_seconds)}, cluster {cluster}, epoch {epoch}{silent}{when}"
 
