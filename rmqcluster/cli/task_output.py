@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
-from rmqcluster.cli.session import Session, echo_json
+from rmqcluster.cli.session import Session, echo_json, warn
 from rmqcluster.cli.terminal import echo
 from rmqcluster.errors import ExitCode
 from rmqcluster.text import printable
@@ -21,6 +21,8 @@ def opened(session: Session) -> Iterator["Tasks"]:
     from rmqcluster.tasks.client import Tasks
 
     with Tasks(database() if session.demo else None) as found:
+        if loss := found.loss():
+            warn(f"warning: {loss}")
         yield found
 
 

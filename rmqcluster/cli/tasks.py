@@ -205,6 +205,19 @@ def audit(session: Session, limit: int, as_json: bool) -> int:
     return show_table(rows if as_json else brief, as_json, "nothing has happened yet")
 
 
+@task.command("accept-empty")
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@command_options()
+def accept_empty(session: Session, yes: bool, as_json: bool) -> int:
+    """Go on with a PostgreSQL that has started empty, instead of restoring a backup."""
+    with opened(session) as tasks:
+        if not yes:
+            click.confirm("Keep this database, and let backups of it replace earlier ones?", abort=True, err=True)
+        tasks.accept_empty()
+    echo_json({"outcome": "done"}) if as_json else click.echo("this is the cluster's task database from now on")
+    return ExitCode.OK
+
+
 for _group in (definitions, dead):
     task.add_command(_group)
 

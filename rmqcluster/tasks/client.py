@@ -10,9 +10,11 @@ from typing import Any, Self
 from uuid import UUID
 
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError, WrongArgument
+from rmqcluster.tasks import origin
 from rmqcluster.tasks.database import Connection, audit, configured_database, connect, translated
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State
+from rmqcluster.tasks.schema import ACCEPT
 from rmqcluster.tasks.store import FINISHED, WAKE
 from rmqcluster.tasks.submit import insert
 from rmqcluster.worker.queues import TIERS
@@ -247,6 +249,17 @@ class Tasks:
             count = self._connection.execute(query, (number, number)).rowcount
             audit(self._connection, self._by, "requeued", f"{count} dead letters")
         return count
+
+    def loss(self) -> str:
+        """A warning if PostgreSQL has started empty in place of this cluster's task database; else ""."""
+        at = origin.lost_at(self._connection)
+        return at and origin.loss_in_words(at)
+
+    def accept_empty(self) -> None:
+        """Go on with this database, though the cluster had another."""
+        with translated(), self._connection.transaction():
+            self._connection.execute(ACCEPT)
+            audit(self._connection, self._by, "accepted", "this database in place of the earlier one")
 
     def close(self) -> None:
         self._connection.close()

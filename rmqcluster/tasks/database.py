@@ -3,18 +3,19 @@
 import json
 import os
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
 import psycopg
-from psycopg.conninfo import make_conninfo
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg.rows import namedtuple_row
 
 from rmqcluster.config import table
 from rmqcluster.config.secrets import cleaned, spellings, verbatim
 from rmqcluster.config.sources import Reader
 from rmqcluster.errors import ConfigurationError, RmqclusterError, StoreUnavailable
+from rmqcluster.tasks.schema import LOCK, MIGRATIONS, ORIGIN
 
 # A host that is gone is noticed within seconds, with and without unanswered bytes.
 NETWORK: Mapping[str, Any] = {
@@ -24,8 +25,6 @@ NETWORK: Mapping[str, Any] = {
     "keepalives_interval": 1,
     "keepalives_count": 3,
 }
-MIGRATIONS = Path(__file__).with_name("migrations")
-LOCK = 0x726D71  # of PostgreSQL's advisory locks
 # A process that was stopped keeps its locks for ever, unless the server gives it up (measured).
 SESSION = "-c idle_in_transaction_session_timeout=3s -c lock_timeout=3s -c statement_timeout=60s"
 Connection = psycopg.Connection[Any]
@@ -93,13 +92,28 @@ def connect(where: str, name: str) -> Connection:
 
 def _connect(where: str, name: str) -> Connection:
     try:
-        address = make_conninfo(where, application_name=name, options=SESSION, **NETWORK)
+        address = make_conninfo("", **{**_parameters(where), "application_name": name, "options": SESSION, **NETWORK})
     except psycopg.ProgrammingError:  # its words hold the password
         raise ConfigurationError(
             "RMQCLUSTER_DATABASE_URL: give postgresql://USER:PASSWORD@HOST:PORT/DATABASE"
         ) from None
     with translated():
         return psycopg.connect(address, autocommit=True, row_factory=namedtuple_row)
+
+
+def for_programs(where: str) -> tuple[str, str]:
+    """For psql and pg_dump: an address without secrets, as it is an argument, and the password that works."""
+    with closing(connect(where, "rmqcluster backup")) as connection:
+        password = connection.info.password
+    given = {name: value for name, value in _parameters(where).items() if not name.endswith("password")}
+    return make_conninfo("", **{**given, "connect_timeout": NETWORK["connect_timeout"]}), password
+
+
+def _parameters(where: str) -> dict[str, Any]:
+    """Of several hosts, libpq takes the first that answers unless it is told otherwise, and that may be a standby."""
+    given: dict[str, Any] = dict(conninfo_to_dict(where))
+    has_several = "," in f"{given.get('host', '')}{given.get('hostaddr', '')}"
+    return {"target_session_attrs": "read-write", **given} if has_several else given
 
 
 def audit(connection: Connection, by: str, what: str, subject: str, before: Any = None, after: Any = None) -> None:
@@ -130,6 +144,7 @@ def migrate(where: str) -> None:
             connection.exec_driver_sql(f"select pg_advisory_xact_lock({LOCK})")
             config.attributes["connection"] = connection
             command.upgrade(config, "head")
+            connection.exec_driver_sql(ORIGIN)
     except CommandError as error:
         raise ConfigurationError(
             f"the database has a schema that this version does not know ({error}): update rmqcluster"

@@ -9,6 +9,7 @@ from rmqcluster.api.exposition import Scrape
 from rmqcluster.api.http_server import HttpServer
 from rmqcluster.errors import ConfigurationError, StoreUnavailable
 from rmqcluster.tasks.database import connect, translated
+from rmqcluster.tasks.origin import lost_at
 from rmqcluster.worker.queues import TIERS
 
 _OLDEST = """
@@ -24,6 +25,8 @@ SINGLE = (
      "select count(*) from task where finished_at > now() - interval '5 minutes' and state in ('failed', 'expired')"),
     ("rmqcluster_tasks_oldest_seconds", "How long the first of the waiting tasks could have run already.",
      _OLDEST),
+    ("rmqcluster_tasks_database_lost", "Has PostgreSQL started empty in place of the task database?",
+     "select bool_or(lost) from task_origin"),
     ("rmqcluster_scheduler_leads", "Does this scheduler lead?",
      "select leader = %(me)s and until > clock_timestamp() from scheduler"),
 )
@@ -34,9 +37,11 @@ SECONDS = 5  # for one query, however many tasks there are
 
 
 def _answer(path: str, database: str, me: str) -> Answer:
-    """All metrics of the scheduler `me`, or the counts for the status page. Raises DatabaseUnavailable."""
+    """All metrics of the scheduler `me`, or what status and its page show. Raises DatabaseUnavailable."""
     with closing(connect(database, "rmqcluster metrics")) as connection, translated():
         connection.execute(f"set statement_timeout = '{SECONDS}s'")
+        if path == "/database":
+            return as_json({"lost_at": lost_at(connection) or None})
         values = {name: connection.execute(query, {"me": me}).fetchall()[0][0] for name, _, query in SINGLE}
         workers = dict.fromkeys(TIERS, 0) | dict(connection.execute(_WORKERS).fetchall())
     if path == "/tasks":
@@ -51,11 +56,11 @@ def _answer(path: str, database: str, me: str) -> Answer:
 
 @contextmanager
 def served(database: str, me: str, address: tuple[str, int] | None) -> Iterator[None]:
-    """Answer `GET /metrics` and `/tasks` at this address; nowhere if there is none. Raises ConfigurationError."""
+    """Answer `GET /metrics`, `/tasks` and `/database` at this address, if there is one. Raises ConfigurationError."""
 
     def respond(request: Request) -> Answer:
-        if request.path not in ("/metrics", "/tasks"):
-            return Answer(404, TEXT, "a scheduler has /metrics and /tasks only\n")
+        if request.path not in ("/metrics", "/tasks", "/database"):
+            return Answer(404, TEXT, "a scheduler has /metrics, /tasks and /database only\n")
         try:
             return _answer(request.path, database, me)
         except StoreUnavailable as error:

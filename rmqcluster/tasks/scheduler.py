@@ -21,6 +21,7 @@ from rmqcluster.client.errors import DeliveryLost, Full, Refused
 from rmqcluster.client.publisher import BasicProperties, Publisher, Receipt
 from rmqcluster.client.servers import Servers
 from rmqcluster.errors import RmqclusterError, StoreUnavailable
+from rmqcluster.tasks import origin
 from rmqcluster.tasks.database import Connection, Deposed, connect, migrate, translated
 from rmqcluster.tasks.housekeeping import Upkeep
 from rmqcluster.tasks.leader import Dispatch, Heard, Leader, Reply
@@ -101,6 +102,11 @@ class Scheduler:
                     Thread(target=self._take, args=(consumer, self._arrived), name=name, daemon=True).start()
                 listening = ends.enter_context(closing(connect(self._database, "rmqcluster scheduler listens")))
                 Thread(target=self._listen, args=(listening, self._arrived), name="listen", daemon=True).start()
+                ended = Event()
+                ends.callback(ended.set)
+                Thread(
+                    target=origin.watch, args=(self._database, self._servers, ended), name="origin", daemon=True
+                ).start()
                 self._lead(store, publisher, Upkeep(connection, self._retention_days))
             store.resign()
 

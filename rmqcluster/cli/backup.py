@@ -1,0 +1,76 @@
+"""`backup` and `restore`: definitions and the task database, in one file."""
+
+from pathlib import Path
+
+import click
+
+from rmqcluster.cli.hints import hint
+from rmqcluster.cli.session import F, Session, command_options, echo_json, warn
+from rmqcluster.cli.terminal import ended_in_order, waiting_for
+from rmqcluster.errors import ExitCode
+from rmqcluster.operate.backup import archive, reports, restoring, taking
+from rmqcluster.operate.backup.restoring import DEFINITIONS, TASKS
+from rmqcluster.operate.backup.site import BackupSite, of_session
+
+FILE = click.argument("file", type=click.Path(path_type=Path))
+
+
+def backup_options(command: F) -> F:
+    return FILE(click.option("--only", type=click.Choice([DEFINITIONS]), help="Leave the task database out.")(command))
+
+
+def restore_options(command: F) -> F:
+    command = click.option("--yes", is_flag=True, help="Overwrite without asking.")(command)
+    command = click.option("--only", type=click.Choice([DEFINITIONS, TASKS]), help="Restore this part alone.")(command)
+    return FILE(click.option("--plan", is_flag=True, help="Check the file and show what would change.")(command))
+
+
+@click.command()
+@backup_options
+@command_options()
+def backup(session: Session, file: Path, only: str | None, as_json: bool) -> int:
+    """Write accounts, queue definitions and the task database to FILE. Queued messages are not included.
+
+    It never asks. If it fails, an earlier FILE stays as it is.
+    """
+    return run_backup(of_session(session), file, only, as_json=as_json)
+
+
+@click.command()
+@restore_options
+@command_options()
+def restore(session: Session, file: Path, plan: bool, only: str | None, yes: bool, as_json: bool) -> int:
+    """Restore a backup into the running cluster. It asks before it overwrites anything.
+
+    It may be interrupted and run again.
+    """
+    return run_restore(of_session(session), file, only, plan=plan, yes=yes, as_json=as_json)
+
+
+def run_backup(site: BackupSite, file: Path, only: str | None, *, as_json: bool) -> int:
+    with ended_in_order(), waiting_for("the backup", warn):
+        taken = taking.take(site, file, with_tasks=only is None)
+    echo_json(reports.taken_json(file, taken)) if as_json else click.echo(hint(reports.taken_text(file, taken)))
+    if taken.unrecorded:
+        warn(f"rmqcluster: the backup is whole, but the metric of its age was not updated: {taken.unrecorded}")
+    return int(ExitCode.DEGRADED if taken.unrecorded else ExitCode.OK)
+
+
+def run_restore(site: BackupSite, file: Path, only: str | None, *, plan: bool, yes: bool, as_json: bool) -> int:
+    with ended_in_order(), archive.opened(file) as saved:
+        found = restoring.plan(site, file, saved, only)
+        document = reports.plan_json(saved.manifest, found)
+        if not (plan and as_json):
+            click.echo(reports.plan_text(saved.manifest, found), err=as_json)
+        if plan:
+            if as_json:
+                echo_json(document)
+            return int(ExitCode.OK)
+        if found.overwrites and not yes:
+            click.confirm("This overwrites data. Continue?", abort=True, err=True)
+        with waiting_for("the restore", warn) as say:
+            left = restoring.carry_out(site, saved, found, say)
+    for replica in left:
+        warn(reports.left_text(replica))
+    echo_json({"outcome": "done", **document}) if as_json else click.echo(f"done: {file} is restored")
+    return int(ExitCode.DEGRADED if left else ExitCode.OK)

@@ -1,0 +1,213 @@
+"""The backup file: a ZIP archive whose comment, at its very end, has the format and a SHA-256 of all bytes before.
+
+So a file is judged whole before any of it is parsed, and `unzip` opens it without rmqcluster.
+"""
+
+import fcntl
+import hashlib
+import json
+import os
+import re
+import stat
+import zlib
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass
+from datetime import datetime
+from pathlib import Path
+from typing import IO, Any
+from zipfile import ZIP_DEFLATED, BadZipFile, ZipFile
+
+from rmqcluster.broker.atomic import sync_directory
+from rmqcluster.errors import Busy, CommandFailed, OperationRefused
+from rmqcluster.operate.backup.contents import BrokerContents, parse_contents
+from rmqcluster.strict_json import parse_json
+from rmqcluster.text import printable
+
+FORMAT = 1
+MANIFEST, DEFINITIONS, REPLICAS, TASKS = "manifest.json", "definitions.json", "replicas.json", "tasks.sql"
+CHUNK_BYTES = 1024 * 1024
+JSON_BYTES_MAX = 256 * 1024 * 1024
+_DIGITS = 64
+_TRAILER = re.compile(rb"rmqcluster backup format ([0-9]{1,6}) sha256 ([0-9a-f]{64})\Z")
+_UNREADABLE = (BadZipFile, KeyError, TypeError, ValueError, EOFError, RuntimeError, zlib.error)
+
+Sink = Callable[[bytes], object]
+
+
+@dataclass(frozen=True, slots=True)
+class Dumped:
+    """The task database just before its dump. `schema` is "" if no scheduler has made its tables."""
+
+    postgres: int  # major version
+    schema: str
+    tasks: int
+
+
+@dataclass(frozen=True, slots=True)
+class Manifest:
+    at: datetime
+    cluster_id: str
+    rmqcluster: str
+    rabbitmq: str
+    database: Dumped | None
+
+    def as_json(self) -> dict[str, object]:
+        return asdict(self) | {"at": self.at.isoformat(timespec="seconds"), "messages_included": False}
+
+
+@dataclass(frozen=True, slots=True)
+class Archive:
+    """An open file that has passed its checks."""
+
+    manifest: Manifest
+    contents: BrokerContents
+    _zip: ZipFile
+
+    def dump(self) -> Iterator[bytes]:
+        try:
+            with self._zip.open(TASKS) as member:
+                while chunk := member.read(CHUNK_BYTES):
+                    yield chunk
+        except (OSError, *_UNREADABLE) as error:
+            raise CommandFailed(f"{TASKS} cannot be read from the backup: {error}") from error
+
+
+@contextmanager
+def opened(path: Path) -> Iterator[Archive]:
+    """Raises OperationRefused for a file that is not a whole backup of a format known here."""
+    with _open(path) as file:
+        try:
+            if _format(path, file)[1] != _digest(file):
+                raise _refusal(path, "is damaged or was altered: its checksum is wrong. Use another copy")
+            packed = ZipFile(file)
+            manifest = _manifest(packed)
+            contents = parse_contents({"definitions": _json(packed, DEFINITIONS), "queues": _json(packed, REPLICAS)})
+            if manifest.database:
+                packed.getinfo(TASKS)
+        except (OSError, *_UNREADABLE) as error:
+            raise _refusal(path, f"cannot be read as a backup ({printable(str(error), 200)})") from error
+        with packed:
+            yield Archive(manifest, contents, packed)
+
+
+def previous(path: Path) -> Manifest | None:
+    """Of the backup that is about to be replaced. Raises OperationRefused if another kind of file is there."""
+    if not path.exists():
+        return None
+    with _open(path) as file:
+        if not file.read(1):
+            return None  # as mktemp leaves it
+        try:
+            _format(path, file)
+            with ZipFile(file) as packed:
+                return _manifest(packed)
+        except (OperationRefused, OSError, *_UNREADABLE) as error:
+            words = "exists and is not a backup that this version reads. Move it away, or choose another name"
+            raise _refusal(path, words) from error
+
+
+def write(file: IO[bytes], manifest: Manifest, contents: BrokerContents, dump: Callable[[Sink], None] | None) -> None:
+    """`dump` passes the database on piece by piece. Raises OSError."""
+    documents = {MANIFEST: manifest.as_json(), DEFINITIONS: contents.definitions, REPLICAS: contents.queue_rows()}
+    with ZipFile(file, "w", ZIP_DEFLATED, compresslevel=1) as packed:
+        packed.comment = b"rmqcluster backup format %d sha256 " % FORMAT + b"0" * _DIGITS
+        for name, document in documents.items():
+            packed.writestr(name, json.dumps(document, indent=1))
+        if dump is not None:
+            with packed.open(TASKS, "w", force_zip64=True) as member:
+                dump(member.write)
+    digest = _digest(file)
+    file.seek(-_DIGITS, os.SEEK_END)
+    file.write(digest)
+
+
+@contextmanager
+def replacing(path: Path) -> Iterator[IO[bytes]]:
+    """A file of mode 0600 that becomes `path` if the block succeeds. Raises Busy and CommandFailed.
+
+    Its name is fixed: it is the lock between two runs, and the next run uses up what a killed one has left.
+    """
+    temporary = path.with_name(f".{path.name}.new")
+    try:
+        with os.fdopen(os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600), "r+b") as file:
+            _claim(file, temporary, path)
+            is_renamed = False
+            try:
+                os.fchmod(file.fileno(), 0o600)
+                file.truncate()
+                yield file
+                file.flush()
+                os.fsync(file.fileno())
+                temporary.replace(path)
+                is_renamed = True
+            finally:
+                if not is_renamed:
+                    temporary.unlink(missing_ok=True)
+        sync_directory(path.parent)
+    except OSError as error:
+        raise CommandFailed(f"{path} cannot be written: {error.strerror or error}") from error
+
+
+def _claim(file: IO[bytes], temporary: Path, path: Path) -> None:
+    found = os.fstat(file.fileno())
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        is_mine = os.path.samestat(found, temporary.lstat())  # else the other run has just renamed it
+    except (BlockingIOError, FileNotFoundError):
+        is_mine = False
+    if not is_mine:
+        raise Busy(f"another backup is being written to {path}. Wait for its end")
+    if not stat.S_ISREG(found.st_mode) or found.st_nlink > 1 or (found.st_uid != os.geteuid() and found.st_mode & 0o77):
+        raise _refusal(temporary, "is in the way, and is not of an earlier backup. Remove it")
+
+
+def _open(path: Path) -> IO[bytes]:
+    try:
+        if not stat.S_ISREG(path.stat().st_mode):
+            raise _refusal(path, "is not a regular file")
+        return path.open("rb")
+    except OSError as error:
+        raise _refusal(path, f"cannot be read: {error.strerror}") from error
+
+
+def _format(path: Path, file: IO[bytes]) -> tuple[int, bytes]:
+    """The format and the checksum that the file claims."""
+    file.seek(max(0, file.seek(0, os.SEEK_END) - 2 * _DIGITS))
+    found = _TRAILER.search(file.read())
+    if found is None:
+        raise _refusal(path, "is truncated, or not a backup of rmqcluster: it does not end with a checksum")
+    if int(found[1]) > FORMAT:
+        raise _refusal(path, f"has format {int(found[1])}, and this version reads up to {FORMAT}. Update rmqcluster")
+    return int(found[1]), found[2]
+
+
+def _digest(file: IO[bytes]) -> bytes:
+    left, digest = file.seek(0, os.SEEK_END) - _DIGITS, hashlib.sha256()
+    file.seek(0)
+    while chunk := file.read(min(left, CHUNK_BYTES)):
+        digest.update(chunk)
+        left -= len(chunk)
+    return digest.hexdigest().encode()
+
+
+def _json(packed: ZipFile, name: str) -> Any:
+    if packed.getinfo(name).file_size > JSON_BYTES_MAX:
+        raise ValueError(f"{name} is too large")
+    return parse_json(packed.read(name))
+
+
+def _manifest(packed: ZipFile) -> Manifest:
+    found = _json(packed, MANIFEST)
+    at, database = datetime.fromisoformat(found["at"]), found["database"]
+    if at.tzinfo is None:
+        raise ValueError("its time has no zone")
+    texts = (printable(str(found[name]), 100) for name in ("cluster_id", "rmqcluster", "rabbitmq"))
+    cluster_id, version, rabbitmq = texts
+    if database is not None:
+        database = Dumped(int(database["postgres"]), printable(str(database["schema"]), 40), int(database["tasks"]))
+    return Manifest(at, cluster_id, version, rabbitmq, database)
+
+
+def _refusal(path: Path, words: str) -> OperationRefused:
+    return OperationRefused(f"refused, nothing was changed: {path} {words}")

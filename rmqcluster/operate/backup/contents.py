@@ -1,0 +1,65 @@
+"""What the brokers of a cluster hold, messages aside: as they report it, or as a backup has it. Pure."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from rmqcluster.broker.desired import PARAMETER
+
+BACKUP_PARAMETER = "rmqcluster_backup"  # {"at": Unix time, "continues": id of the cluster that was restored here}
+SECTIONS = (
+    *("users", "vhosts", "permissions", "topic_permissions", "global_parameters", "policies"),
+    *("exchanges", "queues", "bindings", "parameters"),
+)
+Row = dict[str, Any]
+QueueName = tuple[str, str]  # virtual host, name
+
+
+@dataclass(frozen=True, slots=True)
+class Replicated:
+    kind: str  # classic, quorum or stream
+    members: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class BrokerContents:
+    """`definitions` is RabbitMQ's export. The fields after `queues` are known of a running cluster only."""
+
+    definitions: Mapping[str, Any]
+    queues: Mapping[QueueName, Replicated]
+    nodes: Mapping[str, bool] = field(default_factory=dict)  # does it run?
+    accounts: frozenset[str] = frozenset()  # those that the settings define
+
+    def rows(self, section: str) -> list[Row]:
+        return list(self.definitions.get(section, ()))
+
+    def parameter(self, name: str) -> Mapping[str, Any]:
+        """A global one; empty if there is none, or an administrator has set it to something else than an object."""
+        value = next((row.get("value") for row in self.rows("global_parameters") if row.get("name") == name), None)
+        return value if isinstance(value, dict) else {}
+
+    @property
+    def cluster_id(self) -> str:
+        return str(self.parameter(PARAMETER).get("cluster_id", ""))
+
+    def queue_rows(self) -> list[Row]:
+        return [
+            {"vhost": vhost, "name": name, "type": one.kind, "members": list(one.members)}
+            for (vhost, name), one in sorted(self.queues.items())
+        ]
+
+
+def parse_contents(found: Any) -> BrokerContents:
+    """From JSON. Raises KeyError, TypeError or ValueError for another shape."""
+    definitions = found["definitions"]
+    if not isinstance(definitions, dict) or not definitions.get("users"):
+        raise ValueError("the definitions have no users")
+    for section in SECTIONS:
+        rows = definitions.get(section, [])
+        if not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):
+            raise ValueError(f"{section} is not a list of objects")
+    queues = {
+        (str(row["vhost"]), str(row["name"])): Replicated(str(row["type"]), tuple(map(str, row["members"])))
+        for row in found["queues"]
+    }
+    return BrokerContents(definitions, queues, dict(found.get("nodes", {})), frozenset(found.get("accounts", ())))

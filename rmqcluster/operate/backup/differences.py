@@ -1,0 +1,145 @@
+"""What a restore would change in the brokers: the backup against the running cluster. Pure.
+
+Nothing is ever deleted, and what identifies the running cluster stays its own.
+"""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Any
+
+from rmqcluster.broker.account import MONITOR_USER
+from rmqcluster.broker.definitions import identity
+from rmqcluster.broker.desired import PARAMETER
+from rmqcluster.broker.leftovers import TAG
+from rmqcluster.operate.backup.contents import SECTIONS, BrokerContents, Row
+
+_OF_THE_CLUSTER = ("cluster_name", "cluster_tags", "internal_cluster_id", "imported_definition_hash")
+_IMMUTABLE = ("queues", "exchanges")
+_COMPARED = {  # the other fields identify a row, or differ between versions of RabbitMQ
+    "permissions": ("configure", "write", "read"),
+    "topic_permissions": ("write", "read"),
+    "global_parameters": ("value",),
+    "policies": ("pattern", "apply-to", "priority", "definition"),
+    "exchanges": ("type", "auto_delete", "internal", "arguments"),
+    "parameters": ("value",),
+    "bindings": (),
+}
+
+
+class Effect(StrEnum):
+    ADD = "add"
+    OVERWRITE = "overwrite"
+    KEEP = "keep"  # configured by the running cluster's settings
+    CONFLICT = "conflict"  # it exists with other properties, which only deleting it could change
+
+
+@dataclass(frozen=True, slots=True)
+class Deviation:
+    """One row of the backup that the cluster does not have as it is."""
+
+    effect: Effect
+    section: str
+    row: Row = field(repr=False)  # it may hold a password hash, or a URI with a password
+
+    @property
+    def label(self) -> str:
+        row = self.row
+        if self.section == "bindings":
+            return f"{row.get('vhost')} {row.get('source')} -> {row.get('destination')}"
+        return " ".join(str(row[key]) for key in ("vhost", "component", "user", "exchange", "name") if key in row)
+
+
+@dataclass(frozen=True, slots=True)
+class NewReplica:
+    vhost: str
+    name: str
+    kind: str
+    node: str
+
+
+def deviations(saved: BrokerContents, running: BrokerContents) -> list[Deviation]:
+    """In the order in which they can be imported."""
+    configured = running.accounts | {MONITOR_USER}
+    configured |= {row["name"] for row in running.rows("users") if TAG in _tags(row)}
+    made = running.parameter(PARAMETER).get("made")
+    provisioned = {one[1] for one in made if isinstance(one, list) and one[1:]} if isinstance(made, list) else set()
+    found = []
+    for section in SECTIONS:
+        there = {identity(section, row): row for row in running.rows(section)}
+        for row in _restorable(saved, section):
+            now = there.get(identity(section, row))
+            if now is not None and _essence(section, row, saved) == _essence(section, now, running):
+                continue
+            if _is_configured(section, row, configured):
+                is_free = now is None and section != "users"
+                is_free = is_free and (section == "topic_permissions" or row.get("vhost") not in provisioned)
+                effect = Effect.ADD if is_free else Effect.KEEP
+            elif now is None:
+                effect = Effect.ADD
+            else:
+                effect = Effect.CONFLICT if section in _IMMUTABLE else Effect.OVERWRITE
+            found.append(Deviation(effect, section, row))
+    return found
+
+
+def missing_replicas(saved: BrokerContents, running: BrokerContents) -> list[NewReplica]:
+    """For queues that exist and have fewer than they had, as far as there are members."""
+    load = Counter(node for one in running.queues.values() for node in one.members)
+    found = []
+    for name, before in sorted(saved.queues.items()):
+        now = running.queues.get(name)
+        if now is None or now.kind != before.kind or not now.members:
+            continue
+        free = sorted(running.nodes.keys() - set(now.members), key=lambda node: (load[node], node))
+        for node in free[: max(0, len(before.members) - len(now.members))]:
+            load[node] += 1
+            found.append(NewReplica(*name, now.kind, node))
+    return found
+
+
+def _is_configured(section: str, row: Row, accounts: frozenset[str]) -> bool:
+    if section == "parameters":
+        return (row.get("component"), row.get("name")) == ("operator_policy", PARAMETER)
+    return row.get("name" if section == "users" else "user") in accounts
+
+
+def _restorable(saved: BrokerContents, section: str) -> Iterator[Row]:
+    """Without what belongs to that cluster or its version, and without queues that would not outlive a restart."""
+    lasting = {(row.get("vhost"), row.get("name")) for row in saved.rows("queues") if row.get("durable")}
+    for row in saved.rows(section):
+        name = str(row.get("name"))
+        if section == "users":  # unless the settings define it, it is the operator's from now on
+            yield {**row, "tags": sorted(_tags(row) - {TAG})}
+        elif section == "queues":
+            yield from [_typed(row, saved)] if row.get("durable") else []
+        elif section == "bindings" and row.get("destination_type") == "queue":
+            yield from [row] if (row.get("vhost"), row.get("destination")) in lasting else []
+        elif section == "global_parameters":
+            yield from [] if name.startswith(PARAMETER) or name in _OF_THE_CLUSTER else [row]
+        elif (section, name) != ("policies", PARAMETER):
+            yield row
+
+
+def _typed(row: Row, of: BrokerContents) -> Row:
+    """A queue without `x-queue-type` would get the type that is the default now, not the one that it had."""
+    known = of.queues.get((row.get("vhost", ""), row.get("name", "")))
+    return {**row, "arguments": {"x-queue-type": known.kind, **(row.get("arguments") or {})}} if known else row
+
+
+def _essence(section: str, row: Row, of: BrokerContents) -> list[Any]:
+    if section == "users":
+        return [row.get("password_hash"), _tags(row) - {TAG}, row.get("limits") or None]
+    if section == "vhosts":
+        about = {**(row.get("metadata") or {}), **row}
+        kind = about.get("default_queue_type")
+        return [about.get("description") or None, _tags(about), None if kind in ("undefined", "classic") else kind]
+    if section == "queues":
+        return [bool(row.get("auto_delete")), _typed(row, of).get("arguments") or None]
+    return [row.get(key) or None for key in _COMPARED[section]]
+
+
+def _tags(row: Row) -> set[str]:
+    tags = row.get("tags") or ""
+    return {str(tag) for tag in (tags if isinstance(tags, list) else str(tags).split(",")) if tag}
