@@ -40,6 +40,7 @@ nav:
       - scale.md
       - rotate.md
       - maintenance.md
+      - backup.md
       - restore-volumes.md
       - status-page.md
       - monitoring.md

@@ -209,3 +209,20 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 35m
         exp_samples: [{labels: '{alertname="RabbitMQCAExpires"}', value: 1}]
+
+  - name: A daily backup is missed, and PostgreSQL starts empty
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rmqcluster", instance="a"}', values: 1x9}
+      - {series: 'rmqcluster_backup_age_seconds{instance="a"}', values: 90000x2 94000x2 5x3}
+      - {series: 'rmqcluster_tasks_database_lost{instance="s"}', values: 0x6 1x2}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples: [{labels: '{alertname="RabbitMQBackupOld"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples: [{labels: '{alertname="RabbitMQTaskDatabaseLost"}', value: 1}]

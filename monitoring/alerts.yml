@@ -167,3 +167,20 @@ groups:
           summary: "A task has waited {{ $value | humanizeDuration }} for a worker"
           description: "Who is there: rmqcluster task workers. What it waits for: rmqcluster task list --state waiting, then rmqcluster task explain ID"
           runbook: docs/failure-cases.md#tasks-wait-for-workers
+
+      - alert: RabbitMQTaskDatabaseLost
+        expr: max(rmqcluster_tasks_database_lost) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "PostgreSQL has started empty: earlier tasks and definitions are gone"
+          description: "Restore them: rmqcluster swarm restore FILE --only tasks"
+          runbook: docs/backup.md#when-postgresql-starts-empty
+
+      # Silent until the first backup. A daily one may be two hours late.
+      - alert: RabbitMQBackupOld
+        expr: min(rmqcluster_backup_age_seconds) > 26 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup is {{ $value | humanizeDuration }} old"
+          description: "See why it fails: rmqcluster swarm backup FILE"
+          runbook: docs/backup.md#take-a-backup

@@ -1,6 +1,7 @@
 """What a supervisor reports to Prometheus. A value that is unknown has no sample; it is never reported as 0."""
 
 from collections.abc import Callable
+from datetime import UTC, datetime
 
 from rmqcluster import __version__
 from rmqcluster.api.exposition import Scrape, Value
@@ -45,6 +46,11 @@ def _leaderless(seen: Observation) -> Value:
 
 def _stalled(seen: Observation) -> Value:
     return None if seen.queues is None else len(stalled(seen.queues))
+
+
+def _backup_age(seen: Observation) -> Value:
+    at = None if seen.queues is None else seen.queues.backup_at
+    return None if at is None else max(0.0, datetime.now(UTC).timestamp() - at)
 
 
 def _counted(what: Counted) -> Read:
@@ -112,6 +118,8 @@ SINGLE: tuple[tuple[str, str, Read], ...] = (
      "Queues and streams without a leader; told by the lease holder.", _as_lease_holder(_leaderless)),
     ("rmqcluster_queues_stuck",
      "Queues that have a leader and confirm nothing; told by the lease holder.", _as_lease_holder(_stalled)),
+    ("rmqcluster_backup_age_seconds",
+     "Since the last backup, if there was one; told by the lease holder.", _as_lease_holder(_backup_age)),
 )
 # fmt: on
 OF_MEMBERS: tuple[tuple[str, str, Callable[[MemberStatus], Value]], ...] = (

@@ -167,6 +167,8 @@ Row = fun(Q) ->
 %(leftovers)s
 base64:encode(iolist_to_binary(rabbit_json:encode(#{members => Members, running => Running, provisioned => Provisioned,
     drained => [N || N <- Running, rabbit_maintenance:is_being_drained_local_read(N)],
+    backup_at => case catch proplists:get_value(<<"at">>, rabbit_runtime_parameters:value_global(rmqcluster_backup)) of
+        BackupAt when is_integer(BackupAt), BackupAt >= 0, BackupAt < 1.0e11 -> BackupAt; _ -> null end,
     room => [[Node | One] || {Node, _, _, _, Room} <- Second, One <- Room],
     queues => [Found ++ Messages(Q, lists:nth(5, Found)) ++ [Behind(Q)]
         || Q <- Queues, amqqueue:get_exclusive_owner(Q) =:= none, Found <- Row(Q)]}))).
@@ -190,7 +192,13 @@ def parse(answer: object, node: str) -> QueueReport:
         members, running, drained = (_names(answer[name]) for name in ("members", "running", "drained"))
         stamp, things = answer["provisioned"]
         return QueueReport(
-            tuple(queues.values()), members, running, drained, rooms, provisioned=(str(stamp), leftovers.read(things))
+            tuple(queues.values()),
+            members,
+            running,
+            drained,
+            rooms,
+            provisioned=(str(stamp), leftovers.read(things)),
+            backup_at=answer.get("backup_at"),
         )
     except (KeyError, TypeError, ValueError) as error:
         raise CommandFailed(f"the broker of {node} reported its queues in an unknown form: {error}") from error

@@ -47,6 +47,8 @@ JOBS = {  # the sections of --help: each command with its module in this package
         "retire": ("retire", "Take running members out of the cluster for good."),
         "pause": ("pause", "Stop automatic actions for a while."),
         "resume": ("pause", "End a pause."),
+        "backup": ("backup", "Write accounts, queue definitions and tasks to a file."),
+        "restore": ("backup", "Restore a backup into the running cluster."),
         "provision": ("leftovers", "Show or remove accounts and queues no longer configured."),
     },
     "Repair": {
@@ -104,6 +106,7 @@ def _summarise_subcommands(command: click.Command) -> None:
 def _swarm() -> click.Command:
     """It needs Docker's SDK, which the image does not have."""
     try:
+        import_module("rmqcluster.cli.swarm_backup")
         from rmqcluster.cli import swarm, swarm_changes, swarm_directory, swarm_parts  # noqa: F401 - they add commands
     except ModuleNotFoundError as missing:
         words = f"the module {missing.name} is not here: the stack is deployed from outside of its containers"
