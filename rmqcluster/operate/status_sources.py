@@ -18,6 +18,7 @@ from rmqcluster.api.document import FROM_MONITOR
 from rmqcluster.broker.management import ManagementApi
 from rmqcluster.config import parse
 from rmqcluster.config.settings import Settings
+from rmqcluster.core.certificates import TlsState
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.core.records import Past
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError, StoreUnavailable
@@ -199,6 +200,7 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
     row = next((row for row in _rows(document) if row.get("node") == node), None)
     if row is None:
         return None
+    mode, days = _part(row, "tls", str), (_part(row, name, int) for name in ("certificate_days", "ca_days"))
     return Announcement(
         node=node,
         instance="",
@@ -210,6 +212,7 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
         http=_part(row, "http", str),
         state=_part(row, "state", str) or "",
         held=_part(row, "held", str) or None,
+        tls=TlsState(mode, *days) if mode else None,
     )
 
 

@@ -48,8 +48,11 @@ def _heartbeat(member: MemberStatus, status: Status, ttl_seconds: float) -> str:
 
 def _places(member: MemberStatus, is_linked: bool) -> str:
     """Where its console and its own page are."""
-    places = (("console", member.management), ("its page", member.http))
+    places = (
+        ("console", "https" if member.tls == "only" else "http", member.management),
+        ("its page", "http", member.http),
+    )
     if not is_linked:
         return ""
-    links = [f'<a href="http://{escape(place)}/">{what}</a>' for what, place in places if place]
+    links = [f'<a href="{scheme}://{escape(place)}/">{what}</a>' for what, scheme, place in places if place]
     return " · ".join(links)
