@@ -136,7 +136,9 @@ def _with_options(server: Server, query: str) -> Server:
 def look_up(server: Server, seconds: float = ASK_SECONDS) -> list[Server]:
     """The brokers that it stands for now, itself when it is one. Raises OSError when nobody says."""
     if server.supervisor_port:
-        return [replace(server, host=host, supervisor_port=0) for host in _members(server, seconds)]
+        plain = replace(server, supervisor_port=0)
+        encrypted = replace(plain, port=PORTS["amqps"], tls=True)
+        return [replace(encrypted if tls else plain, host=host) for host, tls in _members(server, seconds).items()]
     if not server.every:
         return [server]
     found = socket.getaddrinfo(server.host, server.port, type=socket.SOCK_STREAM)
@@ -144,8 +146,8 @@ def look_up(server: Server, seconds: float = ASK_SECONDS) -> list[Server]:
     return [replace(server, host=host, every=False, name=server.host) for host in hosts]
 
 
-def _members(server: Server, seconds: float) -> list[str]:
-    """Hosts of the members that take clients; of all when none is known to."""
+def _members(server: Server, seconds: float) -> dict[str, bool]:
+    """Hosts of the members that take clients, or of all when none is known to; and whether each has only TLS."""
     try:
         connection = TimedConnection(server.host, server.supervisor_port, timeout=seconds)
         _, text = ask(connection, "GET", "/status", most_bytes=ANSWER_BYTES_MAX)
@@ -155,4 +157,4 @@ def _members(server: Server, seconds: float) -> list[str]:
     if not rows:
         raise OSError(f"{server.host}:{server.supervisor_port} knows no member yet")
     taking = [host for host, row in rows.items() if row.get("running") is not False and row.get("state") not in LEAVING]
-    return taking or list(rows)
+    return {host: rows[host].get("tls") == "only" for host in taking or rows}

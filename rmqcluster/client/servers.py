@@ -12,7 +12,8 @@ from threading import Lock
 
 from rmqcluster.client.errors import Refused
 from rmqcluster.client.lifecycle import on_fork
-from rmqcluster.client.pika_errors import why_refused
+from rmqcluster.client.password_file import FilePassword
+from rmqcluster.client.pika_errors import LOGIN, why_refused
 from rmqcluster.client.server import (
     ASK_SECONDS,
     DEFAULT_TIMEOUTS,
@@ -24,7 +25,9 @@ from rmqcluster.client.server import (
 )
 from rmqcluster.config import table
 from rmqcluster.config.secrets import spellings
+from rmqcluster.config.settings import TlsMode, TlsSettings
 from rmqcluster.config.sources import Reader
+from rmqcluster.config.tls_context import ReloadingContext, client_context
 from rmqcluster.errors import ConfigurationError
 
 log = logging.getLogger("rmqcluster.client")
@@ -33,6 +36,7 @@ DOTENV = Path(".env")
 SILENCE_SECONDS = DEFAULT_TIMEOUTS.silence_seconds
 TCP_SHARE = 0.4  # of `silence_seconds`, for the one round trip of a TCP handshake
 SKIPPED_SECONDS_MAX = 30.0  # after 1, 2, 4, … s
+NEW_PASSWORD_SECONDS = 300.0  # brokers learn a new password first, and its file may follow minutes later
 
 
 def configured(
@@ -67,8 +71,9 @@ def configured_bus(
 
 def _servers(reader: Reader, setting: table.Setting[str], account: tuple[str, str] | None) -> "Servers":
     addresses = reader.value(setting)
-    password = reader.secret(table.CLIENT_PASSWORD)
-    own = reader.value(table.CLIENT_USER), password.value if password is not None else "guest"
+    if not reader.given(setting) and reader.values.get(table.TLS.name) == TlsMode.ONLY:
+        addresses = addresses.replace("amqp://", "amqps://")
+    own = reader.value(table.CLIENT_USER), _password(reader)
     user, secret = own if account is None or reader.given(table.CLIENT_USER) else account
     fallback = Server("", user=user, password=secret, vhost=reader.value(table.CLIENT_VHOST))
     silence_seconds, tls = reader.value(table.SILENCE), _tls(reader)
@@ -83,15 +88,21 @@ def _servers(reader: Reader, setting: table.Setting[str], account: tuple[str, st
     )
 
 
-def _tls(reader: Reader) -> ssl.SSLContext | None:
+def _password(reader: Reader) -> str:
+    password, file = reader.secret(table.CLIENT_PASSWORD), reader.file_of(table.CLIENT_PASSWORD)
+    if password is None:
+        return "guest"
+    return FilePassword.of(password.value, file.absolute()) if file else password.value
+
+
+def _tls(reader: Reader) -> ReloadingContext | None:
     """None: as the system trusts. Names of hosts and their certificates are always checked."""
     authority, certificate, key = (reader.optional(one) for one in (table.TLS_CA, table.TLS_CERT, table.TLS_KEY))
     if authority is certificate is key is None:
         return None
+    context = ReloadingContext(client_context, TlsSettings(ca=authority, cert=certificate, key=key))
     try:
-        context = ssl.create_default_context(cafile=authority)
-        if certificate is not None or key is not None:
-            context.load_cert_chain(certificate or "", key, password="")
+        context.current()
         return context
     except OSError as error:  # SSLError is one
         reader.refuse(f"RMQCLUSTER_TLS_CA, _CERT or _KEY cannot be used: {error}")
@@ -119,19 +130,29 @@ class Servers:
         silence_seconds: float = SILENCE_SECONDS,
         heartbeat_seconds: int = DEFAULT_TIMEOUTS.heartbeat_seconds,
         connect_seconds: float = DEFAULT_TIMEOUTS.connect_seconds,
-        tls: ssl.SSLContext | None = None,
+        tls: ssl.SSLContext | ReloadingContext | None = None,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
         check_timeouts(heartbeat_seconds, silence_seconds=silence_seconds, connect_seconds=connect_seconds)
         self.heartbeat_seconds, self.connect_seconds = heartbeat_seconds, connect_seconds
-        self.silence_seconds, self.tls = silence_seconds, tls
+        self.silence_seconds, self._tls = silence_seconds, tls
         self._lock, self._monotonic = Lock(), monotonic
         self._servers: tuple[Server, ...] = ()
         self._records: dict[Server, _Record] = {}
         self._found: dict[Server, list[Server]] = {}  # what was looked up last
         self._password: str | None = None  # the last one that worked
+        self._refused_at: float | None = None  # since when it does not
         self.set(servers)
         on_fork(self._replace_lock)
+
+    @property
+    def tls(self) -> ssl.SSLContext | None:
+        """For the next connection: as the files of `configured` are now."""
+        return self._tls.current() if isinstance(self._tls, ReloadingContext) else self._tls
+
+    @tls.setter
+    def tls(self, context: ssl.SSLContext | None) -> None:
+        self._tls = context
 
     def _replace_lock(self) -> None:
         self._lock = Lock()
@@ -143,7 +164,7 @@ class Servers:
             silence_seconds=self.silence_seconds,
             heartbeat_seconds=self.heartbeat_seconds,
             connect_seconds=self.connect_seconds,
-            tls=self.tls,
+            tls=self._tls,
         )
 
     def with_heartbeat(self, seconds: int) -> "Servers":
@@ -205,9 +226,11 @@ class Servers:
         """When nobody says: what was found last, or whatever listens under that name."""
         seconds = ASK_SECONDS if server in self._found else min(self.silence_seconds, self.connect_seconds)
         try:
-            found = self._found[server] = _with_each_spelling(look_up(server, seconds))
+            found = self._found[server] = _with_each_spelling(look_up(server, seconds), server.password)
         except (OSError, UnicodeError):  # the latter: a malformed name
-            return self._found.get(server) or _with_each_spelling([replace(server, every=False, supervisor_port=0)])
+            if server not in self._found:
+                return _with_each_spelling([replace(server, every=False, supervisor_port=0)], server.password)
+            found = self._found[server] = _with_each_spelling(self._found[server], server.password)
         return found
 
     def failed(self, server: Server) -> bool:
@@ -221,15 +244,26 @@ class Servers:
     def worked(self, server: Server) -> None:
         with self._lock:
             self._records.pop(server, None)
-            self._password = server.password
+            self._password, self._refused_at = server.password, None
+
+    def _awaits_password(self) -> bool:
+        """For a refused login: has it worked before, and may its file still bring the new password?"""
+        if self._password is None or not any(isinstance(one.password, FilePassword) for one in self._servers):
+            return False
+        now, since = self._monotonic(), self._refused_at
+        if since is None:
+            since = self._refused_at = now
+            log.warning("the password is no longer accepted; waiting for a new one in RMQCLUSTER_PASSWORD_FILE")
+        return now - since < NEW_PASSWORD_SECONDS
 
     def _record(self, server: Server) -> _Record:
         return self._records.setdefault(server, _Record())
 
 
-def _with_each_spelling(servers: Iterable[Server]) -> list[Server]:
+def _with_each_spelling(servers: Iterable[Server], password: str) -> list[Server]:
     """A broker may store the password with the line end of its file: a login is refused only once both have failed."""
-    return [replace(one, password=password) for one in servers for password in spellings(one.password)]
+    each = spellings(password.current() if isinstance(password, FilePassword) else password)
+    return list(dict.fromkeys(replace(one, password=spelling) for one in servers for spelling in each))
 
 
 class FailedLogins:
@@ -239,11 +273,14 @@ class FailedLogins:
         self._servers = servers
         self._failed: set[Server] = set()
         self._refusal: Refused | None = None
+        self._is_of_login = False
 
     def add(self, server: Server, error: BaseException) -> Refused | None:
         """The refusal, once one server has refused and all were tried in vain."""
         found = self._servers.found
         self._failed = (self._failed | {server}) & found
         if words := why_refused(error):
-            self._refusal = Refused(f"{server}: {words}")
-        return self._refusal if self._failed == found else None
+            self._refusal, self._is_of_login = Refused(f"{server}: {words}"), words == LOGIN
+        if self._failed != found or (self._is_of_login and self._servers._awaits_password()):
+            return None
+        return self._refusal

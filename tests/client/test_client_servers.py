@@ -207,3 +207,8 @@ def test_connecting_may_take_long_only_when_no_other_server_is_left() -> None:
     assert servers.timeouts(A) == ConnectionTimeouts(connect_seconds=2.5, tcp_seconds=1)
     servers.failed(B)
     assert (servers.timeouts(A).connect_seconds, servers.timeouts(B).connect_seconds) == (10, 2.5)
+
+
+def test_a_member_without_plain_ports_is_reached_by_amqps(asked: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Supervisor, "rows", [row("a", tls="only")])
+    assert str(Servers([asked]).choose()[0]) == "amqps://me@a:5671"
