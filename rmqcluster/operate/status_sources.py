@@ -24,6 +24,7 @@ from rmqcluster.core.records import Past
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError, StoreUnavailable
 from rmqcluster.operate.postgres import WELL, postgres_word
 from rmqcluster.operate.session import Session
+from rmqcluster.operate.task_database import tasks_lost_at
 from rmqcluster.status.history import EVENTS_READ, read_past
 from rmqcluster.status.model import Sources, Status
 from rmqcluster.status.summary import summarise
@@ -45,7 +46,8 @@ def read_status(session: Session, stack: bool = False) -> Status:
     """One reading of all that can be reached; with `stack` also PostgreSQL. Raises ConfigurationError only."""
     sources = read_sources(session)
     word = postgres_word(os.environ) if stack else ""
-    return summarise(replace(sources, postgres="" if word in WELL else word))
+    lost_at = tasks_lost_at(session.settings.scheduler) if stack or session.demo else ""
+    return summarise(replace(sources, postgres="" if word in WELL else word, tasks_lost=lost_at))
 
 
 def read_sources(session: Session) -> Sources:
