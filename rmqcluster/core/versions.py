@@ -69,6 +69,12 @@ def series(version: str | None) -> Series | None:
     return (int(match[1]), int(match[2])) if match else None
 
 
+def is_older(version: str, than: str) -> bool:
+    """A version that names no patch release stands for the latest of its series."""
+    mine = _release(version)
+    return mine < _release(than)[: len(mine)]
+
+
 def warning(version: str | None) -> str:
     """Of a series that the tables do not know; "" otherwise."""
     if (series(version) or NEWEST) <= NEWEST:
@@ -93,14 +99,15 @@ def upgrade_refusals(
     """Why the members may not be restarted, one by one, with `target`. `running` has the versions of their brokers.
 
     The caller enables `pending` first, except Khepri. `deprecated` are the features in use, without those that the new
-    configuration permits. Unknown flags or features refuse only a step that depends on them.
+    configuration permits. Unknown flags or features refuse only a step that depends on them. Without a known
+    version there is nothing to refuse, and the caller has to say that nothing was checked.
     """
     new = series(target)
     known = {node: (found, version) for node, version in running.items() if version and (found := series(version))}
     if new is None or not known:
         return []
     (old, oldest), (latest, newest) = (pick(known.values(), key=lambda one: _release(one[1])) for pick in (min, max))
-    if _release(target) < _release(newest)[: len(_release(target))]:
+    if is_older(target, newest):
         why = f"RabbitMQ {target} is older than {newest}, which runs: RabbitMQ supports no downgrade"
         return [Refusal(why, f"use {newest} or later, or move definitions and messages to a new cluster")]
     if old == new or (latest == new and new in _next(old)):  # a member that runs it shows that the cluster suits it

@@ -1,15 +1,20 @@
 """What a change of the RabbitMQ version adds to a plan. Pure."""
 
-from rmqcluster.core import versions
-from rmqcluster.rollout.model import Observed
+from collections.abc import Iterable, Iterator
 
-KHEPRI = "khepri_db"
+from rmqcluster.core import versions
+from rmqcluster.core.versions import KHEPRI
+from rmqcluster.rollout.model import Observed, Seat
+
+DOWNGRADE = "a downgrade"
 STORE_CHOICE = (4, 2)  # the series whose `finalize` migrates to Khepri
 
 
 def running(o: Observed) -> dict[str, str]:
     """Node -> version, of the members that serve. The disk of any other is guarded by its own supervisor."""
-    return {node: one.version for node, one in o.survey.members.items() if one.serves and one.version}
+    deployed = {one.node: one.version for one in o.deployment.seats if one.deployed}
+    found = {node: one.version or deployed.get(node) for node, one in o.survey.members.items() if one.serves}
+    return {node: version for node, version in found.items() if version}
 
 
 def is_hop(o: Observed) -> bool:
@@ -48,8 +53,46 @@ def refusals(o: Observed) -> tuple[str, ...]:
     return tuple(f"{one.why}. To do: {one.fix}" for one in found)
 
 
+def consent(o: Observed, seats: Iterable[Seat]) -> str:
+    """Why starting these members, which do not serve, needs consent. It is not refused: it may be their repair."""
+    return DOWNGRADE if _on_later_patch(o, seats) else ""
+
+
+def _on_later_patch(o: Observed, seats: Iterable[Seat]) -> list[Seat]:
+    """Of the wanted series only: a supervisor does not open a volume of a later one."""
+    target, serving = o.deployment.version or "", running(o)
+    idle = [one for one in seats if one.node not in serving and versions.series(one.version) == versions.series(target)]
+    return [one for one in idle if one.version and versions.is_older(target, one.version)]
+
+
+def _unconfirmed(o: Observed) -> Iterator[str]:
+    """What `refusals` cannot judge, as it knows only the members that serve."""
+    target, wanted = o.deployment.version, [one for one in o.deployment.seats if one.wanted]
+    due = [one for one in wanted if one.differences or not one.deployed]
+    if not due:
+        return
+    known = {one.version for one in wanted} - {None}
+    if target is None:
+        yield "the new RabbitMQ does not tell its version, so it is not checked. Make sure that it is no older release"
+    elif later := _on_later_patch(o, due):
+        yield (
+            f"RabbitMQ {target} is older than {later[0].version}, which {later[0].name} had. "
+            f"RabbitMQ supports no downgrade: use {later[0].version} or later if you can"
+        )
+    elif not running(o) and not (known and all(_is_in_step(one or "", target) for one in known)):
+        yield (
+            f"no member tells its version, so the step to RabbitMQ {target} is not checked. A member refuses data of "
+            "an unsuitable series, but not of a later patch release"
+        )
+
+
+def _is_in_step(version: str, target: str) -> bool:
+    """Is it blank, or of the wanted series?"""
+    return not version or versions.series(version) == versions.series(target)
+
+
 def warnings(o: Observed) -> tuple[str, ...]:
-    found = [versions.warning(o.deployment.version)] if is_hop(o) else []
+    found = [*_unconfirmed(o), versions.warning(o.deployment.version) if is_hop(o) else ""]
     if begins(o) and o.features.deprecated is None:
         found.append("the running RabbitMQ does not tell which deprecated features are in use; read the release notes")
     return tuple(filter(None, found))
