@@ -82,9 +82,10 @@ class Rollout:
                         f"no progress for {WAIT_SECONDS:g} s: {why}. Nothing further was changed. See: make status; "
                         f"then type again: {self._command}"
                     )
-        except (RmqclusterError, KeyboardInterrupt) as error:
-            if isinstance(error, KeyboardInterrupt):
-                self._say(f"interrupted: the change is unfinished. To continue it, type: {self._command}")
+        except (RmqclusterError, KeyboardInterrupt, SystemExit) as error:  # the last one for SIGTERM and SIGHUP
+            if not isinstance(error, RmqclusterError):
+                with suppress(OSError):  # the terminal may be gone
+                    self._say(f"interrupted: the change is unfinished. To continue it, type: {self._command}")
             if self._note != NO_NOTE:
                 self._observer.survey(*NO_NOTE)
             raise

@@ -23,7 +23,8 @@ class Seat:
     runs: bool = False  # its container or process, whatever its broker does
     revision: str = ""  # changes as soon as a restart has been ordered
     instance: str = ""  # changes when the restart has happened
-    version: str | None = None  # of the RabbitMQ that is deployed; None unknown
+    # Of the RabbitMQ that is deployed. If none is, of the last one on its volume: "" for a blank one. None unknown.
+    version: str | None = None
     size: int | None = None  # its RMQCLUSTER_SIZE
     differences: tuple[str, ...] = ()  # to what is wanted, the size apart
     progress: str = ""  # the platform's words on it, while it does not run

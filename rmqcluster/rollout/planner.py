@@ -44,8 +44,8 @@ def steps(o: Observed) -> tuple[Step, ...]:
     found = (
         *_installs(o, early=True),
         _full_stop(together),
-        _step(StepKind.DEPLOY, [*started, *early], "deploy {}"),
-        _step(StepKind.REPAIR, down, "restart {}: not serving now"),
+        _step(StepKind.DEPLOY, [*started, *early], "deploy {}", upgrade.consent(o, started)),
+        _step(StepKind.REPAIR, down, "restart {}: not serving now", upgrade.consent(o, down)),
         _step(StepKind.CATCH_UP, _catching_up(o, stale), "wait until {} has caught up"),
         _flags(o),
         *(_restart(o, one, members) for one in first),

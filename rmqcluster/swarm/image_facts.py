@@ -41,6 +41,10 @@ for one in . ./* ./*/*; do
   if [ -d "$one/global" ] && [ -s "$one/PG_VERSION" ]; then echo "$one=$(cat "$one/PG_VERSION")"; fi
 done
 """
+_LAST_VERSION = """
+cd /volume && [ -n "$(ls -A)" ] || { echo version=; exit; }
+sed -n 's/^ "version": "\\([0-9][^"]*\\)".*/version=\\1/p' mnesia/rmqcluster/*/marker.json 2>/dev/null || true
+"""
 _probed: WeakKeyDictionary[Engine, dict[str, dict[str, str]]] = WeakKeyDictionary()  # by image id
 
 
@@ -92,6 +96,16 @@ def deployed(engine: Engine, stack: str, service: Service) -> ImageFacts | None:
     with docker_errors():
         image = str(engine.api.inspect_container(container)["Image"])
     return inspect(engine, image)
+
+
+def last_version(engine: Engine, name: str, stack: Stack, member: str) -> str | None:
+    """Of the RabbitMQ that last booted on a member's volume; "" for a blank one, None if it is unknown on this host."""
+    wanted = stack["services"][member]
+    volume = _mounts(name, stack, wanted).get(DATA[BROKER_ROLE])
+    if volume is None or volume.startswith("/") or not _may_run_here(engine, wanted):
+        return None
+    mount = _read_only(engine, volume)
+    return _probe(engine, wanted["image"], _LAST_VERSION, [mount]).get("version") if mount else ""
 
 
 def refusals(engine: Engine, project: Project, stack: Stack, services: Mapping[str, Service]) -> list[str]:
@@ -167,17 +181,23 @@ def _stored(service: Service) -> ImageFacts | None:
 
 def _volume(engine: Engine, volume: str, target: str, image: str) -> VolumeFacts | None:
     """None if this host has no such volume, or an empty one."""
-    try:
-        with docker_errors():
-            engine.api.inspect_volume(volume)
-    except Missing:
-        return None
-    said = _probe(engine, image, _IN_VOLUME, [Mount("/volume", volume, read_only=True, no_copy=True)])
+    mount = _read_only(engine, volume)
+    said = _probe(engine, image, _IN_VOLUME, [mount]) if mount else {}
     if "uid" not in said:
         return None
     uid = _number(said.pop("uid"))
     majors = {str(PurePosixPath(target, below)): _number(text.partition(".")[0]) for below, text in said.items()}
     return VolumeFacts(uid, {directory: major for directory, major in majors.items() if major})
+
+
+def _read_only(engine: Engine, volume: str) -> Mount | None:
+    """None if this host has no such volume: mounting it would create it."""
+    try:
+        with docker_errors():
+            engine.api.inspect_volume(volume)
+    except Missing:
+        return None
+    return Mount("/volume", volume, read_only=True, no_copy=True)
 
 
 def _probe(engine: Engine, image: str, script: str, mounts: Sequence[Mount] = ()) -> dict[str, str]:

@@ -49,6 +49,7 @@ class SwarmPlatform:
         self._had_members = False
         self._installed: dict[str, str] = {}  # credential -> the task of its server, where a restart loses it
         self._content = cache(partial(specs.config_content, engine))
+        self._last_version = cache(partial(image_facts.last_version, engine, stack, prepared.stack if prepared else {}))
         self.deployed: set[str] = set()  # by this command
         self.guard: Callable[[], None] = lambda: None
         services = engine.services(stack)
@@ -185,7 +186,7 @@ class SwarmPlatform:
     def _seat(self, name: str, service: Service | None, hosts: Mapping[str, str]) -> Seat:
         wanted = name in self._wanted if self._prepared else service is not None
         if service is None:
-            return Seat(name, _node(name), wanted)
+            return Seat(name, _node(name), wanted, version=self._last_version(name) if wanted else None)
         tasks = self._engine.tasks(service.id)
         newest = tasks[0] if tasks else None
         environment = dict(line.partition("=")[::2] for line in _container(service).get("Env") or ())

@@ -1,6 +1,7 @@
 """What is planned, refused and said; and what happens when a member fails."""
 
 import json
+import sys
 from dataclasses import replace
 
 import pytest
@@ -9,7 +10,7 @@ from rollout_world import BROKEN, Killed, Spec, World
 from rmqcluster.errors import ExitCode, NotRunning, OperationRefused
 from rmqcluster.rollout import planner
 from rmqcluster.rollout.files import file_differences
-from rmqcluster.rollout.loop import NotReplicated
+from rmqcluster.rollout.loop import NotReplicated, Rollout, Timer
 from rmqcluster.rollout.model import Intent, RolloutPlan, Underway
 from rmqcluster.rollout.moves import Await, next_move
 from rmqcluster.rollout.platform import CommandOutput
@@ -73,6 +74,20 @@ def test_ctrl_c_ends_the_note_and_says_how_to_continue():
         world.up()
     assert not world.note
     assert world.said[-1].endswith("To continue it, type: make up")
+
+
+def test_a_closed_terminal_ends_the_note_although_nothing_can_be_said():
+    world = World()
+    world.edit(config="b")
+
+    def say(words):
+        if words.startswith("interrupted"):
+            raise OSError("Input/output error")
+
+    world.deploy = lambda names: sys.exit(129)
+    with pytest.raises(SystemExit, match="129"):
+        Rollout(world, world.plan(), "make up", say, Timer(world.sleep, lambda: world.now)).run()
+    assert not world.note
 
 
 def test_an_upgrade_in_words():

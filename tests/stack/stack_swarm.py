@@ -10,7 +10,7 @@ from stack_fakes import FakeEngine, service, task
 from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.survey import Survey, SurveyedMember
 from rmqcluster.swarm.containers import Said
-from rmqcluster.swarm.facts import MEMBERS, STACK_LABEL
+from rmqcluster.swarm.facts import MEMBERS, STACK_LABEL, Missing
 from rmqcluster.swarm.preflight import fulfils
 
 
@@ -21,6 +21,7 @@ class FakeSwarm(FakeEngine):
     changes: list = field(default_factory=list)
     stored: dict = field(default_factory=dict)  # configs by name
     known_secrets: set = field(default_factory=set)
+    volumes: dict = field(default_factory=dict)  # of this host: name -> directory
     previous: dict = field(default_factory=dict)
     rejects: str = ""  # a task whose description has these words
     logged_in: Said = field(default_factory=lambda: Said(0, "1", ""))
@@ -116,6 +117,10 @@ class Api:
     def create_config(self, name, data, labels):
         spec = {"Name": name, "Data": base64.b64encode(data).decode(), "Labels": labels}
         self.swarm.stored[name] = {"ID": name, "Spec": spec}
+
+    def inspect_volume(self, name):
+        if name not in self.swarm.volumes:
+            raise Missing(name)
 
     def inspect_service(self, key):
         return {"ID": key.removeprefix("id-"), "Spec": {}}

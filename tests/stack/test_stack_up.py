@@ -1,5 +1,7 @@
 """The command `up` on the in-memory Swarm: what it refuses before it changes anything."""
 
+import io
+import subprocess
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -9,7 +11,10 @@ from stack_fakes import STACK, node
 from stack_places import GIVEN, add, made
 from stack_swarm import Api, FakeSwarm
 
+from rmqcluster.broker.files import DataVolume
 from rmqcluster.cli import swarm_changes
+from rmqcluster.config.load import load
+from rmqcluster.core.model import Marker, Stage
 from rmqcluster.rollout import loop
 from rmqcluster.swarm import image_facts, loader, service_progress, specs, validation
 from rmqcluster.swarm.facts import Image
@@ -85,6 +90,52 @@ def running(swarm, run):
     assert code == 0, err
     swarm.changes.clear()
     return swarm
+
+
+@pytest.fixture
+def stopped(swarm, tmp_path, monkeypatch):
+    """After `down`, with a volume on which 4.2.5 has served. The probe's script runs in a shell here."""
+    volume = swarm.volumes["fog_rabbitmq1_data"] = tmp_path / "volume"
+    environment = {"RABBITMQ_MNESIA_BASE": f"{volume}/mnesia", "RABBITMQ_ERLANG_COOKIE": "x" * 20}
+    disk = DataVolume(load(environment, None, hostname="rabbitmq1"))
+    disk.state_dir.mkdir(parents=True)
+    disk.write_marker(Marker("cluster", Stage.MEMBER, 1, version="4.2.5"))
+
+    def probe(engine, image, script, mounts):
+        script = script.replace("/volume", str(swarm.volumes[mounts[0]["Source"]]))
+        return dict(line.split("=", 1) for line in subprocess.check_output(["sh", "-c", script], text=True).split())
+
+    monkeypatch.setattr(image_facts, "_probe", probe)
+    return swarm
+
+
+def test_an_older_patch_release_after_down_needs_consent(stopped, run, monkeypatch):
+    monkeypatch.setattr("sys.stdin", io.StringIO())
+    stopped.version = "4.2.4"
+
+    code, out, _ = run("up")
+    assert (code, stopped.changes) == (1, [])
+    assert "RabbitMQ 4.2.4 is older than 4.2.5, which rabbitmq1 had" in out
+    assert run("up", "--yes")[0] == 0
+
+
+@pytest.mark.parametrize("version", ["4.2.5", "4.2.10"])
+def test_the_same_or_a_later_release_after_down_starts_unasked(stopped, run, version):
+    stopped.version = version
+    code, out, _ = run("up")
+
+    assert code == 0
+    assert "warning" not in out
+
+
+def test_volumes_that_cannot_be_read_from_here_are_said_to_be_unchecked(swarm, run):
+    assert "warning" not in run("up", "--plan")[1]  # this host would have them
+
+    swarm.hosts = (node("manager1"), node("manager2", labels={"here": "yes"}))
+    places = {f"{name}_PLACEMENT": "node.labels.here == yes" for name in ("RABBITMQ1", "RABBITMQ2", "RABBITMQ3")}
+    code, out, err = run("up", "--plan", SINGLE_HOST="", POSTGRES="no", **places)
+    assert code == 0, err
+    assert "warning: no member tells its version" in out
 
 
 def test_an_address_of_the_stacks_own_server_does_not_remove_it(running, run, monkeypatch):
