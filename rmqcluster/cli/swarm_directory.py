@@ -38,4 +38,5 @@ def build() -> int:
 @swarm.command("haproxy")
 def haproxy() -> None:
     """Print a configuration for HAProxy in front of the members, as many as RMQCLUSTER_SIZE says."""
-    click.echo(directory.haproxy(project_here().size), nl=False)
+    here = project_here()
+    click.echo(directory.haproxy(here.size, here.wanted_tls), nl=False)

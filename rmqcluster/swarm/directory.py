@@ -12,7 +12,9 @@ from tempfile import TemporaryDirectory
 from rmqcluster import assets
 from rmqcluster.swarm import stack_file
 from rmqcluster.swarm.facts import MEMBERS
+from rmqcluster.swarm.ports import AMQP_PORTS
 from rmqcluster.swarm.project import COMPOSE, EXAMPLE, PUBLISH, TASKS
+from rmqcluster.swarm.tls_stages import TlsStage
 
 BUILD = "scripts/build.sh"
 
@@ -43,11 +45,14 @@ def copy(names: Iterable[str], directory: Path) -> None:
         shutil.copyfile(assets.ROOT / name, path)
 
 
-def haproxy(size: int) -> str:
-    """The example for HAProxy, with a server for each member."""
+def haproxy(size: int, tls: TlsStage = TlsStage.OFF) -> str:
+    """The example for HAProxy, with a server for each member. It passes TLS through, and so needs no key."""
     example = (assets.ROOT / "haproxy.cfg").read_text()
     servers = re.findall(r"^ +server rabbitmq\d .*\n", example, re.MULTILINE)
-    return example.replace("".join(servers), "".join(servers[0].replace(MEMBERS[0], name) for name in MEMBERS[:size]))
+    text = example.replace("".join(servers), "".join(servers[0].replace(MEMBERS[0], name) for name in MEMBERS[:size]))
+    plain = text[text.index("listen amqp") :]
+    encrypted = plain.replace("listen amqp", "listen amqps").replace(f":{AMQP_PORTS.plain}", f":{AMQP_PORTS.tls}")
+    return text.replace(plain, {TlsStage.ONLY: encrypted, TlsStage.BOTH: f"{plain}\n{encrypted}"}.get(tls, plain))
 
 
 def build(dotenv: Path) -> int:

@@ -12,16 +12,20 @@ from rmqcluster.swarm.containers import Said
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import BROKERS as BROKERS
 from rmqcluster.swarm.facts import MEMBERS, EngineUnavailable, Missing
+from rmqcluster.swarm.ports import REDIS_PORTS
+from rmqcluster.swarm.tls_stages import TLS_CA_FILE
 
 REDIS, POSTGRES, SCHEDULER = "redis", "postgres", "scheduler"
 # Passwords come from the container's secrets, and are in no argument.
 _REDIS_CLI = (
     "user=admin; file=/run/secrets/redis_admin_pass; "
     '[ -e "$file" ] || { user=default; file=/run/secrets/redis_pass; }; '  # a stack deployed by an older version
+    f'[ ! -e {TLS_CA_FILE} ] || set -- --tls --cacert {TLS_CA_FILE} -p {REDIS_PORTS.tls} "$@"; '
     'REDISCLI_AUTH="$(cat "$file")" exec redis-cli -h redis --user "$user" "$@"'
 )
 _POSTGRES_TOOL = (
     'export PGPASSWORD="$(cat "$POSTGRES_PASSWORD_FILE")" PGDATABASE="$POSTGRES_DB" PGCONNECT_TIMEOUT=5; '
+    f"[ ! -e {TLS_CA_FILE} ] || export PGSSLMODE=verify-full PGSSLROOTCERT={TLS_CA_FILE}; "
     'tool=$1; shift; exec "$tool" -h postgres -U "$POSTGRES_USER" "$@"'
 )
 # A one-shot container has no volume, so its home has no cookie yet.

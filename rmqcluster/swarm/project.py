@@ -16,12 +16,23 @@ from rmqcluster.config.derived import keyed_hash
 from rmqcluster.config.files import read_bytes
 from rmqcluster.config.settings import Rights, Secret, Setting
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm import environment, members, normal_form, stack_contents, stack_file, stack_rules, unused_settings
+from rmqcluster.swarm import (
+    environment,
+    members,
+    normal_form,
+    stack_contents,
+    stack_file,
+    stack_rules,
+    tls_stages,
+    tls_wiring,
+    unused_settings,
+)
 from rmqcluster.swarm.facts import BROKER_ROLE, DEFAULT_SIZE, MEMBERS, POSTGRES_ROLE, REDIS_ROLE, ROLE_LABEL, SIZES
 from rmqcluster.swarm.interpolation import filled_from, is_secret
 from rmqcluster.swarm.stack_file import Stack
 from rmqcluster.swarm.stack_file import brokers as brokers
 from rmqcluster.swarm.stack_label import slow_hash
+from rmqcluster.swarm.tls_stages import TlsSetup, TlsStage
 from rmqcluster.swarm.wiring import Wiring, given, vhost_owner
 
 COMPOSE, PUBLISH, TASKS, EXAMPLE = "compose.yml", "compose.publish.yml", "compose.tasks.yml", ".env.example"
@@ -48,6 +59,7 @@ class Project:
     directory: Path
     variables: Mapping[str, str]
     warnings: tuple[str, ...] = ()
+    tls: TlsSetup | None = None  # depends on what is deployed: see `tls.settled`
 
     @property
     def stack(self) -> str:
@@ -87,6 +99,16 @@ class Project:
     def has_tasks(self) -> bool:
         """With schedulers and workers?"""
         return bool(given(self.variables, "TASKS", parse.boolean))
+
+    @property
+    def wanted_tls(self) -> TlsStage:
+        found: TlsStage = given(self.variables, "TLS", tls_stages.setting, TlsStage.OFF)
+        return found
+
+    @property
+    def uses_tls(self) -> bool:
+        """Are clients meant to use the TLS ports?"""
+        return self.wanted_tls is not TlsStage.OFF
 
     @property
     def has_redis(self) -> bool:
@@ -144,6 +166,9 @@ class Project:
                 f"TASKS=1 needs accounts for scheduler and workers, and .env has no {', '.join(missing)}. "
                 f"Take their lines from {EXAMPLE}, then type make env; or set TASKS=no"
             )
+        given(self.variables, "TLS", tls_stages.setting)
+        if self.tls:
+            tls_wiring.wire(wired, self.tls)
         if problems := list(stack_rules.problems(stack, self.stack)):
             raise ConfigurationError("\n".join(f"{self.directory / COMPOSE}: {one}" for one in problems))
         stack_contents.name_all(stack, self.directory, self.stack)
@@ -157,6 +182,8 @@ class Project:
             wired.streams(
                 [name for name, file in files.items() if file and STREAM_PLUGINS & plugins.listed(file).keys()]
             )
+        if self.tls and self.tls.stage is TlsStage.ONLY:
+            tls_wiring.close_plain_streams(wired)
         return wired
 
     def _wired(self, count: int | None = None) -> Wiring:
@@ -274,7 +301,9 @@ def find(directory: Path, environ: Mapping[str, str]) -> Project:
         wired = found._rendered(None)
         written = {name: variables.get(name, "") for name in environment.read(path, {})}
         warnings += wired.warnings
-        warnings += unused_settings.warnings(written, wired.used, wired.stack, is_published=found.is_published)
+        warnings += unused_settings.warnings(
+            written, wired.used, wired.stack, is_published=found.is_published, uses_tls=found.uses_tls
+        )
     return replace(found, warnings=tuple(dict.fromkeys(warnings)))
 
 
@@ -291,4 +320,5 @@ def amqp_url(project: Project, dotenv: Path, place: str) -> str:
         lines = [line for line in read_bytes(dotenv).split(b"\n") if line.startswith(f"{variable}=".encode())]
         if lines != [f"{variable}={quote(value, safe='')}".encode()] or value != quote(value, safe=""):
             password = f"<{variable}, percent-encoded>"
-    return f"amqp://{quote(name, safe='')}:{password}@{place}/{quote(project.vhost, safe='')}"
+    scheme = "amqps" if project.uses_tls else "amqp"
+    return f"{scheme}://{quote(name, safe='')}:{password}@{place}/{quote(project.vhost, safe='')}"

@@ -5,10 +5,12 @@ from datetime import UTC, datetime
 
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import BROKER_ROLE, ROLE_LABEL, EngineUnavailable, Node, Service, SwarmTask
+from rmqcluster.swarm.ports import AMQP_PORTS, CONSOLE_PORTS
 from rmqcluster.swarm.stack_label import RENDERED_LABEL
+from rmqcluster.swarm.tls_stages import STAGE_LABEL
 
 TASKS_SHOWN = 5
-CONSOLE, AMQP, PAGE = 15672, 5672, 15681
+CONSOLE, AMQP, PAGE = CONSOLE_PORTS.plain, AMQP_PORTS.plain, 15681
 
 
 def services_text(engine: Engine, stack: str) -> str:
@@ -93,12 +95,15 @@ def _utc(text: str) -> str:
 
 def consoles(engine: Engine, stack: str) -> list[str]:
     """`rabbitmq1  http://10.0.0.11:15672/` for each broker: on the host where it runs."""
-    return [f"{name}  http://{place}/" for name, place in published(engine, stack, CONSOLE)]
+    found = {name: f"http://{place}/" for name, place in published(engine, stack, CONSOLE)}
+    found |= {name: f"https://{place}/" for name, place in published(engine, stack, CONSOLE_PORTS.tls)}
+    return [f"{name}  {url}" for name, url in sorted(found.items())]
 
 
 def pages(engine: Engine, stack: str) -> list[str]:
     """`page of rabbitmq1  http://10.0.0.11:15680/` for each broker whose status page is published."""
-    return [f"page of {name}  http://{place}/" for name, place in published(engine, stack, PAGE)]
+    schemes = {name: "https" for name, one in engine.services(stack).items() if STAGE_LABEL in one.labels}
+    return [f"page of {name}  {schemes.get(name, 'http')}://{place}/" for name, place in published(engine, stack, PAGE)]
 
 
 def published(engine: Engine, stack: str, port: int) -> list[tuple[str, str]]:

@@ -8,6 +8,7 @@ from rmqcluster import assets
 from rmqcluster.config import table, variables
 from rmqcluster.config.load import ACCOUNTS_PREFIX, OWN_PREFIX
 from rmqcluster.swarm.environment import ALIASES
+from rmqcluster.swarm.ports import AMQP_PORTS, CONSOLE_PORTS, REDIS_PORTS
 from rmqcluster.swarm.stack_file import Stack, brokers, role
 from rmqcluster.swarm.wiring import PASSED_ON, vhost_owner
 from rmqcluster.text import printable
@@ -16,14 +17,22 @@ from rmqcluster.text import printable
 OF_COMMANDS = (
     *("STACK", "NETWORK", "FOG_NETWORK", "SINGLE_HOST", "PUBLISH", "TASKS", "POSTGRES", "RMQCLUSTER_SIZE"),
     *("REGISTRY", "RABBITMQ_BASE", "RABBITMQ_SERIES"),
+    *("TLS", "TLS_CA", "TLS_CERT", "TLS_KEY", "TLS_NAMES"),
 )
 _GENERATED = ("POSTGRES_PASS", "REDIS_PASS", "REDIS_ADMIN_PASS")  # every .env has them, whatever its stack has
 _OF_MEMBER = re.compile(r"RABBITMQ(?P<number>[0-9]+)_(?P<what>PLACEMENT|ADVERTISED_HOST|\w+_PORT)")
+_OF_TLS = re.compile(
+    r"TLS_(?:CA|CERT|KEY|NAMES)|(?P<service>RABBITMQ[0-9]+(?=_AMQPS|_TLS_CONSOLE)|REDIS(?=_TLS_PUBLISHED))"
+    r"_(?P<what>AMQPS|TLS_CONSOLE|TLS_PUBLISHED)_PORT"
+)
+_PLAIN_PORTS = {"AMQPS": AMQP_PORTS.plain, "TLS_CONSOLE": CONSOLE_PORTS.plain, "TLS_PUBLISHED": REDIS_PORTS.plain}
 LIKENESS = 0.88  # TASK for TASKS, not REDIS_DB for REDIS_URL
 _STREAMS = "it needs PUBLISH=1, and rabbitmq_stream in enabled_plugins"
 
 
-def warnings(given: Mapping[str, str], used: Collection[str], stack: Stack, *, is_published: bool) -> Iterator[str]:
+def warnings(
+    given: Mapping[str, str], used: Collection[str], stack: Stack, *, is_published: bool, uses_tls: bool
+) -> Iterator[str]:
     """`given` is what `.env` sets. A value that holds anyway needs no warning."""
     example = dict(re.findall(r"^#?([A-Z][A-Z0-9_]*)=(.*)$", (assets.ROOT / ".env.example").read_text(), re.MULTILINE))
     settings = {one.name: one.default for one in (*table.SETTINGS, *table.CLIENT_SETTINGS, *table.TASK_SETTINGS)}
@@ -31,6 +40,9 @@ def warnings(given: Mapping[str, str], used: Collection[str], stack: Stack, *, i
     environments = [one["environment"] for one in stack["services"].values()]
     for name, value in given.items():
         is_known = name in example or name in of_brokers or table.is_known(name) or _OF_MEMBER.fullmatch(name)
+        if value and name not in used and (_OF_TLS.fullmatch(name) or name == table.TLS.name):
+            yield from _of_tls(name, stack, uses_tls=uses_tls)
+            continue
         if not value or name in used or name in (*OF_COMMANDS, *_GENERATED):
             continue
         if not is_known:
@@ -42,6 +54,19 @@ def warnings(given: Mapping[str, str], used: Collection[str], stack: Stack, *, i
         there = {str(one[name]) for one in environments if one.get(name)}
         if value not in (there or {settings.get(name, example.get(name)) or ""}):
             yield f"{name}: not used, {_why(name, stack, is_there=bool(there), is_published=is_published)}"
+
+
+def _of_tls(name: str, stack: Stack, *, uses_tls: bool) -> Iterator[str]:
+    """`stack` has no TLS yet: that is added once it is known what runs."""
+    found = _OF_TLS.fullmatch(name)
+    if found is None:
+        yield f"{name}: not used, the stack sets it for its members; set TLS=1"
+    elif not uses_tls:
+        yield f"{name}: not used, TLS is off; remove it once the TLS ports are closed"
+    elif found["service"]:
+        ports = stack["services"].get(found["service"].lower(), {}).get("ports", ())
+        if all(one["target"] != _PLAIN_PORTS[found["what"]] for one in ports):
+            yield f"{name}: not used, the stack does not publish that port; see PUBLISH and RMQCLUSTER_SIZE"
 
 
 def _misspelt(name: str, known: Collection[str]) -> Iterator[str]:

@@ -102,7 +102,7 @@ class Wiring:
         self._remove(REDIS_ROLE)
         is_url = address is table.REDIS_URL
         login = self.variables[address.name].partition("://")[2].rpartition("@")[0] if is_url else ""
-        parts: list[Setting[Any]] = [] if is_url else [table.REDIS_HOST, table.REDIS_PORT]
+        parts: list[Setting[Any]] = [] if is_url else [table.REDIS_HOST, table.REDIS_PORT, table.REDIS_TLS]
         parts += [] if login.partition(":")[0] else [table.REDIS_USER]
         for service in self._of(BROKER_ROLE):
             self._unset(service, "REDIS_HOST", "REDIS_PORT", "REDIS_USER", "REDIS_PASS_FILE", "REDIS_URL_FILE")
