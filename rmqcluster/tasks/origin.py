@@ -40,17 +40,17 @@ def loss_in_words(at: str) -> str:
 
 def watch(database: str, servers: Servers, ended: Event) -> None:
     """For a leader's term, on a thread of its own: the brokers may take long to answer."""
-    said, seconds = "", 0.0
+    before, seconds = "", 0.0
     while not ended.wait(seconds):
         try:
             with closing(connect(database, "rmqcluster origin")) as connection:
-                at = check(connection, servers)
-            words = at and loss_in_words(at)
+                found = check(connection, servers)
+            words = loss_in_words(found)
         except (StoreUnavailable, TimeoutError, Refused) as error:
-            words = f"whether PostgreSQL has lost its tasks is not checked yet: {error}"
-        if words and words != said and not ended.is_set():
+            found, words = type(error).__name__, f"whether PostgreSQL has lost its tasks is not checked yet: {error}"
+        if found not in ("", before) and not ended.is_set():
             log.warning("%s", words)
-        said, seconds = words, UNSETTLED_SECONDS if words else SETTLED_SECONDS
+        before, seconds = found, UNSETTLED_SECONDS if found else SETTLED_SECONDS
 
 
 def check(connection: Connection, servers: Servers) -> str:

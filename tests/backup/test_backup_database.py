@@ -196,3 +196,12 @@ def test_a_url_with_several_hosts_leads_to_the_primary(database, run, monkeypatc
         assert [run(*words)[0] for words in (BACKUP, (*RESTORE, "--yes"), ("task", "submit", "hello"))] == [0] * 3
         monkeypatch.setenv("RMQCLUSTER_DATABASE_URL", f"{both}?target_session_attrs=standby")
         assert "read-only" in run("task", "submit", "hello")[1]
+
+
+def test_a_database_without_tables_replaces_no_backup_of_tasks(database, run):
+    run(*BACKUP)
+    good = Path("b.zip").read_bytes()
+    database.blank()
+
+    assert ("but PostgreSQL has no tables" in run(*BACKUP)[1], Path("b.zip").read_bytes()) == (True, good)
+    assert "not included (PostgreSQL has no tables)" in run("backup", "other.zip")[1]

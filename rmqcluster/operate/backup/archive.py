@@ -20,7 +20,7 @@ from zipfile import ZIP_DEFLATED, BadZipFile, ZipFile
 
 from rmqcluster.broker.atomic import sync_directory
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused
-from rmqcluster.operate.backup.contents import BrokerContents, parse_contents
+from rmqcluster.operate.backup.contents import Inventory, parse_contents
 from rmqcluster.strict_json import parse_json
 from rmqcluster.text import printable
 
@@ -61,7 +61,7 @@ class Archive:
     """An open file that has passed its checks."""
 
     manifest: Manifest
-    contents: BrokerContents
+    contents: Inventory
     _zip: ZipFile
 
     def dump(self) -> Iterator[bytes]:
@@ -107,7 +107,7 @@ def previous(path: Path) -> Manifest | None:
             raise _refusal(path, words) from error
 
 
-def write(file: IO[bytes], manifest: Manifest, contents: BrokerContents, dump: Callable[[Sink], None] | None) -> None:
+def write(file: IO[bytes], manifest: Manifest, contents: Inventory, dump: Callable[[Sink], None] | None) -> None:
     """`dump` passes the database on piece by piece. Raises OSError."""
     documents = {MANIFEST: manifest.as_json(), DEFINITIONS: contents.definitions, REPLICAS: contents.queue_rows()}
     with ZipFile(file, "w", ZIP_DEFLATED, compresslevel=1) as packed:

@@ -22,7 +22,7 @@ _ERRORS = (BrokerUnavailable, ConfigurationError, CommandFailed)
 def answer(session: Session, request: str, argument: Any) -> Any:
     """By a broker that sees a majority: another may know less than its cluster. Raises BrokerUnavailable."""
     trouble = "none is known here"
-    for address in session.brokers.values():
+    for _, address in sorted(session.brokers.items(), key=lambda one: one[0] != session.settings.node):
         api = AdminApi(session.settings, address)
         try:
             nodes = api.nodes()

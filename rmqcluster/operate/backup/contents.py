@@ -22,7 +22,7 @@ class Replicated:
 
 
 @dataclass(frozen=True, slots=True)
-class BrokerContents:
+class Inventory:
     """`definitions` is RabbitMQ's export. The fields after `queues` are known of a running cluster only."""
 
     definitions: Mapping[str, Any]
@@ -49,7 +49,7 @@ class BrokerContents:
         ]
 
 
-def parse_contents(found: Any) -> BrokerContents:
+def parse_contents(found: Any) -> Inventory:
     """From JSON. Raises KeyError, TypeError or ValueError for another shape."""
     definitions = found["definitions"]
     if not isinstance(definitions, dict) or not definitions.get("users"):
@@ -62,4 +62,4 @@ def parse_contents(found: Any) -> BrokerContents:
         (str(row["vhost"]), str(row["name"])): Replicated(str(row["type"]), tuple(map(str, row["members"])))
         for row in found["queues"]
     }
-    return BrokerContents(definitions, queues, dict(found.get("nodes", {})), frozenset(found.get("accounts", ())))
+    return Inventory(definitions, queues, dict(found.get("nodes", {})), frozenset(found.get("accounts", ())))

@@ -13,7 +13,7 @@ from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.broker.definitions import identity
 from rmqcluster.broker.desired import PARAMETER
 from rmqcluster.broker.leftovers import TAG
-from rmqcluster.operate.backup.contents import SECTIONS, BrokerContents, Row
+from rmqcluster.operate.backup.contents import SECTIONS, Inventory, Row
 
 _OF_THE_CLUSTER = ("cluster_name", "cluster_tags", "internal_cluster_id", "imported_definition_hash")
 _IMMUTABLE = ("queues", "exchanges")
@@ -59,7 +59,7 @@ class NewReplica:
     node: str
 
 
-def deviations(saved: BrokerContents, running: BrokerContents) -> list[Deviation]:
+def deviations(saved: Inventory, running: Inventory) -> list[Deviation]:
     """In the order in which they can be imported."""
     configured = running.accounts | {MONITOR_USER}
     configured |= {row["name"] for row in running.rows("users") if TAG in _tags(row)}
@@ -84,7 +84,7 @@ def deviations(saved: BrokerContents, running: BrokerContents) -> list[Deviation
     return found
 
 
-def missing_replicas(saved: BrokerContents, running: BrokerContents) -> list[NewReplica]:
+def missing_replicas(saved: Inventory, running: Inventory) -> list[NewReplica]:
     """For queues that exist and have fewer than they had, as far as there are members."""
     load = Counter(node for one in running.queues.values() for node in one.members)
     found = []
@@ -105,7 +105,7 @@ def _is_configured(section: str, row: Row, accounts: frozenset[str]) -> bool:
     return row.get("name" if section == "users" else "user") in accounts
 
 
-def _restorable(saved: BrokerContents, section: str) -> Iterator[Row]:
+def _restorable(saved: Inventory, section: str) -> Iterator[Row]:
     """Without what belongs to that cluster or its version, and without queues that would not outlive a restart."""
     lasting = {(row.get("vhost"), row.get("name")) for row in saved.rows("queues") if row.get("durable")}
     for row in saved.rows(section):
@@ -122,13 +122,13 @@ def _restorable(saved: BrokerContents, section: str) -> Iterator[Row]:
             yield row
 
 
-def _typed(row: Row, of: BrokerContents) -> Row:
+def _typed(row: Row, of: Inventory) -> Row:
     """A queue without `x-queue-type` would get the type that is the default now, not the one that it had."""
     known = of.queues.get((row.get("vhost", ""), row.get("name", "")))
     return {**row, "arguments": {"x-queue-type": known.kind, **(row.get("arguments") or {})}} if known else row
 
 
-def _essence(section: str, row: Row, of: BrokerContents) -> list[Any]:
+def _essence(section: str, row: Row, of: Inventory) -> list[Any]:
     if section == "users":
         return [row.get("password_hash"), _tags(row) - {TAG}, row.get("limits") or None]
     if section == "vhosts":

@@ -11,7 +11,7 @@ from pathlib import Path
 from rmqcluster.broker.definitions import check_plugins
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused
 from rmqcluster.operate.backup.archive import Archive, Dumped
-from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, BrokerContents, Row
+from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory, Row
 from rmqcluster.operate.backup.database import DatabaseFacts, TaskDatabase
 from rmqcluster.operate.backup.differences import Deviation, Effect, NewReplica, deviations, missing_replicas
 from rmqcluster.operate.backup.site import BackupSite
@@ -84,12 +84,12 @@ def carry_out(site: BackupSite, backup: Archive, agreed: RestorePlan, say: Calla
 
 
 def _restore_brokers(
-    site: BackupSite, saved: BrokerContents, agreed: RestorePlan, say: Callable[[str], None]
+    site: BackupSite, saved: Inventory, agreed: RestorePlan, say: Callable[[str], None]
 ) -> list[NewReplica]:
     if document := _document(agreed.deviations):
         say("restoring the definitions")
         site.ask("declare", document)
-    running: BrokerContents
+    running: Inventory
 
     def absent() -> list[Deviation]:
         nonlocal running
@@ -129,7 +129,7 @@ def _document(found: list[Deviation]) -> dict[str, list[Row]]:
     return document
 
 
-def _check_members(running: BrokerContents, document: dict[str, list[Row]], *, grows: bool) -> None:
+def _check_members(running: Inventory, document: dict[str, list[Row]], *, grows: bool) -> None:
     down = sorted(node for node, runs in running.nodes.items() if not runs)
     if down and (grows or "queues" in document or "vhosts" in document):
         raise _refusal(f"queues get their replicas only while all members run. Start {', '.join(down)}")

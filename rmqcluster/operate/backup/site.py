@@ -15,7 +15,7 @@ from rmqcluster.demo import state, tasks
 from rmqcluster.demo.layout import default_directory
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
 from rmqcluster.operate.backup import brokers
-from rmqcluster.operate.backup.contents import BrokerContents, parse_contents
+from rmqcluster.operate.backup.contents import Inventory, parse_contents
 from rmqcluster.operate.backup.database import TaskDatabase
 from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.session import Session
@@ -34,7 +34,7 @@ class BackupSite:
     ask: Callable[[str, Any], Any]
     database: Callable[[], TaskDatabase | str]
 
-    def contents(self) -> BrokerContents:
+    def contents(self) -> Inventory:
         try:
             return parse_contents(self.ask("read", None))
         except (KeyError, TypeError, ValueError) as error:

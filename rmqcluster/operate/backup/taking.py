@@ -8,7 +8,7 @@ from rmqcluster import __version__
 from rmqcluster.errors import OperationRefused, RmqclusterError
 from rmqcluster.operate.backup import archive
 from rmqcluster.operate.backup.archive import Dumped, Manifest
-from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, BrokerContents
+from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory
 from rmqcluster.operate.backup.database import TaskDatabase
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.tasks.schema import LANDMARK
@@ -19,7 +19,7 @@ WITHOUT = "For the brokers alone, add: --only definitions"
 @dataclass(frozen=True, slots=True)
 class Taken:
     manifest: Manifest
-    contents: BrokerContents
+    contents: Inventory
     size_bytes: int
     no_database: str  # why the backup has none
     unrecorded: str  # why the cluster does not know of this backup
@@ -31,13 +31,9 @@ def take(site: BackupSite, file: Path, *, with_tasks: bool) -> Taken:
     with archive.replacing(path) as stream:
         at, contents = datetime.now(UTC), site.contents()
         _check_cluster(file, before, contents)
-        found = site.database() if with_tasks else "left out by --only definitions"
-        database = found if isinstance(found, TaskDatabase) else None
-        had_one = any(row.get("name") == LANDMARK for row in contents.rows("exchanges"))
-        if with_tasks and database is None and (had_one or (before and before.database and before.database.schema)):
-            raise _refusal(f"this cluster has had a task database, but {found}. {WITHOUT}")
+        found = _database(site, before, contents) if with_tasks else "left out by --only definitions"
+        database, dumped = (None, None) if isinstance(found, str) else found
         version = str(contents.definitions.get("rabbitmq_version", ""))
-        dumped = _describe(database, had_one) if database else None
         manifest = Manifest(at, contents.cluster_id, __version__, version, dumped)
         archive.write(stream, manifest, contents, database.dump if database else None)
         size_bytes = stream.tell()
@@ -54,7 +50,7 @@ def record(site: BackupSite, value: dict[str, object]) -> None:
     site.ask("declare", {"global_parameters": [{"name": BACKUP_PARAMETER, "value": value}]})
 
 
-def _check_cluster(file: Path, before: Manifest | None, contents: BrokerContents) -> None:
+def _check_cluster(file: Path, before: Manifest | None, contents: Inventory) -> None:
     """After a disaster, cron may come sooner than the operator."""
     continued = contents.parameter(BACKUP_PARAMETER).get("continues")
     if before is not None and before.cluster_id not in ("", contents.cluster_id, continued):
@@ -64,14 +60,23 @@ def _check_cluster(file: Path, before: Manifest | None, contents: BrokerContents
         )
 
 
-def _describe(database: TaskDatabase, had_one: bool) -> Dumped:
-    facts = database.facts()
-    if had_one and not facts.known:
-        raise _refusal(
-            "PostgreSQL has started empty, and this cluster had a task database. Restore it (restore FILE --only "
-            f"tasks), or keep it empty (task accept-empty). {WITHOUT}"
-        )
-    return Dumped(facts.postgres, facts.schema, facts.tasks)
+def _database(site: BackupSite, before: Manifest | None, contents: Inventory) -> tuple[TaskDatabase, Dumped] | str:
+    """What to dump, or why there is nothing. That is refused where there used to be something."""
+    is_remembered = any(row.get("name") == LANDMARK for row in contents.rows("exchanges"))
+    found = site.database()
+    if isinstance(found, TaskDatabase):
+        facts = found.facts()
+        if is_remembered and not facts.known:
+            raise _refusal(
+                "PostgreSQL has started empty, and this cluster had a task database. Restore it (restore FILE --only "
+                f"tasks), or keep it empty (task accept-empty). {WITHOUT}"
+            )
+        if facts.schema or not facts.is_empty:
+            return found, Dumped(facts.postgres, facts.schema, facts.tasks)
+        found = "PostgreSQL has no tables"
+    if is_remembered or (before and before.database):
+        raise _refusal(f"this cluster has had a task database, but {found}. {WITHOUT}")
+    return found
 
 
 def _refusal(words: str) -> OperationRefused:
