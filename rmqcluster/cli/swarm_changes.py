@@ -19,10 +19,21 @@ from rmqcluster.rollout.loop import request_restart
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.rotation import chosen, is_continued
-from rmqcluster.swarm import deployment, environment, image_changes, project, report, rotation, up, validation
+from rmqcluster.swarm import (
+    deployment,
+    environment,
+    image_changes,
+    project,
+    report,
+    rotation,
+    tls_stages,
+    up,
+    validation,
+)
 from rmqcluster.swarm.facts import MEMBERS
 from rmqcluster.swarm.inside import Inside
 from rmqcluster.swarm.platform import SwarmPlatform
+from rmqcluster.swarm.ports import AMQP_PORTS
 from rmqcluster.swarm.stack_lock import alone
 
 UP, RESTART = "make up", "make restart"
@@ -170,7 +181,10 @@ def _say_addresses(here: Inside, found: project.Project) -> None:
     for line in report.consoles(here.engine, here.stack):
         say(line)
     say("\n".join([credentials(), *pages(here)]))
-    places = [(f"any broker inside {found.network}", f"rabbitmq:{report.AMQP}")]
-    for name, where in [*places, *report.published(here.engine, here.stack, report.AMQP)]:
+    port = AMQP_PORTS.tls if found.uses_tls else AMQP_PORTS.plain
+    places = [(f"any broker inside {found.network}", f"rabbitmq:{port}")]
+    for name, where in [*places, *report.published(here.engine, here.stack, port)]:
         url = project.amqp_url(found, project.dotenv(Path.cwd(), os.environ), where)
         say(f'connect to {name}:  export AMQP_URL="{url}"')
+    for line in tls_stages.reminders(found.tls):
+        say(line)

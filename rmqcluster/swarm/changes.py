@@ -6,7 +6,7 @@ from typing import Any
 
 from rmqcluster.rollout.files import file_differences
 from rmqcluster.strict_json import parse_json
-from rmqcluster.swarm import stack_file
+from rmqcluster.swarm import stack_file, tls_stages
 from rmqcluster.swarm.facts import Service
 from rmqcluster.swarm.up import Prepared
 
@@ -19,6 +19,7 @@ def differences(prepared: Prepared, service: Service, content: Callable[[str], b
     stack, directory = prepared.largest, prepared.project.directory
     label = service.labels.get(stack_file.RENDERED_LABEL)
     lines = stack_file.differences(stack_file.described(stack, service.name), label, prepared.secret_values)
+    lines = lines and tls_stages.without_wiring(lines)
     found = [UNKNOWN] if lines is None else [one for line in lines for one in _words(line, stack, directory, content)]
     is_stopped = service.replicas == 0 and stack_file.expected_tasks(stack["services"][service.name])
     return tuple(dict.fromkeys([*(["was scaled to zero"] if is_stopped else []), *found]))

@@ -7,7 +7,7 @@ from functools import partial
 from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
-from rmqcluster.swarm import image_changes, image_facts, preflight, refusals, validation
+from rmqcluster.swarm import image_changes, image_facts, preflight, refusals, tls, tls_stages, validation
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import MEMBERS, ROLE_LABEL, Service
 from rmqcluster.swarm.inside import POSTGRES, Inside, postgres_tool
@@ -28,7 +28,8 @@ def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside) -> Rollout
     return replace(
         found,
         refusals=(*checked.problems, *refused, *found.refusals),
-        warnings=(*unbuilt, *checked.warnings, *found.warnings, *_strays(prepared, services)),
+        afterwards=(*found.afterwards, *(tls_stages.notes(project.tls, services) if found.steps else ())),
+        warnings=(*unbuilt, *checked.warnings, *found.warnings, *_strays(prepared, services), *tls.warnings(project)),
     )
 
 
@@ -36,6 +37,7 @@ def _refusals(prepared: Prepared, services: Mapping[str, Service], inside: Insid
     engine = inside.engine
     checks: list[Callable[[], None]] = [
         partial(refusals.two_halves, prepared.stack, services),
+        partial(refusals.tls_with_rotation, prepared.stack, services),
         partial(refusals.first_start, prepared.stack, services, inside),
     ]
     for check in checks if services else ():

@@ -3,6 +3,7 @@
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from datetime import UTC, datetime
 from functools import cache, partial
 from typing import Any
 
@@ -12,7 +13,7 @@ from rmqcluster.rollout.model import COOKIE, Companion, Credential, Deployment, 
 from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS_PASS, check_switched
 from rmqcluster.strict_json import parse_json
-from rmqcluster.swarm import changes, containers, credentials, image_facts, refusals, specs, stack_file
+from rmqcluster.swarm import changes, containers, credentials, image_facts, refusals, specs, stack_file, tls_stages
 from rmqcluster.swarm.engine import Engine, docker_errors
 from rmqcluster.swarm.facts import (
     BROKER_ROLE,
@@ -87,7 +88,8 @@ class SwarmPlatform:
         if source is None:
             raise Missing(f"no member of stack {self._stack} is deployed. Type:  make up")
         cookies = sorted(name for name in self._engine.secrets(self._stack) if containers.COOKIE_KEY in name)
-        return self.probe.invoke((source.name, str((_container(source).get("Secrets"), cookies))), arguments, seconds)
+        borrowed = _container(source).get("Secrets"), cookies, tls_stages.stage_of(source)
+        return self.probe.invoke((source.name, str(borrowed)), arguments, seconds)
 
     def remember(self, intent: Intent) -> None:
         self.guard()
@@ -205,7 +207,11 @@ class SwarmPlatform:
             secrets=self._secrets(service),
             progress=_progress(tasks, hosts),
             failure=self._failure(service, tasks, hosts),
+            together=self._together(service),
         )
+
+    def _together(self, service: Service) -> str:
+        return tls_stages.together(service, self._prepared.project.tls, datetime.now(UTC)) if self._prepared else ""
 
     def _version(self, service: Service) -> str | None:
         if service.image not in self._versions:

@@ -3,9 +3,9 @@
 from collections.abc import Mapping
 
 from rmqcluster.errors import OperationRefused
-from rmqcluster.swarm import stack_file
+from rmqcluster.swarm import stack_file, tls_stages
 from rmqcluster.swarm.facts import Service
-from rmqcluster.swarm.inside import POSTGRES, Inside, postgres_tool
+from rmqcluster.swarm.inside import POSTGRES, REDIS, Inside, postgres_tool
 
 _MEETING_PLACE = (
     *(f"environment.{name}: " for name in ("RMQCLUSTER_PREFIX", "REDIS_HOST", "REDIS_PORT")),
@@ -47,6 +47,18 @@ def first_start(stack: stack_file.Stack, services: Mapping[str, Service], inside
         )
 
 
+def tls_with_rotation(stack: stack_file.Stack, services: Mapping[str, Service]) -> None:
+    """Redis restarts before the members for new ports, and after them for a password. Raises OperationRefused."""
+    if REDIS not in services.keys() & stack["services"].keys():
+        return
+    found = services[REDIS].labels.get(stack_file.RENDERED_LABEL)
+    keys = {line.partition(": ")[0] for line in stack_file.differences(stack_file.described(stack, REDIS), found) or ()}
+    if keys >= {"names.redis_pass", f"deploy.labels.{tls_stages.STAGE_LABEL}"}:
+        raise OperationRefused(
+            "TLS and REDIS_PASS cannot change at once. Finish one with make up, then begin the other"
+        )
+
+
 def two_halves(stack: stack_file.Stack, services: Mapping[str, Service]) -> None:
     """With another network, Redis or prefix, updated members would not find the others.
 
@@ -57,7 +69,7 @@ def two_halves(stack: stack_file.Stack, services: Mapping[str, Service]) -> None
         keys = (*networks, *(_MEETING_PLACE if name in stack_file.brokers(stack) else ()))
         found = services[name].labels.get(stack_file.RENDERED_LABEL)
         for line in stack_file.differences(stack_file.described(stack, name), found) or ():
-            if line.startswith(keys):
+            if line.startswith(keys) and not tls_stages.is_redis_port(line):
                 raise OperationRefused(
                     f"{line}: members that differ in this do not find each other. Put the old one back, or accept an "
                     "outage:  make down up"

@@ -10,7 +10,7 @@ from rmqcluster.config import table
 from rmqcluster.config.files import read_bytes
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.rollout.files import permitted_features
-from rmqcluster.swarm import containers, image_facts, images, preflight, settings, stack_file, stack_label
+from rmqcluster.swarm import containers, image_facts, images, preflight, settings, stack_file, stack_label, tls
 from rmqcluster.swarm.engine import Engine, docker_errors
 from rmqcluster.swarm.facts import BROKER_ROLE, MEMBERS, ROLE_LABEL, Service
 from rmqcluster.swarm.images import Chosen
@@ -66,6 +66,8 @@ def prepare(project: Project, engine: Engine) -> Prepared:
     chosen, missing = images.of_project(project, engine.image)
     given, project = project, project.having({one.variable: one.reference for one in chosen})
     stack = check(project, engine, missing)
+    if (project := tls.settled(project, engine)).tls:
+        stack = project.render()
     if NOFILE not in project.variables:
         limit = containers.open_files_limit(engine, next(one.reference for one in chosen if one.variable == "IMAGE"))
         project = project.having({NOFILE: str(min(NOFILE_WANTED, limit))})
@@ -85,6 +87,7 @@ def check(project: Project, engine: Engine, missing_images: Sequence[str] = ()) 
     trouble = engine.swarm_trouble()
     if trouble:
         raise ConfigurationError(f"not ready: {trouble}")
+    project = tls.settled(project, engine)
     stack, nodes = project.render(), engine.nodes()
     missing = [*preflight.secrets(project.without_secrets()), *preflight.images(missing_images)]
     missing += preflight.placements(stack["services"], nodes, single_host=project.is_single_host)

@@ -1,0 +1,101 @@
+"""A plain stack with tasks turns TLS on, and off again, on one host. The tests follow each other."""
+
+import socket
+import ssl
+import urllib.request
+from pathlib import Path
+
+import pytest
+from stack import NAME, Stack
+from swarms import Swarm
+
+pytestmark = pytest.mark.timeout(1500)
+PLAIN = (("rabbitmq1", 5672), ("rabbitmq2", 15672), ("rabbitmq3", 15692), ("redis", 6379))
+OPEN_PORTS = """
+import socket, sys
+for place in sys.argv[1:]:
+    host, port = place.split(":")
+    with socket.socket() as one:
+        if one.connect_ex((host, int(port))) == 0:
+            print(place)
+"""
+
+
+class Operator:
+    """In a directory of its own, which gets the CA."""
+
+    def __init__(self, stack: Stack, directory: Path) -> None:
+        self.stack, self.directory, self.host = stack, directory, stack.swarm.manager
+
+    def __call__(self, *words: str, fails: bool = False) -> str:
+        done = self.stack.run_swarm(*words, directory=self.directory)
+        print(f"$ swarm {' '.join(words)}\n{done.stdout}{done.stderr}", flush=True)
+        assert bool(done.returncode) == fails
+        return done.stdout + done.stderr
+
+    def up(self, tls: str) -> str:
+        self.stack.set(TLS=tls)
+        return self("up", "--yes")
+
+    def assert_task_runs(self) -> None:
+        assert "Hello, Ada!" in self("task", "submit", "hello", "--wait", "--payload", "Ada")
+
+    def open_plain_ports(self) -> list[str]:
+        places = [f"{host}:{port}" for host, port in PLAIN]
+        member = self.stack.container("rabbitmq1", self.host)
+        return self.host.docker("exec", member, "python3", "-c", OPEN_PORTS, *places).split()
+
+
+@pytest.fixture(scope="module")
+def operator(single: Swarm, tmp_path_factory: pytest.TempPathFactory) -> Operator:
+    directory = tmp_path_factory.mktemp("stack")
+    found = Operator(Stack(single, directory, TASKS="1", PUBLISH="1"), directory)
+    found("init", ".")
+    found.up("0")
+    return found
+
+
+def test_tls_opens_beside_the_plain_ports(operator: Operator) -> None:
+    said = operator.up("1")
+
+    assert "change 1 of 2" in said
+    assert "outage" not in said
+    assert {"rabbitmq1:5672", "rabbitmq2:15672", "redis:6379"} <= set(operator.open_plain_ports())
+    operator.assert_task_runs()
+
+
+def test_then_the_plain_ports_close(operator: Operator) -> None:
+    assert "[an outage]" in operator.up("1")
+
+    assert operator.open_plain_ports() == []
+    assert "no encryption" in operator("cli", "postgres", "--", "-d", "sslmode=disable", "-c", "select 1", fails=True)
+    operator.assert_task_runs()
+    assert "up to date" in operator.up("1")
+
+
+def test_the_tools_speak_tls(operator: Operator) -> None:
+    assert "PONG" in operator("cli", "redis", "--", "ping")
+    assert "TLSv1" in operator("cli", "postgres", "--", "-c", "select version from pg_stat_ssl")
+    assert "tasks.normal" in operator("show", "rabbitmq")
+    assert "rabbit@rabbitmq3" in operator("cli", "rabbitmq", "--", "rabbitmqctl", "cluster_status")
+
+
+def test_published_ports_are_verified_by_the_hosts_address(operator: Operator) -> None:
+    address = operator.host.address
+    context = ssl.create_default_context(cafile=operator.directory / "tls" / NAME / "ca.pem")
+    context.verify_flags |= ssl.VERIFY_X509_STRICT
+
+    for port in (5671, 5670, 15669, 15680, 6380):
+        with socket.create_connection((address, port), 20) as plain:
+            context.wrap_socket(plain, server_hostname=address).close()
+    assert f"https://{address}:15671/" in operator("ui")
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context))
+    with opener.open(f"https://{address}:15671/", timeout=20) as answer:
+        assert b"RabbitMQ" in answer.read()
+
+
+def test_the_way_back_opens_the_plain_ports_first(operator: Operator) -> None:
+    assert "TLS off, change 1 of 2" in operator.up("0")
+
+    assert {"rabbitmq1:5672", "redis:6379"} <= set(operator.open_plain_ports())
+    operator.assert_task_runs()
