@@ -38,6 +38,7 @@ nav:
       - configure.md
       - versions.md
       - scale.md
+      - tls.md
       - rotate.md
       - maintenance.md
       - backup.md

@@ -18,7 +18,7 @@ from rmqcluster.errors import ConfigurationError, OperationRefused
 from rmqcluster.rollout.loop import request_restart
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
-from rmqcluster.rollout.rotation import chosen, is_continued
+from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES, chosen, is_continued
 from rmqcluster.swarm import (
     deployment,
     environment,
@@ -26,6 +26,7 @@ from rmqcluster.swarm import (
     project,
     report,
     rotation,
+    tls,
     tls_stages,
     up,
     validation,
@@ -94,13 +95,29 @@ def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> in
         _members(here)
         found = project_to_deploy()
         variables = chosen(names, rotation.variables(found), everything=everything)
-        with _platform(here, None, "") as platform, waiting_for("the members", say):
-            continued = is_continued(variables, Observer(platform).observe(), UP)
-    if continued:
-        say("continuing the rotation that was interrupted", err=options.as_json)
-        return _up(options, {})
-    edits = rotation.fresh(variables, path, os.environ)
-    return _up(options, edits, lambda: rotation.store(path, edits))
+        with _platform(here, None, "" if options.only_plan else UP) as platform:
+            with waiting_for("the members", say):
+                continued = is_continued(variables, Observer(platform).observe(), UP)
+            edits = {} if continued else rotation.fresh(variables, path, os.environ)
+            if continued:
+                say("continuing the rotation that was interrupted", err=options.as_json)
+            elif CERTIFICATES in variables or AUTHORITY in variables:
+                say(_new_certificates(found, here, options, of_new_ca=AUTHORITY in variables), err=options.as_json)
+    if everything and (left := rotation.left_out(found)):
+        say(f"not rotated, since you provide them: {', '.join(left)}", err=True)
+    code = _up(options, edits, lambda: rotation.store(path, edits) if edits else None)
+    if AUTHORITY in variables and not options.only_plan:
+        say(rotation.after_authority_stage(found))
+    return code
+
+
+def _new_certificates(found: project.Project, here: Inside, options: PlanOptions, *, of_new_ca: bool) -> str:
+    if options.only_plan:
+        return "New certificate files are made when this runs, and each service that has them restarts. Besides that:"
+    if of_new_ca:
+        return f"this change: {tls.advance_authority(found, here.engine)}"
+    tls.renew(found, here.engine)
+    return f"new certificates are in {tls.directory(found)}"
 
 
 def _up(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[], None] = lambda: None) -> int:

@@ -77,6 +77,8 @@ def chosen(names: Collection[str], variables: Collection[str], *, everything: bo
     groups = {name: found for name, found in groups.items() if found}
     if everything == bool(names):
         raise WrongArgument(f"give either --all or names: {', '.join(groups)}, or a variable such as MQ_APP1_PASS")
+    if AUTHORITY in names and len(set(names)) > 1:
+        raise WrongArgument(f"{AUTHORITY} takes three changes of its own: give it alone")
     if everything:
         return [one for one in variables if one != AUTHORITY]
     found = {name: groups.get(name) or [one for one in variables if one == name] for name in names}
@@ -94,6 +96,7 @@ def is_continued(variables: Collection[str], o: Observed, command: str) -> bool:
     New values on top of half-installed ones would lock the command out of PostgreSQL.
     """
     rotating = set(o.deployment.intent.rotating)
+    variables = [CERTIFICATES if one == AUTHORITY else one for one in variables]
     if not rotating and (refused := blocked(o)):
         raise OperationRefused(f"{refused[0]}. Nothing was changed")
     if rotating and not set(variables) - {REDIS_ADMIN_PASS} <= rotating:

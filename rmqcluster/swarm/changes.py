@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from rmqcluster.rollout.files import file_differences
+from rmqcluster.rollout.rotation import CERTIFICATES
 from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm import stack_file, tls_stages
 from rmqcluster.swarm.facts import Service
@@ -26,7 +27,7 @@ def differences(prepared: Prepared, service: Service, content: Callable[[str], b
 
 
 def changed_secrets(prepared: Prepared, service: Service) -> tuple[str, ...]:
-    """The secrets that it has with another value, in capitals."""
+    """The secrets that it has with another value, as `rotate` names them."""
     stack = prepared.largest
     if service.name not in stack["services"]:
         return ()
@@ -36,7 +37,8 @@ def changed_secrets(prepared: Prepared, service: Service) -> tuple[str, ...]:
         return ()
     used = stack_file.sources(stack["services"][service.name], "secrets")
     names = {key: stack["secrets"][key].get("name", key) for key in used}
-    return tuple(sorted(key.upper() for key, name in names.items() if before.get(key, name) != name))
+    changed = [key for key, name in names.items() if before.get(key, name) != name]
+    return tuple(sorted({CERTIFICATES if key.startswith("tls_") else key.upper() for key in changed}))
 
 
 def _words(

@@ -6,16 +6,24 @@ from pathlib import Path
 
 from rmqcluster.broker.atomic import write_file
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.pki.model import AuthorityStage
 from rmqcluster.rollout.model import COOKIE
-from rmqcluster.rollout.rotation import POSTGRES_PASS, REDIS_ADMIN_PASS, REDIS_PASS, group_of
-from rmqcluster.swarm import environment
+from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES, POSTGRES_PASS, REDIS_ADMIN_PASS, REDIS_PASS, group_of
+from rmqcluster.swarm import environment, tls
 from rmqcluster.swarm.project import Project
 
 
 def variables(project: Project) -> list[str]:
-    """Without the user's own secrets, and without the passwords of servers outside of the stack."""
+    """Without the user's own secrets and certificates, and without the passwords of servers outside of the stack."""
     outside = {REDIS_PASS: not project.has_redis, POSTGRES_PASS: not project.has_postgres}
-    return [name for name in project.secret_variables().values() if group_of(name) and not outside.get(name)]
+    found = [name for name in project.secret_variables().values() if group_of(name) and not outside.get(name)]
+    return [*found, *((CERTIFICATES, AUTHORITY) if tls.is_generated(project) else ())]
+
+
+def left_out(project: Project) -> list[str]:
+    """The stack's secrets that only their owner can replace."""
+    found = set(project.secret_variables().values()) - set(variables(project))
+    return [*sorted(found), *([tls.CERT] if project.variables.get(tls.CERT) else ())]
 
 
 def fresh(names: Collection[str], dotenv: Path, environ: Mapping[str, str]) -> dict[str, str]:
@@ -44,3 +52,15 @@ def store(dotenv: Path, values: Mapping[str, str]) -> None:
     except OSError as error:
         raise ConfigurationError(f"{previous(dotenv)} cannot be written: {error.strerror}") from error
     environment.set_values(dotenv, values)
+
+
+def after_authority_stage(project: Project) -> str:
+    """What the operator does next. Clients outside of the stack have to trust a CA before it is used."""
+    from rmqcluster.pki import local
+
+    place, again = tls.directory(project), "type again: rmqcluster swarm rotate ca"
+    return {
+        AuthorityStage.BOTH_TRUSTED: f"Change 1 of 3 is done. Give {place / 'ca.pem'} to all clients, then {again}",
+        AuthorityStage.REISSUED: f"Change 2 of 3 is done. To stop trusting the old CA, {again}",
+        AuthorityStage.SINGLE: f"Done. Give {place / 'ca.pem'} to all clients, in place of the old one.",
+    }[local.stage(place)]

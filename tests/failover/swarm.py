@@ -4,6 +4,7 @@ import base64
 import http.client
 import json
 import os
+import ssl
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
@@ -16,7 +17,7 @@ from rmqcluster.client import Server, Servers
 from rmqcluster.core.model import Policy
 from rmqcluster.errors import OperationRefused
 from rmqcluster.retry import Retry, changes
-from rmqcluster.swarm import containers, project
+from rmqcluster.swarm import containers, project, tls
 from rmqcluster.swarm.engine import Engine, docker_errors
 from rmqcluster.swarm.facts import EngineUnavailable, Service, SwarmTask
 from rmqcluster.swarm.inside import BROKERS, REDIS, Inside, redis_cli
@@ -24,6 +25,7 @@ from rmqcluster.swarm.inside import BROKERS, REDIS, Inside, redis_cli
 from . import gate
 
 AMQP, MANAGEMENT, SUPERVISOR = 5672, 15672, 15680
+AMQPS, HTTPS = 5671, 15671
 HTTP_SECONDS = 3.0
 WELL_SECONDS = 120.0
 KILL_SECONDS = 60.0
@@ -72,6 +74,8 @@ class SwarmTarget:
         self._ends = ExitStack()
         self.project = project.find(Path.cwd(), environ)
         self._stack = self.project.stack
+        self.tls = ssl.create_default_context(cafile=self._ca()) if self.project.uses_tls else None
+        self._doors = (AMQPS, HTTPS) if self.tls else (AMQP, MANAGEMENT)
         with ExitStack() as unfinished:
             unfinished.callback(self.close)
             self.engine = Engine(environ)
@@ -86,9 +90,12 @@ class SwarmTarget:
         self.ttl_seconds = float(variables.get("RMQCLUSTER_TTL_SECONDS") or Policy().ttl_seconds)
         self.settle_seconds = float(variables.get("RMQCLUSTER_SETTLE_SECONDS") or Policy().settle_seconds)
 
+    def _ca(self) -> Path:
+        return Path(self.project.variables.get(tls.CA) or tls.directory(self.project) / "ca.pem")
+
     def _open_gate(self, further: Sequence[str]) -> tuple[str, dict[str, int]]:
         """Where the brokers' ports are found from here: `rabbitmq1:5672` -> port."""
-        targets = [f"{name}:{port}" for name in BROKERS for port in (AMQP, MANAGEMENT, SUPERVISOR)] + list(further)
+        targets = [f"{name}:{port}" for name in BROKERS for port in (*self._doors, SUPERVISOR)] + list(further)
         inner = [gate.FIRST_PORT + number for number in range(len(targets))]
         argv = ["python3", "-c", Path(gate.__file__).read_text(), *targets]
         container = self._ends.enter_context(
@@ -111,7 +118,9 @@ class SwarmTarget:
     def servers(self) -> Servers:
         variables = self.project.variables
         account = (variables.get("MQ_ADMIN_USER", "admin"), variables["MQ_ADMIN_PASS"], "/fog")
-        return Servers(Server(self._host, self._ports[f"{name}:{AMQP}"], *account) for name in BROKERS)
+        ports = {name: self._ports[f"{name}:{self._doors[0]}"] for name in BROKERS}
+        listed = (Server(self._host, port, *account, tls=bool(self.tls), name=name) for name, port in ports.items())
+        return Servers(listed, tls=self.tls)
 
     def kill(self, node_name: str) -> None:
         """SIGKILL of its container; the service then waits without a task, so that the loss can be looked at."""
@@ -201,13 +210,20 @@ class SwarmTarget:
         account = self.servers().listed[0]
         token = base64.b64encode(f"{account.user}:{account.password}".encode()).decode()
         path = "/api/queues/%2Ffog?disable_stats=true&enable_queue_totals=true"
-        rows = self._get(asked, MANAGEMENT, path, {"Authorization": f"Basic {token}"})
+        rows = self._get(asked, self._doors[1], path, {"Authorization": f"Basic {token}"})
         return [row for row in rows if isinstance(row, dict)] if isinstance(rows, list) else []
+
+    def connection(self, asked: str, port: int, seconds: float = HTTP_SECONDS) -> http.client.HTTPConnection:
+        """Raises OSError."""
+        found = http.client.HTTPConnection(*self.address(f"{_host(asked)}:{port}"), timeout=seconds)
+        if self.tls and port == HTTPS:
+            found.connect()
+            found.sock = self.tls.wrap_socket(found.sock, server_hostname=_host(asked))
+        return found
 
     def _get(self, asked: str, port: int, path: str, headers: Mapping[str, str]) -> object:
         """Raises OSError without a usable answer."""
-        outer = self._ports[f"{_host(asked)}:{port}"]
-        connection = http.client.HTTPConnection(self._host, outer, timeout=HTTP_SECONDS)
+        connection = self.connection(asked, port)
         try:
             connection.request("GET", path, headers={**headers, "Host": f"{_host(asked)}:{port}"})
             return json.loads(connection.getresponse().read())

@@ -140,7 +140,7 @@ VARIABLES = [COOKIE, "MQ_ADMIN_PASS", "MQ_APP1_PASS", REDIS_PASS, "certificates"
     [
         ((), VARIABLES[:-1]),
         (("accounts", "MQ_APP1_PASS"), ["MQ_ADMIN_PASS", "MQ_APP1_PASS"]),
-        (("cookie", "ca"), [COOKIE, "ca"]),
+        (("cookie", "certificates"), [COOKIE, "certificates"]),
     ],
 )
 def test_names_stand_for_variables(names, wanted):

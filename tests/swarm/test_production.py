@@ -1,0 +1,171 @@
+"""Three hosts with TLS only and tasks: every secret rotates under load, and a backup outlives the stack."""
+
+import json
+import ssl
+import threading
+from contextlib import closing, contextmanager
+from dataclasses import replace
+
+import pika
+import pytest
+from failover.swarm import AMQPS, HTTPS, SUPERVISOR
+from stack import BROKERS, NAME, POSTGRES, Stack, goes_on, loaded, settle
+from support import wait_until
+from swarms import Swarm
+
+from rmqcluster.swarm.inside import postgres_tool
+from rmqcluster.timed_http import TimedConnection, ask, login
+
+pytestmark = pytest.mark.timeout(3000)
+TASK_SECONDS = 180.0
+ACCOUNTS = {"MQ_ADMIN_PASS": "admin", "MQ_SCHEDULER_PASS": "scheduler", "MQ_APP1_PASS": "app1"}
+ACCOUNTS |= {f"MQ_NODE{number}_PASS": f"worker{number}" for number in (1, 2, 3)}
+CONNECT_WITH_COOKIE = """
+import os, sys
+sys.path.insert(0, "/opt/rmqcluster")
+from rmqcluster.broker.cookie_switch import CookieSwitch
+from rmqcluster.config.load import load
+from rmqcluster.config.settings import Secret
+CookieSwitch(load(os.environ, None, role="client"), os.environ, ()).has_keyring(sys.argv[1], Secret(input()))"""
+
+
+@pytest.fixture(scope="module")
+def stack(three: Swarm, tmp_path_factory: pytest.TempPathFactory) -> Stack:
+    found = Stack(three, tmp_path_factory.mktemp("stack"), TASKS="1")
+    found.set(TLS="1", **{f"WORKER_{tier}_PLACEMENT": "node.role == manager" for tier in ("SMALL", "MEDIUM", "LARGE")})
+    print(found.make("up"))
+    return found
+
+
+def test_all_secrets_rotate_under_load(stack: Stack) -> None:
+    one, two, three = stack.swarm.hosts
+    old = stack.secrets()
+    with stack.target(one) as target, loaded(target) as ledger, _submitting(stack) as keys:
+        certificate = _certificate(target)
+        print(stack.killed("rotate", ALL="1", host=two, at=": restarted", after=15))
+        new = stack.secrets()
+        said = stack.make("rotate", ALL="1", host=three)
+        print(said)
+        assert "continuing the rotation" in said
+        assert stack.secrets() == new
+        ledger.use([replace(server, password=new["MQ_ADMIN_PASS"]) for server in target.servers().listed])
+        goes_on(ledger)
+        with stack.target(one) as again:  # the first one has borrowed the old secrets
+            settle(again, ledger)
+            assert _certificate(again) != certificate
+            assert not set(old.values()) & set(new.values())
+            assert _accepted(stack, again, old) == []
+            assert _accepted(stack, again, new) == sorted(new)
+    assert len(keys) >= 10
+    query = "select key from task where state = 'succeeded'"
+    wait_until(lambda: set(keys) <= set(_sql(stack, query).split()), TASK_SECONDS, "every task has succeeded")
+    assert "the running stack is up to date" in stack.make("up")
+    assert len([name for name in one.docker("secret", "ls", "--format", "{{.Name}}").split() if "cookie" in name]) == 1
+
+
+def test_a_backup_outlives_the_stack(stack: Stack, tmp_path) -> None:
+    file, tasks = str(tmp_path / "fog.zip"), "select id, key, state, result from task order by number"
+    stack.make("submit", NAME="hello", PAYLOAD="Ada")
+    with stack.target() as target:
+        _api(target, "PUT", "/api/users/by-hand", {"password": "kept-by-its-hash", "tags": "management"})
+        _api(target, "PUT", "/api/permissions/%2Ffog/by-hand", {"configure": "", "write": "", "read": ".*"})
+        _api(target, "PUT", "/api/queues/%2Ffog/by-hand", {"durable": True, "arguments": {"x-queue-type": "quorum"}})
+        before = _definitions(target), _sql(stack, tasks)
+    print(stack.make("backup", FILE=file, host=stack.swarm.hosts[1]))
+
+    stack.make("clean", STACK=NAME)
+    stack.make("up")
+    assert _sql(stack, tasks) == ""
+    print(stack.make("restore", FILE=file, host=stack.swarm.hosts[2]))
+
+    with stack.target() as target:
+        assert (_definitions(target), _sql(stack, tasks)) == before
+        assert _logs_in(target, "by-hand", "kept-by-its-hash")
+    assert "Hello, Ada" in stack.make("submit", NAME="hello", PAYLOAD="Ada")
+
+
+@contextmanager
+def _submitting(stack: Stack):
+    """The keys of tasks that were accepted, one every few seconds, whenever a scheduler's container is there."""
+    keys, stop = [], threading.Event()
+
+    def submit() -> None:
+        while not stop.wait(8):
+            key = f"k{len(keys)}"
+            for host in stack.swarm.hosts:
+                if container := stack.container("scheduler", host).partition("\n")[0]:
+                    done = host.run("docker", "exec", container, "rmqcluster", "task", "submit", "hello", "--key", key)
+                    keys.extend([key] if done.returncode == 0 else [])
+                    break
+
+    thread = threading.Thread(target=submit)
+    thread.start()
+    try:
+        yield keys
+    finally:
+        stop.set()
+        thread.join()
+
+
+def _inside(stack: Stack, service: str, *argv: str, said: str = "", **variables: str):
+    host = stack.host_of(service)
+    options = [f"--env={name}={value}" for name, value in variables.items()]
+    return host.run("docker", "exec", "-i", *options, stack.container(service, host), *argv, said=said)
+
+
+def _sql(stack: Stack, query: str) -> str:
+    done = _inside(stack, POSTGRES, *postgres_tool("psql", "-qAtc", query))
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def _accepted(stack: Stack, target, secrets: dict[str, str]) -> list[str]:
+    """Those that open anything."""
+    cookie, token = secrets["RABBITMQ_ERLANG_COOKIE"], {"Authorization": f"Bearer {secrets['RMQCLUSTER_HTTP_TOKEN']}"}
+    ping = ("sh", "-c", 'REDISCLI_AUTH=$(cat) redis-cli --tls --cacert /run/secrets/tls_ca -p 6380 --user "$0" ping')
+    select = postgres_tool("psql", "-c", "select 1")
+    found = {name: _logs_in(target, user, secrets[name]) for name, user in ACCOUNTS.items()}
+    for name, user in (("REDIS_PASS", "rmqcluster"), ("REDIS_ADMIN_PASS", "admin")):
+        found[name] = "PONG" in _inside(stack, "redis", *ping, user, said=secrets[name]).stdout
+    said = _inside(stack, POSTGRES, *select, said=secrets["POSTGRES_PASS"], POSTGRES_PASSWORD_FILE="/dev/stdin")
+    found["POSTGRES_PASS"] = said.returncode == 0
+    found["RABBITMQ_ERLANG_COOKIE"] = any(
+        _inside(stack, BROKERS[0], "python3", "-c", CONNECT_WITH_COOKIE, node, said=cookie).returncode == 0
+        for node in target.nodes()
+    )
+    supervisors = (TimedConnection(*target.address(f"{name}:{SUPERVISOR}"), timeout=30) for name in BROKERS)
+    found["RMQCLUSTER_HTTP_TOKEN"] = any(ask(one, "POST", "/resume", token)[0] != 401 for one in supervisors)
+    return sorted(name for name in secrets if found[name])
+
+
+def _logs_in(target, user: str, password: str) -> bool:
+    options, account = pika.SSLOptions(target.tls, BROKERS[0]), pika.PlainCredentials(user, password)
+    place = (*target.address(f"{BROKERS[0]}:{AMQPS}"), "/fog", account)
+    try:
+        pika.BlockingConnection(pika.ConnectionParameters(*place, ssl_options=options)).close()
+    except pika.exceptions.ProbableAuthenticationError:
+        return False
+    return True
+
+
+def _certificate(target) -> str:
+    return ssl.get_server_certificate(target.address(f"{BROKERS[0]}:{AMQPS}"), timeout=30)
+
+
+def _api(target, method: str, path: str, body: object = None):
+    account = target.servers().listed[0]
+    headers = login(account.user, account.password) | {"Content-Type": "application/json"}
+    with closing(target.connection(target.nodes()[0], HTTPS, 60)) as connection:
+        connection.request(method, path, body and json.dumps(body), headers)
+        answer = connection.getresponse()
+        said = answer.read()
+    assert answer.status < 300, said
+    return json.loads(said) if said else None
+
+
+def _definitions(target) -> dict[str, list[str]]:
+    """Without password hashes, whose salt changes when an account of `.env` is provisioned."""
+    found = _api(target, "GET", "/api/definitions")
+    found["users"] = [{**one, "password_hash": ""} for one in found["users"]]
+    kinds = ("users", "permissions", "policies", "queues", "exchanges", "bindings")
+    return {kind: sorted(json.dumps(one, sort_keys=True) for one in found[kind]) for kind in kinds}
