@@ -20,12 +20,12 @@ REDIS, POSTGRES, SCHEDULER = "redis", "postgres", "scheduler"
 _REDIS_CLI = (
     "user=admin; file=/run/secrets/redis_admin_pass; "
     '[ -e "$file" ] || { user=default; file=/run/secrets/redis_pass; }; '  # a stack deployed by an older version
-    f'[ ! -e {TLS_CA_FILE} ] || set -- --tls --cacert {TLS_CA_FILE} -p {REDIS_PORTS.tls} "$@"; '
+    f'[ ! -e /run/secrets/tls_redis_cert ] || set -- --tls --cacert {TLS_CA_FILE} -p {REDIS_PORTS.tls} "$@"; '
     'REDISCLI_AUTH="$(cat "$file")" exec redis-cli -h redis --user "$user" "$@"'
 )
 _POSTGRES_TOOL = (
     'export PGPASSWORD="$(cat "$POSTGRES_PASSWORD_FILE")" PGDATABASE="$POSTGRES_DB" PGCONNECT_TIMEOUT=5; '
-    f"[ ! -e {TLS_CA_FILE} ] || export PGSSLMODE=verify-full PGSSLROOTCERT={TLS_CA_FILE}; "
+    f"[ ! -e /run/secrets/tls_postgres_cert ] || export PGSSLMODE=verify-full PGSSLROOTCERT={TLS_CA_FILE}; "
     'tool=$1; shift; exec "$tool" -h postgres -U "$POSTGRES_USER" "$@"'
 )
 # A one-shot container has no volume, so its home has no cookie yet.
