@@ -13,6 +13,7 @@ from rmqcluster.agent.store_worker import StoreWorker
 from rmqcluster.core import actions as a
 from rmqcluster.core import evidence as e
 from rmqcluster.core import versions
+from rmqcluster.core.adoption import as_found
 from rmqcluster.core.destructive import is_destructive
 from rmqcluster.core.founding_facts import BrokerContents
 from rmqcluster.core.generations import at_boot
@@ -119,7 +120,7 @@ class Executor:
         marker = Marker(act.cluster_id, act.stage, act.epoch, self._identity.host)
         if old is not None and old.cluster_id == act.cluster_id:
             marker = replace(old, stage=act.stage, epoch=max(act.epoch, old.epoch), host=self._identity.host)
-        self._volume.write_marker(marker)
+        self._volume.write_marker(replace(marker, adopting=act.adopting))
         self._volume.raise_epoch(act.epoch)
         self._record("member" if act.stage is Stage.MEMBER else str(act.stage), d.reason, d.rule, act.epoch)
 
@@ -145,7 +146,8 @@ class Executor:
         if untested := versions.warning(o.broker.version):
             self.event("warning", untested, d.rule)
         self._memory.count(Counted.STARTS)
-        self._broker.start(Boot(act.purpose, act.cluster_id, act.target, e.committed_id(o) is not None))
+        adopting = act.purpose is Purpose.DATA and o.disk.adopting
+        self._broker.start(Boot(act.purpose, act.cluster_id, act.target, e.committed_id(o) is not None, adopting))
         self._record("boot", d.reason, d.rule, act.epoch)
 
     def _count_boot(self, o: Observation, new_disk: bool) -> None:
@@ -192,7 +194,8 @@ class Executor:
     def _inspect(self, act: a.Inspect, o: Observation, d: Decision) -> None:
         def inspect() -> None:
             asked_at = self._clock.monotonic()
-            self._memory.queues, self._memory.queues_at = self._commands.queues(), asked_at
+            report = self._commands.queues()
+            self._memory.queues, self._memory.queues_at = as_found(report) if o.disk.adopting else report, asked_at
 
         self._long("look", inspect, d, quiet=True)
 

@@ -213,7 +213,10 @@ def observe(
         memory.count_roll_calls(reading.view.roll_call_seconds, policy)
     facts = answers.facts if broker.phase is BrokerPhase.READY else None
     is_newest = answers.provisioned_since >= memory.provisioned_at
+    missed = memory.missed_since.keys()
     memory.watch(now, facts.view if facts else None)
+    if disk.adopting and missed != memory.missed_since.keys():
+        memory.members_changed_at = now  # Redis does not tell of a member without a supervisor
     if broker.phase is not BrokerPhase.READY:
         memory.drained = False  # maintenance does not outlive the broker's run
     if now - memory.observed_at > GAP_SECONDS:

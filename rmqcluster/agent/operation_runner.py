@@ -390,6 +390,6 @@ class OperationRunner:
         lost = self._commands.settle(listed - {self._me})
         cluster_id = recovered_id(act.operation)
         marker = Marker(cluster_id, Stage.MEMBER, o.disk.epoch_high, self._host, members=(self._me,))
-        self._volume.write_marker(marker)
+        self._volume.write_marker(replace(marker, adopting=o.disk.adopting))
         without = f"; no local replica of {u.listed(lost)}" if lost else ""
         return f"{self._me} continues alone as cluster {cluster_id[:8]}{without}"

@@ -105,7 +105,9 @@ class BrokerApi(Protocol):
         """The same, complete; slow, as it runs a command."""
         ...
 
-    def peer_view(self, node: str, address: str) -> View: ...
+    def peer_view(self, node: str, address: str) -> View:
+        """Whom that broker lists; without an address it is asked by a command, which needs no account."""
+        ...
 
     def signs_of_life(self, lost: Mapping[str, tuple[str, ...]]) -> tuple[str, ...]:
         """What of these members still answers, at these addresses or to epmd, as text.

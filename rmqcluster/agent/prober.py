@@ -20,6 +20,7 @@ UNSETTLED_SECONDS = 0.3
 CALM_SECONDS = 2.5  # between requests while nothing changes; the broker's log announces a peer that comes or goes
 CALM_AFTER_SECONDS = 10.0
 PEERS_SECONDS = 2.0
+BY_COMMAND_SECONDS = 3.0  # between two questions to a peer without an address: each starts a virtual machine
 READ_AGAIN_SECONDS = 5.0  # after a command that failed: each one starts a virtual machine
 LOST_SECONDS = 1.0  # between two rounds of requests to members that are taken for lost
 GAP_SECONDS = 10.0  # longest gap within one silence; a process that was paused starts again
@@ -70,7 +71,10 @@ class Prober:
         self.wake: Callable[[], None] = lambda: None
 
     def want_peers(self, addresses: Mapping[str, str]) -> None:
-        """Which peers to ask directly (node name -> host:port); empty while Redis knows it, or it is not needed."""
+        """Which peers to ask directly (node name -> host:port); empty while Redis knows it, or it is not needed.
+
+        A peer whose address is "" is asked by a command.
+        """
         self._wanted = addresses
 
     def want_disks(self, addresses: Mapping[str, str]) -> None:
@@ -191,11 +195,14 @@ class Prober:
         began = self._clock.monotonic()
         wanted = [(node, address, self._ask_view) for node, address in self._wanted.items()]
         wanted += [(node, address, self._ask_disk) for node, address in self._wanted_disks.items()]
-        for node, address, ask in sorted(wanted, key=lambda one: (self._asked.get(one[1], float("-inf")), one[1])):
+        last = {address or node: self._asked.get(address or node, float("-inf")) for node, address, _ in wanted}
+        for node, address, ask in sorted(wanted, key=lambda one: (last[one[1] or one[0]], one[1])):
             asked_at = self._clock.monotonic()
             if asked_at - began > PEERS_SECONDS:
                 return
-            self._asked[address] = asked_at
+            if not address and asked_at - last[node] < BY_COMMAND_SECONDS:
+                continue
+            self._asked[address or node] = asked_at
             with suppress(BrokerUnavailable):  # no answer is unknown; the rule that waits names the missing ones
                 ask(node, address)
 

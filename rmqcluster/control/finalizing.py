@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterable, Mapping
 
 from rmqcluster.control import members as m
+from rmqcluster.core.adoption import NOT_ADOPTED, is_pending
 from rmqcluster.core.differences import VERSIONS_DIFFER, by_node
 from rmqcluster.core.model import BrokerPhase, StoreView
 from rmqcluster.core.versions import KHEPRI, series
@@ -29,6 +30,8 @@ def mixed(versions: Mapping[str, str | None], *, patches_count: bool) -> str | N
 
 def unready(view: StoreView, flags: Collection[str]) -> str | None:
     """A member that misses the enabling of a flag may be unable to return."""
+    if is_pending(view.announcements.values()):
+        return NOT_ADOPTED
     listed = m.listed(view)
     if not listed:
         return "no member reports a running broker to Redis. See: rmqcluster status"

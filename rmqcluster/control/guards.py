@@ -7,9 +7,10 @@ checks again right before it acts, with the brokers themselves and every queue.
 from collections.abc import Iterable
 
 from rmqcluster.control import members as m
+from rmqcluster.core.adoption import is_pending
 from rmqcluster.core.evidence import majority_of
 from rmqcluster.core.model import BrokerPhase, DiskKind, StoreView
-from rmqcluster.core.operations import in_words
+from rmqcluster.core.operations import OperationKind, in_words
 from rmqcluster.core.records import FORGOTTEN
 from rmqcluster.core.versions import join_refusal
 from rmqcluster.status.format import duration, shown, utc
@@ -160,6 +161,19 @@ def recover(view: StoreView, verdict: Verdict, node: str) -> str | None:
         return f"{', '.join(sorted(disks))} are present with their disks, a majority: they recover by themselves"
     there = ", ".join(sorted(disks - {node}))
     return f"{there} is not lost, its disk is present: stop it first if it is to be given up as well" if there else None
+
+
+def adopt(view: StoreView) -> str | None:
+    """All members have to be converted and to serve: provisioning and repairs count on a supervisor beside each."""
+    listed = m.listed(view)
+    if not listed or not is_pending(view.announcements.values()):
+        return "no converted member reports a running broker to Redis. See: rmqcluster status"
+    if left := sorted(listed - view.announcements.keys()):
+        return f"no supervisor runs for {', '.join(left)}: convert or start all members first"
+    if older := m.unaware_of(view, OperationKind.ADOPT):
+        return f"an older rmqcluster runs on {', '.join(older)}, which does not know this command: update it first"
+    away = _why(view, listed)
+    return f"all members have to serve, but {away}" if away else None
 
 
 def _majority_without(view: StoreView, node: str) -> str | None:

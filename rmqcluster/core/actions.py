@@ -178,6 +178,7 @@ class WriteMarker:
     cluster_id: str
     stage: Stage
     epoch: int
+    adopting: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,7 @@ FIXES = {  # the first match wins
     "port .*in use": "stop the process that uses that port",
     "memory": "give it more memory",
     "was seen before": "start a member that has its disk; if that cluster was cleared on purpose, restart it",
-    "data that rmqcluster did not create": "start its other members, or set RMQCLUSTER_SIZE=1 for a single broker",
+    "did not create.*RMQCLUSTER_SIZE": "set RMQCLUSTER_SIZE to the number of members that its broker lists",
 }
 
 

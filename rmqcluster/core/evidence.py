@@ -97,6 +97,8 @@ def stands_alone_by_right(o: Observation) -> bool:
 
 def alive_needed(o: Observation) -> int:
     """How many members have to be registered before one is removed or an action is taken for the cluster."""
+    if o.disk.adopting:
+        return 1  # the others may have no supervisor yet
     return min(quorum(o), o.policy.majority) if o.view is not None else o.policy.majority
 
 

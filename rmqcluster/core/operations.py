@@ -38,6 +38,7 @@ class OperationKind(StrEnum):
     ACCEPT = "accept"  # an old copy of a disk is accepted: the newer one is gone for good
     RETIRE = "retire"  # a running member hands its replicas over and leaves for good
     SPREAD = "spread"  # replicas are spread evenly over the members, then the leaders
+    ADOPT = "adopt"  # a cluster that rmqcluster did not found may be changed from now on
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,6 +115,7 @@ KINDS = {
     OperationKind.ACCEPT: Kind(By.SUBJECT, "an old copy of a disk is accepted", destructive=True),
     OperationKind.RETIRE: Kind(By.SERVING, "a member leaves for good", 3 * RELOCATE_SECONDS, destructive=True),
     OperationKind.SPREAD: Kind(By.MONITOR, "replicas are spread over the members", 2 * RELOCATE_SECONDS),
+    OperationKind.ADOPT: Kind(By.MONITOR, "the cluster is adopted", 60.0),
 }
 JOINS = frozenset(kind for kind, row in KINDS.items() if row.joins)
 ON_A_SERVING_BROKER = frozenset(kind for kind, row in KINDS.items() if row.by is By.SERVING)

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from rmqcluster.core import evidence as e
 from rmqcluster.core import upkeep as u
+from rmqcluster.core.adoption import consent_heard
 from rmqcluster.core.causes import fix_of
 from rmqcluster.core.generations import memory
 from rmqcluster.core.mnesia import has_blank_disk, missed_by, missed_now
@@ -72,6 +73,7 @@ def announcement(
         restart_seconds=_in_steps(seconds_until_restart(o)),
         flags=o.disk.flags,
         operations=frozenset(kind.value for kind in OperationKind),
+        adopting=o.disk.adopting,
     )
 
 
@@ -146,7 +148,7 @@ def marker_due(o: Observation) -> Marker | None:
         return None
     # Not before the boot: after one that failed, the previous version has to be able to open the disk again.
     version = o.broker.version if o.broker.phase is BrokerPhase.READY else marker.version
-    fresh = replace(marker, generations=memory(o), version=version)
+    fresh = replace(marker, generations=memory(o), version=version, adopting=marker.adopting and not consent_heard(o))
     if o.view is None or (marker.stage is Stage.MEMBER and e.membership_confirmed(o) is not True):
         return fresh
     return replace(
@@ -183,7 +185,16 @@ def brokers_to_ask(o: Observation) -> dict[str, str]:
     silent = o.store is None or bool(o.store.strangers) or e.membership_confirmed(o) is not True
     doubted = broker_starting(o) and has_member_data(o) and (forgotten(o) or foreign(o))
     wanted = doubted or (o.broker.phase is BrokerPhase.READY and silent)
+    if o.disk.adopting:
+        return _by_command(o) if doubted or o.broker.phase is BrokerPhase.READY else {}
     return _others(o, o.disk.marker.peers if o.disk.marker is not None and wanted else ())
+
+
+def _by_command(o: Observation) -> dict[str, str]:
+    """Before consent the supervisors have no account, so no address is of use. Unconverted peers are always asked."""
+    listed = o.view.running if o.view is not None else frozenset(o.disk.marker.members if o.disk.marker else ())
+    told = {node for node, said in e.others(o).items() if said.view is not None and o.me in said.view.running}
+    return dict.fromkeys(sorted(listed - told - {o.me}), "")
 
 
 def disks_to_ask(o: Observation) -> dict[str, str]:

@@ -24,6 +24,7 @@ from rmqcluster.rules.shared import (
 
 HANG_SECONDS = 60.0
 ROLL_CALLS_MAX = 2  # in a row that are waited for: anybody who writes to Redis can begin one after the other
+BY_A_RULE = (OperationKind.FAILOVER, OperationKind.ADOPT)  # they need no command
 WITHOUT_DATA = (DiskKind.BLANK, DiskKind.AMNESIC, DiskKind.UNCOMMITTED)
 
 
@@ -62,7 +63,7 @@ def failover_requested(o: Observation) -> bool:
 def operation_to_perform(o: Observation) -> bool:
     """A cluster operation that no other member has begun, nor I since I started."""
     found = e.operation(o)
-    if found is None or KINDS[found.kind].by_subject or found.kind is OperationKind.FAILOVER or found.ready:
+    if found is None or KINDS[found.kind].by_subject or found.kind in BY_A_RULE or found.ready:
         return False
     idle = o.busy is None and not u.failed_just_now(o)
     return found.executor in ("", o.me) and found.id not in o.handled and idle

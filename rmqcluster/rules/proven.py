@@ -146,15 +146,18 @@ def adopt(o: Observation) -> Outcome:
     theirs = sorted({a.cluster_id for n, a in e.others(o).items() if a.cluster_id and o.view and n in o.view.members})
     cluster_id = theirs[0] if theirs else o.broker.broker_cluster_id
     assert cluster_id is not None, "guarded by adoptable"
-    text = f"data without our marker: adopted as cluster {cluster_name(cluster_id)}"
-    return Outcome((WriteMarker(cluster_id, Stage.MEMBER, 0),), text, "member")
+    text = f"data without our marker: a member of cluster {cluster_name(cluster_id)}, which is left as it is"
+    return Outcome((WriteMarker(cluster_id, Stage.MEMBER, 0, adopting=True),), text, "member")
 
 
 def report_unmarked(o: Observation) -> Outcome:
-    listed = ", ".join(sorted(o.view.members)) if o.view is not None else "unknown"
+    listed = sorted(o.view.members) if o.view is not None else []
+    do = "start the other members, with the same Erlang cookie"
+    if 0 < len(listed) < o.policy.majority:
+        do = f"set RMQCLUSTER_SIZE={len(listed)}, if these are all"
     return Outcome(
-        text=f"data that rmqcluster did not create: its broker lists {listed}. It is adopted once a majority of "
-        f"{o.policy.size} list each other: start the other members, or set RMQCLUSTER_SIZE=1 for a single broker",
+        text=f"data that rmqcluster did not create: its broker lists {', '.join(listed) or 'unknown'}. It is ready "
+        f"once a majority of {max(o.policy.size, len(listed))} list each other: {do}",
         state="unproven",
     )
 
@@ -194,7 +197,7 @@ RULES = (
         Rule(610, (), wait_for_boot, "the broker reports when it is ready"),
     ),
     Rule(620, (unmarked, broker_ready, membership_confirmed, adoptable), adopt,
-         "an existing cluster is adopted as it is"),
+         "an existing cluster is joined as it is; its adoption waits for the operator"),
     *section(broker_ready,
         Rule(628, (membership_confirmed, maintenance_requested_late), refuse_late,
              "a request is carried out once: Redis may have been restored with an old copy of it"),

@@ -2,6 +2,7 @@
 
 from rmqcluster.rules import (
     accepting,
+    adoption,
     blank_disk,
     boot_with_data,
     founding,
@@ -38,8 +39,9 @@ MEMBER_RULES = _in_order(
     proven.RULES,
     partition.RULES,
     frozen.RULES,
+    adoption.MEMBER_RULES,
 )
-MONITOR_RULES = _in_order(monitor_operations.RULES, monitor_labels_and_queues.RULES)
+MONITOR_RULES = _in_order(monitor_operations.RULES, monitor_labels_and_queues.RULES, adoption.MONITOR_RULES)
 
 
 def render_tables() -> str:

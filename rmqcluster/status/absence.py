@@ -140,7 +140,7 @@ def absent(picture: Picture) -> Iterator[Note]:
     on_the_way: dict[tuple[str, bool], list[str]] = {}  # by state, and whether they have no trouble
     for member in picture.members:
         expected = picture.is_restarted(member.node) and member.state not in (NO_MAJORITY, TWIN)
-        if member.held is not None or expected:
+        if member.held is not None or expected or member.node in picture.unconverted:
             continue
         if member.heartbeat_age_seconds is not None and member.state != STOPPING:
             continue
@@ -212,7 +212,7 @@ def _lost(picture: Picture, member: MemberStatus) -> Note:
     if picture.majority_lost:
         return Note(reason)  # what to do is reported once for all of them
     do = f"start the host or container of {node}; if it runs or keeps exiting, check its log and its network"
-    if picture.serving >= picture.needed and picture.may_be_gone(node):
+    if picture.serving >= picture.needed and picture.may_be_gone(node) and not picture.is_adopting:
         do += (
             f". Its disk gone for good: start {node} with a blank one and, if it is then held, "
             f"rmqcluster replace {node}. Never to return: rmqcluster forget {node}"

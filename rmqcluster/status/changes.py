@@ -27,5 +27,5 @@ def versions(picture: Picture) -> Iterator[Note]:
         yield Note(shown(f"{VERSIONS_DIFFER} ({by_node(picture.versions)})"), do=do, harmless=True)
     if pending := picture.pending_flags:
         ready = picture.change is None and all(member.proven and member.takes_clients for member in picture.members)
-        do = f"{FINALIZE}, to end the upgrade" if ready else ""
+        do = f"{FINALIZE}, to end the upgrade" if ready and not picture.is_adopting else ""
         yield Note(f"feature flags not enabled yet: {', '.join(sorted(pending))}", do=do, harmless=True)

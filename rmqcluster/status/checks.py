@@ -93,7 +93,7 @@ def troubled(picture: Picture) -> Iterator[Note]:
 
 def forming(picture: Picture) -> Iterator[Note]:
     store, policy = picture.sources.store, picture.sources.policy
-    if store is None or store.record is not None:
+    if store is None or store.record is not None or picture.is_adopting:
         return
     if picture.listed and store.members:
         then = "it is restored from a majority of the disks"
@@ -172,6 +172,7 @@ def identity(picture: Picture) -> Iterator[Note]:
                 yield Note(f"{what}: nothing is provisioned", then, fix, restarts_fix=True)
     elif (
         (coordinator := picture.coordinator)
+        and not picture.is_adopting
         and coordinator.stamp is not None
         and coordinator.wanted not in (None, coordinator.stamp)
     ):
@@ -192,7 +193,7 @@ def identity(picture: Picture) -> Iterator[Note]:
 
 def labels(picture: Picture) -> Iterator[Note]:
     store = picture.sources.store
-    if store is None or store.record is None or picture.majority_lost:
+    if store is None or store.record is None or picture.majority_lost or picture.unconverted:
         return
     by_name = {member.node: member for member in picture.members}
     if store.master is None:
@@ -207,7 +208,7 @@ def count(picture: Picture) -> Iterator[Note]:
     size = picture.sources.policy.size
     known = len(picture.members)
     placed = sum(1 for member in picture.members if member.held is None or member.node in picture.listed)
-    proven = sum(1 for member in picture.members if member.proven)
+    proven = sum(1 for member in picture.members if member.proven) + len(picture.unconverted)
     store = picture.sources.store
     if store is None or picture.majority_lost:
         return

@@ -137,6 +137,7 @@ class Status:
     versions: frozenset[str] = frozenset()  # of RabbitMQ, among the members
     pending_flags: frozenset[str] | None = None  # feature flags that `finalize` would enable
     essential: frozenset[str] = frozenset()  # reasons and commands that the text never leaves out
+    unconverted: frozenset[str] = frozenset()  # members that serve without a supervisor while adoption is pending
 
     @property
     def exit_code(self) -> ExitCode:

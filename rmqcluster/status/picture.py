@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from rmqcluster.core.adoption import is_pending
 from rmqcluster.core.host_ids import host_name
 from rmqcluster.core.model import Announcement, BrokerPhase, ChangeNote, DiskKind
 from rmqcluster.core.operations import Operation, OperationKind
@@ -48,6 +49,19 @@ class Picture:
     @property
     def change(self) -> ChangeNote | None:
         return self.sources.store.change if self.sources.store else None
+
+    @property
+    def is_adopting(self) -> bool:
+        """Does the cluster wait for the operator's consent?"""
+        announced = self.sources.store.announcements if self.sources.store else {}
+        return is_pending({**self.sources.reports, **announced}.values())
+
+    @property
+    def unconverted(self) -> frozenset[str]:
+        """Members that serve without a supervisor, as they may until the cluster is adopted."""
+        if self.sources.store is None or not self.is_adopting:
+            return frozenset()
+        return frozenset(one.node for one in self.members if one.serves and self.said(one.node) is None)
 
     def is_restarted(self, node: str) -> bool:
         """Does the running change restart this member now?"""

@@ -38,7 +38,9 @@ def _obstacles(picture: Picture) -> Iterator[str]:
     yield from (note.reason for note in uninspected(picture))
     # The lease holder names the instances only after an inspection that began when all of them served.
     inspected = picture.coordinator.whole if picture.coordinator is not None else frozenset()
-    if not all((said := picture.said(node)) and said.instance in inspected for node in picture.listed):
+    if not all(
+        (said := picture.said(node)) and said.instance in inspected for node in picture.listed - picture.unconverted
+    ):
         yield NOT_CAUGHT_UP
 
 
@@ -48,6 +50,8 @@ def _not_serving(picture: Picture, member: MemberStatus) -> str:
         return f"is held: {member.held}"
     if not (member.serves and member.takes_clients):
         return f"does not serve: {member.state or 'its state is unknown'}"
+    if member.node in picture.unconverted:
+        return ""
     if said is None or not member.proven:
         return "is not confirmed and registered"
     return "" if said.broker is BrokerPhase.READY and said.view is not None else "has a broker that does not answer"

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from rmqcluster.core.records import Moved
 from rmqcluster.status import absence as absence
-from rmqcluster.status import certificates, changes, safety
+from rmqcluster.status import adoption, certificates, changes, safety
 from rmqcluster.status import checks as checks
 from rmqcluster.status import operations as acts
 from rmqcluster.status.format import duration, in_full, name, short_name, shown
@@ -18,6 +18,7 @@ from rmqcluster.status.picture import Note, Picture, picture_of
 # In the order in which they are read.
 CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     changes.change,
+    adoption.pending,
     acts.paused,
     checks.redis,
     checks.postgres,
@@ -50,7 +51,7 @@ def summarise(sources: Sources) -> Status:
     picture = picture_of(sources)
     store = sources.store
     found = [note for check in CHECKS for note in check(picture)]
-    if picture.serving < picture.needed or (store is not None and store.paused):
+    if picture.serving < picture.needed or picture.is_adopting or (store is not None and store.paused):
         found = [replace(note, next="") if note.by_monitor else note for note in found]
     bad = [note for note in found if not note.harmless] or list(acts.uninspected(picture))
     verdict = _verdict(picture, bool(bad))
@@ -81,6 +82,7 @@ def summarise(sources: Sources) -> Status:
         change=shown(picture.change.text) if picture.change else None,
         versions=frozenset(picture.versions.values()),
         pending_flags=picture.pending_flags,
+        unconverted=picture.unconverted,
         essential=frozenset(in_full(text) for note in found if note.essential for text in (note.reason, note.do)),
     )
 

@@ -24,7 +24,9 @@ MAY_LAST = {  # rows that only wait, without a limit, and why
     730: "as 720",
     735: "the next reading of Redis has an older roll call",
     760: "a pause ends at the time that it names, in Redis",
+    815: "the operator converts the members; all brokers serve meanwhile",
     820: "nothing is done to anybody, and all brokers serve; the next heartbeat ends it",
+    855: "only the operator may agree; all brokers serve meanwhile",
     885: "the sentence says what the operator has to make alike; nothing that runs misses it",
     990: "as 720",
 }

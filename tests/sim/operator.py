@@ -78,6 +78,8 @@ class Operator:
             return guards.failover(view, target)
         if kind is OperationKind.REBALANCE:
             return guards.rebalance(view)
+        if kind is OperationKind.ADOPT:
+            return guards.adopt(view)
         if kind is OperationKind.RECOVER:
             return None  # asked at the worst moment: what the command line saw may have changed since
         by_kind = {

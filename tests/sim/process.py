@@ -182,7 +182,7 @@ class SimApi:
 
     def peer_view(self, node: str, address: str) -> View:
         self._process.step("api.peer_view")
-        found = self._world.broker_named(_at(address), self._process.node)
+        found = self._world.broker_named(_at(address) if address else node, self._process.node)
         if found is None or not self._answers(found):
             raise BrokerUnavailable(f"{address} did not answer (simulated)")
         return found.view()

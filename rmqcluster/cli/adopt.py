@@ -1,0 +1,70 @@
+"""`adopt`: shows what taking over a cluster that was made by hand would change, and agrees to it."""
+
+from collections.abc import Iterator, Sequence
+
+import click
+
+from rmqcluster.broker.adoption_plan import CONSENT, CONVERSION, PlanItem
+from rmqcluster.cli.operation_commands import Mode, carry_out, nothing_to_do, operation_options
+from rmqcluster.cli.session import Session, echo_json
+from rmqcluster.control import guards
+from rmqcluster.control.request import OperationRequest, refuse
+from rmqcluster.core.adoption import is_pending
+from rmqcluster.core.model import DiskKind
+from rmqcluster.core.operations import OperationKind
+from rmqcluster.errors import ExitCode
+from rmqcluster.operate.adoption import plan_adoption
+from rmqcluster.status.format import in_full
+from rmqcluster.text import is_node_name
+
+HEADINGS = {CONVERSION: "When a member is converted:", CONSENT: "After `rmqcluster adopt`:"}
+
+
+@click.command()
+@click.option("--plan", is_flag=True, help="Only show what would differ. It needs no Redis and no converted member.")
+@click.option("--node", metavar="NAME", help="The running member to inspect, like rabbit@host; default is this one.")
+@operation_options()
+def adopt(session: Session, mode: Mode, plan: bool, node: str | None) -> int:
+    """Take over a cluster that was made by hand, once all its members run under rmqcluster.
+
+    Until then no account, policy, queue or replica is changed. Run it with a member's settings and files.
+    """
+    if node is not None and not is_node_name(node):
+        raise click.BadParameter("give a whole node name, like rabbit@host", param_hint="--node")
+    nodes = [node] if node else sorted(session.brokers, key=lambda one: one != session.settings.node)
+    if plan:
+        found = plan_adoption(session.settings, nodes)
+        members = [f"{name}: RabbitMQ {version or 'unknown'}" for name, version in found.versions.items()]
+        lines = [*members, *_in_words(found.items, CONVERSION), *_in_words(found.items, CONSENT)]
+        echo_json(found.as_json()) if mode.as_json else click.echo("\n".join(lines))
+        return int(ExitCode.OK)
+    view = session.store.snapshot()
+    members_said = [one for one in view.announcements.values() if one.disk is DiskKind.DATA]
+    if members_said and not is_pending(view.announcements.values()):
+        return nothing_to_do(mode, "rmqcluster has founded or adopted this cluster")
+    refuse(guards.adopt(view))
+    found = plan_adoption(session.settings, nodes)
+    if found.versions.keys() != {one.node for one in members_said if one.mutual}:
+        refuse(f"{nodes[0]} does not list the members that report to Redis: name one of them with --node")
+    if others := ", ".join(sorted(one.node for one in members_said if one.mutual and one.wanted != found.stamp)):
+        refuse(
+            f"the accounts, definitions, size or RabbitMQ here differ from those of {others}, so what would change is "
+            "unknown: configure all members alike, and run this with their settings"
+        )
+    follows = (
+        *_in_words(found.items, CONSENT),
+        "From then on rmqcluster also replaces lost members and moves leaders.",
+    )
+    return carry_out(session, mode, session.store.snapshot(), OperationRequest(OperationKind.ADOPT), follows)
+
+
+def _in_words(items: Sequence[PlanItem], when: str) -> Iterator[str]:
+    yield HEADINGS[when]
+    section = None
+    for one in items:
+        if one.when != when:
+            continue
+        if one.section != section:
+            section = one.section
+            yield f"  {section.replace('_', ' ')}"
+        yield "    " + in_full(f"{one.action} {one.name}" + (f": {one.detail}" if one.detail else ""))

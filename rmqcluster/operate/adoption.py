@@ -1,0 +1,67 @@
+"""Inspects a running cluster for its adoption, with this machine's RabbitMQ tools and settings. It needs no Redis."""
+
+import os
+import tempfile
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+
+from rmqcluster.broker import conf, operator_files, overrides, plugins
+from rmqcluster.broker.adoption_plan import Intended, PlanItem, compare
+from rmqcluster.broker.ctl import Ctl
+from rmqcluster.broker.desired import wanted_stamp, with_policies
+from rmqcluster.broker.existing import ExistingCluster, read_existing
+from rmqcluster.broker.files import write_cookie
+from rmqcluster.broker.version import Scripts, find_scripts
+from rmqcluster.config.settings import Secret, Settings
+from rmqcluster.core.model import Purpose
+from rmqcluster.core.records import Boot
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
+from rmqcluster.process.children import Children
+
+
+@dataclass(frozen=True, slots=True)
+class AdoptionPlan:
+    versions: Mapping[str, str | None]  # of RabbitMQ on each member; None if it did not answer
+    items: Sequence[PlanItem]
+    stamp: str  # of the settings that it was made with
+
+    def as_json(self) -> dict[str, object]:
+        return {"members": self.versions, "differences": [asdict(one) for one in self.items]}
+
+
+def plan_adoption(settings: Settings, nodes: Sequence[str]) -> AdoptionPlan:
+    """Asks the first of `nodes` that answers. Raises ConfigurationError or BrokerUnavailable."""
+    if not settings.cookie:
+        raise ConfigurationError("RABBITMQ_ERLANG_COOKIE is not set: give the cookie of the existing cluster")
+    scripts = find_scripts(os.environ, settings.rabbitmq_dir)
+    definitions = with_policies(operator_files.check(settings, scripts), scripts.version)
+    confs = (_broker_conf(settings, scripts.version, adopting) for adopting in (True, False))
+    intended = Intended(settings, definitions, scripts.version, plugins.listed(settings.paths.enabled_plugins), *confs)
+    found = _inspect(settings, scripts, nodes)
+    versions = dict.fromkeys(sorted(found.queues.members)) | {name: one.version for name, one in found.nodes.items()}
+    return AdoptionPlan(versions, compare(found, intended), wanted_stamp(settings, definitions))
+
+
+def _broker_conf(settings: Settings, version: str | None, adopting: bool) -> dict[str, str]:
+    kept = conf.operators(settings)
+    generated = conf.render(Boot(Purpose.DATA, adopting=adopting), version, settings, Secret(""))
+    ours = (line.partition(" = ") for line in overrides.applied(kept, generated).splitlines())
+    return {one.key: one.value for one in kept} | {key: value for key, _, value in ours}
+
+
+def _inspect(settings: Settings, scripts: Scripts, nodes: Sequence[str]) -> ExistingCluster:
+    """With a home of its own: this machine may have no cookie file, and nothing is written beside a broker."""
+    troubles, children = [], Children()
+    with tempfile.TemporaryDirectory(prefix="rmqcluster-adopt-") as home:
+        write_cookie(Path(home), settings.cookie)
+        for node in nodes:
+            asking = replace(settings, node=node, paths=replace(settings.paths, home=Path(home)))
+            try:
+                return read_existing(Ctl(asking, children, scripts, scripts.first_on_path(os.environ)))
+            except CommandFailed as error:
+                troubles.append(str(error))
+    raise BrokerUnavailable(
+        f"the cluster could not be inspected: {troubles[0]}. Name a running member with --node, "
+        "and give its cookie as RABBITMQ_ERLANG_COOKIE"
+    )

@@ -1,0 +1,106 @@
+"""What the plan of an adoption lists, from a description of the existing cluster."""
+
+from dataclasses import replace
+
+import pytest
+from rule_builder import ALL, A, B, C, queue, report
+
+from rmqcluster.broker import conf
+from rmqcluster.broker.adoption_plan import Intended, compare
+from rmqcluster.broker.desired import document
+from rmqcluster.broker.existing import ExistingCluster, ExistingNode, read_existing
+from rmqcluster.config.settings import Account, Rights, Secret, Settings
+from rmqcluster.core.model import Purpose
+from rmqcluster.core.queues import QueueKind
+from rmqcluster.core.records import Boot
+from rmqcluster.errors import CommandFailed
+
+SETTINGS = Settings(A, Secret("cookie"), accounts=(Account("scheduler", Secret("new"), Rights.SCHEDULER),))
+POLICY = {"vhost": "/", "name": "limits", "pattern": ".*", "definition": {"max-length": 5}}
+SHOVEL = {"vhost": "/", "component": "shovel", "name": "out", "value": {"src-uri": "amqp://a:secret@host"}}
+FILE = {"vhosts": [{"name": "/"}], "policies": [POLICY], "parameters": [SHOVEL]}
+NODE = ExistingNode("3.13.7", "/data", frozenset({"rabbitmq_management"}), {})
+INTENDED = Intended(SETTINGS, FILE, "3.13.7", {"rabbitmq_management"}, {}, {})
+ALIKE = ExistingCluster(document(SETTINGS, FILE), report(), dict.fromkeys(ALL, NODE), frozenset())
+
+
+def listed(intended=INTENDED, **changes):
+    items = compare(replace(ALIKE, **changes), intended)
+    return {f"{one.action} {one.section} {one.name}": one.detail for one in items if "keep this name" not in one.detail}
+
+
+def having(**sections):
+    return listed(definitions={**ALIKE.definitions, **sections})
+
+
+def test_a_cluster_that_is_as_configured_has_only_its_names_to_keep():
+    assert listed() == {}
+    assert [one.name for one in compare(ALIKE, INTENDED)] == [A, B, C]
+
+
+def test_accounts_that_are_created_changed_or_deleted():
+    older = replace(SETTINGS, accounts=(Account("scheduler", Secret("old"), Rights.ADMINISTRATOR),))
+    found = having(users=[{"name": "guest"}, {"name": "untouched"}, document(older, FILE)["users"][-1]])
+
+    assert list(found) == ["delete accounts guest", "create accounts rmqcluster-monitor", "change accounts scheduler"]
+    assert found["change accounts scheduler"].startswith("its password is replaced; tags ['administrator', ")
+
+
+def test_what_an_import_overwrites_is_listed_without_its_secrets():
+    found = having(
+        vhosts=[{"name": "/", "metadata": {"default_queue_type": "quorum", "tags": []}}],
+        policies=[{**POLICY, "definition": {"max-length": 9}}, {**POLICY, "name": "the operator's own"}],
+        parameters=[{**SHOVEL, "value": {"src-uri": "amqp://a:other@host"}}],
+    )
+
+    assert found == {
+        "change vhosts /": "default_queue_type 'quorum' -> None",
+        "change policies / limits": "definition {'max-length': 9} -> {'max-length': 5}",
+        "change parameters / shovel out": "its value is replaced",
+    }
+
+
+def test_queues_that_a_restart_interrupts():
+    classic = [queue(name, B, (), kind=QueueKind.CLASSIC, durable=name != "t") for name in ("one", "mirrored", "t")]
+    single = queue("single", members={A}, declared_target=1)
+    found = listed(queues=report(*classic, single, queue("short", members={A, B})), mirrored={"/fog mirrored"})
+
+    assert found["check classic_queues /fog one"].startswith("one copy: unavailable")
+    assert found["check classic_queues /fog t"] == f"one copy: lost when {B} restarts"
+    assert "check mirrored_queues /fog mirrored" in found
+    assert found["check replicas /fog single"] == f"unavailable while {A} restarts"
+    assert {name: words for name, words in found.items() if "change" in name} == {
+        "change replicas /fog short": "2 -> 3"
+    }
+
+
+def test_size_version_plugins_and_settings():
+    other = ExistingNode("3.12.1", "/data", frozenset({"rabbitmq_shovel"}), {"net_ticktime": "60"})
+    ours = {"net_ticktime": "12"}
+    found = listed(replace(INTENDED, conf_before=ours, conf_after=ours), queues=report(listed={A, B}), nodes={A: other})
+
+    assert "set it to 2" in found["check size RMQCLUSTER_SIZE"]
+    assert "does not answer" in found[f"check nodes {B}"]
+    assert found[f"change version {A}"].startswith("3.12.1 -> 3.13.7; convert on the same series")
+    assert "delete plugins rabbitmq_shovel" in found
+    assert found["change settings net_ticktime"].startswith("60 -> 12")
+
+
+@pytest.mark.parametrize("adopting", [True, False])
+def test_before_consent_the_broker_neither_locks_guest_out_nor_adds_replicas(adopting):
+    generated = conf.render(Boot(Purpose.DATA, adopting=adopting), "4.1.3", SETTINGS, Secret("monitor"))
+
+    assert ("loopback_users" in generated, "reconciliation" in generated) == (not adopting, not adopting)
+
+
+@pytest.mark.parametrize("answer", [None, [], {}, {"nodes": {A: {}}}, {"nodes": {}, "mirrored": [1]}])
+def test_an_answer_of_another_shape_is_an_error(answer):
+    class Tools:
+        replicas = property(lambda self: self)
+        queues = staticmethod(report)
+
+        def read_json(self, expression, deadline_seconds):
+            return answer
+
+    with pytest.raises(CommandFailed, match="unknown form"):
+        read_existing(Tools())

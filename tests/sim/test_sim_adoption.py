@@ -1,0 +1,123 @@
+"""A cluster that was made by hand is converted under faults, and stays as it is until the operator agrees."""
+
+import math
+from dataclasses import replace
+
+import pytest
+
+from rmqcluster.api.document import status_of
+from rmqcluster.core.model import BrokerPhase, Purpose
+from rmqcluster.core.operations import OperationKind
+from rmqcluster.core.records import Boot
+
+from .brokers import Db
+from .commands import WANTED_STAMP
+from .faults import Options, draw
+from .process import SimProcess
+from .run import converge
+from .status_checks import SETTINGS
+from .world import World
+
+BY_HAND = "the operator's own accounts"
+FAULTS = ("kill", "kill_at_call", "kill_broker", "stop", "pause", "all_down", "partition", "op_rebalance", "op_drain")
+
+
+class Stock(SimProcess):
+    """A broker without a supervisor."""
+
+    def _turn(self):
+        if self.broker.phase is BrokerPhase.DOWN:
+            self.broker.start(Boot(Purpose.DATA))
+        return math.inf
+
+    def _store_step(self):
+        return math.inf
+
+    _probe_step = _store_step
+
+
+def wait(world, seconds):
+    world.kernel.run_until(world.kernel.now + seconds)
+
+
+def hand_made(seed):
+    """Its queue `q0` has fewer replicas than rmqcluster would give it."""
+    world = World(seed, Options(commands_fail=False, version="4.3.6"))
+    world.checker.status.shows = lambda *_: None  # it takes a missing replica or supervisor for a fault
+    cluster = world.new_cluster("uid0")
+    world.checker.committed.append(cluster.uid)
+    for node in world.names:
+        world.disks[node].db = cluster.members[node] = Db(node, cluster)
+        world.processes[node] = Stock(world, node, world.disks[node], f"stock {node}")
+    wait(world, 10.0)
+    world.queues.declare(cluster, world.names[0])
+    cluster.queues["q0"].voters.discard(world.names[2])
+    cluster.stamp = BY_HAND
+    return world, cluster
+
+
+def contents(cluster):
+    return cluster.stamp, dict(cluster.members), {name: set(one.voters) for name, one in cluster.queues.items()}
+
+
+def status(world, node):
+    process = world.processes[node]
+    return status_of(process.agent.snapshot, process.clock.monotonic(), SETTINGS)
+
+
+def convert(world, node):
+    world.processes[node].kill()
+    world.start(node)
+    wait(world, 40.0)
+    found = status(world, node)
+    assert world.processes[node].agent.snapshot.registered
+    assert (found.not_whole, found.lacking) == ("", "")
+    assert any("ADOPTION PENDING" in note for note in found.notes)
+
+
+@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(n, marks=pytest.mark.slow) for n in range(2, 60))])
+def test_nothing_changes_before_consent_and_all_of_it_afterwards(seed):
+    world, cluster = hand_made(seed)
+    before = contents(cluster)
+    for node in world.names:
+        assert not world.operator.ask(OperationKind.ADOPT)
+        convert(world, node)
+    for fault in draw(seed).faults:
+        kind = fault.kind if fault.kind.startswith("redis") else world.random.choice(FAULTS)
+        world.strike(replace(fault, kind=kind, node=fault.node % 3))
+        wait(world, world.random.uniform(1.0, 20.0))
+    world.flush()
+    world.heal()
+    wait(world, 120.0)
+    assert contents(cluster) == before
+
+    assert world.operator.ask(OperationKind.ADOPT)
+    while all(disk.marker.adopting for disk in world.disks.values()):
+        assert world.state.operation is not None
+        wait(world, 0.1)
+    for node in world.names:  # the consent is on one disk at least
+        world.processes[node].kill()
+    world.flush()
+    converge(world)
+    wait(world, 30.0)
+    assert cluster.stamp == WANTED_STAMP
+    assert cluster.queues["q0"].voters == set(world.names)
+    assert not any(disk.marker.adopting for disk in world.disks.values())
+    world.kernel.close()
+
+
+def test_a_member_that_lost_its_disk_is_held_and_not_forgotten():
+    world, cluster = hand_made(1)
+    for node in world.names:
+        convert(world, node)
+    before, lost = contents(cluster), world.names[2]
+    world.processes[lost].kill()
+    world.wipe(lost, broker_only=False)
+    world.start(lost)
+    wait(world, 90.0)
+    assert world.operator.ask(OperationKind.REPLACE, lost)
+    wait(world, 30.0)
+
+    assert world.processes[lost].agent.snapshot.decision.rule == 234
+    assert contents(cluster) == before
+    world.kernel.close()
