@@ -18,7 +18,7 @@ from rmqcluster.status.text import health_text, status_text
 KEYS = ["verdict", "reasons", "next", "do", "cluster_id", "size", "epoch", "master", "paused", "members", "redis"]
 MEMBER_KEYS = [
     *("node", "role", "registered", "heartbeat_age_seconds", "running", "mutual", "state", "version", "http"),
-    *("management", "held"),
+    *("management", "held", "tls", "certificate_days", "ca_days"),
 ]
 
 
@@ -65,6 +65,9 @@ def test_healthy_document() -> None:
         "http": "a:15680",
         "management": "a:15672",
         "held": None,
+        "tls": None,
+        "certificate_days": None,
+        "ca_days": None,
     }
 
 
