@@ -34,6 +34,7 @@ nav:
       - swarm.md
       - own-stack.md
       - hosts.md
+      - adopt.md
       - change.md
       - configure.md
       - versions.md

@@ -18,6 +18,7 @@ JOBS = {  # the sections of --help: each command with its module in this package
     "Set up": {
         "demo": ("demo", "Run a real cluster on this machine, without containers."),
         "swarm": ("swarm", "Deploy and manage the stack on Docker Swarm."),
+        "adopt": ("adopt", "Take over a cluster that was made by hand."),
         "completion": ("completion", "Print the completion script for a shell."),
     },
     "Watch": {

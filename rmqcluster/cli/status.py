@@ -95,7 +95,8 @@ def wait(session: Session, nodes: int | None, whole: bool, timeout_seconds: floa
     def missing(tell: Callable[[str], str]) -> str:
         nonlocal found
         found = read_status(session)
-        if len(found.proven) < wanted:
+        without_supervisor = len(found.unconverted) if whole and nodes is None else 0
+        if len(found.proven) + without_supervisor < wanted:
             return tell(f"waiting for {wanted} confirmed and registered members: {_progress(found)}")
         return tell(f"waiting for full replication: {found.not_whole}") if whole and found.not_whole else ""
 

@@ -169,6 +169,15 @@ def finalize(arguments: tuple[str, ...]) -> int:
         return here.attach(MEMBERS, ["rmqcluster", "finalize", *arguments])
 
 
+@swarm.command("adopt", context_settings={"ignore_unknown_options": True})
+@click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
+def adopt(arguments: tuple[str, ...]) -> int:
+    """Take over a cluster that was made by hand: `rmqcluster adopt` with its options, inside the stack."""
+    with place() as here:
+        _members(here)
+        return here.attach(MEMBERS, ["rmqcluster", "adopt", *arguments])
+
+
 def _members(here: Inside) -> list[str]:
     services = here.engine.services(here.stack)
     deployed = [name for name in MEMBERS if name in services]
