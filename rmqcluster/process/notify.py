@@ -1,4 +1,4 @@
-"""The receiving end of sd_notify: the broker reports its state as datagrams, so no command has to ask.
+"""sd_notify: the broker reports its state to the supervisor as datagrams, and the supervisor its own to systemd.
 
 Protocol: sd_notify(3), lines of NAME=value in one datagram. RabbitMQ sends READY=1, STOPPING=1 and STATUS=….
 """
@@ -7,6 +7,7 @@ import re
 import shutil
 import socket
 import tempfile
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from rmqcluster.text import printable
 
 DATAGRAM_BYTES_MAX = 4096
 DATAGRAMS_PER_READ_MAX = 64
+STATUS_CHARACTERS_MAX = 200
 PREFIX, FILE_NAME = "rmqcluster-", "notify"
 _NAME = re.compile(r"[A-Z][A-Z0-9_]{0,63}")
 
@@ -63,6 +65,25 @@ class NotifySocket:
     def close(self) -> None:
         self._socket.close()
         shutil.rmtree(self._directory, ignore_errors=True)
+
+
+class ServiceManager:
+    """The systemd that started this process. Without one, it does nothing."""
+
+    def __init__(self, environment: Mapping[str, str]) -> None:
+        self._address = re.sub("^@", "\0", environment.get("NOTIFY_SOCKET", ""))  # @ marks an abstract address
+        # Opened now: a later shortage of descriptors must not look like a stuck loop.
+        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+
+    def alive(self, status: str) -> None:
+        """The loop has turned. Never blocks; each message is complete, so the next one replaces one that is lost."""
+        if self._address:
+            message = f"READY=1\nWATCHDOG=1\nSTATUS={printable(status, STATUS_CHARACTERS_MAX)}"
+            with suppress(OSError):
+                self._socket.sendto(message.encode("utf-8", "replace"), self._address)
+
+    def close(self) -> None:
+        self._socket.close()
 
 
 def _remove_abandoned(directory: Path) -> None:

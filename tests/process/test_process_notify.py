@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.process.notify import DATAGRAMS_PER_READ_MAX, NotifySocket
+from rmqcluster.process.notify import DATAGRAMS_PER_READ_MAX, NotifySocket, ServiceManager
 
 
 @pytest.fixture
@@ -79,3 +79,23 @@ def test_what_killed_supervisors_left_is_removed(tmp_path: Path):
     send(used, b"READY=1")
     assert used.read() == [{"READY": "1"}]
     used.close()
+
+
+def test_systemd_hears_of_each_turn_and_a_status_adds_no_field(notify: NotifySocket) -> None:
+    with closing(ServiceManager({"NOTIFY_SOCKET": str(notify.path)})) as systemd:
+        systemd.alive("held\nMAINPID=1" + "x" * 5000)
+
+    [said] = notify.read()
+    assert said.pop("STATUS").startswith("held")
+    assert said == {"READY": "1", "WATCHDOG": "1"}
+
+
+def test_a_systemd_that_does_not_read_or_is_gone_does_not_hold_up_the_loop(tmp_path: Path) -> None:
+    with closing(ServiceManager({"NOTIFY_SOCKET": f"@{tmp_path}"})) as systemd:
+        systemd.alive("nobody listens")
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
+            listener.bind(f"\0{tmp_path}")
+            for _ in range(2000):
+                systemd.alive("unread")
+
+            assert listener.recv(100).endswith(b"STATUS=unread")
