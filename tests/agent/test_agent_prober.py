@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from rmqcluster.agent.prober import READ_AGAIN_SECONDS, Prober
+from rmqcluster.agent.prober import BY_COMMAND_SECONDS, READ_AGAIN_SECONDS, Prober
 from rmqcluster.core.model import DiskReport, Policy, Silence, View
 from rmqcluster.core.records import BrokerFacts
 from rmqcluster.errors import BrokerUnavailable
@@ -268,3 +268,16 @@ def test_a_calm_broker_is_asked_less_often_until_there_is_a_hint(brokers):
 
     assert pauses == [1.0] * 10 + [2.5] * 2
     assert prober.step() == 1.0
+
+
+def test_peers_without_an_address_are_asked_seldom(brokers: Brokers) -> None:
+    """Each question is a process."""
+    clock, asked = Clock(), []
+    brokers.peer_view = lambda node, _: (asked.append(node), MINE.view)[1]
+    prober = Prober(brokers, Policy(), clock)
+    prober.want_peers({PEER: "", "rabbit@three": ""})
+    for seconds in (0.0, BY_COMMAND_SECONDS / 2, BY_COMMAND_SECONDS / 2):
+        clock.now += seconds
+        prober.step_peers()
+
+    assert asked == [PEER, "rabbit@three"] * 2

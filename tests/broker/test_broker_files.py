@@ -113,6 +113,15 @@ def test_a_marker_that_cannot_be_understood_is_no_blank_disk(volume: DataVolume,
         volume.read()
 
 
+def test_a_pending_adoption_is_read_back_and_an_earlier_release_has_none(volume: DataVolume) -> None:
+    volume.write_marker(replace(MEMBER, adopting=True))
+    assert volume.read().adopting
+
+    path = volume.state_dir / "marker.json"
+    path.write_text(path.read_text().replace(',\n "adopting": true', ""))
+    assert volume.read().marker == MEMBER
+
+
 def test_an_interrupted_write_keeps_the_old_marker(volume: DataVolume) -> None:
     """A half-written file left by a crash neither hides the marker nor stops the next write."""
     volume.write_marker(MEMBER)

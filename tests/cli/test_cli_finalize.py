@@ -107,6 +107,7 @@ def of_c(**changes):
     [
         (of_c(version="4.1.3"), 1, "versions differ"),
         (of_c(version="4.2.4"), 1, "versions differ"),
+        (of_c(adopting=True), 1, "not adopted yet"),
         (of_c(drained=True), 1, f"{C} is in maintenance"),
         (of_c(broker=BrokerPhase.DOWN, view=None), 1, f"{C} has a broker that is down"),
         (of_c(view=View(frozenset(NODES), frozenset({A, C}))), 1, f"{C} does not see {B}"),

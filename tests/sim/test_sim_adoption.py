@@ -121,3 +121,34 @@ def test_a_member_that_lost_its_disk_is_held_and_not_forgotten():
     assert world.processes[lost].agent.snapshot.decision.rule == 234
     assert contents(cluster) == before
     world.kernel.close()
+
+
+def test_an_inspection_from_before_the_restart_of_an_unconverted_member_does_not_count():
+    world, _ = hand_made(1)
+    first, restarted = world.names[:2]
+    convert(world, first)
+    memory = world.processes[first].agent.memory
+    world.processes[restarted].kill()
+    wait(world, 5.0)
+    away_at = memory.observed_at
+    assert status(world, first).not_whole
+    world.processes[restarted] = Stock(world, restarted, world.disks[restarted], "stock again")
+    wait(world, 40.0)
+
+    assert away_at < memory.members_changed_at <= memory.queues_at
+    assert status(world, first).not_whole == ""
+    world.kernel.close()
+
+
+def test_a_member_of_our_own_cluster_that_lost_its_marker_needs_no_consent():
+    world = World(1, Options(commands_fail=False))
+    converge(world)
+    node = world.names[0]
+    world.processes[node].kill()
+    world.disks[node].marker = None
+    converge(world)
+    wait(world, 10.0)
+
+    assert not world.disks[node].marker.adopting
+    assert not any("ADOPTION" in note for note in status(world, node).notes)
+    world.kernel.close()

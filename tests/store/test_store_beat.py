@@ -1,6 +1,7 @@
 """The heartbeat and the snapshot, on every back."""
 
 import pytest
+from fakes.memory_store import MemoryState, MemoryStore
 from store_bench import POLICY, Bench, Member, announcement
 
 from rmqcluster.core.actions import StartOperation, TakeLease, TakeOwnership
@@ -179,3 +180,21 @@ def test_members_without_heartbeat_stay_members(bench: Bench, a: Member, b: Memb
     b.write_heartbeat()
     view = b.store.snapshot()
     assert (view.members, view.heartbeats) == ({a.node}, {})
+
+
+@pytest.mark.parametrize(
+    ("adopting", "listed", "kept"),
+    [(True, "", "bc"), (True, "ab", "b"), (False, "ab", "")],
+    ids=["its broker lists none yet", "adoption is pending", "adopted"],
+)
+def test_in_memory_names_of_a_script_stay_while_their_members_may_be_unconverted(adopting, listed, kept):
+    def nodes(letters):
+        return frozenset(f"rabbit@{letter}" for letter in letters)
+
+    state = MemoryState(lambda: 100.0, 0)
+    for node in nodes("bc"):
+        state.add(state.keys.members, node)
+    said = announcement("rabbit@a", "a1", DiskKind.DATA, adopting=adopting, listed=nodes(listed))
+    MemoryStore(state, said.node, said.instance, POLICY).write_heartbeat(Heartbeat(said, False, False, False))
+
+    assert state.members == nodes(kept)
