@@ -1,5 +1,6 @@
 """A member's own PEM files: whether peers will accept them, and when they expire. With the standard library alone."""
 
+import codecs
 import re
 import ssl
 from base64 import b64decode
@@ -69,9 +70,12 @@ def check(tls: TlsSettings, host: str | None) -> None:
 
 def _content(setting: str, path: Path) -> bytes:
     try:
-        return files.read_bytes(path)
+        content = files.read_bytes(path)
     except ConfigurationError as error:
         raise ConfigurationError(f"{setting}: {error}") from error
+    if content.startswith(codecs.BOM_UTF8):  # OpenSSL skips it, and Erlang skips the whole first block
+        raise ConfigurationError(f"{setting}: {path} begins with a byte order mark; save it as ASCII")
+    return content
 
 
 def _shake_hands(client: ssl.SSLContext, server: ssl.SSLContext, host: str | None) -> set[str]:

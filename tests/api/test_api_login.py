@@ -2,14 +2,22 @@
 
 import base64
 import http.client
+import select
+import socket
+import ssl
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from scenes import NOW, TOKEN, Redis, settings, snapshot
 
 from rmqcluster.api.routes import ROUTES
 from rmqcluster.api.server import ApiServer
+from rmqcluster.config.settings import TlsMode, TlsSettings
+from rmqcluster.pki import local
+from rmqcluster.pki.model import Leaf
 
 PUBLIC_HOST = "manager1.example.org:15680"
 
@@ -68,3 +76,32 @@ def test_without_a_token_it_is_closed() -> None:
         assert len(running.ports) == 1
     finally:
         running.stop()
+
+
+def test_with_tls_a_stalled_handshake_blocks_nobody_and_a_renewal_needs_no_restart(tmp_path: Path) -> None:
+    leaves = [Leaf("member", ("127.0.0.1",))]
+    files = local.ensure(tmp_path, leaves)["member"]
+    tls = TlsSettings(TlsMode.BOTH, files.ca, files.cert, files.key)
+    server = ApiServer(replace(settings(), http_login_port=0, tls=tls), snapshot, lambda: NOW)
+
+    def certificate() -> object:
+        context = ssl.create_default_context(cafile=files.ca)
+        with closing(http.client.HTTPSConnection("127.0.0.1", server.ports[1], timeout=10, context=context)) as one:
+            one.request("GET", "/status", headers={"Authorization": basic(TOKEN)})
+            found = one.sock.getpeercert(binary_form=True)
+            assert one.getresponse().status == 200
+            return found
+
+    server.start()
+    try:
+        with socket.create_connection(("127.0.0.1", server.ports[1])) as stalled:
+            stalled.sendall(b"\x16\x03")
+            first = certificate()
+            assert select.select([stalled], [], [], 0)[0] == []  # still open
+        local.ensure(tmp_path, leaves, renew=True)
+        second = certificate()
+        files.cert.write_text("halfway")
+        assert first != second == certificate()
+        assert ask(server.ports[0], "GET", "/status", Host="localhost")[0] == 200
+    finally:
+        server.stop()

@@ -1,0 +1,55 @@
+"""How long the members' certificates last, from the announcement to the text, the JSON and the metrics."""
+
+import json
+from dataclasses import asdict, replace
+
+import pytest
+from status_builder import C, status, store
+
+from rmqcluster.api.metrics import metrics_text
+from rmqcluster.core.certificates import TlsState
+from rmqcluster.status.text import status_text
+from rmqcluster.store import fields
+
+
+def with_tls(of_c):
+    said = store().announcements
+    return status(
+        store(
+            {node: replace(one, tls=of_c if node == C else TlsState("only", 700, 3000)) for node, one in said.items()}
+        )
+    )
+
+
+def test_the_shortest_life_is_shown():
+    found = with_tls(TlsState("both", 30, 3000))
+    row = found.as_json()["members"][2]
+    assert ("certificates valid 30 d" in status_text(found), found.do) == (True, ())
+    assert (row["tls"], row["certificate_days"], row["ca_days"]) == ("both", 30, 3000)
+    assert f'rmqcluster_member_certificate_days{{node="{C}"}} 30.0' in metrics_text(found, None, 0.0)
+
+
+@pytest.mark.parametrize(
+    ("of_c", "words"),
+    [
+        (TlsState("only", 29, 3000), "WARN the certificate of c expires in 29 days"),
+        (TlsState("only", 0, None), "WARN the certificate of c has expired, or does within a day"),
+        (TlsState("only", 700, 1), "WARN the CA of c expires in 1 day\n"),
+    ],
+)
+def test_a_short_one_is_a_warning_that_holds_up_no_rollout(of_c, words):
+    found, plain = with_tls(of_c), status(store())
+    assert words in status_text(found)
+    assert (found.verdict, found.not_whole) == (plain.verdict, plain.not_whole)
+
+
+def test_without_tls_nothing_is_claimed():
+    found = status(store())
+    assert "certificate" not in status_text(found)
+    assert "_days{" not in metrics_text(found, None, 0.0)
+
+
+@pytest.mark.parametrize("tls", [None, TlsState("both"), TlsState("only", 0, 5)])
+def test_it_is_read_as_it_was_announced(tls):
+    said = replace(store().announcements[C], tls=tls)
+    assert fields.announcement(json.loads(json.dumps(asdict(said), default=sorted))).tls == tls
