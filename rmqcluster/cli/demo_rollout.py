@@ -12,7 +12,7 @@ from rmqcluster.cli.hints import say
 from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.session import Session
 from rmqcluster.cli.survey import survey, surveyed
-from rmqcluster.cli.terminal import waiting_for
+from rmqcluster.cli.terminal import ended_in_order, waiting_for
 from rmqcluster.demo import acts, change, layout, rabbitmq, rotation, setups, state, tasks, upgrade
 from rmqcluster.demo.platform import DemoPlatform, WantedDemo
 from rmqcluster.demo.state import DemoState
@@ -65,7 +65,7 @@ def up(link: Path, request: DemoRequest, options: PlanOptions) -> int:
         if not (options.only_plan or checks.refusals):
             demo = change.made_whole(demo, wanted, owner, tell)
         platform = DemoPlatform(demo, wanted, owner, say, _survey)
-        plan = Observer(platform).plan()
+        plan = change.with_consent(Observer(platform).plan(), demo, wanted)
     plan = replace(plan, refusals=checks.refusals + plan.refusals, warnings=checks.warnings + plan.warnings)
     return _carry_out(platform, plan, options, UP)
 
@@ -105,7 +105,7 @@ def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, 
         rollout.agree(plan, options)
         platform.commit()
         if plan.steps:
-            with waiting_for("the members", say) as tell:
+            with ended_in_order(), waiting_for("the members", say) as tell:
                 platform.say = tell
                 Rollout(platform, plan, command, tell).run(yes=options.yes)
         platform.tidy()

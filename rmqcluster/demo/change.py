@@ -3,15 +3,14 @@
 from contextlib import suppress
 from dataclasses import replace
 
-from rmqcluster.broker.files import DataVolume
-from rmqcluster.config.load import load
 from rmqcluster.core import versions
 from rmqcluster.demo import acts, node, platform, rabbitmq, setups, upgrade, watch
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.platform import WantedDemo
 from rmqcluster.demo.state import MARKER, DemoState, NodeState
-from rmqcluster.errors import NotRunning, RmqclusterError
+from rmqcluster.errors import NotRunning
 from rmqcluster.rollout.model import SIZES, RolloutPlan
+from rmqcluster.rollout.planner import IRREVERSIBLE
 from rmqcluster.rollout.questions import last_words
 from rmqcluster.strict_json import parse_json
 
@@ -47,6 +46,17 @@ def made_whole(demo: DemoState, wanted: WantedDemo, owner: Owner, say: watch.Say
         numbers = [one.number for one in demo.nodes]
         watch.await_members(demo, numbers, say, acts.READY_SECONDS, held_seconds=acts.HELD_SECONDS)
     return demo
+
+
+def with_consent(plan: RolloutPlan, demo: DemoState, wanted: WantedDemo) -> RolloutPlan:
+    """A later series than the demo has agreed to may come from a variable that is merely exported."""
+    if _target(wanted) <= (versions.series(rabbitmq.of_demo(demo).version) or (0, 0)):
+        return plan
+    steps = (
+        replace(one, consent=one.consent or IRREVERSIBLE) if platform.NUMBERS.keys() & one.names else one
+        for one in plan.steps
+    )
+    return replace(plan, steps=tuple(steps))
 
 
 def way_back(demo: DemoState) -> str:
@@ -92,10 +102,8 @@ def _validated(demo: DemoState, wanted: WantedDemo) -> tuple[list[str], list[str
 
 def _disk_refusal(demo: DemoState, one: NodeState, wanted: WantedDemo) -> str:
     """For a member that cannot be asked. Missing flags are no reason: the rollout enables them."""
-    try:
-        disk = DataVolume(load(node.environment(demo, one), None)).read()
-    except RmqclusterError:
-        return ""  # its supervisor reports that
+    if (disk := platform.disk_of(demo, one)) is None:
+        return ""
     last = disk.marker.version if disk.marker else None
     found = versions.disk_refusal(wanted.scripts.version, last, None if last else disk.flags)
     return f"{one.name}: {found.why}. To do: {found.fix}" if found else ""

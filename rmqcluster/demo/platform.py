@@ -10,12 +10,15 @@ from functools import cache
 from pathlib import Path
 
 import rmqcluster
+from rmqcluster.broker.files import DataVolume
 from rmqcluster.broker.version import Scripts
+from rmqcluster.config.load import load
+from rmqcluster.core.disk import Disk
 from rmqcluster.demo import acts, layout, node, rabbitmq, rotation, services, setups, state, tasks, watch
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import SECRET_SUFFIX, DemoState, NodeState, Setup
 from rmqcluster.demo.tcp_ports import free_ports
-from rmqcluster.errors import NotRunning, PlatformUnavailable
+from rmqcluster.errors import NotRunning, PlatformUnavailable, RmqclusterError
 from rmqcluster.rollout.files import file_differences, permitted_features
 from rmqcluster.rollout.model import COOKIE, SIZES, Companion, Credential, Deployment, Intent, Seat
 from rmqcluster.rollout.platform import CommandOutput
@@ -76,7 +79,7 @@ class DemoPlatform:
 
     def observe(self) -> Deployment:
         wanted = self._wanted
-        conf = wanted.files["rabbitmq.conf"].decode("utf-8-sig", "replace") if wanted else ""
+        conf = wanted.files["rabbitmq.conf"] if wanted else b""
         seats = tuple(map(self._seat, NUMBERS))
         return Deployment(
             seats=seats,
@@ -194,8 +197,11 @@ class DemoPlatform:
         number, one = NUMBERS[name], self._node(name)
         seat = Seat(name, f"{name}@localhost", number <= self._wanted.size if self._wanted else one is not None)
         runs = one is not None and one.is_up
-        if one is None or not (runs or number in self._started):
+        if one is None:
             return seat
+        if not (runs or number in self._started):
+            disk = disk_of(self.demo, one)
+            return replace(seat, version=disk.marker.version if disk and disk.marker else None)
         setup = setups.of_node(self.demo, one)
         return replace(
             seat,
@@ -243,6 +249,14 @@ class DemoPlatform:
         elif not wanted.tasks and any(one.is_up for one in demo.tasks.values()):
             found.append(Companion(TASKS, ("no longer wanted",), wanted=False))
         return tuple(found)
+
+
+def disk_of(demo: DemoState, one: NodeState) -> Disk | None:
+    """None if it cannot be read, which its supervisor reports."""
+    try:
+        return DataVolume(load(node.environment(demo, one), None)).read()
+    except RmqclusterError:
+        return None
 
 
 def run(arguments: Sequence[str], environment: Mapping[str, str], directory: Path, seconds: float) -> CommandOutput:
