@@ -19,6 +19,7 @@ JOBS = {  # the sections of --help: each command with its module in this package
         "demo": ("demo", "Run a real cluster on this machine, without containers."),
         "swarm": ("swarm", "Deploy and manage the stack on Docker Swarm."),
         "adopt": ("adopt", "Take over a cluster that was made by hand."),
+        "systemd-unit": ("systemd_unit", "Print the systemd unit of a member on a plain host."),
         "completion": ("completion", "Print the completion script for a shell."),
     },
     "Watch": {

@@ -50,7 +50,7 @@ from rmqcluster.core.records import Identity, Snapshot
 from rmqcluster.errors import ConfigurationError, ExitCode, RmqclusterError, Stopped
 from rmqcluster.process.children import Child, Children
 from rmqcluster.process.lock import DirectoryLock
-from rmqcluster.process.notify import NotifySocket
+from rmqcluster.process.notify import NotifySocket, ServiceManager
 from rmqcluster.process.privileges import BROKER_USER, confine, step_down
 from rmqcluster.process.reserve import raise_limit
 from rmqcluster.process.signals import Wakeup
@@ -125,6 +125,7 @@ class Site:
     lock: DirectoryLock
     notify: NotifySocket
     http: ApiServer
+    systemd: ServiceManager
 
 
 def _supervise(settings: Settings, environment: Mapping[str, str], journal: Journal, wakeup: Wakeup) -> int:
@@ -143,7 +144,9 @@ def _supervise(settings: Settings, environment: Mapping[str, str], journal: Jour
         lock_directory(settings, journal, wakeup, lock, http)
         settle_cookie(settings, volume.read().marker, journal)
         notify = stack.enter_context(closing(NotifySocket()))
-        return _run(Site(settings, environment, journal, instance, volume, children, wakeup, lock, notify, http))
+        systemd = stack.enter_context(closing(ServiceManager(environment)))
+        site = Site(settings, environment, journal, instance, volume, children, wakeup, lock, notify, http, systemd)
+        return _run(site)
 
 
 def lock_directory(settings: Settings, journal: Journal, wakeup: Wakeup, lock: DirectoryLock, http: ApiServer) -> None:
@@ -213,13 +216,27 @@ def _run(site: Site) -> int:
         return replace(found, past=watcher.past(), events=watcher.events) if found is not None else None
 
     site.http.attach(snapshot, store, lookups(api.ask_own, _scheduler(settings.scheduler)))
-    agent.sign_of_life, agent.on_snapshot = site.http.starting, lambda _: site.http.wake()
+    _report_turns(agent, site)
     raise_if_stopped(site.wakeup, "before its broker was started")
     budget = StopBudget(policy.stop_seconds, time.monotonic)
     supervisor = Supervisor(
         agent, broker, site.children, site.wakeup, site.notify, worker, steppers, site.journal, budget
     )
     return supervisor.run()
+
+
+def _report_turns(agent: Agent, site: Site) -> None:
+    """The health check and systemd's watchdog judge by the same signs."""
+
+    def starting(words: str) -> None:
+        site.http.starting(words)
+        site.systemd.alive(words)
+
+    def decided(snapshot: Snapshot) -> None:
+        site.http.wake()
+        site.systemd.alive(": ".join(filter(None, (snapshot.decision.state, snapshot.decision.reason))))
+
+    agent.sign_of_life, agent.on_snapshot = starting, decided
 
 
 def _scheduler(address: tuple[str, int] | None) -> Ask | None:
