@@ -91,7 +91,10 @@ class RabbitProcess:
             self._start_epmd(environment)
             self._child = self._spawn(
                 # Not in ERL_AFLAGS: the node that the broker starts for peer discovery would get them twice.
-                [self._scripts.path("rabbitmq-server"), *distribution.flags(self._settings.tls)],
+                [
+                    self._scripts.path("rabbitmq-server"),
+                    *distribution.for_broker(self._settings.tls, self._conf_directory),
+                ],
                 env=environment,
                 cwd=self._settings.paths.mnesia_base,
                 stdout=self.output.write_end,

@@ -1,11 +1,14 @@
-"""Erlang distribution over mutual TLS: the same flags for the broker, its tools and our queries.
+"""Erlang distribution over mutual TLS: the same options for the broker, its tools and our queries.
 
-They need no generated file, so a container without the member's volume can use them, too.
+The tools get them as flags, so that a container without the member's volume can use them. The broker gets a file, since
+RabbitMQ 4.3 garbles such flags when it looks for its peers.
 """
 
 import re
 from pathlib import Path
 
+from rmqcluster.broker.atomic import write_file
+from rmqcluster.broker.erlang import quoted
 from rmqcluster.broker.operator_conf import read_text
 from rmqcluster.config import table
 from rmqcluster.config.settings import Settings, TlsSettings
@@ -13,20 +16,39 @@ from rmqcluster.config.variables import ARGUMENTS, ENV_FILE
 from rmqcluster.errors import ConfigurationError
 
 TOOL_ARGUMENTS = "RABBITMQ_CTL_ERL_ARGS"
+_PROTOCOL, _OPTIONS_FILE = ("-proto_dist", "inet_tls"), "distribution.config"
 _OWN_PROTOCOL = re.compile(r"^[^#\n]*?(-proto_dist|-ssl_dist_opt)", re.MULTILINE)
 _TOOL_LINE = re.compile(r"^\s*(export\s+)?(RABBITMQ_)?CTL_ERL_ARGS=.*", re.MULTILINE)
 _PLAIN_PATH = re.compile(r"[\w/.@+,:=-]+", re.ASCII)  # RabbitMQ's scripts split and expand what they pass to Erlang
 
 
-def flags(tls: TlsSettings) -> list[str]:
+def _options(tls: TlsSettings) -> dict[str, dict[str, Path | str]]:
     """Each side verifies the other's certificate, and the caller also the host in the node name. None unless `only`."""
     if not tls.is_only or tls.ca is None or tls.cert is None:
+        return {}
+    shared: dict[str, Path | str] = {"cacertfile": tls.ca, "certfile": tls.cert, "keyfile": tls.key or tls.cert}
+    shared["verify"] = "verify_peer"
+    return {"server": shared | {"fail_if_no_peer_cert": "true"}, "client": shared}
+
+
+def flags(tls: TlsSettings) -> list[str]:
+    """For the tools."""
+    each = [f"-ssl_dist_opt {side}_{name} {value}" for side, of in _options(tls).items() for name, value in of.items()]
+    return " ".join((*_PROTOCOL, *each)).split() if each else []
+
+
+def for_broker(tls: TlsSettings, directory: Path) -> list[str]:
+    """Its flags, after writing their file into `directory`. Raises OSError."""
+
+    def pairs(options: dict[str, Path | str]) -> str:
+        terms = {name: quoted(str(value)) if isinstance(value, Path) else value for name, value in options.items()}
+        return ", ".join(f"{{{name}, {term}}}" for name, term in terms.items())
+
+    sides = [f"{{{side}, [{pairs(options)}]}}" for side, options in _options(tls).items()]
+    if not sides:
         return []
-    shared = {"cacertfile": tls.ca, "certfile": tls.cert, "keyfile": tls.key or tls.cert, "verify": "verify_peer"}
-    options = [f"{side}_{name} {value}" for side in ("server", "client") for name, value in shared.items()]
-    # A flag for each: the replication of streams reads them, too, and crashes the broker on several in one.
-    each = (f"-ssl_dist_opt {option}" for option in (*options, "server_fail_if_no_peer_cert true"))
-    return " ".join(("-proto_dist inet_tls", *each)).split()
+    write_file(directory / _OPTIONS_FILE, f"[{', '.join(sides)}].\n".encode())
+    return [*_PROTOCOL, "-ssl_dist_optfile", str(directory / _OPTIONS_FILE)]
 
 
 def tool_arguments(tls: TlsSettings, given: str = "") -> str:
