@@ -28,6 +28,7 @@ from rmqcluster.text import is_node_name, printable
 COOKIE = Secret("c")  # of the bench
 GOOD = announcement("rabbit@a", "i", listed=frozenset({"rabbit@a"}), view=View(frozenset({"rabbit@a"}), frozenset()))
 LATER_FIELDS = (
+    "adopting",
     "operations",
     "drained",
     "notes",
