@@ -43,10 +43,10 @@ def steps(o: Observed) -> tuple[Step, ...]:
     members = _members(o)
     found = (
         *_installs(o, early=True),
-        _full_stop(together),
         _step(StepKind.DEPLOY, [*started, *early], "deploy {}", upgrade.consent(o, started)),
+        _full_stop(together),
         _step(StepKind.REPAIR, down, "restart {}: not serving now", upgrade.consent(o, down)),
-        _step(StepKind.CATCH_UP, _catching_up(o, stale), "wait until {} has caught up"),
+        _step(StepKind.CATCH_UP, _catching_up(o, stale), "wait for {} to catch up"),
         _flags(o),
         *(_restart(o, one, members) for one in first),
         *(_step(StepKind.ADD, [one], "add {}") for one in added),
