@@ -11,7 +11,9 @@ from bench.rivals import Cluster, Say, all_mutual, laid_out, running, until
 from bench.table import middle, row, spread
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cli.healthcheck import check
-from rmqcluster.demo import node
+from rmqcluster.config.load import load
+from rmqcluster.config.settings import TlsMode
+from rmqcluster.demo import node, setups, state, tls
 from rmqcluster.store.redis_store import RedisStore
 
 CPU_PERCENT_MAX = 0.7
@@ -71,7 +73,8 @@ def crash_plain(cluster: Cluster, number: int) -> float:
 
 def at_rest(cluster: Cluster, seconds: float) -> dict[str, float]:
     """Memory, share of a core and processes started of the supervisors, all of them over the same time."""
-    store = cluster.store()
+    settings = load(state.client_environment(cluster.demo.directory), None, role="client")
+    store = RedisStore(settings, node=cluster.name(1), instance="bench")
     # What follows a start (provisioning, spreading leaders) is no rest yet.
     until(lambda: time.time() - store.recent_events(1)[-1].at > QUIET_SECONDS, "a quiet cluster")
     pids = [one.supervisor.pid for one in cluster.demo.nodes if one.supervisor]
@@ -145,7 +148,11 @@ def measure(rounds: int, say: Say) -> list[str]:
 def measure_rest(minutes: int, say: Say) -> list[str]:
     with laid_out() as cluster:
         cluster.form_supervised()
-        return _costs(cluster, minutes, say)
+        rows = _rest(cluster, minutes, say, "") + _healthchecks(cluster)
+    with laid_out() as cluster:
+        cluster.demo = tls.from_the_start(setups.pinned(cluster.demo, cluster.owner), TlsMode.ONLY, cluster.owner)
+        cluster.form_supervised()
+        return rows + _rest(cluster, minutes, say, " with TLS")
 
 
 def _crashes(supervised: Cluster, plain: Cluster, rounds: int, say: Say) -> list[str]:
@@ -165,20 +172,25 @@ def _crashes(supervised: Cluster, plain: Cluster, rounds: int, say: Say) -> list
     ]  # fmt: skip
 
 
-def _costs(cluster: Cluster, minutes: int, say: Say) -> list[str]:
+def _rest(cluster: Cluster, minutes: int, say: Say, how: str) -> list[str]:
     rest = at_rest(cluster, 60.0 * minutes)
-    say(f"at rest: {rest}")
+    say(f"at rest{how}: {rest}")
+    idle = rest["children_ticks"] == 0
+    return [
+        row(f"supervisor at rest{how}, memory (largest of 3)", f"{rest['rss_mib']:.1f} MiB",
+            f"Patroni 4.1 after its imports: {PATRONI_MIB} MiB", f"{rest['rss_mib'] / PATRONI_MIB:.2f}", "≤ 45 MiB",
+            rest["rss_mib"] <= 45),
+        row(f"supervisor at rest{how}, CPU (largest of 3)", f"{rest['cpu_percent']:.2f} % of a core", "-", "-",
+            f"≤ {CPU_PERCENT_MAX} %", rest["cpu_percent"] <= CPU_PERCENT_MAX),
+        row(f"processes started at rest{how}", "none" if idle else "some", "-", "-", "none", idle),
+    ]  # fmt: skip
+
+
+def _healthchecks(cluster: Cluster) -> list[str]:
     ours, theirs = healthchecks(cluster, 10)
     wall = middle([w for w, _ in ours]) / middle([w for w, _ in theirs])
     cpu = middle([c for _, c in ours]) / middle([c for _, c in theirs])
-    idle = rest["children_ticks"] == 0
     return [
-        row("supervisor at rest, memory (largest of 3)", f"{rest['rss_mib']:.1f} MiB",
-            f"Patroni 4.1 after its imports: {PATRONI_MIB} MiB", f"{rest['rss_mib'] / PATRONI_MIB:.2f}", "≤ 45 MiB",
-            rest["rss_mib"] <= 45),
-        row("supervisor at rest, CPU (largest of 3)", f"{rest['cpu_percent']:.2f} % of a core", "-", "-",
-            f"≤ {CPU_PERCENT_MAX} %", rest["cpu_percent"] <= CPU_PERCENT_MAX),
-        row("processes started at rest", "none" if idle else "some", "-", "-", "none", idle),
         row("healthcheck, wall", f"{middle([w for w, _ in ours]) * 1000:.0f} ms",
             f"rabbitmqctl status {middle([w for w, _ in theirs]) * 1000:.0f} ms", f"{wall:.2f}", "≤ 0.25",
             wall <= 0.25),

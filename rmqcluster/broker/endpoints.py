@@ -26,8 +26,7 @@ class ManagementEndpoint:
 def management_endpoint(settings: Settings) -> ManagementEndpoint:
     """HTTPS with RMQCLUSTER_TLS=only, and where the operator's rabbitmq.conf offers nothing else."""
     if settings.tls.is_only:
-        context = ReloadingContext(client_context, settings.tls)
-        return ManagementEndpoint(settings.tls.management_port, Https(context, context, settings.host))
+        return ManagementEndpoint(settings.tls.management_port, https(settings.tls, settings.host))
     given = _operators(settings)
     if settings.tls.is_on or not is_tls_alone(given):
         return ManagementEndpoint(settings.management_port)
@@ -38,6 +37,12 @@ def management_endpoint(settings: Settings) -> ManagementEndpoint:
     )
     tls = Https(ReloadingContext(_by_hand, files), ReloadingContext(_pinned, files), settings.host)
     return ManagementEndpoint(_port(find(given, "management.ssl.port")) or settings.tls.management_port, tls)
+
+
+def https(files: TlsSettings, own_name: str) -> Https:
+    """For brokers whose certificates are verified by their names, the one on the loopback interface as well."""
+    context = ReloadingContext(client_context, files)
+    return Https(context, context, own_name)
 
 
 def amqps_port(settings: Settings) -> int | None:

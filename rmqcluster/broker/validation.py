@@ -6,6 +6,7 @@ It needs no network and no data directory, and writes only to a temporary direct
 import os
 import tempfile
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 
 from rmqcluster.broker import conf, cuttlefish, operator_files, review
@@ -16,9 +17,9 @@ from rmqcluster.broker.findings import Findings
 from rmqcluster.broker.installation import Installation
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config.files import read_bytes
-from rmqcluster.config.settings import Paths, Secret, Settings
+from rmqcluster.config.settings import Paths, Secret, Settings, TlsSettings
 from rmqcluster.config.variables import ARGUMENTS
-from rmqcluster.errors import CommandFailed
+from rmqcluster.errors import CommandFailed, ConfigurationError
 from rmqcluster.process.children import Children
 
 _ERLANG_SECONDS = 60.0
@@ -43,8 +44,11 @@ def validate(settings: Settings, scripts: Scripts, inherited: Mapping[str, str])
     found = review.files(settings, scripts.version)
     with found.collecting():
         plugin_list.check(settings, scripts)
-    with found.collecting():
+    try:
         review.check_tls(settings, None)  # this may run under another name than the member's
+    except ConfigurationError as error:
+        found.refused += str(error).splitlines()
+        settings = replace(settings, tls=TlsSettings())  # RabbitMQ would repeat it for every listener
     try:
         with tempfile.TemporaryDirectory(prefix="rmqcluster-validate-") as directory, found.collecting():
             _ask_rabbitmq(settings, scripts, scripts.first_on_path(inherited), Path(directory), found)

@@ -13,8 +13,9 @@ from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options, 
 from rmqcluster.cli.status import status as cluster_status
 from rmqcluster.cli.terminal import waiting_for
 from rmqcluster.config import parse
-from rmqcluster.demo import acts, layout, state, upgrade, watch
-from rmqcluster.demo.state import ADMIN_USER, HOST, DemoState
+from rmqcluster.config.settings import TlsMode
+from rmqcluster.demo import acts, layout, state, tls, upgrade, watch
+from rmqcluster.demo.state import ADMIN_USER, HOST, DemoState, NodeState
 from rmqcluster.errors import WrongArgument
 
 HEALTHY_SECONDS = 30.0
@@ -48,15 +49,27 @@ def demo(directory: Path | None) -> None:
     help="A series from conda-forge, or the installed RabbitMQ (default of a new demo). auto: what an existing demo "
     "has, else 4.2 if possible.",
 )
+@click.option(
+    "--tls",
+    "with_tls",
+    is_flag=False,
+    flag_value="1",
+    envvar="TLS",
+    show_envvar=True,
+    metavar="[1|both|0]",
+    help="Encrypt everything; both keeps the plain ports open. A running demo reaches 1 or 0 by way of both, so that "
+    "takes two runs.",
+)
 @plan_options
-def up(nodes: str | None, tasks: bool | None, rabbitmq: str | None, options: PlanOptions) -> int:
+def up(nodes: str | None, tasks: bool | None, rabbitmq: str | None, with_tls: str | None, options: PlanOptions) -> int:
     """Form the cluster, start its missing parts, or roll out what has changed.
 
     Edit rabbitmq.conf, definitions.json or enabled_plugins in the demo's directory, or name another size or RabbitMQ.
     An interrupted change continues when this runs again.
     """
     size = None if nodes is None else size_of(nodes)
-    return _up(DemoRequest(size, rabbitmq, _tasks_variable() if tasks is None else tasks), options)
+    goal = tls.mode_of(with_tls) if with_tls else None
+    return _up(DemoRequest(size, rabbitmq, _tasks_variable() if tasks is None else tasks, tls=goal), options)
 
 
 @demo.command()
@@ -85,7 +98,7 @@ def restart(options: PlanOptions) -> int:
 @rotation_options
 @plan_options
 def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> int:
-    """Replace secrets while the demo serves: cookie, accounts, redis, postgres, http-token, or one variable."""
+    """Replace secrets while it serves: cookie, accounts, redis, postgres, http-token, certificates, or one variable."""
     link = layout.default_directory()
     if options.only_plan:
         return demo_rollout.rotate(link, names, options, everything=everything)
@@ -113,11 +126,12 @@ def _up(request: DemoRequest, options: PlanOptions) -> int:
             demo_rollout.up(link, request, options)
         else:
             with waiting_for("all members", say) as tell:
-                acts.up(link, request.size, tell, with_tasks=bool(request.tasks), choice=request.rabbitmq)
+                mode = request.tls or TlsMode.OFF
+                acts.up(link, request.size, tell, with_tasks=bool(request.tasks), choice=request.rabbitmq, mode=mode)
         found = state.load(link)
     code = _settled_status(found)
     say("")
-    for line in _addresses(found):
+    for line in (*_addresses(found), *tls.remaining(request.tls, found.tls)):
         say(line)
     return code
 
@@ -172,23 +186,32 @@ def _status(as_json: bool) -> int:
     return int(cluster_status.main(["--demo", *(["--json"] if as_json else [])], standalone_mode=False))
 
 
+def _member_line(one: NodeState, mode: TlsMode) -> str:
+    plain = f"http://{HOST}:{one.management_port}/  {one.amqp_address(TlsMode.OFF)}/%2Ffog"
+    encrypted = f"https://{HOST}:{one.management_tls_port}/  {one.amqp_address(mode)}/%2Ffog"
+    urls = {TlsMode.OFF: plain, TlsMode.BOTH: f"{encrypted}  {plain}", TlsMode.ONLY: encrypted}
+    return f"{one.name}  {urls[mode]}"
+
+
 def _addresses(found: DemoState) -> list[str]:
     secrets = found.directory / "secrets"
     page, token = f"http://{HOST}:{found.nodes[0].http_port}", secrets / "http"
-    urls = [f"amqp://app1:$(cat {secrets / 'application'})@{HOST}:{one.amqp_port}" for one in found.nodes]
+    mode, ca = found.tls_in_use, found.tls_file("ca")
+    addresses = [one.amqp_address(mode) for one in found.nodes]
+    urls = [one.replace("://", f"://app1:$(cat {secrets / 'application'})@") for one in addresses]
     own = [found.settings[name] for name in state.OWN_VHOST if name in found.settings]
     account = f"RMQCLUSTER_USER=app1 RMQCLUSTER_PASSWORD_FILE={secrets / 'application'}"
-    servers = ",".join(f"amqp://{HOST}:{one.amqp_port}" for one in found.nodes)
-    members = [
-        f"{one.name}  http://{HOST}:{one.management_port}/  amqp://{HOST}:{one.amqp_port}/%2Ffog" for one in found.nodes
-    ]
+    servers, members, trust = ",".join(addresses), [_member_line(one, mode) for one in found.nodes], ""
+    if mode is not TlsMode.OFF:
+        members.append(f"browsers and clients have to trust {ca}")
+        account, trust = f"{account} RMQCLUSTER_TLS_CA={ca}", f" SSL_CERT_FILE={ca}"
     if upgrade.lacks_accounts(found):
         return [*members, f"accounts {ADMIN_USER} and worker1 to worker3; their passwords are in {secrets}"]
     celery = [";".join(f"{url}/{vhost}" for url in urls) for vhost in own]
     return [
         *members,
         f"accounts {ADMIN_USER}, scheduler, worker1 to worker3 and app1; their passwords are in {secrets}",
-        f'connect:  export AMQP_URL="{urls[0]}/%2Ffog"',
+        f'connect:  export AMQP_URL="{urls[0]}/%2Ffog"{trust}',
         *(f'own virtual host, for Celery:  export CELERY_BROKER_URL="{brokers}"' for brokers in celery),
         f"client library:  export RMQCLUSTER_SERVERS={servers} {account}",
         f"live page:  {page}/",

@@ -13,7 +13,8 @@ from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.session import Session
 from rmqcluster.cli.survey import survey, surveyed
 from rmqcluster.cli.terminal import ended_in_order, waiting_for
-from rmqcluster.demo import acts, change, layout, rabbitmq, rotation, setups, state, tasks, upgrade
+from rmqcluster.config.settings import TlsMode
+from rmqcluster.demo import acts, change, layout, rabbitmq, rotation, setups, state, tasks, tls, upgrade
 from rmqcluster.demo.platform import DemoPlatform, WantedDemo
 from rmqcluster.demo.state import DemoState
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
@@ -21,7 +22,7 @@ from rmqcluster.rollout.loop import Rollout, request_restart
 from rmqcluster.rollout.model import RolloutPlan, Step, StepKind
 from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.questions import Observer
-from rmqcluster.rollout.rotation import chosen, is_continued
+from rmqcluster.rollout.rotation import CERTIFICATES, chosen, is_continued
 
 UP, RESTART = "make demo", "make restart TARGET=demo"
 _STACK_TARGET = re.compile(r"\bmake (status|finalize)\b(?! TARGET)")
@@ -35,6 +36,8 @@ class DemoRequest:
     rabbitmq: str | None = None
     tasks: bool | None = None
     secrets: Mapping[str, bytes] = field(default_factory=dict, repr=False)
+    tls: TlsMode | None = None  # the goal, which may be two changes away
+    renew: bool = False
 
 
 def new(link: Path, request: DemoRequest, options: PlanOptions) -> int:
@@ -46,7 +49,8 @@ def new(link: Path, request: DemoRequest, options: PlanOptions) -> int:
         *([("tasks",)] if request.tasks else []),
     ]
     steps = tuple(Step(StepKind.DEPLOY, names, f"deploy {', '.join(names)}") for names in parts)
-    plan = RolloutPlan((f"a new demo of {size} nodes, with RABBITMQ={choice}",), steps)
+    with_tls = "" if request.tls in (None, TlsMode.OFF) else f" and TLS {request.tls}"
+    plan = RolloutPlan((f"a new demo of {size} nodes, with RABBITMQ={choice}{with_tls}",), steps)
     return rollout.show(plan, options, unchanged="", where=f"demo in {link.absolute()}")
 
 
@@ -59,7 +63,8 @@ def up(link: Path, request: DemoRequest, options: PlanOptions) -> int:
         demo = upgrade.apply(demo, owner)
     with_tasks = tasks.are_wanted(demo) if request.tasks is None else request.tasks
     new_secrets = rotation.pending(demo) | dict(request.secrets)
-    wanted = WantedDemo(request.size or demo.size, scripts, setups.wanted_files(demo), with_tasks, new_secrets)
+    files, mode = setups.wanted_files(demo), tls.next_mode(demo, request.tls)
+    wanted = WantedDemo(request.size or demo.size, scripts, files, with_tasks, new_secrets, mode, request.renew)
     with waiting_for("the plan", say) as tell:
         checks = change.checked(demo, wanted)
         if not (options.only_plan or checks.refusals):
@@ -67,6 +72,7 @@ def up(link: Path, request: DemoRequest, options: PlanOptions) -> int:
         platform = DemoPlatform(demo, wanted, owner, say, _survey)
         plan = change.with_consent(Observer(platform).plan(), demo, wanted)
     plan = replace(plan, refusals=checks.refusals + plan.refusals, warnings=checks.warnings + plan.warnings)
+    plan = replace(plan, afterwards=(*plan.afterwards, *tls.remaining(request.tls, mode)))
     return _carry_out(platform, plan, options, UP)
 
 
@@ -78,7 +84,7 @@ def rotate(link: Path, names: Sequence[str], options: PlanOptions, *, everything
     if is_continued(variables, found, UP):
         say("continuing the rotation that was interrupted", err=options.as_json)
         return up(link, DemoRequest(), options)
-    return up(link, DemoRequest(secrets=rotation.fresh(variables)), options)
+    return up(link, DemoRequest(secrets=rotation.fresh(variables), renew=CERTIFICATES in variables), options)
 
 
 def restart(link: Path, options: PlanOptions) -> int:

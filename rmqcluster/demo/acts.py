@@ -10,8 +10,9 @@ from dataclasses import replace
 from pathlib import Path
 
 from rmqcluster.broker.version import Scripts, find_scripts
+from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.table import SCHEDULER_ADDRESS
-from rmqcluster.demo import layout, node, proc, rabbitmq, services, setups, state, tasks, watch
+from rmqcluster.demo import layout, node, proc, rabbitmq, services, setups, state, tasks, tls, watch
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoState, NodeState, ServiceState
 from rmqcluster.demo.tcp_ports import free_ports
@@ -53,13 +54,22 @@ def is_there(link: Path) -> bool:
     return (link / layout.STATE_FILE).exists()
 
 
-def up(link: Path, size: int | None, say: Say, *, with_tasks: bool = False, choice: str | None = None) -> DemoState:
+def up(
+    link: Path,
+    size: int | None,
+    say: Say,
+    *,
+    with_tasks: bool = False,
+    choice: str | None = None,
+    mode: TlsMode = TlsMode.OFF,
+) -> DemoState:
     """Form a new demo; returns when all members are there. Raises NotRunning naming what did not come up.
 
     `choice` is that of `rabbitmq.choose`; None means the installed one. An existing demo is changed by a rollout.
     """
     owner, scripts = layout.find_owner(), rabbitmq.choose(choice or rabbitmq.SYSTEM, say)
     demo = setups.pinned(create(link, size or DEFAULT_SIZE, owner, {}, scripts), owner)
+    demo = tls.from_the_start(demo, mode, owner)
     say(f"a new demo of {demo.size} nodes in {demo.directory}, with {scripts}")
     demo = start_missing(demo, owner, say)
     watch.await_members(demo, [one.number for one in demo.nodes], say, READY_SECONDS)
@@ -108,7 +118,7 @@ def start_services(demo: DemoState, owner: Owner, say: Say) -> DemoState:
     if not demo.redis.is_up:
         demo = services.start_redis(demo, owner)
         state.save(demo)
-        say(f"Redis on port {demo.redis.port}")
+        say(f"Redis on port {services.redis_port(demo)}")
     if not demo.epmd.is_up:
         demo = services.start_epmd(demo, owner)
         state.save(demo)
@@ -121,7 +131,9 @@ def start_missing(demo: DemoState, owner: Owner, say: Say) -> DemoState:
     for one in demo.nodes:
         if not one.is_up:
             demo = start_supervisor(demo, one.number, owner)
-            say(f"{one.name} started: AMQP {one.amqp_port}, management {one.management_port}")
+            plain = f"AMQP {one.amqp_port}, management {one.management_port}"
+            encrypted = f"AMQPS {one.amqps_port}, management {one.management_tls_port}"
+            say(f"{one.name} started: {plain if one.tls.mode is TlsMode.OFF else encrypted}")
     return demo
 
 

@@ -1,13 +1,16 @@
 """What is wanted of an existing demo, and what is known to fail before the cluster is asked."""
 
+import tempfile
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 
+from rmqcluster.config.settings import TlsMode
 from rmqcluster.core import versions
-from rmqcluster.demo import acts, node, platform, rabbitmq, setups, upgrade, watch
+from rmqcluster.demo import acts, layout, node, platform, rabbitmq, setups, tls, upgrade, watch
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.platform import WantedDemo
-from rmqcluster.demo.state import MARKER, DemoState, NodeState
+from rmqcluster.demo.state import MARKER, DemoState, NodeState, tls_environment
 from rmqcluster.errors import NotRunning
 from rmqcluster.rollout.model import SIZES, RolloutPlan
 from rmqcluster.rollout.planner import IRREVERSIBLE
@@ -71,8 +74,9 @@ def way_back(demo: DemoState) -> str:
 
 
 def _has(demo: DemoState, one: NodeState, wanted: WantedDemo) -> bool:
-    """Is it known to have been started with the wanted files and series?"""
+    """Is it known to have been started with the wanted files, series and TLS mode?"""
     is_known = not setups.of_node(demo, one).unknown and (one.is_up or one.setup is not None)
+    is_known = is_known and one.tls.mode is wanted.tls
     return is_known and not setups.edited(demo, one) and _series(demo, one) == _target(wanted)
 
 
@@ -92,12 +96,23 @@ def _validated(demo: DemoState, wanted: WantedDemo) -> tuple[list[str], list[str
     del environment[MARKER]  # it is no process of that member
     if (demo.directory / setups.PLUGINS).exists():
         environment["RABBITMQ_ENABLED_PLUGINS_FILE"] = str(demo.directory / setups.PLUGINS)
-    said = platform.run(("validate", "--json"), environment, demo.directory, VALIDATE_SECONDS)
+    with tempfile.TemporaryDirectory(prefix="rmqcluster-validate-") as scratch:
+        if wanted.tls is not TlsMode.OFF:
+            environment |= _with_tls(demo, first, wanted.tls, Path(scratch))
+        said = platform.run(("validate", "--json"), environment, demo.directory, VALIDATE_SECONDS)
     try:
         found = parse_json(said.out)
         return list(map(str, found["problems"])), list(map(str, found["warnings"]))
     except (ValueError, KeyError, TypeError):
         return [f"the files in {demo.directory} could not be validated: {last_words(said)}"], []
+
+
+def _with_tls(demo: DemoState, one: NodeState, mode: TlsMode, scratch: Path) -> dict[str, str]:
+    """Before the demo has certificates, throwaway ones stand in: nothing is written until the operator agrees."""
+    if not demo.tls_file("member").exists():
+        owner = layout.find_owner()
+        demo = tls.issue(replace(demo, directory=layout.make_directory(scratch, owner, 0o700)), owner)
+    return tls_environment(demo, tls.with_ports(demo, one), mode)
 
 
 def _disk_refusal(demo: DemoState, one: NodeState, wanted: WantedDemo) -> str:

@@ -2,6 +2,8 @@
 
     DIR/state.json   what runs: names, ports, process ids; no secret
     DIR/secrets/     cookie and passwords, one file each, for the owner alone; next/ has those of a rotation
+    DIR/pki/         with TLS: the CA, its key included
+    DIR/tls/         ca.pem for clients, and each server's certificate with its key
     DIR/redis/       configuration (with the password: 0600), log
     DIR/epmd.log
     DIR/rabbitmq.conf, DIR/definitions.json, DIR/enabled_plugins   for the user to edit; `up` rolls them out

@@ -7,9 +7,11 @@ from dataclasses import replace
 from pathlib import Path
 
 import rmqcluster
+from rmqcluster.broker import distribution
+from rmqcluster.config.settings import TlsSettings
 from rmqcluster.demo import layout, proc, rabbitmq, services, setups
 from rmqcluster.demo.layout import Owner
-from rmqcluster.demo.state import HOST, LOOPBACK_ONLY, MARKER, DemoState, NodeState, common_environment
+from rmqcluster.demo.state import HOST, LOOPBACK_ONLY, MARKER, DemoState, NodeState, common_environment, tls_environment
 from rmqcluster.errors import CommandFailed
 from rmqcluster.process.procfs import ProcessId
 
@@ -43,6 +45,7 @@ def environment(state: DemoState, node: NodeState) -> dict[str, str]:
     """The whole environment of one supervisor: nothing is inherited from the caller."""
     home, token = state.node_directory(node.number), state.secret_file("http", node)
     files = state.files_directory(node)
+    tls = TlsSettings(node.tls.mode, state.tls_file("ca"), state.tls_file("member"))
     return {
         **({"RMQCLUSTER_HTTP_TOKEN_FILE": str(token)} if token.exists() else {}),  # not in a demo of an older version
         "PATH": rabbitmq.of_demo(node.setup or state).first_on_path(os.environ)["PATH"],
@@ -65,12 +68,13 @@ def environment(state: DemoState, node: NodeState) -> dict[str, str]:
         "RABBITMQ_ENABLED_PLUGINS_FILE": str(home / "enabled_plugins"),
         "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": LOOPBACK_ONLY,
         "RABBITMQ_SCHEDULER_BIND_TYPE": "u",  # unbound: else every broker does most of its work on the first core
-        "RABBITMQ_CTL_ERL_ARGS": LOOPBACK_ONLY,
+        distribution.TOOL_ARGUMENTS: distribution.tool_arguments(tls, LOOPBACK_ONLY),
         "RMQCLUSTER_MANAGEMENT_PORT": str(node.management_port),
         "RMQCLUSTER_HTTP_BIND": HOST,
         "RMQCLUSTER_HTTP_PORT": str(node.http_port),
         "RMQCLUSTER_HOST_ID": f"demo-host{node.number}",
         **common_environment(state, node),
+        **tls_environment(state, node, node.tls.mode),
         **({"RMQCLUSTER_SIZE": str(node.setup.size)} if node.setup else {}),
         **({"RMQCLUSTER_DEFINITIONS": str(files / "definitions.json")} if node.setup else {}),
     }

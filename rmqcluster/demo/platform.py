@@ -1,6 +1,7 @@
 """The demo as the platform of a rollout: members are processes, and the intent is part of its record."""
 
 import secrets
+import signal
 import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
@@ -13,19 +14,21 @@ import rmqcluster
 from rmqcluster.broker.files import DataVolume
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config.load import load
+from rmqcluster.config.settings import TlsMode
 from rmqcluster.core.disk import Disk
-from rmqcluster.demo import acts, layout, node, rabbitmq, rotation, services, setups, state, tasks, watch
+from rmqcluster.demo import acts, layout, node, proc, rabbitmq, rotation, services, setups, state, tasks, tls, watch
 from rmqcluster.demo.layout import Owner
-from rmqcluster.demo.state import SECRET_SUFFIX, DemoState, NodeState, Setup
+from rmqcluster.demo.state import SECRET_SUFFIX, DemoState, NodeState, Setup, TlsUse
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.errors import NotRunning, PlatformUnavailable, RmqclusterError
 from rmqcluster.rollout.files import file_differences, permitted_features
 from rmqcluster.rollout.model import COOKIE, SIZES, Companion, Credential, Deployment, Intent, Seat
 from rmqcluster.rollout.platform import CommandOutput
-from rmqcluster.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS_PASS, check_switched
+from rmqcluster.rollout.rotation import CERTIFICATES, CREDENTIALS, POSTGRES_PASS, REDIS_PASS, check_switched
 
 NUMBERS = {f"rmq{number}": number for number in range(1, max(SIZES) + 1)}
 SERVICES, TASKS, SECRETS = ("redis", "epmd"), "tasks", "secrets"
+REDIS_TLS = "redis-tls"
 SWITCH_SECONDS = 600.0
 Command = Callable[[Sequence[str]], CommandOutput]
 
@@ -37,6 +40,8 @@ class WantedDemo:
     files: Mapping[str, bytes]
     tasks: bool
     secrets: Mapping[str, bytes] = field(default_factory=dict, repr=False)  # new values, by file name
+    tls: TlsMode = TlsMode.OFF
+    renew: bool = False  # the certificates
 
 
 class DemoPlatform:
@@ -54,6 +59,7 @@ class DemoPlatform:
         self._started: dict[int, int] = {}  # by this command: member -> the length of its log until then
         self._installed: set[str] = set()
         self._secrets = dict(wanted.secrets) if wanted else {}  # until they are published
+        self._tls = tls.use(demo, wanted.tls, renew=wanted.renew) if wanted else TlsUse()
         self._scripts = cache(rabbitmq.of_demo)
 
     def commit(self) -> None:
@@ -67,7 +73,11 @@ class DemoPlatform:
                 rabbitmq_series=wanted.scripts.series,
                 tasks_stopped=not wanted.tasks and bool(demo.tasks),
                 tasks_size=demo.tasks_size or len(demo.nodes),
+                tls=wanted.tls,
             )
+            if wanted.tls is not TlsMode.OFF:
+                demo = tls.issue(demo, self._owner, renew=wanted.renew)
+                self._tls = tls.use(demo, wanted.tls)
         rotation.keep(demo, self._secrets, self._owner)
         self._is_committed = True
         self._keep(demo)
@@ -110,6 +120,9 @@ class DemoPlatform:
         if set(names) & set(SERVICES):
             self.demo = acts.start_services(self.demo, self._owner, self.say)
             self._installed.discard(REDIS_PASS)
+        if REDIS_TLS in names:
+            self.demo = tls.applied_to_redis(self.demo, self._redis_tls(), self._owner)
+        self._stop_together(names)
         if SECRETS in names:
             rotation.publish(self.demo, self._owner)
             self._secrets = {}
@@ -143,6 +156,23 @@ class DemoPlatform:
         if TASKS in names:
             tasks.stop(self.demo)
 
+    def _stop_together(self, names: Sequence[str]) -> None:
+        """None starts while another still runs that it could not talk to."""
+        members = [one for name in names if (one := self._node(name)) and one.is_up and self._together(one)]
+        proc.send([one.supervisor for one in members if one.supervisor], signal.SIGTERM)
+        for one in members:
+            node.stop(self.demo, one.number)
+
+    def _together(self, one: NodeState) -> str:
+        return (
+            tls.TOGETHER if self._wanted and (one.tls.mode is TlsMode.ONLY) != (self._tls.mode is TlsMode.ONLY) else ""
+        )
+
+    def _redis_tls(self) -> TlsUse:
+        """What it has to serve now."""
+        mode = tls.redis_mode(self.demo, self._tls.mode)
+        return self._tls if mode is self._tls.mode else replace(self.demo.redis_tls, mode=mode)
+
     def _keep(self, demo: DemoState) -> None:
         self.demo = demo
         if self._is_committed:
@@ -167,7 +197,7 @@ class DemoPlatform:
         wanted, setup = self._wanted, replace(setups.of_node(self.demo, one), revision=secrets.token_hex(4), unknown=())
         if wanted:
             size = wanted.size if one.number <= wanted.size else setup.size
-            setup = Setup(setup.revision, size, str(wanted.scripts.directory), wanted.scripts.series)
+            setup = Setup(setup.revision, size, str(wanted.scripts.directory), wanted.scripts.series, tls=self._tls)
         files = wanted.files if wanted else setups.files_of(self.demo, one)
         own = {name: self.demo.secret_file(name, one) for name in state.SECRETS}
         kept = {name: path.read_bytes() for name, path in own.items() if path.suffix == SECRET_SUFFIX}
@@ -179,6 +209,8 @@ class DemoPlatform:
         """The record changes between the stop and the start, so it never describes another process than runs."""
         node.stop(self.demo, number)
         one, log = replace(self.demo.node(number), supervisor=None, setup=setup), self.demo.log_file(number)
+        if setup.tls.mode is not TlsMode.OFF:
+            one = tls.with_ports(self.demo, one)
         self._keep(self.demo.with_node(one))
         self._started[number] = log.stat().st_size if log.exists() else 0
         with suppress(NotRunning):  # it has exited at once, which is observed as its failure
@@ -191,6 +223,9 @@ class DemoPlatform:
         if demo.tasks_size != len(demo.nodes):
             tasks.stop_clients(demo)
             self._keep(replace(demo, tasks_size=len(demo.nodes)))
+        if demo.tasks_tls != self._tls:
+            tasks.stop(demo)
+            self._keep(replace(self.demo, tasks_tls=self._tls))
         self.demo = tasks.start(self.demo, self._owner, self.say)
 
     def _seat(self, name: str) -> Seat:
@@ -203,6 +238,7 @@ class DemoPlatform:
             disk = disk_of(self.demo, one)
             return replace(seat, version=disk.marker.version if disk and disk.marker else None)
         setup = setups.of_node(self.demo, one)
+        is_renewed = self._wanted is not None and setup.tls.mode is self._tls.mode and setup.tls != self._tls
         return replace(
             seat,
             deployed=True,
@@ -213,13 +249,15 @@ class DemoPlatform:
             version=None if setup.unknown else self._scripts(setup).version,
             size=setup.size,
             differences=tuple(self._differences(one, setup, self._wanted)) if self._wanted else (),
-            secrets=tuple(rotation.changing(self.demo, one, self._secrets)),
+            secrets=(*rotation.changing(self.demo, one, self._secrets), *([CERTIFICATES] if is_renewed else [])),
+            together=self._together(one),
             failure="" if runs else watch.with_log(self.demo, number, watch.EXITED, self._started[number]),
         )
 
     def _differences(self, one: NodeState, setup: Setup, wanted: WantedDemo) -> list[str]:
         used = self._scripts(setup).directory
         found = [f"{name}: edited since the start" for name in setup.unknown]
+        found += tls.differences(setup.tls, self._tls)
         if used != wanted.scripts.directory:
             found.append(f"installation: {used.parent} -> {wanted.scripts.directory.parent}")
         for name, content in setups.files_of(self.demo, one).items():
@@ -239,11 +277,20 @@ class DemoPlatform:
         demo = self.demo
         stopped = [name for name in SERVICES if not getattr(demo, name).is_up]
         found = [Companion(name, ("not running",), early=True) for name in stopped]
+        if of_redis := tls.differences(demo.redis_tls, self._redis_tls()):
+            found.append(Companion(REDIS_TLS, tuple(of_redis), early=self._redis_tls().mode is not TlsMode.OFF))
+        elif of_redis := tls.differences(demo.redis_tls, self._tls):  # once no member uses its TLS port
+            found.append(Companion(REDIS_TLS, tuple(of_redis)))
         if self._secrets:
             found.append(Companion(SECRETS, ("the files that applications read get the new values",)))
         told = demo.tasks_size or len(demo.nodes)
         if wanted.tasks and (missing := tasks.missing(demo)):
             found.append(Companion(TASKS, (f"not running: {', '.join(missing)}",)))
+        elif wanted.tasks and (of_tasks := tls.differences(demo.tasks_tls, self._tls)):
+            is_first = wanted.tls is TlsMode.OFF and acts.is_running(
+                demo
+            )  # they leave the TLS ports before those close
+            found.append(Companion(TASKS, tuple(of_tasks), early=is_first))
         elif wanted.tasks and told != wanted.size:
             found.append(Companion(TASKS, (f"servers of scheduler and workers: {told} -> {wanted.size}",)))
         elif not wanted.tasks and any(one.is_up for one in demo.tasks.values()):

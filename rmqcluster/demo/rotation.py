@@ -11,13 +11,13 @@ from pathlib import Path
 
 from rmqcluster.broker.atomic import write_file
 from rmqcluster.config.load import load
-from rmqcluster.config.settings import Secret
+from rmqcluster.config.settings import Secret, TlsMode
 from rmqcluster.demo import layout, services, state, tasks
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoState, NodeState
 from rmqcluster.errors import PlatformUnavailable, StoreUnavailable
 from rmqcluster.rollout.model import COOKIE
-from rmqcluster.rollout.rotation import POSTGRES_PASS, REDIS_PASS
+from rmqcluster.rollout.rotation import CERTIFICATES, POSTGRES_PASS, REDIS_PASS
 from rmqcluster.store.passwords import accept_only
 
 FILES = {  # the workers share a password, and PostgreSQL has the scheduler's
@@ -34,9 +34,10 @@ FILES = {  # the workers share a password, and PostgreSQL has the scheduler's
 
 def variables(demo: DemoState) -> list[str]:
     """Those that this demo has."""
-    return [
+    found = [
         one for one, name in FILES.items() if demo.secret_file(name).exists() and (demo.tasks or one != POSTGRES_PASS)
     ]
+    return found if demo.tls is TlsMode.OFF else [*found, CERTIFICATES]
 
 
 def fresh(names: Collection[str]) -> dict[str, bytes]:

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import layout, proc, rabbitmq
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import HOST, MARKER, DemoState
@@ -43,9 +44,12 @@ def spawn(argv: Sequence[str], env: Mapping[str, str], log: Path, cwd: Path, own
 
 def write_redis_configuration(state: DemoState, password: str, owner: Owner) -> None:
     directory = layout.make_directory(state.directory / "redis", owner, 0o700)
+    listeners = redis_listeners(state)
+    if state.redis_tls.mode is TlsMode.OFF:
+        del listeners["tls-port"]  # a Redis that was built without TLS does not know it
     lines = [
         f"bind {HOST}",
-        f"port {state.redis.port}",
+        *(f"{name} {value}" for name, value in listeners.items()),
         f"requirepass {password}",
         f"dir {directory}",
         "maxmemory-policy noeviction",
@@ -57,13 +61,27 @@ def write_redis_configuration(state: DemoState, password: str, owner: Owner) -> 
     layout.write(directory / "redis.conf", "\n".join(lines) + "\n", owner, 0o600)
 
 
+def redis_listeners(state: DemoState) -> dict[str, str]:
+    """In an order in which a running Redis takes them, and always has a port."""
+    mode, plain = state.redis_tls.mode, str(state.redis.port)
+    if mode is TlsMode.OFF:
+        return {"port": plain, "tls-port": "0"}
+    files = dict.fromkeys(("tls-cert-file", "tls-key-file"), str(state.tls_file("redis")))
+    ports = {"tls-port": str(state.redis_tls_port), "port": "0" if mode is TlsMode.ONLY else plain}
+    return files | {"tls-auth-clients": "no"} | ports
+
+
+def redis_port(state: DemoState) -> int:
+    return state.redis.port if state.redis_tls.mode is TlsMode.OFF else state.redis_tls_port
+
+
 def start_redis(state: DemoState, owner: Owner) -> DemoState:
     """Start Redis and wait until it answers. The password is only in the configuration file."""
     directory = state.directory / "redis"
     environment = _environment(state, "redis")
     argv = [find_program(REDIS, REDIS), str(directory / "redis.conf")]
     process = spawn(argv, environment, _log(directory / "redis.log", owner), directory, owner)
-    await_port(state.redis.port, process, "Redis", directory / "redis.log")
+    await_port(redis_port(state), process, "Redis", directory / "redis.log")
     return replace(state, redis=replace(state.redis, process=process))
 
 

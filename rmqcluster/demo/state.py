@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 from rmqcluster.broker.atomic import write_file
 from rmqcluster.config.load import OTHER_COOKIES_VARIABLE
+from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.table import SCHEDULER_ADDRESS
 from rmqcluster.demo import layout
 from rmqcluster.errors import OperationRefused, WrongArgument
@@ -28,6 +29,14 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
+class TlsUse:
+    """What a server was given last. `certificate` changes with each renewal."""
+
+    mode: TlsMode = TlsMode.OFF
+    certificate: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class Setup:
     """What one member is started with. `revision` also names the directory of its copies of the demo's files."""
 
@@ -36,6 +45,7 @@ class Setup:
     rabbitmq_directory: str | None
     rabbitmq_series: str | None
     unknown: tuple[str, ...] = ()  # files that were edited between its start and the copy
+    tls: TlsUse = TlsUse()
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +63,16 @@ class NodeState:
     supervisor: ProcessId | None = None
     setup: Setup | None = None
     previous: Setup | None = None  # what a rollback restores
+    amqps_port: int = 0  # until the demo first has TLS
+    management_tls_port: int = 0
+
+    @property
+    def tls(self) -> TlsUse:
+        return self.setup.tls if self.setup else TlsUse()
+
+    def amqp_address(self, mode: TlsMode) -> str:
+        """The URL of a client that uses TLS wherever this mode offers it."""
+        return f"amqp://{HOST}:{self.amqp_port}" if mode is TlsMode.OFF else f"amqps://{HOST}:{self.amqps_port}"
 
     @property
     def name(self) -> str:
@@ -96,6 +116,21 @@ class DemoState:
     intent: str = ""  # of a rollout
     tasks_stopped: bool = False
     tasks_size: int | None = None  # how many servers the scheduler and the workers were told; None: all
+    tls: TlsMode = TlsMode.OFF  # wanted
+    redis_tls: TlsUse = TlsUse()
+    redis_tls_port: int = 0
+    tasks_tls: TlsUse = TlsUse()
+
+    @property
+    def tls_in_use(self) -> TlsMode:
+        """The mode in which a command reaches every member, also during a change."""
+        modes = {one.tls.mode for one in self.nodes}
+        return next(mode for mode in (TlsMode.ONLY, TlsMode.OFF, TlsMode.BOTH) if mode in modes)
+
+    def management_addresses(self) -> dict[str, str]:
+        """Node name -> "host:port", for a command with the `client_environment`."""
+        is_only = self.tls_in_use is TlsMode.ONLY
+        return {one.name: f"{HOST}:{one.management_tls_port if is_only else one.management_port}" for one in self.nodes}
 
     def node(self, number: int) -> NodeState:
         """Raises WrongArgument when there is no such node."""
@@ -113,6 +148,7 @@ class DemoState:
         found = {self.redis.port, self.epmd.port, *(one.port for one in self.tasks.values())}
         for one in (*self.nodes, *self.removed):
             found |= {one.amqp_port, one.management_port, one.dist_port, one.http_port}
+            found |= {one.amqps_port, one.management_tls_port, self.redis_tls_port} - {0}
         metrics = self.settings.get(SCHEDULER_ADDRESS.name, "").rpartition(":")[2]
         return found | ({int(metrics)} if metrics.isdecimal() else set())
 
@@ -127,6 +163,10 @@ class DemoState:
 
     def next_secret_file(self, name: str) -> Path:
         return self.directory / "secrets" / "next" / name
+
+    def tls_file(self, name: str) -> Path:
+        """Of `ca`, or the certificate and key of `member`, `redis` or `postgres`."""
+        return self.directory / "tls" / f"{name}.pem"
 
     def node_directory(self, number: int) -> Path:
         return self.directory / f"node{number}"
@@ -169,7 +209,20 @@ def client_environment(directory: Path) -> dict[str, str]:
         own["RMQCLUSTER_RABBITMQ_DIR"] = directory_of_scripts
     if os.access(state.next_secret_file("cookie"), os.F_OK):
         own[OTHER_COOKIES_VARIABLE] = str(state.next_secret_file("cookie"))
-    return common_environment(state) | own
+    return common_environment(state) | own | tls_environment(state, first, state.tls_in_use)
+
+
+def tls_environment(state: DemoState, node: NodeState, mode: TlsMode) -> dict[str, str]:
+    """For this member, or a command beside it."""
+    found: dict[str, str] = {}
+    if mode is not TlsMode.OFF or state.redis_tls.mode is TlsMode.ONLY:
+        found |= {"REDIS_TLS": "1", "REDIS_PORT": str(state.redis_tls_port)}
+        found |= {"RMQCLUSTER_TLS_CA": str(state.tls_file("ca"))}
+    if mode is not TlsMode.OFF:
+        found |= dict.fromkeys(("RMQCLUSTER_TLS_CERT", "RMQCLUSTER_TLS_KEY"), str(state.tls_file("member")))
+        found |= {"RMQCLUSTER_TLS": mode.value, "RMQCLUSTER_AMQPS_PORT": str(node.amqps_port)}
+        found |= {"RMQCLUSTER_MANAGEMENT_TLS_PORT": str(node.management_tls_port)}
+    return found
 
 
 def common_environment(state: DemoState, node: NodeState | None = None) -> dict[str, str]:
@@ -206,19 +259,27 @@ def _parse(record: Any) -> DemoState:
     tasks = {name: _part(ServiceState, one, "process") for name, one in record.get("tasks", {}).items()}
     directory, settings = Path(record["directory"]), record["settings"]
     rabbitmq = record.get("rabbitmq_directory"), record.get("rabbitmq_series")
-    later = {name: record[name] for name in ("intent", "tasks_stopped", "tasks_size") if name in record}
+    later = {
+        name: record[name] for name in ("intent", "tasks_stopped", "tasks_size", "redis_tls_port") if name in record
+    }
+    later |= {name: _tls_use(record.get(name)) for name in ("redis_tls", "tasks_tls")}
+    later["tls"] = TlsMode(record.get("tls", TlsMode.OFF))
     later["removed"] = tuple(map(_node, record.get("removed", ())))
     return DemoState(record["id"], directory, record["size"], nodes, redis, epmd, settings, tasks, *rabbitmq, **later)
 
 
 def _node(record: dict[str, Any]) -> NodeState:
     setups = {name: _setup(record[name]) if record.get(name) else None for name in ("setup", "previous")}
-    return _part(NodeState, {**record, **setups}, "supervisor")
+    return _part(NodeState, {"amqps_port": 0, "management_tls_port": 0, **record, **setups}, "supervisor")
 
 
 def _setup(record: dict[str, Any]) -> Setup:
-    known = {field.name: record[field.name] for field in fields(Setup)}
-    return Setup(**known | {"unknown": tuple(record["unknown"])})
+    known = {field.name: record[field.name] for field in fields(Setup) if field.name != "tls"}
+    return Setup(**known | {"unknown": tuple(record["unknown"]), "tls": _tls_use(record.get("tls"))})
+
+
+def _tls_use(record: dict[str, Any] | None) -> TlsUse:
+    return TlsUse(TlsMode(record["mode"]), record["certificate"]) if record else TlsUse()
 
 
 def _part(kind: type[T], record: dict[str, Any], process: str) -> T:

@@ -8,8 +8,10 @@ import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
+from urllib.parse import quote
 
 import rmqcluster
+from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import layout, proc, services, state
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import HOST, MARKER, DemoState, ServiceState
@@ -106,7 +108,11 @@ def processes(demo: DemoState, name: str = "") -> list[ProcessId]:
 
 def url(demo: DemoState) -> str:
     password = demo.secret_file("scheduler").read_text().strip()
-    return f"postgresql://scheduler:{password}@{HOST}:{demo.tasks['postgres'].port}/postgres"
+    port = demo.tasks["postgres"].port
+    if demo.tasks_tls.mode is TlsMode.OFF:
+        return f"postgresql://scheduler:{password}@{HOST}:{port}/postgres"
+    verified = f"hostaddr={HOST}&sslmode=verify-full&sslrootcert={quote(str(demo.tls_file('ca')))}"
+    return f"postgresql://scheduler:{password}@localhost:{port}/postgres?{verified}"
 
 
 def _program(name: str) -> str:
@@ -129,6 +135,10 @@ def _create_database(demo: DemoState, owner: Owner) -> None:
 def _start_postgres(demo: DemoState, owner: Owner) -> DemoState:
     port, place = demo.tasks["postgres"].port, demo.directory / "postgres"
     given = {"listen_addresses": HOST, "port": port, "unix_socket_directories": "", "logging_collector": "off"}
+    if demo.tasks_tls.mode is not TlsMode.OFF:
+        given |= {"ssl": "on", "ssl_cert_file": demo.tls_file("postgres"), "ssl_key_file": demo.tls_file("postgres")}
+    if demo.tasks_tls.mode is TlsMode.ONLY:
+        given["hba_file"] = layout.write(place / "tls_only.conf", f"hostssl all all {HOST}/32 scram-sha-256\n", owner)
     argv = [
         _program("postgres"),
         "-D",
@@ -149,12 +159,14 @@ def _start(demo: DemoState, name: str) -> DemoState:
     """
     is_worker = name in WORKERS
     secret = demo.secret_file("worker" if is_worker else "scheduler")
-    servers = ",".join(f"amqp://{HOST}:{one.amqp_port}/%2Ffog" for one in demo.nodes)
+    servers = ",".join(f"{one.amqp_address(demo.tasks_tls.mode)}/%2Ffog" for one in demo.nodes)
     variables = {
         "RMQCLUSTER_SERVERS": servers,
         "RMQCLUSTER_USER": name if is_worker else "scheduler",
         "RMQCLUSTER_PASSWORD_FILE": str(secret),
     }
+    if demo.tasks_tls.mode is not TlsMode.OFF:
+        variables["RMQCLUSTER_TLS_CA"] = str(demo.tls_file("ca"))
     if is_worker:
         variables["RMQCLUSTER_TASKS_DIRECTORY"] = str(programs(demo))
     else:

@@ -12,12 +12,15 @@ from pathlib import Path
 from typing import Any
 
 from rmqcluster.broker.desired import PARAMETER
+from rmqcluster.broker.endpoints import https
+from rmqcluster.broker.http import Https, open_connection
+from rmqcluster.config.settings import TlsMode, TlsSettings
 from rmqcluster.demo import layout
 from rmqcluster.demo.state import ADMIN_USER, HOST, DemoState, NodeState
 from rmqcluster.errors import NotRunning
 from rmqcluster.retry import Retry
 from rmqcluster.strict_json import parse_json
-from rmqcluster.timed_http import TimedConnection, ask, login
+from rmqcluster.timed_http import ask, login
 
 ANSWER_SECONDS = 2.0
 MOST_BYTES = 4 * 1024 * 1024
@@ -65,7 +68,10 @@ def read_report(node: NodeState) -> MemberReport | None:
 def lets_admin_in(state: DemoState, node: NodeState) -> bool:
     """Can the administrator log in and see the provisioning stamp, which is written last?"""
     password = state.secret_file("admin").read_text().strip()
-    answer = _get(node.management_port, "/api/global-parameters", login(ADMIN_USER, password))
+    port, tls = node.management_port, None
+    if node.tls.mode is TlsMode.ONLY:
+        port, tls = node.management_tls_port, https(TlsSettings(ca=state.tls_file("ca")), HOST)
+    answer = _get(port, "/api/global-parameters", login(ADMIN_USER, password), tls)
     rows = answer[1] if answer is not None and answer[0] == 200 else []
     return isinstance(rows, list) and any(isinstance(row, dict) and row.get("name") == PARAMETER for row in rows)
 
@@ -163,9 +169,9 @@ def telling_lines(log: Path, count: int, start: int = 0) -> list[str]:
     return lines[-count:]
 
 
-def _get(port: int, path: str, headers: Mapping[str, str]) -> tuple[int, Any] | None:
+def _get(port: int, path: str, headers: Mapping[str, str], tls: Https | None = None) -> tuple[int, Any] | None:
     try:
-        status, body = ask(TimedConnection(HOST, port, timeout=ANSWER_SECONDS), "GET", path, headers, MOST_BYTES)
+        status, body = ask(open_connection(HOST, port, tls, ANSWER_SECONDS), "GET", path, headers, MOST_BYTES)
         return status, parse_json(body)
     except (OSError, http.client.HTTPException, ValueError):
         return None

@@ -11,7 +11,8 @@ from support import wait_until
 
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cli.main import run
-from rmqcluster.demo import acts, change, layout, node, rabbitmq, services, setups, state, tasks
+from rmqcluster.config.settings import TlsMode
+from rmqcluster.demo import acts, change, layout, node, rabbitmq, services, setups, state, tasks, tls
 from rmqcluster.demo.platform import DemoPlatform, WantedDemo
 from rmqcluster.errors import ConfigurationError, OperationRefused
 from rmqcluster.rollout.model import Intent, Underway
@@ -96,10 +97,10 @@ def begin(platform, name):
 def test_the_record_of_an_earlier_release_opens_and_its_members_stay(rig):
     file = rig.directory / layout.STATE_FILE
     record = json.loads(file.read_text())
-    for name in ("removed", "intent", "tasks_stopped", "tasks_size"):
+    for name in ("removed", "intent", "tasks_stopped", "tasks_size", "tls", "redis_tls", "redis_tls_port", "tasks_tls"):
         del record[name]
     for one in record["nodes"]:
-        del one["setup"], one["previous"]
+        del one["setup"], one["previous"], one["amqps_port"], one["management_tls_port"]
     file.write_text(json.dumps(record))
     before = rig.platform(agreed=False).observe()
 
@@ -252,3 +253,33 @@ def test_the_plan_of_a_new_demo_creates_nothing(tmp_path, monkeypatch, capsys):
     assert run(["demo", "up"]) == 64
     assert "TASKS has to be yes or no" in capsys.readouterr().err
     assert not list(tmp_path.iterdir())
+
+
+def test_tls_comes_and_goes_in_two_changes_each_and_an_interrupted_one_is_continued(rig):
+    def change(goal):
+        wanted = replace(rig.wanted(), tls=tls.next_mode(rig.demo, goal))
+        platform = DemoPlatform(rig.demo, wanted, rig.owner, print)
+        planned = platform.observe()
+        platform.commit()
+        assert platform.observe() == planned
+        return platform, [(one.differences, bool(one.together)) for one in planned.seats[:3]]
+
+    members = ["rmq1", "rmq2", "rmq3"]
+    platform, seats = change(TlsMode.ONLY)
+    assert seats == [(("TLS: off -> both",), False)] * 3
+    platform.deploy(members[:2])
+    for goal in (None, TlsMode.ONLY):
+        platform, seats = change(goal)
+        assert (seats[1:], rig.demo.tls_in_use) == ([((), False), (("TLS: off -> both",), False)], "off")
+    platform.deploy(members[2:])
+    assert change(None)[1] == [((), False)] * 3
+
+    for goal, words, together in [
+        (TlsMode.ONLY, "both -> only", True),
+        (TlsMode.OFF, "only -> both", True),
+        (TlsMode.OFF, "both -> off", False),
+    ]:
+        platform, seats = change(goal)
+        assert seats == [((f"TLS: {words}",), together)] * 3
+        platform.deploy(members)
+    assert "RMQCLUSTER_TLS" not in node.environment(rig.demo, rig.demo.node(1))

@@ -23,7 +23,9 @@ COMMAND_SECONDS = 900
 class TypedDemo:
     def __init__(self, top):
         self.top, self.directory = top, top / "demo"
-        self.environment = {name: value for name, value in os.environ.items() if name not in ("RABBITMQ", "TASKS")}
+        self.environment = {
+            name: value for name, value in os.environ.items() if name not in ("RABBITMQ", "TASKS", "TLS")
+        }
         self.environment |= {layout.DIRECTORY_VARIABLE: str(self.directory), "PYTHONUNBUFFERED": "1"}
 
     @property
