@@ -139,7 +139,7 @@ def blank_postgres(demo):
     tasks.stop(demo.state)
     shutil.rmtree(demo.directory / "postgres")
     tasks._create_database(demo.state, layout.find_owner())
-    demo.run("demo", "up", "--tasks")
+    tasks.start(demo.state, layout.find_owner(), print)
     wait_until(lambda: "started EMPTY" in demo.run("--demo", "task", "list"), PATIENCE_SECONDS, "it is noticed")
 
 

@@ -29,7 +29,7 @@ def test_tasks_go_on_when_a_standby_is_promoted(monkeypatch):
         primary.blank()
         with postgres(standby_of=primary.url) as standby:
             url = standby.url.replace("/tasks", f",127.0.0.1:{primary.port}/tasks")  # the standby comes first
-            monkeypatch.setattr(tasks, "_url", lambda _: url)
+            monkeypatch.setattr(tasks, "url", lambda _: url)
             running = tasks.start(demo.state, layout.find_owner(), print, ("scheduler", "worker1"))
             with Tasks(url) as submitter:
                 first = submitter.wait(submitter.submit("hello", "Ada"), PATIENCE_SECONDS)
