@@ -62,10 +62,14 @@ class Tasks:
 
     @property
     def _connection(self) -> Connection:
-        """A new one after PostgreSQL ended the last."""
-        if self._opened.closed:
-            self._opened = connect(self._where, "rmqcluster tasks")
+        self._reconnect()
         return self._opened
+
+    def _reconnect(self) -> None:
+        """When PostgreSQL has ended one connection, the other is stale too, and would fail once the server is back."""
+        if self._opened.closed or (self._listening is not None and self._listening.closed):
+            self.close()
+            self._opened, self._listening = connect(self._where, "rmqcluster tasks"), None
 
     def submit(
         self,
@@ -90,7 +94,8 @@ class Tasks:
     def wait(self, task: str, timeout: float) -> TaskOutcome:
         """Until it has ended. Raises StillRunning, a TimeoutError."""
         with translated():
-            if self._listening is None or self._listening.closed:
+            self._reconnect()
+            if self._listening is None:
                 self._listening = connect(self._where, "rmqcluster waits")
                 self._listening.execute(f"listen {FINISHED}")
             found = self.outcome(task)
@@ -262,7 +267,7 @@ class Tasks:
             audit(self._connection, self._by, "accepted", "this database in place of the earlier one")
 
     def close(self) -> None:
-        self._connection.close()
+        self._opened.close()
         if self._listening is not None:
             self._listening.close()
 

@@ -205,3 +205,12 @@ def test_a_database_without_tables_replaces_no_backup_of_tasks(database, run):
 
     assert ("but PostgreSQL has no tables" in run(*BACKUP)[1], Path("b.zip").read_bytes()) == (True, good)
     assert "not included (PostgreSQL has no tables)" in run("backup", "other.zip")[1]
+
+
+def test_tasks_can_be_closed_during_an_outage():
+    with postgres() as own:
+        own.blank()
+        with Tasks(own.url) as tasks:
+            own.control("--mode=immediate", "stop")
+            with pytest.raises(DatabaseUnavailable):
+                tasks.now()
