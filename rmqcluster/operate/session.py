@@ -41,7 +41,7 @@ class Session:
         My own, and those that my own disk names: Redis and other supervisors must not decide where a password goes.
         """
         if self.demo:
-            return {node.name: f"127.0.0.1:{node.management_port}" for node in state.load(default_directory()).nodes}
+            return state.load(default_directory()).management_addresses()
         port = management_endpoint(self.settings).port
         if _stack_members():
             return {node: f"{host}:{port}" for node, host in _stack_members().items()}
