@@ -32,7 +32,7 @@ JOBS = {  # the sections of --help: each command with its module in this package
         "wait": ("status", "Wait until the members are up."),
     },
     "Diagnose": {
-        "doctor": ("doctor", "Check settings, Redis, DNS, cookie, ports, clock and versions."),
+        "doctor": ("doctor", "Check settings, Redis, DNS, cookie, ports, clock, versions."),
         "validate": ("validate", "Check a member's configuration files without starting it."),
         "explain": ("explain", "Show which rule each supervisor follows, and why."),
         "logs": ("logs", "Show the logs of the demo's members, merged by time."),
