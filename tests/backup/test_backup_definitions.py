@@ -54,6 +54,20 @@ def test_a_backup_is_private_says_what_it_lacks_and_is_noted_in_the_brokers(brok
     assert json.loads(run(*BACKUP, "--json")[1])["messages_included"] is False
 
 
+def test_exchanges_that_only_rabbitmq_creates_are_left_to_it(broker, run):
+    binding = {"vhost": "/fog", "source": "amq.rabbitmq.log", "destination": "logs", "destination_type": "queue"}
+    log = {"vhost": "/fog", "name": "amq.rabbitmq.log", "type": "topic"}
+    broker.declare(queues=[queue("logs")], exchanges=[log], bindings=[binding])
+    assert run(*BACKUP)[0] == 0
+    broker.found("second")
+
+    code, said = run(*RESTORE)
+
+    assert (code, broker.row("queues", "logs")["vhost"]) == (0, "/fog")
+    assert "amq.rabbitmq.log" not in str(broker.definitions)
+    assert "skip " in said.partition("/fog amq.rabbitmq.log -> logs")[0].splitlines()[-1]
+
+
 def test_a_blank_cluster_gets_everything_and_stays_itself(broker, run, saved):
     own = copy.deepcopy(broker.definitions)
     code, said = run(*RESTORE)

@@ -167,5 +167,6 @@ def _definitions(target) -> dict[str, list[str]]:
     """Without password hashes, whose salt changes when an account of `.env` is provisioned."""
     found = _api(target, "GET", "/api/definitions")
     found["users"] = [{**one, "password_hash": ""} for one in found["users"]]
+    found["exchanges"] = [one for one in found["exchanges"] if not one["name"].startswith("amq.")]
     kinds = ("users", "permissions", "policies", "queues", "exchanges", "bindings")
     return {kind: sorted(json.dumps(one, sort_keys=True) for one in found[kind]) for kind in kinds}

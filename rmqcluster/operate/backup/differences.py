@@ -33,6 +33,7 @@ class Effect(StrEnum):
     OVERWRITE = "overwrite"
     KEEP = "keep"  # configured by the running cluster's settings
     CONFLICT = "conflict"  # it exists with other properties, which only deleting it could change
+    SKIP = "skip"  # a binding of one of RabbitMQ's own exchanges, which is not there
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +66,7 @@ def deviations(saved: Inventory, running: Inventory) -> list[Deviation]:
     configured |= {row["name"] for row in running.rows("users") if TAG in _tags(row)}
     made = running.parameter(PARAMETER).get("made")
     provisioned = {one[1] for one in made if isinstance(one, list) and one[1:]} if isinstance(made, list) else set()
+    absent = _built_in(saved) - _built_in(running)
     found = []
     for section in SECTIONS:
         there = {identity(section, row): row for row in running.rows(section)}
@@ -77,7 +79,7 @@ def deviations(saved: Inventory, running: Inventory) -> list[Deviation]:
                 is_free = is_free and (section == "topic_permissions" or row.get("vhost") not in provisioned)
                 effect = Effect.ADD if is_free else Effect.KEEP
             elif now is None:
-                effect = Effect.ADD
+                effect = Effect.SKIP if (row.get("vhost"), row.get("source")) in absent else Effect.ADD
             else:
                 effect = Effect.CONFLICT if section in _IMMUTABLE else Effect.OVERWRITE
             found.append(Deviation(effect, section, row))
@@ -99,6 +101,15 @@ def missing_replicas(saved: Inventory, running: Inventory) -> list[NewReplica]:
     return found
 
 
+def _built_in(of: Inventory) -> set[tuple[Any, Any]]:
+    """Some versions export exchanges such as amq.rabbitmq.log. Only RabbitMQ itself can create them."""
+    return {(row.get("vhost"), row["name"]) for row in of.rows("exchanges") if _is_built_in(row)}
+
+
+def _is_built_in(exchange: Row) -> bool:
+    return str(exchange.get("name")).startswith("amq.")
+
+
 def _is_configured(section: str, row: Row, accounts: frozenset[str]) -> bool:
     if section == "parameters":
         return (row.get("component"), row.get("name")) == ("operator_policy", PARAMETER)
@@ -116,6 +127,8 @@ def _restorable(saved: Inventory, section: str) -> Iterator[Row]:
             yield from [_typed(row, saved)] if row.get("durable") else []
         elif section == "bindings" and row.get("destination_type") == "queue":
             yield from [row] if (row.get("vhost"), row.get("destination")) in lasting else []
+        elif section == "exchanges":
+            yield from [] if _is_built_in(row) else [row]
         elif section == "global_parameters":
             yield from [] if name.startswith(PARAMETER) or name in _OF_THE_CLUSTER else [row]
         elif (section, name) != ("policies", PARAMETER):

@@ -18,6 +18,7 @@ NAMED_MAX = 6
 _COUNTED = ("users", "vhosts", "policies", "exchanges", "queues", "bindings")
 _WHY = {
     Effect.KEEP: " (as this cluster is configured)",
+    Effect.SKIP: " (RabbitMQ has not created their exchange; enable its plugin or restart, then restore again)",
     Effect.CONFLICT: " (they exist with other properties, and stay; delete them to get those of the backup)",
 }
 
