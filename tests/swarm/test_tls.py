@@ -1,13 +1,19 @@
 """A plain stack with tasks turns TLS on, and off again, on one host. The tests follow each other."""
 
+import json
+import re
 import socket
 import ssl
-import urllib.request
+from contextlib import closing
+from http.client import HTTPSConnection
 from pathlib import Path
 
 import pytest
 from stack import NAME, Stack
+from support import wait_until
 from swarms import Swarm
+
+from rmqcluster.timed_http import login
 
 pytestmark = pytest.mark.timeout(1500)
 PLAIN = (("rabbitmq1", 5672), ("rabbitmq2", 15672), ("rabbitmq3", 15692), ("redis", 6379))
@@ -40,6 +46,23 @@ class Operator:
     def assert_task_runs(self) -> None:
         assert "Hello, Ada!" in self("task", "submit", "hello", "--wait", "--payload", "Ada")
 
+    def context(self) -> ssl.SSLContext:
+        found = ssl.create_default_context(cafile=self.directory / "tls" / NAME / "ca.pem")
+        found.verify_flags |= ssl.VERIFY_X509_STRICT
+        return found
+
+    def shake_hands(self, port: int) -> None:
+        with socket.create_connection((self.host.address, port), 20) as plain:
+            self.context().wrap_socket(plain, server_hostname=self.host.address).close()
+
+    def api(self, method: str, path: str, body: object = None) -> dict:
+        headers = {**login("admin", self.stack.secrets()["MQ_ADMIN_PASS"]), "Content-Type": "application/json"}
+        with closing(HTTPSConnection(self.host.address, 15671, timeout=60, context=self.context())) as connection:
+            connection.request(method, f"/api/{path}", json.dumps(body) if body else None, headers)
+            answer = connection.getresponse()
+            assert answer.status < 300, answer.read()
+            return json.loads(answer.read() or "{}")
+
     def open_plain_ports(self) -> list[str]:
         places = [f"{host}:{port}" for host, port in PLAIN]
         member = self.stack.container("rabbitmq1", self.host)
@@ -47,12 +70,17 @@ class Operator:
 
 
 @pytest.fixture(scope="module")
-def operator(single: Swarm, tmp_path_factory: pytest.TempPathFactory) -> Operator:
+def undeployed(single: Swarm, tmp_path_factory: pytest.TempPathFactory) -> Operator:
     directory = tmp_path_factory.mktemp("stack")
     found = Operator(Stack(single, directory, TASKS="1", PUBLISH="1"), directory)
     found("init", ".")
-    found.up("0")
     return found
+
+
+@pytest.fixture(scope="module")
+def operator(undeployed: Operator) -> Operator:
+    undeployed.up("0")
+    return undeployed
 
 
 def test_tls_opens_beside_the_plain_ports(operator: Operator) -> None:
@@ -81,17 +109,11 @@ def test_the_tools_speak_tls(operator: Operator) -> None:
 
 
 def test_published_ports_are_verified_by_the_hosts_address(operator: Operator) -> None:
-    address = operator.host.address
-    context = ssl.create_default_context(cafile=operator.directory / "tls" / NAME / "ca.pem")
-    context.verify_flags |= ssl.VERIFY_X509_STRICT
-
     for port in (5671, 5670, 15669, 15680, 6380):
-        with socket.create_connection((address, port), 20) as plain:
-            context.wrap_socket(plain, server_hostname=address).close()
-    assert f"https://{address}:15671/" in operator("ui")
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context))
-    with opener.open(f"https://{address}:15671/", timeout=20) as answer:
-        assert b"RabbitMQ" in answer.read()
+        operator.shake_hands(port)
+
+    assert f"https://{operator.host.address}:15671/" in operator("ui")
+    assert operator.api("GET", "whoami")["name"] == "admin"
 
 
 def test_the_way_back_opens_the_plain_ports_first(operator: Operator) -> None:
@@ -99,3 +121,22 @@ def test_the_way_back_opens_the_plain_ports_first(operator: Operator) -> None:
 
     assert {"rabbitmq1:5672", "redis:6379"} <= set(operator.open_plain_ports())
     operator.assert_task_runs()
+
+
+def test_a_new_stack_starts_without_plain_ports_and_replicates_streams(undeployed: Operator) -> None:
+    operator, queue = undeployed, "queues/%2Ffog/log"
+    operator("clean", "--stack", NAME)
+    plugins = operator.directory / "enabled_plugins"
+    plugins.write_text(plugins.read_text().replace("[", "[rabbitmq_stream,"))
+
+    assert "change 1 of 2" not in operator.up("1")
+    assert operator.open_plain_ports() == []
+    assert "no encryption" in operator("cli", "postgres", "--", "-d", "sslmode=disable", "-c", "select 1", fails=True)
+    assert "rabbit@rabbitmq3" in operator("cli", "rabbitmq", "--", "rabbitmqctl", "cluster_status")
+    operator.assert_task_runs()
+    operator.shake_hands(5552)
+    operator.api("PUT", queue, {"durable": True, "arguments": {"x-queue-type": "stream"}})
+    message = {"routing_key": "log", "payload": "x", "payload_encoding": "string", "properties": {}}
+    assert operator.api("POST", "exchanges/%2Ffog/amq.default/publish", message) == {"routed": True}
+    status = ("cli", "rabbitmq", "--", "rabbitmq-streams", "stream_status", "-p", "/fog", "log", "--formatter", "json")
+    wait_until(lambda: len(re.findall(r'"offset": ?0', operator(*status))) == 3, 45, "each replica has the message")
