@@ -9,7 +9,7 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from stack_places import GIVEN, assert_docker_takes, edit, made
+from stack_places import GIVEN, add, assert_docker_takes, edit, made
 from test_stack_up import WholeSwarm, swarm  # noqa: F401
 
 from rmqcluster.errors import ConfigurationError
@@ -75,16 +75,20 @@ def here(**variables):
 
 
 def test_a_new_stack_has_only_tls_and_no_key_of_the_ca(operator):
+    add(Path.cwd(), services="app: {image: app, secrets: [tls_ca]}")
+    edit(Path("enabled_plugins"), "[", "[rabbitmq_stream,")
     operator.up(TLS="1", TASKS="1", PUBLISH="1", TLS_NAMES="mq.example.org, 192.0.2.7")
     there = operator.descriptions()
     stack = tls.settled(here(TASKS="1"), operator.swarm).render()
 
     assert operator.stages() == {"only"}
     assert {port["target"]: port["published"] for port in there["rabbitmq2"]["ports"]} == {
+        5551: 5553,
         5671: 5670,
         15671: 15670,
         15681: 15681,
     }
+    assert there["app"]["names"]["tls_ca"] == there["redis"]["names"]["tls_ca"]
     assert [port["target"] for port in there["redis"]["ports"]] == [6380]
     assert [one for one in there["worker-small"]["secrets"] if "tls" in one] == ["tls_ca"]
     assert {Path(one["file"]).name for one in stack["secrets"].values() if "file" in one} == {
