@@ -24,6 +24,7 @@ _STOCK |= {"cluster_partition_handling": "ignore", "quorum_queue.continuous_memb
 _WHY = {
     "net_ticktime": "members with different values drop each other; keep it in rabbitmq.conf",
     "loopback_users.guest": "it decides whether guest may connect from other hosts",
+    "default_vhost": "clients that name no virtual host go there, and so does the log exchange",
     "load_definitions": "name that file in RMQCLUSTER_DEFINITIONS",
     "cluster_formation.peer_discovery_backend": "new members are found through Redis",
 }
