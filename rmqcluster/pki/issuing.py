@@ -41,7 +41,7 @@ def new_leaf(leaf: Leaf, authority: KeyPair) -> KeyPair:
         _builder(_name(f"rmqcluster {leaf.name}"), key, LEAF_LIFE, is_authority=False)
         .issuer_name(authority.certificate.subject)
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(authority.key.public_key()), critical=False)
-        .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+        .add_extension(x509.ExtendedKeyUsage(usages), critical=True)  # or Erlang 26.2.5 ignores it
         .add_extension(x509.SubjectAlternativeName(alternative_names(leaf)), critical=False)
     )
     return KeyPair(builder.sign(authority.key, hashes.SHA256()), key)

@@ -9,7 +9,7 @@ import pytest
 from certificates import Authority, run
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.pki import issuing, local
+from rmqcluster.pki import issuing, local, pem
 from rmqcluster.pki.checks import check
 from rmqcluster.pki.model import AuthorityStage, Leaf, PemFiles
 
@@ -83,6 +83,12 @@ def test_a_lost_key_of_the_ca_is_not_replaced(tmp_path):
 def test_the_key_of_redis_is_no_clients(tmp_path):
     with pytest.raises(ConfigurationError, match="lacks the extended key usage clientAuth"):
         check(made(tmp_path, REDIS), Leaf("redis", ("redis",), is_client=True))
+
+
+def test_the_usage_is_critical_so_that_every_erlang_enforces_it(tmp_path):
+    [certificate] = pem.certificates(made(tmp_path, REDIS).cert)
+
+    assert [one.critical for one in certificate.extensions if one.oid.dotted_string == "2.5.29.37"] == [True]
 
 
 def test_missing_names_are_listed(tmp_path):
