@@ -44,6 +44,7 @@ class Address:
     tls: bool = False
     tls_files: dict[str, str] = field(default_factory=dict)
     database: int = 0
+    only_ca: Path | None = None  # trusted instead of the system's CAs
 
 
 def read_address(settings: RedisSettings) -> Address:
@@ -53,7 +54,7 @@ def read_address(settings: RedisSettings) -> Address:
     """
     if settings.url is None:
         login = Login(settings.user, settings.password, settings.password_file)
-        return Address(((settings.host, settings.port),), login, tls=settings.tls, tls_files=_with_ca({}, settings))
+        return Address(((settings.host, settings.port),), login, tls=settings.tls, only_ca=settings.ca)
     parts = urlsplit(settings.url.value)
     if parts.scheme == "redis+sentinel":
         return _sentinels(parts, settings)

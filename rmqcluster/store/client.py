@@ -4,7 +4,10 @@ Nothing is retried here: the next round of the caller is the retry. A connection
 redis-py, so a late reply can never be taken for the answer to another question.
 """
 
+import socket
 from dataclasses import replace
+from functools import cache
+from pathlib import Path
 from typing import Any
 
 import redis
@@ -14,7 +17,8 @@ from redis.retry import Retry
 from redis.sentinel import Sentinel, SentinelConnectionPool
 
 from rmqcluster.config.secrets import read_secret_file, verbatim
-from rmqcluster.config.settings import Settings
+from rmqcluster.config.settings import Settings, TlsSettings
+from rmqcluster.config.tls_context import ReloadingContext, client_context
 from rmqcluster.store.address import Address, Login, read_address
 from rmqcluster.store.trouble import PasswordUnreadable
 
@@ -44,6 +48,23 @@ class FreshLogin(CredentialProvider):
                 return user, self._login.password.value
             raise PasswordUnreadable(f"REDIS_PASS_FILE: {error}") from None
         return user, password
+
+
+class _PrivateTlsConnection(redis.Connection):
+    """Trusts one file of CAs. redis-py's own would also load all of the system's, again for every connection."""
+
+    def __init__(self, ca: Path, **options: Any) -> None:
+        super().__init__(**options)  # type: ignore[no-untyped-call]
+        self._context = _shared_context(ca)
+
+    def _connect(self) -> socket.socket:
+        with super()._connect() as connected:  # type: ignore[no-untyped-call]
+            return self._context.current().wrap_socket(connected, server_hostname=self.host)
+
+
+@cache
+def _shared_context(ca: Path) -> ReloadingContext:
+    return ReloadingContext(client_context, TlsSettings(ca=ca))
 
 
 def _greet(connection: Any) -> None:
@@ -101,7 +122,9 @@ def answers_without_password(settings: Settings) -> bool | None:
 
 def _direct(address: Address, options: dict[str, Any]) -> "redis.Redis":
     host, port = address.places[0]
-    kind = redis.SSLConnection if address.tls else redis.Connection
+    kind: type[redis.Connection] = redis.SSLConnection if address.tls else redis.Connection
+    if address.tls and address.only_ca is not None:
+        kind, options = _PrivateTlsConnection, {**options, "ca": address.only_ca}
     return redis.Redis.from_pool(redis.ConnectionPool(connection_class=kind, host=host, port=port, **options))
 
 
@@ -121,7 +144,7 @@ def _options(address: Address, name: str, seconds: float, connect_seconds: float
     }
     if address.login:
         options |= {"credential_provider": FreshLogin(address.login), "redis_connect_func": _greet}
-    if address.tls:
+    if address.tls and address.only_ca is None:
         options |= {"ssl_cert_reqs": "required", "ssl_check_hostname": True, **address.tls_files}
     return options
 

@@ -1,5 +1,6 @@
 """Ways to Redis: the URL, TLS and Sentinel."""
 
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -9,6 +10,7 @@ from redis_server import RedisServer, free_port, redis_server
 from store_bench import settings_for
 from support import wait_until
 
+from rmqcluster.config.load import load
 from rmqcluster.config.settings import RedisSettings, Secret, Settings
 from rmqcluster.core.actions import ReleaseLease, TakeLease
 from rmqcluster.errors import ConfigurationError, StoreUnavailable
@@ -161,3 +163,16 @@ def test_tls_is_verified(tmp_path: Path):
         ):
             with pytest.raises(StoreUnavailable):
                 reach(url)
+
+        def by_settings(ca: Path, **given: str) -> None:
+            given = {"REDIS_TLS": "1", "REDIS_PORT": str(port), "RMQCLUSTER_TLS_CA": str(ca), **given}
+            with closing(RedisStore(load(given, None, role="client"), node="rabbit@a", instance="i")) as store:
+                store.snapshot()
+
+        by_settings(ours.certificate, REDIS_HOST="127.0.0.1")
+        by_settings(ours.certificate, REDIS_URL=f"rediss://127.0.0.1:{port}")
+        for ca, host in ((theirs.certificate, "127.0.0.1"), (ours.certificate, "localhost")):
+            with pytest.raises(StoreUnavailable, match="certificate verify failed"):
+                by_settings(ca, REDIS_HOST=host)
+        with pytest.raises(StoreUnavailable, match="No such file"):
+            by_settings(tmp_path / "absent", REDIS_HOST="127.0.0.1")
