@@ -22,7 +22,7 @@ from rmqcluster.rollout.loop import Rollout, request_restart
 from rmqcluster.rollout.model import RolloutPlan, Step, StepKind
 from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.questions import Observer
-from rmqcluster.rollout.rotation import CERTIFICATES, chosen, is_continued
+from rmqcluster.rollout.rotation import CERTIFICATES, NEW_SECRET, chosen, is_continued
 
 UP, RESTART = "make demo", "make restart TARGET=demo"
 _STACK_TARGET = re.compile(r"\bmake (status|finalize)\b(?! TARGET)")
@@ -81,7 +81,8 @@ def rotate(link: Path, names: Sequence[str], options: PlanOptions, *, everything
     demo = state.load(link)
     variables = chosen(names, rotation.variables(demo), everything=everything)
     found = Observer(DemoPlatform(demo, None, layout.find_owner(), say, _survey)).observe()
-    if is_continued(variables, found, UP):
+    options = replace(options, agreed=(NEW_SECRET,))
+    if is_continued(variables, found, UP, {}):
         say("continuing the rotation that was interrupted", err=options.as_json)
         return up(link, DemoRequest(), options)
     return up(link, DemoRequest(secrets=rotation.fresh(variables), renew=CERTIFICATES in variables), options)

@@ -109,6 +109,7 @@ def _swarm() -> click.Command:
     """It needs Docker's SDK, which the image does not have."""
     try:
         import_module("rmqcluster.cli.swarm_backup")
+        import_module("rmqcluster.cli.swarm_rotate")
         from rmqcluster.cli import swarm, swarm_changes, swarm_directory, swarm_parts  # noqa: F401 - they add commands
     except ModuleNotFoundError as missing:
         words = f"the module {missing.name} is not here: the stack is deployed from outside of its containers"

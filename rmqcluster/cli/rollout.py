@@ -24,6 +24,7 @@ class PlanOptions:
     only_plan: bool = False
     as_json: bool = False
     yes: bool = False
+    agreed: tuple[str, ...] = ()  # consent that typing the command gives
 
 
 def plan_options(function: F) -> F:
@@ -68,7 +69,7 @@ def show(plan: RolloutPlan, options: PlanOptions, *, unchanged: str, where: str 
 
 def agree(plan: RolloutPlan, options: PlanOptions) -> None:
     """Ask if a step needs consent. Raises click.Abort for anything but yes."""
-    reasons = dict.fromkeys(step.consent for step in plan.steps if step.consent)
+    reasons = dict.fromkeys(step.consent for step in plan.steps if step.consent not in ("", *options.agreed))
     if reasons and not options.yes:
         click.confirm(f"This needs your consent ({'; '.join(reasons)}; --yes or YES=1 gives it). Continue?", abort=True)
 

@@ -13,7 +13,7 @@ import click
 from rmqcluster.cli.hints import hint, say
 from rmqcluster.cli.terminal import ended_in_order, watch
 from rmqcluster.errors import ExitCode, OperationRefused
-from rmqcluster.swarm import acts, environment, project, report, stack_file, up
+from rmqcluster.swarm import acts, environment, project, report, rotation, stack_file, up
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import BROKERS, EngineUnavailable
 from rmqcluster.swarm.inside import POSTGRES, REDIS, Inside
@@ -99,6 +99,8 @@ def down(yes: bool) -> None:
         if not acts.is_there(here.engine, here.stack):
             say(f"stack {here.stack} is not deployed: there is nothing to stop")
             return
+        if (kept := rotation.previous(project.dotenv(Path.cwd(), os.environ))).exists():
+            say(f"warning: a rotation is unfinished, so the volumes may need the secrets in {kept}", err=True)
         ask(f"This stops stack {here.stack}; its data stays. Continue?", yes=yes)
         acts.down(here.engine, here.stack, say)
         say(f"stack {here.stack} is down; its volumes are kept. Back: make up")

@@ -1,4 +1,4 @@
-"""`rmqcluster swarm check`, `up`, `scale`, `rotate`, `restart` and `finalize`: what changes a stack while it serves."""
+"""`rmqcluster swarm check`, `up`, `scale`, `restart` and `finalize`: what changes a stack while it serves."""
 
 import os
 from collections.abc import Callable, Iterator, Mapping
@@ -10,7 +10,7 @@ import click
 
 from rmqcluster.cli import rollout
 from rmqcluster.cli.hints import say
-from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options
+from rmqcluster.cli.rollout import PlanOptions, plan_options
 from rmqcluster.cli.swarm import ask, credentials, pages, place, project_to_deploy, say_health, swarm, yes_option
 from rmqcluster.cli.terminal import waiting_for
 from rmqcluster.config.table import SIZE
@@ -18,7 +18,6 @@ from rmqcluster.errors import ConfigurationError, OperationRefused
 from rmqcluster.rollout.loop import request_restart
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
-from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES, chosen, is_continued
 from rmqcluster.swarm import (
     deployment,
     environment,
@@ -26,7 +25,6 @@ from rmqcluster.swarm import (
     project,
     report,
     rotation,
-    tls,
     tls_stages,
     up,
     validation,
@@ -67,7 +65,7 @@ def check(before_build: bool) -> None:
 @plan_options
 def up_command(options: PlanOptions) -> int:
     """Deploy the stack, or roll out what has changed, one member at a time. Run it again if it is interrupted."""
-    return _up(options, {})
+    return roll_out(options, {})
 
 
 @swarm.command("scale")
@@ -78,49 +76,10 @@ def scale(size: str, options: PlanOptions) -> int:
     wanted, path = str(rollout.size_of(size)), project.dotenv(Path.cwd(), os.environ)
     if os.environ.get(SIZE.name, wanted) != wanted:
         raise ConfigurationError(f"{SIZE.name} is set in the environment, where it wins over {path}. Unset it")
-    return _up(options, {SIZE.name: wanted}, lambda: environment.set_value(path, SIZE.name, wanted))
+    return roll_out(options, {SIZE.name: wanted}, lambda: environment.set_value(path, SIZE.name, wanted))
 
 
-@swarm.command("rotate")
-@rotation_options
-@plan_options
-def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> int:
-    """Replace secrets while the stack serves: writes new values to .env, and runs `up`.
-
-    NAME is cookie, accounts, redis, postgres, http-token, certificates, ca, or a variable such as MQ_APP1_PASS. Run it
-    again if it is interrupted: it continues with the same values.
-    """
-    path = project.dotenv(Path.cwd(), os.environ)
-    with place() as here:
-        _members(here)
-        found = project_to_deploy()
-        variables = chosen(names, rotation.variables(found), everything=everything)
-        with _platform(here, None, "" if options.only_plan else UP) as platform:
-            with waiting_for("the members", say):
-                continued = is_continued(variables, Observer(platform).observe(), UP)
-            edits = {} if continued else rotation.fresh(variables, path, os.environ)
-            if continued:
-                say("continuing the rotation that was interrupted", err=options.as_json)
-            elif CERTIFICATES in variables or AUTHORITY in variables:
-                say(_new_certificates(found, here, options, of_new_ca=AUTHORITY in variables), err=options.as_json)
-    if everything and (left := rotation.left_out(found)):
-        say(f"not rotated, since you provide them: {', '.join(left)}", err=True)
-    code = _up(options, edits, lambda: rotation.store(path, edits) if edits else None)
-    if AUTHORITY in variables and not options.only_plan:
-        say(rotation.after_authority_stage(found))
-    return code
-
-
-def _new_certificates(found: project.Project, here: Inside, options: PlanOptions, *, of_new_ca: bool) -> str:
-    if options.only_plan:
-        return "New certificate files are made when this runs, and each service that has them restarts. Besides that:"
-    if of_new_ca:
-        return f"this change: {tls.advance_authority(found, here.engine)}"
-    tls.renew(found, here.engine)
-    return f"new certificates are in {tls.directory(found)}"
-
-
-def _up(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[], None] = lambda: None) -> int:
+def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[], None] = lambda: None) -> int:
     with place() as here:
         try:
             prepared = up.prepare(project_to_deploy().having(edits), here.engine)
@@ -128,7 +87,7 @@ def _up(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[], Non
             if not options.as_json:
                 raise
             return rollout.show(RolloutPlan(refusals=(str(error),)), options, unchanged="", where=_where(here))
-        with _platform(here, prepared, "" if options.only_plan else UP) as platform:
+        with stack_platform(here, prepared, "" if options.only_plan else UP) as platform:
             with waiting_for("the plan", say):
                 plan = deployment.plan(prepared, platform, here)
             if plan.steps and not options.as_json:
@@ -139,8 +98,7 @@ def _up(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[], Non
             rollout.agree(plan, options)
             agreed()
             rollout.follow(platform, plan, UP, f"stack {here.stack}", yes=options.yes)
-            deployment.finish(prepared, platform, here)
-            rotation.previous(project.dotenv(Path.cwd(), os.environ)).unlink(missing_ok=True)
+            deployment.finish(prepared, platform, here, rotation.previous(project.dotenv(Path.cwd(), os.environ)))
         code = say_health(here)
         _say_addresses(here, prepared.project)
         return code
@@ -151,10 +109,10 @@ def _up(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[], Non
 def restart(yes: bool) -> int:
     """Restart the members one at a time, without applying any edit."""
     with place() as here:
-        deployed = _members(here)
+        deployed = deployed_members(here)
         how = ", one after the other" if len(deployed) > 1 else ": an outage"
         ask(f"This restarts {', '.join(deployed)}{how}. Continue?", yes=yes)
-        with _platform(here, None, RESTART) as platform:
+        with stack_platform(here, None, RESTART) as platform:
             request_restart(platform)
             rollout.follow(platform, Observer(platform).plan(), RESTART, "the brokers", yes=True)
         return say_health(here)
@@ -165,7 +123,7 @@ def restart(yes: bool) -> int:
 def finalize(arguments: tuple[str, ...]) -> int:
     """End an upgrade: `rmqcluster finalize` with its options, inside the stack."""
     with place() as here:
-        _members(here)
+        deployed_members(here)
         return here.attach(MEMBERS, ["rmqcluster", "finalize", *arguments])
 
 
@@ -174,11 +132,11 @@ def finalize(arguments: tuple[str, ...]) -> int:
 def adopt(arguments: tuple[str, ...]) -> int:
     """Take over a cluster that was made by hand: `rmqcluster adopt` with its options, inside the stack."""
     with place() as here:
-        _members(here)
+        deployed_members(here)
         return here.attach(MEMBERS, ["rmqcluster", "adopt", *arguments])
 
 
-def _members(here: Inside) -> list[str]:
+def deployed_members(here: Inside) -> list[str]:
     services = here.engine.services(here.stack)
     deployed = [name for name in MEMBERS if name in services]
     if not deployed:
@@ -187,7 +145,7 @@ def _members(here: Inside) -> list[str]:
 
 
 @contextmanager
-def _platform(here: Inside, prepared: up.Prepared | None, command: str) -> Iterator[SwarmPlatform]:
+def stack_platform(here: Inside, prepared: up.Prepared | None, command: str) -> Iterator[SwarmPlatform]:
     """With the stack's lock for a `command`; without one, it may only be observed."""
     platform = SwarmPlatform(here.engine, here.stack, prepared, say)
     if not command:

@@ -24,7 +24,14 @@ from rmqcluster.errors import NotRunning, PlatformUnavailable, RmqclusterError
 from rmqcluster.rollout.files import file_differences, permitted_features
 from rmqcluster.rollout.model import COOKIE, SIZES, Companion, Credential, Deployment, Intent, Seat
 from rmqcluster.rollout.platform import CommandOutput
-from rmqcluster.rollout.rotation import CERTIFICATES, CREDENTIALS, POSTGRES_PASS, REDIS_PASS, check_switched
+from rmqcluster.rollout.rotation import (
+    CERTIFICATES,
+    CREDENTIALS,
+    POSTGRES_PASS,
+    REDIS_PASS,
+    check_switched,
+    end_rotation,
+)
 
 NUMBERS = {f"rmq{number}": number for number in range(1, max(SIZES) + 1)}
 SERVICES, TASKS, SECRETS = ("redis", "epmd"), "tasks", "secrets"
@@ -86,6 +93,7 @@ class DemoPlatform:
         """After a rollout: members beyond the size that were stopped already have not been its business."""
         if self._wanted:
             self.remove([name for name, number in NUMBERS.items() if number > self._wanted.size])
+            end_rotation(self)
 
     def observe(self) -> Deployment:
         wanted = self._wanted

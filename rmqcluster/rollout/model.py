@@ -71,7 +71,8 @@ class Intent:
     restart: Mapping[str, str] = field(default_factory=dict)  # member -> the revision that has to go
     underway: Mapping[str, Underway] = field(default_factory=dict)
     spread: bool = False  # members were added, and replicas have not moved onto them yet
-    rotating: tuple[str, ...] = ()  # secrets: `rotate` continues with their new values instead of making others
+    # Secret -> fingerprint of its new value: `rotate` continues with those instead of making others.
+    rotating: Mapping[str, str] = field(default_factory=dict)
 
     def as_text(self) -> str:
         """Empty if there is nothing to keep."""
@@ -86,7 +87,7 @@ class Intent:
                 name: Underway(**{key: one[key] for key in Underway.__slots__})
                 for name, one in found["underway"].items()
             }
-            return cls(dict(found["restart"]), underway, bool(found["spread"]), tuple(found.get("rotating", ())))
+            return cls(dict(found["restart"]), underway, bool(found["spread"]), dict(found.get("rotating", {})))
         except (ValueError, KeyError, TypeError, AttributeError):
             return cls()
 
@@ -102,6 +103,7 @@ class Deployment:
     intent: Intent = field(default_factory=Intent)
     permitted: frozenset[str] = frozenset()  # deprecated features that the wanted configuration allows
     credentials: tuple[Credential, ...] = ()  # that this command has not installed yet
+    fingerprints: Mapping[str, str] = field(default_factory=dict)  # of the wanted secrets, where they can be edited
 
     def seat(self, name: str) -> Seat:
         return next(one for one in self.seats if one.name == name)

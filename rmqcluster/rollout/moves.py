@@ -62,9 +62,9 @@ ENABLE_FLAGS = Invoke(("finalize", "--keep-mnesia", "--yes"))
 
 def next_move(o: Observed, step: Step, done: Iterable[NextMove] = ()) -> NextMove:
     """`done`: the moves of this run that succeeded. Forgetting them only repeats a command."""
-    intent = o.deployment.intent
-    if new := [name for name in rotation.changing(o.deployment) if name not in intent.rotating]:
-        return Remember(replace(intent, rotating=(*intent.rotating, *new)))
+    intent, known = o.deployment.intent, o.deployment.fingerprints
+    if new := {name: known.get(name, "") for name in rotation.changing(o.deployment) if name not in intent.rotating}:
+        return Remember(replace(intent, rotating={**intent.rotating, **new}))
     return _MOVES[step.kind](o, step, list(done))
 
 
@@ -72,7 +72,7 @@ def last_move(o: Observed) -> NextMove | None:
     """When no step is left: None once the cluster is healthy."""
     if o.survey.unsettled or not all(one.runs for one in o.deployment.seats if one.deployed):
         return _failing(o) or Await(_progress(o.deployment.seats) or o.survey.unsettled)
-    left = Intent(spread=o.deployment.intent.spread)
+    left = Intent(spread=o.deployment.intent.spread, rotating=o.deployment.intent.rotating)
     return None if o.deployment.intent == left else Remember(left)
 
 

@@ -40,10 +40,11 @@ def steps(o: Observed) -> tuple[Step, ...]:
     early = [one for one in companions if one.wanted and one.early]
     late = [one for one in companions if one.wanted and one not in early]
     surplus = [one for one in seats if one not in leaving and one.deployed and not one.wanted]
-    members = _members(o)
+    members, installs = _members(o), _installs(o, early=True)
     found = (
-        *_installs(o, early=True),
-        _step(StepKind.DEPLOY, [*started, *early], "deploy {}", upgrade.consent(o, started)),
+        _step(StepKind.DEPLOY, early if installs else (), "deploy {}"),
+        *installs,
+        _step(StepKind.DEPLOY, [*started, *(() if installs else early)], "deploy {}", upgrade.consent(o, started)),
         _full_stop(together),
         _step(StepKind.REPAIR, down, "restart {}: not serving now", upgrade.consent(o, down)),
         _step(StepKind.CATCH_UP, _catching_up(o, stale), "wait for {} to catch up"),
@@ -128,7 +129,13 @@ def _full_stop(seats: Sequence[Seat]) -> Step | None:
 
 
 def _installs(o: Observed, *, early: bool) -> list[Step]:
-    return [Step(StepKind.INSTALL, (one.name,), one.words) for one in o.deployment.credentials if one.early == early]
+    """They need consent, as an outdated copy of the settings would bring back the secrets that were rotated out."""
+    found = o.deployment
+    new = {name for name, begun in found.intent.rotating.items() if found.fingerprints.get(name, "") == begun}
+    due = [one for one in found.credentials if one.early == early]
+    return [
+        Step(StepKind.INSTALL, (one.name,), one.words, "" if one.name in new else rotation.NEW_SECRET) for one in due
+    ]
 
 
 def _flags(o: Observed) -> Step | None:

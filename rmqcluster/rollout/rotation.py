@@ -4,15 +4,17 @@ A server learns a new secret before its clients use it, and forgets the old one 
 """
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
+from dataclasses import replace
 
 from rmqcluster.errors import ExitCode, OperationRefused, PlatformUnavailable, WrongArgument
 from rmqcluster.rollout.model import COOKIE, Credential, Deployment, Observed
-from rmqcluster.rollout.platform import CommandOutput
+from rmqcluster.rollout.platform import CommandOutput, Platform
 from rmqcluster.text import printable
 
 REDIS_PASS, REDIS_ADMIN_PASS, POSTGRES_PASS = "REDIS_PASS", "REDIS_ADMIN_PASS", "POSTGRES_PASS"
 CERTIFICATES, AUTHORITY = "certificates", "ca"  # files, not variables
+NEW_SECRET = "replaces a secret"  # noqa: S105 - why a step needs consent
 GROUPS = {
     "cookie": COOKIE,
     "accounts": r"MQ_\w+_PASS",
@@ -90,15 +92,24 @@ def chosen(names: Collection[str], variables: Collection[str], *, everything: bo
     return list(dict.fromkeys(one for some in found.values() for one in some))
 
 
-def is_continued(variables: Collection[str], o: Observed, command: str) -> bool:
-    """Is this the rotation that was interrupted? Raises OperationRefused if a new one may not begin.
-
-    New values on top of half-installed ones would lock the command out of PostgreSQL.
-    """
-    rotating = set(o.deployment.intent.rotating)
-    variables = [CERTIFICATES if one == AUTHORITY else one for one in variables]
+def is_continued(variables: Collection[str], o: Observed, command: str, fingerprints: Mapping[str, str]) -> bool:
+    """Is this the rotation that was interrupted? Raises OperationRefused if it is not, and a new one may not begin."""
+    rotating = o.deployment.intent.rotating
+    if o.survey.adopting:
+        raise OperationRefused("the brokers take no new password before `rmqcluster adopt`. Nothing was changed")
     if not rotating and (refused := blocked(o)):
         raise OperationRefused(f"{refused[0]}. Nothing was changed")
-    if rotating and not set(variables) - {REDIS_ADMIN_PASS} <= rotating:
+    if other := sorted(name for name, begun in rotating.items() if fingerprints.get(name, "") != begun):
+        raise OperationRefused(
+            f"the unfinished rotation has other values for {', '.join(other)} than the files here. Copy them from the "
+            f"manager that began it; or, to go on with these values instead, type: {command}"
+        )
+    if rotating and not set(variables) - {REDIS_ADMIN_PASS} <= rotating.keys():
         raise OperationRefused(f"the rotation of {', '.join(sorted(rotating))} is unfinished. First type: {command}")
     return bool(rotating)
+
+
+def end_rotation(platform: Platform) -> None:
+    """Last of all, when the old secrets are gone: until then `rotate` must not make new ones."""
+    if (intent := platform.observe().intent).rotating:
+        platform.remember(replace(intent, rotating={}))

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from rmqcluster.core.adoption import is_pending
 from rmqcluster.core.operations import in_words
 from rmqcluster.core.records import FORGOTTEN
 from rmqcluster.status.format import in_full
@@ -41,6 +42,7 @@ class Survey:
     lacking: str = ""  # why no member may be stopped now
     unsettled: str = ""  # why the cluster is not healthy at its configured size
     provisioned: bool | None = None  # do the brokers have the accounts that all members are configured with?
+    adopting: bool = False
 
     def member(self, node: str) -> SurveyedMember:
         return self.members.get(node) or SurveyedMember(serves=None if self.listed is None else False)
@@ -63,6 +65,7 @@ def survey_of(sources: Sources) -> Survey:
         lacking=status.lacking,
         unsettled=_unsettled(status),
         provisioned=_is_provisioned(sources),
+        adopting=is_pending(sources.store.announcements.values() if sources.store else ()),
     )
 
 
@@ -115,7 +118,8 @@ def from_json(document: Mapping[str, Any]) -> Survey:
     }
     listed = None if document["listed"] is None else tuple(document["listed"])
     words = (document[name] for name in ("master", "operation", "lacking", "unsettled"))
-    return replace(Survey(members, listed, *words), provisioned=document.get("provisioned"))
+    later = {name: document[name] for name in ("provisioned", "adopting") if name in document}
+    return replace(Survey(members, listed, *words), **later)
 
 
 def from_status(document: Mapping[str, Any], lacking: str) -> Survey:

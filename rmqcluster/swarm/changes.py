@@ -5,13 +5,14 @@ from pathlib import Path
 from typing import Any
 
 from rmqcluster.rollout.files import file_differences
-from rmqcluster.rollout.rotation import CERTIFICATES
+from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES
 from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm import stack_file, tls_stages
 from rmqcluster.swarm.facts import Service
 from rmqcluster.swarm.up import Prepared
 
 SIZE = "environment.RMQCLUSTER_SIZE"
+_OF_TLS = {"tls_ca": AUTHORITY, "tls_broker_cert": CERTIFICATES, "tls_broker_key": CERTIFICATES}
 UNKNOWN = "was deployed by other means, so what differs is unknown"
 
 
@@ -38,7 +39,7 @@ def changed_secrets(prepared: Prepared, service: Service) -> tuple[str, ...]:
     used = stack_file.sources(stack["services"][service.name], "secrets")
     names = {key: stack["secrets"][key].get("name", key) for key in used}
     changed = [key for key, name in names.items() if before.get(key, name) != name]
-    return tuple(sorted({CERTIFICATES if key.startswith("tls_") else key.upper() for key in changed}))
+    return tuple(sorted({_OF_TLS.get(key, key.upper()) for key in changed}))
 
 
 def _words(

@@ -175,11 +175,14 @@ def one_shot(
         yield _started(engine, made, service).container
 
 
+def versions(secret: str, secrets: Collection[str]) -> list[str]:
+    """Those of `secrets` that have held the same variable: their names differ in the hash at the end."""
+    return sorted(name for name in secrets if name.rpartition("_")[0] == secret.rpartition("_")[0])
+
+
 def _cookies(spec: Mapping[str, Any], secrets: Collection[str]) -> list[str]:
-    """All versions of the service's cookie: their names differ in the hash at the end."""
     used = [one for one in spec["ContainerSpec"].get("Secrets") or () if one.get("File", {}).get("Name") == COOKIE_KEY]
-    stems = {one["SecretName"].rpartition("_")[0] for one in used}
-    return sorted(name for name in secrets if name.rpartition("_")[0] in stems)
+    return versions(used[0]["SecretName"], secrets) if used else []
 
 
 @contextmanager

@@ -5,14 +5,17 @@ It reaches them as a secret of a one-shot container in their place, and so is in
 
 from collections.abc import Mapping
 
-from rmqcluster.errors import PlatformUnavailable
+from rmqcluster.errors import OperationRefused, PlatformUnavailable
 from rmqcluster.swarm import containers
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.inside import POSTGRES, REDIS, postgres_tool, redis_cli
 
-# Both take the secret's file, and then the command that reads from them.
-_HASH = 'file=$1; shift; printf "#%s" "$(printf %s "$(cat "$file")" | sha256sum | cut -d " " -f 1)" | "$@"'
-_TWICE = 'file=$1; shift; printf "%s\\n%s\\n" "$(cat "$file")" "$(cat "$file")" | "$@"'
+# Both take the new secret's file, the files of all its versions, and then the command that reads from them.
+_HASH = 'file=$1; shift 2; printf "#%s" "$(printf %s "$(cat "$file")" | sha256sum | cut -d " " -f 1)" | "$@"'
+_TWICE = (
+    'new=$(cat "$1"); all=$2; shift 2; for one in "$POSTGRES_PASSWORD_FILE" $all; do '
+    'printf "%s\\n%s\\n" "$new" "$new" | POSTGRES_PASSWORD_FILE=$one "$@" && exit; done'
+)
 
 
 def add_to_redis(engine: Engine, stack: str, secret: str, member: Mapping[str, str]) -> None:
@@ -24,13 +27,23 @@ def add_to_redis(engine: Engine, stack: str, secret: str, member: Mapping[str, s
 
 
 def set_in_postgres(engine: Engine, stack: str, secret: str) -> None:
-    """Open connections stay. Raises PlatformUnavailable."""
+    """Open connections stay. It logs in with any version, since an interrupted run may have set one.
+
+    Raises OperationRefused if none opens the database, and PlatformUnavailable.
+    """
     said = _run(engine, stack, POSTGRES, secret, _TWICE, postgres_tool("psql", "-qc", r"\password"))
-    # The old one is refused if this has been done before; `up` ends by logging in with the new one.
-    if said.code != 0 and "password authentication failed" not in said.err:
-        raise PlatformUnavailable(f"PostgreSQL did not take the new password: {said.err.strip()}")
+    last = said.err.strip().rpartition("psql:")[2].strip()
+    if said.code != 0 and "password authentication failed" in last:
+        raise OperationRefused(
+            "PostgreSQL accepts neither the old POSTGRES_PASS nor the new one. Put the one that it has into .env, and "
+            "type: make up"
+        )
+    if said.code != 0:
+        raise PlatformUnavailable(f"PostgreSQL did not take the new password: {last}")
 
 
 def _run(engine: Engine, stack: str, service: str, secret: str, script: str, argv: list[str]) -> containers.Said:
-    with containers.one_shot(engine, stack, service, overrides=containers.Overrides(secrets=(secret,))) as visitor:
-        return containers.run(engine, visitor, ["sh", "-c", script, "sh", containers.mounted(secret), *argv])
+    versions = containers.versions(secret, engine.secrets(stack))
+    files = containers.mounted(secret), " ".join(map(containers.mounted, versions))
+    with containers.one_shot(engine, stack, service, overrides=containers.Overrides(secrets=versions)) as visitor:
+        return containers.run(engine, visitor, ["sh", "-c", script, "sh", *files, *argv])

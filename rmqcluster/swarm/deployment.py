@@ -3,10 +3,12 @@
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 
 from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
+from rmqcluster.rollout.rotation import end_rotation
 from rmqcluster.swarm import image_changes, image_facts, preflight, refusals, tls, tls_stages, validation
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import MEMBERS, ROLE_LABEL, Service
@@ -69,23 +71,31 @@ def about_images(prepared: Prepared, engine: Engine) -> list[str]:
     return [*lines, *filter(None, [preflight.to_load(loaded, engine.nodes(), engine.my_node())])]
 
 
-def finish(prepared: Prepared, platform: SwarmPlatform, inside: Inside) -> None:
-    """Wait for the other services, and remove old versions of secrets and configs. Raises NotRunning, CommandFailed."""
+def finish(prepared: Prepared, platform: SwarmPlatform, inside: Inside, previous: Path | None = None) -> None:
+    """Wait for the other services, and remove old versions of secrets and configs. Raises NotRunning, CommandFailed.
+
+    `previous` is the file that may hold the secrets from before a rotation.
+    """
     engine, name, stack = inside.engine, prepared.project.stack, prepared.stack
     platform.probe.close()  # it has borrowed secrets and configs
     platform.await_companions([one for one in stack["services"] if one not in platform.deployed.intersection(EARLY)])
+    kept = previous if previous and previous.exists() else None
+    if POSTGRES in platform.deployed or (kept and POSTGRES in stack["services"]):
+        _log_in_to_postgres(inside, kept)
     secrets, configs = ({str(one["name"]) for one in stack[kind].values()} for kind in ("secrets", "configs"))
     engine.remove_secrets([key for one, key in engine.secrets(name).items() if one not in secrets])
     engine.remove_configs([key for one, key in engine.configs(name).items() if one not in configs])
-    if POSTGRES in platform.deployed:
-        _log_in_to_postgres(inside)
+    if previous:
+        previous.unlink(missing_ok=True)
+    end_rotation(platform)
 
 
-def _log_in_to_postgres(inside: Inside) -> None:
+def _log_in_to_postgres(inside: Inside, previous: Path | None) -> None:
     """Its volume may be older: the user, password and database of the first start stay."""
     said = inside.run(POSTGRES, postgres_tool("psql", "-qAtc", "select 1"))
     if said.code != 0:
         raise CommandFailed(
             f"PostgreSQL runs, but the login in .env does not work: {said.err.strip()}. Its volume keeps the "
             "POSTGRES_USER, POSTGRES_PASS and POSTGRES_DB of its first start: put those back and type make up"
+            + (f". Those from before the last rotation are in {previous}" if previous else "")
         )

@@ -13,7 +13,17 @@ from rmqcluster.rollout.model import COOKIE, Companion, Credential, Deployment, 
 from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS_PASS, check_switched
 from rmqcluster.strict_json import parse_json
-from rmqcluster.swarm import changes, containers, credentials, image_facts, refusals, specs, stack_file, tls_stages
+from rmqcluster.swarm import (
+    changes,
+    containers,
+    credentials,
+    image_facts,
+    refusals,
+    rotation,
+    specs,
+    stack_file,
+    tls_stages,
+)
 from rmqcluster.swarm.engine import Engine, docker_errors
 from rmqcluster.swarm.facts import (
     BROKER_ROLE,
@@ -43,7 +53,7 @@ class SwarmPlatform:
     def __init__(self, engine: Engine, stack: str, prepared: Prepared | None, say: Say) -> None:
         self._engine, self._stack, self._prepared, self._say = engine, stack, prepared, say
         self._wanted: Mapping[str, Any] = prepared.stack["services"] if prepared else {}
-        self._made = prepared.project.secret_variables() if prepared else {}
+        self._fingerprints = rotation.fingerprints(prepared.project) if prepared else {}
         self._ignored: dict[str, set[str]] = {}  # tasks, by service
         self._versions: dict[str, str | None] = {}  # by image
         self._old_tasks: dict[str, str] = {}
@@ -69,7 +79,8 @@ class SwarmPlatform:
         hosts = {node.id: node.name for node in self._engine.nodes()}
         record = specs.find_config(self._engine, f"{self._stack}_change")
         seats = tuple(self._seat(name, services.get(name), hosts) for name in MEMBERS)
-        due = self._due(services, seats)
+        intent = Intent.from_text(specs.labels_of(record).get(INTENT_LABEL, "")) if record else Intent()
+        due = self._due(services, seats, intent)
         return Deployment(
             seats=seats,
             credentials=self._credentials(due),
@@ -77,7 +88,8 @@ class SwarmPlatform:
             version=prepared.version if prepared else None,
             companions=self._companions(services, due) if prepared else (),
             permitted=prepared.permitted if prepared else frozenset(),
-            intent=Intent.from_text(specs.labels_of(record).get(INTENT_LABEL, "")) if record else Intent(),
+            intent=intent,
+            fingerprints=self._fingerprints,
         )
 
     def invoke(self, arguments: Sequence[str], seconds: float) -> CommandOutput:
@@ -126,7 +138,7 @@ class SwarmPlatform:
         self._make_secrets(self._prepared)
         services, secret = (
             self._engine.services(self._stack),
-            self._prepared.stack["secrets"][credential.lower()]["name"],
+            self._fingerprints[credential],
         )
         server = self._redis_task(services) if credential == REDIS_PASS else ""
         if credential == COOKIE:
@@ -167,14 +179,17 @@ class SwarmPlatform:
             if name not in there:
                 self._engine.make_secret(self._stack, name, value)
 
-    def _due(self, services: Mapping[str, Service], seats: Sequence[Seat]) -> dict[str, str]:
+    def _due(self, services: Mapping[str, Service], seats: Sequence[Seat], intent: Intent) -> dict[str, str]:
         """New secrets whose server runs with the old one, and the task that would lose them by restarting."""
-        due = {COOKIE: ""} if any(COOKIE in one.secrets for one in seats) else {}
+        # A server may have taken the value of a rotation that the operator has turned away from.
+        abandoned = {name for name, begun in intent.rotating.items() if self._fingerprints.get(name, begun) != begun}
+        due = {COOKIE: ""} if COOKIE in abandoned or any(COOKIE in one.secrets for one in seats) else {}
         if REDIS_PASS in self._secrets(services.get(REDIS)) and any(one.deployed for one in seats):
             due[REDIS_PASS] = self._redis_task(services)
-        if self._prepared and refusals.login_changes(self._prepared.stack, services) == [POSTGRES_PASS]:
+        login = refusals.login_changes(self._prepared.stack, services) if self._prepared else []
+        if login == [POSTGRES_PASS] or (POSTGRES_PASS in abandoned and POSTGRES in services and not login):
             due[POSTGRES_PASS] = ""
-        return {name: task for name, task in due.items() if name.lower() in self._made}
+        return {name: task for name, task in due.items() if name in self._fingerprints}
 
     def _credentials(self, due: Mapping[str, str]) -> tuple[Credential, ...]:
         return tuple(one for name, one in CREDENTIALS.items() if name in due and self._installed.get(name) != due[name])

@@ -26,6 +26,18 @@ def left_out(project: Project) -> list[str]:
     return [*sorted(found), *([tls.CERT] if project.variables.get(tls.CERT) else ())]
 
 
+def fingerprints(project: Project) -> dict[str, str]:
+    """Variable -> the name of its secret, which has a hash of the value."""
+    declared = project.render()["secrets"]
+    return {name: declared[key]["name"] for key, name in project.secret_variables().items()}
+
+
+def is_replacing_authority(project: Project) -> bool:
+    from rmqcluster.pki import local
+
+    return local.stage(tls.directory(project)) is not AuthorityStage.SINGLE
+
+
 def fresh(names: Collection[str], dotenv: Path, environ: Mapping[str, str]) -> dict[str, str]:
     """Raises ConfigurationError for a variable that the file does not decide."""
     written = environment.read(dotenv, {})

@@ -26,6 +26,7 @@ class Rotating(World):
     def up(self, plan=None):
         self.installed = set()  # a new command
         super().up(plan)
+        rotation.end_rotation(self)
 
     def sleep(self, seconds):
         super().sleep(seconds)
@@ -83,7 +84,7 @@ def test_a_rotation_that_is_killed_at_any_point_continues():
             world.kill_at = 0
         if world.actions or world.accepted[POSTGRES_PASS] == "b":
             is_open = world.servers == "a"
-            assert not is_open or rotation.is_continued([COOKIE], Observer(world).observe(), "up")
+            assert not is_open or rotation.is_continued([COOKIE], Observer(world).observe(), "up", {})
         world.up()
         world.assert_arrived()
         assert sorted(world.restarted) == ["m1", "m2", "m3"]
@@ -98,7 +99,7 @@ def test_a_member_that_is_down_blocks_the_start_by_name():
     with pytest.raises(OperationRefused, match="and m2 does not"):
         world.up()
     with pytest.raises(OperationRefused, match="and m2 does not"):
-        rotation.is_continued(["MQ_APP1_PASS"], Observer(world).observe(), "up")
+        rotation.is_continued(["MQ_APP1_PASS"], Observer(world).observe(), "up", {})
     assert (world.actions, set(world.accepted.values())) == ([], {"a"})
 
 
@@ -129,7 +130,7 @@ def test_another_rotation_waits_for_the_unfinished_one():
         world.up()
 
     with pytest.raises(OperationRefused, match=r"is unfinished\. First type: up"):
-        rotation.is_continued([COOKIE, "MQ_APP1_PASS"], Observer(world).observe(), "up")
+        rotation.is_continued([COOKIE, "MQ_APP1_PASS"], Observer(world).observe(), "up", {})
 
 
 VARIABLES = [COOKIE, "MQ_ADMIN_PASS", "MQ_APP1_PASS", REDIS_PASS, "certificates", "ca"]
@@ -174,3 +175,10 @@ def test_members_that_cannot_talk_to_the_old_ones_restart_together_with_consent(
 
     assert world.actions == [("deploy", "m1", "m2", "m3")]
     world.assert_arrived()
+
+
+def test_nothing_rotates_before_an_adoption():
+    found = Observer(Rotating()).observe()
+
+    with pytest.raises(OperationRefused, match="rmqcluster adopt"):
+        rotation.is_continued(["MQ_APP1_PASS"], replace(found, survey=replace(found.survey, adopting=True)), "up", {})

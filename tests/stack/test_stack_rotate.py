@@ -1,11 +1,15 @@
 """The command `rotate` on the in-memory Swarm."""
 
+import io
 from pathlib import Path
 
 import pytest
 from test_stack_up import running, swarm  # noqa: F401 - fixtures
 
-from rmqcluster.swarm import credentials, environment
+from rmqcluster.cli import swarm_changes, swarm_rotate
+from rmqcluster.swarm import credentials, deployment, environment
+from rmqcluster.swarm.containers import Said
+from rmqcluster.swarm.platform import SwarmPlatform
 
 ENV, PREVIOUS, CA = Path(".env"), Path(".previous.env"), Path("tls/fog/ca.pem")
 
@@ -16,6 +20,7 @@ class Killed(BaseException):
 
 @pytest.fixture
 def stack(running, monkeypatch):  # noqa: F811
+    monkeypatch.setattr(swarm_rotate, "place", swarm_changes.place)
     monkeypatch.setattr(credentials, "add_to_redis", lambda *_: running.changes.append("teach redis"))
     monkeypatch.setattr(credentials, "set_in_postgres", lambda *_: running.changes.append("teach postgres"))
     return running
@@ -24,6 +29,23 @@ def stack(running, monkeypatch):  # noqa: F811
 @pytest.fixture
 def with_tls(swarm, monkeypatch):  # noqa: F811
     monkeypatch.setenv("TLS", "1")
+
+
+@pytest.fixture
+def killed(stack, run, monkeypatch):
+    """Runs a command until it calls that function."""
+
+    def die(*_):
+        raise Killed
+
+    def at(owner, function, *arguments):
+        with monkeypatch.context() as patch:
+            patch.setattr(owner, function, die)
+            with pytest.raises(Killed):
+                run(*arguments)
+        stack.changes.clear()
+
+    return at
 
 
 def changed(before):
@@ -44,14 +66,9 @@ def test_only_the_named_secrets_change_and_a_plan_changes_none(stack, run):
     assert not PREVIOUS.exists()
 
 
-def test_a_killed_rotation_continues_with_its_values(with_tls, stack, run, monkeypatch):
-    def killed(*_):
-        raise Killed
-
+def test_a_killed_rotation_continues_with_its_values(with_tls, stack, run, killed):
     old = ENV.read_text()
-    with monkeypatch.context() as patch, pytest.raises(Killed):  # noqa: PT012
-        patch.setattr(credentials, "set_in_postgres", killed)
-        run("rotate", "--all")
+    killed(credentials, "set_in_postgres", "rotate", "--all")
     new, files = ENV.read_text(), {path: path.read_bytes() for path in CA.parent.iterdir()}
     assert (PREVIOUS.read_text(), PREVIOUS.stat().st_mode & 0o777) == (old, 0o600)
     stack.changes.clear()
@@ -85,3 +102,62 @@ def test_what_the_file_does_not_decide_is_refused(stack, run, monkeypatch):
 
     assert "MQ_ADMIN_PASS is set in the environment" in run("rotate", "--all")[2]
     assert (changed(before), stack.changes) == ([], [])
+
+
+def test_a_rotation_is_unfinished_until_its_very_end_whatever_runs_in_between(stack, run, killed):
+    killed(deployment, "finish", "rotate", "postgres")
+    values = ENV.read_text()
+    assert run("restart", "--yes")[0] == 0
+
+    assert run("rotate", "postgres")[0] == 0
+
+    assert (ENV.read_text(), PREVIOUS.exists()) == (values, False)
+    assert run("rotate", "postgres")[0] == 0
+    assert ENV.read_text() != values
+
+
+def test_an_outdated_file_neither_continues_a_rotation_nor_undoes_it_unasked(stack, run, killed, monkeypatch):
+    monkeypatch.setattr("sys.stdin", io.StringIO())
+    old = ENV.read_text()
+    (cookie,) = (name for name in stack.known_secrets if "cookie" in name)
+    killed(SwarmPlatform, "deploy", "rotate", "cookie", "postgres")
+    ENV.write_text(old)
+
+    assert "has other values for POSTGRES_PASS, RABBITMQ_ERLANG_COOKIE" in run("rotate", "cookie", "postgres")[2]
+    assert (run("up")[0], stack.changes) == (1, [])
+    assert run("up", "--yes")[0] == 0
+    assert {f"switch-cookie /run/secrets/{cookie}", "teach postgres"} <= set(stack.changes)
+
+    assert run("rotate", "cookie")[0] == 0
+    ENV.write_text(old)
+    code, out, _ = run("up")
+    assert (code, "[replaces a secret]" in out) == (1, True)
+
+
+def test_the_old_secrets_are_kept_while_postgres_refuses_the_new_ones(stack, run, killed):
+    killed(credentials, "set_in_postgres", "rotate", "postgres")
+    for removed_by_down in (stack.there, stack.running, stack.known_secrets, stack.stored):
+        removed_by_down.clear()
+    stack.logged_in = Said(2, "", "password authentication failed")
+
+    for _ in range(2):
+        assert f"before the last rotation are in {PREVIOUS.absolute()}" in run("up")[2]
+    assert PREVIOUS.exists()
+
+
+def test_a_repeated_command_does_not_advance_the_ca(with_tls, stack, run, killed):
+    for words in ("Change 1 of 3 is done", "Change 2 of 3 is done", "Done."):
+        killed(deployment, "finish", "rotate", "ca")
+        assert words in run("rotate", "ca")[1]
+        assert stack.changes == []
+
+    killed(SwarmPlatform, "deploy", "rotate", "certificates")
+    assert "the rotation of certificates is unfinished" in run("rotate", "ca")[2]
+
+
+def test_a_refused_rotation_leaves_the_certificates(stack, run):
+    assert run("up", TLS="1")[0] == 0
+    files = {path: path.read_bytes() for path in CA.parent.iterdir()}
+
+    assert "nothing was changed" in run("rotate", "--all")[2]
+    assert {path: path.read_bytes() for path in CA.parent.iterdir()} == files

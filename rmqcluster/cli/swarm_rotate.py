@@ -1,0 +1,72 @@
+"""`rmqcluster swarm rotate`: new secrets in `.env`, and then `up`."""
+
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from rmqcluster.cli.hints import say
+from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options
+from rmqcluster.cli.swarm import place, project_to_deploy, swarm
+from rmqcluster.cli.swarm_changes import UP, deployed_members, roll_out, stack_platform
+from rmqcluster.cli.terminal import waiting_for
+from rmqcluster.errors import OperationRefused
+from rmqcluster.rollout.questions import Observer
+from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES, NEW_SECRET, chosen, is_continued
+from rmqcluster.rollout.text import refusal_text
+from rmqcluster.swarm import deployment, project, rotation, tls, up
+from rmqcluster.swarm.inside import Inside
+
+
+@swarm.command("rotate")
+@rotation_options
+@plan_options
+def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> int:
+    """Replace secrets while the stack serves: writes new values to .env, and runs `up`.
+
+    NAME is cookie, accounts, redis, postgres, http-token, certificates, ca, or a variable such as MQ_APP1_PASS. Run it
+    again if it is interrupted: it continues with the same values.
+    """
+    path, edits = project.dotenv(Path.cwd(), os.environ), dict[str, str]()
+    with place() as here:
+        deployed_members(here)
+        found = project_to_deploy()
+        variables = chosen(names, rotation.variables(found), everything=everything)
+        with stack_platform(here, None, "" if options.only_plan else UP) as platform:
+            with waiting_for("the members", say):
+                observed = Observer(platform).observe()
+            # The second of a CA's three changes replaces only certificates.
+            asked = [] if AUTHORITY in variables and rotation.is_replacing_authority(found) else variables
+            if is_continued(asked, observed, UP, rotation.fingerprints(found)):
+                say("continuing the rotation that was interrupted", err=options.as_json)
+            else:
+                edits = rotation.fresh(variables, path, os.environ)
+                _renew_certificates(variables, found, edits, here, options)
+    if everything and (left := rotation.left_out(found)):
+        say(f"not rotated, since you provide them: {', '.join(left)}", err=True)
+    code = roll_out(
+        replace(options, agreed=(NEW_SECRET,)), edits, lambda: rotation.store(path, edits) if edits else None
+    )
+    if AUTHORITY in variables and not options.only_plan:
+        say(rotation.after_authority_stage(found))
+    return code
+
+
+def _renew_certificates(
+    variables: Sequence[str], found: project.Project, edits: Mapping[str, str], here: Inside, options: PlanOptions
+) -> None:
+    """The plan depends on the new files, so what would be refused without them is refused first."""
+    if CERTIFICATES not in variables and AUTHORITY not in variables:
+        return None
+    if options.only_plan:
+        words = "New certificate files are made when this runs, and each service that has them restarts. Besides that:"
+        return say(words, err=options.as_json)
+    prepared = up.prepare(found.having(edits), here.engine)
+    with stack_platform(here, prepared, "") as platform, waiting_for("the checks", say):
+        plan = deployment.plan(prepared, platform, here)
+    if plan.refusals:
+        raise OperationRefused(refusal_text(plan))
+    if AUTHORITY in variables:
+        return say(f"this change: {tls.advance_authority(found, here.engine)}")
+    tls.renew(found, here.engine)
+    return say(f"new certificates are in {tls.directory(found)}")
