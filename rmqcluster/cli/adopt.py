@@ -36,6 +36,7 @@ def adopt(session: Session, mode: Mode, plan: bool, node: str | None) -> int:
         found = plan_adoption(session.settings, nodes)
         members = [f"{name}: RabbitMQ {version or 'unknown'}" for name, version in found.versions.items()]
         lines = [*members, *_in_words(found.items, CONVERSION), *_in_words(found.items, CONSENT)]
+        lines += [f"warning: {line}" for line in found.warnings]
         echo_json(found.as_json()) if mode.as_json else click.echo("\n".join(lines))
         return int(ExitCode.OK)
     view = session.store.snapshot()

@@ -1,5 +1,6 @@
 """`queues`: each queue with its replicas, messages and consumers, and what is wrong with it."""
 
+from contextlib import suppress
 from dataclasses import asdict
 
 import click
@@ -9,13 +10,16 @@ from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import echo
 from rmqcluster.control import guards
 from rmqcluster.control.request import OperationRequest, refuse
+from rmqcluster.core.adoption import NOT_ADOPTED, is_pending
+from rmqcluster.core.model import StoreView
 from rmqcluster.core.operations import OperationKind
-from rmqcluster.errors import StoreUnavailable
+from rmqcluster.errors import BrokerUnavailable, StoreUnavailable
 from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.status.format import short_name, shown
 from rmqcluster.status.queue_problems import PATH, Queue, queues_of
 
 READ_SECONDS = 10.0
+TOTAL_PATH = "/api/overview?disable_stats=true&columns=object_totals.queues"
 NAME_CHARACTERS = 80
 COLUMNS = ("QUEUE", "TYPE", "LEADER", "REPLICAS", "READY", "UNACKED", "CONSUMERS", "PROBLEM")
 
@@ -35,6 +39,8 @@ def queues(session: Session, problems: bool, repair: bool, as_json: bool) -> int
         view = session.store.snapshot()
     except StoreUnavailable:
         view = None  # the brokers can tell without it
+    if view and is_pending(view.announcements.values()):
+        refuse(NOT_ADOPTED)
     found = queues_of(ask_a_broker(session, view, PATH, READ_SECONDS))
     chosen = [one for one in found if one.problem or not problems]
     if as_json:
@@ -42,8 +48,20 @@ def queues(session: Session, problems: bool, repair: bool, as_json: bool) -> int
     elif chosen:
         echo([COLUMNS, *map(_cells, chosen)])
     else:
-        click.echo(f"none of {len(found)} queues has a problem" if problems else "there are no queues")
+        click.echo(f"none of {len(found)} queues has a problem" if problems else "there are no queues to show")
+    if (unseen := (_total(session, view) or 0) - len(found)) > 0:
+        words = "in virtual hosts that the definitions file does not name, or were declared just now"
+        click.echo(f"{unseen} more are not shown: they are {words}", err=True)
     return 0
+
+
+def _total(session: Session, view: StoreView | None) -> int | None:
+    """Of all virtual hosts, also those in which the supervisors' account has no rights."""
+    with suppress(BrokerUnavailable):
+        match ask_a_broker(session, view, TOTAL_PATH, READ_SECONDS):
+            case {"object_totals": {"queues": int(count)}}:
+                return count
+    return None
 
 
 def _repair(session: Session, mode: Mode) -> int:

@@ -1,5 +1,7 @@
 """What pika's errors mean: it wraps the cause of a failed connection several times."""
 
+import ssl
+
 from pika import exceptions as amqp
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 
@@ -24,6 +26,9 @@ def why_refused(error: BaseException) -> str:
 def in_words(error: BaseException) -> str:
     """One short line for a log."""
     causes = _causes(error)
+    if unverified := [one for one in causes if isinstance(one, ssl.SSLCertVerificationError)]:
+        why = getattr(unverified[0], "verify_message", None) or unverified[0]
+        return f"its certificate is not accepted ({why}); see RMQCLUSTER_TLS_CA, and the name in RMQCLUSTER_SERVERS"
     refused = next((one.strerror for one in causes if isinstance(one, OSError) and one.strerror), "")
     if refused:
         return refused

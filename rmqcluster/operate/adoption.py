@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
-from rmqcluster.broker import conf, operator_files, overrides, plugins
+from rmqcluster.broker import conf, operator_files, overrides, plugins, review
 from rmqcluster.broker.adoption_plan import Intended, PlanItem, compare
 from rmqcluster.broker.ctl import Ctl
 from rmqcluster.broker.desired import wanted_stamp, with_policies
@@ -25,9 +25,10 @@ class AdoptionPlan:
     versions: Mapping[str, str | None]  # of RabbitMQ on each member; None if it did not answer
     items: Sequence[PlanItem]
     stamp: str  # of the settings that it was made with
+    warnings: Sequence[str] = ()  # about the configuration files, such as a port that would move
 
     def as_json(self) -> dict[str, object]:
-        return {"members": self.versions, "differences": [asdict(one) for one in self.items]}
+        return {"members": self.versions, "differences": [asdict(one) for one in self.items], "warnings": self.warnings}
 
 
 def plan_adoption(settings: Settings, nodes: Sequence[str]) -> AdoptionPlan:
@@ -40,7 +41,9 @@ def plan_adoption(settings: Settings, nodes: Sequence[str]) -> AdoptionPlan:
     intended = Intended(settings, definitions, scripts.version, plugins.listed(settings.paths.enabled_plugins), *confs)
     found = _inspect(settings, scripts, nodes)
     versions = dict.fromkeys(sorted(found.queues.members)) | {name: one.version for name, one in found.nodes.items()}
-    return AdoptionPlan(versions, compare(found, intended), wanted_stamp(settings, definitions))
+    return AdoptionPlan(
+        versions, compare(found, intended), wanted_stamp(settings, definitions), review.warnings(settings, scripts)
+    )
 
 
 def _broker_conf(settings: Settings, version: str | None, adopting: bool) -> dict[str, str]:

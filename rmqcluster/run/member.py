@@ -41,13 +41,14 @@ from rmqcluster.broker.endpoints import management_endpoint
 from rmqcluster.broker.env import tool_environment
 from rmqcluster.broker.files import DataVolume
 from rmqcluster.broker.http import get_json
+from rmqcluster.broker.life import signs_of_life
 from rmqcluster.broker.management import ManagementApi
 from rmqcluster.broker.provision import Provisioner
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.records import Identity, Snapshot
-from rmqcluster.errors import ConfigurationError, ExitCode, RmqclusterError, Stopped
+from rmqcluster.errors import ConfigurationError, ExitCode, IdentityRefused, RmqclusterError, Stopped
 from rmqcluster.process.children import Child, Children
 from rmqcluster.process.lock import DirectoryLock
 from rmqcluster.process.notify import NotifySocket, ServiceManager
@@ -142,7 +143,11 @@ def _supervise(settings: Settings, environment: Mapping[str, str], journal: Jour
         stack.callback(lock.close)  # last: a process that waits for the directory needs the HTTP port, too
         stack.callback(http.stop)
         lock_directory(settings, journal, wakeup, lock, http)
-        settle_cookie(settings, volume.read().marker, journal)
+        disk = volume.read()
+        # A broker that no supervisor started does not hold the lock.
+        if disk.adopting and (signs := signs_of_life({settings.node: ()}, settings.epmd_port)):
+            raise IdentityRefused(f"{signs[0]}. Stop it before rmqcluster takes over its data")
+        settle_cookie(settings, disk.marker, journal)
         notify = stack.enter_context(closing(NotifySocket()))
         systemd = stack.enter_context(closing(ServiceManager(environment)))
         site = Site(settings, environment, journal, instance, volume, children, wakeup, lock, notify, http, systemd)

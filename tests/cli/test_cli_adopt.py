@@ -125,3 +125,9 @@ def test_keys_of_a_shell_script_neither_count_nor_get_in_the_way(bench, run, lea
     assert bench.raw.smembers("rabbitmq:cluster:members") == {A, B}
     assert run("wait", "--whole", "--timeout", "0")[0] == 0
     assert "no supervisor runs" in run("adopt", "--yes")[2]
+
+
+def test_queues_points_to_the_adoption(bench, run):
+    convert(bench, *NODES)
+
+    assert "until `rmqcluster adopt`" in run("queues")[2]
