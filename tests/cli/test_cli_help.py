@@ -12,7 +12,7 @@ def test_each_command_has_one_whole_line_under_its_job(run: Run, monkeypatch: py
     monkeypatch.setenv("COLUMNS", "80")
     text = run("--help")[1]
 
-    assert sorted(re.findall(r"^  ([a-z-]+)  +[A-Z].*\w\.$", text, re.MULTILINE)) == sorted(MODULES)
+    assert sorted(re.findall(r"^  ([a-z][a-z-]*)  +[A-Z].*\w\.$", text, re.MULTILINE)) == sorted(MODULES)
     assert "Maintain:\n  drain " in text
 
 
