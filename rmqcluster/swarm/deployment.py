@@ -9,7 +9,16 @@ from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.rotation import end_rotation
-from rmqcluster.swarm import image_changes, image_facts, preflight, refusals, tls, tls_stages, validation
+from rmqcluster.swarm import (
+    external_volumes,
+    image_changes,
+    image_facts,
+    preflight,
+    refusals,
+    tls,
+    tls_stages,
+    validation,
+)
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import MEMBERS, ROLE_LABEL, Service
 from rmqcluster.swarm.inside import POSTGRES, Inside, postgres_tool
@@ -48,6 +57,7 @@ def _refusals(prepared: Prepared, services: Mapping[str, Service], inside: Insid
         except OperationRefused as error:
             yield str(error)
     yield from image_facts.refusals(engine, prepared.given, prepared.stack, services)
+    yield from external_volumes.refusals(engine, prepared.project.stack, prepared.stack, services)
 
 
 def _strays(prepared: Prepared, services: Mapping[str, Service]) -> Iterator[str]:

@@ -62,7 +62,7 @@ def _of_tls(name: str, stack: Stack, *, uses_tls: bool) -> Iterator[str]:
     if found is None:
         yield f"{name}: not used, the stack sets it for its members; set TLS=1"
     elif not uses_tls:
-        yield f"{name}: not used, TLS is off; remove it once the TLS ports are closed"
+        yield f"{name}: not used, TLS is off; set TLS=1, or remove it once the TLS ports are closed"
     elif found["service"]:
         ports = stack["services"].get(found["service"].lower(), {}).get("ports", ())
         if all(one["target"] != _PLAIN_PORTS[found["what"]] for one in ports):

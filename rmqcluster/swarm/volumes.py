@@ -1,5 +1,6 @@
 """`python3 -m rmqcluster.swarm.volumes STACK` beside one host's engine: removes the stack's volumes there.
 
+With `--is-free VOLUME` it only tells by its exit code whether that volume exists and is unused.
 It runs inside the image, which has no Docker SDK.
 """
 
@@ -19,6 +20,7 @@ IN_USE_SECONDS = 60.0  # containers of a stack that was just removed may still b
 POLL_SECONDS = 1.0
 IN_USE = 409
 NOT_THERE = 404
+IS_FREE = "--is-free"
 
 
 class _Connection(http.client.HTTPConnection):
@@ -43,6 +45,13 @@ def main(stack: str) -> int:
     return int(bool(left))
 
 
+def is_free(volume: str) -> bool:
+    if _ask("GET", f"/volumes/{quote(volume, safe='')}")[0] != http.client.OK:
+        return False
+    state, users = _ask("GET", f"/containers/json?filters={quote(json.dumps({'volume': [volume]}))}")
+    return state == http.client.OK and parse_json(users) == []
+
+
 def _names(stack: str) -> list[str]:
     filters = quote(json.dumps({"label": [f"{STACK_LABEL}={stack}"]}))
     state, body = _ask("GET", f"/volumes?filters={filters}")
@@ -56,4 +65,4 @@ def _ask(method: str, path: str) -> tuple[int, bytes]:
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1]))
+    sys.exit(int(not is_free(sys.argv[2])) if sys.argv[1] == IS_FREE else main(sys.argv[1]))

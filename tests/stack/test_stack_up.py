@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from stack_fakes import STACK, node
-from stack_places import GIVEN, add, made
+from stack_places import GIVEN, add, edit, made
 from stack_swarm import Api, FakeSwarm
 
 from rmqcluster.broker.files import DataVolume
@@ -16,7 +16,7 @@ from rmqcluster.cli import swarm_changes
 from rmqcluster.config.load import load
 from rmqcluster.core.model import Marker, Stage
 from rmqcluster.rollout import loop
-from rmqcluster.swarm import image_facts, loader, service_progress, specs, validation
+from rmqcluster.swarm import containers, image_facts, loader, service_progress, specs, validation
 from rmqcluster.swarm.facts import Image
 from rmqcluster.swarm.image_facts import ImageFacts
 from rmqcluster.swarm.probe import Probe
@@ -201,3 +201,21 @@ def test_a_plan_shows_no_secret_of_a_file(running, run):
         assert "canary" not in out + err
         assert "auth_oauth2.discovery_endpoint_params.appid changed" in out
         assert "channel_max 2047 -> 100" in out
+
+
+@pytest.mark.parametrize(("answer", "code"), [(0, 0), (1, 1), (None, 1)])
+def test_a_member_starts_on_an_external_volume_only_if_it_is_confirmed_free(swarm, run, monkeypatch, answer, code):
+    asked = []
+
+    def on_hosts(engine, stack, image, argv, seconds, only):
+        asked.append(argv[-1])
+        return {} if answer is None else {only[0]: containers.Said(answer, "", "")}
+
+    monkeypatch.setattr(containers, "on_hosts", on_hosts)
+    edit(Path("compose.yml"), "  rabbitmq2_data:\n", "  rabbitmq2_data: {external: true, name: old}\n")
+
+    found, _, err = run("up")
+
+    assert (found, "external volume old of rabbitmq2" in err, not swarm.changes) == (code, bool(code), bool(code))
+    run("up")
+    assert asked == ["old"] * (1 + code)
