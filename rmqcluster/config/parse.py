@@ -154,6 +154,14 @@ def hosts(text: str) -> tuple[str, ...]:
     return found
 
 
+def modules(text: str) -> tuple[str, ...]:
+    """Names of Python modules, separated by commas or spaces."""
+    found = tuple(dict.fromkeys(text.replace(",", " ").split()))
+    if not found or not all(word.isidentifier() for one in found for word in one.split(".")):
+        raise ValueError("names of Python modules, like shop.jobs or shop.jobs,shop.mail")
+    return found
+
+
 def address(text: str) -> tuple[str, int]:
     """`host:port`, an IPv6 address in brackets."""
     name, _, number = text.rpartition(":")

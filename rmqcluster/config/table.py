@@ -311,6 +311,10 @@ POSTGRES_PORT = Setting("POSTGRES_PORT", "5432", "its port", parse.port)
 POSTGRES_DB = Setting("POSTGRES_DB", "schedulerdb", "the database", str)
 POSTGRES_USER = Setting("POSTGRES_USER", "scheduler", "its user", str)
 POSTGRES_PASSWORD = Setting("POSTGRES_PASSWORD", None, "the password of that user", parse.password, secret=True)
+POSTGRES_APP_USER = Setting("POSTGRES_APP_USER", "app", "a role that can only submit, read and cancel tasks", str)
+POSTGRES_APP_PASSWORD = Setting(
+    "POSTGRES_APP_PASSWORD", None, "its password; a scheduler that has it creates the role", parse.password, secret=True
+)
 RETENTION = Setting(
     "RMQCLUSTER_TASKS_RETENTION_DAYS",
     "30",
@@ -341,10 +345,23 @@ WORKER_SLOTS = Setting(
     "how many tasks a worker runs at a time; by default one for each processor",
     parse.whole_number(1, 1000),
 )
+WORKER_APP = Setting(
+    "RMQCLUSTER_WORKER_APP", None, "modules whose functions a worker runs, like `--app`", parse.modules
+)
+WORKER_SECRETS = Setting(
+    "RMQCLUSTER_WORKER_SECRETS", "/run/secrets/tasks", "a directory with one file for each secret", parse.absolute_path
+)
+WORKER_DRAIN = Setting(
+    "RMQCLUSTER_WORKER_DRAIN_SECONDS", "8", "how long a stopping worker lets tasks run", parse.seconds(0, 30 * 86400)
+)
+SCHEDULER_USER = Setting(
+    "RMQCLUSTER_SCHEDULER_USER", "scheduler", "the account whose direct offers a worker takes", str
+)
 
 TASK_SETTINGS: tuple[Setting[Any], ...] = (
     *(DATABASE_URL, POSTGRES_HOST, POSTGRES_PORT, POSTGRES_DB, POSTGRES_USER, POSTGRES_PASSWORD),
     *(RETENTION, METRICS_PORT, TASKS_DIRECTORY, WORKER_TIER, WORKER_SLOTS),
+    *(WORKER_APP, WORKER_SECRETS, WORKER_DRAIN, SCHEDULER_USER, POSTGRES_APP_USER, POSTGRES_APP_PASSWORD),
 )
 CLIENT_SETTINGS: tuple[Setting[Any], ...] = (
     *(SERVERS, CLIENT_USER, CLIENT_PASSWORD, CLIENT_VHOST, SILENCE, CLIENT_HEARTBEAT, CLIENT_CONNECT),

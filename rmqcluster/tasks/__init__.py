@@ -5,7 +5,9 @@
 
 from typing import TYPE_CHECKING
 
-__all__ = ["Tasks"]
+from rmqcluster.worker.functions import TaskFunction, secret, task
+
+__all__ = ["TaskFunction", "Tasks", "secret", "task"]
 
 if TYPE_CHECKING:
     from rmqcluster.tasks.client import Tasks

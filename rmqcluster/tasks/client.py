@@ -1,7 +1,6 @@
 """Submits tasks and looks at them, for applications and the command line."""
 
 import getpass
-import json
 import socket
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -10,7 +9,7 @@ from typing import Any, Self
 from uuid import UUID
 
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError, WrongArgument
-from rmqcluster.tasks import origin
+from rmqcluster.tasks import catalog, origin
 from rmqcluster.tasks.database import Connection, audit, configured_database, connect, translated
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State
@@ -20,6 +19,7 @@ from rmqcluster.tasks.submit import insert
 from rmqcluster.worker.queues import TIERS
 
 SHOWN_MAX = 1000  # bytes of an input or output
+_DEFINITION = f"select * from {catalog.DEFINITIONS} where name = %s"  # noqa: S608
 _EXPLAIN = """
     select d.enabled,
         (select until < now() from scheduler) as leader_silent,
@@ -140,12 +140,12 @@ class Tasks:
 
     def definition(self, name: str) -> Definition:
         with translated():
-            row = self._connection.execute("select * from definition where name = %s", (name,)).fetchone()
+            row = self._connection.execute(_DEFINITION, (name,)).fetchone()
         if row is None:
             names = self.rows("select name from definition order by name limit 20")
             known = ", ".join(one["name"] for one in names) or "none yet: rmqcluster task definitions apply FILE"
             raise WrongArgument(f"there is no task {name!r}; there are: {known}")
-        return Definition(row.name, **row.content)
+        return catalog.of_row(row)
 
     def rows(self, query: str, values: Sequence[Any] | dict[str, Any] = ()) -> list[dict[str, Any]]:
         """The result of a query: each row by column."""
@@ -214,26 +214,21 @@ class Tasks:
         now = self.now()
         with translated(), self._connection.transaction():
             for one in definitions:
-                before = self._connection.execute("select * from definition where name = %s", (one.name,)).fetchone()
-                if before is not None and before.content == one.content():
-                    continue
-                self._connection.execute(
-                    """insert into definition (name, content, next_run) values (%s, %s, %s) on conflict (name) do update
-                       set content = excluded.content, version = definition.version + 1, changed_at = now(),
-                           next_run = case when definition.content->>'schedule' = excluded.content->>'schedule'
-                               then definition.next_run else excluded.next_run end""",
-                    (one.name, json.dumps(one.content()), one.next_run(now)),
-                )
-                audit(self._connection, self._by, "definition", one.name, before and before.content, one.content())
+                row = self._connection.execute(_DEFINITION, (one.name,)).fetchone()
+                before = row and catalog.of_row(row)
+                if before != one:
+                    catalog.write(self._connection, one, before, now)
+                    audit(self._connection, self._by, "definition", one.name, row and row.content, one.content())
 
     def differences(self, definitions: Sequence[Definition]) -> list[str]:
         """What `apply` would change, line by line."""
-        rows = self.rows("select name, content from definition")
-        known = {row["name"]: Definition(row["name"], **row["content"]).content() for row in rows}
+        with translated():
+            rows = self._connection.execute(f"select * from {catalog.DEFINITIONS}").fetchall()  # noqa: S608
+        known = {row.name: catalog.of_row(row).content() for row in rows}
         lines = []
         for one in definitions:
             if one.name not in known:
-                lines.append(f"{one.name}: new, runs {one.run}")
+                lines.append(f"{one.name}: new, runs {one.function or one.run}")
                 continue
             for key, value in one.content().items():
                 if (before := known[one.name].get(key)) != value:

@@ -15,7 +15,7 @@ from rmqcluster.config import table
 from rmqcluster.config.secrets import cleaned, spellings, verbatim
 from rmqcluster.config.sources import Reader
 from rmqcluster.errors import ConfigurationError, RmqclusterError, StoreUnavailable
-from rmqcluster.tasks.schema import LOCK, MIGRATIONS, ORIGIN
+from rmqcluster.tasks.schema import EXTENSIONS, LOCK, MIGRATIONS, ORIGIN
 
 # A host that is gone is noticed within seconds, with and without unanswered bytes.
 NETWORK: Mapping[str, Any] = {
@@ -144,7 +144,7 @@ def migrate(where: str) -> None:
             connection.exec_driver_sql(f"select pg_advisory_xact_lock({LOCK})")
             config.attributes["connection"] = connection
             command.upgrade(config, "head")
-            connection.exec_driver_sql(ORIGIN)
+            connection.exec_driver_sql(ORIGIN + EXTENSIONS)
     except CommandError as error:
         raise ConfigurationError(
             f"the database has a schema that this version does not know ({error}): update rmqcluster"

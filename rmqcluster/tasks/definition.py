@@ -6,24 +6,33 @@ retries = 3
 schedule = "0 6 * * 1-5"
 """
 
+import json
 import re
 import tomllib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import asdict, dataclass, fields
-from datetime import datetime
+from dataclasses import asdict, dataclass, field, fields
+from datetime import UTC, datetime
+from functools import partial
 from typing import Any
+from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError
 
 from rmqcluster.config import parse
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.tasks.model import Abilities
 from rmqcluster.text import printable
-from rmqcluster.worker.messages import Limits
+from rmqcluster.worker.functions import variable_of
+from rmqcluster.worker.messages import Limits, is_text
 from rmqcluster.worker.queues import PRIORITIES, TIERS
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,99}", re.ASCII)
 RUN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.+-]{0,199}", re.ASCII)
+FUNCTION = re.compile(r"[\w.]{1,120}:[\w.]{1,120}")
+VARIABLE = re.compile(r"(?!RMQCLUSTER_TASK_)[A-Za-z_][A-Za-z0-9_]{0,99}", re.ASCII)
+SECRET = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,99}", re.ASCII)
+VARIABLES_MAX, VALUE_BYTES_MAX, PAYLOAD_BYTES_MAX = 100, 4096, 64 * 1024  # of what every scheduler keeps in memory
 MISSED = ("once", "skip")
 DAYS_30 = 30 * 86400.0
 
@@ -33,7 +42,7 @@ class Definition:
     """One of them. 0 stands for no limit where a number limits how often it runs."""
 
     name: str
-    run: str
+    run: str = ""  # an executable; or else `function`
     priority: str = "normal"
     tier: str = "small"
     memory_bytes: int = 512 * 1024 * 1024
@@ -42,10 +51,25 @@ class Definition:
     processes: int = 100
     retries: int = 3  # after the first try
     backoff_seconds: float = 5.0  # before the first retry; doubled each time
-    schedule: str = ""  # as in a crontab, in UTC
+    schedule: str = ""  # as in a crontab
     missed: str = "once"  # what becomes of runs that were due while no scheduler worked
     most_at_once: int = 0
     most_per_minute: float = 0.0
+    function: str = ""  # like shop.jobs:resize
+    environment: Mapping[str, str] = field(default_factory=dict, hash=False)
+    secrets: tuple[str, ...] = ()  # names of files that the workers have
+    time_zone: str = "UTC"  # of the schedule
+    payload: str = ""  # of a scheduled run
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "secrets", tuple(self.secrets))  # JSON and TOML give a list
+
+    @property
+    def needs(self) -> Abilities | None:
+        """None if any worker of its tier can run it."""
+        if not (self.function or self.environment or self.secrets):
+            return None
+        return Abilities(frozenset({self.function} - {""}), frozenset(self.secrets))
 
     @property
     def limits(self) -> Limits:
@@ -56,8 +80,15 @@ class Definition:
         return {key: value for key, value in asdict(self).items() if key != "name"}
 
     def next_run(self, after: datetime) -> datetime | None:
-        """When its schedule is due next."""
-        return next(CronSim(self.schedule, after)) if self.schedule else None
+        """When its schedule is due next.
+
+        A time of day that daylight saving skips is due when the gap ends; one that it repeats, the first time.
+        """
+        if not self.schedule:
+            return None
+        zone = UTC if self.time_zone == "UTC" else ZoneInfo(self.time_zone)
+        runs = (one.astimezone(UTC) for one in CronSim(self.schedule, after.astimezone(zone)))
+        return next(one for one in runs if one > after)  # in the repeated hour, the first may have passed
 
 
 _RANGES: Mapping[str, tuple[float, float]] = {
@@ -92,6 +123,12 @@ def read(text: str, source: str = "") -> list[Definition]:
         raise ConfigurationError(f"{place}no TOML: {printable(str(error), 200)}; {advice}") from None
     except RecursionError:
         raise ConfigurationError(f"{place}nested too deeply; the limit is one level, [NAME] with its keys") from None
+    return of_tables(tables, source)
+
+
+def of_tables(tables: Mapping[str, object], source: str = "") -> list[Definition]:
+    """From the keys of each definition, by its name. Raises ConfigurationError with all that is wrong."""
+    place = f"{printable(source, 400)}: " if source else ""
     problems: list[str] = []
     found = [one for name, given in tables.items() if (one := _definition(name, given, problems)) is not None]
     if problems:
@@ -106,19 +143,35 @@ def _definition(name: str, given: object, problems: list[str]) -> Definition | N
     if not isinstance(given, dict):
         problems.append(f"{shown}: stands outside of a definition; begin one with [NAME]")
         return None
-    known = {field.name: field for field in fields(Definition) if field.name != "name"}
+    known = {one.name: one for one in fields(Definition) if one.name != "name"}
     for key in given.keys() - known.keys():
         problems.append(f"[{shown}] {printable(key, 50)}: no such setting; there are {', '.join(known)}")
     given = {key: _understood(key, value, known[key].type) for key, value in given.items() if key in known}
     wrong = [text for key in known if key in given and (text := _problem(key, given[key], known[key].type))]
-    if "run" not in given:
+    if "run" not in given and "function" not in given:
         wrong.append("run: missing; give the name of an executable")
+    wrong = wrong or _conflicts(given)
     problems += [f"[{shown}] {text}" for text in wrong]
     return None if wrong else Definition(name=name, **{key: given[key] for key in known.keys() & given.keys()})
 
 
+def _conflicts(given: Mapping[str, Any]) -> list[str]:
+    """Between values that are each right."""
+    found = ["run: give an executable or a function, not both"] if "run" in given and "function" in given else []
+    variables = [*given.get("environment", ()), *map(variable_of, given.get("secrets", ()))]
+    twice = sorted({one for one in variables if variables.count(one) > 1})
+    found += [f"secrets: the variable {one} would be set twice; rename one" for one in twice]
+    idle = [key for key in ("time_zone", "payload") if key in given and "schedule" not in given]
+    return found + [f"{key}: it belongs to a schedule; add one, or remove this" for key in idle]
+
+
 def _understood(key: str, value: Any, kind: Any) -> Any:
     """The value in the form that is stored; unchanged if it has no such form."""
+    if key == "payload" and isinstance(value, dict | list):
+        with suppress(TypeError, ValueError, RecursionError):
+            return json.dumps(value, allow_nan=False)
+    if key == "environment" and isinstance(value, Mapping):
+        return {name: str(one) if type(one) is int else one for name, one in value.items()}
     if isinstance(value, str):
         word = value.strip().lower()
         with suppress(ValueError):
@@ -151,15 +204,50 @@ def _problem(key: str, value: Any, kind: Any) -> str:
     elif key in _CHOICES:
         if value not in _CHOICES[key]:
             return f"{key}: give {' or '.join(_CHOICES[key])}"
-    elif key == "run":
-        if not isinstance(value, str) or not RUN.fullmatch(value):
-            return "run: give the name of an executable, without its directory"
-    elif key == "schedule":
-        try:
-            CronSim(value, datetime(2026, 1, 1))  # noqa: DTZ001 - only its form is checked
-            is_wrong = len(value.split()) != 5  # a sixth would be seconds
-        except (CronSimError, TypeError, AttributeError):
-            is_wrong = True
-        if is_wrong:
-            return "schedule: give five fields as in a crontab, like 0 6 * * 1-5"
+    elif not _FORMS[key][0](value):
+        return f"{key}: give {_FORMS[key][1]}"
     return ""
+
+
+def _matches(pattern: re.Pattern[str], value: object) -> bool:
+    return isinstance(value, str) and bool(pattern.fullmatch(value))
+
+
+def _is_schedule(value: Any) -> bool:
+    try:
+        next(CronSim(value, datetime(2026, 1, 1, tzinfo=UTC)))
+    except (CronSimError, TypeError, AttributeError, StopIteration):
+        return False
+    return len(value.split()) == 5  # a sixth would be seconds
+
+
+def _is_time_zone(value: Any) -> bool:
+    try:
+        ZoneInfo(value)
+    except (KeyError, ValueError, TypeError, OSError, RecursionError):
+        return False
+    return value not in ("localtime", "posixrules")  # each scheduler's host would have its own
+
+
+def _is_environment(value: object) -> bool:
+    pairs = value.items() if isinstance(value, dict) and len(value) <= VARIABLES_MAX else [(None, None)]
+    return all(_matches(VARIABLE, name) and is_text(one, VALUE_BYTES_MAX) for name, one in pairs)
+
+
+def _are_secrets(value: object) -> bool:
+    names = value if isinstance(value, list | tuple) and len(value) <= VARIABLES_MAX else [""]
+    return all(_matches(SECRET, one) and _matches(VARIABLE, variable_of(one)) for one in names)
+
+
+_FORMS: Mapping[str, tuple[Callable[[Any], bool], str]] = {
+    "run": (partial(_matches, RUN), "the name of an executable, without its directory"),
+    "function": (partial(_matches, FUNCTION), "a module and a function in it, like shop.jobs:resize"),
+    "schedule": (_is_schedule, "five fields as in a crontab, like 0 6 * * 1-5, or @daily"),
+    "time_zone": (_is_time_zone, "a name like Europe/Berlin or UTC"),
+    "payload": (lambda value: is_text(value, PAYLOAD_BYTES_MAX), "text, or a table that becomes JSON; up to 64 KiB"),
+    "environment": (
+        _is_environment,
+        'up to 100 variables with text of up to 4 KiB, like { MODE = "fast" }; RMQCLUSTER_TASK_… are reserved',
+    ),
+    "secrets": (_are_secrets, 'a list of up to 100 names of letters, digits, _, . and -, like ["api_key"]'),
+}

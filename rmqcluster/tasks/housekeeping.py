@@ -11,6 +11,7 @@ from rmqcluster.client.consumer import Delivery
 from rmqcluster.client.errors import Unknown
 from rmqcluster.client.publisher import BasicProperties, Publisher, Receipt
 from rmqcluster.errors import OperationRefused
+from rmqcluster.tasks.catalog import DEFINITIONS, of_row
 from rmqcluster.tasks.database import Connection, audit, translated
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.rules import Undelivered
@@ -98,9 +99,9 @@ class Upkeep:
 
     def _run_schedules(self) -> None:
         """A run that was missed is made up for once, or not at all, as its definition says."""
-        due = "select *, now() as now from definition where next_run <= now() and enabled"
+        due = f"select *, now() as now from {DEFINITIONS} where next_run <= now() and enabled"  # noqa: S608
         for row in self._connection.execute(due).fetchall():
-            definition = Definition(row.name, **row.content)
+            definition = of_row(row)
             is_missed = row.now - row.next_run > timedelta(seconds=MISSED_SECONDS)
             with self._connection.transaction():
                 if not (is_missed and definition.missed == "skip"):
@@ -112,7 +113,9 @@ class Upkeep:
 
     def _submit(self, definition: Definition, at: datetime) -> None:
         try:
-            insert(self._connection, definition, b"", by="schedule", key=f"{at:%Y-%m-%dT%H:%MZ}")
+            insert(
+                self._connection, definition, definition.payload.encode(), by="schedule", key=f"{at:%Y-%m-%dT%H:%MZ}"
+            )
         except OperationRefused as error:  # that key is taken
             log.warning("a scheduled run is left out: %s", error)
 
@@ -123,8 +126,9 @@ class Upkeep:
             ("audit", "at", "number"),
             ("dead_letter", "at", "number"),
             ("worker", "seen_at", "id"),
+            ("worker_extension", "seen_at", "id"),
         ):
-            days = self._retention_days if table != "worker" else 1
+            days = self._retention_days if column != "seen_at" else 1
             self._connection.execute(
                 f"delete from {table} where {key} in (select {key} from {table}"  # noqa: S608 - made of constants
                 f" where {column} < now() - %s * interval '1 day' limit {REMOVED_AT_ONCE})",

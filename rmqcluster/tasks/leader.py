@@ -13,7 +13,7 @@ from typing import Protocol, TypeVar
 from rmqcluster.tasks.barrier import Barrier
 from rmqcluster.tasks.capacity import Capacity, Room, Turns, to_preempt
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.model import State, Task
+from rmqcluster.tasks.model import Abilities, State, Task
 from rmqcluster.tasks.rules import (
     PREEMPTED,
     Cancelled,
@@ -35,6 +35,7 @@ T = TypeVar("T")
 LEASE_SECONDS = 15.0  # a worker reports every 2
 GONE_SECONDS = 7.0  # without a report: it gets no further tasks
 CLAIM_SECONDS = 60.0
+AGAIN_SECONDS = 2.0  # until an offer to one worker is repeated: it is lost with a connection
 KEEP_SECONDS = 1.0  # how often it says that it leads, with or without work
 PREEMPT_SECONDS, PREEMPTING_MAX = 5.0, 10  # for what is ended for others, before more is; tasks at a time
 WORKERS_MAX, SLOTS_MAX = 10_000, 1000  # of what anybody with a worker's account may claim to be there
@@ -60,9 +61,10 @@ class Reply:
 
 @dataclass(frozen=True, slots=True)
 class Dispatch:
-    """Offer it to the workers."""
+    """Offer it to the workers of its tier, or to the one with this address."""
 
     task: Task
+    to: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +108,12 @@ class _Worker:
     account: str
     reply_to: str
     heard_at: float
+    abilities: Abilities | None
     ended_at: deque[float] = field(default_factory=deque)
+
+    def room(self, now: float) -> Room:
+        report, slots = self.report, min(self.report.slots, SLOTS_MAX)
+        return Room(report.tier, slots + ahead(self.ended_at, now), report.worker, slots, self.abilities)
 
 
 def _random_token() -> str:
@@ -120,6 +127,7 @@ class Leader:
         self._store, self._account, self._token = store, account, token
         self._tasks = {task.id: task for task in store.offered()}
         self._heard_at = dict.fromkeys(self._tasks, now)  # since when nobody has spoken of it
+        self._offered_at: dict[str, float] = {}  # last, of those with an addressee
         self._workers: dict[str, _Worker] = {}
         self._turns, self._next_at = Turns(), dict[str, float]()
         self._claimed_at = self._kept_at = now
@@ -128,7 +136,7 @@ class Leader:
         self._preempting: dict[str, float] = {}  # since when; the order may have been lost
         self._changes: list[Change] = []
         self._acts: list[Reply | Dispatch | BarrierMarker] = [
-            Dispatch(task) for task in self._tasks.values() if task.state is State.DISPATCHED
+            Dispatch(task) for task in self._tasks.values() if task.state is State.DISPATCHED and task.needs is None
         ]
 
     def work(
@@ -169,7 +177,9 @@ class Leader:
                 self.refused[one.account, "it cannot be that worker"] += 1
                 return False
             ended_at = known.ended_at if known else deque[float]()
-            self._workers[message.worker] = _Worker(message, one.account, one.reply_to, now, ended_at)
+            able = Abilities(frozenset(message.functions), frozenset(message.secrets))
+            abilities = able if message.trusts == self._account else None
+            self._workers[message.worker] = _Worker(message, one.account, one.reply_to, now, abilities, ended_at)
         elif isinstance(message, TaskClaim | Result | Release):
             self._decide(self._tasks.get(message.ticket.task), message, now, one)
             if isinstance(message, Result) and message.worker in self._workers:
@@ -214,6 +224,7 @@ class Leader:
         else:
             self._tasks.pop(task.id, None)
             self._heard_at.pop(task.id, None)
+            self._offered_at.pop(task.id, None)
 
     def _look_at_time(self, now: float) -> None:
         for worker in [worker for worker, one in self._workers.items() if now - one.heard_at > LEASE_SECONDS]:
@@ -225,9 +236,20 @@ class Leader:
                 late = late or silent_seconds > LEASE_SECONDS
             elif silent_seconds > CLAIM_SECONDS and is_taken:
                 self._decide(task, NotClaimed(), now)
+            elif task.needs is not None:
+                self._offer_again(task, now)
         self._barrier = (self._barrier or Barrier(now, self._token)) if late else None
         if self._barrier is not None:
             self._acts += self._barrier.markers(now)
+
+    def _offer_again(self, task: Task, now: float) -> None:
+        """No queue keeps an offer to one worker. Whom an earlier leader chose is not known."""
+        worker = self._workers.get(task.addressee)
+        if worker is None or now - worker.heard_at > GONE_SECONDS or worker.abilities is None:
+            self._decide(task, NotClaimed(), now)
+        elif now - self._offered_at[task.id] > AGAIN_SECONDS:
+            self._offered_at[task.id] = now
+            self._acts.append(Dispatch(task, worker.reply_to))
 
     def _has_room(self, now: float) -> bool:
         """Is a worker there that would take an offer?"""
@@ -246,18 +268,15 @@ class Leader:
 
     def _dispatch(self, now: float) -> None:
         definitions = self._store.definitions()
-        present = {name: one for name, one in self._workers.items() if now - one.heard_at <= GONE_SECONDS}
-        rooms = [
-            Room(one.report.tier, min(one.report.slots, SLOTS_MAX) + ahead(one.ended_at, now))
-            for one in present.values()
-        ]
+        present = [one for one in self._workers.values() if now - one.heard_at <= GONE_SECONDS]
+        rooms = [one.room(now) for one in sorted(present, key=lambda one: -one.heard_at)]  # the others may be dead
         free = sum(room.tasks for room in rooms) - len(self._tasks)
         most = min(OFFERED_MAX, max(0, free) + PREEMPTING_MAX) if rooms else 0
         at_once = Counter(task.name for task in self._tasks.values())
         allowed = {
             name: min(most, allowance)
             for name, one in definitions.items()
-            if (allowance := self._allowance(one, at_once[name], now)) > 0 and most
+            if most and (allowance := self._allowance(one, at_once[name], now)) > 0 and _can_run(rooms, one)
         }
         waiting = self._unchanged(self._store.waiting(allowed), lambda task: task) if allowed else []
         if not waiting:
@@ -288,13 +307,20 @@ class Leader:
         )
         self._tasks[task.id], self._heard_at[task.id] = offered, now
         self._changes.append(Change(offered, task.state, Transition(5, "a worker has room"), "scheduler"))
-        self._acts.append(Dispatch(offered))
+        if task.addressee:
+            self._offered_at[task.id] = now
+        self._acts.append(Dispatch(offered, self._workers[task.addressee].reply_to if task.addressee else ""))
 
     def _preempt(self, waiting: list[Task], now: float) -> None:
-        tiers = {name: one.report.tier for name, one in self._workers.items()}
-        for task in to_preempt(waiting, self._tasks, tiers):
+        rooms = {name: one.room(now) for name, one in self._workers.items()}
+        for task in to_preempt(waiting, self._tasks, rooms):
             self._preempting[task.id] = now
             self._acts.append(Reply(self._workers[task.worker].reply_to, Drop(task.ticket, PREEMPTED)))
+
+
+def _can_run(rooms: Iterable[Room], definition: Definition) -> bool:
+    needs = definition.needs
+    return any(room.suits(definition.tier, needs) for room in rooms)
 
 
 def _actor(event: Event, heard: Heard | None) -> str:

@@ -24,6 +24,17 @@ FINAL = frozenset({State.SUCCEEDED, State.FAILED, State.CANCELLED, State.EXPIRED
 
 
 @dataclass(frozen=True, slots=True)
+class Abilities:
+    """What a worker has beyond the executables, or what a task needs of it."""
+
+    functions: frozenset[str] = frozenset()
+    secrets: frozenset[str] = frozenset()
+
+    def cover(self, needs: "Abilities") -> bool:
+        return needs.functions <= self.functions and needs.secrets <= self.secrets
+
+
+@dataclass(frozen=True, slots=True)
 class Task:
     """`attempt`, `token` and `worker` are of the newest attempt; the token is "" before the first one."""
 
@@ -41,6 +52,8 @@ class Task:
     failures: int = 0  # that count as a try
     postponed: int = 0  # how often it asked for another try by itself
     preempted: int = 0
+    needs: Abilities | None = None  # None: any worker of its tier can run it, also one of an earlier release
+    addressee: str = ""  # the one worker that it is offered to; not recorded
 
     @property
     def ticket(self) -> Ticket:

@@ -26,7 +26,6 @@ from rmqcluster.tasks.database import Connection, Deposed, connect, migrate, tra
 from rmqcluster.tasks.housekeeping import Upkeep
 from rmqcluster.tasks.leader import Dispatch, Heard, Leader, Reply
 from rmqcluster.tasks.metrics import served
-from rmqcluster.tasks.model import Task
 from rmqcluster.tasks.rules import Undelivered
 from rmqcluster.tasks.store import WAKE, PostgresStore
 from rmqcluster.worker.messages import BarrierMarker, Offer, decode, encode
@@ -86,7 +85,7 @@ class Scheduler:
     def _serve(self) -> None:
         """Lead, as soon as nobody else does."""
         with closing(connect(self._database, "rmqcluster scheduler")) as connection:
-            store = PostgresStore(connection, self._me)
+            store = PostgresStore(connection, self._me, self._account)
             while not store.lead():
                 if self._stopping.wait(POLL_SECONDS):
                     return
@@ -157,13 +156,8 @@ class Scheduler:
         return found, undelivered
 
     def _send(
-        self, acts: Iterable[Reply | Dispatch | BarrierMarker], store: PostgresStore, publisher: Publisher
+        self, acts: Sequence[Reply | Dispatch | BarrierMarker], store: PostgresStore, publisher: Publisher
     ) -> None:
-        offers = [act.task for act in acts if isinstance(act, Dispatch)]
-        inputs = store.inputs([task.id for task in offers]) if offers else {}
-        for task in offers:
-            if task.id in inputs:  # else the database was restored just now
-                self._offer(task, inputs, store, publisher)
         for act in acts:
             if isinstance(act, BarrierMarker):
                 properties = BasicProperties(type=act.kind, user_id=self._account)
@@ -172,13 +166,26 @@ class Scheduler:
                 properties = BasicProperties(type=act.message.kind)
                 body = encode(act.message)
                 publisher.publish("", act.to, body, properties, timeout=REPLY_SECONDS, mandatory=False)
+        offers = [act for act in acts if isinstance(act, Dispatch)]
+        inputs = store.inputs([one.task.id for one in offers]) if offers else {}
+        for one in offers:
+            if one.task.id in inputs:  # else the database was restored just now
+                self._offer(one, inputs, store, publisher)
 
     def _offer(
-        self, task: Task, inputs: Mapping[str, tuple[bytes, str]], store: PostgresStore, publisher: Publisher
+        self, act: Dispatch, inputs: Mapping[str, tuple[bytes, str]], store: PostgresStore, publisher: Publisher
     ) -> None:
         """Tried for a minute; then it is offered again."""
+        task = act.task
         definition, (payload, key) = store.definition(task.name), inputs[task.id]
-        offer = Offer(task.ticket, task.name, definition.run, key, definition.limits, payload)
+        variables = tuple(f"{name}={value}" for name, value in definition.environment.items())
+        needs = definition.function, variables, definition.secrets
+        offer = Offer(task.ticket, task.name, definition.run, key, definition.limits, payload, *needs)
+        if task.needs is not None:
+            if act.to.startswith(REPLIES):  # the leader repeats it until it is claimed
+                properties = BasicProperties(type=offer.kind, user_id=self._account)
+                publisher.publish("", act.to, encode(offer), properties, timeout=REPLY_SECONDS, mandatory=False)
+            return
         properties = BasicProperties(type=offer.kind, message_id=str(task.ticket))
         where = routing_key(task.tier, task.priority)
         arrived = self._arrived

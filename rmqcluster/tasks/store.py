@@ -1,24 +1,24 @@
 """The leader's side of PostgreSQL: reads what is to be done, and records what was decided."""
 
+import json
 import logging
-import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
+from rmqcluster.tasks.catalog import DEFINITIONS, of_row
 from rmqcluster.tasks.database import Connection, Deposed, audit, translated
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.leader import Change, Heard
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.rules import Cancelled, TimeOver
-from rmqcluster.worker.messages import WorkerReport
+from rmqcluster.worker.messages import Result, WorkerReport
 from rmqcluster.worker.queues import PRIORITIES
 
 log = logging.getLogger("rmqcluster.scheduler")
 
 GAP_SECONDS = 60.0  # without a leader: an outage, or a backup of that age
 TERM_SECONDS = 3.0  # a leader that is not heard of for so long is replaced
-DEFINITIONS_SECONDS = 1.0  # how old they may be
 WAKE, FINISHED = "rmqcluster_tasks", "rmqcluster_finished"  # channels: work for the leader; a task has ended
 STARTING = 0, "submitted"  # rule and reason of the first line of a history
 
@@ -28,45 +28,68 @@ _LEAD = """
         epoch = epoch + (leader <> %(me)s)::int
     from (select nullif(until, '-infinity') as ended from scheduler) as last
     where leader = %(me)s or until < clock_timestamp() returning epoch, until, last.ended"""
-# A backup from this very term has the same leader and epoch: only `until` shows that it was restored.
-_KEEP = """
-    update scheduler set until = clock_timestamp() + %s * interval '1 second'
-    where leader = %s and epoch = %s and until = %s returning until"""
+# Plans are kept, and one that was made for an empty table would read it whole when it holds a million tasks.
+_PLANS = "set enable_seqscan = off; set jit = off"
+_STAMP = "select md5(string_agg(concat_ws(' ', name, version, enabled), ',' order by name)) as stamp from definition"
+# Not of a definition that has changed since it was read: a change holds for the very next submission.
 _WAITING = f"""
-    select {_TASK} from unnest(%s::text[], %s::int[]) as wanted (definition_name, most)
+    select due.* from unnest(%s::text[], %s::int[], %s::int[]) as wanted (name, most, version)
+    join definition using (name, version)
     cross join unnest(%s::text[]) as line (line)
     cross join lateral (
-        select * from task where definition = wanted.definition_name and priority = line.line and state = 'waiting'
-            and ready_at <= now() and cancel_by is null
+        select {_TASK}, ready_at, number from task where task.definition = wanted.name and priority = line.line
+            and state = 'waiting' and ready_at <= now() and cancel_by is null
         order by ready_at, number limit wanted.most) as due
-    order by ready_at, number"""  # noqa: S608 - made of constants
+    where enabled order by ready_at, number"""  # noqa: S608 - made of constants
 _ENDINGS = f"""
     select {_TASK} from task where cancel_by is not null and finished_at is null
     union all
     select {_TASK} from task where deadline < now() and finished_at is null and cancel_by is null limit 1000"""  # noqa: S608
-_CHANGE = """
-    update task set state = %s, attempt = %s, token = %s, worker = %s, account = %s, failures = %s, postponed = %s,
-        preempted = %s, ready_at = case when %s > 0 then now() + %s * interval '1 second' else ready_at end,
-        finished_at = case when %s then now() end, result = %s, error = %s
-    where id = %s"""
-_HISTORY = "insert into history (task, attempt, before, after, rule, reason, actor) values (%s, %s, %s, %s, %s, %s, %s)"
-_ATTEMPT = """
-    insert into attempt (task, number, worker, error, exit_code, seconds, cpu_seconds, memory_bytes, log)
-    values (%s, %s, %s, %s, %s, %s, %s, %s, %s) on conflict do nothing"""
+# One statement, so one round trip; without `kept` it changes nothing.
+# A backup from this very term has the same leader and epoch: only `until` shows that it was restored.
+_COMMIT = """
+    with kept as (
+        update scheduler set until = clock_timestamp() + %(term)s * interval '1 second'
+        where leader = %(me)s and epoch = %(epoch)s and until = %(until)s returning until),
+    changed as (
+        update task set state = c.state, attempt = c.attempt, token = c.token, worker = c.worker, account = c.account,
+            failures = c.failures, postponed = c.postponed, preempted = c.preempted, error = c.error,
+            ready_at = case when c.delay > 0 then now() + c.delay * interval '1 second' else ready_at end,
+            finished_at = case when c.is_final then now() end, result = (%(outputs)b::bytea[])[c.output]
+        from kept, json_to_recordset(%(tasks)s) as c (id uuid, state text, attempt int, token text, worker text,
+            account text, failures int, postponed int, preempted int, error text, delay float8, is_final bool,
+            output int)
+        where task.id = c.id
+        returning case when c.is_final then pg_notify(%(channel)s, replace(c.id::text, '-', '')) end),
+    lines as (
+        insert into history (task, attempt, before, after, rule, reason, actor)
+        select c.* from kept, json_to_recordset(%(history)s)
+            as c (task uuid, attempt int, before text, after text, rule int, reason text, actor text)),
+    attempts as (
+        insert into attempt (task, number, worker, error, exit_code, seconds, cpu_seconds, memory_bytes, log)
+        select c.* from kept, json_to_recordset(%(attempts)s) as c (task uuid, number int, worker text, error text,
+            exit_code int, seconds float8, cpu_seconds float8, memory_bytes bigint, log text)
+        on conflict do nothing)
+    select until, case when not %(is_durable)s then set_config('synchronous_commit', 'off', true) end from kept"""
 _WORKER = """
-    insert into worker values (%s, %s, %s, %s, %s, %s, %s, now())
-    on conflict (id) do update set slots = excluded.slots, running = excluded.running,
-        protections = excluded.protections, seen_at = excluded.seen_at"""
+    with reported as (
+        insert into worker values (%s, %s, %s, %s, %s, %s, %s, now())
+        on conflict (id) do update set slots = excluded.slots, running = excluded.running,
+            protections = excluded.protections, seen_at = excluded.seen_at returning id, seen_at)
+    insert into worker_extension select id, %s, %s, %s, %s, seen_at from reported
+    on conflict (id) do update set takes_direct_offers = excluded.takes_direct_offers, functions = excluded.functions,
+        secrets = excluded.secrets, draining = excluded.draining, seen_at = excluded.seen_at"""
 
 
 class PostgresStore:
     """`TaskStore` of the leader, and the leadership itself. Every method may raise DatabaseUnavailable."""
 
-    def __init__(self, connection: Connection, me: str) -> None:
-        self._connection, self._me, self._epoch = connection, me, 0
+    def __init__(self, connection: Connection, me: str, account: str = "") -> None:
+        self._connection, self._me, self._account, self._epoch = connection, me, account, 0
         self._until: datetime | None = None
-        self._definitions: dict[str, tuple[Definition, bool]] = {}
-        self._read_at = float("-inf")
+        self._stamp = ""
+        self._definitions: dict[str, Definition] = {}
+        self._enabled: dict[str, int] = {}  # their versions
 
     def lead(self) -> bool:
         """Become the leader if there is none."""
@@ -75,6 +98,7 @@ class PostgresStore:
             if found is None:
                 return False
             self._epoch, self._until = found.epoch, found.until
+            self._connection.execute(_PLANS)
             audit(self._connection, "scheduler", "leads", f"{self._me[:8]}, epoch {found.epoch}")
             if found.ended is not None and (found.until - found.ended).total_seconds() > GAP_SECONDS:
                 words = (
@@ -87,20 +111,17 @@ class PostgresStore:
 
     def keep(self) -> None:
         """Go on leading. Raises Deposed."""
-        with translated():
-            found = self._connection.execute(_KEEP, (TERM_SECONDS, self._me, self._epoch, self._until)).fetchone()
-        if found is None:
-            raise Deposed("another scheduler leads now, or the database was restored")
-        self._until = found.until
+        self.commit((), ())
 
     def definitions(self) -> Mapping[str, Definition]:
-        return {name: one for name, (one, enabled) in self._all_definitions().items() if enabled}
+        self._refresh()
+        return {name: self._definitions[name] for name in self._enabled}
 
     def definition(self, name: str) -> Definition:
         """Also one that is not enabled."""
         if name not in self._definitions:  # it is new
-            self._read_at = float("-inf")
-        return self._all_definitions()[name][0]
+            self._refresh()
+        return self._definitions[name]
 
     def resign(self) -> None:
         """Another one may lead at once."""
@@ -108,13 +129,13 @@ class PostgresStore:
             query = "update scheduler set until = clock_timestamp() where leader = %s and epoch = %s"
             self._connection.execute(query, (self._me, self._epoch))
 
-    def _all_definitions(self) -> Mapping[str, tuple[Definition, bool]]:
-        if time.monotonic() - self._read_at > DEFINITIONS_SECONDS:
-            with translated():
-                rows = self._connection.execute("select name, content, enabled from definition").fetchall()
-            self._definitions = {row.name: (Definition(row.name, **row.content), row.enabled) for row in rows}
-            self._read_at = time.monotonic()
-        return self._definitions
+    def _refresh(self) -> None:
+        with translated():
+            [(stamp,)] = self._connection.execute(_STAMP)
+            if stamp != self._stamp:
+                rows = self._connection.execute(f"select * from {DEFINITIONS}").fetchall()  # noqa: S608
+                self._definitions, self._stamp = {row.name: of_row(row) for row in rows}, stamp
+                self._enabled = {row.name: row.version for row in rows if row.enabled}
 
     def offered(self) -> list[Task]:
         return self._tasks(f"select {_TASK} from task where state in ('dispatched', 'running') order by number")  # noqa: S608
@@ -125,13 +146,14 @@ class PostgresStore:
         return [(self._task(row), Cancelled(row.cancel_by) if row.cancel_by else TimeOver()) for row in rows]
 
     def waiting(self, most: Mapping[str, int]) -> list[Task]:
-        return self._tasks(_WAITING, (list(most), list(most.values()), list(PRIORITIES)))
+        versions = [self._enabled.get(name, 0) for name in most]
+        return self._tasks(_WAITING, (list(most), list(most.values()), versions, list(PRIORITIES)))
 
     def inputs(self, ids: Sequence[str]) -> dict[str, tuple[bytes, str]]:
         """Payload and key of these tasks."""
         with translated():
             rows = self._connection.execute(
-                "select id, payload, key from task where id = any(%s::uuid[])", (list(ids),)
+                "select id, payload, key from task where id = any(%s::uuid[])", (list(ids),), binary=True
             )
             return {row.id.hex: (row.payload, row.key or "") for row in rows}
 
@@ -140,18 +162,29 @@ class PostgresStore:
 
         An end may not, nor the start of what may be started once.
         """
-        ends = [change.task.id for change in changes if change.task.state.is_final]
+        latest = list({change.task.id: change for change in changes}.values())
         starts_once = any(one.task.retries == 0 and one.task.state is State.RUNNING for one in changes)
-        with translated(), self._connection.transaction():
-            self.keep()
-            with self._connection.pipeline(), self._connection.cursor() as cursor:
-                if not ends and not starts_once:
+        values = {
+            "term": TERM_SECONDS,
+            "me": self._me,
+            "epoch": self._epoch,
+            "until": self._until,
+            "channel": FINISHED,
+            "is_durable": starts_once or any(one.task.state.is_final for one in changes),
+            "tasks": json.dumps([_row(one, number) for number, one in enumerate(latest, 2)]),
+            "outputs": [b"", *map(_output, latest)],  # the first gives the array its type
+            "history": json.dumps([_line(one) for one in changes]),
+            "attempts": json.dumps([_attempt(one.task, one.result) for one in changes if one.result is not None]),
+        }
+        with translated():
+            found = self._connection.execute(_COMMIT, values).fetchone()
+            if found is None:
+                raise Deposed("another scheduler leads now, or the database was restored")
+            self._until = found.until
+            if reports:  # a statement of their own: they are rare, and say nothing that another leader would deny
+                with self._connection.transaction(), self._connection.cursor() as cursor:
                     cursor.execute("set local synchronous_commit to off")
-                cursor.executemany(_CHANGE, [_row(change) for change in changes])
-                cursor.executemany(_HISTORY, [_line(change) for change in changes])
-                cursor.executemany(_ATTEMPT, list(_attempts(changes)))
-                cursor.executemany(_WORKER, [_worker(one) for one in reports])
-                cursor.executemany("select pg_notify(%s, %s)", [(FINISHED, one) for one in ends])
+                    cursor.executemany(_WORKER, [_worker(one, self._account) for one in reports])
 
     def _tasks(self, query: str, values: Sequence[Any] = ()) -> list[Task]:
         with translated():
@@ -174,40 +207,42 @@ class PostgresStore:
             row.failures,
             row.postponed,
             row.preempted,
+            definition.needs,
         )
 
 
-def _row(change: Change) -> tuple[Any, ...]:
-    task, result = change.task, change.result
-    output = result.output if result is not None and task.state is State.SUCCEEDED else None
-    error = change.verdict.reason if task.state.is_final and task.state is not State.SUCCEEDED else None
-    counts = task.failures, task.postponed, task.preempted
-    attempt = task.attempt, task.token, task.worker, task.account
-    delay = change.verdict.delay_seconds
-    return task.state, *attempt, *counts, delay, delay, task.state.is_final, output, error, task.id
+def _row(change: Change, output: int) -> dict[str, Any]:
+    task = change.task
+    has_failed = task.state.is_final and task.state is not State.SUCCEEDED
+    columns = "id", "state", "attempt", "token", "worker", "account", "failures", "postponed", "preempted"
+    return {name: getattr(task, name) for name in columns} | {
+        "error": change.verdict.reason if has_failed else None,
+        "delay": change.verdict.delay_seconds,
+        "is_final": task.state.is_final,
+        "output": output,
+    }
 
 
-def _line(change: Change) -> tuple[Any, ...]:
-    verdict = change.verdict
-    return (
-        change.task.id,
-        change.task.attempt,
-        change.before,
-        change.task.state,
-        verdict.rule,
-        verdict.reason,
-        change.actor,
-    )
+def _output(change: Change) -> bytes | None:
+    """What it wrote if it has succeeded, and the exception of a function that has failed for good."""
+    state, result = change.task.state, change.result
+    is_kept = result is not None and (state is State.SUCCEEDED or (state is State.FAILED and result.raised))
+    return result.output if result is not None and is_kept else None
 
 
-def _attempts(changes: Iterable[Change]) -> Iterable[tuple[Any, ...]]:
-    for change in changes:
-        if (one := change.result) is not None:
-            used = one.exit_code, one.seconds, one.cpu_seconds, one.memory_bytes
-            yield change.task.id, change.task.attempt, one.worker, one.error, *used, one.log
+def _line(change: Change) -> dict[str, Any]:
+    task, verdict = change.task, change.verdict
+    step = {"task": task.id, "attempt": task.attempt, "before": change.before, "after": task.state}
+    return step | {"rule": verdict.rule, "reason": verdict.reason, "actor": change.actor}
 
 
-def _worker(heard: Heard) -> tuple[Any, ...]:
+def _attempt(task: Task, result: Result) -> dict[str, Any]:
+    columns = "worker", "error", "exit_code", "seconds", "cpu_seconds", "memory_bytes", "log"
+    return {"task": task.id, "number": task.attempt} | {name: getattr(result, name) for name in columns}
+
+
+def _worker(heard: Heard, account: str) -> tuple[Any, ...]:
     one = heard.message
     assert isinstance(one, WorkerReport)
-    return one.worker, one.name, heard.account, one.tier, one.slots, len(one.granted), one.protections
+    abilities = one.trusts == account, list(one.functions), list(one.secrets), one.draining
+    return one.worker, one.name, heard.account, one.tier, one.slots, len(one.granted), one.protections, *abilities

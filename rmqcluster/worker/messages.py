@@ -13,9 +13,18 @@ from rmqcluster.strict_json import parse_json
 
 PAYLOAD_BYTES_MAX = 1024 * 1024
 TEXT_MAX, LONG_MAX = 1000, 64 * 1024  # bytes
-LONG = ("log", "error", "reason", "key")
+LONG = ("log", "error", "reason", "key", "environment")
 RANGES = {"memory_bytes": (0, 2**62), "exit_code": (-1000, 1000)}  # other numbers: from 0 to what an integer holds
 LIST_MAX = 10_000
+OPTIONAL = (
+    "function",
+    "functions",
+    "environment",
+    "secrets",
+    "raised",
+    "trusts",
+    "draining",
+)  # not in earlier releases
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,10 +36,9 @@ class Part:
         """Raises ValueError for what is missing or of another type; further fields are ignored."""
         if not isinstance(given, dict):
             raise ValueError(f"no {cls.__name__.lower()}")
-        known = _types(cls)  # type: ignore[arg-type]
-        return cls(
-            **{name: data if kind is bytes else _value(kind, name, given.get(name)) for name, kind in known.items()}
-        )
+        known = _types(cls).items()  # type: ignore[arg-type]
+        wanted = [(name, kind) for name, kind in known if name in given or name not in OPTIONAL]
+        return cls(**{name: data if kind is bytes else _value(kind, name, given.get(name)) for name, kind in wanted})
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +72,10 @@ class TaskMessage(Part):
 
 @dataclass(frozen=True, slots=True)
 class Offer(TaskMessage):
-    """To any worker of a tier: it may be claimed, and nothing is started before the claim is granted."""
+    """It may be claimed, and nothing is started before the claim is granted.
+
+    To any worker of a tier, through its queues; or to one worker, if it has a function, an environment or secrets.
+    """
 
     kind = "offer"
     ticket: Ticket
@@ -73,6 +84,9 @@ class Offer(TaskMessage):
     key: str  # that the task was submitted under; "" for none
     limits: Limits
     payload: bytes
+    function: str = ""  # like shop.jobs:resize, instead of `run`; it is looked up, and never imported
+    environment: tuple[str, ...] = ()  # NAME=value
+    secrets: tuple[str, ...] = ()  # their names; only the worker has the values
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +110,10 @@ class WorkerReport(TaskMessage):
     claimed: tuple[Ticket, ...]  # waiting for an answer
     at: float  # as of a claim
     protections: str
+    trusts: str = ""  # the account whose offers to this worker it takes now; "" for none
+    functions: tuple[str, ...] = ()
+    secrets: tuple[str, ...] = ()  # their names
+    draining: bool = False  # it ends when its tasks have
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,6 +132,7 @@ class Result(TaskMessage):
     memory_bytes: int
     log: str  # the end of its standard error
     output: bytes
+    raised: bool = False  # `output` is a function's exception: a JSON object of type, message and traceback
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,7 +203,7 @@ def _plain(part: Part) -> tuple[dict[str, Any], bytes]:
         elif isinstance(value, Part):
             given[field.name] = _plain(value)[0]
         elif isinstance(value, tuple):
-            given[field.name] = [_plain(one)[0] for one in value]
+            given[field.name] = [one if isinstance(one, str) else _plain(one)[0] for one in value]
         else:
             given[field.name] = value
     return given, data
@@ -199,11 +218,11 @@ def _types(part: type[Part]) -> dict[str, Any]:
 def _value(kind: Any, name: str, given: object) -> object:
     if get_origin(kind) is tuple:
         if isinstance(given, list) and len(given) <= LIST_MAX:
-            return tuple(get_args(kind)[0].parse(one) for one in given)
+            return tuple(_value(get_args(kind)[0], name, one) for one in given)
     elif issubclass(kind, Part):
         return kind.parse(given)
     elif kind is str:
-        if isinstance(given, str) and _is_text(given, LONG_MAX if name in LONG else TEXT_MAX):
+        if is_text(given, LONG_MAX if name in LONG else TEXT_MAX):
             return given
     elif type(given) is kind or (kind is float and type(given) is int):
         low, high = RANGES.get(name, (0, 2**31 - 1))
@@ -212,9 +231,9 @@ def _value(kind: Any, name: str, given: object) -> object:
     raise ValueError(f"{name} is missing or wrong")
 
 
-def _is_text(given: str, most_bytes: int) -> bool:
+def is_text(given: object, most_bytes: int) -> bool:
     """Can PostgreSQL keep it?"""
     try:
-        return len(given.encode()) <= most_bytes and "\0" not in given
+        return isinstance(given, str) and len(given.encode()) <= most_bytes and "\0" not in given
     except UnicodeEncodeError:  # half of a surrogate pair
         return False

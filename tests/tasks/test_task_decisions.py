@@ -106,7 +106,7 @@ def test_the_youngest_low_one_makes_room() -> None:
     low = [replace(TASK, id=str(n), priority="low", worker="big") for n in range(3)]
     others = [replace(low[0], retries=0), replace(low[0], preempted=3), replace(low[0], worker="little")]
     offered = {str(n): task for n, task in enumerate([*low, *others])}
-    assert to_preempt([high], offered, {"big": "large", "little": "small"}) == [low[2]]
+    assert to_preempt([high], offered, {"big": Room("large", 2), "little": Room("small", 2)}) == [low[2]]
 
 
 def test_a_definition_says_what_is_wrong_with_it() -> None:

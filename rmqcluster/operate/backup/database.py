@@ -7,7 +7,7 @@ from itertools import chain
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup.archive import Sink
 from rmqcluster.operate.backup.streams import Piped
-from rmqcluster.tasks.schema import ACCEPT, LOCK, ORIGIN, TABLES
+from rmqcluster.tasks.schema import ACCEPT, EXTENSIONS, LOCK, ORIGIN, TABLES
 
 # Large objects are left out because their part of a dump commits. Roles may differ where it is restored.
 _DUMP = ("--clean", "--if-exists", "--no-owner", "--no-privileges", "--no-tablespaces", "--no-subscriptions", "-B")
@@ -63,6 +63,7 @@ do $$ begin
     end if;
 end $$;
 """
+_FORGET = "drop table if exists definition_extension;\n"  # the dump of an earlier release would leave it
 # No worker of today has these attempts. The new epoch deposes the leader, which then reads everything again.
 _RESUME = f"""
 reset all;
@@ -75,6 +76,8 @@ update scheduler set leader = '', epoch = epoch + 1, until = '-infinity';
 delete from worker;
 insert into audit (actor, what, subject) values ('restore', 'restored', 'the backup of %s');
 {ORIGIN}
+{EXTENSIONS}
+delete from worker_extension;
 {ACCEPT};
 """  # noqa: S608 - made of constants
 _COMMIT = f"\ncommit;\nselect '{_COMMITTED.decode()}';\n"
@@ -117,7 +120,7 @@ class TaskDatabase:
 
     def load(self, dump: Iterable[bytes], *, has_tasks: bool, taken: str, overwrite: bool) -> None:
         """All of it or nothing. `taken` is the backup's time, formatted by the caller."""
-        before = _BEGIN + ("" if overwrite else _STILL_EMPTY)
+        before = _BEGIN + ("" if overwrite else _STILL_EMPTY) + (_FORGET if has_tasks else "")
         after = (_RESUME % taken if has_tasks else "") + _COMMIT
         script = chain([before.encode()], dump, [after.encode()])
         if _COMMITTED not in _run(self.tool("psql", *_PSQL), script, lambda _: None):
