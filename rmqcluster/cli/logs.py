@@ -28,7 +28,7 @@ LEVELS = ("debug", "info", "notice", "warning", "error", "critical")
 HEAD = re.compile(rf"(\d{{4}}-\d\d-\d\d[T ][\d:.]+(?:Z|[+-]\d\d:\d\d)) (?:\[({'|'.join(LEVELS)})\])?")
 BEFORE_ALL = datetime.min.replace(tzinfo=UTC)
 ELSEWHERE = (
-    "only the demo's logs are files: rmqcluster --demo logs. Those of a stack are with Docker: make logs. "
+    "only the demo's logs are files: rmqcluster --demo logs. Those of a stack are with Docker: rmqcluster swarm logs. "
     "Elsewhere a member writes to its standard output: see what started it, for instance journalctl"
 )
 

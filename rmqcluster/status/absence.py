@@ -93,7 +93,7 @@ def majority(picture: Picture) -> Iterator[Note]:
     asked = f"rmqcluster recover --from {survivor or 'NODE'}"
     lasts = picture.sources.store is not None and all(picture.may_be_gone(node) for node in useful)
     recover = f". All these disks gone for good: {asked}" if lasts else ""
-    dont = f"{DONT}docker volume rm, make clean, forget"
+    dont = f"{DONT}docker volume rm, swarm clean, forget"
     places = [name(node) + picture.place(node) for node in useful]
     choosing = {member.node for member in picture.members if KEEP_NEWER in (member.held or "")}
     if len(useful) < wanted and choosing >= set(gone):  # their holds name both ways out

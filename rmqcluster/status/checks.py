@@ -36,7 +36,12 @@ def redis(picture: Picture) -> Iterator[Note]:
 def postgres(picture: Picture) -> Iterator[Note]:
     if picture.sources.postgres:
         then = "the cluster serves without it; applications that need it wait"
-        yield Note(f"postgres: {shown(picture.sources.postgres)}", then, "see: make postgres", restarts_fix=True)
+        yield Note(
+            f"postgres: {shown(picture.sources.postgres)}",
+            then,
+            "see: rmqcluster swarm show postgres",
+            restarts_fix=True,
+        )
     if picture.sources.tasks_lost:
         yield Note(
             f"postgres: started EMPTY at {shown(picture.sources.tasks_lost)}; earlier tasks and definitions are gone",

@@ -29,7 +29,7 @@ def test_it_keeps_apart_what_must_not_be_typed() -> None:
     body = page(shown).body
 
     assert "<b>UNAVAILABLE</b>  1 of 3 up" in body
-    assert "<dt>DON&#x27;T</dt><dd><p>docker volume rm, make clean, forget</p></dd>" in body
+    assert "<dt>DON&#x27;T</dt><dd><p>docker volume rm, swarm clean, forget</p></dd>" in body
 
 
 def test_it_escapes_what_comes_from_outside() -> None:

@@ -48,4 +48,4 @@ def test_logs_that_are_elsewhere(run: Run) -> None:
     code, _, said = run("logs")
 
     assert code == 1
-    assert "make logs" in said
+    assert "rmqcluster swarm logs" in said

@@ -192,7 +192,7 @@ STATES: dict[str, tuple[Status, Verdict, str, str, str]] = {
         Verdict.DEGRADED,
         "postgres: starting",
         "the cluster serves without it",
-        "see: make postgres",
+        "see: rmqcluster swarm show postgres",
     ),
 }
 
