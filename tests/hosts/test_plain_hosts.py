@@ -1,4 +1,4 @@
-"""docs/hosts.md, typed on three hosts: install, restart under load, upgrade, finalize."""
+"""docs/hosts.md and docs/rotate.md, typed on three hosts: install, and under load a new cookie and an upgrade."""
 
 import json
 import re
@@ -18,6 +18,7 @@ from support import rabbitmq_of, wait_until
 
 from rmqcluster.client import Server, Servers
 from rmqcluster.client.ledger import Ledger
+from rmqcluster.config.keyring import COOKIE_FILE, KEYRING_FILE
 
 pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(900)]
 
@@ -29,8 +30,8 @@ SOURCE = "'rmqcluster @ git+https://HOST/PATH/rmqcluster.git'"
 NEW_PACKAGE = "# upgrade RabbitMQ and Erlang"
 
 
-def blocks():
-    text = (TOP / "docs" / "hosts.md").read_text()
+def blocks(page):
+    text = (TOP / "docs" / page).read_text()
     for placeholder, value in SECRETS.items():
         text = text.replace(f"={placeholder}\n", f"={value}\n")
     return re.findall(r"^```sh\n(.*?)^```$", text, re.DOTALL | re.MULTILINE)
@@ -106,8 +107,31 @@ def features(host):
     return json.loads(host.type("rmqcluster finalize --plan --json"))
 
 
-def test_install_restart_upgrade_and_finalize_as_the_page_says(hosts, network, top):
-    mask, install, configure, check, restart, prepare, upgrade, finalize = blocks()
+def cookie_files(host):
+    """Name -> content, of those beside the broker's data."""
+    files = list((host.directory / "var/lib/rabbitmq").glob(".erlang.cookie*"))
+    assert {(one.owner(), one.stat().st_mode & 0o777) for one in files} == {("rabbitmq", 0o400)}
+    return {one.name: one.read_text().split() for one in files}
+
+
+def rotate_cookie(hosts, step, restart):
+    """Returns the new one."""
+    [switch], old = blocks("rotate.md"), SECRETS["COOKIE_SECRET"]
+    step(hosts[0], switch)
+    file = hosts[0].directory / "etc/rmqcluster/new-cookie"
+    new = file.read_text().strip()
+    assert (file.stat().st_mode & 0o777, len(new)) == (0o600, len(old))
+    for host in hosts:
+        assert cookie_files(host) == {COOKIE_FILE: [new], KEYRING_FILE: [old, new]}
+        host.type(f"sed -i s/{old}/{new}/ .env")  # in place of an editor
+        step(host, restart)
+        assert cookie_files(host) == {COOKIE_FILE: [new]}
+    assert "unsigned" not in hosts[0].type("rmqcluster history --count 1000")
+    return new
+
+
+def test_install_rotate_upgrade_and_finalize_as_the_pages_say(hosts, network, top):
+    mask, install, configure, check, restart, prepare, upgrade, finalize = blocks("hosts.md")
     first = hosts[0]
     install_rmqcluster(first, install, top)
     for host in hosts:
@@ -118,15 +142,22 @@ def test_install_restart_upgrade_and_finalize_as_the_page_says(hosts, network, t
     servers = Servers(Server(network.address(name), 5672, "admin", SECRETS["ADMIN_PASSWORD"], "/fog") for name in NAMES)
     ledger = Ledger(servers, queues=3)
     ledger.declare()
+    said = []
+
+    def step(host, lines):
+        said.append(host.type(lines))
+        print(said[-1])
+        before = ledger.confirmed()
+        wait_until(lambda: ledger.confirmed() > before, 60, "messages are confirmed")
+
     ledger.start()
     try:
+        cookie = rotate_cookie(hosts, step, restart)
+        step(first, prepare)
         assert NEW_PACKAGE in upgrade
-        steps = [(host, restart) for host in hosts] + [(first, prepare)]
-        steps += [(host, upgrade.replace(NEW_PACKAGE, package_of("4.2"))) for host in hosts] + [(first, finalize)]
-        for host, lines in steps:
-            print(host.type(lines))
-            before = ledger.confirmed()
-            wait_until(lambda before=before: ledger.confirmed() > before, 60, "messages are confirmed")
+        for host in hosts:
+            step(host, upgrade.replace(NEW_PACKAGE, package_of("4.2")))
+        step(first, finalize)
     finally:
         ledger.stop()
     summary = ledger.drain()
@@ -138,4 +169,6 @@ def test_install_restart_upgrade_and_finalize_as_the_page_says(hosts, network, t
     assert (after["pending"], "khepri_db" in after["enabled"]) == ([], True)
     for host in hosts:
         assert any(one.get("WATCHDOG") == "1" for one in host.heard())
-        assert not any(secret in host.log.read_text(errors="replace") for secret in SECRETS.values())
+        logs = [host.log, *(one for one in (host.directory / "var/log/rabbitmq").rglob("*") if one.is_file())]
+        said += [one.read_text(errors="replace") for one in logs]
+    assert not any(secret in text for secret in (*SECRETS.values(), cookie) for text in said)
