@@ -11,6 +11,7 @@ from rmqcluster.config.settings import Secret
 from rmqcluster.control import members
 from rmqcluster.errors import Busy, CommandFailed, ConfigurationError, OperationRefused
 from rmqcluster.operate.session import Session
+from rmqcluster.rollout.rotation import CANNOT_FOLLOW
 from rmqcluster.store.redis_store import RedisStore
 
 
@@ -69,7 +70,7 @@ class CookieRotation:
                 if self._brokers.has_keyring(node, cookie):
                     return cookie
                 raise OperationRefused(
-                    f"{node} does not run under this release of rmqcluster, so it cannot follow a change of the "
-                    "cookie. Update or restart the members first, with the cookie that they have"
+                    f"{node} does not run under this release of rmqcluster, so it {CANNOT_FOLLOW}. "
+                    "Update or restart the members first, with the cookie that they have"
                 )
         return None

@@ -1,4 +1,4 @@
-"""When secrets may change. Pure.
+"""When secrets may change. Pure, except `end_rotation`.
 
 A server learns a new secret before its clients use it, and forgets the old one after the last of them has restarted.
 """
@@ -15,6 +15,7 @@ from rmqcluster.text import printable
 REDIS_PASS, REDIS_ADMIN_PASS, POSTGRES_PASS = "REDIS_PASS", "REDIS_ADMIN_PASS", "POSTGRES_PASS"
 CERTIFICATES, AUTHORITY = "certificates", "ca"  # files, not variables
 NEW_SECRET = "replaces a secret"  # noqa: S105 - why a step needs consent
+CANNOT_FOLLOW = "cannot follow a change of the cookie"  # has the exit code of failures that pass
 GROUPS = {
     "cookie": COOKIE,
     "accounts": r"MQ_\w+_PASS",
@@ -63,7 +64,7 @@ def refusals(o: Observed) -> tuple[str, ...]:
 def check_switched(said: CommandOutput) -> None:
     """Of `switch-cookie`. Raises OperationRefused, or PlatformUnavailable if it is to be tried again."""
     words = (said.err.strip().splitlines() or [f"it exited with {said.code}"])[-1].removeprefix("rmqcluster: ")
-    if said.code == ExitCode.USAGE:
+    if said.code in (ExitCode.USAGE, ExitCode.CONFIGURATION) or CANNOT_FOLLOW in words:
         raise OperationRefused(f"the cookie was not changed: {words}")
     if said.code != ExitCode.OK:
         raise PlatformUnavailable(f"switch-cookie: {words}")

@@ -7,9 +7,11 @@ import pytest
 from test_stack_up import running, swarm  # noqa: F401 - fixtures
 
 from rmqcluster.cli import swarm_changes, swarm_rotate
+from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.swarm import credentials, deployment, environment
 from rmqcluster.swarm.containers import Said
 from rmqcluster.swarm.platform import SwarmPlatform
+from rmqcluster.swarm.probe import Probe
 
 ENV, PREVIOUS, CA = Path(".env"), Path(".previous.env"), Path("tls/fog/ca.pem")
 
@@ -161,3 +163,26 @@ def test_a_refused_rotation_leaves_the_certificates(stack, run):
 
     assert "nothing was changed" in run("rotate", "--all")[2]
     assert {path: path.read_bytes() for path in CA.parent.iterdir()} == files
+
+
+@pytest.mark.parametrize(
+    ("code", "words", "is_retried"),
+    [
+        (1, "rabbit@rabbitmq2 does not run under this release, so it cannot follow a change of the cookie.", False),
+        (78, "RABBITMQ_ERLANG_COOKIE: required", False),
+        (1, "rabbit@rabbitmq2 did not take the new cookie", True),
+        (75, "rabbit@rabbitmq2 cannot be reached", True),
+    ],
+)
+def test_a_switch_is_tried_again_unless_it_is_refused(stack, run, monkeypatch, code, words, is_retried):
+    failures = [CommandOutput(code, "", words)]
+
+    def invoke(_, source, arguments, seconds):
+        is_switch = arguments[0] == "switch-cookie" and "--yes" in arguments
+        return failures.pop() if is_switch and failures else stack.invoke(source, arguments, seconds)
+
+    monkeypatch.setattr(Probe, "invoke", invoke)
+    ended, out, err = run("rotate", "cookie")
+
+    assert (ended, "deploy rabbitmq1" in stack.changes) == ((0, True) if is_retried else (1, False))
+    assert words in out + err
