@@ -31,6 +31,8 @@ def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> in
     with place() as here:
         deployed_members(here)
         found = project_to_deploy()
+        if CERTIFICATES in names or AUTHORITY in names:
+            tls.refuse_unless_generated(found)
         variables = chosen(names, rotation.variables(found), everything=everything)
         with stack_platform(here, None, "" if options.only_plan else UP) as platform:
             with waiting_for("the members", say):

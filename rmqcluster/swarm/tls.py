@@ -55,7 +55,6 @@ def settled(project: Project, engine: Engine) -> Project:
 
 def renew(project: Project, engine: Engine) -> None:
     """Issue new certificates from the same CA, for `up` to deploy."""
-    _refuse_unless_generated(project)
     settled(project, engine)
     _generated_files(project, engine, engine.services(project.stack), anew=True)
 
@@ -67,7 +66,6 @@ def advance_authority(project: Project, engine: Engine) -> AuthorityStage:
     """
     from rmqcluster.pki import local
 
-    _refuse_unless_generated(project)
     setup = settled(project, engine).tls
     assert setup is not None
     if tls_stages.is_trusted_as_deployed(setup, engine.services(project.stack)):
@@ -164,7 +162,8 @@ def _refuse_other_certificates(project: Project, setup: TlsSetup, services: Mapp
         raise ConfigurationError(f"the members have newer certificates. {copy}")
 
 
-def _refuse_unless_generated(project: Project) -> None:
+def refuse_unless_generated(project: Project) -> None:
+    """Before `renew` and `advance_authority`."""
     if not project.uses_tls:
         raise ConfigurationError(
             "TLS is off, so there are no certificates to replace. To turn it on, set TLS=1 in .env"

@@ -4,6 +4,7 @@ import io
 from pathlib import Path
 
 import pytest
+from test_stack_tls import own
 from test_stack_up import running, swarm  # noqa: F401 - fixtures
 
 from rmqcluster.cli import swarm_changes, swarm_rotate
@@ -99,7 +100,7 @@ def test_the_ca_is_replaced_one_change_at_a_time(with_tls, stack, run):
 
 def test_what_the_file_does_not_decide_is_refused(stack, run, monkeypatch):
     before = environment.read(ENV, {})
-    assert "is no secret that can be rotated here" in run("rotate", "certificates")[2]
+    assert "TLS is off" in run("rotate", "certificates")[2]
     monkeypatch.setenv("MQ_ADMIN_PASS", before["MQ_ADMIN_PASS"])
 
     assert "MQ_ADMIN_PASS is set in the environment" in run("rotate", "--all")[2]
@@ -186,3 +187,9 @@ def test_a_switch_is_tried_again_unless_it_is_refused(stack, run, monkeypatch, c
 
     assert (ended, "deploy rabbitmq1" in stack.changes) == ((0, True) if is_retried else (1, False))
     assert words in out + err
+
+
+@pytest.mark.parametrize("name", ["certificates", "ca"])
+def test_the_operator_is_told_how_to_replace_their_own_certificate(stack, run, name):
+    assert "Replace the files of TLS_CERT and TLS_KEY" in run("rotate", name, TLS="1", **own("company"))[2]
+    assert stack.changes == []

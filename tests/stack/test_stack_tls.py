@@ -12,7 +12,6 @@ import pytest
 from stack_places import GIVEN, add, assert_docker_takes, edit, made
 from test_stack_up import WholeSwarm, swarm  # noqa: F401
 
-from rmqcluster.errors import ConfigurationError
 from rmqcluster.pki import issuing, local
 from rmqcluster.pki.checks import check
 from rmqcluster.pki.model import AuthorityStage, Leaf, PemFiles
@@ -210,8 +209,6 @@ def test_the_operators_ca_replaces_the_local_one_in_three_steps(operator):
     assert "has now is not in" in operator.refused(**files)
     operator.up(TLS_CA="both.pem")
     operator.up(**files)
-    with pytest.raises(ConfigurationError, match="the certificate is your own"):
-        tls.renew(here(**files), operator.swarm)
     assert "Until then keep TLS_CA" in operator.refused(TLS="0", **dict.fromkeys(files, ""))
 
 
