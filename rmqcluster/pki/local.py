@@ -3,7 +3,6 @@
 A key shares its file with its certificate, so that one rename replaces both and no reader sees half a change.
 """
 
-import fcntl
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -15,16 +14,15 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from rmqcluster.broker.atomic import sync_directory, write_file
+from rmqcluster.broker.directory_lock import locked
 from rmqcluster.errors import Busy, ConfigurationError
 from rmqcluster.pki import issuing, pem
 from rmqcluster.pki.issuing import KeyPair
 from rmqcluster.pki.model import AuthorityStage, Leaf, PemFiles
-from rmqcluster.retry import Retry
 
 BUNDLE = "ca.pem"  # public: what clients trust
 CURRENT, NEXT, PREVIOUS = "ca.key", "ca-next.key", "ca-previous.pem"
 RENEW_WITHIN = timedelta(days=30)
-LOCK_SECONDS, LOCK_POLL_SECONDS = 10.0, 0.05
 
 
 def has_authority(directory: Path) -> bool:
@@ -111,22 +109,9 @@ def _locked(directory: Path) -> Iterator[None]:
     """Two commands at once would each make a CA."""
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            if not Retry(LOCK_SECONDS, LOCK_POLL_SECONDS).until(lambda: _try_lock(descriptor)):
-                raise Busy(f"another command is writing certificates to {directory}. Try again when it has ended")
+        with locked(directory, Busy):
             yield
-        finally:
-            os.close(descriptor)
     except OSError as error:
         raise ConfigurationError(
             f"certificates cannot be kept in {directory} ({error.strerror}). Check its owner, mode and free space"
         ) from None
-
-
-def _try_lock(descriptor: int) -> bool:
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True
