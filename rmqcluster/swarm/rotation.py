@@ -1,7 +1,7 @@
 """Which of a stack's secrets `rotate` can replace, and their new values."""
 
 import secrets
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
 from rmqcluster.broker.atomic import write_file
@@ -9,14 +9,19 @@ from rmqcluster.errors import ConfigurationError
 from rmqcluster.pki.model import AuthorityStage
 from rmqcluster.rollout.model import COOKIE
 from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES, POSTGRES_PASS, REDIS_ADMIN_PASS, REDIS_PASS, group_of
-from rmqcluster.swarm import environment, tls
+from rmqcluster.swarm import changes, environment, tls
+from rmqcluster.swarm.facts import MEMBERS, REDIS_ROLE, Service
 from rmqcluster.swarm.project import Project
+from rmqcluster.swarm.up import Prepared
 
 
 def variables(project: Project) -> list[str]:
     """Without the user's own secrets and certificates, and without the passwords of servers outside of the stack."""
     outside = {REDIS_PASS: not project.has_redis, POSTGRES_PASS: not project.has_postgres}
     found = [name for name in project.secret_variables().values() if group_of(name) and not outside.get(name)]
+    # Swarm cannot change a secret, so one whose name is fixed would keep its value.
+    now, then = fingerprints(project), fingerprints(project.having(dict.fromkeys(found, "another value")))
+    found = [name for name in found if now[name] != then[name]]
     return [*found, *((CERTIFICATES, AUTHORITY) if tls.is_generated(project) else ())]
 
 
@@ -30,6 +35,24 @@ def fingerprints(project: Project) -> dict[str, str]:
     """Variable -> the name of its secret, which has a hash of the value."""
     declared = project.render()["secrets"]
     return {name: declared[key]["name"] for key, name in project.secret_variables().items()}
+
+
+def refusals(prepared: Prepared, services: Mapping[str, Service]) -> Iterator[str]:
+    """Running servers learn a new secret only from `.env`; members with another one would be locked out.
+
+    A secret that some member has already passes, so that the operator can go back to it.
+    """
+    members = [set(changes.changed_secrets(prepared, services[name])) for name in MEMBERS if name in services]
+    own = set.intersection(*members) - set(prepared.project.secret_variables().values()) if members else set()
+    first = {COOKIE: "run `rmqcluster switch-cookie FILE` in a member, unless you have, and "}
+    if REDIS_ROLE in services.keys() & prepared.stack["services"].keys():
+        first[REDIS_PASS] = ""
+    for name in sorted(own & first.keys()):
+        yield (
+            f"{name} is in a secret of your own, which cannot be replaced while the members run. Put the old one back; "
+            f"or set {name} in .env and declare its secret as `swarm init` does; or {first[name]}accept an outage:  "
+            "make down up"
+        )
 
 
 def is_replacing_authority(project: Project) -> bool:

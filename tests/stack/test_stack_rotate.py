@@ -1,9 +1,11 @@
 """The command `rotate` on the in-memory Swarm."""
 
 import io
+import re
 from pathlib import Path
 
 import pytest
+from stack_places import GIVEN
 from test_stack_tls import own
 from test_stack_up import running, swarm  # noqa: F401 - fixtures
 
@@ -14,6 +16,7 @@ from rmqcluster.swarm.containers import Said
 from rmqcluster.swarm.platform import SwarmPlatform
 from rmqcluster.swarm.probe import Probe
 
+COMPOSE, COOKIE = Path("compose.yml"), "RABBITMQ_ERLANG_COOKIE"
 ENV, PREVIOUS, CA = Path(".env"), Path(".previous.env"), Path("tls/fog/ca.pem")
 
 
@@ -193,3 +196,16 @@ def test_a_switch_is_tried_again_unless_it_is_refused(stack, run, monkeypatch, c
 def test_the_operator_is_told_how_to_replace_their_own_certificate(stack, run, name):
     assert "Replace the files of TLS_CERT and TLS_KEY" in run("rotate", name, TLS="1", **own("company"))[2]
     assert stack.changes == []
+
+
+def declare(variable, how):
+    key = variable.lower()
+    COMPOSE.write_text(re.sub(rf"(?m)^  {key}: {{.*$", f"  {key}: {how}", COMPOSE.read_text()))
+
+
+def test_a_secret_with_a_fixed_name_is_not_passed_off_as_rotated(stack, run):
+    declare("MQ_ADMIN_PASS", "{external: true, name: fog_admin}")
+    assert run("up")[0] == 0
+
+    assert "since you provide them: MQ_ADMIN_PASS" in run("rotate", "--all")[2]
+    assert environment.read(ENV, {})["MQ_ADMIN_PASS"] == GIVEN["MQ_ADMIN_PASS"]
