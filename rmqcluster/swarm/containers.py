@@ -164,7 +164,7 @@ def one_shot(
     endpoint = docker.types.EndpointSpec(mode="dnsrr", ports=on_free_ports)
     once = docker.types.ServiceMode("replicated", 1)
     own, ids = overrides or Overrides(), engine.secrets(stack)
-    if len(cookies := _cookies(spec, ids)) > 1:  # a rotation is under way, and it has no volume to learn that from
+    if cookies := _cookies(spec, ids):  # a rotation is under way, and it has no volume to learn that from
         files = {OTHER_COOKIES_VARIABLE: ":".join(map(mounted, cookies))}
         own = replace(own, environment={**own.environment, **files}, secrets=(*own.secrets, *cookies))
     template = _visiting(spec, argv, me, own)
@@ -181,8 +181,13 @@ def versions(secret: str, secrets: Collection[str]) -> list[str]:
 
 
 def _cookies(spec: Mapping[str, Any], secrets: Collection[str]) -> list[str]:
+    """All of the stack's, if one is not the service's own. That may be an operator's secret, with any name."""
     used = [one for one in spec["ContainerSpec"].get("Secrets") or () if one.get("File", {}).get("Name") == COOKIE_KEY]
-    return versions(used[0]["SecretName"], secrets) if used else []
+    if not used:
+        return []
+    own = used[0]["SecretName"]
+    found = {*versions(own, secrets), *(name for name in secrets if COOKIE_KEY in name)}
+    return sorted(found) if found - {own} else []
 
 
 @contextmanager

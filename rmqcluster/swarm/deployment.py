@@ -15,6 +15,7 @@ from rmqcluster.swarm import (
     image_facts,
     preflight,
     refusals,
+    rotation,
     tls,
     tls_stages,
     validation,
@@ -56,6 +57,7 @@ def _refusals(prepared: Prepared, services: Mapping[str, Service], inside: Insid
             check()
         except OperationRefused as error:
             yield str(error)
+    yield from rotation.refusals(prepared, services)
     yield from image_facts.refusals(engine, prepared.given, prepared.stack, services)
     yield from external_volumes.refusals(engine, prepared.project.stack, prepared.stack, services)
 

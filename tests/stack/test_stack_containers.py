@@ -533,3 +533,12 @@ def test_the_program_asks_the_engine_that_the_sdk_asks(engine: Engine, given: di
     engine.environment = given
 
     assert engine.program_environment()["DOCKER_HOST"] == "unix:///var/run/docker.sock"
+
+
+@pytest.mark.parametrize(("own", "count"), [("fog_rabbitmq_erlang_cookie_1", 2), ("the-operators", 1)])
+def test_a_visitor_gets_the_next_cookie_whatever_the_present_one_is_called(own, count):
+    spec = {"ContainerSpec": {"Secrets": [{"SecretName": own, "File": {"Name": containers.COOKIE_KEY}}]}}
+    cookies = [f"fog_rabbitmq_erlang_cookie_{number}" for number in range(1, count + 1)]
+
+    assert containers._cookies(spec, [*cookies[:-1], "fog_redis_pass_1"]) == []
+    assert containers._cookies(spec, [*cookies, "fog_redis_pass_1"]) == cookies

@@ -2,10 +2,11 @@
 
 import io
 import re
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from stack_places import GIVEN
+from stack_places import GIVEN, edit
 from test_stack_tls import own
 from test_stack_up import running, swarm  # noqa: F401 - fixtures
 
@@ -209,3 +210,54 @@ def test_a_secret_with_a_fixed_name_is_not_passed_off_as_rotated(stack, run):
 
     assert "since you provide them: MQ_ADMIN_PASS" in run("rotate", "--all")[2]
     assert environment.read(ENV, {})["MQ_ADMIN_PASS"] == GIVEN["MQ_ADMIN_PASS"]
+
+
+@pytest.fixture
+def provided(swarm, run):  # noqa: F811
+    """Deploys with a secret of the operator's in place of a variable."""
+
+    def deploy(variable):
+        swarm.known_secrets |= {"mine1", "mine2"}
+        edit(ENV, f"{variable}={GIVEN[variable]}\n", "")
+        declare(variable, "{external: true, name: mine1}")
+        assert run("up")[0] == 0
+        swarm.changes.clear()
+        return swarm
+
+    return deploy
+
+
+@pytest.mark.parametrize("variable", [COOKIE, "REDIS_PASS"])
+@pytest.mark.parametrize("how", ["{external: true, name: mine2}", "{file: secret.txt}"])
+def test_an_own_secret_that_would_lock_members_out_takes_an_outage(provided, run, variable, how):
+    found = provided(variable)
+    Path("secret.txt").write_text("x" * 32)
+    declare(variable, how)
+
+    code, _, err = run("up", "--yes")
+    assert (code, found.changes) == (1, [])
+    assert f"{variable} is in a secret of your own" in err
+    assert ("switch-cookie" in err) == (variable == COOKIE)
+
+    for removed_by_down in (found.there, found.running, found.stored):
+        removed_by_down.clear()
+    assert run("up")[0] == 0
+
+
+def test_an_own_cookie_can_move_into_the_file(provided, run):
+    shipped, values = COMPOSE.read_text(), ENV.read_text()
+    found = provided(COOKIE)
+    COMPOSE.write_text(shipped)
+    ENV.write_text(values)
+
+    assert run("up", "--yes")[0] == 0
+    assert found.changes[1].startswith("switch-cookie /run/secrets/fog_rabbitmq_erlang_cookie_")
+
+
+def test_a_member_that_got_another_own_cookie_can_go_back(provided, run):
+    found = provided(COOKIE)
+    one = found.there["rabbitmq2"]
+    found.update(replace(one, labels={key: text.replace("mine1", "mine2") for key, text in one.labels.items()}))
+
+    assert run("up")[0] == 0
+    assert "deploy rabbitmq2" in found.changes
