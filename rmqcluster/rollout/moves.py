@@ -92,8 +92,9 @@ def _install(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
 
 def _unprovisioned(o: Observed) -> Await | None:
     """The clients of the brokers keep their old passwords for as long as those are valid."""
-    is_due = o.deployment.intent.rotating and o.survey.provisioned is False
-    return Await("the brokers do not have the new passwords yet") if is_due else None
+    if not o.deployment.intent.rotating or o.survey.provisioned or o.survey.adopting:  # no accounts before consent
+        return None
+    return Await(o.survey.lacking or "the brokers have not confirmed the new passwords yet")
 
 
 def _repair(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:

@@ -119,7 +119,7 @@ def from_json(document: Mapping[str, Any]) -> Survey:
     listed = None if document["listed"] is None else tuple(document["listed"])
     words = (document[name] for name in ("master", "operation", "lacking", "unsettled"))
     later = {name: document[name] for name in ("provisioned", "adopting") if name in document}
-    return replace(Survey(members, listed, *words), **later)
+    return replace(_of_older_image(Survey(members, listed, *words)), **later)
 
 
 def from_status(document: Mapping[str, Any], lacking: str) -> Survey:
@@ -136,4 +136,10 @@ def from_status(document: Mapping[str, Any], lacking: str) -> Survey:
         for row in document["members"]
     }
     operation = document["operation"]["kind"] if document["operation"] else ""
-    return Survey(members, tuple(sorted(members)) or None, document["master"], operation, lacking, lacking)
+    listed = tuple(sorted(members)) or None
+    return _of_older_image(Survey(members, listed, document["master"], operation, lacking, lacking))
+
+
+def _of_older_image(found: Survey) -> Survey:
+    """It never reports on the accounts, so a healthy cluster is all that can be waited for."""
+    return found if found.unsettled else replace(found, provisioned=True)

@@ -1,14 +1,14 @@
 """Servers learn a secret first and forget the old one last, however the command is killed. And the full stop."""
 
-from dataclasses import replace
+from dataclasses import asdict, replace
 from itertools import count
 
 import pytest
 from rollout_world import BROKEN, OK, CommandOutput, Killed, World
 
 from rmqcluster.errors import NotRunning, OperationRefused, WrongArgument
-from rmqcluster.rollout import rotation
-from rmqcluster.rollout.model import COOKIE, Companion, StepKind
+from rmqcluster.rollout import moves, rotation, survey
+from rmqcluster.rollout.model import COOKIE, Companion, Intent, Step, StepKind
 from rmqcluster.rollout.planner import OUTAGE
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS_PASS
@@ -182,3 +182,26 @@ def test_nothing_rotates_before_an_adoption():
 
     with pytest.raises(OperationRefused, match="rmqcluster adopt"):
         rotation.is_continued(["MQ_APP1_PASS"], replace(found, survey=replace(found.survey, adopting=True)), "up", {})
+
+
+@pytest.mark.parametrize(
+    "step", [Step(StepKind.INSTALL, (POSTGRES_PASS,), ""), Step(StepKind.DEPLOY, ("servers",), "")]
+)
+@pytest.mark.parametrize(
+    ("told", "waits"),
+    [
+        ({"provisioned": True}, False),
+        ({"provisioned": False}, True),
+        ({"provisioned": None}, True),
+        ({"provisioned": None, "adopting": True}, False),
+        ({}, False),  # an older image
+        ({"unsettled": "m2 boots"}, True),
+    ],
+)
+def test_clients_get_new_passwords_once_the_brokers_are_known_to_have_them(step, told, waits):
+    found = Observer(rotating()).observe()
+    older = {key: one for key, one in asdict(found.survey).items() if key not in ("provisioned", "adopting")}
+    deployment = replace(found.deployment, intent=Intent(rotating=dict.fromkeys(CREDENTIALS, "")))
+    found = replace(found, deployment=deployment, survey=survey.from_json(older | told))
+
+    assert isinstance(moves.next_move(found, step), moves.Await) == waits

@@ -94,7 +94,7 @@ class FakeSwarm(FakeEngine):
             for node, one in tasks.items()
         }
         lacking = next((f"{node} is missing" for node, one in members.items() if not one.ready), "")
-        found = Survey(members, tuple(members), "rabbit@rabbitmq1", "", lacking, lacking)
+        found = Survey(members, tuple(members), "rabbit@rabbitmq1", "", lacking, lacking, provisioned=True)
         return CommandOutput(0, json.dumps(asdict(found)), "")
 
     def post(self, kind, found, spec, **options):
