@@ -37,6 +37,10 @@ from rmqcluster.swarm.stack_lock import alone
 
 UP, RESTART = "make up", "make restart"
 UP_TO_DATE = "the running stack is up to date"
+ADOPTION_PENDING = (
+    "ADOPTION PENDING: the cluster has its own accounts, and none of .env yet. To see what would change, and to agree, "
+    "type:  rmqcluster swarm adopt"
+)
 
 
 @swarm.command("check")
@@ -98,9 +102,10 @@ def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[]
             rollout.agree(plan, options)
             agreed()
             rollout.follow(platform, plan, UP, f"stack {here.stack}", yes=options.yes)
+            is_adopting = Observer(platform).survey().adopting
             deployment.finish(prepared, platform, here, rotation.previous(project.dotenv(Path.cwd(), os.environ)))
         code = say_health(here)
-        _say_addresses(here, prepared.project)
+        _say_addresses(here, prepared.project, is_adopting)
         return code
 
 
@@ -161,14 +166,21 @@ def _where(here: Inside) -> str:
     return f"stack {here.stack} on {here.engine.name}"
 
 
-def _say_addresses(here: Inside, found: project.Project) -> None:
+def _say_addresses(here: Inside, found: project.Project, is_adopting: bool) -> None:
     for line in report.consoles(here.engine, here.stack):
         say(line)
+    if is_adopting:
+        say(ADOPTION_PENDING)
+    else:
+        _say_logins(here, found)
+    for line in tls_stages.reminders(found.tls):
+        say(line)
+
+
+def _say_logins(here: Inside, found: project.Project) -> None:
     say("\n".join([credentials(), *pages(here)]))
     port = AMQP_PORTS.tls if found.uses_tls else AMQP_PORTS.plain
     places = [(f"any broker inside {found.network}", f"rabbitmq:{port}")]
     for name, where in [*places, *report.published(here.engine, here.stack, port)]:
         url = project.amqp_url(found, project.dotenv(Path.cwd(), os.environ), where)
         say(f'connect to {name}:  export AMQP_URL="{url}"')
-    for line in tls_stages.reminders(found.tls):
-        say(line)

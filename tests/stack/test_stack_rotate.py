@@ -3,6 +3,7 @@
 import io
 import re
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,9 @@ from test_stack_tls import own
 from test_stack_up import running, swarm  # noqa: F401 - fixtures
 
 from rmqcluster.cli import swarm_changes, swarm_rotate
+from rmqcluster.cli.swarm_changes import _say_addresses
 from rmqcluster.rollout.platform import CommandOutput
+from rmqcluster.rollout.survey import Survey
 from rmqcluster.swarm import credentials, deployment, environment
 from rmqcluster.swarm.containers import Said
 from rmqcluster.swarm.platform import SwarmPlatform
@@ -261,3 +264,14 @@ def test_a_member_that_got_another_own_cookie_can_go_back(provided, run):
 
     assert run("up")[0] == 0
     assert "deploy rabbitmq2" in found.changes
+
+
+@pytest.mark.parametrize("adopting", [False, True])
+def test_up_names_no_login_before_an_adoption(stack, run, monkeypatch, adopting):
+    monkeypatch.setattr(swarm_changes, "_say_addresses", _say_addresses)
+    monkeypatch.setattr("stack_swarm.Survey", partial(Survey, adopting=adopting))
+
+    code, out, _ = run("up")
+
+    assert code == 0
+    assert ("ADOPTION PENDING" in out, "MQ_ADMIN_PASS" in out, "AMQP_URL" in out) == (adopting, *[not adopting] * 2)
