@@ -1,22 +1,20 @@
 """`.env`: written once with strong random secrets, never overwritten; read for the stack's variables and secrets."""
 
-import fcntl
 import os
 import re
 import secrets
 import stat
 import tempfile
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 
+from rmqcluster.broker.directory_lock import locked
 from rmqcluster.config import env_file, files
 from rmqcluster.config.load import ACCOUNTS_PREFIX, misspelt
 from rmqcluster.config.sources import Reader
 from rmqcluster.errors import ConfigurationError, OperationRefused
-from rmqcluster.retry import Retry
 
-LOCK_SECONDS = 10.0
 ALIASES = {"PG_USER": "POSTGRES_USER", "PG_PASS": "POSTGRES_PASS"}
 SECRET_BYTES = 24  # 192 bits; written as 32 characters that never need quoting
 EMPTY_SECRET = re.compile(r"^(?P<name>[A-Z][A-Z0-9_]*_(?:PASS|PASSWORD|COOKIE|TOKEN))=\s*$")
@@ -77,7 +75,7 @@ def set_values(path: Path, values: Mapping[str, str]) -> None:
 def _edit(path: Path, changes: Callable[[Mapping[str, str]], Mapping[str, str]], mode: int | None) -> list[str]:
     real = path.resolve()
     try:
-        with _locked(real.parent) as directory:
+        with locked(real.parent, ConfigurationError) as directory:  # of two editors, neither loses its change
             content = files.read_bytes(path, env_file.BYTES_MAX)
             wanted = changes(env_file.parse(content, str(path)).values)
             _replace(real, env_file.with_values(content, str(path), wanted), mode)
@@ -88,26 +86,6 @@ def _edit(path: Path, changes: Callable[[Mapping[str, str]], Mapping[str, str]],
             f"{path} was not changed: {error.strerror}; it takes space and the right to write in {real.parent}"
         ) from error
     return list(wanted)
-
-
-@contextmanager
-def _locked(directory: Path) -> Iterator[int]:
-    """Of two editors at once, neither loses its change. The file cannot carry the lock, because it is replaced."""
-
-    def take() -> bool:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError as error:  # any other error: this file system has no such locks
-            return not isinstance(error, BlockingIOError)
-        return True
-
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        if not Retry(LOCK_SECONDS, 0.02).until(take):
-            raise ConfigurationError(f"another process holds a lock on {directory}; try again when it has ended")
-        yield descriptor
-    finally:
-        os.close(descriptor)
 
 
 def _replace(path: Path, content: bytes, mode: int | None) -> None:
