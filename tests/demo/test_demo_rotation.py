@@ -10,12 +10,14 @@ from typed_demo import goes_on, typed_demo
 
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.client.servers import configured
+from rmqcluster.core.records import STOP_REQUESTED
 from rmqcluster.demo import node, state, tasks
 from rmqcluster.demo.state import HOST
 from rmqcluster.tasks.database import DatabaseUnavailable, connect
 from rmqcluster.timed_http import TimedConnection, ask
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(1800)]
+GIVES_UP = {("ReleaseLease", "this member stops"), ("stop", STOP_REQUESTED)}
 
 
 def secrets_of(demo):
@@ -96,6 +98,18 @@ def test_all_secrets_rotate_and_the_old_ones_are_refused(tmp_path):
         assert demo.json("demo", "up", "--plan")["steps"] == []
 
 
+def assert_one_lease(events):
+    """A member that could not verify the holder's lease would take another while the holder still runs."""
+    holder, taken = None, 0
+    for one in events:
+        if one["kind"] == "TakeLease":
+            assert holder is None, f"{one['actor']} took the lease while {holder} had it"
+            holder, taken = one["actor"], taken + 1
+        elif one["actor"] == holder and (one["kind"], one["text"]) in GIVES_UP:
+            holder = None
+    assert taken > 1  # the first holder has restarted, too
+
+
 def test_five_cookie_rotations_in_a_row_lose_nothing():
     with typed_demo(3, "4.2") as demo, under_ledger(demo) as ledger:
         cookies = {secrets_of(demo)["cookie"]}
@@ -103,5 +117,6 @@ def test_five_cookie_rotations_in_a_row_lose_nothing():
             demo.run("demo", "rotate", "cookie")
             cookies.add(secrets_of(demo)["cookie"])
             goes_on(ledger)
+            assert_one_lease(demo.json("--demo", "history", "--count", "1000"))
         assert len(cookies) == 6
         assert "unsigned" not in demo.run("--demo", "history", "--count", "1000")
