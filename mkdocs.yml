@@ -51,6 +51,7 @@ nav:
   - Use:
       - connect.md
       - applications.md
+      - functions.md
       - tasks.md
   - Understand:
       - concepts.md
