@@ -4,17 +4,19 @@ import logging
 import os
 import signal
 import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
 
 import click
 
-from rmqcluster.config import table
+from rmqcluster.config import parse, table
 from rmqcluster.config.sources import Reader
 from rmqcluster.errors import ConfigurationError, ExitCode
 from rmqcluster.process.privileges import confine
 
 FORMAT, TIME = "%(asctime)s.%(msecs)03dZ %(name)s %(message)s", "%Y-%m-%dT%H:%M:%S"
+ECHO_SECONDS = 0.05  # a wrapper such as timeout(1) sends one signal twice
 
 
 @click.command()
@@ -28,31 +30,76 @@ def scheduler() -> int:
     port = reader.optional(table.METRICS_PORT)
     metrics_at = None if port is None else (reader.value(table.HTTP_BIND), port)
     one = Scheduler(configured_database(), configured(), reader.value(table.RETENTION), metrics_at)
-    return _run(reader, one.run, one.stop)
+    _prepare(reader)
+    _on_signals(one.stop)
+    one.run()
+    return ExitCode.OK
+
+
+def _modules(context: click.Context, parameter: click.Parameter, given: tuple[str, ...]) -> tuple[str, ...]:
+    try:
+        return parse.modules(",".join(given)) if given else ()
+    except ValueError as allowed:
+        raise click.BadParameter(f"give {allowed}", context, parameter) from None
 
 
 @click.command()
-def worker() -> int:
-    """Run the tasks that the scheduler offers, within their limits. Needs no database."""
+@click.option(
+    "--app",
+    "modules",
+    metavar="MODULE",
+    multiple=True,
+    callback=_modules,
+    help="Run the @task functions of this module, found in the working directory or on PYTHONPATH. Repeatable.",
+)
+def worker(modules: tuple[str, ...]) -> int:
+    """Run the tasks that the scheduler offers, within their limits. Needs no database.
+
+    The first SIGTERM or SIGINT lets running tasks finish, for RMQCLUSTER_WORKER_DRAIN_SECONDS; a second one ends them.
+    """
     from rmqcluster.client import configured
     from rmqcluster.worker.worker import Worker, WorkerSettings
 
     reader = Reader(os.environ, Path(".env"), lenient=False)
-    slots = reader.optional(table.WORKER_SLOTS) or len(os.sched_getaffinity(0))
-    settings = WorkerSettings(reader.value(table.WORKER_TIER), slots, reader.value(table.TASKS_DIRECTORY))
-    if not settings.directory.is_dir():
-        raise ConfigurationError(f"RMQCLUSTER_TASKS_DIRECTORY: there is no directory {settings.directory}")
-    one = Worker(settings, configured())
-    return _run(reader, one.run, one.stop)
+    settings = WorkerSettings(
+        reader.value(table.WORKER_TIER),
+        reader.optional(table.WORKER_SLOTS) or len(os.sched_getaffinity(0)),
+        reader.value(table.TASKS_DIRECTORY),
+        reader.value(table.WORKER_DRAIN),
+        modules or reader.optional(table.WORKER_APP) or (),
+        reader.value(table.WORKER_SECRETS),
+        reader.value(table.SCHEDULER_USER),
+    )
+    if not os.path.isdir(settings.directory) and (reader.given(table.TASKS_DIRECTORY) or not settings.modules):  # noqa: PTH112 - it never raises
+        advice = "" if settings.modules else "; create it, or name Python modules with --app"
+        reader.problem(table.TASKS_DIRECTORY, f"there is no directory {settings.directory}{advice}")
+    _prepare(reader)  # before the application's code runs
+    if reader.given(table.WORKER_SECRETS) and not os.access(reader.value(table.WORKER_SECRETS), os.R_OK | os.X_OK):
+        words = "RMQCLUSTER_WORKER_SECRETS: %s is no directory that can be read; tasks with secrets wait until it is"
+        logging.getLogger("rmqcluster.worker").warning(words, settings.secrets)
+    _on_signals(sys.exit)  # imports may take long
+    one, first_at = Worker(settings, configured()), list[float]()
+
+    def stop() -> None:
+        if not first_at:
+            first_at.append(time.monotonic())
+            one.stop()
+        elif time.monotonic() - first_at[0] > ECHO_SECONDS:
+            one.stop_now()
+
+    _on_signals(stop)
+    one.run()
+    return ExitCode.OK
 
 
-def _run(reader: Reader, run: Callable[[], None], stop: Callable[[], None]) -> int:
+def _prepare(reader: Reader) -> None:
     if reader.problems:
         raise ConfigurationError("\n".join(reader.problems))
     confine()
     logging.basicConfig(stream=sys.stdout, level=logging.INFO, format=FORMAT, datefmt=TIME)
     logging.getLogger("pika").setLevel(logging.CRITICAL)
+
+
+def _on_signals(stop: Callable[[], object]) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stop())
-    run()
-    return ExitCode.OK

@@ -1,17 +1,20 @@
-"""All that a process has started, however deep: what it uses, and its end."""
+"""All that a process has started, however deep: what it uses, and its end.
+
+`but` names one descendant that is left out, while those that it has started are not.
+"""
 
 import os
 from collections import defaultdict
 from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 from signal import SIGKILL, SIGSTOP, Signals
 
+from rmqcluster.process.procfs import read_file
 from rmqcluster.retry import Retry
 
-_PROC = Path("/proc")
-_STATE, _PARENT, _TICKS, _RESIDENT = 0, 1, slice(11, 15), 21  # fields of proc(5) stat after the command's name
-_TICKS_PER_SECOND, _PAGE_BYTES = os.sysconf("SC_CLK_TCK"), os.sysconf("SC_PAGE_SIZE")
+_STATE, _PARENT, _FLAGS, _TICKS, _SIZES = 0, 1, 6, slice(11, 15), slice(20, 22)  # of proc(5) stat, after the name
+_FORKED_ONLY = 0x40  # PF_FORKNOEXEC
+_TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 END_SECONDS = 10.0
 POLL_SECONDS = 0.01
 
@@ -21,51 +24,56 @@ class Usage:
     """What some processes use together now."""
 
     processes: int
-    memory_bytes: int
+    holders: tuple[int, ...]  # one process for each address space
     cpu_seconds: float
 
 
-def usage_below(pid: int) -> Usage:
-    """Of all descendants of this process; the processor time also of those that they have waited for."""
-    rows = _below(pid).values()
-    living = [row for row in rows if row[_STATE] not in "ZX"]
-    ticks = sum(int(one) for row in rows for one in row[_TICKS])
-    memory = sum(int(row[_RESIDENT]) for row in living)
-    return Usage(len(living), memory * _PAGE_BYTES, ticks / _TICKS_PER_SECOND)
+def usage_below(pid: int, but: int = 0, since: int = 0) -> Usage:
+    """Of all descendants of this process; the processor time also of those that they have waited for.
+
+    Ids below `since` are skipped. That is much faster, and misses processes only after the ids have wrapped around.
+    """
+    rows = _below(pid, but, since)
+    living = {one: row for one, row in rows.items() if row[_STATE] not in b"ZX"}
+    holders = tuple(one for one, row in living.items() if not _borrows_memory(row, living.get(int(row[_PARENT]))))
+    ticks = sum(int(one) for row in rows.values() for one in row[_TICKS])
+    return Usage(len(living), holders, ticks / _TICKS_PER_SECOND)
 
 
 def collect_orphans(but: int) -> None:
-    """Those children of this process that have ended, except this one."""
-    for pid, row in _below(os.getpid()).items():
-        if row[_STATE] == "Z" and pid != but and int(row[_PARENT]) == os.getpid():
-            with suppress(ChildProcessError):
-                os.waitpid(pid, os.WNOHANG)
+    """Those children of this process that have ended, until this one has."""
+    while (found := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)) and found.si_pid != but:
+        os.waitpid(found.si_pid, 0)
 
 
-def end_below(pid: int) -> bool:
+def signal_below(pid: int, number: Signals, but: int = 0) -> None:
+    """For SIGKILL they are stopped first, so that none can start another while the rest is being killed."""
+    for step in (SIGSTOP, SIGKILL) if number == SIGKILL else (number,):
+        for one in _below(pid, but):
+            with suppress(ProcessLookupError):
+                os.kill(one, step)
+
+
+def end_below(pid: int, but: int = 0) -> bool:
     """SIGKILL all descendants of this process, which must be the one that adopts their orphans.
 
-    They are stopped first, so that none can start another while the rest is being killed. False if one of them is left,
-    stuck in the kernel.
+    False if one of them is left, stuck in the kernel.
     """
-
-    if pid == os.getpid() and not _has_children():
+    if pid == os.getpid() and not (_has_children() and _below(pid, but)):
         return True
 
-    def left() -> dict[int, list[str]]:
-        for number in (SIGSTOP, SIGKILL):
-            for one in _below(pid):
-                _signal(one, number)
+    def left() -> dict[int, list[bytes]]:
+        signal_below(pid, SIGKILL, but)
         if pid == os.getpid():
             _collect()
-        return _below(pid)
+        return _below(pid, but)
 
     return not Retry(END_SECONDS, POLL_SECONDS).until_gone(left)
 
 
-def _signal(pid: int, number: Signals) -> None:
-    with suppress(ProcessLookupError):
-        os.kill(pid, number)
+def _borrows_memory(row: list[bytes], parent: list[bytes] | None) -> bool:
+    """Between vfork and exec a child shows all the memory of its parent as its own."""
+    return parent is not None and bool(int(row[_FLAGS]) & _FORKED_ONLY) and row[_SIZES] == parent[_SIZES]
 
 
 def _has_children() -> bool:
@@ -84,17 +92,15 @@ def _collect() -> None:
             pass
 
 
-def _below(top: int) -> dict[int, list[str]]:
+def _below(top: int, but: int = 0, since: int = 0) -> dict[int, list[bytes]]:
     """Process id -> its fields in /proc."""
-    rows: dict[int, list[str]] = {}
+    rows: dict[int, list[bytes]] = {}
     children: defaultdict[int, list[int]] = defaultdict(list)
-    for entry in _PROC.iterdir():
-        if entry.name.isdigit():
-            with suppress(OSError):  # it has ended
-                fields = (entry / "stat").read_text("utf-8", "replace").rpartition(")")[2].split()
-                rows[int(entry.name)] = fields
-                children[int(fields[_PARENT])].append(int(entry.name))
-    found, waiting = {}, list(children[top])
+    for pid in (int(name) for name in os.listdir("/proc") if name.isdigit()):  # noqa: PTH208 - paths are slow
+        if pid >= since and pid != but and (fields := read_file(pid, "stat").rpartition(b")")[2].split()):
+            rows[pid] = fields
+            children[int(fields[_PARENT])].append(pid)
+    found, waiting = {}, children[top] + (children[but] if but else [])
     while waiting:
         one = waiting.pop()
         found[one] = rows[one]

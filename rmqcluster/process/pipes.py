@@ -11,12 +11,13 @@ class Pipes:
     """Pipes to and from one child, and the descriptor that signals its exit. Used by one thread."""
 
     def __init__(self, pid: int | None, input_bytes: bytes = b"", limit_bytes: int = 0) -> None:
-        self._selector = selectors.DefaultSelector()
+        self._selector = selectors.PollSelector()  # unlike epoll, it takes no system call to set up
         self._input = memoryview(input_bytes)
         self._limit = limit_bytes
         self._kept: dict[int, bytearray] = {}
         self._open: set[int] = set()
         self._end: int | None = None
+        self._stdin = -1
         self.child_ends: tuple[int, int, int] = (-1, -1, -1)
         if pid is None:
             self._make_pipes()
@@ -40,6 +41,10 @@ class Pipes:
         return bytes(self._kept[self._stderr])
 
     @property
+    def is_stdout_full(self) -> bool:
+        return len(self._kept[self._stdout]) >= self._limit
+
+    @property
     def sees_end(self) -> bool:
         """Does `turn` return as soon as the child exits? Not if the kernel has no pidfd."""
         return self._end is not None
@@ -50,15 +55,26 @@ class Pipes:
             self._close(descriptor)
         self._watch_end(pid)
 
-    def turn(self, seconds: float) -> None:
-        """Wait until a pipe is ready or the child has exited, at most so long."""
+    def feed(self) -> None:
+        """Write as much of the input as the pipe holds, so that the child need not wait for it."""
+        if self._input:
+            self._write(self._stdin)
+
+    def wake_on(self, descriptor: int) -> None:
+        """Let `turn` return, once, when this descriptor of the caller's is readable."""
+        self._selector.register(descriptor, selectors.EVENT_READ)
+
+    def turn(self, seconds: float) -> list[int]:
+        """Wait until a pipe is ready or the child has exited, at most so long. Returns what `wake_on` has noticed."""
+        woken = []
         for key, _ in self._selector.select(seconds):
-            if key.fd == self._end:
-                continue
-            if key.fd in self._kept:
+            if key.fd in self._kept and key.fd in self._open:
                 self._read(key.fd)
-            else:
+            elif key.fd == self._stdin and self._input:
                 self._write(key.fd)
+            elif key.fd != self._end:
+                woken.append(self._selector.unregister(key.fd).fd)
+        return woken
 
     def drain(self) -> None:
         """Read what the child has left in the pipes; orphans that hold them open are not waited for."""
@@ -71,7 +87,7 @@ class Pipes:
     def _make_pipes(self) -> None:
         flags = os.O_CLOEXEC
         (child_in, to_child), (self._stdout, child_out), (self._stderr, child_err) = (os.pipe2(flags) for _ in range(3))
-        self.child_ends = (child_in, child_out, child_err)
+        self.child_ends, self._stdin = (child_in, child_out, child_err), to_child
         self._open |= {child_in, to_child, self._stdout, child_out, self._stderr, child_err}
         for descriptor in (to_child, self._stdout, self._stderr):
             os.set_blocking(descriptor, False)

@@ -27,6 +27,11 @@ def hide_memory() -> None:
     _prctl(_PR_SET_DUMPABLE, 0)
 
 
+def show_memory() -> None:
+    """Undo `hide_memory`, as an exec would."""
+    _prctl(_PR_SET_DUMPABLE, 1)
+
+
 def tie_to(parent: int) -> None:
     """Send this process SIGTERM when the thread of `parent` that started it ends; for use between fork and exec."""
     _prctl(_PR_SET_PDEATHSIG, int(SIGTERM))

@@ -71,6 +71,7 @@ def everyone() -> list[ProcessId]:
 def read_file(pid: int, name: str) -> bytes:
     """A file of a process in /proc; empty when it is gone, or of another user."""
     try:
-        return (_PROC / str(pid) / name).read_bytes()
+        with open(f"{_PROC}/{pid}/{name}", "rb", buffering=0) as file:  # noqa: PTH123 - twice as fast in a scan
+            return file.read()
     except (FileNotFoundError, ProcessLookupError, PermissionError):
         return b""

@@ -99,6 +99,10 @@ class Assignments:
         """What the scheduler must not give to another worker."""
         return self._of(AssignmentStage.GRANTED, AssignmentStage.RUNNING, AssignmentStage.ENDED)
 
+    @property
+    def running(self) -> list[Offer]:
+        return [self._held[ticket].offer for ticket in self._of(AssignmentStage.RUNNING)]
+
     def _of(self, *stages: AssignmentStage) -> tuple[Ticket, ...]:
         return tuple(ticket for ticket, one in self._held.items() if one.stage in stages)
 

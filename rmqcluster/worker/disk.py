@@ -19,6 +19,9 @@ def is_full(place: Path) -> bool:
 
 def remove(directory: Path) -> None:
     """A task's directory, even if the task locked it or nested it deeper than Python can follow."""
+    with suppress(OSError):
+        directory.rmdir()  # most are empty
+        return
     with suppress(OSError, RecursionError):
         shutil.rmtree(directory)
         return

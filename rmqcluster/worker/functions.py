@@ -37,6 +37,10 @@ class TaskOptions(TypedDict, total=False):
     secrets: Sequence[str]
 
 
+class Postpone(Exception):
+    """Raise it in a task to have it run again later, without using up a retry."""
+
+
 class TaskFunction(Generic[P, R]):
     """A function under `@task`. Calling it runs it here and now, as a unit test wants it."""
 
@@ -59,6 +63,10 @@ class TaskFunction(Generic[P, R]):
 
     def __repr__(self) -> str:
         return f"<task {self.name}: {self.reference}>"
+
+    def __reduce__(self) -> str:
+        """By name, like a plain function, so that `multiprocessing` can call it."""
+        return self.function.__qualname__
 
     def _payload(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
         try:

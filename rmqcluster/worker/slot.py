@@ -6,142 +6,184 @@ slot sees its connection closed, ends its task and itself.
 
 import os
 import resource
-import stat
-import sys
 import tempfile
 import time
-from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from multiprocessing.connection import Connection
 from pathlib import Path
-from signal import SIGKILL, SIGTERM, Signals
+from signal import Signals
 
 from rmqcluster.errors import CommandFailed
 from rmqcluster.process import prctl
-from rmqcluster.process.descendants import collect_orphans, end_below, usage_below
-from rmqcluster.process.launch import Program, launch
+from rmqcluster.process.launch import Program
 from rmqcluster.process.pipes import Pipes
+from rmqcluster.strict_json import parse_json
 from rmqcluster.worker import scripts
+from rmqcluster.worker.application import Application
+from rmqcluster.worker.call import CANNOT_RUN, RAISED, TRY_AGAIN
 from rmqcluster.worker.disk import remove, remove_all
+from rmqcluster.worker.executables import Executable, find
+from rmqcluster.worker.functions import as_json, variable_of
+from rmqcluster.worker.home import Home, oom_score
+from rmqcluster.worker.masking import Masker, shortened
 from rmqcluster.worker.messages import PAYLOAD_BYTES_MAX, Limits, Offer, Result, decode, encode
+from rmqcluster.worker.refusals import NotAllowed, NotHere
+from rmqcluster.worker.secret_files import read_secret, secret_names
+from rmqcluster.worker.users import unreadable
+from rmqcluster.worker.watch import TOO_LONG, Meter, RunLost, Running, watch
 
-TRY_AGAIN, CANNOT_RUN = 75, 126  # exit codes, as in sysexits.h and of a shell
-TURN_SECONDS = 0.1
-POLL_SECONDS = 0.25  # between two looks at what a task uses
-GRACE_SECONDS = 0.7  # between SIGTERM and SIGKILL: a cancelled task ends within a second
-LOG_CHARACTERS = 8192
-SPARE_THREADS = 1000  # the kernel counts threads as processes, and those of other workers' slots with the same user
-PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-END = b"end"
+LOG_CHARACTERS = ERROR_CHARACTERS = 8192
+SPARE_THREADS = 1000  # the kernel counts threads as processes, and those of other containers' slots with the same user
+END, PREPARE = b"end", b"prepare"
 TASK_ID = "RMQCLUSTER_TASK_ID"
 
 
-@dataclass(frozen=True, slots=True)
-class Home:
-    """What a slot is started with."""
+@dataclass(slots=True)
+class _Outcome:
+    """Of one run, as far as it got."""
 
-    worker: str
-    directory: Path  # of the executables
-    place: Path  # below which tasks write
-    user: int | None  # as whom they run; None: as this process
-
-
-class NotAllowed(Exception):
-    """This worker does not run it."""
-
-
-class NotHere(NotAllowed):
-    """Another worker may have it: a new image comes to one after the other."""
+    error: str = ""
+    again: bool = False
+    code: int = CANNOT_RUN
+    log: str = ""
+    output: bytes = b""
+    raised: bool = False
+    meter: Meter | None = None  # once it has begun
 
 
-def find(directory: Path, name: str) -> Path:
-    """The executable of that name. Raises NotAllowed for whatever is not a plain file right in the directory."""
-    path = directory / name
-    if not name or Path(name).name != name or name.startswith("."):
-        raise NotAllowed("its name is no file's name")
-    try:
-        found = path.lstat()
-    except OSError as error:
-        raise NotHere(f"this worker has no executable {name} ({error.strerror})") from None
-    if not stat.S_ISREG(found.st_mode):
-        raise NotAllowed(f"{name} is no plain file")
-    if found.st_mode & (stat.S_ISUID | stat.S_ISGID):
-        raise NotAllowed(f"{name} runs as another user")
-    if not found.st_mode & 0o111:
-        raise NotAllowed(f"{name} is not executable")
-    return path
+class Slot:
+    def __init__(self, connection: Connection, home: Home) -> None:
+        self._connection, self._home = connection, home
+        self._application = Application(home, connection.fileno())
 
-
-def serve(connection: Connection, home: Home) -> None:
-    """Run what is offered until the connection ends."""
-    prctl.adopt_orphans()
-    prctl.forbid_new_privileges()  # what became another user could not be ended
-    prctl.hide_memory()
-    while True:
+    def serve(self) -> None:
+        """Run what is offered until the connection ends."""
         try:
-            given = connection.recv_bytes()
-        except EOFError:
+            while True:
+                given = self._connection.recv_bytes()
+                if given == PREPARE:
+                    self._connection.send_bytes(as_json(self._prepare(), "what a slot has"))
+                elif given != END:  # which came too late
+                    offer = decode(Offer.kind, given)
+                    assert isinstance(offer, Offer)
+                    self._connection.send_bytes(encode(self._result(offer)))
+        except (EOFError, ConnectionError):
             return
-        if given == END:
-            continue  # it came too late
-        offer = decode(Offer.kind, given)
-        assert isinstance(offer, Offer)
-        connection.send_bytes(encode(_run(offer, connection, home)))
+        finally:
+            self._application.close()
 
+    def _prepare(self) -> dict[str, object]:
+        home, application, error = self._home, self._application, ""
+        try:
+            application.prepare()
+        except (NotHere, OSError) as trouble:
+            error = Masker(()).clean(str(trouble))
+        files = [home.secrets / name for name in secret_names(home.secrets)] if home.secrets else []
+        exposed = sorted(path.name for path in set(files) - set(unreadable(files, home.user)))
+        return {"error": error, "functions": application.functions, "threads": application.threads, "exposed": exposed}
 
-def _run(offer: Offer, connection: Connection, home: Home) -> Result:
-    began, here, is_started = time.monotonic(), None, False
-    try:
-        here = Path(tempfile.mkdtemp(dir=home.place))
-        if home.user is not None:
-            os.chown(here, home.user, home.user)
-        argv = [str(find(home.directory, offer.run))]
-        program = Program(argv, _environment(offer, here), here, home.user, limits=_kernel_limits(offer.limits, home))
+    def _result(self, offer: Offer) -> Result:
+        home, began, here, one, masker = self._home, time.monotonic(), None, _Outcome(), Masker(())
+        try:
+            secrets = {variable_of(name): read_secret(home.secrets, name) for name in offer.secrets}
+            masker = Masker(secrets.values())
+            here = Path(tempfile.mkdtemp(dir=home.place))
+            (self._call if offer.function else self._execute)(offer, here, secrets, one)
+            if offer.function:
+                _read_exception(one, masker)
+        except NotAllowed as refusal:
+            one.error, one.again = str(refusal), isinstance(refusal, NotHere)
+        except RunLost as loss:
+            one.error = str(loss)
+            self._application.close()
+        except OSError as trouble:  # a full disk, no more processes: if it has not begun, another worker may run it
+            one.error, one.again = f"this worker has a problem: {trouble}", one.meter is None
+            if one.meter is not None:
+                self._application.close()
+        finally:
+            if here is not None:
+                remove(here)
+        error, log = shortened(masker.clean(one.error), ERROR_CHARACTERS), masker.clean(one.log)[-LOG_CHARACTERS:]
+        used = (one.meter.cpu_seconds, one.meter.memory_bytes) if one.meter else (0.0, 0)
+        how = one.again, one.code, time.monotonic() - began, *used
+        return Result(home.worker, offer.ticket, offer.name, error, *how, log, one.output, one.raised)
+
+    def _execute(self, offer: Offer, here: Path, secrets: dict[str, str], one: _Outcome) -> None:
+        home, path = self._home, find(self._home.directory, offer.run)
+        self._application.notice_end()
+        environment, limits = _environment(offer, home, here, secrets), _kernel_limits(offer.limits, home)
         with Pipes(None, offer.payload, PAYLOAD_BYTES_MAX + 1) as pipes:
-            pid, is_started = launch(program, *pipes.child_ends), True
-            pipes.started(pid)
-            why, memory = _watch(pid, pipes, offer.limits, connection)
-            _, status, used = os.wait4(pid, 0)
-            end_below(os.getpid())  # what is left writes no more
+            home.give(here, pipes)
+            try:
+                pid = home.launch(Program([str(path)], environment, here, home.user, limits=limits), pipes)
+            except CommandFailed as error:
+                raise NotAllowed(scripts.why_not_started(path) or str(error)) from None
+            self._watch(Executable(pid, self._application.warm), pipes, offer.limits, one)
+        if one.code in scripts.NOT_STARTED and (cause := scripts.wrong_line_endings(path)):
+            one.error = f"{one.error}: {cause}"
+
+    def _call(self, offer: Offer, here: Path, secrets: dict[str, str], one: _Outcome) -> None:
+        home, application = self._home, self._application
+        application.prepare()
+        if offer.function not in application.functions:
+            raise NotHere(f"this worker has no function {offer.function}")
+        job = {
+            "function": offer.function,
+            "directory": str(here),
+            "environment": _environment(offer, home, here, secrets),
+            "secrets": list(secrets),
+            "limits": _kernel_limits(offer.limits, home),
+        }
+        with Pipes(None, as_json(job, "a task") + b"\n" + offer.payload, PAYLOAD_BYTES_MAX + 1) as pipes:
+            home.give(here, pipes)
+            application.fork(pipes)
+            self._watch(application, pipes, offer.limits, one)
+
+    def _watch(self, running: Running, pipes: Pipes, limits: Limits, one: _Outcome) -> None:
+        one.meter = Meter(running, limits, self._home.user, time.monotonic())
+        try:
+            why, ending = watch(running, pipes, one.meter, limits, self._connection.fileno())
+        finally:
             pipes.drain()
-            output, log = pipes.stdout, pipes.stderr[-LOG_CHARACTERS:].decode("utf-8", "replace").replace("\0", "")
-        code = os.waitstatus_to_exitcode(status)
-        error, again = why or _too_long(output) or _in_words(code), code == TRY_AGAIN and not why
-        if code in scripts.NOT_STARTED and (cause := scripts.wrong_line_endings(Path(argv[0]))):
-            error = f"{error}: {cause}"
-        cpu_seconds, memory = used.ru_utime + used.ru_stime, max(memory, used.ru_maxrss * 1024)
-    except (NotAllowed, CommandFailed) as refusal:
-        error, again = str(refusal), isinstance(refusal, NotHere)
-        if isinstance(refusal, CommandFailed):
-            error = scripts.why_not_started(home.directory / offer.run) or error
-        code, cpu_seconds, memory, log, output = CANNOT_RUN, 0.0, 0, "", b""
-    except OSError as trouble:  # a full disk, no more processes: if it has not begun, another worker may run it
-        error, again = f"this worker has a problem: {trouble}", not is_started
-        code, cpu_seconds, memory, log, output = CANNOT_RUN, 0.0, 0, "", b""
-    finally:
-        end_below(os.getpid())
-        if here is not None:
-            remove(here)
-    seconds, output = time.monotonic() - began, output[:PAYLOAD_BYTES_MAX]
-    return Result(home.worker, offer.ticket, offer.name, error, again, code, seconds, cpu_seconds, memory, log, output)
+            one.log = pipes.stderr.decode("utf-8", "replace")
+        why = why or (TOO_LONG if pipes.is_stdout_full else "")
+        one.error, one.again = why or _in_words(ending.code), ending.code == TRY_AGAIN and not why
+        one.code, one.output = ending.code, pipes.stdout[:PAYLOAD_BYTES_MAX]
 
 
-def _environment(offer: Offer, here: Path) -> Mapping[str, str]:
+def _read_exception(one: _Outcome, masker: Masker) -> None:
+    """A function's output is its result, its exception, or nothing. The child is not trusted to keep to that."""
+    if not one.error:
+        one.error = "" if one.output else "ended without a result"
+        return
+    output, one.output = one.output, b""
+    if one.code in (RAISED, TRY_AGAIN) and one.error == _in_words(one.code):
+        with suppress(ValueError, TypeError, KeyError):
+            given = parse_json(output)
+            told = masker.exception(*(str(given[name]) for name in ("type", "message", "traceback")))
+            one.error = f"{told['type']}: {told['message']}".removesuffix(": ") or one.error
+            one.output, one.raised = as_json(told, "an exception"), True
+            if not one.again:
+                one.log += ("\n" if one.log and not one.log.endswith("\n") else "") + shortened(told["traceback"], 6000)
+
+
+def _environment(offer: Offer, home: Home, here: Path, secrets: dict[str, str]) -> dict[str, str]:
+    pairs = [one.partition("=") for one in offer.environment]
+    if not all(name and sign for name, sign, _ in pairs):
+        raise NotAllowed("its environment has an entry that is not like NAME=value")
     ticket = offer.ticket
-    return {
-        "PATH": PATH,
-        "LANG": "C.UTF-8",
-        "TMPDIR": str(here),
-        TASK_ID: ticket.task,
-        "RMQCLUSTER_TASK_ATTEMPT": str(ticket.attempt),
-        "RMQCLUSTER_TASK_KEY": offer.key,
-    }
+    own = {TASK_ID: ticket.task, "RMQCLUSTER_TASK_ATTEMPT": str(ticket.attempt), "RMQCLUSTER_TASK_KEY": offer.key}
+    return home.variables(here) | {name: value for name, _, value in pairs} | secrets | own
 
 
 def _kernel_limits(limits: Limits, home: Home) -> list[tuple[int, int]]:
-    """What the kernel watches by itself, at most this worker's own limits; `_watch` looks at all processes together."""
-    seconds = round(limits.cpu_seconds) + 2  # later than `_watch`, which says why
-    wanted = {resource.RLIMIT_CPU: seconds, resource.RLIMIT_DATA: limits.memory_bytes, resource.RLIMIT_CORE: 0}
+    """What the kernel watches by itself, at most this worker's own limits; `watch` looks at all processes together.
+
+    None is for memory: the kernel's limits count address space, of which threads and runtimes reserve gigabytes.
+    """
+    seconds = round(limits.cpu_seconds) + 2  # later than `watch`, which says why
+    wanted = {resource.RLIMIT_CPU: seconds, resource.RLIMIT_CORE: 0}
     if home.user is not None:  # a fork bomb would fill the host between two looks
         wanted[resource.RLIMIT_NPROC] = limits.processes + SPARE_THREADS
     return [(kind, _clamped(kind, most)) for kind, most in wanted.items()]
@@ -152,48 +194,6 @@ def _clamped(kind: int, wanted: int) -> int:
     return wanted if own == resource.RLIM_INFINITY else min(wanted, own)
 
 
-def _watch(pid: int, pipes: Pipes, limits: Limits, connection: Connection) -> tuple[str, int]:
-    """Until it has ended. Why it was ended, or "", and the most memory that was seen."""
-    began, looked_at, killed_at, why, memory = time.monotonic(), time.monotonic(), float("inf"), "", 0
-    while os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
-        pipes.turn(TURN_SECONDS)
-        now, reason = time.monotonic(), ""
-        if now - began > limits.wall_seconds:
-            reason = f"ran for longer than {limits.wall_seconds:g} s"
-        elif connection.poll():
-            reason = "ended by an order"
-        elif len(pipes.stdout) > PAYLOAD_BYTES_MAX:
-            reason = _too_long(pipes.stdout)
-        elif now - looked_at > POLL_SECONDS:
-            collect_orphans(but=pid)
-            looked_at, used = now, usage_below(os.getpid())
-            memory = max(memory, used.memory_bytes)
-            reason = _over(limits, used.processes, used.memory_bytes, used.cpu_seconds)
-        if reason and not why:
-            why, killed_at = reason, now + GRACE_SECONDS
-            _signal(pid, SIGTERM)
-        elif now > killed_at:
-            _signal(pid, SIGKILL)
-    return why, memory
-
-
-def _over(limits: Limits, processes: int, memory_bytes: int, cpu_seconds: float) -> str:
-    if memory_bytes > limits.memory_bytes:
-        return f"used more than {limits.memory_bytes} bytes of memory"
-    if cpu_seconds > limits.cpu_seconds:
-        return f"used more than {limits.cpu_seconds:g} s of processor time"
-    return f"had more than {limits.processes} processes" if processes > limits.processes else ""
-
-
-def _signal(pid: int, number: Signals) -> None:
-    """To the task's process group; its leader is not collected yet, so that the id is still its own."""
-    os.killpg(pid, number)
-
-
-def _too_long(output: bytes) -> str:
-    return f"wrote more than {PAYLOAD_BYTES_MAX} bytes of output" if len(output) > PAYLOAD_BYTES_MAX else ""
-
-
 def _in_words(code: int) -> str:
     if code < 0:
         known = {int(one): one.name for one in Signals}
@@ -201,11 +201,16 @@ def _in_words(code: int) -> str:
     return f"exit code {code}" if code else ""
 
 
-if __name__ == "__main__":
-    descriptor, its_worker, tasks, its_place, uid = sys.argv[1:]
+def main(descriptor: str, told: str) -> None:
+    home = Home.of_argument(told)
+    oom_score()
+    prctl.adopt_orphans()
+    prctl.forbid_new_privileges()  # what became another user could not be ended
+    prctl.hide_memory()
+    if home.user is not None:
+        with suppress(PermissionError):
+            os.setgroups([])  # so that `acting_as` can read no more than a task
     try:
-        serve(Connection(int(descriptor)), Home(its_worker, Path(tasks), Path(its_place), int(uid) if uid else None))
-    except ConnectionError:
-        pass  # the worker was killed
+        Slot(Connection(int(descriptor)), home).serve()
     finally:
-        remove_all(Path(its_place))
+        remove_all(home.place)

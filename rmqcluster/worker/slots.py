@@ -1,28 +1,35 @@
 """The processes in which a worker runs its tasks, seen from the worker."""
 
+import logging
 import math
 import os
 import signal
+import socket
 import subprocess
-import sys
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
-from dataclasses import dataclass
-from functools import partial
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, replace
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from pathlib import Path
 from threading import Lock
 
+from rmqcluster.errors import ConfigurationError
 from rmqcluster.process.procfs import marked
 from rmqcluster.retry import Retry
+from rmqcluster.strict_json import parse_json
+from rmqcluster.worker.call import CANNOT_RUN
 from rmqcluster.worker.disk import remove_all
+from rmqcluster.worker.home import IMPORT_SECONDS, Home, python_argv
 from rmqcluster.worker.messages import Offer, Result, Ticket, decode, encode
-from rmqcluster.worker.slot import CANNOT_RUN, END, TASK_ID
+from rmqcluster.worker.slot import END, PREPARE, TASK_ID
+from rmqcluster.worker.users import claim_user
 
-FIRST_USER = 60_000  # as root, each slot runs its tasks under an id of its own, from this one on
+log = logging.getLogger("rmqcluster.worker")
+
+READY_SECONDS = 60.0  # beyond the time for the imports
 END_SECONDS = 15.0
 START_SECONDS = 1.0  # between two tries to start a process
 INHERITED = ("PATH", "PYTHONPATH", "PYTHONDONTWRITEBYTECODE", "LANG", "TMPDIR")  # no password
@@ -30,28 +37,46 @@ INHERITED = ("PATH", "PYTHONPATH", "PYTHONDONTWRITEBYTECODE", "LANG", "TMPDIR") 
 
 @dataclass(frozen=True, slots=True)
 class _Slot:
-    number: int
     connection: Connection
     process: "subprocess.Popen[bytes]"
-    place: str  # below which its tasks write
+    place: Path  # below which its tasks write
+    claim: socket.socket | None  # on its user
 
     def close(self) -> None:
         """It ends, with whatever it runs."""
         self.connection.close()
         with suppress(subprocess.TimeoutExpired):
             self.process.wait(END_SECONDS)
-        remove_all(Path(self.place))
+        remove_all(self.place)
+        if self.claim is not None:
+            self.claim.close()
 
 
 class Slots:
     """Runs as many tasks at a time as there are slots. `on_result` is called on threads of its own."""
 
-    def __init__(self, count: int, worker: str, directory: Path, on_result: Callable[[Result], object]) -> None:
-        self._worker, self._directory, self._on_result = worker, directory, on_result
+    def __init__(
+        self,
+        count: int,
+        worker: str,
+        directory: Path,
+        on_result: Callable[[Result], object],
+        modules: Sequence[str] = (),
+        secrets: Path | None = None,
+        import_seconds: float = IMPORT_SECONDS,
+    ) -> None:
+        """Returns when each slot has imported the modules. Raises ConfigurationError if one cannot."""
+        self._worker, self._on_result = worker, on_result
+        self._home = Home(worker, directory, Path(), None, tuple(modules), secrets, import_seconds)
         self._lock = Lock()  # guards the two below
-        self._free = [self._start(number) for number in range(count)]
+        self._free: list[_Slot] = []
         self._running: dict[Ticket, _Slot] = {}
         self._pool = ThreadPoolExecutor(count, "slot")
+        with ExitStack() as undo:
+            undo.callback(self.close)
+            self._free.extend(self._start() for _ in range(count))
+            self.functions = self._prepare()
+            undo.pop_all()
 
     def start(self, offer: Offer) -> None:
         """There must be a free slot."""
@@ -72,23 +97,54 @@ class Slots:
         for ticket in list(self._running):
             self.end(ticket)
         self._pool.shutdown()
+        for slot in self._free:  # all at once
+            slot.connection.close()
         for slot in self._free:
             slot.close()
 
-    def _start(self, number: int) -> _Slot:
-        ours, theirs = Pipe()
-        user = str(FIRST_USER + number) if os.geteuid() == 0 else ""
-        place = tempfile.mkdtemp(prefix="rmqcluster-slot-")
-        os.chmod(place, 0o711)  # noqa: PTH101, S103 - tasks find their own directory in it, and see no other
-        what = [str(theirs.fileno()), self._worker, str(self._directory), place, user]
-        process = subprocess.Popen(
-            [sys.executable, "-m", "rmqcluster.worker.slot", *what],
-            env={name: value for name, value in os.environ.items() if name in INHERITED},
-            pass_fds=[theirs.fileno()],
-            start_new_session=True,
-        )
-        theirs.close()
-        return _Slot(number, ours, process, place)
+    def _prepare(self) -> tuple[str, ...]:
+        """The references of the functions. A slot that replaces another imports them with its first function."""
+        answers = []
+        try:
+            for slot in self._free:
+                slot.connection.send_bytes(PREPARE)
+            for slot in self._free:
+                if not slot.connection.poll(self._home.import_seconds + READY_SECONDS):
+                    raise ConfigurationError("a slot of this worker does not start in time; is its host overloaded?")
+                answers.append(parse_json(slot.connection.recv_bytes()))
+                if answers[-1]["error"]:
+                    raise ConfigurationError(answers[-1]["error"])
+        except (EOFError, OSError):
+            raise ConfigurationError("a slot of this worker has ended at its start; see above for why") from None
+        if exposed := ", ".join(answers[0]["exposed"]):
+            advice = "chmod 600 them" if os.geteuid() == 0 else "start the worker as root to keep tasks apart"
+            log.warning(
+                "every task can read the files of the secrets %s in %s; %s", exposed, self._home.secrets, advice
+            )
+        if answers[0]["threads"]:
+            log.warning("the imports have started threads, which a task will not have; start them in its function")
+        return tuple(sorted(answers[0]["functions"]))
+
+    def _start(self) -> _Slot:
+        with ExitStack() as undo:
+            user, claim = claim_user() if os.geteuid() == 0 else (None, None)
+            if claim is not None:
+                undo.enter_context(claim)
+            place = Path(tempfile.mkdtemp(prefix="rmqcluster-slot-"))
+            undo.callback(remove_all, place)
+            place.chmod(0o711)  # tasks find their own directory in it, and see no other
+            ours, theirs = Pipe()
+            undo.enter_context(ours)
+            with theirs:
+                home = replace(self._home, place=place, user=user).as_argument()
+                process = subprocess.Popen(
+                    python_argv("rmqcluster.worker.slot", str(theirs.fileno()), home),
+                    env={name: value for name, value in os.environ.items() if name in INHERITED},
+                    pass_fds=[theirs.fileno()],
+                    start_new_session=True,
+                )
+            undo.pop_all()
+        return _Slot(ours, process, place, claim)
 
     def _await_result(self, offer: Offer, slot: _Slot) -> None:
         try:
@@ -96,10 +152,11 @@ class Slots:
             assert isinstance(result, Result)
         except (EOFError, OSError):
             slot.close()
-            for left in marked(f"{TASK_ID}={offer.ticket.task}"):  # nobody else ends them now
+            # Nobody else ends them now. What a function has forked shows the environment of the warm process.
+            for left in marked(f"{TASK_ID}={offer.ticket.task}") + marked(f"TMPDIR={slot.place}/"):
                 with suppress(ProcessLookupError):
                     os.kill(left.pid, signal.SIGKILL)
-            slot = Retry(math.inf, START_SECONDS, (OSError,)).call(partial(self._start, slot.number))
+            slot = Retry(math.inf, START_SECONDS, (OSError, ConfigurationError)).call(self._start)
             error = "the process that ran it has ended"
             result = Result(self._worker, offer.ticket, offer.name, error, False, CANNOT_RUN, 0.0, 0.0, 0, "", b"")
         with self._lock:

@@ -20,7 +20,8 @@ from rmqcluster.client.consumer import Consumer, Delivery
 from rmqcluster.client.errors import DeliveryLost, Full, Refused
 from rmqcluster.client.publisher import REPLIES, BasicProperties, Publisher, Receipt
 from rmqcluster.client.servers import Servers
-from rmqcluster.worker.assignments import Act, Assignments, End, Send, Settle, Start
+from rmqcluster.text import printable
+from rmqcluster.worker.assignments import WAIT_SECONDS, Act, Assignments, End, Send, Settle, Start
 from rmqcluster.worker.disk import is_full
 from rmqcluster.worker.messages import (
     Drop,
@@ -35,11 +36,14 @@ from rmqcluster.worker.messages import (
     encode,
 )
 from rmqcluster.worker.queues import METRICS, WORDS, queues_of
+from rmqcluster.worker.secret_files import secret_names
 from rmqcluster.worker.slots import Slots
 
 log = logging.getLogger("rmqcluster.worker")
 
 TICK_SECONDS = 0.1
+SECRETS_SECONDS = 0.5  # between two looks at their directory
+DRAIN_LOG_SECONDS = 30.0
 REPORT_SECONDS, REPORT_LIVES_SECONDS = 2.0, 20.0
 CLOSE_SECONDS, REFUSED_SECONDS = 5.0, 5.0
 LAST_WORDS_SECONDS = 5.0  # after a stop, while no broker answers
@@ -53,6 +57,9 @@ class WorkerSettings:
     slots: int
     directory: Path  # of the executables that may be run
     stop_seconds: float = 8.0  # for what still runs when the worker stops
+    modules: tuple[str, ...] = ()  # whose functions may be run
+    secrets: Path | None = None  # a directory with one file for each
+    scheduler_user: str = "scheduler"  # the account whose direct offers are taken
 
 
 class Worker:
@@ -67,16 +74,31 @@ class Worker:
         self._deliveries: dict[Ticket, Delivery] = {}
         self._unsent: list[Result | Release] = []
         self._place, self._is_full = Path(tempfile.gettempdir()), False
+        self._secrets, self._secrets_at = secret_names(settings.secrets), 0.0
+        self._told: tuple[object, ...] = ()  # what the last report said that cannot wait for the next
+        self._report_at = self._log_at = 0.0
+        self._ends_at, self._ended_at = math.inf, -math.inf  # the time to drain; the last task
+        self._is_hurried = self._has_warned = False
         self._stopping, self._wants = Event(), Event()
+        what = settings.slots, self._me, settings.directory
+        self._slots = Slots(*what, self._on_result, settings.modules, settings.secrets)
         self._publisher = Publisher(servers, name=f"worker {self._name}", on_reply=self._on_reply)
-        self._slots = Slots(settings.slots, self._me, settings.directory, self._on_result)
 
     def stop(self) -> None:
+        """Take no more tasks, and let those that run go on for `stop_seconds`."""
         self._stopping.set()
+
+    def stop_now(self) -> None:
+        """End the tasks, and give them back."""
+        self._is_hurried = True
+        if not self._stopping.is_set():
+            self.stop()
 
     def run(self) -> None:
         slots, tier = self._settings.slots, self._settings.tier
         log.info("worker %s: %d slots of tier %s; %s", self._name, slots, tier, protections())
+        if self._slots.functions:
+            log.info("functions: %s", printable(", ".join(self._slots.functions)))
         Thread(target=self._take, name="offers", daemon=True).start()
         try:
             self._work()
@@ -87,27 +109,57 @@ class Worker:
             self._publisher.close(CLOSE_SECONDS)
 
     def _work(self) -> None:
-        report_at, ends_at = 0.0, math.inf
+        tick_at = 0.0
         while not self._assignments.is_done:
             with suppress(queue.Empty):
-                self._events.get(timeout=TICK_SECONDS)()
+                self._events.get(timeout=max(0.0, tick_at - time.monotonic()))()
             now = time.monotonic()
-            if now > ends_at + LAST_WORDS_SECONDS:
+            if now > self._ends_at + LAST_WORDS_SECONDS:
                 log.warning("the results of some tasks could not be sent: they run again if their definitions allow it")
                 return
-            if self._stopping.is_set() and ends_at == math.inf:
-                ends_at = now + self._settings.stop_seconds
-                self._do(self._assignments.stop())
-            if now >= ends_at:
-                self._do(self._assignments.end_all())
-            self._do(self._assignments.tick(now))
-            self._look_at_disk()
-            if now >= report_at:
-                report_at = now + REPORT_SECONDS
-                self._report()
-                unsent, self._unsent = self._unsent, []
-                self._do([Send(message) for message in unsent])
-            (self._wants.set if self._assignments.has_room(now) and not self._is_full else self._wants.clear)()
+            if now >= tick_at or self._stopping.is_set():
+                tick_at = now + TICK_SECONDS
+                self._tick(now)
+            if (wants := self._assignments.has_room(now) and not self._is_full) != self._wants.is_set():
+                (self._wants.set if wants else self._wants.clear)()
+
+    def _tick(self, now: float) -> None:
+        if self._stopping.is_set():
+            self._drain(now)
+        self._do(self._assignments.tick(now))
+        self._look_at_disk()
+        if now >= self._secrets_at:
+            self._secrets, self._secrets_at = secret_names(self._settings.secrets), now + SECRETS_SECONDS
+        report = self._report(now)
+        # A new connection has a new address for replies, which the scheduler learns from a report.
+        news = report.slots, report.trusts, report.secrets, report.draining, self._publisher.server
+        if news != self._told or now >= self._report_at:
+            self._told = news
+            self._publish_report(report)
+        if now >= self._report_at:
+            self._report_at = now + REPORT_SECONDS
+            unsent, self._unsent = self._unsent, []
+            self._do([Send(message) for message in unsent])
+
+    def _drain(self, now: float) -> None:
+        if self._ends_at == math.inf:
+            self._ends_at = now + self._settings.stop_seconds
+            self._do(self._assignments.stop())
+        if self._is_hurried:
+            self._ends_at = min(self._ends_at, now)
+        if now >= self._ends_at:
+            if acts := self._assignments.end_all():
+                log.warning("draining is over: ending %s", self._awaited())
+            self._do(acts)
+        elif now >= self._log_at and self._assignments.running:
+            self._log_at, left = now + DRAIN_LOG_SECONDS, self._ends_at - now
+            log.info("draining: waiting up to %.0f s for %s; a second signal ends that now", left, self._awaited())
+        elif now >= self._log_at and self._unsent:
+            self._log_at = now + DRAIN_LOG_SECONDS
+            log.info("draining: waiting up to %.0f s for a broker to take the last results", self._ends_at - now)
+
+    def _awaited(self) -> str:
+        return printable(", ".join(f"{one.name} {one.ticket.task}" for one in self._assignments.running))
 
     def _look_at_disk(self) -> None:
         """Tasks fail fast on a full disk, so this worker would get most of them, and use up their tries."""
@@ -149,17 +201,43 @@ class Worker:
             with suppress(DeliveryLost):  # it comes again, and is settled then
                 delivery.ack()
 
-    def _report(self) -> None:
-        """Only the newest one matters, so none waits for long."""
-        tickets, settings = self._assignments, self._settings
+    def _report(self, now: float) -> WorkerReport:
+        settings, granted, claimed = self._settings, self._assignments.granted, self._assignments.claimed
         slots, words = (0, DISK_FULL) if self._is_full else (settings.slots, protections())
-        what = settings.tier, slots, tickets.granted, tickets.claimed, time.monotonic(), words
-        one = WorkerReport(self._me, self._name, *what)
-        expires = str(int(1000 * REPORT_LIVES_SECONDS))
-        properties = BasicProperties(type=one.kind, reply_to=REPLIES, user_id=self._account, expiration=expires)
-        for exchange, key in ((WORDS, "scheduler.report"), (METRICS, f"metrics.node.{self._name}")):
+        if draining := self._ends_at < math.inf:
+            slots = len(granted) + len(claimed)  # a leader counts its tasks against the slots of all workers
+        trusts = "" if draining or self._is_full else settings.scheduler_user
+        what = settings.tier, slots, granted, claimed, now, words, trusts
+        return WorkerReport(self._me, self._name, *what, self._slots.functions, self._secrets, draining)
+
+    def _publish_report(self, one: WorkerReport) -> None:
+        """Only the newest one matters, so none waits for long."""
+        body, expires = encode(one), str(int(1000 * REPORT_LIVES_SECONDS))
+        routes = (WORDS, "scheduler.report", REPLIES), (METRICS, f"metrics.node.{self._name}", None)
+        for exchange, key, reply_to in routes:
+            properties = BasicProperties(type=one.kind, reply_to=reply_to, user_id=self._account, expiration=expires)
             with suppress(Full):
-                self._publisher.publish(exchange, key, encode(one), properties, timeout=REPORT_SECONDS)
+                self._publisher.publish(exchange, key, body, properties, timeout=REPORT_SECONDS)
+
+    def _ended(self, result: Result) -> None:
+        self._ended_at = time.monotonic()
+        if result.error:
+            self._look_at_disk()
+        self._do(self._assignments.ended(result, self._ended_at))
+
+    def _addressed(self, offer: Offer, sender: str | None) -> None:
+        """Any account can send a reply, but the broker lets none put another one's name on it."""
+        trusted = self._settings.scheduler_user
+        if sender == trusted:
+            if not self._is_full:  # else the scheduler takes it back after the next report
+                self._do(self._assignments.offered(offer, time.monotonic()))
+        elif not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "an offer from the account %s is ignored: RMQCLUSTER_SCHEDULER_USER is %s; set it to the scheduler's",
+                printable(str(sender or "(none)"), 100),
+                trusted,
+            )
 
     # ---- on other threads ----
 
@@ -168,6 +246,8 @@ class Worker:
         trouble = ""
         while not self._stopping.is_set():
             self._wants.wait()
+            if self._stopping.is_set():
+                return
             try:
                 self._take_offers()
             except (Refused, RuntimeError) as error:  # an account may come later, and a thread that cannot start now
@@ -180,25 +260,34 @@ class Worker:
         queues = queues_of(self._settings.tier)
         servers = self._servers.with_heartbeat(2)  # so that a lost worker's offers return within seconds
         with Consumer(queues, servers, prefetch=PREFETCH, window=0, name="offers") as consumer:
-            while self._wants.is_set() and not self._stopping.is_set():
-                with suppress(TimeoutError):
-                    delivery = consumer.get(TICK_SECONDS)
-                    self._events.put(partial(self._offered, delivery))
+            while not self._stopping.is_set() and (self._wants.is_set() or self._has_room_soon()):
+                if self._wants.wait(TICK_SECONDS):
+                    with suppress(TimeoutError):
+                        delivery = consumer.get(TICK_SECONDS)
+                        self._events.put(partial(self._offered, delivery))
+
+    def _has_room_soon(self) -> bool:
+        """Among short tasks a worker is full for moments, and a new connection takes longer than they do."""
+        return not self._is_full and time.monotonic() - self._ended_at < WAIT_SECONDS
 
     def _on_reply(self, properties: BasicProperties, body: bytes) -> None:
         with suppress(ValueError):
             order = decode(properties.type, body)
             if isinstance(order, Grant | Drop):
                 self._events.put(lambda: self._do(self._assignments.heard(order, time.monotonic())))
+            elif isinstance(order, Offer):
+                self._events.put(partial(self._addressed, order, properties.user_id))
 
     def _on_result(self, result: Result) -> None:
-        self._events.put(lambda: self._do(self._assignments.ended(result, time.monotonic())))
+        self._events.put(partial(self._ended, result))
 
     def _offered(self, delivery: Delivery) -> None:
         try:
             offer = decode(delivery.properties.type, delivery.body)
             if not isinstance(offer, Offer):
                 raise ValueError("no offer")
+            if offer.function or offer.environment or offer.secrets:  # every worker's account may publish there
+                raise ValueError("only the scheduler's direct offers may have a function, an environment or secrets")
         except ValueError as error:
             log.warning("a message in %s goes to the dead letters: %s", delivery.queue, error)
             with suppress(DeliveryLost):

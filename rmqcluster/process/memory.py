@@ -1,0 +1,57 @@
+"""The memory that a process really uses: pages that it has touched and that the kernel cannot drop."""
+
+import os
+import re
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+
+from rmqcluster.process.procfs import read_file
+
+PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
+_SIZE = re.compile(rb"\n(\w+):\s+(\d+) kB")
+
+
+@dataclass(frozen=True, slots=True)
+class Resident:
+    """Pages that other processes share count in full. Cheap to read, and never hidden."""
+
+    used_bytes: int
+    file_bytes: int  # of mapped files, such as its code
+
+
+def resident(pid: int) -> Resident:
+    """Zero for a process that has ended."""
+    found = _sizes(read_file(pid, "status"))
+    files = found.get(b"RssFile", 0)
+    return Resident(found.get(b"VmRSS", 0) - files, files)
+
+
+def proportional_bytes(pid: int) -> int | None:
+    """A page that n processes share counts as 1/n. The kernel walks all pages for this.
+
+    None if it is hidden: without CAP_SYS_PTRACE, for a process of another user and for one that is not dumpable.
+    """
+    found = _sizes(read_file(pid, "smaps_rollup"))
+    return found[b"Pss"] - found.get(b"Pss_File", 0) if b"Pss" in found else None
+
+
+def lent_bytes(rollup: int) -> int:
+    """How much of a process's memory counts towards its forks in `proportional_bytes`, by its open smaps_rollup."""
+    with suppress(OSError, KeyError):
+        found = _sizes(os.pread(rollup, 4096, 0))
+        return found[b"Anonymous"] - found[b"Pss_Anon"]
+    return 0
+
+
+@cache
+def has_huge_pages() -> bool:
+    """May one page fault bring in megabytes, although the program has not asked for that?"""
+    with suppress(OSError):
+        return "[always]" in Path("/sys/kernel/mm/transparent_hugepage/enabled").read_text()
+    return False
+
+
+def _sizes(text: bytes) -> dict[bytes, int]:
+    return {name: int(size) * 1024 for name, size in _SIZE.findall(text)}

@@ -1,0 +1,86 @@
+"""What a slot is started with, and what every process that it starts gets from it."""
+
+import json
+import os
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, dataclass
+from functools import cache
+from pathlib import Path
+from typing import Self
+
+from rmqcluster.process.launch import Program, launch
+from rmqcluster.process.pipes import Pipes
+from rmqcluster.strict_json import parse_json
+from rmqcluster.worker.users import name_of
+
+PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+IMPORT_SECONDS = 120.0
+KILLED_FIRST = b"1000"
+
+
+@dataclass(frozen=True, slots=True)
+class Home:
+    worker: str
+    directory: Path  # of the executables
+    place: Path  # below which tasks write
+    user: int | None  # as whom they run; None: as this process
+    modules: Sequence[str] = ()
+    secrets: Path | None = None
+    import_seconds: float = IMPORT_SECONDS
+
+    def as_argument(self) -> str:
+        return json.dumps(asdict(self), default=str)
+
+    @classmethod
+    def of_argument(cls, text: str) -> Self:
+        given = parse_json(text)
+        return cls(**given | {name: Path(given[name]) for name in ("directory", "place", "secrets") if given[name]})
+
+    def variables(self, here: Path) -> dict[str, str]:
+        name = name_of(self.user)
+        return {"PATH": PATH, "LANG": "C.UTF-8", "TMPDIR": str(here), "HOME": str(here), "USER": name, "LOGNAME": name}
+
+    def give(self, here: Path, pipes: Pipes) -> None:
+        """To the slot's user. Only the owner of a pipe may open it again, as in `> /dev/stderr`."""
+        if self.user is not None:
+            for one in (here, *pipes.child_ends):
+                os.chown(one, self.user, self.user)
+
+    def launch(self, program: Program, pipes: Pipes) -> int:
+        with _killed_first():
+            pid = launch(program, *pipes.child_ends)
+        pipes.started(pid)
+        return pid
+
+
+def python_argv(module: str, *arguments: str) -> list[str]:
+    """Calls the module's `main` in a new interpreter that finds modules where this one does, and nowhere else."""
+    places = [str(Path(one).absolute()) for one in sys.path]
+    code = f"import sys; sys.path[:] = {places!a}; from {module} import main; main(*sys.argv[1:])"
+    return [sys.executable, "-P", "-c", code, *arguments]
+
+
+@cache
+def oom_score() -> int | None:
+    """The descriptor of this process's oom_score_adj. Only root can open it once the process is not dumpable."""
+    with suppress(OSError):
+        return os.open("/proc/self/oom_score_adj", os.O_RDWR)
+    return None
+
+
+@contextmanager
+def _killed_first() -> Iterator[None]:
+    """When memory runs out, the kernel ends what is started meanwhile rather than the worker."""
+    descriptor, before = oom_score(), b""
+    if descriptor is not None:
+        with suppress(OSError):
+            before = os.pread(descriptor, 16, 0)
+            os.write(descriptor, KILLED_FIRST)
+    try:
+        yield
+    finally:
+        if descriptor is not None and before:
+            with suppress(OSError):
+                os.write(descriptor, before)
