@@ -9,6 +9,7 @@ from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.task_output import opened, show_table
 from rmqcluster.config import files
 from rmqcluster.errors import ExitCode, WrongArgument
+from rmqcluster.tasks.modules import as_toml, tables_of
 
 
 @click.group()
@@ -26,16 +27,27 @@ def list_definitions(session: Session, as_json: bool) -> int:
         return show_table(tasks.rows(DEFINITIONS), as_json, "no definition")
 
 
+def _app_option(*, required: bool) -> Callable[[Callable[..., int]], Callable[..., int]]:
+    words = "A module with functions under @task, like shop.jobs; it is imported, from this directory first."
+    return click.option("--app", "modules", metavar="MODULE", multiple=True, required=required, help=words)
+
+
 @definitions.command()
-@click.argument("file", type=click.File("rb"))
+@click.argument("file", type=click.File("rb"), required=False)
+@_app_option(required=False)
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @command_options()
-def apply(session: Session, file: IO[bytes], yes: bool, as_json: bool) -> int:
-    """Add or change the definitions of a TOML file (- for standard input), after showing the difference."""
-    from rmqcluster.tasks.definition import read
+def apply(session: Session, file: IO[bytes] | None, modules: tuple[str, ...], yes: bool, as_json: bool) -> int:
+    """Add or change the definitions of a TOML file (- for standard input) or of modules; shows the difference."""
+    from rmqcluster.tasks.definition import of_tables, read
 
-    name = str(getattr(file, "name", "<stdin>"))
-    wanted = read(files.as_text(files.read_stream(file, name), name, replace=True), name)
+    if (file is None) != bool(modules):
+        raise WrongArgument("give either a TOML file (- for standard input) or --app MODULE")
+    if file is None:
+        wanted = of_tables(tables_of(modules), ", ".join(modules))
+    else:
+        name = str(getattr(file, "name", "<stdin>"))
+        wanted = read(files.as_text(files.read_stream(file, name), name, replace=True), name)
     with opened(session) as tasks:
         differences = tasks.differences(wanted)
         if not (as_json and yes):
@@ -45,6 +57,14 @@ def apply(session: Session, file: IO[bytes], yes: bool, as_json: bool) -> int:
         tasks.apply(wanted)
     if as_json:
         echo_json({"changed": differences})
+    return ExitCode.OK
+
+
+@definitions.command("print")
+@_app_option(required=True)
+def print_definitions(modules: tuple[str, ...]) -> int:
+    """Print the definitions of modules as the TOML that `apply` reads. Needs no database."""
+    click.echo(as_toml(tables_of(modules)), nl=False)
     return ExitCode.OK
 
 

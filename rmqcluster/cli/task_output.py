@@ -1,5 +1,6 @@
 """What the commands on tasks share: the connection, and how rows are shown."""
 
+import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
@@ -20,6 +21,7 @@ def opened(session: Session) -> Iterator["Tasks"]:
     from rmqcluster.demo.tasks import database
     from rmqcluster.tasks.client import Tasks
 
+    logging.getLogger("psycopg.pool").setLevel(logging.ERROR)  # the command says what went wrong, once
     with Tasks(database() if session.demo else None) as found:
         if loss := found.loss():
             warn(f"warning: {loss}")

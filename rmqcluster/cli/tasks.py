@@ -75,11 +75,16 @@ def _tell(outcome: "TaskOutcome", as_json: bool) -> int:
     succeeded = outcome.state == "succeeded"
     if as_json:
         output = outcome.output.decode("utf-8", "replace")
-        echo_json({"task": outcome.task, "state": outcome.state, "output": output, "error": outcome.error})
+        error, traceback = outcome.error, outcome.traceback
+        echo_json(
+            {"task": outcome.task, "state": outcome.state, "output": output, "error": error, "traceback": traceback}
+        )
     elif succeeded:
         sys.stdout.buffer.write(outcome.output)
     else:
         click.echo(f"task {outcome.task} {outcome.state}: {printable(outcome.error)}", err=True)
+        for line in outcome.traceback.splitlines():
+            click.echo(printable(line), err=True)
     return ExitCode.OK if succeeded else ExitCode.DEGRADED
 
 
@@ -215,6 +220,17 @@ def accept_empty(session: Session, yes: bool, as_json: bool) -> int:
             click.confirm("Keep this database, and let backups of it replace earlier ones?", abort=True, err=True)
         tasks.accept_empty()
     echo_json({"outcome": "done"}) if as_json else click.echo("this is the cluster's task database from now on")
+    return ExitCode.OK
+
+
+@task.command()
+@click.argument("role")
+@command_options()
+def grant(session: Session, role: str, as_json: bool) -> int:
+    """Let the PostgreSQL role ROLE submit, read and cancel tasks."""
+    with opened(session) as tasks:
+        tasks.grant(role)
+    echo_json({"outcome": "done"}) if as_json else click.echo(f"{role} may submit, read and cancel tasks")
     return ExitCode.OK
 
 

@@ -1,22 +1,51 @@
 """Tasks: submitted into PostgreSQL, offered to workers through RabbitMQ, and recorded line by line.
 
-`from rmqcluster.tasks import Tasks` is what applications use.
+Every name here can be imported where the extra `tasks` is not installed, as on a worker.
 """
 
+from importlib import import_module
 from typing import TYPE_CHECKING
 
+from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument
+from rmqcluster.tasks.errors import DatabaseUnavailable, StillRunning, TaskFailed
+from rmqcluster.tasks.outcomes import TaskId, TaskOutcome
 from rmqcluster.worker.functions import TaskFunction, secret, task
 
-__all__ = ["TaskFunction", "Tasks", "secret", "task"]
+__all__ = [
+    "AsyncTasks",
+    "ConfigurationError",
+    "DatabaseUnavailable",
+    "OperationRefused",
+    "StillRunning",
+    "TaskFailed",
+    "TaskFunction",
+    "TaskId",
+    "TaskOutcome",
+    "Tasks",
+    "WrongArgument",
+    "secret",
+    "task",
+]
+_CLIENTS = {"Tasks": "client", "AsyncTasks": "async_client"}
+_NEEDED = ("psycopg", "psycopg_pool", "cronsim")
 
 if TYPE_CHECKING:
+    from rmqcluster.tasks.async_client import AsyncTasks
     from rmqcluster.tasks.client import Tasks
 else:
 
     def __getattr__(name: str) -> type:
-        """On demand: the command line imports this package also where PostgreSQL's driver is not installed."""
-        if name != "Tasks":
+        """The clients, on demand. Without their packages, a class that says what to install when it is called."""
+        if name not in _CLIENTS:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        from rmqcluster.tasks.client import Tasks
+        try:
+            for needed in _NEEDED:
+                import_module(needed)
+        except ModuleNotFoundError as missing:
+            words = f"{name} needs the module {missing.name}, which is not here: install rmqcluster[tasks]"
 
-        return Tasks
+            def refuse(*_: object, **__: object) -> None:
+                raise ConfigurationError(words)
+
+            return type(name, (), {"__init__": refuse})
+        return getattr(import_module(f"{__name__}.{_CLIENTS[name]}"), name)

@@ -3,7 +3,8 @@
 import json
 import os
 from collections.abc import Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -14,8 +15,11 @@ from psycopg.rows import namedtuple_row
 from rmqcluster.config import table
 from rmqcluster.config.secrets import cleaned, spellings, verbatim
 from rmqcluster.config.sources import Reader
-from rmqcluster.errors import ConfigurationError, RmqclusterError, StoreUnavailable
+from rmqcluster.errors import ConfigurationError, RmqclusterError
+from rmqcluster.tasks.errors import DatabaseUnavailable as DatabaseUnavailable
+from rmqcluster.tasks.errors import TablesMissing
 from rmqcluster.tasks.schema import EXTENSIONS, LOCK, MIGRATIONS, ORIGIN
+from rmqcluster.tasks.steps import Bracket, Statement, Steps, bracketed, drive
 
 # A host that is gone is noticed within seconds, with and without unanswered bytes.
 NETWORK: Mapping[str, Any] = {
@@ -26,12 +30,8 @@ NETWORK: Mapping[str, Any] = {
     "keepalives_count": 3,
 }
 # A process that was stopped keeps its locks for ever, unless the server gives it up (measured).
-SESSION = "-c idle_in_transaction_session_timeout=3s -c lock_timeout=3s -c statement_timeout=60s"
+TIMEOUTS = {"idle_in_transaction_session_timeout": "3s", "lock_timeout": "3s", "statement_timeout": "60s"}
 Connection = psycopg.Connection[Any]
-
-
-class DatabaseUnavailable(StoreUnavailable):
-    """PostgreSQL did not answer, or ended the connection. Nothing is known of what was under way."""
 
 
 class Deposed(RmqclusterError):
@@ -68,37 +68,58 @@ def translated() -> Iterator[None]:
     try:
         yield
     except psycopg.errors.UndefinedTable:
-        raise DatabaseUnavailable(
-            "PostgreSQL has no tables for tasks yet: a scheduler makes them when it starts"
-        ) from None
+        raise TablesMissing("PostgreSQL has no tables for tasks yet: a scheduler makes them when it starts") from None
     except (psycopg.OperationalError, psycopg.InternalError, psycopg.errors.InsufficientPrivilege) as error:
         words = str(error).strip().partition("\n")[0] or "the connection was lost"
         raise DatabaseUnavailable(f"PostgreSQL: {words}. See RMQCLUSTER_DATABASE_URL or POSTGRES_HOST") from error
 
 
 def connect(where: str, name: str) -> Connection:
-    """A connection that commits each statement by itself, outside of a `transaction()`.
+    """A session with `TIMEOUTS` that commits each statement by itself, outside of a `transaction()`.
 
-    Raises ConfigurationError for what is no address.
+    Not for a pooler in transaction mode. Raises ConfigurationError for what is no address.
     """
+    with ExitStack() as failed, translated():
+        connection: Connection = failed.enter_context(closing(drive(login(where, name), dial)))
+        connection.execute("; ".join(f"set {setting} = '{value}'" for setting, value in TIMEOUTS.items()))
+        failed.pop_all()
+    return connection
+
+
+def login(where: str, name: str) -> Steps[Any]:
+    """Yields addresses to `dial`, and returns the connection."""
     first, *others = spellings(where)  # the server may store the password with the line end of its file
     try:
-        return _connect(first, name)
+        return (yield _address(first, name))
     except DatabaseUnavailable as error:
         if not others or isinstance(error.__cause__, psycopg.errors.ConnectionTimeout):
             raise
-    return _connect(others[0], name)
+    return (yield _address(others[0], name))
 
 
-def _connect(where: str, name: str) -> Connection:
-    try:
-        address = make_conninfo("", **{**_parameters(where), "application_name": name, "options": SESSION, **NETWORK})
+def dial(address: str) -> Connection:
+    with translated():
+        return psycopg.connect(address, autocommit=True, row_factory=namedtuple_row)
+
+
+def _address(where: str, name: str) -> str:
+    try:  # PgBouncer refuses `options`
+        return make_conninfo("", **{**_parameters(where), "application_name": name, "options": "", **NETWORK})
     except psycopg.ProgrammingError:  # its words hold the password
         raise ConfigurationError(
             "RMQCLUSTER_DATABASE_URL: give postgresql://USER:PASSWORD@HOST:PORT/DATABASE"
         ) from None
-    with translated():
-        return psycopg.connect(address, autocommit=True, row_factory=namedtuple_row)
+
+
+def execute(connection: Connection, statements: list[Statement], bracket: Bracket | None = None) -> list[Any]:
+    """The rows of the last one, as named tuples, whatever factories the connection has."""
+    return drive(bracketed(statements, bracket), partial(_rows, connection))
+
+
+def _rows(connection: Connection, statement: Statement) -> list[Any]:
+    with translated(), psycopg.Cursor(connection, row_factory=namedtuple_row) as cursor:
+        cursor.execute(statement.text, statement.values, prepare=False)
+        return [] if cursor.description is None else cursor.fetchall()
 
 
 def for_programs(where: str) -> tuple[str, str]:
@@ -118,8 +139,13 @@ def _parameters(where: str) -> dict[str, Any]:
 
 def audit(connection: Connection, by: str, what: str, subject: str, before: Any = None, after: Any = None) -> None:
     """Add a line to the audit trail."""
+    line = audit_line(by, what, subject, before, after)
+    connection.execute(line.text, line.values)
+
+
+def audit_line(by: str, what: str, subject: str, before: Any = None, after: Any = None) -> Statement:
     values = by, what, subject, *(None if one is None else json.dumps(one) for one in (before, after))
-    connection.execute("insert into audit (actor, what, subject, before, after) values (%s, %s, %s, %s, %s)", values)
+    return Statement("insert into audit (actor, what, subject, before, after) values (%s, %s, %s, %s, %s)", values)
 
 
 def migrate(where: str) -> None:

@@ -1,5 +1,7 @@
 """What the operator asks of the tables: one query for each list."""
 
+from rmqcluster.tasks import catalog
+
 TASKS = """
     select id, definition, state, priority, attempt, submitted_at, error from task
     where %s::text is null or state = %s order by number desc limit %s"""
@@ -10,11 +12,14 @@ SUMMARY = """
         count(*) filter (where state in ('failed', 'expired')) as failed
     from task group by definition order by definition"""
 WORKERS = """
-    select name, tier, slots, running, account, protections, now() - seen_at as silent from worker
+    select name, tier, slots, running, draining, cardinality(functions) as functions, account, protections,
+        now() - seen_at as silent
+    from worker left join worker_extension e using (id, seen_at)
     where seen_at > now() - interval '1 minute' order by tier, name"""
-DEFINITIONS = """
-    select name, version, enabled, content->>'run' as run, coalesce(content->>'tier', 'small') as tier, next_run
-    from definition order by name"""
+DEFINITIONS = f"""
+    select name, version, enabled, coalesce(nullif(content->>'run', '{catalog.UNKNOWN_PROGRAM}'), '') as run,
+        coalesce(content->>'function', '') as function, coalesce(content->>'tier', 'small') as tier, next_run
+    from {catalog.DEFINITIONS} order by name"""  # noqa: S608 - made of constants
 DEAD_LETTERS = """
     select number, at, exchange, routing_key, reason, length(body) as bytes, requeued from dead_letter
     order by number"""

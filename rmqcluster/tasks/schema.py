@@ -39,6 +39,35 @@ create table if not exists worker_extension (
     seen_at timestamptz not null
 );
 """
+EMPTY_EXTENSIONS = {  # what a query joins in their place while they are missing
+    "definition_extension": "(select '' as name, 0 as version, null::jsonb as content limit 0)",
+    "worker_extension": """(select '' as id, false as takes_direct_offers, null::text[] as functions,
+        null::text[] as secrets, false as draining, now() as seen_at limit 0)""",
+}
+# Rights on columns do not limit values. These triggers do, for roles that have no right on the whole table, once
+# `roles.grant` has created their function.
+GUARDS = """
+do $$ declare one record; begin
+    for one in select * from (values
+        ('task', 'submits', 'insert', 'insert', $if$ new.priority in ('high', 'normal', 'low')
+            and length(new.payload) <= 1048576 and coalesce(octet_length(new.key), 0) <= 1000
+            and new.ready_at between '0001-01-02Z' and '9999-12-31Z'
+            and coalesce(new.deadline between '0001-01-02Z' and '9999-12-31Z', true) $if$),
+        ('task', 'cancels', 'update of cancel_by', 'update',
+            $if$ old.finished_at is null and coalesce(length(new.cancel_by), 0) between 1 and 200 $if$),
+        ('history', 'submits', 'insert', 'insert',
+            $if$ (new.attempt, new.after, new.rule, new.reason) = (0, 'waiting', 0, 'submitted') $if$),
+        ('audit', 'cancels', 'insert', 'insert', $if$ new.what = 'cancelled' $if$)
+    ) as guard (relation, name, event, privilege, allowed)
+    where to_regproc('task_refuse') is not null
+        and not exists (select from pg_trigger where tgrelid = relation::regclass and tgname = name)
+    loop
+        execute format('create trigger %I before %s on %I for each row'
+            ' when (not has_table_privilege(%L::regclass, %L) and not (%s)) execute function task_refuse()',
+            one.name, one.event, one.relation, one.relation, one.privilege, one.allowed);
+    end loop;
+end $$;
+"""
 ACCEPT = "update task_origin set known = true, lost = false"
 
 

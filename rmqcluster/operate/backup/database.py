@@ -7,7 +7,7 @@ from itertools import chain
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup.archive import Sink
 from rmqcluster.operate.backup.streams import Piped
-from rmqcluster.tasks.schema import ACCEPT, EXTENSIONS, LOCK, ORIGIN, TABLES
+from rmqcluster.tasks.schema import ACCEPT, EXTENSIONS, GUARDS, LOCK, ORIGIN, TABLES
 
 # Large objects are left out because their part of a dump commits. Roles may differ where it is restored.
 _DUMP = ("--clean", "--if-exists", "--no-owner", "--no-privileges", "--no-tablespaces", "--no-subscriptions", "-B")
@@ -64,6 +64,28 @@ do $$ begin
 end $$;
 """
 _FORGET = "drop table if exists definition_extension;\n"  # the dump of an earlier release would leave it
+# A dump has no rights, and dropping a table ends those on it. So the ones that this server has are carried over.
+_SAVE_GRANTS = """
+create temporary table kept_grants on commit drop as
+select c.oid as relation, format('grant %s %s on %I.%I to %s %s', privilege_type, '(' || quote_ident(attname) || ')',
+        nspname, relname, case grantee when 0 then 'public' else grantee::regrole::text end,
+        case when is_grantable then 'with grant option' end) as statement
+from pg_class c join pg_namespace n on n.oid = relnamespace,
+    lateral (select null::name as attname, relacl as rights union all
+        select attname, attacl from pg_attribute where attrelid = c.oid and not attisdropped) as part,
+    aclexplode(rights)
+where nspname not in ('pg_catalog', 'information_schema');
+"""
+_GRANT_AGAIN = """
+do $$ declare one text; begin
+    for one in select statement from pg_temp.kept_grants where relation not in (select oid from pg_class) loop
+        begin
+            execute one;
+        exception when undefined_table or undefined_column or invalid_schema_name then null;
+        end;
+    end loop;
+end $$;
+"""
 # No worker of today has these attempts. The new epoch deposes the leader, which then reads everything again.
 _RESUME = f"""
 reset all;
@@ -120,8 +142,8 @@ class TaskDatabase:
 
     def load(self, dump: Iterable[bytes], *, has_tasks: bool, taken: str, overwrite: bool) -> None:
         """All of it or nothing. `taken` is the backup's time, formatted by the caller."""
-        before = _BEGIN + ("" if overwrite else _STILL_EMPTY) + (_FORGET if has_tasks else "")
-        after = (_RESUME % taken if has_tasks else "") + _COMMIT
+        before = _BEGIN + ("" if overwrite else _STILL_EMPTY) + _SAVE_GRANTS + (_FORGET if has_tasks else "")
+        after = (_RESUME % taken + GUARDS if has_tasks else "") + _GRANT_AGAIN + _COMMIT
         script = chain([before.encode()], dump, [after.encode()])
         if _COMMITTED not in _run(self.tool("psql", *_PSQL), script, lambda _: None):
             raise CommandFailed("psql ended without confirming its commit")

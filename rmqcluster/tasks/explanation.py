@@ -1,0 +1,71 @@
+"""Says what a task waits for, or why it has ended."""
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from rmqcluster.tasks import catalog, records
+from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.model import State
+from rmqcluster.tasks.steps import Statement, Steps, query
+from rmqcluster.worker.queues import TIERS
+
+_LAST = "select at, reason from history where task = %s order by number desc limit 1"
+_AROUND = """
+    select d.enabled, t.ready_at > now() as is_early,
+        (select until < now() from scheduler) as leader_silent,
+        (select count(*) from task where definition = d.name and state in ('dispatched', 'running')) as active,
+        (select count(*) from task where state = 'waiting' and ready_at < t.ready_at) as before
+    from task t join definition d on d.name = t.definition where t.id = %s"""
+# With `seen_at`: a leader of an earlier release leaves the extension as it was.
+_WORKERS = """
+    select slots, takes_direct_offers, functions, secrets, draining
+    from worker left join worker_extension e using (id, seen_at)
+    where seen_at > now() - interval '10 seconds' and tier = any(%s)"""
+
+
+def explain(task: str) -> Steps[str]:
+    row = yield from records.find(task, "id, definition, state, ready_at")
+    [last] = yield Statement(_LAST, (row.id,))
+    if row.state != State.WAITING:
+        return f"{row.state} since {last.at:%H:%M:%S}: {last.reason}"
+    definition = yield from catalog.definition(row.definition)  # the stored content may leave defaults out
+    tiers, most = TIERS[TIERS.index(definition.tier) :], definition.most_at_once
+    [found] = yield Statement(_AROUND, (row.id,))
+    workers = yield from query(Statement(_WORKERS, (list(tiers),)))
+    slots, lack = _slots_for(definition, workers, f"worker of tier {', '.join(tiers)}")
+    for is_so, words in (
+        (found.leader_silent, "no scheduler works: start one"),
+        (not found.enabled, f"its definition is disabled: rmqcluster task definitions enable {row.definition}"),
+        (found.is_early, f"not before {row.ready_at:%Y-%m-%d %H:%M:%S}: {last.reason}"),
+        (lack, lack),
+        (most and found.active >= most, f"{most} of its definition run already"),
+    ):
+        if is_so:
+            return f"waits: {words}"
+    return f"waits for its turn: {found.before} tasks are due before it, {slots} slots are there"
+
+
+def _slots_for(definition: Definition, workers: Sequence[Any], worker: str) -> tuple[int, str]:
+    """How many slots can run it; if none, the first demand that no worker meets."""
+    demands: list[tuple[Callable[[Any], Any], str]] = [
+        (lambda _: True, f"no {worker} was heard of within ten seconds"),
+        (lambda one: not one.draining, f"every {worker} is draining: start another"),
+        (lambda one: one.slots, f"no {worker} has a slot: see rmqcluster task workers"),
+    ]
+    if definition.needs is not None:
+        old = f"it needs a newer release than the leading scheduler or every {worker} has: update them"
+        demands.append((lambda one: one.functions is not None, old))
+    if function := definition.function:
+        advice = f"start one with --app {function.partition(':')[0]}"
+        demands.append((lambda one: function in one.functions, f"no {worker} has the function {function}: {advice}"))
+    for name in definition.secrets:
+        lack = f"no {worker} that could run it has the secret {name}: add that file to RMQCLUSTER_WORKER_SECRETS"
+        demands.append((lambda one, name=name: name in one.secrets, lack))  # type: ignore[misc]
+    if definition.needs is not None:
+        advice = "set the workers' RMQCLUSTER_SCHEDULER_USER to the scheduler's RabbitMQ account"
+        lack = f"no {worker} that could run it takes this scheduler's direct offers: {advice}"
+        demands.append((lambda one: one.takes_direct_offers, lack))
+    for meets, lack in demands:
+        if not (workers := [one for one in workers if meets(one)]):
+            return 0, lack
+    return sum(one.slots for one in workers), ""

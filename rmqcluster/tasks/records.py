@@ -1,0 +1,80 @@
+"""Looks up, cancels and repeats single tasks."""
+
+import re
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Any
+from uuid import UUID
+
+from rmqcluster.errors import OperationRefused, WrongArgument
+from rmqcluster.tasks.model import State
+from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of
+from rmqcluster.tasks.steps import Statement, Steps, query
+from rmqcluster.tasks.store import WAKE
+from rmqcluster.tasks.submit import Submission, submit_one
+from rmqcluster.text import printable
+
+SHOWN_MAX = 1000  # bytes of an input or output
+# Not the token: with it, anyone who has a worker's account could speak for that attempt.
+READABLE = """id, definition, key, payload, priority, state, ready_at, deadline, cancel_by, submitted_at, submitted_by,
+    finished_at, attempt, worker, failures, postponed, preempted, result, error"""
+_ID = re.compile(r"[0-9a-f]{4,32}")
+_CANCEL = """
+    with marked as (update task set cancel_by = %(by)s where id = %(id)s and finished_at is null returning id),
+    noted as (insert into audit (actor, what, subject) select %(by)s, 'cancelled', %(subject)s from marked)
+    select pg_notify(%(channel)s, '') from marked"""
+
+
+def digits_of(task: str) -> str:
+    """An id or the beginning of one, as ids are printed. Raises WrongArgument."""
+    wanted = str(task).replace("-", "").lower()
+    if not _ID.fullmatch(wanted):
+        raise WrongArgument(f"{task!r} is no task's id; see rmqcluster task list")
+    return wanted
+
+
+def find(task: str, columns: str = READABLE) -> Steps[Any]:
+    """Its row, by its id or the beginning of it. Raises WrongArgument."""
+    ends = [f"{digits_of(task):{fill}<32}" for fill in "0f"]
+    found = yield Statement(f"select {columns} from task where id between %s and %s limit 2", ends)  # noqa: S608
+    if len(found) != 1:
+        raise WrongArgument(f"{'several tasks begin' if found else 'no task begins'} with {task}")
+    return found[0]
+
+
+def outcome(task: str) -> Steps[TaskOutcome]:
+    return outcome_of((yield from find(task, "id, state, result, error")))
+
+
+def cancel(task: str, by: str) -> Steps[None]:
+    row = yield from find(task, "id")
+    values = {"by": printable(by, 200), "id": row.id, "subject": row.id.hex, "channel": WAKE}
+    if not (yield Statement(_CANCEL, values)):
+        row = yield from find(task, "id, state")
+        raise OperationRefused(f"task {row.id.hex} is {row.state} already")
+
+
+def retry(task: str, by: str) -> Steps[str]:
+    row = yield from find(task)
+    if not State(row.state).is_final or row.state == State.SUCCEEDED:
+        raise OperationRefused(f"task {row.id.hex} is {row.state}: only one that did not succeed can be tried again")
+    return (yield from submit_one(Submission(row.definition, by, priority=row.priority), row.payload))
+
+
+def look(task: str) -> Steps[dict[str, Any]]:
+    row = yield from find(task)
+    cut = {"id": row.id.hex, "payload": row.payload[:SHOWN_MAX], "result": (row.result or b"")[:SHOWN_MAX]}
+    attempts = yield from rows("select * from attempt where task = %s order by number", (row.id,))
+    lines = "select attempt, at, before, after, rule, reason, actor from history where task = %s order by number"
+    return {"task": row._asdict() | cut, "attempts": attempts, "history": (yield from rows(lines, (row.id,)))}
+
+
+def rows(text: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> Steps[list[dict[str, Any]]]:
+    found = [row._asdict() for row in (yield from query(Statement(text, values)))]
+    return [{key: one.hex if isinstance(one, UUID) else one for key, one in row.items()} for row in found]
+
+
+def now() -> Steps[datetime]:
+    [row] = yield Statement("select now()")
+    found: datetime = row.now
+    return found.astimezone(UTC)
