@@ -6,7 +6,7 @@
 #   setup.sh lint       as docs, and the linter of the status page's JavaScript and CSS
 #   setup.sh page       as without a word, and a browser with what the status page is tested with
 #   setup.sh packages   the Debian packages only
-#   setup.sh matrix     as without a word, and what reads and serves the cluster in the failure matrix: Prometheus, HAProxy
+#   setup.sh matrix     as without a word, and what reads and serves the cluster in the failure matrix: Prometheus, HAProxy, PgBouncer
 #   setup.sh swarm      as without a word, and what real Swarm hosts on this machine take: an engine, debootstrap, …
 #   setup.sh packages swarm   the Debian packages of both
 # Services of the packages are never started, and services that run are never stopped.
@@ -24,6 +24,7 @@ declare -Ar SERVICES=(
   [postgresql]=postgresql
   [prometheus]=prometheus
   [haproxy]=haproxy
+  [pgbouncer]=pgbouncer
   [docker.io]="docker.service docker.socket containerd.service"
 )
 readonly STAMP=.venv/.rmqcluster-stamp
@@ -77,6 +78,7 @@ swarm_packages() {
 matrix_packages() {
   command -v prometheus >/dev/null && command -v promtool >/dev/null || echo prometheus
   command -v haproxy >/dev/null || echo haproxy
+  PATH=$PATH:/usr/sbin command -v pgbouncer >/dev/null || echo pgbouncer
 }
 
 wanted_packages() {

@@ -29,6 +29,7 @@ CLIENT_ROOMS = {
     "prometheus_client": {"api"},
     "rich": {"cli"},
     "psycopg": {"tasks"},
+    "psycopg_pool": {"tasks"},
     "sqlalchemy": {"tasks"},
     "alembic": {"tasks"},
     "cronsim": {"tasks"},

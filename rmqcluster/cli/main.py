@@ -13,7 +13,7 @@ from rmqcluster.cli.hints import say
 from rmqcluster.cli.session import DEMO_KEY
 from rmqcluster.errors import ConfigurationError, ExitCode, RmqclusterError
 
-TASKS_EXTRA = ("alembic", "cronsim", "psycopg")
+TASKS_EXTRA = ("alembic", "cronsim", "psycopg", "psycopg_pool")
 JOBS = {  # the sections of --help: each command with its module in this package, and its summary
     "Set up": {
         "demo": ("demo", "Run a real cluster on this machine, without containers."),

@@ -24,12 +24,15 @@ def scheduler() -> int:
     """Offer tasks to the workers and record what becomes of them. Any number may run; one leads."""
     from rmqcluster.client import configured
     from rmqcluster.tasks.database import configured_database
+    from rmqcluster.tasks.roles import ApplicationRole
     from rmqcluster.tasks.scheduler import Scheduler
 
     reader = Reader(os.environ, Path(".env"), lenient=False)
     port = reader.optional(table.METRICS_PORT)
     metrics_at = None if port is None else (reader.value(table.HTTP_BIND), port)
-    one = Scheduler(configured_database(), configured(), reader.value(table.RETENTION), metrics_at)
+    password = reader.secret(table.POSTGRES_APP_PASSWORD)
+    role = None if password is None else ApplicationRole(reader.value(table.POSTGRES_APP_USER), password.value)
+    one = Scheduler(configured_database(), configured(), reader.value(table.RETENTION), metrics_at, role)
     _prepare(reader)
     _on_signals(one.stop)
     one.run()

@@ -21,7 +21,7 @@ from rmqcluster.client.errors import DeliveryLost, Full, Refused
 from rmqcluster.client.publisher import BasicProperties, Publisher, Receipt
 from rmqcluster.client.servers import Servers
 from rmqcluster.errors import RmqclusterError, StoreUnavailable
-from rmqcluster.tasks import origin
+from rmqcluster.tasks import origin, roles
 from rmqcluster.tasks.database import Connection, Deposed, connect, migrate, translated
 from rmqcluster.tasks.housekeeping import Upkeep
 from rmqcluster.tasks.leader import Dispatch, Heard, Leader, Reply
@@ -50,10 +50,15 @@ class Scheduler:
     """Works from `run` until `stop` is called, from any thread or signal handler."""
 
     def __init__(
-        self, database: str, servers: Servers, retention_days: int, metrics_at: tuple[str, int] | None = None
+        self,
+        database: str,
+        servers: Servers,
+        retention_days: int,
+        metrics_at: tuple[str, int] | None = None,
+        role: roles.ApplicationRole | None = None,
     ) -> None:
         self._database, self._servers, self._retention_days = database, servers, retention_days
-        self._metrics_at = metrics_at
+        self._metrics_at, self._role = metrics_at, role
         self._me, self._account = uuid.uuid4().hex, servers.listed[0].user
         self._stopping, self._at_once = Event(), AT_ONCE
         self._arrived: queue.SimpleQueue[Arrival] = queue.SimpleQueue()
@@ -106,6 +111,9 @@ class Scheduler:
                 Thread(
                     target=origin.watch, args=(self._database, self._servers, ended), name="origin", daemon=True
                 ).start()
+                if self._role is not None:
+                    arguments = self._database, self._role, ended
+                    Thread(target=roles.provide, args=arguments, name="role", daemon=True).start()
                 self._lead(store, publisher, Upkeep(connection, self._retention_days))
             store.resign()
 
