@@ -9,13 +9,14 @@ from typing import TYPE_CHECKING
 from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument
 from rmqcluster.tasks.errors import DatabaseUnavailable, StillRunning, TaskFailed
 from rmqcluster.tasks.outcomes import TaskId, TaskOutcome
-from rmqcluster.worker.functions import TaskFunction, secret, task
+from rmqcluster.worker.functions import Postpone, TaskFunction, secret, task
 
 __all__ = [
     "AsyncTasks",
     "ConfigurationError",
     "DatabaseUnavailable",
     "OperationRefused",
+    "Postpone",
     "StillRunning",
     "TaskFailed",
     "TaskFunction",
