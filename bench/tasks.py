@@ -1,160 +1,144 @@
-"""Tasks beside Celery: the same program, run by one worker of each, on the same brokers and the same PostgreSQL."""
+"""Function tasks beside Celery and Procrastinate, very many tasks, and the loss of a scheduler or a worker."""
 
-import os
 import statistics
-import subprocess
-import sys
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
+from bench import task_queues
 from bench.rivals import Say, laid_out, until
 from bench.table import middle, row
+from bench.task_queues import SLOTS, TaskQueue
 from rmqcluster.demo import proc, tasks
-from rmqcluster.demo.state import HOST, DemoState
+from rmqcluster.demo.state import DemoState
 from rmqcluster.process.procfs import ProcessId
 from rmqcluster.tasks.client import Tasks
 from rmqcluster.tasks.definition import Definition
 
 TASKS = 500  # in each round
-SINGLE = 50  # one after the other
-WAITING = 100_000
-SUBMIT_SECONDS = 3.0
-SLOTS = 2
+SINGLE, IDLE_SECONDS = 40, 0.03  # one after the other, and the pause between them
+COUNT_SECONDS, COUNT_ONE_SECONDS = 0.05, 0.001  # between two counts of what is done
+MANY, VERY_MANY, DRAIN_SECONDS = 10_000, 100_000, 10.0
 MEMORY_MIB, DISPATCH_SECONDS, TAKEN_SECONDS = 120, 5.0, 18.0
-CELERY = f"""
-import subprocess
-from celery import Celery
-from kombu import Queue
-
-app = Celery("rival", broker=os.environ["BROKER"], backend=os.environ["BACKEND"])
-quorum = {{"x-queue-type": "quorum"}}
-app.conf.task_queues = [Queue("rival", exchange="rival", routing_key="rival", queue_arguments=quorum)]
-app.conf.task_default_queue = "rival"
-app.conf.broker_transport_options = {{"confirm_publish": True}}
-app.conf.worker_enable_remote_control = False
-app.conf.task_acks_late = app.conf.task_reject_on_worker_lost = True
-app.conf.worker_concurrency = {SLOTS}
-
-@app.task
-def run(program, payload):
-    return subprocess.run([program], input=payload, capture_output=True, check=True, text=True).stdout
-"""
+OURS, RIVAL = "rmqcluster", "Celery, results in PostgreSQL"
+ONE_BY_ONE = f"{TASKS} tasks in {SLOTS} slots, submitted one by one"
+TOGETHER = "the same, submitted together (`map`, `group`, `batch_defer`)"
+COUNTED, AWAITED = "one task on an idle system, until it is counted", "the same, until the library returns its result"
+Figures = dict[str, dict[str, list[float]]]  # what -> whose -> each measurement
 
 
 def measure(rounds: int, say: Say) -> list[str]:
     """The rows of the report."""
     with laid_out() as cluster:
         cluster.form_supervised()
-        demo = tasks.start(cluster.demo, cluster.owner, say, ("scheduler", "scheduler2", "worker1"))
-        program = tasks.programs(demo) / "hello"
-        with Tasks(tasks.database(demo.directory), by="bench") as ours, _celery(demo, program) as theirs:
-            rates: dict[str, list[float]] = {"ours": [], "theirs": []}
-            singles: dict[str, list[float]] = {"ours": [], "theirs": []}
-            for _ in range(rounds):
-                for name, side in (("ours", lambda count: _run(ours, count)), ("theirs", theirs)):
-                    began = time.monotonic()
-                    side(TASKS)
-                    rates[name].append(TASKS / (time.monotonic() - began))
-                    for _ in range(SINGLE):
-                        began = time.monotonic()
-                        side(1)
-                        singles[name].append(time.monotonic() - began)
-                say(f"tasks/s: {rates['ours'][-1]:.0f}, Celery {rates['theirs'][-1]:.0f}")
-            rows = _compared(rates, singles)
-            rows.append(_full(demo, ours, say))
+        demo, module = _with_function(cluster.demo, cluster.owner, say)
+        figures: Figures = defaultdict(lambda: defaultdict(list))
+        with task_queues.rmqcluster(demo, module) as ours:
+            with ExitStack() as ends:
+                sides = {
+                    OURS: ours,
+                    RIVAL: ends.enter_context(task_queues.celery(demo, results_in_redis=False)),
+                    "Celery, results in Redis": ends.enter_context(task_queues.celery(demo, results_in_redis=True)),
+                    "Procrastinate": ends.enter_context(task_queues.procrastinate(demo)),
+                }
+                for _ in range(rounds):
+                    for name, side in sides.items():
+                        _round(side, name, figures)
+                        say(
+                            f"{name}: " + ", ".join(f"{middle(one[name]):.1f}" for one in figures.values() if one[name])
+                        )
+            rows = [line for what, found in figures.items() for line in _compared(what, found)]
+            rows += _very_many(demo, ours, say)
         rows += [_leader_lost(demo, say), _worker_lost(demo, cluster.owner, say)]
     return rows
 
 
-def _run(ours: Tasks, count: int) -> None:
-    """Until the result of each is recorded."""
-    found = [ours.submit("hello", "Ada") for _ in range(count)]
-    if count == 1:
-        assert ours.wait(found[0], 60).output
-        return
-    query = "select count(*) as left from task where id = any(%s::uuid[]) and finished_at is null"
-    until(lambda: not ours.rows(query, (found,))[0]["left"], "results")
+def _with_function(demo: DemoState, owner: Any, say: Say) -> tuple[DemoState, Path]:
+    module = demo.directory / "project" / "squares.py"
+    module.parent.mkdir()
+    module.write_text(task_queues.OURS)
+    return demo, module
 
 
-@contextmanager
-def _celery(demo: DemoState, program: Path) -> Iterator[Callable[[int], None]]:
-    admin, ports = demo.secret_file("admin").read_text().strip(), [one.amqp_port for one in demo.nodes]
-    place = demo.directory / "rival"
-    place.mkdir()
-    (place / "rival.py").write_text(f"import os{CELERY}")
-    os.environ["BROKER"] = f"amqp://admin:{admin}@{HOST}:{ports[0]}/%2Ffog"
-    os.environ["BACKEND"] = "db+" + tasks.database(demo.directory).replace("postgresql:", "postgresql+psycopg:")
-    sys.path.insert(0, str(place))
-    argv = [sys.executable, "-m", "celery", "-A", "rival", "worker", "--without-gossip", "--without-mingle"]
-    log = (place / "log").open("wb")
-    worker = subprocess.Popen([*argv, "--without-heartbeat"], cwd=place, stdout=log, stderr=log)
-    try:
-        import rival  # type: ignore[import-not-found]
+def _round(side: TaskQueue, name: str, figures: Figures) -> None:
+    def seconds(submit: Callable[[], Sequence[Any]], every_seconds: float) -> float:
+        began, ids = time.monotonic(), submit()
+        until(lambda: side.done(ids) == len(ids), f"the results of {name}", every_seconds)
+        return time.monotonic() - began
 
-        def run(count: int) -> None:
-            found = [rival.run.delay(str(program), "Ada") for _ in range(count)]
-            for one in found:
-                one.get(timeout=60, interval=0.005)
-
-        run(1)
-        yield run
-    finally:
-        worker.terminate()
-        worker.wait(30)
-        log.close()
+    seconds(lambda: side.submit_all(range(20)), COUNT_SECONDS)  # every slot is warm
+    figures[ONE_BY_ONE][name].append(TASKS / seconds(lambda: list(map(side.submit, range(TASKS))), COUNT_SECONDS))
+    figures[TOGETHER][name].append(TASKS / seconds(lambda: side.submit_all(range(TASKS)), COUNT_SECONDS))
+    for number in range(SINGLE):
+        time.sleep(IDLE_SECONDS)
+        figures[COUNTED][name].append(1000 * seconds(lambda: [side.submit(7)], COUNT_ONE_SECONDS))
+        if side.call is not None:
+            time.sleep(IDLE_SECONDS)
+            began = time.monotonic()
+            assert side.call(number) == number * number
+            figures[AWAITED][name].append(1000 * (time.monotonic() - began))
 
 
-def _compared(rates: dict[str, list[float]], singles: dict[str, list[float]]) -> list[str]:
-    ours, theirs = middle(rates["ours"]), middle(rates["theirs"])
-    rows = [
-        row(f"submit until the result is recorded, {TASKS} tasks, {SLOTS} at a time",
-            f"{ours:.0f}/s", f"Celery {theirs:.0f}/s", f"{ours / theirs:.2f}", "≥ 1.0 x", ours >= theirs)
-    ]  # fmt: skip
-    for name, share in (("half of them", 0.5), ("99 %", 0.99)):
-        mine, other = (statistics.quantiles(singles[who], n=100)[round(100 * share) - 1] for who in ("ours", "theirs"))
-        rows.append(
-            row(f"one task on an idle system, {name}", f"{1000 * mine:.0f} ms", f"Celery {1000 * other:.0f} ms",
-                f"{mine / other:.2f}", "≤ 1.5 x", mine <= 1.5 * other)
-        )  # fmt: skip
+def _compared(what: str, found: Mapping[str, list[float]]) -> list[str]:
+    is_rate, rows = what in (ONE_BY_ONE, TOGETHER), list[str]()
+
+    def shown(values: list[float]) -> str:
+        if is_rate:
+            return f"{middle(values):.0f}/s ({min(values):.0f} to {max(values):.0f})"
+        return f"{middle(values):.0f} ms (95 % within {statistics.quantiles(values, n=20)[-1]:.0f})"
+
+    for name, theirs in found.items():
+        if name != OURS and theirs:
+            ratio = middle(found[OURS]) / middle(theirs)
+            target = ("≥ 1.5", ratio >= 1.5) if is_rate else ("≤ 1.2", ratio <= 1.2)
+            ours = ("", "") if rows else (what, shown(found[OURS]))
+            rows.append(
+                row(*ours, f"{name}: {shown(theirs)}", f"{ratio:.2f}", *(target if name == RIVAL else ("-", None)))
+            )
     return rows
 
 
-def _full(demo: DemoState, ours: Tasks, say: Say) -> str:
-    """Submissions beside very many that wait, for workers that do not exist."""
-    ours.apply([Definition("heavy", "hello", tier="large")])
+def _very_many(demo: DemoState, ours: TaskQueue, say: Say) -> list[str]:
+    """They are submitted while none of them runs; then the workers begin."""
 
-    def rate() -> float:
-        count, began = 0, time.monotonic()
-        while time.monotonic() - began < SUBMIT_SECONDS:
-            ours.submit("heavy")
-            count += 1
-        return count / SUBMIT_SECONDS
+    def rate(submit: Callable[[range], Sequence[Any]], count: int) -> float:
+        began = time.monotonic()
+        assert len(submit(range(count))) == count
+        return count / (time.monotonic() - began)
 
-    before = rate()
-    ours.rows(
-        "insert into task (id, definition, payload, priority, submitted_by) "
-        "select gen_random_uuid(), 'heavy', '', 'normal', 'bench' from generate_series(1, %s) returning 1 as one",
-        (WAITING,),
-    )
-    time.sleep(5)
-    after, memory = rate(), max(_resident_mib(one) for one in _schedulers(demo))
-    say(f"submissions/s: {before:.0f}, beside {WAITING} waiting tasks {after:.0f}; scheduler {memory:.0f} MiB")
-    ours.rows("delete from task where definition = 'heavy' returning 1 as one")
-    met = after >= 0.8 * before and memory <= MEMORY_MIB
-    what = f"submissions beside {WAITING:,} waiting tasks; memory of the scheduler"
-    found, reach = f"{after:.0f}/s; {memory:.0f} MiB", f"≥ 0.8 x; ≤ {MEMORY_MIB} MiB"
-    return row(what, found, f"{before:.0f}/s at the start", f"{after / before:.2f}", reach, met)
+    with Tasks(tasks.url(demo), by="bench") as operator:
+        operator.enable("square", False)
+        single = rate(lambda numbers: list(map(ours.submit, numbers)), MANY)
+        many, very_many = rate(ours.submit_all, MANY), rate(ours.submit_all, VERY_MANY)
+        query = "select count(*) as done from task where finished_at is not null"
+        before, began = operator.rows(query)[0]["done"], time.monotonic()
+        operator.enable("square", True)
+        time.sleep(DRAIN_SECONDS)
+        worked = (operator.rows(query)[0]["done"] - before) / (time.monotonic() - began)
+        operator.enable("square", False)
+        active = "select 1 as one from task where state in ('dispatched', 'running') limit 1"
+        until(lambda: not operator.rows(active), "the last tasks")
+    memory = max(_peak_mib(one) for one in _schedulers(demo))
+    say(f"submissions/s: {single:.0f}, map {many:.0f} and {very_many:.0f}; {worked:.0f}/s; scheduler {memory:.0f} MiB")
+    return [
+        row(f"submission: `map` over {MANY:,} inputs", f"{many:.0f}/s", f"single submits: {single:.0f}/s",
+            f"{many / single:.1f}", "≥ 5", many >= 5 * single),
+        row(f"submission: `map` over {VERY_MANY:,} inputs", f"{very_many:.0f}/s", f"over {MANY:,}: {many:.0f}/s",
+            f"{very_many / many:.2f}", "linear (≥ 0.8)", very_many >= 0.8 * many),
+        row("working these off: rate; peak memory of the scheduler", f"{worked:.0f}/s; {memory:.0f} MiB", "-", "-",
+            f"≤ {MEMORY_MIB} MiB", memory <= MEMORY_MIB),
+    ]  # fmt: skip
 
 
 def _schedulers(demo: DemoState) -> list[ProcessId]:
     return [one for name in ("scheduler", "scheduler2") for one in tasks.processes(demo, name)]
 
 
-def _resident_mib(process: ProcessId) -> float:
-    pages = int(Path(f"/proc/{process.pid}/statm").read_text().split()[1])
-    return pages * os.sysconf("SC_PAGE_SIZE") / 2**20
+def _peak_mib(process: ProcessId) -> float:
+    return int(Path(f"/proc/{process.pid}/status").read_text().partition("VmHWM:")[2].split()[0]) / 1024
 
 
 def _leader_lost(demo: DemoState, say: Say) -> str:

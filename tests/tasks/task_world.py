@@ -7,7 +7,7 @@ import heapq
 import itertools
 import random
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.tasks.definition import Definition
@@ -38,7 +38,10 @@ DEFINITIONS = {
     "often": Definition("often", "run", retries=50, backoff_seconds=1, most_at_once=4),
     "urgent": Definition("urgent", "run", priority="high", retries=50, backoff_seconds=1),
     "slow": Definition("slow", "run", priority="low", retries=50, backoff_seconds=1),
+    "function": Definition("function", function="jobs:f", retries=50, backoff_seconds=1),
+    "function once": Definition("function once", function="jobs:f", priority="high", retries=0),
 }
+OLD_WORKER = "worker0"  # of a release without functions
 
 
 class Broken(AssertionError):
@@ -96,12 +99,12 @@ class World:
         for row in self.rows.values():
             if row.task.state is State.SUCCEEDED and not row.succeeded:
                 raise Broken(f"{row.task.id} was recorded as done and never was")
-            if row.task.name == "once" and row.started > 1:
+            if row.task.retries == 0 and row.started > 1:
                 raise Broken(f"{row.task.id} may run once, and was started {row.started} times")
 
     def _submit(self, name: str) -> None:
         kind = self.random.choice(list(DEFINITIONS.values()))
-        task = Task(name, kind.name, kind.tier, kind.priority, kind.retries, kind.backoff_seconds)
+        task = Task(name, kind.name, kind.tier, kind.priority, kind.retries, kind.backoff_seconds, needs=kind.needs)
         self.rows[name] = Row(task, self.now)
 
     def _strike(self) -> None:
@@ -180,7 +183,8 @@ class SimStore:
                 raise Broken(f"{row.task.id} is {row.task.state}, and not {change.before}")
             if row.task.state.is_final:
                 raise Broken(f"{row.task.id} has {row.task.state} and becomes {change.task.state}")
-            row.task, row.ready_at = change.task, self._world.now + change.verdict.delay_seconds
+            row.task = replace(change.task, addressee="")
+            row.ready_at = self._world.now + change.verdict.delay_seconds
             row.line.append(change.task.state)
             self._world.unfinished -= change.task.state.is_final
         if self._world.random.random() < 0.01:
@@ -214,23 +218,27 @@ class SimScheduler:
         if world.leader_name == self._name:  # else it was not the one that reads the inbox
             del world.inbox[: len(heard)]
         for act in acts:
-            if isinstance(act, Dispatch):
+            if isinstance(act, Dispatch) and not act.to:
                 self._offer(act.task)
             elif isinstance(act, BarrierMarker):
                 world.soon(lambda act=act: world.inbox.append(Heard(act, "scheduler", "")))
-            elif isinstance(act, Reply) and world.random.random() < 0.97:
+            elif isinstance(act, Reply | Dispatch) and world.random.random() < 0.97:
                 worker = next((one for one in world.workers if one.address == act.to), None)
                 if worker is not None:
                     world.soon(lambda act=act, worker=worker: worker.hear(act))
 
     def _offer(self, task: Task) -> None:
         """Whether an unconfirmed one arrives is unknown."""
-        world, offer = self._world, Offer(task.ticket, task.name, "run", "", Limits(), b"")
+        world, offer = self._world, _offer_of(task)
         is_unconfirmed = world.random.random() < 0.05
         if is_unconfirmed:
             world.undelivered.append(Undelivered(offer.ticket, "not confirmed"))
         for _ in range(world.random.choice((0, 1, 2)) if is_unconfirmed else 1):
             world.soon(lambda: world.offers.append(offer))
+
+
+def _offer_of(task: Task) -> Offer:
+    return Offer(task.ticket, task.name, "run", "", Limits(), b"", DEFINITIONS[task.name].function)
 
 
 class SimWorker:
@@ -248,10 +256,12 @@ class SimWorker:
             self._world.offers += self._unsettled.values()
         self._unsettled: dict[Ticket, Offer] = {}
         self._running: dict[Ticket, Offer] = {}
+        self._is_draining = False
         self._assignments, self._report_at = Assignments(self.address, 2), 0.0
 
     def stop(self) -> None:
         """In order: what still runs after a while is given back."""
+        self._is_draining, self._report_at = True, 0.0
         self._do(self._assignments.stop())
         self._later(lambda: self._do(self._assignments.end_all()), 8.0)
         self._later(self.kill, 10.0)
@@ -283,13 +293,16 @@ class SimWorker:
         if world.now >= self._report_at:
             self._report_at = world.now + 2
             tickets = self._assignments.granted, self._assignments.claimed
-            self._say(WorkerReport(self.address, self._account, "small", 2, *tickets, world.now, ""))
+            able = () if self._account == OLD_WORKER or self._is_draining else ("scheduler", ("jobs:f",))
+            self._say(WorkerReport(self.address, self._account, "small", 2, *tickets, world.now, "", *able))
 
     def _say(self, message: TaskMessage) -> None:
         self._world.inbox.append(Heard(message, self._account, self.address))
 
-    def hear(self, reply: Reply) -> None:
-        if reply.to == self.address:
+    def hear(self, reply: Reply | Dispatch) -> None:
+        if reply.to == self.address and isinstance(reply, Dispatch):
+            self._later(lambda: self._do(self._assignments.offered(_offer_of(reply.task), self._world.now)), 0.0)
+        elif reply.to == self.address:
             self._later(lambda: self._do(self._assignments.heard(reply.message, self._world.now)), 0.0)
 
     def _do(self, acts: list[Act]) -> None:
@@ -317,6 +330,8 @@ class SimWorker:
         row = self._world.rows[offer.ticket.task]
         if row.task.attempt != offer.ticket.attempt:
             raise Broken(f"attempt {offer.ticket} begins after it was given up")
+        if offer.function and self._account == OLD_WORKER:
+            raise Broken(f"{offer.ticket} came to a worker that has no functions")
         row.started += 1
         self._running[offer.ticket] = offer
         if len(self._running) > 2:

@@ -6,6 +6,7 @@ import pytest
 from task_world import Broken, run_seed
 
 from rmqcluster.tasks import rules
+from rmqcluster.tasks.capacity import Room
 from rmqcluster.tasks.leader import Leader
 from rmqcluster.worker import assignments
 from rmqcluster.worker.assignments import Assignments, AssignmentStage
@@ -51,9 +52,16 @@ def forgets_its_memory_is_old(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Leader, "_unchanged", lambda self, read, task_of: list(read))
 
 
+def offers_functions_to_anybody(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Room, "suits", lambda *_: True)
+
+
 @pytest.mark.parametrize(
     "plant",
-    [believes_old_attempts, grants_twice, starts_without_a_grant, starts_on_an_old_grant, forgets_its_memory_is_old],
+    [
+        *(believes_old_attempts, grants_twice, starts_without_a_grant, starts_on_an_old_grant),
+        *(forgets_its_memory_is_old, offers_functions_to_anybody),
+    ],
 )
 def test_a_planted_fault_is_found(plant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch) -> None:
     """The world is hard enough: each of these breaks a promise there."""

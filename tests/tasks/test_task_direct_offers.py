@@ -1,0 +1,74 @@
+"""Tasks that not every worker can run are offered to one that can."""
+
+from dataclasses import replace
+from unittest.mock import Mock
+
+import pytest
+
+from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.leader import Dispatch, Heard, Leader, Reply, TaskStore
+from rmqcluster.tasks.model import State, Task
+from rmqcluster.tasks.rules import PREEMPTED
+from rmqcluster.worker.messages import Drop, TaskClaim, WorkerReport
+
+RESIZE = Definition("resize", function="shop:resize", secrets=("key",))
+WAITING = Task("id", "resize", "small", "normal", 3, 5.0, needs=RESIZE.needs)
+
+
+def report(worker, address=None, **changes):
+    able = WorkerReport(worker, worker, "small", 1, (), (), 0.0, "", "scheduler", ("shop:resize",), ("key",))
+    return Heard(replace(able, **changes), "account", address or worker)
+
+
+class Term:
+    def __init__(self, *waiting, offered=()):
+        self.tasks = {one.id: one for one in (*waiting, *offered)}
+        self.store = Mock(TaskStore, offered=lambda: offered, endings=list, definitions=lambda: {"resize": RESIZE})
+        self.store.waiting = lambda _: [one for one in self.tasks.values() if one.state is State.WAITING]
+        self.store.commit = lambda changes, _: self.tasks.update({one.task.id: one.task for one in changes})
+        self.work = Leader(self.store, "scheduler", 0.0).work
+
+    def offers(self, heard, now):
+        return [(act.to, act.task.attempt) for act in self.work(heard, now) if isinstance(act, Dispatch)]
+
+
+@pytest.mark.parametrize("unable", [{"functions": ()}, {"secrets": ()}, {"trusts": ""}, {"trusts": "another"}])
+def test_it_waits_for_a_worker_that_has_all_it_needs(unable):
+    term = Term(WAITING)
+    assert term.offers([report("unable", **unable)], 1) == []
+    assert term.offers([report("able")], 2) == [("able", 1)]
+
+
+def test_workers_fill_their_slots_and_no_more_and_the_smaller_one_comes_first():
+    term = Term(*(replace(WAITING, id=f"{number}") for number in range(5)))
+    workers = [report("old", trusts="", slots=8), report("big", tier="large", slots=2), report("little")]
+    assert [to for to, _ in term.offers(workers, 1)] == ["little", "big", "big"]
+    assert term.offers([], 1.5) == []
+
+
+def test_an_offer_follows_a_worker_to_its_new_connection_until_it_is_claimed():
+    term = Term(WAITING)
+    term.work([report("one")], 1)
+    assert term.offers([report("one", "new address")], 3.5) == [("new address", 1)]
+    term.work([Heard(TaskClaim("one", term.tasks["id"].ticket, 0.0), "account", "new address")], 4)
+    assert (term.offers([], 7), term.tasks["id"].state) == ([], State.RUNNING)
+
+
+@pytest.mark.parametrize(("heard", "at"), [([], 8.5), ([report("one", trusts="", draining=True)], 2)])
+def test_the_offer_of_a_silent_or_draining_worker_goes_to_another_and_costs_no_try(heard, at):
+    term = Term(WAITING)
+    term.work([report("one")], 1)
+    term.work([*heard, report("two")], at)
+    assert (term.offers([], at + 0.1), term.tasks["id"].failures) == ([("two", 2)], 0)
+
+
+def test_a_new_leader_takes_back_direct_offers_instead_of_queueing_them():
+    term = Term(offered=[replace(WAITING, state=State.DISPATCHED, attempt=1, token="token")])
+    assert term.offers([report("one")], 0.1) == []
+    assert term.offers([], 0.2) == [("one", 2)]
+
+
+def test_only_a_worker_that_could_run_the_urgent_task_is_preempted():
+    low = [Task(one, "low", "small", "low", 3, 5.0, State.RUNNING, 1, "t", one, "account") for one in ("able", "old")]
+    term = Term(replace(WAITING, priority="high"), offered=low)
+    assert term.work([report("able"), report("old", trusts="")], 1) == [Reply("able", Drop(low[0].ticket, PREEMPTED))]
