@@ -12,7 +12,8 @@ from bench import task_queues
 from bench.rivals import Say, laid_out, until
 from bench.table import middle, row
 from bench.task_queues import SLOTS, TaskQueue
-from rmqcluster.demo import proc, tasks
+from rmqcluster.demo import app, proc, tasks
+from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoState
 from rmqcluster.process.procfs import ProcessId
 from rmqcluster.tasks.client import Tasks
@@ -56,11 +57,13 @@ def measure(rounds: int, say: Say) -> list[str]:
     return rows
 
 
-def _with_function(demo: DemoState, owner: Any, say: Say) -> tuple[DemoState, Path]:
+def _with_function(demo: DemoState, owner: Owner, say: Say) -> tuple[DemoState, Path]:
     module = demo.directory / "project" / "squares.py"
     module.parent.mkdir()
     module.write_text(task_queues.OURS)
-    return demo, module
+    return app.deploy(
+        demo, owner, say, [module.stem], module.parent, names=("scheduler", "scheduler2", "worker1")
+    ), module
 
 
 def _round(side: TaskQueue, name: str, figures: Figures) -> None:
