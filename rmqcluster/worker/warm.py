@@ -20,6 +20,7 @@ import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
+from pathlib import Path
 from typing import Any
 
 from rmqcluster.errors import ConfigurationError
@@ -63,8 +64,9 @@ def main(descriptor: str, seconds: str, *modules: str) -> None:
 
 def _import(modules: Sequence[str], seconds: float) -> dict[str, TaskFunction[..., Any]]:
     sys.argv[:] = ["rmqcluster"]
+    named = [".", *os.environ.get("PYTHONPATH", "").split(os.pathsep)]  # the worker may have ignored it: python -I
     with suppress(OSError):
-        sys.path.insert(0, os.getcwd())  # noqa: PTH109
+        sys.path[:] = dict.fromkeys([*(str(Path(one).absolute()) for one in named), *sys.path])
     faulthandler.dump_traceback_later(seconds, exit=True)
     try:
         return load(modules)

@@ -44,6 +44,7 @@ log = logging.getLogger("rmqcluster.worker")
 TICK_SECONDS = 0.1
 SECRETS_SECONDS = 0.5  # between two looks at their directory
 DRAIN_LOG_SECONDS = 30.0
+CUT_OFF_SECONDS = 60.0  # without a broker, until a worker stops draining: its leases have long ended
 REPORT_SECONDS, REPORT_LIVES_SECONDS = 2.0, 20.0
 CLOSE_SECONDS, REFUSED_SECONDS = 5.0, 5.0
 LAST_WORDS_SECONDS = 5.0  # after a stop, while no broker answers
@@ -76,7 +77,7 @@ class Worker:
         self._place, self._is_full = Path(tempfile.gettempdir()), False
         self._secrets, self._secrets_at = secret_names(settings.secrets), 0.0
         self._told: tuple[object, ...] = ()  # what the last report said that cannot wait for the next
-        self._report_at = self._log_at = 0.0
+        self._report_at = self._log_at = self._connected_at = 0.0
         self._ends_at, self._ended_at = math.inf, -math.inf  # the time to drain; the last task
         self._is_hurried = self._has_warned = False
         self._stopping, self._wants = Event(), Event()
@@ -143,8 +144,13 @@ class Worker:
 
     def _drain(self, now: float) -> None:
         if self._ends_at == math.inf:
-            self._ends_at = now + self._settings.stop_seconds
+            self._ends_at, self._connected_at = now + self._settings.stop_seconds, now
             self._do(self._assignments.stop())
+        if self._publisher.server is not None:
+            self._connected_at = now
+        elif now - self._connected_at > CUT_OFF_SECONDS and now < self._ends_at:
+            log.warning("draining: no broker was reached for %g s", CUT_OFF_SECONDS)
+            self._ends_at = now
         if self._is_hurried:
             self._ends_at = min(self._ends_at, now)
         if now >= self._ends_at:
