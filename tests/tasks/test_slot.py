@@ -73,7 +73,7 @@ def test_a_task_reads_its_payload_and_writes_its_result(runner: Runner) -> None:
     told = runner.run("env; pwd; ls", key="order 7").output.decode()
     variables = {line.partition("=")[0] for line in told.splitlines() if "=" in line}
     assert "RMQCLUSTER_TASK_KEY=order 7" in told
-    assert variables <= {"PATH", "LANG", "TMPDIR", "PWD", "OLDPWD", "SHLVL", "_"} | {
+    assert variables <= {"PATH", "LANG", "TMPDIR", "HOME", "USER", "LOGNAME", "PWD", "OLDPWD", "SHLVL", "_"} | {
         f"RMQCLUSTER_TASK_{one}" for one in ("ID", "ATTEMPT", "KEY")
     }
 

@@ -1,0 +1,183 @@
+"""The worker's loop with real slots, and the test in the place of broker and scheduler."""
+
+import os
+import queue
+import subprocess
+import sys
+from collections.abc import Iterator
+from concurrent.futures import Future
+from contextlib import chdir, nullcontext
+from pathlib import Path
+from threading import Thread
+from types import SimpleNamespace
+
+import pytest
+from slot_rig import project
+from support import wait_until
+
+from rmqcluster.worker import worker as module
+from rmqcluster.worker.messages import Grant, Limits, Offer, Release, Result, TaskClaim, Ticket, decode, encode
+from rmqcluster.worker.worker import Worker, WorkerSettings
+
+
+def offer(number: int, name: str = "square", payload: bytes = b"[3]", **extra: object) -> Offer:
+    fields = {"function": f"jobs:{name}"} | extra
+    return Offer(Ticket(f"t{number}", 1, "token"), name, "", "", Limits(), payload, **fields)
+
+
+class Rig:
+    """Publisher and consumer of one worker. Every claim is granted."""
+
+    server = "broker"
+
+    def __init__(self, place: Path) -> None:
+        self.place, self.sent, self.queue = place, [], queue.SimpleQueue()
+        self.connections, self.is_full, self.on_reply = 0, False, None
+
+    def publisher(self, servers, name, on_reply):
+        self.on_reply = on_reply
+        return self
+
+    def consumer(self, *_, **__):
+        self.connections += 1
+        return nullcontext(self)
+
+    def publish(self, exchange, key, body, properties, timeout=None):
+        message = decode(properties.type, body)
+        self.sent.append((key, properties, message))
+        if isinstance(message, TaskClaim):
+            self.reply(Grant(message.ticket, message.at))
+        done = Future()
+        done.set_result(None)
+        return done
+
+    def get(self, timeout):
+        try:
+            return self.queue.get(timeout=timeout)
+        except queue.Empty:
+            raise TimeoutError from None
+
+    def close(self, timeout):
+        pass
+
+    def reply(self, message, user="boss"):
+        self.on_reply(SimpleNamespace(type=message.kind, user_id=user), encode(message))
+
+    def of(self, kind):
+        return [message for _, _, message in self.sent if isinstance(message, kind)]
+
+    def reported(self, **wanted):
+        def matches():
+            reports = [message for key, _, message in self.sent if key == "scheduler.report"]
+            return reports and all(getattr(reports[-1], name) == value for name, value in wanted.items())
+
+        wait_until(matches, 20, f"a report with {wanted}")
+
+
+@pytest.fixture
+def rig(monkeypatch: pytest.MonkeyPatch) -> Iterator[Rig]:
+    with project() as place:
+        found = Rig(place)
+        monkeypatch.setattr(module, "Publisher", found.publisher)
+        monkeypatch.setattr(module, "Consumer", found.consumer)
+        monkeypatch.setattr(module, "is_full", lambda _: found.is_full)
+        monkeypatch.setattr(module, "REPORT_SECONDS", 3600)  # so each report is one of a change
+        servers = SimpleNamespace(listed=[SimpleNamespace(user="worker1")], with_heartbeat=lambda _: None)
+        with chdir(place):
+            found.worker = Worker(WorkerSettings("small", 2, place, 600, ("jobs",), place / "secrets", "boss"), servers)
+        found.thread = Thread(target=found.worker.run)
+        found.thread.start()
+        yield found
+        found.worker.stop_now()
+        found.thread.join(30)
+
+
+def test_only_the_scheduler_names_a_function_or_a_secret(rig: Rig, caplog: pytest.LogCaptureFixture) -> None:
+    """Not another account, and nobody through a queue."""
+    rejected = []
+    for extra in ({}, {"function": "", "secrets": ("key",)}, {"function": "", "environment": ("A=b",)}):
+        told = {"properties": SimpleNamespace(type="offer"), "body": encode(offer(1, **extra)), "queue": "tasks.normal"}
+        rig.queue.put(SimpleNamespace(**told, reject=lambda: rejected.append(1)))
+    rig.reply(offer(2), "worker2")
+    rig.reply(offer(3), None)
+    rig.reply(offer(4))
+    wait_until(lambda: rig.of(Result) and len(rejected) == 3, 20, "one has run, and three are rejected")
+    assert [(one.ticket.task, one.output) for one in rig.of(Result)] == [("t4", b"9")]
+    assert [one.ticket.task for one in rig.of(TaskClaim)] == ["t4"]
+    assert caplog.text.count("RMQCLUSTER_SCHEDULER_USER") == 1
+
+
+def test_a_change_is_reported_at_once(rig: Rig) -> None:
+    """Of secrets, of the disk, and of the connection."""
+    rig.reported(trusts="boss", secrets=(), slots=2, draining=False)
+    assert "jobs:square" in rig.sent[0][2].functions
+    for name in ("key", ".hidden"):
+        (rig.place / "secrets" / name).touch()
+    (rig.place / "secrets/below").mkdir()
+    rig.reported(secrets=("key",))
+    before, rig.server = len(rig.sent), "another"
+    wait_until(lambda: len(rig.sent) > before, 20, "a report on the new connection")
+    rig.is_full = True
+    rig.reported(trusts="", slots=0)
+    assert {bool(one.reply_to) for key, one, _ in rig.sent if key.startswith("metrics.")} == {False}
+
+
+def test_a_busy_worker_keeps_its_connection(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """While it is full and a task has just ended."""
+    monkeypatch.setattr(module, "WAIT_SECONDS", 600)
+    rig.reply(offer(0))
+    wait_until(lambda: rig.of(Result), 20, "one has ended")
+    for number in range(1, 4):
+        rig.reply(offer(number, "hold", b"[0, 0.4]"))
+    wait_until(lambda: len(rig.of(Result | Release)) == 4, 20, "all have ended")
+    assert rig.connections == 1
+
+
+def test_it_drains_until_it_is_hurried(rig: Rig, caplog: pytest.LogCaptureFixture) -> None:
+    """It reports as many slots as it holds tasks, and says what it waits for."""
+    caplog.set_level("INFO")
+    rig.reply(offer(1, "hold", b"[0, 1]"))
+    rig.reply(offer(2, "hold", b"[0, 60]"))
+    wait_until(lambda: len(rig.worker._assignments.running) == 2, 20, "both run")
+    rig.worker.stop()
+    rig.reported(draining=True, trusts="", slots=1)
+    assert [(one.ticket.task, one.error) for one in rig.of(Result)] == [("t1", "")]
+    assert "draining: waiting up to 600 s for hold t1, hold t2" in caplog.text
+    rig.worker.stop_now()
+    rig.thread.join(20)
+    assert [(one.ticket.task, one.started) for one in rig.of(Release)] == [("t2", True)]
+    rig.reported(slots=0)
+
+
+def test_it_does_not_drain_without_a_broker(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The stack may have been removed around it."""
+    monkeypatch.setattr(module, "CUT_OFF_SECONDS", 0.1)
+    rig.reply(offer(1, "linger", b'["/dev/null", 60]'))
+    wait_until(lambda: rig.worker._assignments.running, 20, "it runs")
+    rig.server = None
+    rig.worker.stop()
+    rig.thread.join(20)
+    assert [one.started for one in rig.of(Release)] == [True]
+
+
+def command(place: Path, *words: str, **variables: str) -> subprocess.Popen:
+    """Its server is a port that nobody listens on."""
+    environment = {"PATH": os.environ["PATH"], "RMQCLUSTER_SERVERS": "amqp://worker1:password@127.0.0.1:1"}
+    environment |= {"RMQCLUSTER_WORKER_SLOTS": "1", **variables}
+    argv = [sys.executable, "-m", "rmqcluster", "worker", *words]
+    return subprocess.Popen(argv, cwd=place, env=environment, text=True, stdout=-1, stderr=subprocess.STDOUT)
+
+
+@pytest.mark.parametrize(
+    ("words", "variables", "code", "said"),
+    [
+        (["--app", "shop/jobs.py"], {}, 64, "like shop.jobs"),
+        ([], {"RMQCLUSTER_WORKER_APP": "lacking"}, 78, "No module named 'lacking'"),
+        (["--app", "jobs"], {"RMQCLUSTER_TASKS_DIRECTORY": "/lacking"}, 78, "there is no directory /lacking"),
+    ],
+)
+def test_the_command_refuses_to_start(words: list[str], variables: dict[str, str], code: int, said: str) -> None:
+    """A tasks directory that was named must exist, also beside an application."""
+    with project() as place, command(place, *words, **variables) as process:
+        assert said in process.communicate(timeout=60)[0]
+        assert process.returncode == code
