@@ -16,11 +16,12 @@ REDIS_PASS, REDIS_ADMIN_PASS, POSTGRES_PASS = "REDIS_PASS", "REDIS_ADMIN_PASS", 
 CERTIFICATES, AUTHORITY = "certificates", "ca"  # files, not variables
 NEW_SECRET = "replaces a secret"  # noqa: S105 - why a step needs consent
 CANNOT_FOLLOW = "cannot follow a change of the cookie"  # has the exit code of failures that pass
+UNRECORDED = {REDIS_ADMIN_PASS, "POSTGRES_APP_PASS"}  # no member has them, so they may be missing from the intent
 GROUPS = {
     "cookie": COOKIE,
     "accounts": r"MQ_\w+_PASS",
     "redis": f"{REDIS_PASS}|{REDIS_ADMIN_PASS}",
-    "postgres": POSTGRES_PASS,
+    "postgres": f"{POSTGRES_PASS}|POSTGRES_APP_PASS",
     "http-token": "RMQCLUSTER_HTTP_TOKEN",
     CERTIFICATES: CERTIFICATES,
     AUTHORITY: AUTHORITY,
@@ -105,7 +106,7 @@ def is_continued(variables: Collection[str], o: Observed, command: str, fingerpr
             f"the unfinished rotation has other values for {', '.join(other)} than the files here. Copy them from the "
             f"manager that began it; or, to go on with these values instead, type: {command}"
         )
-    if rotating and not set(variables) - {REDIS_ADMIN_PASS} <= rotating.keys():
+    if rotating and not (set(variables) - UNRECORDED or set(variables)) <= rotating.keys():
         raise OperationRefused(f"the rotation of {', '.join(sorted(rotating))} is unfinished. First type: {command}")
     return bool(rotating)
 

@@ -205,3 +205,14 @@ def test_clients_get_new_passwords_once_the_brokers_are_known_to_have_them(step,
     found = replace(found, deployment=deployment, survey=survey.from_json(older | told))
 
     assert isinstance(moves.next_move(found, step), moves.Await) == waits
+
+
+def test_the_applications_database_password_rotates_and_continues_with_postgres():
+    both = [POSTGRES_PASS, "POSTGRES_APP_PASS"]
+    found = Observer(Rotating()).observe()
+    found = replace(found, deployment=replace(found.deployment, intent=Intent(rotating={POSTGRES_PASS: ""})))
+
+    assert rotation.chosen(["postgres"], [COOKIE, *both], everything=False) == both
+    assert rotation.is_continued(both, found, "up", {})
+    with pytest.raises(OperationRefused, match="is unfinished"):
+        rotation.is_continued(both[1:], found, "up", {})
