@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from rmqcluster.cli import demo_rollout
+from rmqcluster.cli import demo_app, demo_rollout
 from rmqcluster.cli.demo_rollout import DemoRequest
 from rmqcluster.cli.hints import say
 from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options, size_of
@@ -14,7 +14,7 @@ from rmqcluster.cli.status import status as cluster_status
 from rmqcluster.cli.terminal import waiting_for
 from rmqcluster.config import parse
 from rmqcluster.config.settings import TlsMode
-from rmqcluster.demo import acts, layout, state, tls, upgrade, watch
+from rmqcluster.demo import acts, layout, state, tasks, tls, upgrade, watch
 from rmqcluster.demo.state import ADMIN_USER, HOST, DemoState, NodeState
 from rmqcluster.errors import WrongArgument
 
@@ -32,6 +32,10 @@ def demo(directory: Path | None) -> None:
     """A real cluster and Redis on this machine, without containers."""
     if directory is not None:
         os.environ[layout.DIRECTORY_VARIABLE] = str(directory)
+
+
+demo.add_command(demo_app.app)
+demo.add_command(demo_app.env)
 
 
 @demo.command()
@@ -214,6 +218,7 @@ def _addresses(found: DemoState) -> list[str]:
         f'connect:  export AMQP_URL="{urls[0]}/%2Ffog"{trust}',
         *(f'own virtual host, for Celery:  export CELERY_BROKER_URL="{brokers}"' for brokers in celery),
         f"client library:  export RMQCLUSTER_SERVERS={servers} {account}",
+        *(["run your functions:  rmqcluster demo app MODULE"] if tasks.are_wanted(found) else []),
         f"live page:  {page}/",
         f'request:  curl -X POST -H "Authorization: Bearer $(cat {token})" {page}/rebalance',
         f"change it:  edit rabbitmq.conf, definitions.json or enabled_plugins in {found.directory}, then make demo",

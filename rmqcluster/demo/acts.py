@@ -11,7 +11,7 @@ from pathlib import Path
 
 from rmqcluster.broker.version import Scripts, find_scripts
 from rmqcluster.config.settings import TlsMode
-from rmqcluster.config.table import SCHEDULER_ADDRESS
+from rmqcluster.config.table import SCHEDULER_ADDRESS, WORKER_DRAIN
 from rmqcluster.demo import layout, node, proc, rabbitmq, services, setups, state, tasks, tls, watch
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoState, NodeState, ServiceState
@@ -186,6 +186,8 @@ def kill(link: Path, number: int, say: Say) -> DemoState:
 def down(link: Path, say: Say) -> None:
     """Stop everything cleanly, by force if needed, and remove the data. Raises OperationRefused without a demo."""
     demo = state.load(link)
+    if WORKER_DRAIN.name in demo.worker_settings:  # the default is no longer than what all processes get
+        tasks.stop_workers(demo, say)
     stop_everything(demo, say)
     layout.remove(link)
 

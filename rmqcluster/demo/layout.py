@@ -6,6 +6,7 @@
     DIR/tls/         ca.pem for clients, and each server's certificate with its key
     DIR/redis/       configuration (with the password: 0600), log
     DIR/epmd.log
+    DIR/app/         REVISION/code and packages-…, for every task; REVISION/secrets, for the workers alone
     DIR/rabbitmq.conf, DIR/definitions.json, DIR/enabled_plugins   for the user to edit; `up` rolls them out
     DIR/nodeN/       mnesia/, conf.d/, log/, enabled_plugins; the home of that broker
     DIR/nodeN/setups/REVISION/   its copies of the user's files, as it runs now and as it ran before

@@ -132,7 +132,7 @@ class DemoPlatform:
             self.demo = tls.applied_to_redis(self.demo, self._redis_tls(), self._owner)
         self._stop_together(names)
         if SECRETS in names:
-            rotation.publish(self.demo, self._owner)
+            rotation.publish(self.demo, self._owner, self.say)
             self._secrets = {}
         for name in names:
             if name in NUMBERS:
@@ -162,7 +162,7 @@ class DemoPlatform:
             staying = tuple(other for other in self.demo.nodes if other.number != one.number)
             self._keep(replace(self.demo, nodes=staying, removed=(*self.demo.removed, replace(one, supervisor=None))))
         if TASKS in names:
-            tasks.stop(self.demo)
+            tasks.stop(self.demo, self.say)
 
     def _stop_together(self, names: Sequence[str]) -> None:
         """None starts while another still runs that it could not talk to."""
@@ -228,13 +228,14 @@ class DemoPlatform:
     def _deploy_tasks(self) -> None:
         demo = self.demo
         watch.await_members(demo, [one.number for one in demo.nodes], lambda _: None, acts.READY_SECONDS)
-        if demo.tasks_size != len(demo.nodes):
-            tasks.stop_clients(demo)
+        if demo.tasks_size != len(demo.nodes) or tasks.outdated(demo):
+            tasks.stop_clients(demo, self.say)
             self._keep(replace(demo, tasks_size=len(demo.nodes)))
         if demo.tasks_tls != self._tls:
-            tasks.stop(demo)
+            tasks.stop(demo, self.say)
             self._keep(replace(self.demo, tasks_tls=self._tls))
         self.demo = tasks.start(self.demo, self._owner, self.say)
+        tasks.await_app_role(self.demo)
 
     def _seat(self, name: str) -> Seat:
         number, one = NUMBERS[name], self._node(name)
@@ -290,8 +291,9 @@ class DemoPlatform:
         elif of_redis := tls.differences(demo.redis_tls, self._tls):  # once no member uses its TLS port
             found.append(Companion(REDIS_TLS, tuple(of_redis)))
         if self._secrets:
-            found.append(Companion(SECRETS, ("the files that applications read get the new values",)))
-        told = demo.tasks_size or len(demo.nodes)
+            lines = [f"secret {name}: changed" for name in rotation.changing_in_postgres(demo, self._secrets)]
+            found.append(Companion(SECRETS, (*lines, "the files that applications read get the new values")))
+        told, outdated = demo.tasks_size or len(demo.nodes), tasks.outdated(demo) if wanted.tasks else []
         if wanted.tasks and (missing := tasks.missing(demo)):
             found.append(Companion(TASKS, (f"not running: {', '.join(missing)}",)))
         elif wanted.tasks and (of_tasks := tls.differences(demo.tasks_tls, self._tls)):
@@ -301,6 +303,8 @@ class DemoPlatform:
             found.append(Companion(TASKS, tuple(of_tasks), early=is_first))
         elif wanted.tasks and told != wanted.size:
             found.append(Companion(TASKS, (f"servers of scheduler and workers: {told} -> {wanted.size}",)))
+        elif outdated:
+            found.append(Companion(TASKS, tuple(outdated)))
         elif not wanted.tasks and any(one.is_up for one in demo.tasks.values()):
             found.append(Companion(TASKS, ("no longer wanted",), wanted=False))
         return tuple(found)

@@ -14,16 +14,20 @@ from rmqcluster.config.load import load
 from rmqcluster.config.settings import Secret, TlsMode
 from rmqcluster.demo import layout, services, state, tasks
 from rmqcluster.demo.layout import Owner
-from rmqcluster.demo.state import DemoState, NodeState
+from rmqcluster.demo.state import APP_ROLE, DemoState, NodeState
+from rmqcluster.demo.watch import Say
 from rmqcluster.errors import PlatformUnavailable, StoreUnavailable
 from rmqcluster.rollout.model import COOKIE
 from rmqcluster.rollout.rotation import CERTIFICATES, POSTGRES_PASS, REDIS_PASS
 from rmqcluster.store.passwords import accept_only
 
+POSTGRES_APP_PASS = "POSTGRES_APP_PASS"  # noqa: S105 - a name
+OF_POSTGRES = (POSTGRES_PASS, POSTGRES_APP_PASS)  # no member has them
 FILES = {  # the workers share a password, and PostgreSQL has the scheduler's
     COOKIE: "cookie",
     REDIS_PASS: "redis",
     POSTGRES_PASS: "scheduler",
+    POSTGRES_APP_PASS: APP_ROLE,
     "MQ_ADMIN_PASS": "admin",
     "MQ_SCHEDULER_PASS": "scheduler",
     **{f"MQ_NODE{number}_PASS": "worker" for number in (1, 2, 3)},
@@ -34,9 +38,8 @@ FILES = {  # the workers share a password, and PostgreSQL has the scheduler's
 
 def variables(demo: DemoState) -> list[str]:
     """Those that this demo has."""
-    found = [
-        one for one, name in FILES.items() if demo.secret_file(name).exists() and (demo.tasks or one != POSTGRES_PASS)
-    ]
+    found = [one for one, name in FILES.items() if demo.secret_file(name).exists()]
+    found = [one for one in found if demo.tasks or one not in OF_POSTGRES]
     return found if demo.tls is TlsMode.OFF else [*found, CERTIFICATES]
 
 
@@ -58,7 +61,11 @@ def keep(demo: DemoState, values: dict[str, bytes], owner: Owner) -> None:
 def changing(demo: DemoState, node: NodeState, values: dict[str, bytes]) -> list[str]:
     """The variables of which this member has another value."""
     names = {name for name, value in values.items() if demo.secret_file(name, node).read_bytes() != value}
-    return [one for one, name in FILES.items() if name in names and one != POSTGRES_PASS]
+    return [one for one, name in FILES.items() if name in names and one not in OF_POSTGRES]
+
+
+def changing_in_postgres(demo: DemoState, values: dict[str, bytes]) -> list[str]:
+    return [one for one in OF_POSTGRES if demo.tasks and FILES[one] in values]
 
 
 def install_redis(demo: DemoState, *, keep_old: bool) -> None:
@@ -83,7 +90,7 @@ def install_postgres(demo: DemoState, owner: Owner) -> DemoState:
     return demo
 
 
-def publish(demo: DemoState, owner: Owner) -> None:
+def publish(demo: DemoState, owner: Owner, say: Say) -> None:
     """Redis forgets its old password. Schedulers and workers stop, to be started with the new ones."""
     values = pending(demo)
     if "redis" in values:
@@ -92,8 +99,8 @@ def publish(demo: DemoState, owner: Owner) -> None:
         _write(demo.secret_file(name), value, owner)
     if "redis" in values:
         install_redis(demo, keep_old=False)
-    if values.keys() & {"scheduler", "worker"}:
-        tasks.stop_clients(demo)
+    if values.keys() & {"scheduler", "worker", APP_ROLE}:
+        tasks.stop_clients(demo, say)
     for name in values:
         demo.next_secret_file(name).unlink()
 

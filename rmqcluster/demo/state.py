@@ -2,7 +2,7 @@
 
 import json
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any, TypeVar
@@ -19,7 +19,8 @@ from rmqcluster.strict_json import parse_json
 FORMAT = 1
 HOST = "127.0.0.1"
 MARKER = "RABBITMQ_DEMO"  # the broker's tools only pass on variables that begin with RABBITMQ_
-SECRETS = ("cookie", "redis", "admin", "scheduler", "worker", "application", "http")
+APP_ROLE = "postgres-app"  # the secret of the applications' role in PostgreSQL
+SECRETS = ("cookie", "redis", "admin", "scheduler", "worker", "application", "http", APP_ROLE)
 SECRET_SUFFIX = ".secret"  # noqa: S105 - of a file name
 LOOPBACK_ONLY = "-kernel inet_dist_use_interface {127,0,0,1}"
 ADMIN_USER = "admin"
@@ -96,6 +97,17 @@ class ServiceState:
 
 
 @dataclass(frozen=True, slots=True)
+class DemoApp:
+    """The user's functions. `revision` and `packages` name our directories, `source` and `secrets` the user's."""
+
+    modules: Sequence[str]
+    revision: str
+    source: str
+    secrets: str = ""
+    packages: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class DemoState:
     """Everything about one demo. `settings` are added for every supervisor and client.
 
@@ -120,6 +132,8 @@ class DemoState:
     redis_tls: TlsUse = TlsUse()
     redis_tls_port: int = 0
     tasks_tls: TlsUse = TlsUse()
+    app: DemoApp | None = None
+    worker_settings: Mapping[str, str] = field(default_factory=dict)  # with which the workers were started
 
     @property
     def tls_in_use(self) -> TlsMode:
@@ -167,6 +181,9 @@ class DemoState:
     def tls_file(self, name: str) -> Path:
         """Of `ca`, or the certificate and key of `member`, `redis` or `postgres`."""
         return self.directory / "tls" / f"{name}.pem"
+
+    def app_directory(self) -> Path:
+        return self.directory / "app"
 
     def node_directory(self, number: int) -> Path:
         return self.directory / f"node{number}"
@@ -259,9 +276,10 @@ def _parse(record: Any) -> DemoState:
     tasks = {name: _part(ServiceState, one, "process") for name, one in record.get("tasks", {}).items()}
     directory, settings = Path(record["directory"]), record["settings"]
     rabbitmq = record.get("rabbitmq_directory"), record.get("rabbitmq_series")
-    later = {
-        name: record[name] for name in ("intent", "tasks_stopped", "tasks_size", "redis_tls_port") if name in record
-    }
+    plain = "intent", "tasks_stopped", "tasks_size", "redis_tls_port", "worker_settings"
+    later = {name: record[name] for name in plain if name in record}
+    if app := record.get("app"):
+        later["app"] = DemoApp(tuple(app["modules"]), app["revision"], app["source"], app["secrets"], app["packages"])
     later |= {name: _tls_use(record.get(name)) for name in ("redis_tls", "tasks_tls")}
     later["tls"] = TlsMode(record.get("tls", TlsMode.OFF))
     later["removed"] = tuple(map(_node, record.get("removed", ())))

@@ -1,6 +1,7 @@
 """The demo's PostgreSQL, its scheduler and its workers, beside a cluster that runs."""
 
 import os
+import secrets
 import shutil
 import signal
 import subprocess
@@ -11,19 +12,23 @@ from pathlib import Path
 from urllib.parse import quote
 
 import rmqcluster
+from rmqcluster.config import table
 from rmqcluster.config.settings import TlsMode
+from rmqcluster.config.sources import Reader
 from rmqcluster.demo import layout, proc, services, state
 from rmqcluster.demo.layout import Owner
-from rmqcluster.demo.state import HOST, MARKER, DemoState, ServiceState
+from rmqcluster.demo.state import APP_ROLE, HOST, MARKER, DemoApp, DemoState, ServiceState
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.demo.watch import Say
-from rmqcluster.errors import NotRunning, OperationRefused
+from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused
 from rmqcluster.process.procfs import ProcessId
 from rmqcluster.retry import Retry
 
 WORKERS = ("worker1", "worker2")
 PREFIX = "tasks-"  # of what marks their processes
-STOP_SECONDS = 30.0
+STOP_SECONDS = 30.0  # beyond the time for which workers drain
+APP_USER = "app"
+WORKER_SETTINGS = (table.WORKER_DRAIN, table.WORKER_SLOTS, table.WORKER_TIER)  # taken from our environment
 SECONDS, POLL_SECONDS = 60.0, 0.1
 INITDB = ("--auth=scram-sha-256", "--username=scheduler", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync")
 
@@ -48,6 +53,8 @@ def start(demo: DemoState, owner: Owner, say: Say, names: Sequence[str] = ("sche
     from rmqcluster.tasks.client import Tasks
     from rmqcluster.tasks.database import DatabaseUnavailable, migrate
 
+    if not any(processes(demo, name) for name in WORKERS):
+        demo = replace(demo, worker_settings=worker_settings(demo))
     if "postgres" not in demo.tasks:
         demo = replace(demo, tasks={"postgres": ServiceState(free_ports(1, demo.ports())[0])})
         _create_database(demo, owner)
@@ -61,14 +68,64 @@ def start(demo: DemoState, owner: Owner, say: Say, names: Sequence[str] = ("sche
     with Tasks(url(demo), by="demo") as tasks:
         for name in names:
             if name not in demo.tasks or not demo.tasks[name].is_up:
-                demo = _start(demo, name)
+                demo = _start(demo, name, owner)
                 say(f"{name} started; log: {_log(demo, name)}")
-        wanted = len(set(names) & set(WORKERS))
-        query = "select count(*) as found from worker where seen_at > now() - interval '5 seconds'"
-        if not Retry(SECONDS, POLL_SECONDS).until(lambda: tasks.rows(query)[0]["found"] >= wanted):
-            lines = "\n".join(f"  | {line}" for name in names for line in layout.tail(_log(demo, name), 5))
-            raise NotRunning(f"the workers are not heard of within {SECONDS:g} s. Their last lines:\n{lines}")
+
+        def are_heard_of() -> bool:
+            check_running(demo, names)
+            query = "select id from worker where seen_at > now() - interval '5 seconds'"
+            return len(tasks.rows(query)) >= len(set(names) & set(WORKERS))
+
+        if not Retry(SECONDS, POLL_SECONDS).until(are_heard_of):
+            raise NotRunning(with_logs(demo, names, f"the workers are not heard of within {SECONDS:g} s"))
     return demo
+
+
+def check_running(demo: DemoState, names: Sequence[str]) -> None:
+    """Raises NotRunning."""
+    for name in names:
+        if not demo.tasks[name].is_up:
+            raise NotRunning(with_logs(demo, [name], f"{name} has exited", 20))
+
+
+def with_logs(demo: DemoState, names: Sequence[str], what: str, count: int = 5) -> str:
+    lines = "\n".join(f"  | {line}" for name in names for line in layout.tail(_log(demo, name), count))
+    return f"{what}. The last lines:\n{lines}"
+
+
+def await_app_role(demo: DemoState) -> None:
+    """A scheduler sets its password when it begins to lead. Raises DatabaseUnavailable."""
+    from rmqcluster.tasks.database import DatabaseUnavailable, connect
+
+    where = url_as(demo, APP_USER, demo.secret_file(APP_ROLE).read_text().strip())
+    Retry(SECONDS, POLL_SECONDS, (DatabaseUnavailable,)).call(lambda: connect(where, "rmqcluster demo").close())
+
+
+def worker_settings(demo: DemoState) -> dict[str, str]:
+    """What the workers had, with what our environment says now. Raises ConfigurationError."""
+    given = {one.name: text for one in WORKER_SETTINGS if (text := os.environ.get(one.name))}
+    reader = Reader(given, None, lenient=False)
+    for one in WORKER_SETTINGS:
+        reader.optional(one)
+    if reader.problems:
+        raise ConfigurationError("\n".join(reader.problems))
+    return {**demo.worker_settings, **given}
+
+
+def outdated(demo: DemoState) -> list[str]:
+    """What takes a restart of schedulers and workers."""
+    before = demo.worker_settings
+    changed = {name: text for name, text in worker_settings(demo).items() if before.get(name) != text}
+    found = [f"{name}: {before.get(name, 'not set')} -> {text}" for name, text in changed.items()]
+    return found if demo.secret_file(APP_ROLE).exists() else [*found, f"PostgreSQL gets the role {APP_USER}"]
+
+
+def environment(demo: DemoState, app: DemoApp | None) -> dict[str, str]:
+    """Without any setting. The user's requirements come before ours, which may be all of site-packages."""
+    own = [f"{app.revision}/code", *filter(None, [app.packages])] if app else []
+    paths = [*(demo.app_directory() / one for one in own), Path(rmqcluster.__file__).parent.parent]
+    found = {"PATH": os.environ.get("PATH", services.SYSTEM_PATH), "LANG": "C.UTF-8"}
+    return found | {"PYTHONPATH": os.pathsep.join(map(str, paths))}
 
 
 def with_postgres(demo: DemoState, owner: Owner) -> DemoState:
@@ -83,15 +140,25 @@ def missing(demo: DemoState) -> list[str]:
     return [name for name in ("postgres", "scheduler", *WORKERS) if not (name in demo.tasks and demo.tasks[name].is_up)]
 
 
-def stop_clients(demo: DemoState) -> None:
-    """Workers and schedulers, in order."""
+def stop_workers(demo: DemoState, say: Say) -> None:
+    """They let their tasks run for as long as they were told at their start."""
+    running = [process for name in WORKERS for process in processes(demo, name)]
+    drain_seconds = Reader(demo.worker_settings, None, lenient=False).value(table.WORKER_DRAIN)
+    if running:
+        say(f"the workers stop; running tasks get up to {drain_seconds:g} s to end")
+    proc.end(running, drain_seconds + STOP_SECONDS)
+
+
+def stop_clients(demo: DemoState, say: Say = lambda _: None) -> None:
+    """Workers, then the schedulers, which record their last results."""
+    stop_workers(demo, say)
     names = [name for name in demo.tasks if name != "postgres"]
     proc.end([process for name in names for process in processes(demo, name)], STOP_SECONDS)
 
 
-def stop(demo: DemoState) -> None:
+def stop(demo: DemoState, say: Say = lambda _: None) -> None:
     """All of it; the data stays."""
-    stop_clients(demo)
+    stop_clients(demo, say)
     server = [one.process for one in demo.tasks.values() if one.process and one.is_up]
     proc.send(server, signal.SIGINT)  # after SIGTERM, PostgreSQL waits for every client to leave
     proc.wait_gone(server, STOP_SECONDS)
@@ -107,12 +174,15 @@ def processes(demo: DemoState, name: str = "") -> list[ProcessId]:
 
 
 def url(demo: DemoState) -> str:
-    password = demo.secret_file("scheduler").read_text().strip()
+    return url_as(demo, "scheduler", demo.secret_file("scheduler").read_text().strip())
+
+
+def url_as(demo: DemoState, user: str, password: str) -> str:
     port = demo.tasks["postgres"].port
     if demo.tasks_tls.mode is TlsMode.OFF:
-        return f"postgresql://scheduler:{password}@{HOST}:{port}/postgres"
+        return f"postgresql://{user}:{password}@{HOST}:{port}/postgres"
     verified = f"hostaddr={HOST}&sslmode=verify-full&sslrootcert={quote(str(demo.tls_file('ca')))}"
-    return f"postgresql://scheduler:{password}@localhost:{port}/postgres?{verified}"
+    return f"postgresql://{user}:{password}@localhost:{port}/postgres?{verified}"
 
 
 def _program(name: str) -> str:
@@ -152,7 +222,7 @@ def _start_postgres(demo: DemoState, owner: Owner) -> DemoState:
     return demo
 
 
-def _start(demo: DemoState, name: str) -> DemoState:
+def _start(demo: DemoState, name: str, owner: Owner) -> DemoState:
     """The scheduler or a worker, as an application of this cluster.
 
     As our own user, like the supervisors: another one may not be able to reach this interpreter or the package.
@@ -168,8 +238,14 @@ def _start(demo: DemoState, name: str) -> DemoState:
     if demo.tasks_tls.mode is not TlsMode.OFF:
         variables["RMQCLUSTER_TLS_CA"] = str(demo.tls_file("ca"))
     if is_worker:
-        variables["RMQCLUSTER_TASKS_DIRECTORY"] = str(programs(demo))
+        variables |= {**demo.worker_settings, "RMQCLUSTER_TASKS_DIRECTORY": str(programs(demo))}
+        if demo.app is not None:
+            variables[table.WORKER_APP.name] = ",".join(demo.app.modules)
+            variables[table.WORKER_SECRETS.name] = str(demo.app_directory() / demo.app.revision / "secrets")
     else:
+        if not demo.secret_file(APP_ROLE).exists():  # in a demo of an earlier release
+            layout.write(demo.secret_file(APP_ROLE), secrets.token_urlsafe(24) + "\n", owner, 0o600)
+        variables[f"{table.POSTGRES_APP_PASSWORD.name}_FILE"] = str(demo.secret_file(APP_ROLE))
         variables["RMQCLUSTER_DATABASE_URL"] = url(demo)
     if name == "scheduler":
         host, _, port = demo.settings.get("RMQCLUSTER_SCHEDULER_ADDRESS", "").partition(":")
@@ -179,16 +255,11 @@ def _start(demo: DemoState, name: str) -> DemoState:
 
 
 def _spawn(demo: DemoState, name: str, argv: list[str], variables: Mapping[str, str], owner: Owner | None) -> DemoState:
-    environment = {
-        "PATH": os.environ.get("PATH", services.SYSTEM_PATH),
-        "LANG": "C.UTF-8",
-        "PYTHONPATH": str(Path(rmqcluster.__file__).parent.parent),
-        MARKER: demo.marker(PREFIX + name).split("=", 1)[1],
-        **variables,
-    }
+    given = environment(demo, demo.app if name in WORKERS else None)
+    given |= {MARKER: demo.marker(PREFIX + name).split("=", 1)[1], **variables}
     log = _log(demo, name)
     log.touch(0o640)
-    process = services.spawn(argv, environment, log, demo.directory, owner)
+    process = services.spawn(argv, given, log, demo.directory, owner)
     before = demo.tasks.get(name, ServiceState(0))
     demo = replace(demo, tasks={**demo.tasks, name: replace(before, process=process)})
     state.save(demo)

@@ -62,7 +62,9 @@ def test_all_secrets_rotate_and_the_old_ones_are_refused(tmp_path):
         demo.run("demo", "kill", "2")
         assert "rmq2 does not" in demo.run("demo", "rotate", "--all", code=1)
         demo.run("demo", "start", "2")
-        assert "RABBITMQ_ERLANG_COOKIE: changed" in demo.run("demo", "rotate", "--all", "--plan")
+        plan = demo.run("demo", "rotate", "--all", "--plan")
+        for name in ("RABBITMQ_ERLANG_COOKIE", "POSTGRES_PASS", "POSTGRES_APP_PASS"):
+            assert f"{name}: changed" in plan
         assert not demo.state.next_secret_file("cookie").exists()
 
         with demo.killed_when(lambda said: "step 3 of" in said, "demo", "rotate", "--all"):

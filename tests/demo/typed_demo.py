@@ -23,6 +23,7 @@ COMMAND_SECONDS = 900
 class TypedDemo:
     def __init__(self, top):
         self.top, self.directory = top, top / "demo"
+        self.cwd = None
         self.environment = {
             name: value for name, value in os.environ.items() if name not in ("RABBITMQ", "TASKS", "TLS")
         }
@@ -49,6 +50,7 @@ class TypedDemo:
             command = subprocess.Popen(
                 [sys.executable, "-m", "rmqcluster", *words],
                 env=self.environment,
+                cwd=self.cwd,
                 stdin=subprocess.DEVNULL,
                 stdout=file,
                 stderr=file,

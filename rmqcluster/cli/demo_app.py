@@ -1,0 +1,69 @@
+"""`demo app` and `demo env`: the user's functions in the demo, and an application's settings."""
+
+from pathlib import Path
+from shlex import quote
+
+import click
+
+from rmqcluster.cli.hints import say
+from rmqcluster.cli.terminal import ended_in_order, waiting_for
+from rmqcluster.config import parse
+from rmqcluster.config.settings import TlsMode
+from rmqcluster.demo import acts, change, layout, state, tasks, upgrade
+from rmqcluster.demo.app import deploy
+from rmqcluster.demo.state import APP_ROLE, DemoState
+from rmqcluster.errors import OperationRefused, WrongArgument
+
+DIRECTORY = click.Path(exists=True, file_okay=False, path_type=Path)
+
+
+@click.command()
+@click.argument("modules", metavar="MODULE...", nargs=-1, required=True)
+@click.option("--from", "source", type=DIRECTORY, default=".", help="Your code and requirements.txt; by default here.")
+@click.option("--secrets", type=DIRECTORY, help="One file for each secret; by default the directory of the last time.")
+def app(modules: tuple[str, ...], source: Path, secrets: Path | None) -> None:
+    """Run the @task functions of your modules on the demo's workers; repeat it after an edit.
+
+    The workers get a copy of the code, without hidden files, virtual environments and secrets. Nothing changes unless
+    the requirements install and the modules import.
+    """
+    try:
+        names = parse.modules(" ".join(modules))
+    except ValueError as error:
+        raise WrongArgument(f"MODULE: give {error}") from None
+    if file := next((one for one in names if one.endswith(".py") and (source / one).is_file()), None):
+        raise WrongArgument(f"{file} is a file: give the name of its module, {file.removesuffix('.py')}")
+    link = layout.default_directory()
+    state.load(link)
+    with acts.exclusive(link), ended_in_order(), waiting_for("the workers", say) as tell:
+        found = deploy(state.load(link), layout.find_owner(), tell, names, source, secrets)
+    tasks.await_app_role(found)
+    place = "" if link == Path(layout.DEFAULT_DIRECTORY) else f" --dir {quote(str(link))}"
+    say(f'to submit tasks, your application needs RMQCLUSTER_DATABASE_URL:  eval "$(rmqcluster demo{place} env)"')
+
+
+@click.command()
+def env() -> None:
+    """Print an application's settings as shell commands: eval "$(rmqcluster demo env)"."""
+    demo = state.load(layout.default_directory())
+    if upgrade.lacks_accounts(demo):
+        raise OperationRefused(change.TOO_OLD)
+    mode = demo.tls_in_use
+    settings = {
+        "RMQCLUSTER_SERVERS": ",".join(one.amqp_address(mode) for one in demo.nodes),
+        "RMQCLUSTER_USER": "app1",
+        "RMQCLUSTER_PASSWORD_FILE": str(demo.secret_file("application")),
+        **({} if mode is TlsMode.OFF else {"RMQCLUSTER_TLS_CA": str(demo.tls_file("ca"))}),
+    }
+    for name, value in settings.items():
+        click.echo(f"export {name}={quote(value)}")
+    if tasks.are_wanted(demo) and demo.secret_file(APP_ROLE).exists():
+        click.echo(f"export RMQCLUSTER_DATABASE_URL={_database(demo)}")
+    else:
+        say("RMQCLUSTER_DATABASE_URL is left out. For tasks, first type: make demo TASKS=1", err=True)
+
+
+def _database(demo: DemoState) -> str:
+    """A shell word that reads the password from its file, so that none is printed."""
+    before, _, after = tasks.url_as(demo, tasks.APP_USER, "\0").partition("\0")
+    return f'{quote(before)}"$(cat {quote(str(demo.secret_file(APP_ROLE)))})"{quote(after)}'

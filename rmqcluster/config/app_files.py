@@ -1,0 +1,100 @@
+"""The directory of a user's functions: which files are its code, what it requires, and its secrets."""
+
+import os
+import re
+from collections.abc import Collection, Iterator
+from fnmatch import fnmatch
+from pathlib import Path
+
+from rmqcluster.config import files
+from rmqcluster.errors import ConfigurationError
+from rmqcluster.text import printable
+
+REQUIREMENTS = "requirements.txt"
+FILES_MAX, BYTES_MAX = 20_000, 512 * files.MIB
+NO_CODE = (".*", "*.env", "__pycache__", "node_modules")
+ENVIRONMENT_MARKS = ("pyvenv.cfg", "conda-meta")
+_COMMENT = re.compile(r"(^|\s)#.*")
+_INCLUDE = re.compile(r"(-r|--requirement|-c|--constraint)[\s=]*(.+)")
+_EDITABLE = re.compile(r"^(-e|--editable)[\s=]*")
+_OURS = re.compile(
+    r"^rmqcluster(?![\w.-])|#egg=rmqcluster(?![\w.-])|(^|/)rmqcluster(-\d[^/]*|\.git(@\S*)?|\[.*)?$", re.I
+)
+
+
+def code(source: Path, excluded: Collection[Path] = ()) -> list[Path]:
+    """The files that workers get, relative to `source`; links count as what they point to.
+
+    Every task can read them, so hidden files, virtual environments, directories named `secrets` and `excluded` are
+    left out. Raises ConfigurationError.
+    """
+    found, size, top = [], 0, source.resolve()
+    try:
+        for path in _walk(top, top, {one.resolve() for one in excluded}, (top,)):
+            found.append(path.relative_to(top))
+            size += path.stat().st_size
+            if len(found) > FILES_MAX or size > BYTES_MAX:
+                limits = f"{FILES_MAX} files or {BYTES_MAX // files.MIB} MiB"
+                raise ConfigurationError(f"{_shown(top)} has more than {limits}; name the code's directory with --from")
+    except OSError as error:
+        raise ConfigurationError(f"{_shown(error.filename)} cannot be read: {error.strerror}") from None
+    return found
+
+
+def _walk(directory: Path, top: Path, excluded: Collection[Path], above: tuple[Path, ...]) -> Iterator[Path]:
+    for path in sorted(directory.iterdir()):
+        real = Path(os.path.realpath(path))
+        shared = Path(os.path.commonpath([real, top]))
+        on_the_way = [one for one in (real, *real.parents) if one != shared and one.is_relative_to(shared)]
+        if real in above or _is_no_code(path) or any(one in excluded or _is_no_code(one) for one in on_the_way):
+            continue
+        if path.is_dir():
+            yield from _walk(path, top, excluded, (*above, real))
+        elif path.is_file():
+            yield path
+
+
+def _is_no_code(path: Path) -> bool:
+    if any(fnmatch(path.name, pattern) for pattern in NO_CODE):
+        return True
+    holds_secrets = path.name.lower() == "secrets" and not any(path.glob("*.py"))
+    return holds_secrets or any(os.access(path / mark, os.F_OK) for mark in ENVIRONMENT_MARKS)
+
+
+def requirements(source: Path) -> list[str]:
+    """The lines of its requirements.txt and the files that it includes, for an installer that runs in `source`.
+
+    Without rmqcluster: workers have their own, and an index may have none or a stranger's. Raises ConfigurationError.
+    """
+    file = source.absolute() / REQUIREMENTS
+    return list(_lines(file, ())) if os.path.lexists(file) else []
+
+
+def _lines(file: Path, above: tuple[str, ...]) -> Iterator[str]:
+    real = os.path.realpath(file)
+    if real in above:
+        raise ConfigurationError(f"{_shown(file)} includes itself; remove that line")
+    text = files.as_text(files.read_bytes(file), str(file), replace=True)
+    joined = "\n".join(_COMMENT.sub("", line).rstrip() for line in text.split("\n")).replace("\\\n", " ")
+    for line in (" ".join(one.split()) for one in joined.split("\n")):
+        included = _INCLUDE.fullmatch(line)
+        if included and "://" not in line:
+            other = file.parent / included[2].strip("\"'")
+            is_constraint = included[1] in ("-c", "--constraint")
+            yield from [f"-c {other.as_uri()}"] if is_constraint else _lines(other, (*above, real))
+        elif (plain := _EDITABLE.sub("", line)) and not _OURS.search(plain.split()[0]):
+            yield plain  # an editable one would point into a directory that tasks may be unable to read
+
+
+def secrets(directory: Path) -> dict[str, bytes]:
+    """By name, one for each file that is not hidden. Raises ConfigurationError."""
+    try:
+        found = [path for path in sorted(directory.iterdir()) if not path.name.startswith(".") and not path.is_dir()]
+    except OSError as error:
+        advice = "give --secrets a directory with one file for each secret"
+        raise ConfigurationError(f"{_shown(directory)} cannot be read ({error.strerror}); {advice}") from None
+    return {path.name: files.read_bytes(path) for path in found}
+
+
+def _shown(path: object) -> str:
+    return printable(str(path), 400)

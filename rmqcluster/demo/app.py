@@ -1,0 +1,167 @@
+"""Gets the user's functions into the demo: copies, checks, and only then restarts the workers."""
+
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from secrets import token_hex
+from typing import TYPE_CHECKING
+
+from rmqcluster.config import app_files
+from rmqcluster.demo import change, layout, packages, state, tasks, tls, upgrade
+from rmqcluster.demo.layout import Owner
+from rmqcluster.demo.state import DemoApp, DemoState
+from rmqcluster.demo.watch import Say
+from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused
+from rmqcluster.retry import Retry
+
+if TYPE_CHECKING:
+    from rmqcluster.tasks.client import Tasks
+    from rmqcluster.tasks.definition import Definition
+
+IMPORT_SECONDS = 120.0
+SHOWN_LINES = 30
+_READY = """
+    select id from worker_extension
+    where takes_direct_offers and not draining and functions @> %s::text[] and id <> all(%s::text[])"""
+_OTHERS = """
+    select name from definition join definition_extension e using (name, version)
+    where enabled and e.content ->> 'function' <> all(%s::text[]) order by name"""
+
+
+def deploy(
+    demo: DemoState,
+    owner: Owner,
+    say: Say,
+    modules: Sequence[str],
+    source: Path,
+    secrets: Path | None = None,
+    names: Sequence[str] = ("scheduler", *tasks.WORKERS),
+) -> DemoState:
+    """Returns when `names` run, the definitions are applied and the workers have reported the functions.
+
+    Without `secrets`, the directory that was last given for this `source` is read again.
+    Raises ConfigurationError, CommandFailed or OperationRefused before anything is changed, and NotRunning.
+    """
+    if not any(one.is_up for one in demo.nodes):
+        raise OperationRefused("the demo does not run. Type: make demo")
+    if upgrade.lacks_accounts(demo):
+        raise OperationRefused(change.TOO_OLD)
+    tasks.worker_settings(demo)  # a wrong one is refused now
+    app = DemoApp(tuple(modules), token_hex(4), str(source.resolve()), str(secrets.resolve()) if secrets else "")
+    if secrets is None and demo.app is not None and demo.app.source == app.source:
+        app = replace(app, secrets=demo.app.secrets)
+    try:
+        app = _copied(demo, app, say)
+        return _switch(demo, app, _definitions(demo, app), owner, say, names)
+    finally:
+        _prune(state.load(demo.directory))
+
+
+def _copied(demo: DemoState, app: DemoApp, say: Say) -> DemoApp:
+    """Into a new revision, beside the one that runs."""
+    source, me = Path(app.source), Owner(None, os.geteuid(), os.getegid())
+    if app.secrets and source.is_relative_to(app.secrets):
+        raise ConfigurationError(f"{app.secrets} holds the code; give --secrets a directory with secrets alone")
+    excluded = [demo.directory, source / "rmqcluster", *([Path(app.secrets)] if app.secrets else [])]
+    code, lines = app_files.code(source, excluded), app_files.requirements(source)
+    values = app_files.secrets(Path(app.secrets)) if app.secrets else {}
+    # Only root's workers run tasks as other users.
+    place = layout.make_directory(demo.app_directory(), me, 0o755 if me.uid == 0 else 0o700)
+    layout.make_directory(place / app.revision, me)
+    closed = layout.make_directory(place / app.revision / "secrets", me, 0o700)
+    for name, value in values.items():
+        layout.write(closed / name, value, me, 0o600)
+    copy = layout.make_directory(place / app.revision / "code", me)
+    for directory in sorted({parent for file in code for parent in file.parents}):
+        layout.make_directory(copy / directory, me)
+    for file in code:
+        try:
+            shutil.copyfile(source / file, copy / file)
+        except OSError as error:
+            raise ConfigurationError(f"{source / file} cannot be copied: {error.strerror}") from None
+        (copy / file).chmod(0o755 if os.access(source / file, os.X_OK) else 0o644)
+    say(f"copied from {source}: {len(code)} files; secrets: {', '.join(values) or 'none'}")
+    return replace(app, packages=packages.provide(place, lines, source, app.revision, say))
+
+
+def _definitions(demo: DemoState, app: DemoApp) -> list["Definition"]:
+    """By another process, which finds modules as a worker will."""
+    from rmqcluster.tasks.definition import read
+
+    argv = [sys.executable, "-m", "rmqcluster", "task", "definitions", "print"]
+    what = ", ".join(app.modules)
+    try:
+        done = subprocess.run(
+            [*argv, *(f"--app={one}" for one in app.modules)],
+            env=tasks.environment(demo, app),
+            cwd=demo.directory,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            encoding="utf-8",
+            errors="replace",
+            timeout=IMPORT_SECONDS,
+            umask=0o022,
+            check=False,
+        )
+    except subprocess.TimeoutExpired:
+        raise ConfigurationError(f"importing {what} took more than {IMPORT_SECONDS:g} s. Nothing was changed") from None
+    if done.returncode:
+        said = done.stderr.replace(str(demo.app_directory() / app.revision / "code"), app.source)
+        lines = "\n".join(f"  | {line}" for line in said.splitlines()[-SHOWN_LINES:])
+        advice = f"Workers have the code of {app.source} and its requirements.txt. Nothing was changed"
+        raise ConfigurationError(f"{what} cannot be loaded:\n{lines}\n{advice}")
+    found = read(done.stdout, what)
+    for one in found:
+        for name in one.secrets:
+            if not (demo.app_directory() / app.revision / "secrets" / name).exists():
+                file = f"{app.secrets}/{name}" if app.secrets else f"DIRECTORY/{name}, and give --secrets DIRECTORY"
+                raise ConfigurationError(f"{one.name} needs the secret {name}: write it to {file}. Nothing was changed")
+    return found
+
+
+def _switch(
+    demo: DemoState, app: DemoApp, definitions: Sequence["Definition"], owner: Owner, say: Say, names: Sequence[str]
+) -> DemoState:
+    """Definitions change while no worker runs, so that no task meets the code of one and the limits of the other."""
+    from rmqcluster.tasks.client import Tasks
+
+    running = [name for name, one in demo.tasks.items() if one.is_up]
+    names = [name for name in dict.fromkeys([*names, *running]) if name != "postgres"]
+    if not running:
+        demo = replace(demo, tasks_size=len(demo.nodes), tasks_tls=tls.use(demo, demo.tls_in_use))
+    (tasks.stop_clients if tasks.outdated(demo) else tasks.stop_workers)(demo, say)
+    demo = replace(demo, app=app, tasks_stopped=False)
+    state.save(demo)
+    demo = tasks.start(demo, owner, say, [name for name in names if name not in tasks.WORKERS])
+    functions = [one.function for one in definitions]
+    with Tasks(tasks.url(demo), by="demo") as client:
+        for line in client.differences(definitions):
+            say(line)
+        client.apply(definitions)
+        earlier = [row["id"] for row in client.rows("select id from worker_extension")]
+        demo = tasks.start(demo, owner, say, names)
+        _await_workers(demo, client, [name for name in names if name in tasks.WORKERS], functions, earlier)
+        for name in (row["name"] for row in client.rows(_OTHERS, (functions,))):
+            say(f"{name} is in none of these modules, so its tasks wait. To end its schedule, disable its definition")
+    say(f"the workers run {', '.join(one.name for one in definitions)}")
+    return demo
+
+
+def _await_workers(demo: DemoState, client: "Tasks", names: list[str], functions: list[str], old: list[str]) -> None:
+    def are_ready() -> bool:
+        tasks.check_running(demo, names)
+        return len(client.rows(_READY, (functions, old))) >= len(names)
+
+    if not Retry(IMPORT_SECONDS, tasks.POLL_SECONDS).until(are_ready):
+        raise NotRunning(tasks.with_logs(demo, names, f"the functions are not reported after {IMPORT_SECONDS:g} s"))
+
+
+def _prune(demo: DemoState) -> None:
+    kept = (demo.app.revision, demo.app.packages) if demo.app else ()
+    for directory in demo.app_directory().glob("*"):
+        if directory.name not in kept:
+            shutil.rmtree(directory, ignore_errors=True)
