@@ -1,12 +1,13 @@
 """What became of every task. It believes nobody: the history is held against what the tasks themselves wrote."""
 
+import json
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 ENDS = ("succeeded", "failed", "cancelled", "expired")
-ONCE = "once"  # the definition without retries
+ONCE, FUNCTION_ONCE = "once", "function_once"  # the definitions without retries
 LOST_WORKER = ("its worker was lost", "it was ended before it was done")
 Row = Mapping[str, Any]
 
@@ -48,14 +49,26 @@ def draw_up(submitted: set[str], tasks: Sequence[Row], history: Iterable[Row], r
     return found
 
 
+def wrong_results(expected: Mapping[str, Row], tasks: Iterable[Row]) -> list[str]:
+    """Of the functions that have succeeded: each returns what is `expected` of its id, its id and its attempt."""
+    return [
+        f"{row['id']} has the result {row['result']!r}"
+        for row in tasks
+        if row["id"] in expected
+        and row["state"] == "succeeded"
+        and json.loads(row["result"] or "null") != {**expected[row["id"]], "task": row["id"], "attempt": row["attempt"]}
+    ]
+
+
 def _doubt(task: Row, lines: Sequence[Row], started: Sequence[int], ended: Sequence[int]) -> str:
     """What is wrong with a task that has ended once, or nothing."""
     last = lines[-1]
     if [*(line["before"] for line in lines), task["state"]] != [None, *(line["after"] for line in lines)]:
         return "has a gap in its history"
-    if task["definition"] == ONCE and len(started) > 1:
+    is_once = task["definition"] in (ONCE, FUNCTION_ONCE)
+    if is_once and len(started) > 1:
         return f"may run once, and was started {len(started)} times"
     if task["state"] == "succeeded":
         return "" if last["attempt"] in ended else f"was recorded as done by try {last['attempt']}, which never ended"
-    is_excused = task["definition"] == ONCE and last["reason"].startswith(LOST_WORKER)
+    is_excused = is_once and last["reason"].startswith(LOST_WORKER)
     return "" if is_excused else f"has {task['state']}: {last['reason']}"

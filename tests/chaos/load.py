@@ -1,5 +1,6 @@
 """Random faults while tasks are submitted and run, on any target; then an account of every task."""
 
+import json
 import random
 import time
 from abc import ABC, abstractmethod
@@ -14,7 +15,7 @@ from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.leader import LEASE_SECONDS
 
-from .account import ONCE, Account, draw_up
+from .account import ONCE, Account, draw_up, wrong_results
 
 SHORT_SECONDS, LONG_SECONDS = (0.0, 6.0), (LEASE_SECONDS + 3, LEASE_SECONDS + 10)
 BETWEEN_SECONDS = 4.0
@@ -44,12 +45,14 @@ class Load(ABC):
 
     workers: Sequence[str]
     brokers: Sequence[str]
+    functions: Sequence[str] = ()  # of `chaos_jobs`, where the target has them
 
     def __init__(self, database: str, drawn: random.Random, say: Say) -> None:
         self._database, self._drawn, self._say = database, drawn, say
         self._drawn_tasks = random.Random(drawn.random())  # its own, so that a seed always gives the same faults
         self._stopping = Event()
         self.submitted: set[str] = set()
+        self.expected: dict[str, dict[str, int]] = {}  # what functions have to return
         self.unknown = 0  # submissions without an answer
         with self._tasks() as one:
             one.apply(DEFINITIONS)
@@ -86,6 +89,7 @@ class Load(ABC):
         self.await_ends()
         account = self.account()
         self._say(f"{len(self.submitted)} tasks submitted, {self.unknown} submissions without an answer")
+        self._say(f"{len(self.expected)} of them functions, whose results are checked")
         self._say(", ".join(f"{count} {state}" for state, count in sorted(account.counts.items())))
         self._say("\n  ".join([str(account), *account.problems[:20]]))
         return 0 if went_on and not account.problems else 1
@@ -106,10 +110,20 @@ class Load(ABC):
                             time.sleep(1)
                             continue
                         length = drawn.choice(("0",) * 18 + ("0.1", "1"))
-                        self.submitted.add(one.submit(drawn.choice(DEFINITIONS).name, length))
+                        self._submit_one(one, length)
             except StoreUnavailable:
                 self.unknown += 1
                 time.sleep(0.2)
+
+    def _submit_one(self, client: Tasks, length: str) -> None:
+        name = self._drawn_tasks.choice([*(one.name for one in DEFINITIONS), *self.functions])
+        if name in self.functions:
+            number = self._drawn_tasks.randrange(10**9)
+            task = client.submit(name, json.dumps({"seconds": float(length), "number": number}))
+            self.expected[task] = {"square": number**2}
+        else:
+            task = client.submit(name, length)
+        self.submitted.add(task)
 
     def _strike_for(self, seconds: float) -> bool:
         """Did the work go on after each fault?"""
@@ -158,6 +172,8 @@ class Load(ABC):
 
     def account(self) -> Account:
         with self._tasks() as one:
-            tasks = one.rows(f"select id, definition, state from task where {MINE}", (self._began,))
+            tasks = one.rows(f"select id, definition, state, attempt, result from task where {MINE}", (self._began,))
             query = f"select h.* from history h join task t on t.id = task where {MINE} order by h.number"
-            return draw_up(self.submitted, tasks, one.rows(query, (self._began,)), self.record())
+            found = draw_up(self.submitted, tasks, one.rows(query, (self._began,)), self.record())
+        found.unexplained += wrong_results(self.expected, tasks)
+        return found

@@ -9,15 +9,17 @@ from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from rmqcluster.demo import acts, layout, node, proc, services, state, tasks, watch
+from rmqcluster.demo import acts, app, layout, node, proc, services, state, tasks, watch
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoState
 from rmqcluster.errors import NotRunning
 from rmqcluster.process.procfs import ProcessId
 
+from .account import FUNCTION_ONCE
 from .load import END_SECONDS, RECORD, SCHEDULERS, Load, Say
 
 PROCESSES = (*SCHEDULERS, *tasks.WORKERS, "postgres")
+JOBS = Path(__file__).with_name("app")
 
 
 class Trial(Load):
@@ -33,6 +35,13 @@ class Trial(Load):
         program = RECORD.format(note=f'echo "$1" >> {self._log}')
         layout.write(tasks.programs(self.demo) / "record", program, owner, 0o755)
         super().__init__(tasks.database(demo.directory), drawn, say)
+
+    def add_functions(self) -> None:
+        """They learn where to note their runs from a secret, so each of them needs one."""
+        with TemporaryDirectory() as secrets:
+            Path(secrets, "record").write_text(str(self._log))
+            self.demo = app.deploy(self.demo, self._owner, self._say, ["chaos_jobs"], JOBS, Path(secrets))
+        self.functions = ("function", "coroutine", FUNCTION_ONCE)
 
     def kill(self, parts: Sequence[str], seconds: float) -> None:
         proc.end([one for part in parts for one in self._processes(part)], term_seconds=0)
@@ -83,6 +92,8 @@ def on_demo(drawn: random.Random, say: Say) -> Iterator[Load]:
     with TemporaryDirectory() as place:
         demo = acts.up(Path(place) / "demo", 3, say, choice=os.environ.get("RABBITMQ"))
         try:
-            yield Trial(demo, layout.find_owner(), drawn, say)
+            trial = Trial(demo, layout.find_owner(), drawn, say)
+            trial.add_functions()
+            yield trial
         finally:
             acts.down(Path(place) / "demo", say)

@@ -6,10 +6,13 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import datetime, timedelta
 from http.client import HTTPConnection
+from pathlib import Path
 from unittest.mock import Mock
 
+import cluster_jobs
 import pika
 import pytest
 from chaos.tasks import PROCESSES, Trial
@@ -17,9 +20,11 @@ from cluster import HOST, Cluster
 from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.cli.main import run
-from rmqcluster.demo import proc, tasks
+from rmqcluster.demo import app, proc, tasks
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.errors import OperationRefused
+from rmqcluster.process.procfs import identify
+from rmqcluster.tasks import TaskFailed
 from rmqcluster.tasks.client import Tasks
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.metrics import served
@@ -27,6 +32,7 @@ from rmqcluster.timed_http import ask
 from rmqcluster.worker.messages import TaskClaim, Ticket, encode
 
 LOAD_SECONDS = 20.0
+API_KEY = "canary-of-the-api-key"
 
 
 @pytest.fixture
@@ -40,6 +46,16 @@ def trial(formed: Cluster) -> Iterator[Trial]:
 @pytest.fixture
 def submitter(trial: Trial) -> Iterator[Tasks]:
     with Tasks(tasks.database(trial.demo.directory), by="test") as found:
+        yield found
+
+
+@pytest.fixture
+def caller(formed: Cluster, trial: Trial, tmp_path: Path) -> Iterator[Tasks]:
+    """With the role of applications, and workers that have `cluster_jobs`."""
+    if trial.demo.app is None:
+        (tmp_path / "api_key").write_text(f"{API_KEY}\n")
+        trial.demo = app.deploy(trial.demo, formed.owner, print, ["cluster_jobs"], Path(__file__).parent, tmp_path)
+    with Tasks(tasks.url_as(trial.demo, tasks.APP_USER, formed.secret("postgres-app"))) as found:
         yield found
 
 
@@ -129,6 +145,48 @@ def test_a_schedule_is_kept(submitter: Tasks) -> None:
     submitter.rows("update definition set next_run = now() - interval '3 hours' where name = 'hourly' returning name")
     query = "select state from task where definition = 'hourly'"
     wait_until(lambda: submitter.rows(query) == [{"state": "succeeded"}], 30, "it has run once")
+
+
+def test_functions_are_mapped_and_gathered(caller: Tasks) -> None:
+    """Plain and async ones, in the order of their inputs."""
+    assert caller.gather(caller.map(cluster_jobs.square, range(30)), timeout=60) == [one**2 for one in range(30)]
+    assert caller.result(caller.submit(cluster_jobs.greet, "Ada", ending="?"), 60) == {"words": "Hello, Ada?"}
+
+
+def test_a_failure_reaches_the_caller_with_its_traceback(caller: Tasks) -> None:
+    with pytest.raises(TaskFailed) as failure:
+        caller.result(caller.submit(cluster_jobs.fail, "no stock"), 60)
+    assert (failure.value.type, failure.value.message) == ("LookupError", "no stock")
+    assert "raise LookupError(words)" in failure.value.traceback
+
+
+def test_a_cancelled_function_is_ended(caller: Tasks, trial: Trial) -> None:
+    """Its slot runs the next one."""
+    notes = trial.demo.directory / "pid.log"
+    notes.touch()
+    notes.chmod(0o666)
+    task = caller.submit(cluster_jobs.linger, str(notes))
+    process = identify(int(wait_until(notes.read_text, PATIENCE_SECONDS, "it runs")))
+    caller.cancel(task)
+    assert caller.wait(task, PATIENCE_SECONDS).state == "cancelled"
+    wait_until(lambda: not process.is_alive(), PATIENCE_SECONDS, "its process has ended")
+    assert caller.gather(caller.map(cluster_jobs.square, [2] * 10), timeout=60) == [4] * 10
+
+
+def test_a_changed_definition_holds_for_the_very_next_submission(caller: Tasks, submitter: Tasks) -> None:
+    before = submitter.definition("variable")
+    for value in "abcde":
+        submitter.apply([replace(before, environment={"MODE": value})])
+        assert caller.result(caller.submit(cluster_jobs.variable, "MODE"), 60) == value
+
+
+def test_a_secret_reaches_its_task_alone_and_no_table(caller: Tasks, trial: Trial) -> None:
+    assert caller.result(caller.submit(cluster_jobs.reversed_key), 60) == API_KEY[::-1]
+    assert caller.gather(caller.map(cluster_jobs.variable, ["API_KEY"] * 8), timeout=60) == [None] * 8
+    dump = subprocess.run(["pg_dump", tasks.url(trial.demo)], capture_output=True, text=True, check=True).stdout
+    assert API_KEY[::-1].encode().hex() in dump
+    assert API_KEY not in dump
+    assert API_KEY.encode().hex() not in dump
 
 
 def test_a_scheduler_tells_prometheus_of_tasks_and_workers(trial: Trial, submitter: Tasks) -> None:

@@ -1,0 +1,37 @@
+"""The functions of `make chaos TASKS=1`. They note their runs as the executable does."""
+
+import asyncio
+import os
+import time
+
+from rmqcluster.tasks import secret, task
+
+
+@task(retries=100, backoff_seconds=0.2, secrets=["record"])
+def function(seconds, number):
+    _note("start")
+    time.sleep(seconds)
+    return _end(number)
+
+
+@task(retries=100, backoff_seconds=0.2, secrets=["record"])
+async def coroutine(seconds, number):
+    _note("start")
+    await asyncio.sleep(seconds)
+    return _end(number)
+
+
+@task(retries=0, secrets=["record"])
+def function_once(seconds, number):
+    return function(seconds, number)
+
+
+def _end(number):
+    return {"square": number**2, **_note("end")}
+
+
+def _note(what):
+    run = {"task": os.environ["RMQCLUSTER_TASK_ID"], "attempt": int(os.environ["RMQCLUSTER_TASK_ATTEMPT"])}
+    with open(secret("record"), "a") as record:
+        record.write(f"{run['task']} {run['attempt']} {what}\n")
+    return run

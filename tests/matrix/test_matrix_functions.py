@@ -1,0 +1,123 @@
+"""Row K17: function tasks come to a database, a worker, a client and a scheduler of an earlier release."""
+
+import subprocess
+import sys
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import cluster_jobs
+import pytest
+from cluster import Cluster, never
+from support import PATIENCE_SECONDS, wait_until
+from test_matrix_update import WITH_TASKS, checked_out
+
+from rmqcluster.demo import app, layout, proc, tasks
+from rmqcluster.tasks import Tasks
+from rmqcluster.tasks.database import connect
+
+pytestmark = pytest.mark.timeout(600)
+OLD_ACCOUNT, NEW = "worker3", ("scheduler", "worker1")
+HISTORY = {"task": "number", "attempt": "task, number", "history": "number", "audit": "number", "definition": "name"}
+# It keeps its connections, and with them the statements that it has prepared.
+CLIENT = """
+import sys
+from rmqcluster.tasks.client import Tasks
+from rmqcluster.tasks.definition import Definition
+with Tasks(by="old") as tasks:
+    tasks.apply([Definition("broken", "broken", retries=1, backoff_seconds=0)])
+    for line in sys.stdin:
+        name, count = line.split()
+        ids = [tasks.submit(name, "Ada") for _ in range(int(count))]
+        print(*sorted({tasks.wait(one, 60).state for one in ids}), flush=True)
+"""
+
+
+@contextmanager
+def of_release(release, cluster, name, environment, *arguments):
+    """A process that runs the release's code until the block ends."""
+    log, given = cluster.demo.directory / f"old-{name}.log", {**environment, "PYTHONPATH": str(release)}
+    with log.open("a") as file:
+        output = subprocess.PIPE if name == "client" else file
+        streams = {"stdin": subprocess.PIPE, "stdout": output, "stderr": file, "text": True}
+        with subprocess.Popen([sys.executable, *arguments], env=given, cwd=release, **streams) as process:
+            try:
+                yield process
+                assert process.poll() is None, f"the old {name} has exited"
+            finally:
+                process.terminate()
+    assert "Traceback" not in log.read_text()
+
+
+def outcomes(client, name, count):
+    print(name, count, file=client.stdin, flush=True)
+    return client.stdout.readline().split()
+
+
+def history(database):
+    with connect(database, "test") as connection:
+        return {
+            name: connection.execute(f"select * from {name} order by {key}").fetchall() for name, key in HISTORY.items()
+        }
+
+
+@contextmanager
+def without_tables():
+    """One broker and PostgreSQL."""
+    cluster = Cluster.formed(1)
+    try:
+        cluster.demo = tasks.start(cluster.demo, cluster.owner, print, names=())
+        layout.write(tasks.programs(cluster.demo) / "broken", "#!/bin/sh\necho no >&2; exit 3\n", cluster.owner, 0o755)
+        with connect(tasks.url(cluster.demo), "test") as connection:
+            connection.execute("drop schema public cascade; create schema public")
+        yield cluster
+    except BaseException:
+        for log in cluster.demo.directory.glob("*.log"):
+            print(f"--- {log.name} ---", *layout.tail(log, 25), sep="\n")
+        raise
+    finally:
+        cluster.close()
+
+
+def test_k17_function_tasks_run_beside_an_earlier_release(tmp_path):
+    """Its history stays, its worker and its client go on, and under its scheduler functions wait."""
+    with checked_out(WITH_TASKS) as old, without_tables() as cluster, ExitStack() as running:
+        database = tasks.url(cluster.demo)
+        of_scheduler = cluster.told("scheduler", "scheduler") | {"RMQCLUSTER_DATABASE_URL": database}
+        of_worker = cluster.told(OLD_ACCOUNT, "worker")
+        of_worker["RMQCLUSTER_TASKS_DIRECTORY"] = str(tasks.programs(cluster.demo))
+        scheduler = (old, cluster, "scheduler", of_scheduler, "-m", "rmqcluster", "scheduler")
+        running.enter_context(of_release(old, cluster, "worker", of_worker, "-m", "rmqcluster", "worker"))
+        with of_release(*scheduler):
+            with connect(database, "test") as connection:
+                query = "select to_regclass('task')"
+                wait_until(lambda: connection.execute(query).fetchone()[0], PATIENCE_SECONDS, "it has made its tables")
+            client = running.enter_context(of_release(old, cluster, "client", of_scheduler, "-c", CLIENT))
+            assert outcomes(client, "hello", 12) == ["succeeded"]
+            assert outcomes(client, "broken", 1) == ["failed"]
+        before = history(database)
+
+        cluster.demo = tasks.start(cluster.demo, cluster.owner, print, ["scheduler"])
+        after = history(database)
+        assert {name: rows[: len(before[name])] for name, rows in after.items()} == before
+        (tmp_path / "api_key").write_text("key")
+        source = Path(cluster_jobs.__file__).parent
+        cluster.demo = app.deploy(cluster.demo, cluster.owner, print, ["cluster_jobs"], source, tmp_path, NEW)
+        new = running.enter_context(Tasks(database))
+        ids = new.map(cluster_jobs.square, range(100))
+        assert outcomes(client, "hello", 100) == ["succeeded"]
+        assert new.gather(ids, timeout=PATIENCE_SECONDS) == [one**2 for one in range(100)]
+        query = "select distinct definition, account, attempt from task where number > %s order by 1, 2"
+        assert [tuple(row.values()) for row in new.rows(query, (before["task"][-1].number,))] == [
+            ("hello", "worker1", 1), ("hello", OLD_ACCOUNT, 1), ("square", "worker1", 1),
+        ]  # fmt: skip
+        assert not new.rows("select from dead_letter")
+
+        proc.end(tasks.processes(cluster.demo, "scheduler"), PATIENCE_SECONDS)
+        with of_release(*scheduler):
+            waiting = new.map(cluster_jobs.square, range(6))  # it has no retries, so one failure would end it
+            assert outcomes(client, "hello", 12) == ["succeeded"]
+            never(lambda: any(new.outcome(one).state.is_final for one in waiting), 15, "a function's task has ended")
+            print(new.look(waiting[0])["history"])
+        cluster.demo = tasks.start(cluster.demo, cluster.owner, print, NEW)
+        assert new.gather(waiting, timeout=2 * PATIENCE_SECONDS) == [one**2 for one in range(6)]
+        assert history(database)["history"][: len(before["history"])] == before["history"]
