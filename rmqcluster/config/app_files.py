@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from fnmatch import fnmatch
 from pathlib import Path
 
@@ -61,16 +61,17 @@ def _is_no_code(path: Path) -> bool:
     return holds_secrets or any(os.access(path / mark, os.F_OK) for mark in ENVIRONMENT_MARKS)
 
 
-def requirements(source: Path) -> list[str]:
+def requirements(source: Path, tasks_extra: Sequence[str] = ()) -> list[str]:
     """The lines of its requirements.txt and the files that it includes, for an installer that runs in `source`.
 
-    Without rmqcluster: workers have their own, and an index may have none or a stranger's. Raises ConfigurationError.
+    Without rmqcluster: workers have their own, and an index may have none or a stranger's. `tasks_extra` stands in
+    for its extra `tasks`. Raises ConfigurationError.
     """
     file = source.absolute() / REQUIREMENTS
-    return list(_lines(file, ())) if os.path.lexists(file) else []
+    return list(_lines(file, tasks_extra, ())) if os.path.lexists(file) else []
 
 
-def _lines(file: Path, above: tuple[str, ...]) -> Iterator[str]:
+def _lines(file: Path, tasks_extra: Sequence[str], above: tuple[str, ...]) -> Iterator[str]:
     real = os.path.realpath(file)
     if real in above:
         raise ConfigurationError(f"{_shown(file)} includes itself; remove that line")
@@ -81,9 +82,11 @@ def _lines(file: Path, above: tuple[str, ...]) -> Iterator[str]:
         if included and "://" not in line:
             other = file.parent / included[2].strip("\"'")
             is_constraint = included[1] in ("-c", "--constraint")
-            yield from [f"-c {other.as_uri()}"] if is_constraint else _lines(other, (*above, real))
+            yield from [f"-c {other.as_uri()}"] if is_constraint else _lines(other, tasks_extra, (*above, real))
         elif (plain := _EDITABLE.sub("", line)) and not _OURS.search(plain.split()[0]):
             yield plain  # an editable one would point into a directory that tasks may be unable to read
+        elif re.search(r"\[[^]]*\btasks\b", plain):
+            yield from tasks_extra
 
 
 def secrets(directory: Path) -> dict[str, bytes]:
