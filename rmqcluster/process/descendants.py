@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from signal import SIGKILL, SIGSTOP, Signals
 
 from rmqcluster.process.procfs import read_file
-from rmqcluster.retry import Retry
 
 _STATE, _PARENT, _FLAGS, _TICKS, _SIZES = 0, 1, 6, slice(11, 15), slice(20, 22)  # of proc(5) stat, after the name
 _FORKED_ONLY = 0x40  # PF_FORKNOEXEC
@@ -61,6 +60,7 @@ def end_below(pid: int, but: int = 0) -> bool:
     """
     if pid == os.getpid() and not (_has_children() and _below(pid, but)):
         return True
+    from rmqcluster.retry import Retry  # it loads `threading`, `logging` and `random`, which make every fork slower
 
     def left() -> dict[int, list[bytes]]:
         signal_below(pid, SIGKILL, but)

@@ -8,7 +8,6 @@ import _signal  # type: ignore[import-not-found]  # `signal` makes an enum of ea
 import faulthandler
 import gc
 import inspect
-import logging
 import os
 import resource
 import select
@@ -16,7 +15,6 @@ import signal
 import socket
 import struct
 import sys
-import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
@@ -46,8 +44,9 @@ def main(descriptor: str, seconds: str, *modules: str) -> None:
     for stream in (sys.stdout, sys.stderr):  # what was printed is in the log even if the task is killed
         stream.reconfigure(line_buffering=True, errors="backslashreplace")  # type: ignore[union-attr]
     loaded = _import(modules, float(seconds))
+    threads = sys.modules["threading"].active_count() - 1 if "threading" in sys.modules else 0
     with open(answer, "wb") as file:  # noqa: PTH123 - a descriptor
-        file.write(as_json({"functions": list(loaded), "threads": threading.active_count() - 1}, "the functions"))
+        file.write(as_json({"functions": list(loaded), "threads": threads}, "the functions"))
     _settle(loaded)
     rollups = []
     with suppress(OSError):  # nobody else may open it
@@ -81,7 +80,8 @@ def _settle(loaded: Mapping[str, TaskFunction[..., Any]]) -> None:
     """Do once what each child would have to, and undo what would disturb them."""
     if any(inspect.iscoroutinefunction(one.function) for one in loaded.values()):
         import_module("asyncio")
-    logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)  # unless the modules have done that
+    if (logging := sys.modules.get("logging")) is not None:  # once it is imported, its hooks slow every fork down
+        logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)  # unless the modules have done that
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     end_below(os.getpid())
     sys.stdout.flush()

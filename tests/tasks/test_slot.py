@@ -105,7 +105,7 @@ def test_the_log_has_the_end_of_what_it_wrote(runner: Runner) -> None:
         (
             "x=$(head -c 300000000 /dev/zero | tr '\\0' x); sleep 60",
             Limits(memory_bytes=100 * MIB),
-            "memory|exit|SIG",
+            "bytes of memory",
         ),
     ],
 )

@@ -2,11 +2,12 @@
 
 import os
 import queue
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import Future
-from contextlib import chdir, nullcontext
+from contextlib import chdir, contextmanager, nullcontext
 from pathlib import Path
 from threading import Thread
 from types import SimpleNamespace
@@ -160,12 +161,28 @@ def test_it_does_not_drain_without_a_broker(rig: Rig, monkeypatch: pytest.Monkey
     assert [one.started for one in rig.of(Release)] == [True]
 
 
-def command(place: Path, *words: str, **variables: str) -> subprocess.Popen:
-    """Its server is a port that nobody listens on."""
-    environment = {"PATH": os.environ["PATH"], "RMQCLUSTER_SERVERS": "amqp://worker1:password@127.0.0.1:1"}
-    environment |= {"RMQCLUSTER_WORKER_SLOTS": "1", **variables}
-    argv = [sys.executable, "-m", "rmqcluster", "worker", *words]
-    return subprocess.Popen(argv, cwd=place, env=environment, text=True, stdout=-1, stderr=subprocess.STDOUT)
+@contextmanager
+def command(place: Path, *words: str, **variables: str) -> Iterator[subprocess.Popen]:
+    """Its server is a port of ours that refuses connections."""
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        server = f"amqp://worker1:password@127.0.0.1:{closed.getsockname()[1]}"
+        environment = {"PATH": os.environ["PATH"], "RMQCLUSTER_SERVERS": server, "RMQCLUSTER_WORKER_SLOTS": "1"}
+        argv = [sys.executable, "-I", "-m", "rmqcluster", "worker", *words]
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+        with subprocess.Popen(argv, cwd=place, env=environment | variables, **pipes) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
+
+
+def test_the_command_needs_only_an_application() -> None:
+    """Here on PYTHONPATH, and with no tasks directory."""
+    with project() as place, command(Path("/"), "--app", "jobs", PYTHONPATH=str(place)) as process:
+        assert any("functions: jobs:about" in line for line in process.stdout)
+        process.terminate()
+        assert process.wait(30) == 0
 
 
 @pytest.mark.parametrize(
