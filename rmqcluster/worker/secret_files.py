@@ -40,5 +40,5 @@ def read_secret(directory: Path | None, name: str) -> str:
         raise NotAllowed(f"the secret {name} is larger than {SECRET_BYTES_MAX} bytes; mount it as a file instead")
     with suppress(UnicodeDecodeError):
         if b"\0" not in content:
-            return re.sub(r"\r?\n\Z", "", content.decode("utf-8-sig"))
+            return content.decode("utf-8-sig").removesuffix("\n").removesuffix("\r")
     raise NotAllowed(f"the secret {name} is no UTF-8 text; save it as UTF-8, or in Base64 if it is binary")

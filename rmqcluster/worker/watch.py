@@ -19,7 +19,7 @@ POLL_SECONDS, POLL_SECONDS_MIN = 0.25, 0.02  # between two looks at what a task 
 GRACE_SECONDS = 0.7  # between SIGTERM and SIGKILL: a cancelled task ends within a second
 LOST_SECONDS = 15.0  # after SIGKILL
 GROWTH_BYTES = 2048 * MIB  # in a second: what a program may begin to allocate at any moment
-WALK_SHARE = 0.02  # of the time, at most, goes into counting pages while the limit is not near
+WALK_SHARE, WALK_SHARE_MAX = 0.02, 0.2  # of the time, for counting pages; the latter if only sharing keeps the limit
 CODE_BYTES, MAPPED_BYTES_MAX = 8 * MIB, 32 * MIB  # of mapped files: what any program has, and what hides its peak
 ORDERED = "ended by an order"
 TOO_LONG = f"wrote more than {PAYLOAD_BYTES_MAX} bytes of output"
@@ -107,7 +107,8 @@ class Meter:
                 shares = {pid: proportional_bytes(pid) for pid in sizes}
             used = sum(resident(pid).used_bytes if share is None else share for pid, share in shares.items())
             self._shared = total - used + (0 if rollup is None else lent_bytes(rollup))
-            self._count_at = now + (time.process_time() - began) / WALK_SHARE
+            part = WALK_SHARE_MAX if total > self._limits.memory_bytes else WALK_SHARE
+            self._count_at = now + (time.process_time() - began) / part
         return max(0, total - self._shared)
 
 
