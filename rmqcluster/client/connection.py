@@ -179,7 +179,10 @@ class Connection:
 
     def _serve(self) -> None:
         self._awake.clear()
-        self._owner.serve()
+        if self._amqp is None:
+            self._owner.serve()
+        else:
+            self._amqp.batched(self._owner.serve)
 
     def _look_for_a_server(self) -> None:
         """Names are looked up on a thread that may hang in the resolver without anybody waiting for it."""

@@ -3,7 +3,7 @@
 import logging
 import struct
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import pika
@@ -12,6 +12,8 @@ from pika.adapters.select_connection import SelectConnection
 from pika.heartbeat import HeartbeatChecker
 
 log = logging.getLogger("rmqcluster.client")
+
+BATCH_BYTES = 64 * 1024  # pika copies the rest of a buffer after each partial write
 
 
 class _HeartbeatSender(HeartbeatChecker):  # type: ignore[misc]  # pika has no types
@@ -23,6 +25,17 @@ class PikaConnection(SelectConnection):  # type: ignore[misc]
 
     has_heard = False  # since the owner last reset it
     downloaded_at = 0.0  # when a part of a frame last arrived
+    _batch: bytearray | None = None
+
+    def batched(self, send: Callable[[], None]) -> None:
+        """Call `send`, and write its frames together. pika makes a system call for each frame, three for a message."""
+        batch = self._batch = bytearray()
+        try:
+            send()
+        finally:
+            self._batch = None
+            if batch:
+                super()._adapter_emit_data(bytes(batch))
 
     def give_up(self, why: str) -> None:
         """End it without a word to a server that would not hear it."""
@@ -32,6 +45,15 @@ class PikaConnection(SelectConnection):  # type: ignore[misc]
         """Close this process's descriptor. Unlike a shutdown, that leaves the connection to the parent process."""
         if sock := getattr(self._transport, "_sock", None):
             sock.close()
+
+    def _adapter_emit_data(self, data: bytes) -> None:
+        if self._batch is None:
+            super()._adapter_emit_data(data)
+            return
+        self._batch += data
+        if len(self._batch) >= BATCH_BYTES:
+            super()._adapter_emit_data(bytes(self._batch))
+            self._batch.clear()
 
     def _create_heartbeat_checker(self) -> HeartbeatChecker:
         return _HeartbeatSender(self, self.params.heartbeat)
