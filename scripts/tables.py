@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, get_overloads
 
 import click
 
@@ -31,6 +31,7 @@ TOP = Path(__file__).parent.parent
 SHARED_BY = 4  # a flag with the same help in so many commands is explained once
 # Methods that only the library's own connection and bus call.
 CALLBACKS = {"hello", "joined", "left", "lost", "missed", "opened", "read", "refused", "serve", "tick"}
+PROTOCOLS = {"__enter__": "with", "__aenter__": "async with", "__iter__": "for", "__aiter__": "async for"}
 
 
 def settings(table: tuple[Setting[Any], ...] = SETTINGS) -> str:
@@ -197,34 +198,45 @@ def _described(public: Any) -> list[str]:
         return _function(public, public.__name__)
     [source] = ast.parse(inspect.getsource(public)).body
     fields = [ast.unparse(one) for one in source.body if isinstance(one, ast.AnnAssign)]
+    generic = ", ".join(one.__name__ for one in getattr(public, "__parameters__", ()))
+    ours = [base for base in reversed(public.__mro__) if base.__module__.startswith("rmqcluster.")]
+    members = {name: member for base in ours for name, member in vars(base).items()}
+    statements = ", ".join(f"`{statement}`" for name, statement in PROTOCOLS.items() if name in members)
     bases = [f"`{base.__name__}`" for base in public.__bases__ if issubclass(base, Exception)]
     parts = [ast.get_docstring(source), bases and f"Subclass of {', '.join(bases)}."]
+    parts += [generic and f"Generic: `{public.__name__}[{generic}]`.", statements and f"Works with {statements}."]
     parts.append("\n".join(f"- `{field}`" for field in fields if not field.startswith("_")))
-    ours = [base for base in reversed(public.__mro__) if base.__module__.startswith("rmqcluster.")]
-    for name, member in {name: member for base in ours for name, member in vars(base).items()}.items():
+    for name, member in members.items():
         function = getattr(member, "fget", None) or getattr(member, "__func__", member)
         is_written = inspect.isfunction(function) and function.__code__.co_filename.endswith(".py")
-        if is_written and name not in CALLBACKS and (name == "__init__" or not name.startswith("_")):
+        if is_written and name not in CALLBACKS and (name in ("__init__", "__call__") or not name.startswith("_")):
             called = public.__name__ if name == "__init__" else f"{public.__name__}.{name}"
             parts += _function(function, called, is_property=isinstance(member, property))
     return [part for part in parts if part]
 
 
 def _function(function: Any, called: str, *, is_property: bool = False) -> list[str]:
+    """An overloaded one has a line for each overload."""
+    lines = [_signature(one, called, is_property) for one in get_overloads(function) or [function]]
+    return list(filter(None, ["\n".join(["```python", *lines, "```"]), inspect.cleandoc(function.__doc__ or "")]))
+
+
+def _signature(function: Any, called: str, is_property: bool) -> str:
+    function = inspect.unwrap(function)
     [source] = ast.parse(textwrap.dedent(inspect.getsource(function))).body
-    arguments = re.sub(r"^(self|cls)(, |$)", "", ast.unparse(source.args))
+    arguments = re.sub(r"^(self|cls)(, /)?(, |$)", "", ast.unparse(source.args))
     arguments = re.sub(r"=([A-Z_]{2,})\b", lambda name: f"={function.__globals__[name[1]]!r}", arguments)
     arguments = arguments.replace("=", " = ")
     returns = ast.unparse(source.returns)
     signature = f": {returns}" if is_property else f"({arguments}) -> {returns}".removesuffix(" -> None")
-    return list(filter(None, [f"```python\n{called}{signature}\n```", ast.get_docstring(source)]))
+    is_awaited = inspect.iscoroutinefunction(function)
+    return f"{'await ' if is_awaited else ''}{called}{signature}"
 
 
 BLOCKS = {
     "docs/python.md": {"api": api},
     "docs/redis.md": {"keys": keys, "acl": acl},
     "image/redis-start.sh": {"rights": lambda: f"rights='{rights()}'"},
-    "docs/applications.md": {"settings": lambda: settings(CLIENT_SETTINGS)},
     "docs/tasks.md": {"tasks": task_rules, "settings": lambda: settings(TASK_SETTINGS)},
     "docs/architecture.md": {"layers": layers},
     "docs/commands.md": {"commands": commands},

@@ -1,5 +1,8 @@
 """Keeps applications connected to the cluster. Loads nothing of the supervisor."""
 
+from importlib import import_module
+from typing import TYPE_CHECKING
+
 from rmqcluster.client.backoff import Backoff
 from rmqcluster.client.bus import Answers, Bus, Message
 from rmqcluster.client.cache import Cache
@@ -29,6 +32,9 @@ from rmqcluster.client.topology import declare_queue
 
 __all__ = [
     "Answers",
+    "AsyncConsumer",
+    "AsyncDelivery",
+    "AsyncPublisher",
     "Backoff",
     "Bus",
     "BusSettings",
@@ -61,3 +67,15 @@ __all__ = [
     "configured_bus",
     "declare_queue",
 ]
+
+if TYPE_CHECKING:
+    from rmqcluster.client.async_consumer import AsyncConsumer, AsyncDelivery
+    from rmqcluster.client.async_publisher import AsyncPublisher
+else:
+
+    def __getattr__(name: str) -> type:
+        """On demand: workers and the command line import this package, and have no event loop."""
+        if name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        module = "async_publisher" if name == "AsyncPublisher" else "async_consumer"
+        return getattr(import_module(f"{__name__}.{module}"), name)

@@ -35,6 +35,7 @@ POLL_SECONDS = 0.1
 WINDOW = 10_000
 RETURNS_MAX = 10  # well below the 20 after which RabbitMQ 4 drops a message, where no policy lifts that limit
 SETTLED = object()
+Arrived = Delivery | Refused | bool | None  # True: look again; None: closed
 
 
 class Consumer:
@@ -45,6 +46,7 @@ class Consumer:
     """
 
     _backoff = Backoff()
+    _stall_poll_seconds = POLL_SECONDS
 
     def __init__(
         self,
@@ -57,7 +59,7 @@ class Consumer:
     ) -> None:
         self._queues = (queue_name,) if isinstance(queue_name, str) else tuple(queue_name)
         self._queue_name, self._prefetch, self._window = self._queues[0], prefetch, window
-        self._arrived: queue.SimpleQueue[Delivery | Refused | bool | None] = queue.SimpleQueue()
+        self._arrived: queue.SimpleQueue[Arrived] = queue.SimpleQueue()
         self._put_back: deque[Delivery] = deque()  # these come first
         self._settled = Condition()  # guards the five below
         self._failures = Failures()
@@ -84,21 +86,10 @@ class Consumer:
     def get(self, timeout: float | None = None) -> Delivery:
         """The next message. Raises TimeoutError, `Closed`, or `Refused` when this client may not read the queue."""
         self._connection.check_process()
-        ends_at = time.monotonic() + (math.inf if timeout is None else timeout)
-        while True:
-            try:
-                found = self._next(ends_at)
-            except queue.Empty:
-                trouble = f": {self._trouble}" if self._trouble else ""
-                raise TimeoutError(f"no message in {self._queue_name} within {timeout:g} s{trouble}") from None
-            if found is None or self._closed:
-                self._arrived.put(None)  # for the next thread
-                raise Closed("this consumer is closed")
-            if found is self._refused:
-                self._arrived.put(found)  # for the other threads
-                raise found
-            if isinstance(found, Delivery) and self._is_new(found):
-                return found
+        found = self._take(time.monotonic() + (math.inf if timeout is None else timeout))
+        if found is None:
+            raise self._no_message(timeout)
+        return found
 
     def __iter__(self) -> Iterator[Delivery]:
         """Ends when the consumer is closed."""
@@ -123,7 +114,7 @@ class Consumer:
         if self._connection.is_inherited:
             return
         self._closed = True
-        self._arrived.put(None)
+        self._hand_on(None)
         ends_at = time.monotonic() + timeout
         with self._settled:
             self._settled.wait_for(lambda: len(self._in_work) == len(self._delayed), timeout)
@@ -139,13 +130,37 @@ class Consumer:
         """After an error nothing is waited for: the code that would settle the rest is gone."""
         self.close(CLOSE_SECONDS if error is None else 1.0)
 
-    def _next(self, ends_at: float) -> Delivery | Refused | bool | None:
+    def _hand_on(self, found: Arrived) -> None:
+        """To whoever waits in `get`."""
+        self._arrived.put(found)
+
+    def _take(self, ends_at: float) -> Delivery | None:
+        while True:
+            try:
+                found = self._next(ends_at)
+            except queue.Empty:
+                return None
+            if found is None or self._closed:
+                self._hand_on(None)  # for the next thread
+                raise Closed("this consumer is closed")
+            if found is self._refused:
+                self._hand_on(found)  # for the other threads
+                raise found
+            if isinstance(found, Delivery) and self._is_new(found):
+                return found
+
+    def _no_message(self, timeout: float | None) -> TimeoutError:
+        trouble = f": {self._trouble}" if self._trouble else ""
+        return TimeoutError(f"no message in {self._queue_name} within {timeout:g} s{trouble}")
+
+    def _next(self, ends_at: float) -> Arrived:
         """After a stall of this process a message may be another consumer's, so the broker has to answer first."""
         try:
-            found: Delivery | Refused | bool | None = self._put_back.popleft()
+            found: Arrived = self._put_back.popleft()
         except IndexError:
             found = self._arrived.get(timeout=None if ends_at == math.inf else max(0.0, ends_at - time.monotonic()))
-        while isinstance(found, Delivery) and not self._closed and not self._connection.await_fresh(POLL_SECONDS):
+        seconds = self._stall_poll_seconds
+        while isinstance(found, Delivery) and not self._closed and not self._connection.await_fresh(seconds):
             if time.monotonic() >= ends_at:
                 self._put_back.appendleft(found)
                 self._arrived.put(True)  # wakes another thread
@@ -174,10 +189,7 @@ class Consumer:
                 try:
                     function(delivery)
                 except Exception as error:
-                    if self._holds(delivery):
-                        self._failed(delivery, error, backoff)
-                    else:
-                        log.exception("%s: the handler failed after it had settled its message", delivery.queue)
+                    self._failed(delivery, error, backoff)
                 else:
                     if self._holds(delivery):
                         self._settle(delivery, ACK)
@@ -185,8 +197,11 @@ class Consumer:
     def _holds(self, delivery: Delivery) -> bool:
         return self._in_work.get(key_of(delivery)) is delivery
 
-    def _failed(self, delivery: Delivery, error: Exception, backoff: Backoff) -> None:
+    def _failed(self, delivery: Delivery, error: BaseException, backoff: Backoff) -> None:
         """It stays unacknowledged while it waits, so it survives this process."""
+        if not self._holds(delivery):
+            log.error("%s: the handler failed after it had settled its message", delivery.queue, exc_info=error)
+            return
         identity = (delivery.queue, delivery.message_id or hash(delivery.body))
         deliveries = (returns_of(delivery) or int(delivery.redelivered)) + delivery._retries + 1
         with self._settled:
@@ -242,7 +257,7 @@ class Consumer:
                     self._done.popitem(last=False)
             self._settled.notify_all()
         for repeat in repeats:
-            self._arrived.put(repeat)  # the thread that takes it looks again whether it is done
+            self._hand_on(repeat)  # the thread that takes it looks again whether it is done
         if not is_lost:
             self._connection.wake()
         elif not is_remembered:
@@ -279,7 +294,7 @@ class Consumer:
     def refused(self, error: Refused) -> None:
         if self._refused is None:
             self._refused = error
-            self._arrived.put(error)
+            self._hand_on(error)
 
     def tick(self) -> None:
         """Retry the messages whose delay is over."""
@@ -291,7 +306,7 @@ class Consumer:
                         self._settle(delivery, REQUEUE)
                 else:
                     del self._delayed[delivery], self._in_work[key_of(delivery)]
-                    self._arrived.put(replace(delivery, redelivered=True, _retries=delivery._retries + 1))
+                    self._hand_on(replace(delivery, redelivered=True, _retries=delivery._retries + 1))
 
     def serve(self) -> None:
         """Acknowledge a whole run of deliveries with one word, and others one by one."""
@@ -334,4 +349,4 @@ class Consumer:
         self._unsettled[method.delivery_tag] = None
         came_from = (queue_name, method.exchange, method.routing_key, method.redelivered)
         settled_by = (method.delivery_tag, method.consumer_tag, channel, self)
-        self._arrived.put(Delivery(body, properties, *came_from, *settled_by))
+        self._hand_on(Delivery(body, properties, *came_from, *settled_by))

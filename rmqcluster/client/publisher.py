@@ -135,7 +135,7 @@ class Publisher:
                 self._room.release()
             raise Closed("this publisher is closed")
         if not has_room:
-            raise Full(f"no room within {timeout:g} s: too many messages wait for their confirm")
+            raise no_room(timeout)
         properties.delivery_mode = properties.delivery_mode or PERSISTENT
         future: Future[Receipt] = PublishFuture()
         send_by = min(ends_at, time.monotonic() + self._unsent_seconds)
@@ -321,6 +321,10 @@ class Publisher:
             message.ended = True
             self._room.release()
             settle(message.future, outcome)
+
+
+def no_room(timeout: float) -> Full:
+    return Full(f"no room within {timeout:g} s: too many messages wait for their confirm")
 
 
 def identified(properties: pika.BasicProperties | None) -> pika.BasicProperties:
