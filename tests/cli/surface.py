@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from dataclasses import fields, is_dataclass
 from importlib import import_module
 from pathlib import Path
+from typing import Generic, get_overloads
 
 import click
 
@@ -28,9 +29,20 @@ ROOT = Path(__file__).parents[2]
 REQUIRES = " requires "
 LIBRARIES = ("rmqcluster.client", "rmqcluster.tasks")
 ALSO_PUBLIC = ("rmqcluster.tasks.definition.Definition", "rmqcluster.tasks.client.TaskOutcome")
-MADE_BY_THE_LIBRARY = ("Delivery", "Receipt", "Message", "Answers", "Peer", "TaskOutcome")  # nobody else calls these
+# Nobody else calls these.
+MADE_BY_THE_LIBRARY = (
+    "Delivery",
+    "AsyncDelivery",
+    "Receipt",
+    "Message",
+    "Answers",
+    "Peer",
+    "TaskOutcome",
+    "TaskFunction",
+)
 CALLED_BY_THE_LIBRARY = ("opened", "lost", "refused", "serve", "tick")  # a connection's callbacks
-PROTOCOLS = ("__enter__", "__exit__", "__iter__", "__len__", "__getitem__", "__contains__")
+PROTOCOLS = ("__enter__", "__exit__", "__iter__", "__len__", "__getitem__", "__contains__", "__call__")
+PROTOCOLS += ("__aenter__", "__aexit__", "__aiter__", "__anext__")
 
 
 def breaks(promised: set[str], found: set[str]) -> list[str]:
@@ -148,6 +160,8 @@ def python(thing: object, path: str) -> Iterator[str]:
     if not inspect.isclass(thing):
         return
     yield from (f"{path} is {base.__name__}" for base in thing.__mro__[1:-1] if _is_promised_base(base))
+    if getattr(thing, "__parameters__", ()):
+        yield from (f"{path} is Generic", f"{path} takes {len(thing.__parameters__)} type arguments")
     if inspect.isfunction(thing.__init__) and thing.__name__ not in MADE_BY_THE_LIBRARY:
         yield from _signature(thing.__init__, path)
     for name in _attributes(thing):
@@ -157,7 +171,7 @@ def python(thing: object, path: str) -> Iterator[str]:
 
 def _is_promised_base(base: type) -> bool:
     """What `except` clauses and the standard library's functions go by."""
-    return base is not BaseException and (issubclass(base, Exception) or not _is_ours(base))
+    return base not in (BaseException, Generic) and (issubclass(base, Exception) or not _is_ours(base))
 
 
 def _is_ours(kind: type) -> bool:
@@ -178,7 +192,16 @@ def _attributes(kind: type) -> Iterator[str]:
 
 
 def _signature(function, path: str) -> Iterator[str]:
+    """An overloaded function offers what any overload takes, and requires what all of them do."""
+    forms = [set(_form(one, path)) for one in get_overloads(function) or [function]]
+    entries = set(_form(function, path)).union(*forms)
+    yield from (entry for entry in entries if REQUIRES not in entry or all(entry in one for one in forms))
+
+
+def _form(function, path: str) -> Iterator[str]:
     yield f"{path}()"
+    if inspect.iscoroutinefunction(function):  # a requirement, so that making an existing function async is a break
+        yield from (f"{path}() is awaited", f"{path}(){REQUIRES}await")
     parameters = [one for one in inspect.signature(function).parameters.values() if one.name != "self"]
     for position, one in enumerate(parameters, 1):
         if one.kind in (one.VAR_POSITIONAL, one.VAR_KEYWORD):

@@ -6,6 +6,7 @@ Before a release, add what is new:  SURFACE=add make test TESTS=tests/cli/test_s
 import json
 import os
 from pathlib import Path
+from typing import overload
 
 import click
 import pytest
@@ -75,3 +76,23 @@ def test_which_changes_of_a_command_break(changed, is_break: bool) -> None:
         set(surface.commands(click.Command("c", params=p), "c")) for p in ([click.Option(["--to"])], changed)
     )
     assert bool(surface.breaks(before, after)) is is_break
+
+
+def test_a_function_cannot_become_or_cease_to_be_a_coroutine() -> None:
+    async def awaited(a): ...
+
+    one, other = (set(surface.python(function, "f")) for function in (awaited, lambda a: None))
+    assert surface.breaks(one, other) == ["gone: f() is awaited"]
+    assert surface.breaks(other, one) == ["new: f() requires await"]
+
+
+def test_a_function_may_gain_an_overload() -> None:
+    @overload
+    def changed(a, b=1): ...
+    @overload
+    def changed(*, c): ...
+    def changed(*args, **kwargs): ...
+
+    found = set(surface.python(changed, "f"))
+    assert surface.breaks(set(surface.python(lambda a, b=1: None, "f")), found) == []
+    assert "f(c=)" in found
