@@ -1,11 +1,11 @@
 """How fast applications publish and consume with `rmqcluster.client`, pika and aio-pika: 1 KiB, one quorum queue.
 
-Each measurement is a process time and a rate of the same Python process; the three take turns.
+Each measurement is a process time and a rate of the same Python process; the libraries take turns.
 """
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterable, Awaitable, Callable
 from concurrent.futures import Future, wait
 from dataclasses import dataclass
 from itertools import islice
@@ -16,7 +16,7 @@ import pika
 
 from bench.rivals import Say, laid_out
 from bench.table import middle, row
-from rmqcluster.client import Server, Servers
+from rmqcluster.client import AsyncConsumer, AsyncDelivery, AsyncPublisher, Server, Servers
 from rmqcluster.client.connection import parameters
 from rmqcluster.client.consumer import Consumer
 from rmqcluster.client.publisher import Publisher, Receipt
@@ -38,10 +38,13 @@ def measure(rounds: int, say: Say) -> list[str]:
     """The rows of the report."""
     ways: dict[str, Callable[[Server], int]] = {
         "ours": _publish,
+        "asyncio": lambda server: asyncio.run(_publish_with_asyncio(server)),
         "pika": _publish_with_pika,
         "aio-pika": lambda server: asyncio.run(_publish_with_aio_pika(server)),
         "read ours": _consume,
+        "read asyncio": lambda server: asyncio.run(_consume_with_asyncio(server)),
         "read aio-pika": lambda server: asyncio.run(_consume_with_aio_pika(server)),
+        "read aio-pika's iterator": lambda server: asyncio.run(_iterate_with_aio_pika(server)),
     }
     speeds: dict[str, list[Speed]] = {name: [] for name in ways}
     with laid_out() as cluster:
@@ -98,21 +101,34 @@ def _publish_with_pika(server: Server) -> int:
     return count
 
 
-async def _publish_with_aio_pika(server: Server) -> int:
-    """As many workers as messages in flight, each waiting for its confirm."""
+async def _keep_in_flight(publish: Callable[[], Awaitable[object]]) -> int:
+    """As many tasks as messages in flight, each waiting for its confirm."""
     ends_at = time.monotonic() + PUBLISH_SECONDS
+
+    async def work() -> int:
+        count = 0
+        while time.monotonic() < ends_at:
+            await publish()
+            count += 1
+        return count
+
+    return sum(await asyncio.gather(*(work() for _ in range(IN_FLIGHT))))
+
+
+async def _publish_with_asyncio(server: Server) -> int:
+    async with AsyncPublisher(Servers([server])) as publisher:
+        return await _keep_in_flight(lambda: publisher.publish("", QUEUE, BODY))
+
+
+async def _publish_with_aio_pika(server: Server) -> int:
     async with await aio_pika.connect(url(server)) as connection:
         channel = await connection.channel(publisher_confirms=True)
 
-        async def publish() -> int:
-            count = 0
-            while time.monotonic() < ends_at:
-                message = aio_pika.Message(BODY, delivery_mode=aio_pika.DeliveryMode.PERSISTENT)
-                await channel.default_exchange.publish(message, QUEUE, mandatory=True)
-                count += 1
-            return count
+        def publish() -> Awaitable[object]:
+            message = aio_pika.Message(BODY, delivery_mode=aio_pika.DeliveryMode.PERSISTENT)
+            return channel.default_exchange.publish(message, QUEUE, mandatory=True)
 
-        return sum(await asyncio.gather(*(publish() for _ in range(IN_FLIGHT))))
+        return await _keep_in_flight(publish)
 
 
 def _consume(server: Server) -> int:
@@ -120,6 +136,29 @@ def _consume(server: Server) -> int:
         for delivery in islice(consumer, MESSAGES):
             delivery.ack()
     return MESSAGES
+
+
+async def _acknowledge_all(messages: AsyncIterable[AsyncDelivery | aio_pika.abc.AbstractIncomingMessage]) -> int:
+    count = 0
+    async for message in messages:
+        await message.ack()
+        count += 1
+        if count == MESSAGES:
+            break
+    return count
+
+
+async def _consume_with_asyncio(server: Server) -> int:
+    async with AsyncConsumer(QUEUE, Servers([server]), prefetch=PREFETCH) as consumer:
+        return await _acknowledge_all(consumer)
+
+
+async def _iterate_with_aio_pika(server: Server) -> int:
+    async with await aio_pika.connect(url(server)) as connection:
+        channel = await connection.channel()
+        await channel.set_qos(prefetch_count=PREFETCH)
+        async with (await channel.get_queue(QUEUE)).iterator() as messages:
+            return await _acknowledge_all(messages)
 
 
 async def _consume_with_aio_pika(server: Server) -> int:
@@ -151,13 +190,21 @@ def _rows(speeds: dict[str, list[Speed]]) -> list[str]:
         ("confirmed publishes, 100 in flight", "ours", "pika", 5.0),
         ("confirmed publishes, 100 in flight", "ours", "aio-pika", 1.2),
         ("consumed and acknowledged, prefetch 100", "read ours", "read aio-pika", 1.2),
+        ("asyncio: confirmed publishes, 100 in flight", "asyncio", "aio-pika", 1.5),
+        ("asyncio: consumed and acknowledged with `async for`", "read asyncio", "read aio-pika's iterator", 1.5),
+        ("the same, against aio-pika with a callback", "read asyncio", "read aio-pika", 1.5),
     ):
         a, b = ([one.per_second for one in speeds[name]] for name in (ours, theirs))
         ratio = middle(a) / middle(b)
         against = "pika's BlockingConnection, one at a time" if theirs == "pika" else "aio-pika"
         found.append(row(what, f"{middle(a):.0f}/s", f"{against} {middle(b):.0f}/s", f"{ratio:.2f}",
                          f"≥ {reach:g}", ratio >= reach))  # fmt: skip
-    for what, ours, theirs in (("published", "ours", "aio-pika"), ("consumed", "read ours", "read aio-pika")):
+    for what, ours, theirs in (
+        ("published", "ours", "aio-pika"),
+        ("consumed", "read ours", "read aio-pika"),
+        ("published with asyncio", "asyncio", "aio-pika"),
+        ("consumed with asyncio", "read asyncio", "read aio-pika"),
+    ):
         a, b = ([one.cpu_milliseconds for one in speeds[name]] for name in (ours, theirs))
         ratio = middle(a) / middle(b)
         found.append(row(f"processor time for 1,000 messages {what}", f"{middle(a):.0f} ms",
