@@ -52,9 +52,8 @@ def submit(
 ) -> int:
     """Submit a task of the definition NAME."""
     with opened(session) as tasks:
-        given = {"not_before": not_before, "deadline": deadline}
-        times = {name: None if text is None else point_in_time(text, tasks.now) for name, text in given.items()}
-        found = tasks.submit(name, _payload(payload), key=key, priority=priority, **times)
+        first, last = (None if text is None else point_in_time(text, tasks.now) for text in (not_before, deadline))
+        found = tasks.submit(name, _payload(payload), key=key, priority=priority, not_before=first, deadline=last)
         if wait:
             return _tell(tasks.wait(found, WAIT_SECONDS), as_json)
     echo_json({"task": found}) if as_json else click.echo(found)

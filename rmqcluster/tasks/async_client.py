@@ -58,7 +58,7 @@ class AsyncTasks:
         deadline: datetime | None = None,
         connection: AsyncConnection | None = None,
     ) -> str: ...
-    @calls.signed_as_submit
+    @calls.signed_as_submit  # type: ignore[misc]
     async def submit(self, /, *args: Any, **kwargs: Any) -> str:
         """As `Tasks.submit`; `connection` is a psycopg `AsyncConnection`."""
         pool = await self._pool()

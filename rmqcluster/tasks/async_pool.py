@@ -78,9 +78,11 @@ class LoopPool:
 
     async def _use_turn(self, statements: list[Statement], began_at: float) -> list[Any]:
         connection = await self._take(began_at)
+        overdue = asyncio.get_running_loop().call_later(pooling.BUSY_SECONDS, pooling.cut, connection)
         try:
             return await _execute(connection, statements, self._state.bracket(connection, statements))
         finally:
+            overdue.cancel()
             await self._pool.putconn(connection)
 
     def _end_turn(self, task: "asyncio.Task[Any]") -> None:

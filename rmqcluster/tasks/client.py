@@ -66,7 +66,7 @@ class Tasks:
         deadline: datetime | None = None,
         connection: Connection | None = None,
     ) -> str: ...
-    @calls.signed_as_submit
+    @calls.signed_as_submit  # type: ignore[misc]
     def submit(self, /, *args: Any, **kwargs: Any) -> str:
         """`submit(function, *args, **kwargs)` or `submit(name, payload)`; returns the id of the task.
 

@@ -4,6 +4,7 @@ psycopg_pool connects in the background and tells a caller only that time ran ou
 themselves and keep its error, and a caller waits in short slices and looks at that in between.
 """
 
+import socket
 import time
 from contextlib import suppress
 from typing import Any
@@ -18,7 +19,7 @@ from rmqcluster.tasks.steps import Bracket, Statement
 from rmqcluster.tasks.store import FINISHED
 
 CONNECTIONS = 4
-BUSY_SECONDS = 70.0  # for a free connection; longer than a statement may take
+BUSY_SECONDS = 70.0  # for a free connection, and for an answer; longer than a statement may take
 SLICE_SECONDS_MIN, SLICE_SECONDS_MAX = 0.05, 1.0
 RELISTEN_SECONDS = 1.0
 CLOSE_SECONDS = 1.0
@@ -100,6 +101,12 @@ def is_alive(connection: Any) -> bool:
         connection.pgconn.consume_input()
         return not connection.closed
     return False
+
+
+def cut(connection: Any) -> None:
+    """Fail the statement under way. The host of a frozen server still answers TCP's keepalives."""
+    with suppress(psycopg.OperationalError, OSError), socket.socket(fileno=socket.dup(connection.fileno())) as copy:
+        copy.shutdown(socket.SHUT_RDWR)
 
 
 def callers_bracket(connection: Any, kind: type) -> Bracket | None:

@@ -74,8 +74,8 @@ def query(statement: Statement, *, after: Sequence[Statement] = ()) -> Steps[lis
 
 
 def drive(steps: Steps[T], perform: Callable[[Any], Any]) -> T:
-    resume: Callable[[Any], Any]
-    resume, answer = steps.send, None
+    resume: Any = steps.send
+    answer: Any = None
     with closing(steps):
         while True:
             try:
@@ -89,8 +89,8 @@ def drive(steps: Steps[T], perform: Callable[[Any], Any]) -> T:
 
 
 async def drive_async(steps: Steps[T], perform: Callable[[Any], Awaitable[Any]]) -> T:
-    resume: Callable[[Any], Any]
-    resume, answer = steps.send, None
+    resume: Any = steps.send
+    answer: Any = None
     with closing(steps):
         while True:
             try:

@@ -17,6 +17,7 @@ from rmqcluster.tasks.steps import Interval, Steps, T, drive, listed
 from rmqcluster.tasks.waiting import Board
 
 STOP_SECONDS = 0.1  # until the listener notices that it is to end
+WATCH_SECONDS = 1.0
 
 
 class ThreadedPool:
@@ -26,7 +27,8 @@ class ThreadedPool:
         self._where, self._state, self.board = where, pooling.PoolState(size), Board(Event)
         self._pool: ConnectionPool[Connection] = ConnectionPool(**self._state.arguments(self._connect))
         self._spare: list[Connection] = []
-        self._has_listener, self._closed = Lock(), Event()
+        self._lent_at: dict[Connection, float] = {}
+        self._has_listener, self._has_watchdog, self._closed = Lock(), Lock(), Event()
 
     def check(self) -> None:
         """Connect now, and keep the connection for the first call."""
@@ -45,10 +47,14 @@ class ThreadedPool:
 
     @contextmanager
     def borrowed(self) -> Iterator[Connection]:
+        if self._has_watchdog.acquire(blocking=False):
+            Thread(target=self._cut_overdue, name=pooling.NAME, daemon=True).start()
         connection = self._take()
+        self._lent_at[connection] = time.monotonic()
         try:
             yield connection
         finally:
+            del self._lent_at[connection]
             self._pool.putconn(connection)
 
     def _perform(self, callers: Connection | None, step: Any) -> list[Any] | None:
@@ -74,6 +80,12 @@ class ThreadedPool:
                     return connection
                 connection.close()
                 self._pool.putconn(connection)
+
+    def _cut_overdue(self) -> None:
+        while not self._closed.wait(WATCH_SECONDS):
+            for connection, lent_at in self._lent_at.copy().items():
+                if time.monotonic() - lent_at > pooling.BUSY_SECONDS:
+                    pooling.cut(connection)
 
     def _connect(self) -> Connection:
         if self._spare:

@@ -4,6 +4,7 @@
 import asyncio
 import os
 import shutil
+import signal
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -31,7 +32,7 @@ from rmqcluster.demo import layout
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.operate.backup.site import _local_database
 from rmqcluster.operate.session import Session
-from rmqcluster.tasks import AsyncTasks, DatabaseUnavailable, StillRunning, Tasks, waiting
+from rmqcluster.tasks import AsyncTasks, DatabaseUnavailable, StillRunning, Tasks, pooling, waiting
 from rmqcluster.tasks.database import connect
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.roles import ApplicationRole, provide
@@ -153,6 +154,23 @@ def test_an_outage_is_told_and_outlasted(monkeypatch):
             await_listener(own)
             own.control("--mode=immediate", "stop")
             assert isinstance(result.exception(SECONDS), DatabaseUnavailable)
+        loop.run(other.close())
+
+
+def test_a_frozen_session_is_given_up(tasks, filled, monkeypatch):
+    with asyncio.Runner() as loop:
+        other = AsyncTasks(filled.url)
+        for rows in (tasks.rows, lambda text: loop.run(other.rows(text))):
+            [session] = rows("select pg_backend_pid() as pid")
+            os.kill(session["pid"], signal.SIGSTOP)
+            try:
+                with monkeypatch.context() as changed:
+                    changed.setattr(pooling, "BUSY_SECONDS", 0.5)
+                    with pytest.raises(DatabaseUnavailable):
+                        rows("select 1")
+            finally:
+                os.kill(session["pid"], signal.SIGCONT)
+            assert rows("select pg_backend_pid() as pid") != [session]
         loop.run(other.close())
 
 
