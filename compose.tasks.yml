@@ -17,6 +17,7 @@ x-service: &service
     driver: json-file
     options: {max-size: 10m, max-file: "3"}
 
+# `rmqcluster swarm app` adds Python functions, and their secrets.
 # An image of your own, with the programs that tasks run: FROM this one, and COPY them to /etc/rmqcluster/tasks.
 # It is root only to run each task as a user of its own, which can read neither the password nor another task's files.
 x-worker: &worker
@@ -27,6 +28,12 @@ x-worker: &worker
   entrypoint: [rmqcluster, worker]
   volumes:
     - {type: tmpfs, target: /tmp, tmpfs: {size: 268435456}}
+
+# A new worker takes tasks while the old one finishes its own. `up` sets stop_grace_period to outlast that drain.
+x-worker-deploy: &worker-deploy
+  <<: *deploy
+  labels: {rmqcluster.role: worker}
+  update_config: {parallelism: 1, order: start-first, failure_action: pause, monitor: 10s}
 
 services:
   # One leads, the other takes over within seconds.
@@ -57,12 +64,12 @@ services:
     environment:
       RMQCLUSTER_WORKER_TIER: small
       RMQCLUSTER_WORKER_SLOTS: ${WORKER_SMALL_SLOTS:-2}
+      RMQCLUSTER_WORKER_DRAIN_SECONDS: ${WORKER_DRAIN:-1h}
       RMQCLUSTER_USER: ${MQ_NODE1_WORKER:-worker1}
       RMQCLUSTER_PASSWORD_FILE: /run/secrets/mq_node1_pass
     secrets: [{source: mq_node1_pass, target: mq_node1_pass, mode: 256}] # 0400: root alone
     deploy:
-      <<: *deploy
-      labels: {rmqcluster.role: worker}
+      <<: *worker-deploy
       placement: {constraints: ["${WORKER_SMALL_PLACEMENT:-node.labels.worker1 == true}"]}
       resources: {limits: {cpus: "${WORKER_SMALL_CPUS:-1}", memory: "${WORKER_SMALL_MEMORY:-1G}"}}
 
@@ -71,12 +78,12 @@ services:
     environment:
       RMQCLUSTER_WORKER_TIER: medium
       RMQCLUSTER_WORKER_SLOTS: ${WORKER_MEDIUM_SLOTS:-2}
+      RMQCLUSTER_WORKER_DRAIN_SECONDS: ${WORKER_DRAIN:-1h}
       RMQCLUSTER_USER: ${MQ_NODE2_WORKER:-worker2}
       RMQCLUSTER_PASSWORD_FILE: /run/secrets/mq_node2_pass
     secrets: [{source: mq_node2_pass, target: mq_node2_pass, mode: 256}] # 0400: root alone
     deploy:
-      <<: *deploy
-      labels: {rmqcluster.role: worker}
+      <<: *worker-deploy
       placement: {constraints: ["${WORKER_MEDIUM_PLACEMENT:-node.labels.worker2 == true}"]}
       resources: {limits: {cpus: "${WORKER_MEDIUM_CPUS:-1}", memory: "${WORKER_MEDIUM_MEMORY:-2G}"}}
 
@@ -85,11 +92,11 @@ services:
     environment:
       RMQCLUSTER_WORKER_TIER: large
       RMQCLUSTER_WORKER_SLOTS: ${WORKER_LARGE_SLOTS:-2}
+      RMQCLUSTER_WORKER_DRAIN_SECONDS: ${WORKER_DRAIN:-1h}
       RMQCLUSTER_USER: ${MQ_NODE3_WORKER:-worker3}
       RMQCLUSTER_PASSWORD_FILE: /run/secrets/mq_node3_pass
     secrets: [{source: mq_node3_pass, target: mq_node3_pass, mode: 256}] # 0400: root alone
     deploy:
-      <<: *deploy
-      labels: {rmqcluster.role: worker}
+      <<: *worker-deploy
       placement: {constraints: ["${WORKER_LARGE_PLACEMENT:-node.labels.worker2 == true}"]}
       resources: {limits: {cpus: "${WORKER_LARGE_CPUS:-2}", memory: "${WORKER_LARGE_MEMORY:-4G}"}}

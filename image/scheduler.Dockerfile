@@ -3,8 +3,9 @@ ARG MEMBER=rmqcluster:latest
 
 FROM ${MEMBER} AS build
 USER root
-COPY image/install-python.sh requirements/tasks.txt /tmp/
+COPY image/install-python.sh /tmp/
 RUN /tmp/install-python.sh with-pip
+COPY requirements/tasks.txt /tmp/
 RUN python3 -m pip install --no-cache-dir --disable-pip-version-check --require-hashes --no-compile \
       --only-binary :all: --target /opt/tasks --requirement /tmp/tasks.txt \
     && rm -rf /opt/tasks/bin && python3 -m compileall -q /opt/tasks

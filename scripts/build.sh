@@ -4,6 +4,7 @@
 # These come from the environment or from .env (ENV_FILE), which BUILD_PYTHON reads, by default that of .venv:
 #   IMAGE=name:tag     what the image is called; rmqcluster:latest
 #   TASKS=1            builds the schedulers' image too: SCHEDULER_IMAGE, rmqcluster-scheduler:latest
+#   WORKER_APP=module  builds the workers' image with the code in WORKER_APP_FROM, which is relative to BUILD_DIRECTORY
 #   REGISTRY=host/path pushes it there, and the stack is deployed by the digest that the registry gives
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -44,6 +45,8 @@ if [[ -n $TASKS ]]; then
   say "building ${ours[1]}"
   build --file image/scheduler.Dockerfile --build-arg "MEMBER=$image" --tag "${ours[1]}"
 fi
+
+if [[ -n $HAS_APP ]]; then "$python" -B -m rmqcluster.swarm.app_image "${BUILD_DIRECTORY:-.}"; fi
 
 base_bytes=$(docker image inspect --format '{{.Size}}' "$base")
 bytes=$(docker image inspect --format '{{.Size}}' "$image")

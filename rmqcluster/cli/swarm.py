@@ -18,6 +18,7 @@ from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import BROKERS, EngineUnavailable
 from rmqcluster.swarm.inside import POSTGRES, REDIS, Inside
 from rmqcluster.swarm.project import Project
+from rmqcluster.swarm.wiring import APP_PASS
 
 if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part
@@ -72,7 +73,8 @@ def write_env(directory: Path) -> None:
     """As the command `env`, in this directory."""
     path = project.dotenv(directory, os.environ)
     if path.exists():
-        missing = project_to_deploy(directory).without_secrets()
+        found = project_to_deploy(directory)
+        missing = [*found.without_secrets(), *([APP_PASS] if found.lacks_application_role() else ())]
         environment.complete(path, missing)
         added = f"got random values for {', '.join(missing)}" if missing else "has all secrets"
         say(f"{path} {added}; its other values are unchanged (mode 600)")

@@ -1,4 +1,4 @@
-"""`rmqcluster swarm check`, `up`, `scale`, `restart` and `finalize`: what changes a stack while it serves."""
+"""`rmqcluster swarm check`, `up`, `app`, `scale`, `restart` and `finalize`: what changes a stack while it serves."""
 
 import os
 from collections.abc import Callable, Iterator, Mapping
@@ -19,7 +19,11 @@ from rmqcluster.rollout.loop import request_restart
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.swarm import (
+    app_definitions,
+    app_image,
+    app_settings,
     deployment,
+    drain,
     environment,
     image_changes,
     project,
@@ -36,6 +40,7 @@ from rmqcluster.swarm.ports import AMQP_PORTS
 from rmqcluster.swarm.stack_lock import alone
 
 UP, RESTART = "make up", "make restart"
+DIRECTORY = click.Path(exists=True, file_okay=False)
 UP_TO_DATE = "the running stack is up to date"
 ADOPTION_PENDING = (
     "ADOPTION PENDING: the cluster has its own accounts, and none of .env yet. To see what would change, and to agree, "
@@ -55,6 +60,7 @@ def check(before_build: bool) -> None:
         else:
             prepared = up.prepare(found, here.engine)
             stack, checked = prepared.stack, validation.validate(here.engine, prepared.stack, found.directory)
+            app_definitions.of_stack(prepared, here.engine)
             unbuilt = image_changes.other_series(prepared.version, found.variables)
             checked = checked._replace(warnings=(*unbuilt, *checked.warnings))
         for line in checked.warnings:
@@ -83,10 +89,32 @@ def scale(size: str, options: PlanOptions) -> int:
     return roll_out(options, {SIZE.name: wanted}, lambda: environment.set_value(path, SIZE.name, wanted))
 
 
+@swarm.command("app")
+@click.argument("modules", metavar="MODULE...", nargs=-1, required=True)
+@click.option("--from", "source", type=DIRECTORY, help="Your code and requirements.txt; by default as last time, or here.")
+@click.option("--secrets", type=DIRECTORY, help="One file for each secret; by default as last time.")
+@click.option("--yes", is_flag=True, help="Agree to the steps that need consent.")
+def app(modules: tuple[str, ...], source: str | None, secrets: str | None, yes: bool) -> int:
+    """Run the @task functions of your modules on the workers: builds their image, and runs `up`.
+
+    The image gets the code, without hidden files, virtual environments and secrets. Nothing changes unless the
+    requirements install and the modules import. The choice is kept in .env; repeat the command after an edit.
+    """
+    found, path = project.find(Path.cwd(), os.environ), project.dotenv(Path.cwd(), os.environ)
+    edits = app_settings.edits(found, modules, source, secrets, os.environ)
+    with place() as here, waiting_for("the image", say) as tell:
+        up.check(found.having(edits), here.engine)
+        app_image.build(found.having(edits), here.engine, tell)
+    code = roll_out(PlanOptions(yes=yes), edits, lambda: environment.set_values(path, edits) if edits else None)
+    say(app_settings.how_to_submit(found.having(edits), path))
+    return code
+
+
 def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[], None] = lambda: None) -> int:
     with place() as here:
         try:
             prepared = up.prepare(project_to_deploy().having(edits), here.engine)
+            definitions = app_definitions.of_stack(prepared, here.engine)
         except ConfigurationError as error:
             if not options.as_json:
                 raise
@@ -104,6 +132,10 @@ def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[]
             rollout.follow(platform, plan, UP, f"stack {here.stack}", yes=options.yes)
             is_adopting = Observer(platform).survey().adopting
             deployment.finish(prepared, platform, here, rotation.previous(project.dotenv(Path.cwd(), os.environ)))
+            if definitions:
+                app_definitions.apply(here, definitions, say)
+            with waiting_for("the old workers", say) as tell:
+                drain.await_drained(here, tell)
         code = say_health(here)
         _say_addresses(here, prepared.project, is_adopting)
         return code

@@ -31,7 +31,7 @@ def init(place: Path, overwrite: bool) -> None:
 
 @swarm.command("build")
 def build() -> int:
-    """Build the members' image, and with TASKS=1 the schedulers'. The first build takes minutes."""
+    """Build the members' image, with TASKS=1 the schedulers', and that of `app`. The first build takes minutes."""
     return directory.build(project.dotenv(Path.cwd(), os.environ))
 
 

@@ -1,13 +1,13 @@
 """Removes the stack or its volumes. Reports each step and asks nothing."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 from rmqcluster.errors import CommandFailed
 from rmqcluster.retry import Retry, changes
-from rmqcluster.swarm import containers
+from rmqcluster.swarm import containers, drain
 from rmqcluster.swarm.engine import Engine
-from rmqcluster.swarm.facts import STACK_LABEL, InUse, Missing
+from rmqcluster.swarm.facts import ROLE_LABEL, STACK_LABEL, WORKER_ROLE, InUse, Missing
 from rmqcluster.swarm.service_progress import Say
 
 DOWN_SECONDS = 90.0  # a stop grace and a half
@@ -23,7 +23,7 @@ def is_there(engine: Engine, stack: str) -> bool:
 def down(engine: Engine, stack: str, say: Say) -> None:
     """Remove services, network, configs and secrets; volumes stay. Brokers shut down together. Raises CommandFailed.
 
-    A network that other containers use stays as well.
+    Workers stop first. A network that other containers use stays as well.
     """
     services = engine.services(stack)
     guests = sorted({name for network in engine.networks(stack) for name in engine.guests(network, stack)})
@@ -33,15 +33,22 @@ def down(engine: Engine, stack: str, say: Say) -> None:
         )
     if services:
         say(f"stopping {', '.join(sorted(services))}")
-    for service_id in [*(one.id for one in services.values()), *containers.one_shots(engine, stack)]:
-        with suppress(Missing):
-            engine.remove_service(service_id)
+    workers = [one.id for one in services.values() if one.labels.get(ROLE_LABEL) == WORKER_ROLE]
+    _remove(engine, workers)
+    drain.cut_short(engine, stack, say)
+    _remove(engine, [*(one.id for one in services.values() if one.id not in workers), *containers.one_shots(engine, stack)])
     _say_lost(engine, stack, say)
     _await_gone(lambda: _containers_left(engine, stack), "containers", stack, say)
     if not guests:
         _await_gone(lambda: _remove_networks(engine, stack), "networks", stack, say)
     engine.remove_configs(list(engine.configs(stack).values()))
     engine.remove_secrets(list(engine.secrets(stack).values()))
+
+
+def _remove(engine: Engine, service_ids: Iterable[str]) -> None:
+    for service_id in service_ids:
+        with suppress(Missing):
+            engine.remove_service(service_id)
 
 
 def _lost(engine: Engine) -> dict[str, str]:

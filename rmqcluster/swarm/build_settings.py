@@ -9,6 +9,7 @@ from pathlib import Path
 from rmqcluster.errors import ConfigurationError, RmqclusterError
 from rmqcluster.swarm.images import BASE, SERIES
 from rmqcluster.swarm.project import Project, variables_here
+from rmqcluster.swarm.worker_wiring import APP
 
 NAMES = ("IMAGE", "SCHEDULER_IMAGE", "REGISTRY", BASE, SERIES, "REDIS_IMAGE", "POSTGRES_IMAGE")
 
@@ -21,7 +22,9 @@ def settings(project: Project) -> dict[str, str]:
             f"{SERIES}: {found[SERIES][:40]!r} is not a series; give one like 4.3, or name an exact image in {BASE}"
         )
     parts = {"broker": True, "redis": project.has_redis, "postgres": project.has_postgres}
-    return found | {"TASKS": "yes" if project.has_tasks else "", "PARTS": " ".join(filter(parts.get, parts))}
+    switches = {"TASKS": project.has_tasks, "HAS_APP": project.has_tasks and project.variables.get(APP)}
+    found |= {name: "yes" if is_on else "" for name, is_on in switches.items()}
+    return found | {"PARTS": " ".join(filter(parts.get, parts))}
 
 
 def main() -> int:

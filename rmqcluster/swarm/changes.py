@@ -10,6 +10,7 @@ from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm import stack_file, tls_stages
 from rmqcluster.swarm.facts import Service
 from rmqcluster.swarm.up import Prepared
+from rmqcluster.swarm.worker_wiring import KEY_PREFIX
 
 SIZE = "environment.RMQCLUSTER_SIZE"
 _OF_TLS = {"tls_ca": AUTHORITY, "tls_broker_cert": CERTIFICATES, "tls_broker_key": CERTIFICATES}
@@ -56,6 +57,11 @@ def _words(
         yield from ports
     elif key == "deploy.placement.constraints":
         yield f"placement: {change}"
+    elif named != key and named.startswith(KEY_PREFIX):
+        what = "added" if before == "not set" else "removed" if after == "not set" else "changed"
+        yield f"task secret {named.removeprefix(KEY_PREFIX)}: {what}"
+    elif key == "secrets" and _only_of_tasks(before) and _only_of_tasks(after):
+        return
     elif named != key and named in stack.get("secrets", ()):
         yield f"secret {named.upper()}: {'added' if before == 'not set' else 'changed'}"
     elif named != key and (file := (stack.get("configs", {}).get(named) or {}).get("file")):
@@ -64,6 +70,14 @@ def _words(
         yield f"{key.removeprefix('environment.')}: {before or 'not set'} -> {after or 'not set'}"
     else:
         yield line
+
+
+def _only_of_tasks(mounts: str) -> bool:
+    """Of a list in JSON: each task secret has a line of its own."""
+    try:
+        return all(one["source"].startswith(KEY_PREFIX) for one in parse_json(mounts))
+    except (ValueError, KeyError, TypeError):
+        return False
 
 
 def _ports(before: str, after: str) -> list[str]:

@@ -50,6 +50,7 @@ def _refusals(prepared: Prepared, services: Mapping[str, Service], inside: Insid
     checks: list[Callable[[], None]] = [
         partial(refusals.two_halves, prepared.stack, services),
         partial(refusals.tls_with_rotation, prepared.stack, services),
+        partial(refusals.lost_task_secrets, prepared.project, prepared.stack, services),
         partial(refusals.first_start, prepared.stack, services, inside),
     ]
     for check in checks if services else ():

@@ -62,4 +62,5 @@ def build(dotenv: Path) -> int:
         shutil.copytree(assets.ROOT, context, ignore=shutil.ignore_patterns("__init__.py", "__pycache__"))
         shutil.copytree(assets.ROOT.parent, context / "rmqcluster", ignore=shutil.ignore_patterns("__pycache__"))
         environment = {**os.environ, "ENV_FILE": str(dotenv.absolute()), "BUILD_PYTHON": sys.executable}
+        environment["BUILD_DIRECTORY"] = str(Path.cwd())
         return subprocess.run([context / BUILD], env=environment, check=False).returncode

@@ -18,6 +18,7 @@ from docker.errors import APIError, DockerException, NotFound
 from requests.exceptions import ReadTimeout
 from urllib3.exceptions import HTTPError
 
+from rmqcluster.config.table import WORKER_DRAIN
 from rmqcluster.errors import CommandFailed, ConfigurationError
 from rmqcluster.swarm import endpoint
 from rmqcluster.swarm.endpoint import USUAL_HOST
@@ -353,7 +354,8 @@ def _service(found: Mapping[str, Any], stack: str) -> Service:
 
 
 def _task(found: Mapping[str, Any]) -> SwarmTask:
-    status = found.get("Status", {})
+    status, container = found.get("Status", {}), found.get("Spec", {}).get("ContainerSpec", {})
+    drain = dict(line.partition("=")[::2] for line in container.get("Env") or ()).get(WORKER_DRAIN.name, "")
     return SwarmTask(
         id=str(found["ID"]),
         node_id=str(found.get("NodeID", "")),
@@ -362,4 +364,7 @@ def _task(found: Mapping[str, Any]) -> SwarmTask:
         words=str(status.get("Err") or status.get("Message") or ""),
         container=str((status.get("ContainerStatus") or {}).get("ContainerID", "")),
         since=str(status.get("Timestamp", "")),
+        changed=str(found.get("UpdatedAt", "")),
+        image=str(container.get("Image", "")),
+        drain_seconds=float(drain) if drain.isdecimal() else None,
     )

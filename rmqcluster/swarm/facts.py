@@ -11,6 +11,7 @@ SERVICE_LABEL = "com.docker.swarm.service.name"  # by Swarm, on containers
 ROLE_LABEL = "rmqcluster.role"  # in compose.yml
 ONE_SHOT_LABEL = "rmqcluster.one-shot"
 BROKER_ROLE, REDIS_ROLE, POSTGRES_ROLE = "broker", "redis", "postgres"
+SCHEDULER_ROLE, WORKER_ROLE = "scheduler", "worker"
 STREAM_PORT = 5552
 DEFAULT_SIZE = 3
 MEMBERS = tuple(f"rabbitmq{number}" for number in range(1, max(SIZES) + 1))  # every name that a broker can have
@@ -85,6 +86,13 @@ class SwarmTask:
     words: str
     container: str
     since: str  # when it entered this state
+    changed: str = ""  # when Swarm last changed anything about it
+    image: str = ""
+    drain_seconds: float | None = None  # of a worker that is given time to drain
+
+    @property
+    def is_unwanted(self) -> bool:
+        return self.wanted in ("shutdown", "remove")
 
     @property
     def runs(self) -> bool:

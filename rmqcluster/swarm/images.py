@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from rmqcluster.swarm.facts import Image
 from rmqcluster.swarm.project import Project
+from rmqcluster.swarm.worker_wiring import APP
 
 BASE, SERIES = "RABBITMQ_BASE", "RABBITMQ_SERIES"
 UNNAMED_SERIES = "4.1"  # what a .env without a series has always meant; a new one names its series
@@ -50,6 +51,11 @@ def _repository(name: str) -> str:
     return f"{head}{slash}{last.partition(':')[0]}".removeprefix("docker.io/").removeprefix("library/")
 
 
+def app_image(variables: Mapping[str, str]) -> str:
+    """The workers' image with the user's code. Stacks on one host may have different code."""
+    return f"rmqcluster-app:{variables.get('STACK') or 'fog'}"
+
+
 def of_project(project: Project, find_image: Callable[[str], Image | None]) -> tuple[list[Chosen], list[str]]:
     """As `choose`, for the services that the stack has."""
     needed = {"REDIS_IMAGE": project.has_redis, "POSTGRES_IMAGE": project.has_postgres}
@@ -70,6 +76,8 @@ def choose(
         if variable in without:
             continue
         wanted = variables.get(variable) or (variables.get("IMAGE") if variable == "WORKER_IMAGE" else None)
+        if variable == "WORKER_IMAGE" and variables.get(APP):
+            wanted = app_image(variables)
         names = (wanted,) if wanted else candidates
         found = next(((name, image) for name in names if (image := find_image(name)) is not None), None)
         if found is None:

@@ -26,6 +26,7 @@ from rmqcluster.swarm import (
     tls_stages,
     tls_wiring,
     unused_settings,
+    worker_wiring,
 )
 from rmqcluster.swarm.facts import BROKER_ROLE, DEFAULT_SIZE, MEMBERS, POSTGRES_ROLE, REDIS_ROLE, ROLE_LABEL, SIZES
 from rmqcluster.swarm.interpolation import filled_from, is_secret
@@ -33,7 +34,7 @@ from rmqcluster.swarm.stack_file import Stack
 from rmqcluster.swarm.stack_file import brokers as brokers
 from rmqcluster.swarm.stack_label import slow_hash
 from rmqcluster.swarm.tls_stages import TlsSetup, TlsStage
-from rmqcluster.swarm.wiring import Wiring, given, vhost_owner
+from rmqcluster.swarm.wiring import APP_PASS, Wiring, given, vhost_owner
 
 COMPOSE, PUBLISH, TASKS, EXAMPLE = "compose.yml", "compose.publish.yml", "compose.tasks.yml", ".env.example"
 REDIS_ADMIN = "REDIS_ADMIN_PASS"
@@ -127,6 +128,10 @@ class Project:
         """Secrets of the stack that have no value."""
         return [name for name in self.secret_variables().values() if not self.variables.get(name)]
 
+    def lacks_application_role(self) -> bool:
+        """An older `.env` has no password for it; `up` does without, since no service of ours needs one."""
+        return self.has_tasks and not self.variables.get(APP_PASS) and self.has_postgres
+
     def secret_variables(self) -> dict[str, str]:
         """Key in the stack -> the variable with its value, for the secrets that are made from `.env`."""
         return self._wired().secrets
@@ -139,8 +144,16 @@ class Project:
     def secret_values(self) -> set[str]:
         """What must never be shown."""
         named = set(self.secret_variables().values())
-        likely = {text for name, text in self.variables.items() if len(text) >= SECRET_MIN and is_secret(name, text)}
+        values = {name: text for name, text in self.variables.items() if name != worker_wiring.SECRETS}  # a path
+        likely = {text for name, text in values.items() if len(text) >= SECRET_MIN and is_secret(name, text)}
         return likely | {self.variables[name] for name in named if self.variables.get(name)}
+
+    def private_files(self) -> list[Path]:
+        """Those that the stack's files name as a secret or as an `env_file`."""
+        stack, _ = self._merged(self._files(), self.size, [])
+        listed = [one.get("path", "") for service in stack["services"].values() for one in service.get("env_file", ())]
+        secrets = [one.get("file") for one in stack["secrets"].values()]
+        return [self.directory / name for name in (*listed, *secrets) if name]
 
     def render(self, members: int | None = None) -> Stack:
         """The stack in its normal form, with `members` brokers, by default `size`. Each expects `size` members."""
@@ -166,6 +179,7 @@ class Project:
                 f"TASKS=1 needs accounts for scheduler and workers, and .env has no {', '.join(missing)}. "
                 f"Take their lines from {EXAMPLE}, then type make env; or set TASKS=no"
             )
+        worker_wiring.mount_secrets(wired, self.directory)
         given(self.variables, "TLS", tls_stages.setting)
         if self.tls:
             tls_wiring.wire(wired, self.tls)
@@ -192,8 +206,7 @@ class Project:
         count = size if count is None else count
         if not 1 <= count <= len(MEMBERS):
             raise ConfigurationError(f"a stack has 1 to {len(MEMBERS)} members, not {count}")
-        names = [COMPOSE, *([TASKS] if self.has_tasks else []), *([PUBLISH] if self.is_published else [])]
-        files = {name: stack_file.read(self.directory / name) for name in names}
+        files = self._files()
         warnings: list[str] = []
         stack, secrets = self._merged(files, count, warnings)
         if len(brokers(stack)) != count and stack["services"]:
@@ -208,6 +221,8 @@ class Project:
         wired.settings(size)
         wired.redis()
         wired.postgres(is_wanted=given(self.variables, "POSTGRES", parse.boolean, True))
+        wired.application_role()
+        worker_wiring.wire(wired)
         wired.without_unused_secrets()
         for key, name in secrets.items():
             one = stack["secrets"][key]
@@ -219,6 +234,10 @@ class Project:
             kept = stack_file.part(members.resized(file, count), stack["services"])
             wired.used |= set(re.findall(r"\$\{?(\w+)", repr(kept)))
         return wired
+
+    def _files(self) -> dict[str, Stack]:
+        names = [COMPOSE, *([TASKS] if self.has_tasks else []), *([PUBLISH] if self.is_published else [])]
+        return {name: stack_file.read(self.directory / name) for name in names}
 
     def _merged(self, files: Mapping[str, Stack], count: int, warnings: list[str]) -> tuple[Stack, dict[str, str]]:
         """With the secrets that are made from variables."""

@@ -6,6 +6,9 @@ from rmqcluster.errors import OperationRefused
 from rmqcluster.swarm import stack_file, tls_stages
 from rmqcluster.swarm.facts import Service
 from rmqcluster.swarm.inside import POSTGRES, REDIS, Inside, postgres_tool
+from rmqcluster.swarm.project import Project
+from rmqcluster.swarm.stack_label import NOT_SET
+from rmqcluster.swarm.worker_wiring import KEY_PREFIX, SECRETS
 
 _MEETING_PLACE = (
     *(f"environment.{name}: " for name in ("RMQCLUSTER_PREFIX", "REDIS_HOST", "REDIS_PORT")),
@@ -57,6 +60,18 @@ def tls_with_rotation(stack: stack_file.Stack, services: Mapping[str, Service]) 
         raise OperationRefused(
             "TLS and REDIS_PASS cannot change at once. Finish one with make up, then begin the other"
         )
+
+
+def lost_task_secrets(project: Project, stack: stack_file.Stack, services: Mapping[str, Service]) -> None:
+    """The `.env` of this manager may be from before `swarm app`. Raises OperationRefused."""
+    for name in () if project.variables.get(SECRETS) else sorted(stack["services"].keys() & services.keys()):
+        found = services[name].labels.get(stack_file.RENDERED_LABEL)
+        lines = stack_file.differences(stack_file.described(stack, name), found) or ()
+        if any(line.startswith(f"names.{KEY_PREFIX}") and line.endswith(f"-> {NOT_SET}") for line in lines):
+            raise OperationRefused(
+                f"{name} has task secrets, and .env has no {SECRETS}. Copy .env and that directory from the manager "
+                f"that deployed them. To remove them all, set {SECRETS} to an empty directory"
+            )
 
 
 def two_halves(stack: stack_file.Stack, services: Mapping[str, Service]) -> None:

@@ -10,6 +10,7 @@ from rmqcluster.errors import ConfigurationError
 from rmqcluster.swarm import loader, stack_file
 from rmqcluster.swarm.project import REDIS_ADMIN, Project, brokers
 from rmqcluster.swarm.stack_file import Stack
+from rmqcluster.swarm.wiring import APP_PASS
 
 SECRETS = PurePosixPath("/run/secrets")
 FILLED_IN_BY_SWARM = "{{"
@@ -44,7 +45,7 @@ def check(project: Project, stack: Stack) -> None:
 
 def _is_ours(variable: str) -> bool:
     """A secret of the user's own may be anything, such as a key of several lines."""
-    return table.is_known(variable) or variable in (REDIS_ADMIN, "POSTGRES_PASS")
+    return table.is_known(variable) or variable in (REDIS_ADMIN, "POSTGRES_PASS", APP_PASS)
 
 
 def _of_member(service: Mapping[str, Any], secrets: Mapping[str, str]) -> dict[str, str]:

@@ -10,7 +10,7 @@ from rmqcluster.config.load import ACCOUNTS_PREFIX, OWN_PREFIX
 from rmqcluster.swarm.environment import ALIASES
 from rmqcluster.swarm.ports import AMQP_PORTS, CONSOLE_PORTS, REDIS_PORTS
 from rmqcluster.swarm.stack_file import Stack, brokers, role
-from rmqcluster.swarm.wiring import PASSED_ON, vhost_owner
+from rmqcluster.swarm.wiring import APP_PASS, PASSED_ON, vhost_owner
 from rmqcluster.text import printable
 
 # The commands read these themselves.
@@ -19,7 +19,8 @@ OF_COMMANDS = (
     *("REGISTRY", "RABBITMQ_BASE", "RABBITMQ_SERIES"),
     *("TLS", "TLS_CA", "TLS_CERT", "TLS_KEY", "TLS_NAMES"),
 )
-_GENERATED = ("POSTGRES_PASS", "REDIS_PASS", "REDIS_ADMIN_PASS")  # every .env has them, whatever its stack has
+# Every .env has them, whatever its stack has.
+_GENERATED = ("POSTGRES_PASS", APP_PASS, "REDIS_PASS", "REDIS_ADMIN_PASS")
 _OF_MEMBER = re.compile(r"RABBITMQ(?P<number>[0-9]+)_(?P<what>PLACEMENT|ADVERTISED_HOST|\w+_PORT)")
 _OF_TLS = re.compile(
     r"TLS_(?:CA|CERT|KEY|NAMES)|(?P<service>RABBITMQ[0-9]+(?=_AMQPS|_TLS_CONSOLE)|REDIS(?=_TLS_PUBLISHED))"
@@ -84,6 +85,9 @@ def _why(name: str, stack: Stack, *, is_there: bool, is_published: bool) -> str:
     server = "redis" if "REDIS_" in name else "postgres" if re.search("POSTGRES_|DATABASE_", name) else ""
     reasons = (
         (name.endswith("_FILE") and table.is_known(name[:-5]), f"the stack takes the value itself, from {name[:-5]}"),
+        (name == table.POSTGRES_APP_PASSWORD.name, f"the stack takes it from {APP_PASS}"),
+        (name == table.POSTGRES_APP_USER.name, f"it needs TASKS=1 and {APP_PASS}"),
+        (name == "WORKER_APP_FROM" and "worker" in roles, "WORKER_APP names no module"),
         (member and not 1 <= int(member["number"][:9]) <= size, f"the stack has no such member (its size is {size})"),
         ("ADVERTISED_STREAM" in name, "each member has its own; set RABBITMQ1_STREAM_PORT and so on"),
         ("ADVERTISED" in name or name.endswith("_STREAM_PORT"), _STREAMS),

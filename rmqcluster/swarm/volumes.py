@@ -35,7 +35,7 @@ def main(stack: str) -> int:
 
     def remove() -> bool:
         """Is one of them still in use?"""
-        states = {name: _ask("DELETE", f"/volumes/{quote(name, safe='')}")[0] for name in left}
+        states = {name: ask_engine("DELETE", f"/volumes/{quote(name, safe='')}")[0] for name in left}
         left[:] = [name for name, state in states.items() if state >= 300 and state != NOT_THERE]
         return IN_USE in states.values()
 
@@ -46,21 +46,21 @@ def main(stack: str) -> int:
 
 
 def is_free(volume: str) -> bool:
-    if _ask("GET", f"/volumes/{quote(volume, safe='')}")[0] != http.client.OK:
+    if ask_engine("GET", f"/volumes/{quote(volume, safe='')}")[0] != http.client.OK:
         return False
-    state, users = _ask("GET", f"/containers/json?filters={quote(json.dumps({'volume': [volume]}))}")
+    state, users = ask_engine("GET", f"/containers/json?filters={quote(json.dumps({'volume': [volume]}))}")
     return state == http.client.OK and parse_json(users) == []
 
 
 def _names(stack: str) -> list[str]:
     filters = quote(json.dumps({"label": [f"{STACK_LABEL}={stack}"]}))
-    state, body = _ask("GET", f"/volumes?filters={filters}")
+    state, body = ask_engine("GET", f"/volumes?filters={filters}")
     if state != http.client.OK:
         raise SystemExit(f"the engine answered HTTP {state}")
     return [one["Name"] for one in parse_json(body).get("Volumes") or ()]
 
 
-def _ask(method: str, path: str) -> tuple[int, bytes]:
+def ask_engine(method: str, path: str) -> tuple[int, bytes]:
     return ask(_Connection("localhost"), method, path)
 
 

@@ -16,6 +16,7 @@ from rmqcluster.swarm.stack_label import with_login_in_health_check
 from rmqcluster.text import printable
 
 ADVERTISED_HOST, ADVERTISED_PORT = table.ADVERTISED_HOST.name, table.ADVERTISED_STREAM_PORT.name
+APP_PASS = "POSTGRES_APP_PASS"  # noqa: S105 - a variable
 _OF_MEMBERS = (
     *(table.PREFIX, table.HEARTBEAT, table.TTL, table.REDIS_WAIT, table.MASTER_WAIT, table.SETTLE, table.STOP),
     *(table.FROZEN, table.PEER_TIMEOUT, table.JOIN, table.HTTP_HOSTS, table.LOG, table.VHOST, table.TASKS),
@@ -24,7 +25,7 @@ _OF_CLIENTS = (table.VHOST, table.SILENCE, table.CLIENT_HEARTBEAT, table.CLIENT_
 PASSED_ON: dict[str, tuple[Setting[Any], ...]] = {
     BROKER_ROLE: _OF_MEMBERS,
     "scheduler": (*_OF_CLIENTS, table.RETENTION),
-    "worker": (*_OF_CLIENTS, table.TASKS_DIRECTORY),
+    "worker": (*_OF_CLIENTS, table.TASKS_DIRECTORY, table.WORKER_APP),
 }
 _URL_HOST = re.compile(r"[\w+]+://(?:[^/]*@)?(\[[^]]*\]|[^:/?,]*)")
 
@@ -155,6 +156,12 @@ class Wiring:
                 self._unset(service, "POSTGRES_PASSWORD_FILE")
                 self._mount(service, table.POSTGRES_PASSWORD.name)
 
+    def application_role(self) -> None:
+        """The schedulers create it. A service of the user's own may mount its password too, as postgres_app_pass."""
+        for service in self._of("scheduler") if self.variables.get(APP_PASS) else ():
+            self._mount(service, APP_PASS, table.POSTGRES_APP_PASSWORD.name)
+            self._set(service, [table.POSTGRES_APP_USER])
+
     def streams(self, names: Collection[str]) -> None:
         """These members publish their stream port, and tell clients the address at which others reach it."""
         for name in (one for one in brokers(self.stack) if one in names and one in MEMBERS):
@@ -217,10 +224,10 @@ class Wiring:
         if "secrets" in service:
             service["secrets"] = [one for one in service["secrets"] if f"/run/secrets/{one}" not in files]
 
-    def _mount(self, service: dict[str, Any], variable: str) -> None:
+    def _mount(self, service: dict[str, Any], variable: str, setting: str = "") -> None:
         key = variable.lower()
         if key not in self.stack["secrets"]:
             self.stack["secrets"][key], self.secrets[key] = {}, variable
         if key not in sources(service, "secrets"):
             service["secrets"] = [*service.get("secrets", ()), key]
-            service["environment"].setdefault(f"{variable}_FILE", f"/run/secrets/{key}")
+            service["environment"].setdefault(f"{setting or variable}_FILE", f"/run/secrets/{key}")

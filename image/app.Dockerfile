@@ -1,0 +1,13 @@
+# The workers' image with the user's code; built by `rmqcluster swarm app`.
+ARG BASE=rmqcluster:latest
+
+FROM ${BASE}
+USER root
+# rmqcluster runs isolated, and so reads no PYTHONPATH.
+RUN site=$(python3 -c 'import site; print(site.getsitepackages()[0])') && mkdir -p "$site" \
+    && printf '%s\n' /app "import site; site.addsitedir('/opt/packages')" >"$site/rmqcluster-app.pth"
+COPY code /app
+WORKDIR /app
+USER rabbitmq
+ENTRYPOINT ["rmqcluster", "worker"]
+HEALTHCHECK NONE

@@ -1,0 +1,163 @@
+"""Builds the workers' image with the user's code and requirements.
+
+`python -m rmqcluster.swarm.app_image DIRECTORY` does so for scripts/build.sh.
+"""
+
+import hashlib
+import os
+import shutil
+import subprocess
+import sys
+from contextlib import closing, suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from rmqcluster import assets
+from rmqcluster.errors import CommandFailed, ConfigurationError, RmqclusterError
+from rmqcluster.swarm import app_context, app_definitions, images, preflight
+from rmqcluster.swarm.app_context import Context
+from rmqcluster.swarm.engine import Engine, docker_errors
+from rmqcluster.swarm.facts import Missing
+from rmqcluster.swarm.project import Project, variables_here
+from rmqcluster.swarm.service_progress import Say
+from rmqcluster.swarm.worker_wiring import APP, IMAGE
+
+INPUTS_LABEL = "rmqcluster.app-inputs"
+BUILD_SECONDS = 3600.0
+SHOWN_LINES = 25
+INSTALLER = "image/install-python.sh"
+PIP_ADVICE = (
+    "A version that pip calls a constraint is that of a package of rmqcluster itself: allow it in requirements.txt. "
+    f"For a compiler or a system library, build an image from the members' and name it in {IMAGE}"
+)
+
+
+def build(project: Project, engine: Engine, say: Say) -> None:
+    """The image gets its name only once the modules import in it. With the same inputs it stays as it is.
+
+    Raises ConfigurationError, CommandFailed and EngineUnavailable.
+    """
+    chosen, missing = images.choose({**project.variables, APP: ""}, engine.image, has_tasks=True)
+    names = {one.variable: one.name for one in chosen}
+    if not names.keys() >= {IMAGE, "SCHEDULER_IMAGE"}:
+        raise ConfigurationError("\n".join(f"{one.what}. Type:  {one.fix}" for one in preflight.images(missing)))
+    requirements, code = app_context.contexts(project)
+    base, name = names[IMAGE], images.app_image(project.variables)
+    if requirements:
+        context = {**requirements, INSTALLER: assets.ROOT / INSTALLER, **_dockerfile("requirements")}
+        packages, inputs = f"rmqcluster-requirements:{project.stack}", _inputs(engine, base, context)
+        if _built_from(engine, packages) != inputs:
+            say(f"installing requirements.txt on {base}")
+            _build(engine, packages, base, context, inputs, PIP_ADVICE)
+        base = packages
+    context = {**code, **_dockerfile("app")}
+    inputs, unchecked = _inputs(engine, base, context), f"rmqcluster-unchecked:{project.stack}"
+    if _built_from(engine, name) != inputs:
+        say(f"building {name} with {len(code)} files of {app_context.source(project)}")
+        _build(engine, unchecked, base, context, inputs, "See why above")
+        try:
+            app_definitions.read(engine, project.variables[APP], unchecked, names["SCHEDULER_IMAGE"])
+            _docker(engine, ["tag", unchecked, name], "Try again")
+        finally:
+            with suppress(Missing), docker_errors():
+                engine.api.remove_image(unchecked, noprune=True)
+    if registry := project.variables.get("REGISTRY", "").strip().rstrip("/"):
+        say(f"pushing {registry}/{name}")
+        _docker(engine, ["tag", name, f"{registry}/{name}"], "Correct REGISTRY in .env")
+        _docker(engine, ["push", "-q", f"{registry}/{name}"], f"Log in:  docker login {registry.partition('/')[0]}")
+
+
+def _dockerfile(name: str) -> Context:
+    return {"Dockerfile": assets.ROOT / f"image/{name}.Dockerfile"}
+
+
+def _inputs(engine: Engine, base: str, context: Context) -> str:
+    """Docker's cache would not do: without it, the same inputs give an image with another id, and workers restart."""
+    image = engine.image(base)
+    digest = hashlib.sha256(image.id.encode() if image else b"")
+    for name, content in sorted(context.items()):
+        digest.update(repr((name, _mode(content), hashlib.sha256(_read(content)).digest())).encode())
+    return digest.hexdigest()
+
+
+def _built_from(engine: Engine, name: str) -> str | None:
+    with suppress(Missing), docker_errors():
+        return ((engine.api.inspect_image(name).get("Config") or {}).get("Labels") or {}).get(INPUTS_LABEL)
+    return None
+
+
+def _read(content: Path | bytes) -> bytes:
+    try:
+        return content if isinstance(content, bytes) else content.read_bytes()
+    except OSError as error:
+        raise ConfigurationError(f"{content!s} cannot be read: {error.strerror}") from None
+
+
+def _mode(content: Path | bytes) -> int:
+    """Each slot's user has to read it, whatever the umask here."""
+    return 0o755 if isinstance(content, Path) and os.access(content, os.X_OK) else 0o644
+
+
+def _build(engine: Engine, tag: str, base: str, context: Context, inputs: str, advice: str) -> None:
+    network = engine.environment.get("BUILD_NETWORK")
+    options = ["--tag", tag, "--build-arg", f"BASE={base}", "--label", f"{INPUTS_LABEL}={inputs}", "--force-rm"]
+    with TemporaryDirectory(prefix="rmqcluster-app-") as place:
+        top = Path(place, "context")
+        try:
+            _write(top, context)
+        except OSError as error:
+            raise CommandFailed(f"the code cannot be copied to {place}: {error.strerror}. Set TMPDIR") from None
+        _docker(engine, ["build", *options, *(["--network", network] if network else []), str(top)], advice)
+
+
+def _write(top: Path, context: Context) -> None:
+    for name in ("code", "project"):  # COPY needs them, even if empty
+        (top / name).mkdir(parents=True)
+    for name, content in context.items():
+        path = top / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        if isinstance(content, bytes):
+            path.write_bytes(content)
+        else:
+            shutil.copyfile(content, path)
+        path.chmod(_mode(content))
+    for directory, _, _ in os.walk(top):
+        Path(directory).chmod(0o755)
+
+
+def _docker(engine: Engine, arguments: list[str], advice: str) -> None:
+    try:
+        done = subprocess.run(
+            [engine.program(), *arguments],
+            env={**engine.program_environment(), "BUILDX_NO_DEFAULT_ATTESTATIONS": "1"},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            encoding="utf-8",
+            errors="replace",
+            timeout=BUILD_SECONDS,
+            check=False,
+        )
+    except subprocess.TimeoutExpired:
+        words = f"docker {arguments[0]} did not end within {BUILD_SECONDS:g} s. The stack is unchanged"
+        raise CommandFailed(words, timed_out=True) from None
+    if done.returncode:
+        lines = app_definitions.quoted(done.stdout, SHOWN_LINES)
+        raise CommandFailed(f"docker {arguments[0]} failed, and the stack is unchanged:\n{lines}\n{advice}")
+
+
+def main(place: Path) -> int:
+    def say(words: str) -> None:
+        sys.stderr.write(f"build: {words}\n")
+
+    try:
+        with closing(Engine(os.environ)) as engine:
+            build(Project(place, variables_here(place, os.environ)), engine, say)
+    except RmqclusterError as error:
+        say(str(error))
+        return int(error.exit_code)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(Path(sys.argv[1]).absolute()))

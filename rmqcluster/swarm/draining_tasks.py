@@ -1,0 +1,37 @@
+"""`python3 -m rmqcluster.swarm.draining_tasks` in a scheduler's container: the tasks of draining workers, as JSON.
+
+The command line runs it by this name in containers of other versions, too.
+"""
+
+import json
+import sys
+from contextlib import closing
+from typing import Any
+
+from rmqcluster.tasks.database import configured_database, connect
+
+_QUERY = """
+    select task.id, task.definition, worker.name as worker, (definition.content ->> 'wall_seconds')::float8 as wall,
+        extract(epoch from now() - (
+            select min(at) from history
+            where history.task = task.id and history.attempt = task.attempt and history.after = 'running'
+        ))::float8 as seconds
+    from task
+        join worker on worker.id = task.worker
+        join worker_extension on worker_extension.id = task.worker
+        join definition on definition.name = task.definition
+    where task.state = 'running' and worker_extension.draining
+    order by task.number"""
+
+
+def find(database: str) -> list[dict[str, Any]]:
+    with closing(connect(database, "rmqcluster swarm up")) as connection:
+        rows = connection.execute(_QUERY).fetchall()
+    return [
+        {"id": row.id.hex, "name": row.definition, "worker": row.worker, "seconds": row.seconds or 0, "limit": row.wall}
+        for row in rows
+    ]
+
+
+if __name__ == "__main__":
+    json.dump(find(configured_database()), sys.stdout)
