@@ -3,9 +3,9 @@ ARG BASE=rmqcluster:latest
 
 FROM ${BASE}
 USER root
-# rmqcluster runs isolated, and so reads no PYTHONPATH.
+# Not PYTHONPATH: rmqcluster ignores it, and what a task starts does not inherit it.
 RUN site=$(python3 -c 'import site; print(site.getsitepackages()[0])') && mkdir -p "$site" \
-    && printf '%s\n' /app "import site; site.addsitedir('/opt/packages')" >"$site/rmqcluster-app.pth"
+    && printf '%s\n' /opt/rmqcluster /app "import site; site.addsitedir('/opt/packages')" >"$site/rmqcluster-app.pth"
 COPY code /app
 WORKDIR /app
 USER rabbitmq

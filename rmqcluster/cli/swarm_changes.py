@@ -91,7 +91,9 @@ def scale(size: str, options: PlanOptions) -> int:
 
 @swarm.command("app")
 @click.argument("modules", metavar="MODULE...", nargs=-1, required=True)
-@click.option("--from", "source", type=DIRECTORY, help="Your code and requirements.txt; by default as last time, or here.")
+@click.option(
+    "--from", "source", type=DIRECTORY, help="Your code and requirements.txt; by default as last time, or here."
+)
 @click.option("--secrets", type=DIRECTORY, help="One file for each secret; by default as last time.")
 @click.option("--yes", is_flag=True, help="Agree to the steps that need consent.")
 def app(modules: tuple[str, ...], source: str | None, secrets: str | None, yes: bool) -> int:

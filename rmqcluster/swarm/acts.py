@@ -36,7 +36,9 @@ def down(engine: Engine, stack: str, say: Say) -> None:
     workers = [one.id for one in services.values() if one.labels.get(ROLE_LABEL) == WORKER_ROLE]
     _remove(engine, workers)
     drain.cut_short(engine, stack, say)
-    _remove(engine, [*(one.id for one in services.values() if one.id not in workers), *containers.one_shots(engine, stack)])
+    _remove(
+        engine, [*(one.id for one in services.values() if one.id not in workers), *containers.one_shots(engine, stack)]
+    )
     _say_lost(engine, stack, say)
     _await_gone(lambda: _containers_left(engine, stack), "containers", stack, say)
     if not guests:

@@ -26,7 +26,9 @@ MARGIN_SECONDS = 60.0
 BRIEF_SECONDS = 10.0  # what `down` gives running tasks
 END_SECONDS = 30.0
 TASKS_SHOWN = 20
-HOW_TO_STOP = "To stop waiting: rmqcluster swarm task cancel ID ends a task; after Ctrl-C the workers drain all the same"
+HOW_TO_STOP = (
+    "To stop waiting: rmqcluster swarm task cancel ID ends a task; after Ctrl-C the workers drain all the same"
+)
 
 
 def draining(engine: Engine, stack: str) -> list[SwarmTask]:
@@ -63,7 +65,7 @@ def await_drained(inside: Inside, say: Say, monotonic: Callable[[], float] = tim
 
     if workers and Retry(seconds, POLL_SECONDS, monotonic=monotonic).until_gone(poll, report):
         raise CommandFailed(
-            f"the change is done, but an old worker still runs after {duration(seconds)}. See:  docker stack ps {stack}",
+            f"all is deployed, but an old worker still runs after {duration(seconds)}. See: docker stack ps {stack}",
             timed_out=True,
         )
 

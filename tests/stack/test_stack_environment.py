@@ -15,6 +15,7 @@ EXAMPLE = TOP / ".env.example"
 SECRETS = {
     *(
         "POSTGRES_PASS",
+        "POSTGRES_APP_PASS",
         "REDIS_PASS",
         "REDIS_ADMIN_PASS",
         "RABBITMQ_ERLANG_COOKIE",

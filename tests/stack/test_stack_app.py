@@ -1,0 +1,142 @@
+"""What goes into the image of `swarm app`, and what the command refuses. tests/swarm builds and runs one."""
+
+import tomllib
+from pathlib import Path
+
+import pytest
+from stack_places import GIVEN, add, made
+
+from rmqcluster.swarm import app_context, up
+from rmqcluster.swarm.project import Project
+
+TOP = Path(__file__).parents[2]
+# Stands in for the docker command: notes its arguments, keeps a build's context, and answers `run` from files.
+DOCKER = """#!/bin/sh
+here=$(dirname "$0")
+echo "$*" | head -n 1 >>"$here/calls"
+for last; do :; done
+case "$*" in
+  build*) cp -rp "$last" "$here/context" ;;
+  *" print "*) cat "$here/out"; cat "$here/err" >&2; test ! -s "$here/err" ;;
+esac
+"""
+
+
+def write(place, files):
+    for name, text in files.items():
+        (place / name).parent.mkdir(parents=True, exist_ok=True)
+        (place / name).write_text(text)
+
+
+def contexts(place, files, **variables):
+    write(made(place), files)
+    return app_context.contexts(Project(place, GIVEN | {"TASKS": "1"} | variables))
+
+
+def test_the_stacks_directory_may_be_the_codes(tmp_path):
+    private = [".env", "prod", "tls/fog/ca.key", "keys/api_key", "own.key", "backup.zip", ".git/config", "v/pyvenv.cfg"]
+    write(made(tmp_path), dict.fromkeys([*private, "v/lib.py", "licence", "vars", "jobs.py", "shop/tls/x.py"], "A=1"))
+    add(tmp_path, secrets="own: {file: licence}", services="web: {image: web, env_file: vars}")
+    variables = {"TASKS": "1", "ENV_FILE": "prod", "WORKER_SECRETS": "keys", "TLS_KEY": "own.key"}
+    requirements, code = app_context.contexts(Project(tmp_path, GIVEN | variables))
+
+    assert (requirements, sorted(code)) == ({}, ["code/jobs.py", "code/shop/tls/x.py"])
+
+
+def test_requirements_get_only_the_files_that_they_name(tmp_path):
+    lines = "rmqcluster[tasks] @ git+https://example.invalid/r.git\n-f wheels\n-e ./lib[fast]\nb.whl\n-c pins.txt\n"
+    files = dict.fromkeys(["app/wheels/a.whl", "app/lib/setup.py", "app/b.whl", "app/pins.txt", "app/jobs.py"], "")
+    requirements, code = contexts(tmp_path, files | {"app/requirements.txt": lines}, WORKER_APP_FROM="app")
+
+    assert sorted(requirements) == [
+        *("lists/constraints-7.txt", "lists/requirements.txt"),
+        *("project/b.whl", "project/lib/setup.py", "project/wheels/a.whl"),
+    ]
+    assert requirements["lists/requirements.txt"].decode().splitlines() == [
+        *app_context.TASKS_EXTRA,
+        *("-f wheels", "./lib[fast]", "b.whl", "-c constraints-7.txt"),
+    ]
+    assert "code/requirements.txt" not in code
+
+
+def test_a_file_with_hashes_gets_no_line_without(tmp_path):
+    requirements, _ = contexts(tmp_path, {"requirements.txt": "rmqcluster[tasks]\npsycopg==3.3 --hash=sha256:00\n"})
+
+    assert requirements == {"lists/requirements.txt": b"psycopg==3.3 --hash=sha256:00\n"}
+
+
+def test_the_extra_is_that_of_the_package():
+    extra = tomllib.loads((TOP / "pyproject.toml").read_text())["project"]["optional-dependencies"]["tasks"]
+
+    assert list(app_context.TASKS_EXTRA) == [one for one in extra if not one.startswith("alembic")]
+
+
+@pytest.fixture
+def tools(server, run, tmp_path, monkeypatch):
+    """In a stack's directory with `shop/jobs.py` beside it, on an engine that has all images."""
+    place = tmp_path / "tools"
+    write(place, {"docker": DOCKER, "out": '[resize]\nsecrets = ["api_key"]\n', "err": "", "calls": ""})
+    (place / "docker").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{place}:/usr/bin:/bin")
+    monkeypatch.setenv("DOCKER_HOST", server.environment["DOCKER_HOST"])
+    write(made(Path.cwd()), {"../shop/jobs.py": "", ".env": "".join(f"{k}={v}\n" for k, v in GIVEN.items())})
+    Path("../shop/jobs.py").chmod(0o600)
+    Path(".env").write_text(Path(".env").read_text() + "TASKS=1\n")
+    for name in ("rmqcluster:latest", "rmqcluster-scheduler:latest"):
+        server.answers[f"GET /images/{name}/json"] = (200, {"Id": "sha256:1"})
+    monkeypatch.setattr(up, "check", lambda *_: None)
+
+    def prepare(project, engine):
+        project = project.having({"WORKER_IMAGE": "app", "SCHEDULER_IMAGE": "scheduler"})
+        return up.Prepared(project, project, (), project.render())
+
+    monkeypatch.setattr(up, "prepare", prepare)
+    return place
+
+
+def calls(tools):
+    return [line.split()[0] for line in (tools / "calls").read_text().splitlines()]
+
+
+@pytest.mark.parametrize(
+    ("said", "words"),
+    [
+        ("ModuleNotFoundError: No module named 'PIL'", "  | ModuleNotFoundError: No module named 'PIL'"),
+        ("rmqcluster: the module psycopg is not here: tasks need rmqcluster[tasks]", "without function tasks"),
+    ],
+)
+def test_code_that_does_not_import_gets_no_name(tools, run, said, words):
+    (tools / "err").write_text(said)
+    before = Path(".env").read_text()
+    code, _, err = run("app", "jobs", "--from", "../shop")
+
+    assert (code, calls(tools), Path(".env").read_text()) == (78, ["build", "run"], before)
+    assert words in err
+    assert (tools / "context/code/jobs.py").stat().st_mode & 0o777 == 0o644
+
+
+def test_it_is_pushed_and_a_missing_secret_stops_the_deployment(tools, run):
+    before = Path(".env").read_text()
+    code, _, err = run("app", "jobs", "--from", "../shop", REGISTRY="registry.example/shop/")
+
+    assert (code, Path(".env").read_text()) == (78, before)
+    assert "push -q registry.example/shop/rmqcluster-app:fog\n" in (tools / "calls").read_text()
+    assert "the task resize needs the secret api_key" in err
+
+
+@pytest.mark.parametrize(
+    ("arguments", "variables", "words"),
+    [
+        (["jobs.py"], {}, "give the name of its module, jobs"),
+        (["shop/jobs"], {}, "MODULE: give names of Python modules"),
+        (["jobs", "--secrets", "../shop"], {}, "the code is in the directory of the secrets"),
+        (["jobs"], {"WORKER_APP": "other"}, "WORKER_APP is set in the environment"),
+        (["jobs"], {"TASKS": "no"}, "Set TASKS=1"),
+        (["jobs"], {"WORKER_IMAGE": "mine:1"}, "this host has no image mine:1"),
+    ],
+)
+def test_refusals_before_any_build(tools, run, arguments, variables, words):
+    code, _, err = run("app", *arguments, "--from", "../shop", **variables)
+
+    assert (code != 0, calls(tools)) == (True, [])
+    assert words in err
