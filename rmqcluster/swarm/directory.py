@@ -16,13 +16,13 @@ from rmqcluster.swarm.ports import AMQP_PORTS
 from rmqcluster.swarm.project import COMPOSE, EXAMPLE, PUBLISH, TASKS
 from rmqcluster.swarm.tls_stages import TlsStage
 
-BUILD = "scripts/build.sh"
+BUILD, MONITORING = "scripts/build.sh", "compose.monitoring.yml"
 
 
 def names() -> list[str]:
-    """The files that `env` and `up` read."""
-    configs = stack_file.read(assets.ROOT / COMPOSE)["configs"].values()
-    return [EXAMPLE, COMPOSE, TASKS, PUBLISH, *(str(one["file"]).removeprefix("./") for one in configs)]
+    """The files that `env` and `up` read, and those of the monitoring stack."""
+    configs = [one for name in (COMPOSE, MONITORING) for one in stack_file.read(assets.ROOT / name)["configs"].values()]
+    return [EXAMPLE, COMPOSE, TASKS, PUBLISH, MONITORING, *(str(one["file"]).removeprefix("./") for one in configs)]
 
 
 def compare(directory: Path) -> tuple[list[str], list[str]]:

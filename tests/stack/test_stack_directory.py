@@ -20,6 +20,7 @@ def test_its_files_are_those_of_the_repository(run: Run, tmp_path: Path) -> None
 
     assert (code, written) == (0, set(directory.names()))
     assert all((place / name).read_bytes() == (TOP / name).read_bytes() for name in written)
+    assert {"compose.monitoring.yml", "monitoring/alerts.yml"} <= written
     assert "fog/.env is written" in out
     variables = {"TASKS": "1", "PUBLISH": "1", "MQ_ADMIN_PASS": "x", "MQ_SCHEDULER_PASS": "x"}
     variables |= {f"MQ_NODE{n}_PASS": "x" for n in (1, 2, 3)}

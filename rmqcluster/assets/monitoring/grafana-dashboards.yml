@@ -1,0 +1,1 @@
+../../../monitoring/grafana-dashboards.yml

@@ -1,0 +1,1 @@
+../../../monitoring/grafana-sources.yml
