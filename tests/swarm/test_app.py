@@ -76,7 +76,7 @@ class Shop:
         return json.loads(self.host.docker("exec", web, "python3", "-c", program, seconds=WHOLE_SECONDS))
 
     def show(self, task: str) -> dict:
-        return json.loads(self.swarm("task", "show", task, "--json"))
+        return json.loads(self.swarm("task", "show", task, "--json"))["task"]
 
     def start(self, function: str) -> str:
         task = self.ask(f"tasks.submit({function})")
