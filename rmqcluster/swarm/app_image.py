@@ -20,7 +20,7 @@ from rmqcluster.swarm.engine import Engine, docker_errors
 from rmqcluster.swarm.facts import Missing
 from rmqcluster.swarm.project import Project, variables_here
 from rmqcluster.swarm.service_progress import Say
-from rmqcluster.swarm.worker_wiring import APP, IMAGE
+from rmqcluster.swarm.worker_wiring import APP, IMAGE, app_image
 
 INPUTS_LABEL = "rmqcluster.app-inputs"
 BUILD_SECONDS = 3600.0
@@ -42,7 +42,7 @@ def build(project: Project, engine: Engine, say: Say) -> None:
     if not names.keys() >= {IMAGE, "SCHEDULER_IMAGE"}:
         raise ConfigurationError("\n".join(f"{one.what}. Type:  {one.fix}" for one in preflight.images(missing)))
     requirements, code = app_context.contexts(project)
-    base, name = names[IMAGE], images.app_image(project.variables)
+    base, name = names[IMAGE], app_image(project.variables)
     if requirements:
         context = {**requirements, INSTALLER: assets.ROOT / INSTALLER, **_dockerfile("requirements")}
         packages, inputs = f"rmqcluster-requirements:{project.stack}", _inputs(engine, base, context)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from rmqcluster.swarm.facts import Image
 from rmqcluster.swarm.project import Project
-from rmqcluster.swarm.worker_wiring import APP
+from rmqcluster.swarm.worker_wiring import APP, app_image
 
 BASE, SERIES = "RABBITMQ_BASE", "RABBITMQ_SERIES"
 UNNAMED_SERIES = "4.1"  # what a .env without a series has always meant; a new one names its series
@@ -49,11 +49,6 @@ def _repository(name: str) -> str:
     bare = name.partition("@")[0]
     head, slash, last = bare.rpartition("/")
     return f"{head}{slash}{last.partition(':')[0]}".removeprefix("docker.io/").removeprefix("library/")
-
-
-def app_image(variables: Mapping[str, str]) -> str:
-    """The workers' image with the user's code. Stacks on one host may have different code."""
-    return f"rmqcluster-app:{variables.get('STACK') or 'fog'}"
 
 
 def of_project(project: Project, find_image: Callable[[str], Image | None]) -> tuple[list[Chosen], list[str]]:

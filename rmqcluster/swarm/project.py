@@ -243,6 +243,8 @@ class Project:
         """With the secrets that are made from variables."""
         hashes, secrets = self._declared(files)
         variables = {**self.variables, **hashes, "NETWORK": self.network, "FOG_NETWORK": self.network}
+        if variables.get(worker_wiring.APP) and not variables.get(worker_wiring.IMAGE):
+            variables[worker_wiring.IMAGE] = worker_wiring.app_image(variables)
         if self.is_single_host:
             variables |= {name: one for name, one in SINGLE_HOST_PLACEMENTS.items() if not variables.get(name)}
         for name in set(secrets.values()) & variables.keys():

@@ -5,13 +5,13 @@ It needs nothing new of the stack's files, so that those of any release follow i
 
 import math
 import re
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 from rmqcluster.config import app_files, parse, table
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.swarm.facts import SCHEDULER_ROLE, WORKER_ROLE
-from rmqcluster.swarm.interpolation import Filled
 from rmqcluster.swarm.stack_contents import BYTES_MAX
 from rmqcluster.swarm.stack_file import Stack, role
 from rmqcluster.swarm.wiring import Wiring, given
@@ -25,6 +25,11 @@ LAST_SECONDS = 30  # between the end of a drain and SIGKILL: to stop tasks, and 
 KEY_PREFIX, TARGET_PREFIX = "tasks.", "tasks/"  # of a task secret in the stack, and below /run/secrets
 _SECRET_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,99}")
 _HOST = '{{printf "%.48s" .Node.Hostname}}'  # the kernel takes 64 characters in all
+
+
+def app_image(variables: Mapping[str, str]) -> str:
+    """The workers' image with the user's code. Stacks on one host may have different code."""
+    return f"rmqcluster-app:{variables.get('STACK') or 'fog'}"
 
 
 def wire(wired: Wiring) -> None:
@@ -46,7 +51,7 @@ def wire(wired: Wiring) -> None:
         if account not in (None, table.SCHEDULER_USER.default):
             environment.setdefault(table.SCHEDULER_USER.name, account)
     if modules := given(variables, APP, parse.modules):
-        _app(workers, modules)
+        _app(workers, modules, variables.get(IMAGE) or app_image(variables))
 
 
 def _drain(name: str, service: dict[str, Any], default: float) -> None:
@@ -61,10 +66,9 @@ def _drain(name: str, service: dict[str, Any], default: float) -> None:
         deploy["update_config"] = {**deploy.get("update_config", {}), "order": "start-first"}
 
 
-def _app(workers: dict[str, dict[str, Any]], modules: tuple[str, ...]) -> None:
+def _app(workers: dict[str, dict[str, Any]], modules: tuple[str, ...], image: str) -> None:
     """A worker with an image of the file's own choice does not have the code."""
-    images = {name: one.get("image") for name, one in workers.items()}
-    names = [name for name, image in images.items() if isinstance(image, Filled) and IMAGE in image.variables]
+    names = [name for name, one in workers.items() if one.get("image") == image]
     if not names:
         raise ConfigurationError(
             f"{APP}: compose.tasks.yml names the workers' image itself. Write `image: ${{{IMAGE}}}` there, and "

@@ -63,6 +63,9 @@ class FakeEngine:
     def tasks(self, service_id: str) -> tuple[SwarmTask, ...]:
         return tuple(self.running.get(service_id.removeprefix("id-"), ()))
 
+    def tasks_left(self, stack: str) -> tuple[SwarmTask, ...]:
+        return tuple(one for tasks in self.running.values() for one in tasks if not one.is_over)
+
     def logs(self, service_id: str, lines: int) -> list[str]:
         return self.lines[-lines:]
 
