@@ -181,7 +181,7 @@ def test_the_example_is_all_that_is_needed(checkout: Path) -> None:
     mine = project.find(checkout, {})
 
     assert mine.without_secrets() == []
-    assert len(set(mine.secrets().values())) == len((*SECRETS, "RMQCLUSTER_HTTP_TOKEN"))
+    assert len(set(mine.secrets().values())) == len((*SECRETS, "RMQCLUSTER_HTTP_TOKEN", "POSTGRES_APP_PASS"))
 
 
 def test_an_env_of_before_gets_an_administrator_of_redis(checkout: Path) -> None:

@@ -18,7 +18,7 @@ from swarms import Swarm
 from rmqcluster.swarm.app_context import TASKS_EXTRA
 
 KEY = "canary-of-the-task"
-DRAINED_SECONDS = 70  # longer than any worker of a release was given
+DRAINED_SECONDS = 25  # longer than any worker of a release was given
 MORE = """
 import os, time
 from pathlib import Path
