@@ -5,6 +5,7 @@ import asyncio
 import os
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -268,3 +269,23 @@ async def main(tasks: Tasks, other: AsyncTasks) -> None:
     argv = [sys.executable, "-m", "mypy", "--follow-imports=silent", tmp_path / "program.py"]
     done = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout
+
+
+def test_the_scheduler_command_provides_the_role_and_runs_schedules(tasks, filled, tmp_path):
+    """Its broker is a port that never answers."""
+    tasks.apply([Definition("nightly", "report", schedule="0 0 1 1 *", payload="é")])
+    filled.query("update definition set next_run = now() where name = 'nightly'")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        settings = {
+            "RMQCLUSTER_DATABASE_URL": filled.url,
+            "RMQCLUSTER_SERVERS": f"amqp://scheduler:p@127.0.0.1:{silent.getsockname()[1]}/%2Ffog",
+            "POSTGRES_APP_PASSWORD": "canary-of-the-application",
+            "PYTHONPATH": os.pathsep.join(sys.path),
+        }
+        with subprocess.Popen([sys.executable, "-m", "rmqcluster", "scheduler"], cwd=tmp_path, env=settings) as process:
+            try:
+                with eventually(lambda: Tasks(url_of(filled, "app", settings["POSTGRES_APP_PASSWORD"]))) as client:
+                    found = wait_until(lambda: client.rows("select payload from task"), SECONDS, "it is scheduled")
+            finally:
+                process.kill()
+    assert found == [{"payload": "é".encode()}]
