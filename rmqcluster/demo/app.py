@@ -72,10 +72,10 @@ def _copied(demo: DemoState, app: DemoApp, say: Say) -> DemoApp:
     # Only root's workers run tasks as other users.
     place = layout.make_directory(demo.app_directory(), me, 0o755 if me.uid == 0 else 0o700)
     layout.make_directory(place / app.revision, me)
-    closed = layout.make_directory(place / app.revision / "secrets", me, 0o700)
+    closed = layout.make_directory(tasks.secrets_of(demo, app), me, 0o700)
     for name, value in values.items():
         layout.write(closed / name, value, me, 0o600)
-    copy = layout.make_directory(place / app.revision / "code", me)
+    copy = layout.make_directory(tasks.code(demo, app), me)
     for directory in sorted({parent for file in code for parent in file.parents}):
         layout.make_directory(copy / directory, me)
     for file in code:
@@ -98,7 +98,7 @@ def _definitions(demo: DemoState, app: DemoApp) -> list["Definition"]:
         done = subprocess.run(
             [*argv, *(f"--app={one}" for one in app.modules)],
             env=tasks.environment(demo, app),
-            cwd=demo.directory,
+            cwd=tasks.code(demo, app),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             encoding="utf-8",
@@ -110,14 +110,14 @@ def _definitions(demo: DemoState, app: DemoApp) -> list["Definition"]:
     except subprocess.TimeoutExpired:
         raise ConfigurationError(f"importing {what} took more than {IMPORT_SECONDS:g} s. Nothing was changed") from None
     if done.returncode:
-        said = done.stderr.replace(str(demo.app_directory() / app.revision / "code"), app.source)
+        said = done.stderr.replace(str(tasks.code(demo, app)), app.source)
         lines = "\n".join(f"  | {line}" for line in said.splitlines()[-SHOWN_LINES:])
-        advice = f"Workers have the code of {app.source} and its requirements.txt. Nothing was changed"
+        advice = "Nothing was changed. Workers get the directory of --from, and the packages of its requirements.txt"
         raise ConfigurationError(f"{what} cannot be loaded:\n{lines}\n{advice}")
     found = read(done.stdout, what)
     for one in found:
         for name in one.secrets:
-            if not (demo.app_directory() / app.revision / "secrets" / name).exists():
+            if not (tasks.secrets_of(demo, app) / name).exists():
                 file = f"{app.secrets}/{name}" if app.secrets else f"DIRECTORY/{name}, and give --secrets DIRECTORY"
                 raise ConfigurationError(f"{one.name} needs the secret {name}: write it to {file}. Nothing was changed")
     return found

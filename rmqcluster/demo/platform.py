@@ -291,7 +291,7 @@ class DemoPlatform:
         elif of_redis := tls.differences(demo.redis_tls, self._tls):  # once no member uses its TLS port
             found.append(Companion(REDIS_TLS, tuple(of_redis)))
         if self._secrets:
-            lines = [f"secret {name}: changed" for name in rotation.changing_in_postgres(demo, self._secrets)]
+            lines = [f"{name}: changed" for name in rotation.changing_in_postgres(demo, self._secrets)]
             found.append(Companion(SECRETS, (*lines, "the files that applications read get the new values")))
         told, outdated = demo.tasks_size or len(demo.nodes), tasks.outdated(demo) if wanted.tasks else []
         if wanted.tasks and (missing := tasks.missing(demo)):

@@ -48,6 +48,15 @@ def programs(demo: DemoState) -> Path:
     return demo.directory / "tasks"
 
 
+def code(demo: DemoState, app: DemoApp) -> Path:
+    """The copy of the user's directory, in which the workers start."""
+    return demo.app_directory() / app.revision / "code"
+
+
+def secrets_of(demo: DemoState, app: DemoApp) -> Path:
+    return demo.app_directory() / app.revision / "secrets"
+
+
 def start(demo: DemoState, owner: Owner, say: Say, names: Sequence[str] = ("scheduler", *WORKERS)) -> DemoState:
     """Start what is missing; returns when the workers are there."""
     from rmqcluster.tasks.client import Tasks
@@ -122,8 +131,8 @@ def outdated(demo: DemoState) -> list[str]:
 
 def environment(demo: DemoState, app: DemoApp | None) -> dict[str, str]:
     """Without any setting. The user's requirements come before ours, which may be all of site-packages."""
-    own = [f"{app.revision}/code", *filter(None, [app.packages])] if app else []
-    paths = [*(demo.app_directory() / one for one in own), Path(rmqcluster.__file__).parent.parent]
+    installed = [demo.app_directory() / app.packages] if app and app.packages else []
+    paths = [*([code(demo, app)] if app else []), *installed, Path(rmqcluster.__file__).parent.parent]
     found = {"PATH": os.environ.get("PATH", services.SYSTEM_PATH), "LANG": "C.UTF-8"}
     return found | {"PYTHONPATH": os.pathsep.join(map(str, paths))}
 
@@ -241,7 +250,7 @@ def _start(demo: DemoState, name: str, owner: Owner) -> DemoState:
         variables |= {**demo.worker_settings, "RMQCLUSTER_TASKS_DIRECTORY": str(programs(demo))}
         if demo.app is not None:
             variables[table.WORKER_APP.name] = ",".join(demo.app.modules)
-            variables[table.WORKER_SECRETS.name] = str(demo.app_directory() / demo.app.revision / "secrets")
+            variables[table.WORKER_SECRETS.name] = str(secrets_of(demo, demo.app))
     else:
         if not demo.secret_file(APP_ROLE).exists():  # in a demo of an earlier release
             layout.write(demo.secret_file(APP_ROLE), secrets.token_urlsafe(24) + "\n", owner, 0o600)
@@ -255,11 +264,12 @@ def _start(demo: DemoState, name: str, owner: Owner) -> DemoState:
 
 
 def _spawn(demo: DemoState, name: str, argv: list[str], variables: Mapping[str, str], owner: Owner | None) -> DemoState:
-    given = environment(demo, demo.app if name in WORKERS else None)
+    app = demo.app if name in WORKERS else None
+    given = environment(demo, app)
     given |= {MARKER: demo.marker(PREFIX + name).split("=", 1)[1], **variables}
     log = _log(demo, name)
     log.touch(0o640)
-    process = services.spawn(argv, given, log, demo.directory, owner)
+    process = services.spawn(argv, given, log, code(demo, app) if app else demo.directory, owner)
     before = demo.tasks.get(name, ServiceState(0))
     demo = replace(demo, tasks={**demo.tasks, name: replace(before, process=process)})
     state.save(demo)

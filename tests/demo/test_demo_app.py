@@ -63,6 +63,7 @@ def idle(monkeypatch):
         ({"jobs.py": JOBS.format("retries=-1")}, "jobs", "retries: give"),
         ({"jobs.py": JOBS.format("secrets=['key']")}, "jobs", "job needs the secret key"),
         ({"jobs.py": ""}, "jobs.py", "give the name of its module, jobs"),
+        ({}, "jobs", "there is no module jobs in {here} "),
         ({}, "shop/jobs", "like shop.jobs"),
         ({}, "jobs --secrets .", "holds the code"),
         ({"requirements.txt": "--no-index\nabsent"}, "jobs", "cannot be installed"),
@@ -72,7 +73,7 @@ def test_a_refusal_changes_nothing(idle, capsys, files, words, said):
     for name, text in files.items():
         Path(name).write_text(text)
     assert run(["demo", "app", *words.split()]) != 0
-    assert said in capsys.readouterr().err
+    assert said.format(here=Path.cwd()) in capsys.readouterr().err
     assert (state.load(idle.directory), list(idle.app_directory().glob("*"))) == (idle, [])
 
 
@@ -111,8 +112,11 @@ def test_env_prints_no_password_and_a_shell_finds_it(idle, capsys):
     assert password not in lines
 
 
-def test_the_example_is_short():
-    assert sum(len(file.read_text().splitlines()) for file in (*SHOP.glob("shop/*.py"), *SHOP.glob("*.txt"))) <= 30
+def test_the_manual_shows_the_whole_example_and_it_is_short():
+    files = {str(one.relative_to(SHOP)): one.read_text() for one in (*SHOP.glob("shop/*.py"), *SHOP.glob("*.txt"))}
+    page = (ROOT / "docs/functions.md").read_text()
+    assert dict(re.findall(r"^`([\w/]+\.(?:py|txt))`[^\n]*:\n\n```\w*\n(.*?)```", page, re.M | re.S)) == files
+    assert sum(text.count("\n") for text in files.values()) <= 30
 
 
 @contextmanager
