@@ -147,6 +147,23 @@ def test_a_schedule_is_kept(submitter: Tasks) -> None:
     wait_until(lambda: submitter.rows(query) == [{"state": "succeeded"}], 30, "it has run once")
 
 
+def test_a_scheduler_tells_prometheus_of_tasks_and_workers(trial: Trial, submitter: Tasks) -> None:
+    """Of those that wait on purpose none is called old; who leads is told by that one alone."""
+    submitter.apply([Definition("later", "record")])
+    submitter.enable("later", enabled=False)
+    waiting = submitter.submit("later", "0")
+    port, leader = free_ports(1)[0], submitter.rows("select leader from scheduler")[0]["leader"]
+    for me in (leader, "another"):
+        with served(tasks.database(trial.demo.directory), me, (HOST, port)):
+            status, body = ask(HTTPConnection(HOST, port, timeout=10), "GET", "/metrics")
+        lines = body.decode().splitlines()
+        assert (status, f"rmqcluster_scheduler_leads {float(me == leader)}" in lines) == (200, True)
+        assert {"rmqcluster_tasks_waiting 1.0", 'rmqcluster_workers{tier="small"} 2.0'} <= set(lines)
+        assert not [line for line in lines if line.startswith("rmqcluster_tasks_oldest_seconds")]
+    submitter.enable("later", enabled=True)
+    assert submitter.wait(waiting, PATIENCE_SECONDS).state == "succeeded"
+
+
 def test_functions_are_mapped_and_gathered(caller: Tasks) -> None:
     """Plain and async ones, in the order of their inputs."""
     assert caller.gather(caller.map(cluster_jobs.square, range(30)), timeout=60) == [one**2 for one in range(30)]
@@ -187,23 +204,6 @@ def test_a_secret_reaches_its_task_alone_and_no_table(caller: Tasks, trial: Tria
     assert API_KEY[::-1].encode().hex() in dump
     assert API_KEY not in dump
     assert API_KEY.encode().hex() not in dump
-
-
-def test_a_scheduler_tells_prometheus_of_tasks_and_workers(trial: Trial, submitter: Tasks) -> None:
-    """Of those that wait on purpose none is called old; who leads is told by that one alone."""
-    submitter.apply([Definition("later", "record")])
-    submitter.enable("later", enabled=False)
-    waiting = submitter.submit("later", "0")
-    port, leader = free_ports(1)[0], submitter.rows("select leader from scheduler")[0]["leader"]
-    for me in (leader, "another"):
-        with served(tasks.database(trial.demo.directory), me, (HOST, port)):
-            status, body = ask(HTTPConnection(HOST, port, timeout=10), "GET", "/metrics")
-        lines = body.decode().splitlines()
-        assert (status, f"rmqcluster_scheduler_leads {float(me == leader)}" in lines) == (200, True)
-        assert {"rmqcluster_tasks_waiting 1.0", 'rmqcluster_workers{tier="small"} 2.0'} <= set(lines)
-        assert not [line for line in lines if line.startswith("rmqcluster_tasks_oldest_seconds")]
-    submitter.enable("later", enabled=True)
-    assert submitter.wait(waiting, PATIENCE_SECONDS).state == "succeeded"
 
 
 def test_what_workers_and_strangers_say_is_checked(formed: Cluster, trial: Trial, submitter: Tasks) -> None:
