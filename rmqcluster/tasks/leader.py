@@ -139,6 +139,11 @@ class Leader:
             Dispatch(task) for task in self._tasks.values() if task.state is State.DISPATCHED and task.needs is None
         ]
 
+    @property
+    def is_ahead(self) -> bool:
+        """Do the workers hold so many tasks that none of their slots waits for the next round?"""
+        return len(self._tasks) > 2 * sum(one.report.slots for one in self._workers.values()) > 0
+
     def work(
         self, heard: Iterable[Heard], now: float, undelivered: Iterable[Undelivered] = ()
     ) -> list[Reply | Dispatch | BarrierMarker]:

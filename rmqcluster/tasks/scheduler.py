@@ -35,6 +35,7 @@ log = logging.getLogger("rmqcluster.scheduler")
 
 AT_ONCE = 50  # messages that are decided together; each may have a megabyte
 TICK_SECONDS = 0.25
+GATHER_SECONDS = 0.02  # under load: a round costs nearly the same for one message as for many
 POLL_SECONDS = 0.5  # between two tries to lead
 OFFER_SECONDS = 60.0
 REPLY_SECONDS = 5.0
@@ -120,6 +121,8 @@ class Scheduler:
     def _lead(self, store: PostgresStore, publisher: Publisher, upkeep: Upkeep) -> None:
         leader = Leader(store, self._account, time.monotonic())
         while not self._stopping.is_set():
+            if leader.is_ahead and self._arrived.qsize() < self._at_once:
+                self._stopping.wait(GATHER_SECONDS)
             deliveries, undelivered = self._collect()
             try:
                 heard = _parse([one for one in deliveries if one.queue == INBOX], leader.refused)

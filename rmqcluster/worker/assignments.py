@@ -90,6 +90,11 @@ class Assignments:
         return self._is_stopping and not self._held
 
     @property
+    def is_ahead(self) -> bool:
+        """Does it hold so many tasks that no slot waits for what it says next?"""
+        return not self._is_stopping and len(self._held) > 2 * self.slots
+
+    @property
     def claimed(self) -> tuple[Ticket, ...]:
         """What waits for a grant. The scheduler answers again when it is told so: its answer may have been lost."""
         return self._of(AssignmentStage.CLAIMED)

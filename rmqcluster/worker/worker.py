@@ -42,6 +42,7 @@ from rmqcluster.worker.slots import Slots
 log = logging.getLogger("rmqcluster.worker")
 
 TICK_SECONDS = 0.1
+GATHER_SECONDS = 0.02  # under load: the brokers write messages that come together to their disks at once
 SECRETS_SECONDS = 0.5  # between two looks at their directory
 DRAIN_LOG_SECONDS = 30.0
 CUT_OFF_SECONDS = 60.0  # without a broker, until a worker stops draining: its leases have long ended
@@ -74,6 +75,8 @@ class Worker:
         self._events: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
         self._deliveries: dict[Ticket, Delivery] = {}
         self._unsent: list[Result | Release] = []
+        self._outbox: list[TaskClaim | Result | Release] = []
+        self._sent_at = -math.inf
         self._place, self._is_full = Path(tempfile.gettempdir()), False
         self._secrets, self._secrets_at = secret_names(settings.secrets), 0.0
         self._told: tuple[object, ...] = ()  # what the last report said that cannot wait for the next
@@ -113,7 +116,8 @@ class Worker:
         tick_at = 0.0
         while not self._assignments.is_done:
             with suppress(queue.Empty):
-                self._events.get(timeout=max(0.0, tick_at - time.monotonic()))()
+                due_at = min(tick_at, self._sent_at + GATHER_SECONDS) if self._outbox else tick_at
+                self._events.get(timeout=max(0.0, due_at - time.monotonic()))()
             now = time.monotonic()
             if now > self._ends_at + LAST_WORDS_SECONDS:
                 log.warning("the results of some tasks could not be sent: they run again if their definitions allow it")
@@ -121,6 +125,8 @@ class Worker:
             if now >= tick_at or self._stopping.is_set():
                 tick_at = now + TICK_SECONDS
                 self._tick(now)
+            if self._outbox and (now >= self._sent_at + GATHER_SECONDS or not self._assignments.is_ahead):
+                self._flush(now)
             if (wants := self._assignments.has_room(now) and not self._is_full) != self._wants.is_set():
                 (self._wants.set if wants else self._wants.clear)()
 
@@ -176,13 +182,18 @@ class Worker:
     def _do(self, acts: Sequence[Act]) -> None:
         for act in acts:
             if isinstance(act, Send):
-                self._send(act.message)
+                self._outbox.append(act.message)
             elif isinstance(act, Settle):
                 self._settle(act.ticket)
             elif isinstance(act, Start):
                 self._slots.start(act.offer)
             elif isinstance(act, End):
                 self._slots.end(act.ticket)
+
+    def _flush(self, now: float) -> None:
+        messages, self._outbox, self._sent_at = self._outbox, [], now
+        for message in messages:
+            self._send(message)
 
     def _send(self, message: TaskClaim | Result | Release) -> None:
         properties = BasicProperties(type=message.kind, reply_to=REPLIES, user_id=self._account)

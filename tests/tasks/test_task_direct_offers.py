@@ -9,7 +9,8 @@ from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.leader import Dispatch, Heard, Leader, Reply, TaskStore
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.rules import PREEMPTED
-from rmqcluster.worker.messages import Drop, TaskClaim, WorkerReport
+from rmqcluster.worker.assignments import Assignments
+from rmqcluster.worker.messages import Drop, Limits, Offer, TaskClaim, WorkerReport
 
 RESIZE = Definition("resize", function="shop:resize", secrets=("key",))
 WAITING = Task("id", "resize", "small", "normal", 3, 5.0, needs=RESIZE.needs)
@@ -26,7 +27,8 @@ class Term:
         self.store = Mock(TaskStore, offered=lambda: offered, endings=list, definitions=lambda: {"resize": RESIZE})
         self.store.waiting = lambda _: [one for one in self.tasks.values() if one.state is State.WAITING]
         self.store.commit = lambda changes, _: self.tasks.update({one.task.id: one.task for one in changes})
-        self.work = Leader(self.store, "scheduler", 0.0).work
+        self.leader = Leader(self.store, "scheduler", 0.0)
+        self.work = self.leader.work
 
     def offers(self, heard, now):
         return [(act.to, act.task.attempt) for act in self.work(heard, now) if isinstance(act, Dispatch)]
@@ -72,3 +74,15 @@ def test_only_a_worker_that_could_run_the_urgent_task_is_preempted():
     low = [Task(one, "low", "small", "low", 3, 5.0, State.RUNNING, 1, "t", one, "account") for one in ("able", "old")]
     term = Term(replace(WAITING, priority="high"), offered=low)
     assert term.work([report("able"), report("old", trusts="")], 1) == [Reply("able", Drop(low[0].ticket, PREEMPTED))]
+
+
+@pytest.mark.parametrize(("held", "is_ahead"), [(0, False), (2, False), (3, True)])
+def test_messages_are_gathered_only_while_tasks_wait_behind_every_slot(held, is_ahead):
+    running = [replace(WAITING, id=f"{one}", state=State.RUNNING, worker="one") for one in range(held)]
+    leader, worker = Term(offered=running).leader, Assignments("one", 1)
+    leader.work([report("one")], 1)
+    for task in running:
+        worker.offered(Offer(task.ticket, "resize", "", "", Limits(), b""), 1)
+    assert (leader.is_ahead, worker.is_ahead) == (is_ahead, is_ahead)
+    worker.stop()
+    assert not worker.is_ahead
