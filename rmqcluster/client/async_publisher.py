@@ -19,6 +19,21 @@ from rmqcluster.client.servers import Servers
 log = logging.getLogger("rmqcluster.client")
 
 
+class _LoopPublisher(Publisher):
+    """Wakes its connection once for each turn of the loop. Waking it for each message would send them in dribbles."""
+
+    _is_due = False
+
+    def _wake(self) -> None:
+        if not self._is_due:
+            self._is_due = True
+            asyncio.get_running_loop().call_soon(self._wake_now)
+
+    def _wake_now(self) -> None:
+        self._is_due = False
+        super()._wake()
+
+
 class AsyncPublisher(AsyncClient[Publisher]):
     """A `Publisher` for the tasks of one event loop, which it never blocks. Use it in `async with`."""
 
@@ -32,7 +47,7 @@ class AsyncPublisher(AsyncClient[Publisher]):
     ) -> None:
         def create(found: Servers) -> Publisher:
             self._waker = LoopWaker(self._report)
-            return Publisher(found, in_flight=in_flight, unsent_seconds=unsent_seconds, name=name)
+            return _LoopPublisher(found, in_flight=in_flight, unsent_seconds=unsent_seconds, name=name)
 
         super().__init__(servers, name, create)
         self._room = in_flight  # freed later than the publisher's own, so that one never blocks

@@ -140,8 +140,11 @@ class Publisher:
         future: Future[Receipt] = PublishFuture()
         send_by = min(ends_at, time.monotonic() + self._unsent_seconds)
         self._new.append(Outgoing(exchange, routing_key, content, properties, ends_at, future, send_by, mandatory))
-        self._connection.wake()
+        self._wake()
         return future
+
+    def _wake(self) -> None:
+        self._connection.wake()
 
     def close(self, timeout: float = TIMEOUT_SECONDS) -> None:
         """Take nothing more and wait for what is under way; what has no answer then ends as `Unknown`."""

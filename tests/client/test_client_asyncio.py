@@ -418,14 +418,15 @@ async def test_a_cancelled_close_still_waits_for_confirms_and_closes():
 
 
 @in_loop
-async def test_many_confirms_wake_the_loop_once(monkeypatch):
+async def test_a_batch_wakes_each_thread_once(monkeypatch):
     async with AsyncPublisher(SERVERS) as publisher:
         calls, loop = start(publisher, *"abcdef"), asyncio.get_running_loop()
+        broker_of(publisher).wake = Mock()
         await turns()
         monkeypatch.setattr(loop, "call_soon_threadsafe", wakes := Mock(wraps=loop.call_soon_threadsafe))
         broker_of(publisher).confirm()
         await asyncio.gather(*calls)
-        assert wakes.call_count == 1
+        assert (broker_of(publisher).wake.call_count, wakes.call_count) == (1, 1)
 
 
 @pytest.mark.parametrize("create", [AsyncPublisher, lambda: AsyncConsumer("q")])
