@@ -1,5 +1,6 @@
 """Reads a queue through every loss that the cluster survives."""
 
+import inspect
 import logging
 import math
 import queue
@@ -104,6 +105,8 @@ class Consumer:
         says, while others go on, and in the end moved to the `DeadLetters`. The function may also settle its message
         itself. Raises `Refused` when this client may not read the queue.
         """
+        if inspect.iscoroutinefunction(function):  # its messages would be acknowledged unhandled
+            raise TypeError("Consumer.run cannot await an async def function; use AsyncConsumer.run")
         with ThreadPoolExecutor(threads, self._queue_name) as pool:
             workers = [pool.submit(self._work, function, backoff or self._backoff) for _ in range(threads)]
         for worker in workers:

@@ -90,3 +90,11 @@ def test_threads_and_exit_handlers_may_publish_after_the_main_thread():
         publish()
     """
     assert run(program) == ([], [3])
+
+
+def test_an_async_handler_is_refused_instead_of_acknowledging_unhandled_messages():
+    program = """
+        async def handle(delivery): ...
+        show(lambda: Consumer("q", servers).run(handle))
+    """
+    assert run(program) == (["TypeError"], [])
