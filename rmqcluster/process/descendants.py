@@ -58,7 +58,7 @@ def end_below(pid: int, but: int = 0) -> bool:
 
     False if one of them is left, stuck in the kernel.
     """
-    if pid == os.getpid() and not (_has_children() and _below(pid, but)):
+    if pid == os.getpid() and not (has_children() and _below(pid, but)):
         return True
     from rmqcluster.retry import Retry  # it loads `threading`, `logging` and `random`, which make every fork slower
 
@@ -76,7 +76,7 @@ def _borrows_memory(row: list[bytes], parent: list[bytes] | None) -> bool:
     return parent is not None and bool(int(row[_FLAGS]) & _FORKED_ONLY) and row[_SIZES] == parent[_SIZES]
 
 
-def _has_children() -> bool:
+def has_children() -> bool:
     """Much faster than a scan of all processes."""
     try:
         os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)

@@ -37,6 +37,21 @@ def proportional_bytes(pid: int) -> int | None:
     return found[b"Pss"] - found.get(b"Pss_File", 0) if b"Pss" in found else None
 
 
+def private_bytes(pid: int) -> int | None:
+    """What it has written since its fork, and still holds. As slow as `proportional_bytes`, and as often hidden."""
+    found = _sizes(read_file(pid, "smaps_rollup"))
+    return found[b"Private_Dirty"] + found.get(b"Swap", 0) if b"Private_Dirty" in found else None
+
+
+def forget_peak() -> None:
+    """The kernel's peak for this process starts again at its present size. Raises OSError."""
+    descriptor = os.open("/proc/self/clear_refs", os.O_WRONLY)
+    try:
+        os.write(descriptor, b"5")
+    finally:
+        os.close(descriptor)
+
+
 def lent_bytes(rollup: int) -> int:
     """How much of a process's memory counts towards its forks in `proportional_bytes`, by its open smaps_rollup."""
     with suppress(OSError, KeyError):

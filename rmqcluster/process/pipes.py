@@ -1,7 +1,9 @@
 """The parent's side of one command: writes its input, keeps its output within a limit, notices its exit."""
 
+import fcntl
 import os
 import selectors
+import termios
 from typing import Self
 
 _CHUNK_BYTES = 65536
@@ -43,6 +45,11 @@ class Pipes:
     @property
     def is_stdout_full(self) -> bool:
         return len(self._kept[self._stdout]) >= self._limit
+
+    @property
+    def has_unread_input(self) -> bool:
+        """Then the child has not seen the end of its input. Only while its ends are open here, too."""
+        return any(fcntl.ioctl(self.child_ends[0], termios.FIONREAD, bytes(4)))
 
     @property
     def sees_end(self) -> bool:

@@ -1,6 +1,8 @@
-"""The application's functions, seen from a slot: starts the warm process, and has it fork for a task."""
+"""The application's functions, seen from a slot: starts the warm process, and hands tasks to its child."""
 
 import os
+import select
+import signal
 import socket
 import sys
 import sysconfig
@@ -12,23 +14,26 @@ from pathlib import Path
 
 import rmqcluster
 from rmqcluster.errors import CommandFailed
-from rmqcluster.process.descendants import end_below
+from rmqcluster.process.descendants import end_below, usage_below
 from rmqcluster.process.launch import Program
 from rmqcluster.process.memory import resident
 from rmqcluster.process.pipes import Pipes
 from rmqcluster.strict_json import parse_json
 from rmqcluster.worker.disk import remove
 from rmqcluster.worker.home import Home, python_argv
+from rmqcluster.worker.leftovers import FIGURES
 from rmqcluster.worker.masking import shortened
 from rmqcluster.worker.messages import LIST_MAX, PAYLOAD_BYTES_MAX, TEXT_MAX, is_text
 from rmqcluster.worker.refusals import NotHere
 from rmqcluster.worker.users import unreadable
-from rmqcluster.worker.warm import REPORT
+from rmqcluster.worker.warm import FORK, KILL, REPORT
 from rmqcluster.worker.watch import ORDERED, Ending, RunLost
 
 PYTHON_VARIABLES = ("PYTHONPATH", "PYTHONDONTWRITEBYTECODE")
 LATE_SECONDS = 5.0  # the warm process ends a slow import itself, to show where it hangs
 TURN_SECONDS = 0.25
+KILL_SECONDS = 5.0  # for a child to end; then the warm process goes, too
+IDLE_CPU_SECONDS = 0.05
 SHOWN_CHARACTERS = 8000
 
 
@@ -42,11 +47,19 @@ class Application:
         self.functions: Sequence[str] = ()
         self.threads = self.warm = self.since = 0
         self.rollup: int | None = None
-        self._inherited_bytes = 0
+        self._inherited_bytes = self._spent_faults = 0
+        self.spent_seconds = 0.0
+        self._channel: socket.socket | None = None  # to the child
+        self._kind: object = None  # of the tasks that the child may see
 
-    def prepare(self) -> None:
-        """Have a warm process, also if the last one has ended. Raises NotHere."""
-        self.notice_end()
+    @property
+    def has_child(self) -> bool:
+        return self._channel is not None
+
+    def prepare(self, kind: object = None) -> None:
+        """Have a warm process, also if the last one has ended, and no child of another kind. Raises NotHere."""
+        self.dismiss(unless=kind)
+        self._kind = kind
         if self.warm or not self._home.modules:
             return
         try:
@@ -58,23 +71,64 @@ class Application:
             self.close()
             raise
 
-    def fork(self, pipes: Pipes) -> None:
+    def begin(self, pipes: Pipes) -> None:
         """The child's ends stay open here, too: their closing would wake this process for nothing."""
         assert self._socket is not None, "prepared"
+        if self._channel is None:
+            self._channel, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+            self._inherited_bytes, self._spent_faults, self.spent_seconds = resident(self.warm).used_bytes, 0, 0.0
+            with theirs:
+                socket.send_fds(self._socket, [FORK], [theirs.fileno()])
         pipes.feed()
         pipes.wake_on(self._socket.fileno())
-        self._inherited_bytes = resident(self.warm).used_bytes
-        socket.send_fds(self._socket, [b"f"], pipes.child_ends)
+        pipes.wake_on(self._channel.fileno())
+        with suppress(ConnectionError):  # the child has ended, which the warm process reports
+            socket.send_fds(self._channel, [b"r"], pipes.child_ends)
 
     def ending(self) -> Ending | None:
         """Raises NotHere if it has not begun, and RunLost."""
+        assert self._channel is not None, "begun"
+        if len(figures := _waiting(self._channel) or b"") != FIGURES.size:
+            return self._reported()
+        microseconds, peak, faults, held = FIGURES.unpack(figures)
+        ending = self._of_this_run(0, microseconds / 1e6, peak, faults)
+        self.spent_seconds, self._spent_faults = microseconds / 1e6, faults - held
+        return ending
+
+    def is_at_rest(self) -> bool:
+        """Between two tasks no limit is watched, so the child's word that it has left nothing is checked."""
+        usage = usage_below(os.getpid(), self.warm)
+        return usage.processes == 1 and usage.cpu_seconds < self.spent_seconds + IDLE_CPU_SECONDS
+
+    def dismiss(self, unless: object = None) -> None:
+        """Between two tasks: end the child unless it is of this kind, and notice if the warm process has ended."""
+        if self._socket is None:
+            return
+        if self._channel is None:
+            if _waiting(self._socket) is not None:
+                self.close()
+        elif unless != self._kind or _waiting(self._socket, socket.MSG_PEEK) == b"":
+            with suppress(OSError, NotHere, RunLost):
+                self._socket.send(KILL)
+                os.kill(self.warm, signal.SIGCONT)  # a task may have stopped it
+                select.select([self._socket], [], [], KILL_SECONDS)
+                if self._reported() is not None:
+                    return
+            self.close()
+
+    def close(self) -> None:
+        """End all that is below this process."""
+        end_below(os.getpid())
+        self._forget_child()
+        self._held.close()
+        self._socket, self.rollup, self.warm = None, None, 0
+
+    def _reported(self) -> Ending | None:
+        """How the child has ended, once the warm process says so."""
         assert self._socket is not None, "prepared"
-        try:
-            report = self._socket.recv(REPORT.size)
-        except BlockingIOError:
+        if (report := _waiting(self._socket)) is None:
             return None
-        except ConnectionError:
-            report = b""
+        self._forget_child()
         if len(report) != REPORT.size:
             raise RunLost("the process that it was forked from has ended")
         trouble, is_fit, pid, status, cpu_seconds, peak, faults = REPORT.unpack(report)
@@ -83,21 +137,17 @@ class Application:
         self.since = pid
         if not is_fit:
             self.close()
-        return Ending(os.waitstatus_to_exitcode(status), cpu_seconds, peak * 1024 - self._inherited_bytes, faults)
+        return self._of_this_run(os.waitstatus_to_exitcode(status), cpu_seconds, peak, faults)
 
-    def close(self) -> None:
-        """End all that is below this process."""
-        end_below(os.getpid())
-        self._held.close()
-        self._socket, self.rollup, self.warm = None, None, 0
+    def _of_this_run(self, code: int, cpu_seconds: float, peak: int, faults: int) -> Ending:
+        """The kernel counts for the process. What that still holds of earlier runs is this run's memory, too."""
+        peak_bytes = peak * 1024 - self._inherited_bytes
+        return Ending(code, cpu_seconds - self.spent_seconds, peak_bytes, faults - self._spent_faults)
 
-    def notice_end(self) -> None:
-        """Between two tasks, the socket has something to read only if the warm process has ended."""
-        if self._socket is not None:
-            with suppress(BlockingIOError):
-                with suppress(ConnectionError):
-                    self._socket.recv(1)
-                self.close()
+    def _forget_child(self) -> None:
+        if self._channel is not None:
+            self._channel.close()
+        self._channel = None
 
     def _start(self) -> None:
         home = self._home
@@ -156,6 +206,16 @@ class Application:
             "Allow everybody to read that and to enter the directories above it, move it to a place like /opt, "
             "or start the worker as an ordinary user."
         )
+
+
+def _waiting(source: socket.socket, flags: int = 0) -> bytes | None:
+    """Its next message; None if there is none yet, and empty if there will be none."""
+    try:
+        return source.recv(REPORT.size, flags | socket.MSG_DONTWAIT)
+    except BlockingIOError:
+        return None
+    except ConnectionError:
+        return b""
 
 
 def _checked(told: Mapping[str, Sequence[str]]) -> Sequence[str]:

@@ -1,12 +1,14 @@
-"""One call of a function, in a child of the warm process.
+"""A child of the warm process: calls a function for each three descriptors that the slot sends.
 
-Its standard input has one line of JSON from the slot, and then the payload. It ends with code 0 and the result as its
-output, or with another code and the exception.
+The first has one line of JSON, and then the payload. The second takes the result or the exception, and the third the
+log. After a result the child answers with its figures if it can take another task, and otherwise ends with code 0.
+After an exception it ends with another code.
 """
 
 import inspect
 import os
 import resource
+import socket
 import sys
 import traceback
 from collections.abc import Iterable, Mapping
@@ -17,6 +19,7 @@ from rmqcluster.process import prctl
 from rmqcluster.strict_json import DEPTH_MAX, parse_json
 from rmqcluster.worker import functions
 from rmqcluster.worker.functions import Postpone, TaskFunction, as_json
+from rmqcluster.worker.leftovers import Leftovers, flush
 from rmqcluster.worker.masking import Masker
 from rmqcluster.worker.messages import PAYLOAD_BYTES_MAX
 
@@ -25,28 +28,38 @@ CHUNK_BYTES = 65536
 HIDDEN_MODULES = (__name__, functions.__name__, "rmqcluster.worker.warm", "asyncio", "importlib")
 
 
-def run_child(loaded: Mapping[str, TaskFunction[..., Any]], stdin: int, output: int, log: int) -> NoReturn:
+def run_child(loaded: Mapping[str, TaskFunction[..., Any]], variables: Mapping[str, str], descriptor: int) -> NoReturn:
     """Whatever happens, the child does not return into the code of the process that it was forked from."""
     code, me = CANNOT_RUN, os.getpid()
     try:
-        os.dup2(log, 1)
-        os.dup2(log, 2)
-        os.set_inheritable(output, False)
-        head, _, payload = b"".join(iter(lambda: os.read(stdin, CHUNK_BYTES), b"")).partition(b"\n")
-        os.close(stdin)
-        os.close(log)
-        job = parse_json(head)
-        _enter(job["directory"], job["environment"], job["limits"])
-        code, data = _outcome(loaded[job["function"]], payload, job["secrets"])
-        while data and os.getpid() == me:  # not a process that the function has forked
-            data = data[os.write(output, data) :]
+        os.setpgid(0, 0)
+        os.set_inheritable(descriptor, False)
+        slot, leftovers = socket.socket(fileno=descriptor), Leftovers()
+        slot.setblocking(True)  # the modules may have set a default timeout
+        if (generator := sys.modules.get("numpy.random")) is not None:  # `random` seeds itself after a fork
+            generator.seed()
+        while descriptors := socket.recv_fds(slot, 1, 3)[1]:
+            stdin, output, log = descriptors
+            os.set_inheritable(output, False)
+            job, payload = _receive(stdin, log)
+            _enter(job["directory"], {**variables, **job["environment"]}, job["limits"])
+            code, data = _outcome(loaded[job["function"]], payload, job["secrets"])
+            if os.getpid() != me:  # a process that the function has forked
+                break
+            while data:
+                data = data[os.write(output, data) :]
+            os.close(output)
+            del payload
+            if code or not (figures := leftovers.settle(job["cpu_seconds"], job["memory_bytes"])):
+                break
+            slot.send(figures)
+            code = CANNOT_RUN
     except Exception:
         code = CANNOT_RUN
         traceback.print_exc()
     finally:
         try:
-            sys.stdout.flush()
-            sys.stderr.flush()
+            flush()
         finally:
             os._exit(code)
 
@@ -63,18 +76,28 @@ def _is_hidden(module: str) -> bool:
     return module in HIDDEN_MODULES or module.partition(".")[0] in HIDDEN_MODULES
 
 
+def _receive(stdin: int, log: int) -> tuple[dict[str, Any], bytes]:
+    os.dup2(log, 1)
+    os.dup2(log, 2)
+    head, _, payload = b"".join(iter(lambda: os.read(stdin, CHUNK_BYTES), b"")).partition(b"\n")
+    os.close(stdin)
+    os.close(log)
+    return parse_json(head), payload
+
+
 def _enter(directory: str, environment: Mapping[str, str], limits: Iterable[tuple[int, int]]) -> None:
-    os.setpgid(0, 0)
     prctl.show_memory()  # or the slot could not count its pages
     os.chdir(directory)
-    os.environ.update(environment)
+    present = dict(os.environ)
+    for name in present.keys() - environment.keys():
+        del os.environ[name]
+    for name, value in environment.items() - present.items():
+        os.environ[name] = value
     for kind, most in limits:
         with suppress(ValueError):  # the modules have set a lower one
             resource.setrlimit(kind, (most, most))
     if (tempfile := sys.modules.get("tempfile")) is not None:
         tempfile.tempdir = None  # type: ignore[attr-defined]
-    if (generator := sys.modules.get("numpy.random")) is not None:  # `random` seeds itself after a fork
-        generator.seed()
 
 
 def _outcome(function: TaskFunction[..., Any], payload: bytes, secrets: Iterable[str]) -> tuple[int, bytes]:

@@ -32,6 +32,7 @@ class Executable:
     """A child of this process, as `watch.Running`."""
 
     rollup: int | None = None
+    spent_seconds = 0.0
 
     def __init__(self, pid: int, warm: int) -> None:
         self._pid, self.since, self.warm = pid, pid, warm

@@ -17,6 +17,7 @@ from rmqcluster.worker.users import name_of
 
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 IMPORT_SECONDS = 120.0
+IDLE_SECONDS = 60.0  # for which a function's process waits for another task
 KILLED_FIRST = b"1000"
 
 
@@ -29,6 +30,7 @@ class Home:
     modules: Sequence[str] = ()
     secrets: Path | None = None
     import_seconds: float = IMPORT_SECONDS
+    idle_seconds: float = IDLE_SECONDS
 
     def as_argument(self) -> str:
         return json.dumps(asdict(self), default=str)

@@ -1,11 +1,13 @@
-"""One slot of a worker, a process of its own: runs one task after the other, and leaves nothing of it behind.
+"""One slot of a worker, a process of its own: runs one task after the other, and keeps them apart.
 
+A function's process stays for the next task only if that has the same definition, limits and secrets.
 It adopts the orphans of what it starts, so no descendant of a task escapes it. When the worker ends in any way, the
 slot sees its connection closed, ends its task and itself.
 """
 
 import os
 import resource
+import select
 import tempfile
 import time
 from contextlib import suppress
@@ -31,10 +33,12 @@ from rmqcluster.worker.messages import PAYLOAD_BYTES_MAX, Limits, Offer, Result,
 from rmqcluster.worker.refusals import NotAllowed, NotHere
 from rmqcluster.worker.secret_files import read_secret, secret_names
 from rmqcluster.worker.users import unreadable
-from rmqcluster.worker.watch import TOO_LONG, Meter, RunLost, Running, watch
+from rmqcluster.worker.watch import ORDERED, TOO_LONG, Meter, RunLost, Running, watch
 
 LOG_CHARACTERS = ERROR_CHARACTERS = 8192
 SPARE_THREADS = 1000  # the kernel counts threads as processes, and those of other containers' slots with the same user
+SPARE_SECONDS = 10  # of processor time: the kernel's limit is for a process, which ends once its runs have used these
+IDLE_LOOK_SECONDS = 1.0
 END, PREPARE = b"end", b"prepare"
 TASK_ID = "RMQCLUSTER_TASK_ID"
 
@@ -61,10 +65,13 @@ class Slot:
         """Run what is offered until the connection ends."""
         try:
             while True:
+                self._rest()
                 given = self._connection.recv_bytes()
                 if given == PREPARE:
                     self._connection.send_bytes(as_json(self._prepare(), "what a slot has"))
-                elif given != END:  # which came too late
+                elif given == END:  # too late for its task
+                    self._application.dismiss()
+                else:
                     offer = decode(Offer.kind, given)
                     assert isinstance(offer, Offer)
                     self._connection.send_bytes(encode(self._result(offer)))
@@ -72,6 +79,15 @@ class Slot:
             return
         finally:
             self._application.close()
+
+    def _rest(self) -> None:
+        """Until the worker says something, or no child waits for another task any more."""
+        application, ends_at = self._application, time.monotonic() + self._home.idle_seconds
+        events = select.poll()
+        events.register(self._connection, select.POLLIN)
+        while application.has_child and not events.poll(1000 * min(IDLE_LOOK_SECONDS, self._home.idle_seconds)):
+            if time.monotonic() >= ends_at or not application.is_at_rest():
+                application.dismiss()
 
     def _prepare(self) -> dict[str, object]:
         home, application, error = self._home, self._application, ""
@@ -102,6 +118,8 @@ class Slot:
             if one.meter is not None:
                 self._application.close()
         finally:
+            if one.error:
+                self._application.dismiss()
             if here is not None:
                 remove(here)
         error, log = shortened(masker.clean(one.error), ERROR_CHARACTERS), masker.clean(one.log)[-LOG_CHARACTERS:]
@@ -111,7 +129,7 @@ class Slot:
 
     def _execute(self, offer: Offer, here: Path, secrets: dict[str, str], one: _Outcome) -> None:
         home, path = self._home, find(self._home.directory, offer.run)
-        self._application.notice_end()
+        self._application.dismiss()
         environment, limits = _environment(offer, home, here, secrets), _kernel_limits(offer.limits, home)
         with Pipes(None, offer.payload, PAYLOAD_BYTES_MAX + 1) as pipes:
             home.give(here, pipes)
@@ -125,7 +143,7 @@ class Slot:
 
     def _call(self, offer: Offer, here: Path, secrets: dict[str, str], one: _Outcome) -> None:
         home, application = self._home, self._application
-        application.prepare()
+        application.prepare((offer.name, offer.function, offer.environment, secrets, offer.limits))
         if offer.function not in application.functions:
             raise NotHere(f"this worker has no function {offer.function}")
         job = {
@@ -133,12 +151,19 @@ class Slot:
             "directory": str(here),
             "environment": _environment(offer, home, here, secrets),
             "secrets": list(secrets),
-            "limits": _kernel_limits(offer.limits, home),
+            "limits": _kernel_limits(offer.limits, home, SPARE_SECONDS),
+            "cpu_seconds": offer.limits.cpu_seconds,
+            "memory_bytes": offer.limits.memory_bytes,
         }
         with Pipes(None, as_json(job, "a task") + b"\n" + offer.payload, PAYLOAD_BYTES_MAX + 1) as pipes:
             home.give(here, pipes)
-            application.fork(pipes)
+            had_child = application.has_child
+            application.begin(pipes)
             self._watch(application, pipes, offer.limits, one)
+            died_idle = had_child and not application.has_child and pipes.has_unread_input
+        if died_idle and one.error != ORDERED:
+            one.error, one.meter = "", None
+            self._call(offer, here, secrets, one)
 
     def _watch(self, running: Running, pipes: Pipes, limits: Limits, one: _Outcome) -> None:
         one.meter = Meter(running, limits, self._home.user, time.monotonic())
@@ -177,12 +202,12 @@ def _environment(offer: Offer, home: Home, here: Path, secrets: dict[str, str]) 
     return home.variables(here) | {name: value for name, _, value in pairs} | secrets | own
 
 
-def _kernel_limits(limits: Limits, home: Home) -> list[tuple[int, int]]:
+def _kernel_limits(limits: Limits, home: Home, spare_seconds: int = 0) -> list[tuple[int, int]]:
     """What the kernel watches by itself, at most this worker's own limits; `watch` looks at all processes together.
 
     None is for memory: the kernel's limits count address space, of which threads and runtimes reserve gigabytes.
     """
-    seconds = round(limits.cpu_seconds) + 2  # later than `watch`, which says why
+    seconds = round(limits.cpu_seconds) + 2 + spare_seconds  # later than `watch`, which says why
     wanted = {resource.RLIMIT_CPU: seconds, resource.RLIMIT_CORE: 0}
     if home.user is not None:  # a fork bomb would fill the host between two looks
         wanted[resource.RLIMIT_NPROC] = limits.processes + SPARE_THREADS

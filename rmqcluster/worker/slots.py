@@ -22,7 +22,7 @@ from rmqcluster.retry import Retry
 from rmqcluster.strict_json import parse_json
 from rmqcluster.worker.call import CANNOT_RUN
 from rmqcluster.worker.disk import remove_all
-from rmqcluster.worker.home import IMPORT_SECONDS, Home, python_argv
+from rmqcluster.worker.home import IDLE_SECONDS, IMPORT_SECONDS, Home, python_argv
 from rmqcluster.worker.messages import Offer, Result, Ticket, decode, encode
 from rmqcluster.worker.slot import END, PREPARE, TASK_ID
 from rmqcluster.worker.users import claim_user
@@ -64,10 +64,11 @@ class Slots:
         modules: Sequence[str] = (),
         secrets: Path | None = None,
         import_seconds: float = IMPORT_SECONDS,
+        idle_seconds: float = IDLE_SECONDS,
     ) -> None:
         """Returns when each slot has imported the modules. Raises ConfigurationError if one cannot."""
         self._worker, self._on_result = worker, on_result
-        self._home = Home(worker, directory, Path(), None, tuple(modules), secrets, import_seconds)
+        self._home = Home(worker, directory, Path(), None, tuple(modules), secrets, import_seconds, idle_seconds)
         self._lock = Lock()  # guards the two below
         self._free: list[_Slot] = []
         self._running: dict[Ticket, _Slot] = {}

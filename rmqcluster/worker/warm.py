@@ -1,7 +1,7 @@
-"""The warm process of a slot: imports the application's modules once, and forks a child for each task.
+"""The warm process of a slot: imports the application's modules once, and forks the children that run tasks.
 
 It runs as the slot's user, and knows neither the worker's credentials nor any task's payload or secrets: the slot sends
-it three descriptors, and talks through them to the child alone. It adopts and ends what a child leaves behind.
+it a socket, and talks through that to the child alone. It adopts and ends what a child leaves behind.
 """
 
 import _signal  # type: ignore[import-not-found]  # `signal` makes an enum of each number, which takes longer than a fork
@@ -29,6 +29,7 @@ from rmqcluster.worker.functions import TaskFunction, as_json, load
 
 # Why it could not fork (errno), can it take another task, pid, wait status, processor seconds, peak in KiB, faults.
 REPORT = struct.Struct("i?iidqq")
+FORK, KILL = b"f", b"k"
 POLL_MILLISECONDS, BLIND_MILLISECONDS = 250, 5  # between two looks for ended children; the same without a pidfd
 LOG_FORMAT = "%(levelname)s %(name)s: %(message)s"
 LIMITS = sorted({value for name, value in vars(resource).items() if name.startswith("RLIMIT_")})
@@ -96,7 +97,11 @@ def _settle(loaded: Mapping[str, TaskFunction[..., Any]]) -> None:
 
 def _serve(slot: socket.socket, loaded: Mapping[str, TaskFunction[..., Any]]) -> None:
     mask, state = _signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals()), _state()
-    while descriptors := socket.recv_fds(slot, 1, 3)[1]:
+    variables = dict(os.environ)
+    while (given := socket.recv_fds(slot, 1, 1))[0]:
+        if given[0] == KILL:  # the child had ended by itself
+            continue
+        [channel] = given[1]
         try:
             pid, trouble = os.fork(), 0
         except OSError as error:
@@ -104,9 +109,8 @@ def _serve(slot: socket.socket, loaded: Mapping[str, TaskFunction[..., Any]]) ->
         if pid == 0:
             os.close(slot.detach())
             _signal.pthread_sigmask(signal.SIG_SETMASK, mask)
-            run_child(loaded, *descriptors)
-        for one in descriptors:
-            os.close(one)
+            run_child(loaded, variables, channel)
+        os.close(channel)
         ending = (0, 0.0, 0, 0) if trouble else _await(pid, slot)
         is_fit = end_below(os.getpid()) and _state() == state
         slot.send(REPORT.pack(trouble, is_fit, pid, *ending))
@@ -121,7 +125,9 @@ def _await(pid: int, slot: socket.socket) -> tuple[int, float, int, int]:
         events.register(end, select.POLLIN)
     while True:
         if any(one != end for one, _ in events.poll(BLIND_MILLISECONDS if end is None else POLL_MILLISECONDS)):
-            raise EOFError
+            if slot.recv(1) != KILL:
+                raise EOFError
+            os.kill(pid, signal.SIGKILL)
         while (found := os.wait4(-1, os.WNOHANG))[0]:
             child, status, used = found
             if child == pid:

@@ -41,9 +41,10 @@ class Running(Protocol):
     warm: int  # the slot's warm process, or 0
     since: int  # its processes have no lower ids, unless those wrap around
     rollup: int | None  # smaps_rollup of the process whose memory it shares
+    spent_seconds: float  # of processor time, by earlier runs in the same process
 
     def ending(self) -> Ending | None:
-        """Once it has ended and nothing of it is left. Does not wait for that."""
+        """Once it has ended and nothing of it runs any more. Does not wait for that."""
         ...
 
 
@@ -75,11 +76,11 @@ class Meter:
         growth = max(GROWTH_BYTES, 2 * (used - self._used) / (now - self._looked_at))
         pause = min(POLL_SECONDS, now - self._began, (limits.memory_bytes - used) / growth)
         self._used, self._looked_at, self.look_at = used, now, time.monotonic() + max(POLL_SECONDS_MIN, pause)
-        self.cpu_seconds = max(self.cpu_seconds, usage.cpu_seconds)
+        self.cpu_seconds = max(self.cpu_seconds, usage.cpu_seconds - running.spent_seconds)
         self.memory_bytes = max(self.memory_bytes, used)
         if used > limits.memory_bytes:
             return _too_big(limits)
-        if usage.cpu_seconds > limits.cpu_seconds:
+        if self.cpu_seconds > limits.cpu_seconds:
             return f"used more than {limits.cpu_seconds:g} s of processor time"
         return f"had more than {limits.processes} processes" if usage.processes > limits.processes else ""
 

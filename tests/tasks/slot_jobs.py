@@ -186,3 +186,54 @@ def tell(name, padding=0):
     if padding:
         return len(value)
     raise ValueError(f"refused {value}", value.encode())
+
+
+@task
+def step(do="", amount=0):  # noqa: C901 - one function, so that the runs can share a process
+    """Says what it finds, and then does something that the next run might notice."""
+    found = {"pid": os.getpid(), "files": os.listdir(), "environment": dict(os.environ)}
+    found |= {"places": [os.getcwd(), tempfile.gettempdir()], "alarm": signal.alarm(0)}
+    if do == "litter":
+        Path("left").touch()
+        os.environ.update(LEFT="1", LANG="left")
+        del os.environ["USER"]
+        signal.alarm(100)
+        print("no newline", end="")
+        ctypes.CDLL(None).printf(b", from C")
+    elif do == "spin":
+        spin(time.process_time() + amount)
+    elif do == "touch":
+        len(b"x" * (amount * MIB))
+    elif do == "keep":
+        SEEN.append(b"x" * (amount * MIB))
+    elif do == "copy":
+        ctypes.memset(MODEL, ord("x"), amount * MIB)
+    elif do == "thread":
+        threading.Thread(target=time.sleep, args=[99]).start()
+    elif do == "process":
+        SEEN.append(subprocess.Popen(["sleep", "99"]))
+    elif do == "orphan":
+        os.system("sleep 99 &")
+    elif do == "stream":
+        sys.stdout = sys.stderr
+    elif do == "budget":
+        resource.setrlimit(resource.RLIMIT_CPU, (amount, amount))
+    elif do == "raise":
+        raise ValueError
+    elif do == "die":
+        Path(amount).write_text(Path(amount).read_text() + "ran")
+        os.kill(os.getpid(), signal.SIGKILL)
+    elif do == "obey":
+        signal.signal(signal.SIGTERM, lambda *_: SEEN.append("ended"))
+        Path(amount).write_text("runs")
+        while "ended" not in SEEN:
+            time.sleep(0.01)
+    elif do == "restless":
+        signal.signal(signal.SIGUSR1, lambda *_: spin(99))
+    return found
+
+
+@task
+async def loop_number():
+    SEEN.append(asyncio.get_running_loop())
+    return len(set(SEEN))

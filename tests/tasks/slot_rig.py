@@ -37,7 +37,9 @@ class Caller:
         ticket = Ticket("call", self._number, "token")
         data = payload if isinstance(payload, bytes) else json.dumps(payload).encode()
         run, function = (name, "") if "." in name else ("", f"jobs:{name}")
-        self.slots.start(Offer(ticket, "job", run, "", limits or Limits(), data, function, **extra))
+        self.slots.start(
+            Offer(ticket, extra.pop("definition", "job"), run, "", limits or Limits(), data, function, **extra)
+        )
         return ticket
 
     def result(self) -> Result:

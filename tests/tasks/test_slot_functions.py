@@ -48,9 +48,9 @@ def test_arguments_go_in_and_the_result_comes_out(caller: Caller) -> None:
     assert "jobs:add" in caller.slots.functions
 
 
-def test_each_task_is_a_fresh_fork_of_one_import(caller: Caller) -> None:
+def test_each_definition_gets_a_fresh_fork_of_one_import(caller: Caller) -> None:
     """With a home, a name and random numbers of its own, and nothing of the worker."""
-    first, second = caller.value("about"), caller.value("about")
+    first, second = caller.value("about"), caller.value("about", definition="other")
     assert first["warm"] == second["warm"] not in (first["pid"], second["pid"])
     assert (second["seen"], second["blocked"], second["score"]) == (1, 0, 1000)
     assert first["random"] != second["random"]
@@ -59,7 +59,8 @@ def test_each_task_is_a_fresh_fork_of_one_import(caller: Caller) -> None:
     assert second["user"]
     assert second["uid"] != 0
     assert "canary" not in json.dumps(second)
-    assert all(one.startswith("pipe:") or one == os.devnull for one in second["descriptors"])
+    others = [one[:7] for one in second["descriptors"] if not one.startswith("pipe:") and one != os.devnull]
+    assert others == ["socket:"]  # its own, for the next task
 
 
 def test_a_function_is_only_looked_up(caller: Caller) -> None:
@@ -279,6 +280,7 @@ with project() as place, closing((caller := Caller(place)).slots):
     warm = caller.value("about")["warm"]
     assert caller.value("can_read", [[f"/proc/{warm}/mem"]]) == []
     assert caller.value("about")["score"] == 1000
+    assert len({caller.value("step", ["touch", 20], Limits(64 * MIB))["pid"] for _ in range(2)}) == 1
     caller.value("hold", {"mib": 20, "seconds": 0.4, "forks": 4}, Limits(40 * MIB))
     assert "memory" in caller.run("hold", {"mib": 80, "seconds": 20, "hidden": True}, Limits(64 * MIB)).error
 """

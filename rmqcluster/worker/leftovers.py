@@ -1,0 +1,77 @@
+"""What the runs so far have left in a child of the warm process, and whether it can take another one."""
+
+import ctypes
+import os
+import resource
+import signal
+import struct
+import sys
+from contextlib import suppress
+
+from rmqcluster.process.descendants import has_children
+from rmqcluster.process.memory import PAGE_BYTES, forget_peak, private_bytes
+
+# Processor microseconds since the fork, the run's peak in KiB, faults since the fork, pages that it may still hold.
+FIGURES = struct.Struct("4I")
+HELD_SHARE = 0.25  # of the memory limit
+LINKS_OF_ONE_THREAD = 3  # of /proc/self/task
+_FLUSH = ctypes.CDLL(None).fflush
+
+
+def flush() -> None:
+    """Also what C code has printed, which would show in the next run's log."""
+    sys.stdout.flush()
+    sys.stderr.flush()
+    _FLUSH(None)
+
+
+class Leftovers:
+    def __init__(self) -> None:
+        self._streams = sys.stdout, sys.stderr
+        self._before, self._held_bytes = resource.getrusage(resource.RUSAGE_SELF), 0
+
+    def settle(self, cpu_seconds: float, memory_bytes: int) -> bytes:
+        """After a run: its FIGURES, or nothing if this process is unfit for another one with these limits."""
+        with suppress(OSError, ValueError, AttributeError, struct.error):  # the task may have closed its streams
+            for timer in (signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF):
+                signal.setitimer(timer, 0)
+            flush()
+            used = resource.getrusage(resource.RUSAGE_SELF)
+            seconds, most = used.ru_utime + used.ru_stime, resource.getrlimit(resource.RLIMIT_CPU)[0]
+            has_time = seconds + cpu_seconds + 1 < most
+            if (
+                has_time
+                and self._streams == (sys.stdout, sys.stderr)
+                and _is_alone()
+                and self._fits(used, memory_bytes)
+            ):
+                figures = FIGURES.pack(
+                    int(seconds * 1e6), used.ru_maxrss, _faults(used), self._held_bytes // PAGE_BYTES
+                )
+                forget_peak()
+                self._before = resource.getrusage(resource.RUSAGE_SELF)
+                return figures
+        return b""
+
+    def _fits(self, used: resource.struct_rusage, memory_bytes: int) -> bool:
+        """Counting pages takes long, so it waits until all that the runs have touched would be too much."""
+        before, most = self._before, memory_bytes * HELD_SHARE
+        self._held_bytes += max(
+            (_faults(used) - _faults(before)) * PAGE_BYTES, (used.ru_maxrss - before.ru_maxrss) * 1024
+        )
+        if self._held_bytes > most and (counted := private_bytes(os.getpid())) is not None:
+            self._held_bytes = counted
+        return self._held_bytes <= most
+
+
+def _is_alone() -> bool:
+    """A process that has ended counts, too: it may have left orphans, and the kernel never forgets its peak."""
+    has_threads = os.stat("/proc/self/task").st_nlink != LINKS_OF_ONE_THREAD  # noqa: PTH116 - paths are slow
+    may_have_forked = signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN  # then no account is kept
+    return not (
+        has_threads or may_have_forked or has_children() or resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss
+    )
+
+
+def _faults(used: resource.struct_rusage) -> int:
+    return used.ru_minflt + used.ru_majflt

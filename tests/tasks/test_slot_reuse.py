@@ -1,0 +1,131 @@
+"""When a function's process takes the next task too, and what that task finds."""
+
+import json
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from slot_rig import MIB, Caller, project
+from support import wait_until
+
+from rmqcluster.process.procfs import identify
+from rmqcluster.worker.messages import Limits
+
+SMALL = Limits(64 * MIB)
+
+
+@pytest.fixture(scope="module")
+def caller() -> Iterator[Caller]:
+    with project() as place, closing((found := Caller(place)).slots):
+        yield found
+
+
+def pid_of(caller: Caller, limits: Limits = SMALL, **extra: object) -> int:
+    return caller.value("step", limits=limits, **extra)["pid"]
+
+
+def test_the_next_run_has_the_process_and_nothing_else(caller: Caller) -> None:
+    """No file, variable, alarm or unfinished line."""
+    runs = [caller.run("step", ["litter"]), caller.run("step")]
+    first, second = (json.loads(one.output) for one in runs)
+    assert (second["pid"], second["files"], second["alarm"]) == (first["pid"], [], 0)
+    assert [one.log for one in runs] == ["no newline, from C", ""]
+    variables = second["environment"]
+    assert {*second["places"], variables["HOME"], variables["TMPDIR"]} == {second["places"][0]} != {first["places"][0]}
+    assert not Path(first["places"][0]).exists()
+    changed = {name for name, _ in first["environment"].items() ^ variables.items()}
+    assert changed == {"HOME", "TMPDIR", "RMQCLUSTER_TASK_ATTEMPT"}
+
+
+def test_each_run_has_a_new_loop(caller: Caller) -> None:
+    """The process keeps the earlier ones in a global."""
+    assert [caller.value("loop_number") for _ in range(3)] == [1, 2, 3]
+
+
+@pytest.mark.parametrize("other", [{"definition": "other"}, {"environment": ("A=b",)}, {"limits": Limits()}], ids=str)
+def test_another_definition_gets_another_process(caller: Caller, other: dict) -> None:
+    """Also if only one of its values has changed."""
+    before = pid_of(caller)
+    assert pid_of(caller, **other) != before
+    assert identify(before) is None
+
+
+def test_it_has_ended_before_anything_else_starts(caller: Caller) -> None:
+    """Another function, an executable, or the same function with a changed secret."""
+    with pytest.raises(AssertionError, match="FileNotFoundError"):
+        caller.value("can_read", [[f"/proc/{pid_of(caller)}"]], SMALL)
+    assert not caller.run(caller.script(f"test ! -e /proc/{pid_of(caller)}"), limits=SMALL).error
+    pids = []
+    for value in ("one", "one", "two"):
+        (caller.place / "secrets/key").write_text(value)
+        pids.append(pid_of(caller, secrets=("key",)))
+    assert pids[0] == pids[1] != pids[2]
+
+
+@pytest.mark.parametrize(
+    "payload",
+    [["raise"], ["thread"], ["process"], ["orphan"], ["stream"], ["keep", 20], ["copy", 20], ["budget", 3600]],
+    ids=str,
+)
+def test_what_ends_the_process(caller: Caller, payload: list) -> None:
+    """Pages copied from the imports are held, too; and the kernel's limit must leave a whole run's time."""
+    before = pid_of(caller)
+    assert bool(caller.run("step", payload, SMALL).error) is (payload == ["raise"])
+    assert identify(before) is None
+
+
+def test_an_order_or_a_limit_ends_it_although_the_function_returns(caller: Caller) -> None:
+    """It handles SIGTERM, or its peak may be over before the slot looks."""
+    before, record = pid_of(caller), caller.record()
+    ticket = caller.start("step", ["obey", str(record)], SMALL)
+    wait_until(record.read_text, 20, "it runs")
+    caller.slots.end(ticket)
+    assert (caller.result().error, identify(before)) == ("ended by an order", None)
+    before = pid_of(caller, Limits(16 * MIB))
+    assert "bytes of memory" in caller.run("step", ["touch", 36], Limits(16 * MIB)).error
+    assert identify(before) is None
+
+
+def test_figures_and_limits_are_each_runs_own(caller: Caller) -> None:
+    """Together the runs are over the limit. The last one ends the process, so the kernel reports it."""
+    limits = Limits(200 * MIB, cpu_seconds=0.3)
+    before = pid_of(caller, limits)
+    for _ in range(3):
+        spun = caller.run("step", ["spin", 0.15], limits)
+        assert (spun.error, 0.14 < spun.cpu_seconds < 0.3) == ("", True)
+    assert caller.run("step", ["touch", 40], limits).memory_bytes > 39 * MIB
+    assert pid_of(caller, limits) == before
+    for one in (caller.run("step", limits=limits), caller.run("step", ["raise"], limits)):
+        assert (one.cpu_seconds < 0.14, one.memory_bytes < 20 * MIB) == (True, True)
+
+
+def test_a_death_is_a_tasks_failure_only_once_it_has_begun(caller: Caller) -> None:
+    """A stopped child cannot take the task that waits for it. One that has begun is not started again."""
+    os.kill(before := pid_of(caller), signal.SIGKILL)
+    stopped = pid_of(caller)
+    assert stopped != before
+    os.kill(stopped, signal.SIGSTOP)
+    wait_until(lambda: ") T " in Path(f"/proc/{stopped}/stat").read_text(), 10, "it is stopped")
+    caller.start("step", limits=SMALL)
+    os.kill(stopped, signal.SIGKILL)
+    assert not caller.result().error
+    record = caller.record()
+    assert (caller.run("step", ["die", str(record)], SMALL).error, record.read_text()) == ("ended by SIGKILL", "ran")
+
+
+def test_it_does_not_work_between_tasks(caller: Caller) -> None:
+    """No limit would apply."""
+    pid = caller.value("step", ["restless"])["pid"]
+    os.kill(pid, signal.SIGUSR1)
+    wait_until(lambda: identify(pid) is None, 20, "it has ended")
+
+
+def test_an_idle_process_ends(caller: Caller) -> None:
+    """With the secrets that it holds."""
+    with closing((hasty := Caller(caller.place, idle_seconds=0.1)).slots):
+        pid = pid_of(hasty)
+        wait_until(lambda: identify(pid) is None, 10, "it has ended")
+        assert pid_of(hasty) != pid
