@@ -4,12 +4,14 @@ import os
 import shutil
 import subprocess
 import sys
+import sysconfig
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from secrets import token_hex
 from typing import TYPE_CHECKING
 
+import rmqcluster
 from rmqcluster.config import app_files
 from rmqcluster.demo import change, layout, packages, state, tasks, tls, upgrade
 from rmqcluster.demo.layout import Owner
@@ -17,6 +19,7 @@ from rmqcluster.demo.state import DemoApp, DemoState
 from rmqcluster.demo.watch import Say
 from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused
 from rmqcluster.retry import Retry
+from rmqcluster.worker.users import USERS, unreadable
 
 if TYPE_CHECKING:
     from rmqcluster.tasks.client import Tasks
@@ -29,7 +32,7 @@ _READY = """
     where takes_direct_offers and not draining and functions @> %s::text[] and id <> all(%s::text[])"""
 _OTHERS = """
     select name from definition join definition_extension e using (name, version)
-    where enabled and e.content ->> 'function' <> all(%s::text[]) order by name"""
+    where enabled and nullif(e.content ->> 'function', '') <> all(%s::text[]) order by name"""
 
 
 def deploy(
@@ -50,6 +53,7 @@ def deploy(
         raise OperationRefused("the demo does not run. Type: make demo")
     if upgrade.lacks_accounts(demo):
         raise OperationRefused(change.TOO_OLD)
+    _check_readable(demo)
     tasks.worker_settings(demo)  # a wrong one is refused now
     app = DemoApp(tuple(modules), token_hex(4), str(source.resolve()), str(secrets.resolve()) if secrets else "")
     if secrets is None and demo.app is not None and demo.app.source == app.source:
@@ -59,6 +63,16 @@ def deploy(
         return _switch(demo, app, _definitions(demo, app), owner, say, names)
     finally:
         _prune(state.load(demo.directory))
+
+
+def _check_readable(demo: DemoState) -> None:
+    """Root could import the modules, and its workers would then exit."""
+    places = map(Path, (sys.executable, sysconfig.get_path("stdlib"), *rmqcluster.__path__, demo.directory))
+    if os.geteuid() == 0 and (closed := unreadable(places, USERS[0])):
+        raise OperationRefused(
+            f"root's workers run functions as other users, who cannot read {', '.join(map(str, closed))}. "
+            "Run the demo as an ordinary user, or install Python and rmqcluster in a place like /opt"
+        )
 
 
 def _copied(demo: DemoState, app: DemoApp, say: Say) -> DemoApp:
@@ -146,7 +160,7 @@ def _switch(
         demo = tasks.start(demo, owner, say, names)
         _await_workers(demo, client, [name for name in names if name in tasks.WORKERS], functions, earlier)
         for name in (row["name"] for row in client.rows(_OTHERS, (functions,))):
-            say(f"{name} is in none of these modules, so its tasks wait. To end its schedule, disable its definition")
+            say(f"{name} is in none of these modules: its tasks wait, until you add it again or cancel them")
     say(f"the workers run {', '.join(one.name for one in definitions)}")
     return demo
 

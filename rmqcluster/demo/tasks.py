@@ -9,6 +9,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 from urllib.parse import quote
 
 import rmqcluster
@@ -28,7 +29,8 @@ WORKERS = ("worker1", "worker2")
 PREFIX = "tasks-"  # of what marks their processes
 STOP_SECONDS = 30.0  # beyond the time for which workers drain
 APP_USER = "app"
-WORKER_SETTINGS = (table.WORKER_DRAIN, table.WORKER_SLOTS, table.WORKER_TIER)  # taken from our environment
+# Taken from our environment.
+WORKER_SETTINGS: Sequence[table.Setting[Any]] = (table.WORKER_DRAIN, table.WORKER_SLOTS, table.WORKER_TIER)
 SECONDS, POLL_SECONDS = 60.0, 0.1
 INITDB = ("--auth=scram-sha-256", "--username=scheduler", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync")
 

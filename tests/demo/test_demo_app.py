@@ -25,6 +25,7 @@ from rmqcluster.process.procfs import identify
 from rmqcluster.retry import Retry
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.database import DatabaseUnavailable, connect
+from rmqcluster.tasks.definition import Definition
 
 ROOT = Path(__file__).parents[2]
 SHOP = ROOT / "tests/examples/shop"
@@ -48,6 +49,7 @@ OPEN = "import sys, itsdangerous as i; print([i.URLSafeSerializer(sys.argv[1]).l
 def idle(monkeypatch):
     """A demo whose only member seems to run."""
     with tempfile.TemporaryDirectory(prefix="rmq demo's ") as name:
+        Path(name).chmod(0o755)
         made = acts.create(Path(name) / ".demo", 1, layout.find_owner(), {})
         made = made.with_node(replace(made.node(1), supervisor=identify(os.getpid())))
         state.save(made)
@@ -83,6 +85,14 @@ def test_without_an_installer_it_says_how_to_get_one(idle, capsys, monkeypatch):
     Path("requirements.txt").write_text("itsdangerous")
     assert run(["demo", "app", "jobs"]) != 0
     assert "needs pip or uv" in capsys.readouterr().err
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root's workers run tasks as other users")
+def test_a_python_that_tasks_cannot_read_is_refused(idle, capsys, monkeypatch, tmp_path):
+    (tmp_path / "python").touch()
+    monkeypatch.setattr(sys, "executable", str(tmp_path / "python"))
+    assert run(["demo", "app", "jobs"]) == 1
+    assert f"cannot read {tmp_path}/python" in capsys.readouterr().err
 
 
 def test_a_wrong_drain_time_is_refused(idle, capsys, monkeypatch):
@@ -213,4 +223,8 @@ def test_the_example_runs_and_follows_every_change(tmp_path):
         with pytest.raises(DatabaseUnavailable, match="password authentication failed"):
             connect(old, "test")
         assert result(demo, "download_link", 1).state == "succeeded"
+        shutil.copy(SHOP / "shop/jobs.py", jobs)
+        with Tasks(tasks.url(demo.state)) as client:
+            client.apply([Definition("executable", "hello")])
+        assert re.findall(r"(\w+) is in none", demo.run("demo", "app", "shop.jobs")) == ["nap", "read"]
         assert demo.json("demo", "up", "--plan")["steps"] == []
