@@ -67,7 +67,7 @@ def deploy(
 
 def _check_readable(demo: DemoState) -> None:
     """Root could import the modules, and its workers would then exit."""
-    places = map(Path, (sys.executable, sysconfig.get_path("stdlib"), *rmqcluster.__path__, demo.directory))
+    places = [*map(Path, (sys.executable, sysconfig.get_path("stdlib"), *rmqcluster.__path__)), demo.directory]
     if os.geteuid() == 0 and (closed := unreadable(places, USERS[0])):
         raise OperationRefused(
             f"root's workers run functions as other users, who cannot read {', '.join(map(str, closed))}. "
