@@ -9,6 +9,7 @@ RUN /tmp/install-python.sh with-pip
 COPY project /tmp/project
 COPY lists /tmp/lists
 WORKDIR /tmp/project
+ENV HOME=/root
 # One process imports both, and rmqcluster's own packages come first: another version of one would be ignored.
 RUN python3 -m pip freeze --disable-pip-version-check --path /opt/rmqcluster >/tmp/rmqcluster.txt \
     && mkdir -p /opt/packages \

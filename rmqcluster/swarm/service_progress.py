@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Mapping
 from rmqcluster.errors import NotRunning
 from rmqcluster.retry import Retry
 from rmqcluster.swarm.engine import Engine
-from rmqcluster.swarm.facts import EngineUnavailable, Service, SwarmTask
+from rmqcluster.swarm.facts import ROLE_LABEL, SCHEDULER_ROLE, EngineUnavailable, Service, SwarmTask
 
 POLL_SECONDS = 1.0
 FAILURES_MAX = 3  # failed tasks of one service after which waiting ends
@@ -73,7 +73,7 @@ class _Watch:
         self._tell(name, in_words(newest, self._hosts))
         before = self._failed_before.setdefault(name, {task.id for task in tasks if task.has_failed})
         if newest is not None and newest.runs and newest.id != self._old.get(name):
-            return True
+            return not (service and name in self._old and _may_have_old_leader(service))
         failed = [task for task in tasks if task.has_failed and task.id not in before]
         if service is not None and (len(failed) >= FAILURES_MAX or service.update == "paused"):
             task = failed[0] if failed else newest
@@ -84,6 +84,11 @@ class _Watch:
         if self._reported.get(name) != words:
             self._say(f"  {name:<10} {words}")
             self._reported[name] = words
+
+
+def _may_have_old_leader(service: Service) -> bool:
+    """Schedulers are replaced one by one, and only a new one sets the applications' password that was deployed."""
+    return service.labels.get(ROLE_LABEL) == SCHEDULER_ROLE and service.update == "updating"
 
 
 def in_words(task: SwarmTask | None, hosts: Mapping[str, str]) -> str:

@@ -196,3 +196,14 @@ def test_a_log_that_cannot_be_read_does_not_hide_the_error(monkeypatch: pytest.M
         NotRunning, match=r"non-zero exit \(78\)\n(.*\n)*.*\(its log cannot be read: its host is down\)"
     ):
         awaited(engine, "redis", seconds=0.01)
+
+
+def test_all_schedulers_are_replaced_before_the_wait_ends() -> None:
+    """An old one that leads would keep the applications' old password."""
+    engine = FakeEngine()
+    tasks, labels = (task("new"), task("old")), {"rmqcluster.role": "scheduler"}
+    engine.start("scheduler", *tasks, labels=labels, update="updating")
+    engine.looks = [lambda: None, lambda: engine.start("scheduler", *tasks, labels=labels, update="completed")]
+    awaited(engine, "scheduler", old={"scheduler": "old"})
+
+    assert engine.looks == []

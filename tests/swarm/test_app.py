@@ -9,8 +9,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import engine_suite
 import pytest
-from images import IMAGE, PROJECT
+from images import IMAGE, PROJECT, Images
 from stack import MAKE_SECONDS, SERVE_SECONDS, WHOLE_SECONDS, Stack
 from support import wait_until
 from swarms import Swarm
@@ -52,7 +53,10 @@ services:
     environment: {POSTGRES_USER: app, POSTGRES_PASSWORD_FILE: /run/secrets/postgres_app_pass}
 """
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [
+    pytest.mark.timeout(900),
+    pytest.mark.skipif(bool(engine_suite.SUITE), reason="the hosts get pip only from the classic builder's cache"),
+]
 
 
 class Shop:
@@ -62,8 +66,7 @@ class Shop:
 
     def swarm(self, *words: str, code: int = 0) -> str:
         done = self.stack.run_swarm(*words, directory=self.place)
-        print(f"$ rmqcluster swarm {' '.join(words)}\n{done.stdout}{done.stderr}")
-        assert done.returncode == code
+        assert done.returncode == code, f"swarm {' '.join(words)}:\n{done.stdout}{done.stderr}"
         return done.stdout + done.stderr
 
     def ask(self, expression: str):
@@ -144,6 +147,7 @@ def test_the_same_code_changes_nothing_and_broken_code_neither(shop: Shop) -> No
 def test_a_redeploy_lets_a_running_task_finish(shop: Shop, tmp_path: Path) -> None:
     task, old, log = shop.start("until_told"), shop.workers(), tmp_path / "said"
     (shop.code / "shop/more.py").write_text(MORE.replace("VERSION = 1", "VERSION = 2"))
+    (shop.code / "keys/api_key").write_text("another")
     command = f"cd {shop.place} && exec {sys.executable} -m rmqcluster swarm app shop.jobs shop.more >{log} 2>&1"
     variables = {"ENV_FILE": str(shop.stack.env_file), "SINGLE_HOST": "1", "RMQCLUSTER_SIZE": "1"}
     log.touch()
@@ -166,6 +170,25 @@ def test_a_redeploy_lets_a_running_task_finish(shop: Shop, tmp_path: Path) -> No
     assert re.search(rf"until_told +{task} +worker-\w+\.manager1 +has run \w+ +may run \w+ more", log.read_text())
     assert (shop.ask(f"tasks.result({task!r}, 60)"), shop.show(task)["attempt"]) == (1, 1)
     assert not set(old) & set(shop.workers())
+    link = shop.ask("tasks.result(tasks.submit(download_link, 7), 60)")
+    assert link.endswith(shop.ask("URLSafeSerializer('another').dumps(7)"))
+
+
+def test_the_applications_password_is_rotated(shop: Shop) -> None:
+    old = shop.stack.secrets()["POSTGRES_APP_PASS"]
+    shop.swarm("rotate", "POSTGRES_APP_PASS")
+
+    assert shop.stack.secrets()["POSTGRES_APP_PASS"] != old
+    assert shop.ask("tasks.result(tasks.submit(look), 60)")[2] == ["shop", "wheels"]
+
+
+def test_build_and_up_deploy_the_code_that_was_chosen(shop: Shop, images: Images) -> None:
+    (shop.code / "shop/more.py").write_text(f"{MORE}\n@task\ndef added() -> str:\n    return 'yes'\n")
+    shop.stack.set(**images.names)
+
+    assert "building rmqcluster-app:fog" in shop.swarm("build")
+    assert "added: new" in shop.swarm("up")
+    assert shop.ask("tasks.result(tasks.submit(added), 60)") == "yes"
 
 
 def test_down_gives_a_running_task_back(shop: Shop) -> None:
@@ -175,4 +198,5 @@ def test_down_gives_a_running_task_back(shop: Shop) -> None:
     assert shop.workers() == []
     shop.swarm("up")
     wait_until(lambda: shop.show(task)["attempt"] == 2, SERVE_SECONDS, "it runs again")
-    assert "its worker gave it back" in shop.swarm("task", "show", task)
+    assert shop.show(task)["failures"] == 0
+    assert "[80] this worker stops" in shop.swarm("task", "show", task)
