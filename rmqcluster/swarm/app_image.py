@@ -32,7 +32,11 @@ PIP_ADVICE = (
     f"For a compiler or a system library, build an image from the members' and name it in {IMAGE}"
 )
 # What the builders say of their own steps, around the output of the one that failed.
-_STEPS = re.compile(r"^(Step \d|Removing interm|The command '| ---> |Dockerfile:\d| *\d+ \| ).*|^-{6,}$", re.MULTILINE)
+_STEPS = re.compile(
+    r"^(Step \d|Removing interm|The command '| ---> | > \[|Dockerfile:\d| *\d+ \| |\d+\.\d+ ).*"
+    r'|^.*process "/bin/sh .*|^-{6,}$|^#\d+ \d+\.\d+ ',
+    re.MULTILINE,
+)
 
 
 def build(project: Project, engine: Engine, say: Say) -> None:
@@ -145,7 +149,7 @@ def _docker(engine: Engine, arguments: list[str], advice: str) -> None:
         words = f"docker {arguments[0]} did not end within {BUILD_SECONDS:g} s. The stack is unchanged"
         raise CommandFailed(words, timed_out=True) from None
     if done.returncode:
-        lines = app_definitions.quoted(_STEPS.sub("", done.stdout), SHOWN_LINES)
+        lines = app_definitions.quoted(_STEPS.sub("", done.stdout.replace("\x1b[0m", "")), SHOWN_LINES)
         raise CommandFailed(f"docker {arguments[0]} failed, and the stack is unchanged:\n{lines}\n{advice}")
 
 

@@ -10,6 +10,7 @@ from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.rotation import end_rotation
 from rmqcluster.swarm import (
+    drain,
     external_volumes,
     image_changes,
     image_facts,
@@ -92,6 +93,7 @@ def finish(prepared: Prepared, platform: SwarmPlatform, inside: Inside, previous
     engine, name, stack = inside.engine, prepared.project.stack, prepared.stack
     platform.probe.close()  # it has borrowed secrets and configs
     platform.await_companions([one for one in stack["services"] if one not in platform.deployed.intersection(EARLY)])
+    drain.stop_replaced(engine, name)
     kept = previous if previous and previous.exists() else None
     if POSTGRES in platform.deployed or (kept and POSTGRES in stack["services"]):
         _log_in_to_postgres(inside, kept)

@@ -11,9 +11,9 @@ from rmqcluster.errors import CommandFailed
 from rmqcluster.retry import Retry
 from rmqcluster.status.format import aligned, duration
 from rmqcluster.strict_json import parse_json
-from rmqcluster.swarm import containers
+from rmqcluster.swarm import containers, specs
 from rmqcluster.swarm.engine import Engine
-from rmqcluster.swarm.facts import EngineUnavailable, SwarmTask
+from rmqcluster.swarm.facts import ROLE_LABEL, WORKER_ROLE, EngineUnavailable, Service, SwarmTask
 from rmqcluster.swarm.inside import SCHEDULER, Inside
 from rmqcluster.swarm.service_progress import Say
 from rmqcluster.swarm.worker_wiring import LAST_SECONDS
@@ -36,6 +36,23 @@ def draining(engine: Engine, stack: str) -> list[SwarmTask]:
     found = [one for one in engine.tasks_left(stack) if one.drain_seconds is not None and one.is_unwanted]
     up = {node.id for node in engine.nodes() if node.is_up} if found else set()
     return [one for one in found if one.node_id in up]
+
+
+def stop_replaced(engine: Engine, stack: str) -> None:
+    """If a new worker failed at first, Swarm paused its update, and would keep the old one beside it for good.
+
+    Raises CommandFailed.
+    """
+
+    def doubled() -> list[Service]:
+        workers = [one for one in engine.services(stack).values() if one.labels.get(ROLE_LABEL) == WORKER_ROLE]
+        return [one for one in workers if sum(task.runs for task in engine.tasks(one.id)) > one.replicas]
+
+    paused = {one.id for one in doubled() if one.update == "paused"}
+    for service_id in paused:
+        specs.resume(engine, service_id)
+    for left in Retry(END_SECONDS, POLL_SECONDS).until_gone(lambda: [one for one in doubled() if one.id in paused]):
+        raise CommandFailed(f"an old worker of {left.name} was not told to stop. Type:  make up", timed_out=True)
 
 
 def await_drained(inside: Inside, say: Say, monotonic: Callable[[], float] = time.monotonic) -> None:

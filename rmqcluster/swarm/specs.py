@@ -37,6 +37,13 @@ def roll_back(engine: Engine, service_id: str) -> None:
     _update(engine, "services", found, found["Spec"], rollback="previous")
 
 
+def resume(engine: Engine, service_id: str) -> None:
+    """Any update ends the pause of the last one; this one changes nothing else."""
+    with docker_errors():
+        found = engine.api.inspect_service(service_id)
+    _update(engine, "services", found, found["Spec"])
+
+
 def _update(engine: Engine, kind: str, found: Mapping[str, Any], spec: Mapping[str, Any], **options: str) -> None:
     url = f"{engine.api.base_url}/v{engine.api.api_version}/{kind}/{found['ID']}/update"
     with docker_errors():

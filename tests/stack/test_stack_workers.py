@@ -1,11 +1,14 @@
 """What `.env` gives workers and schedulers, with today's files and with those of a release."""
 
+from dataclasses import replace
+
 import pytest
+from stack_fakes import task
 from stack_places import GIVEN, add, assert_docker_takes, edit, made
 from test_stack_rollout import Operator, swarm  # noqa: F401 - a fixture
 
 from rmqcluster.errors import ConfigurationError, OperationRefused
-from rmqcluster.swarm import images, project
+from rmqcluster.swarm import images, project, specs
 from rmqcluster.swarm.facts import Image
 from rmqcluster.swarm.project import Project
 
@@ -134,3 +137,15 @@ def test_an_older_env_gets_the_roles_password_from_env(run, tmp_path):
     assert "got random values for POSTGRES_APP_PASS;" in run("env")[1]
     assert project.find(place, {}).warnings == ()
     assert "postgres_app_pass" in project.find(place, {}).render()["services"]["scheduler"]["secrets"]
+
+
+def test_an_old_worker_that_a_paused_update_has_left_is_stopped(swarm, tmp_path, monkeypatch):  # noqa: F811
+    """As when a host got the image only after Swarm had tried it there."""
+    operator = Operator(swarm, made(tmp_path))
+    operator.up(TASKS="1")
+    swarm.there["worker-small"] = replace(swarm.there["worker-small"], update="paused")
+    swarm.running["worker-small"] = [task("new"), task("old")]
+    monkeypatch.setattr(specs, "resume", lambda _, key: swarm.running[key.removeprefix("id-")].pop())
+
+    assert operator.up(TASKS="1") == []
+    assert swarm.running["worker-small"] == [task("new")]
