@@ -118,6 +118,8 @@ class LoopPool:
             connection = await drive_async(login(self._where, name), _dial)
             failed.push_async_callback(connection.close)
             is_direct = bool(await _execute(connection, [pooling.set_if_direct(connection)]))
+            if not is_direct:
+                connection.prepare_threshold = None
             failed.pop_all()
         return connection, is_direct
 
@@ -145,17 +147,17 @@ class LoopPool:
 
 async def _dial(address: str) -> AsyncConnection:
     with translated():
-        return await psycopg.AsyncConnection.connect(address, autocommit=True, prepare_threshold=None)
+        return await psycopg.AsyncConnection.connect(address, autocommit=True)
 
 
 async def _execute(
-    connection: AsyncConnection, statements: list[Statement], bracket: Bracket | None = None
+    connection: AsyncConnection, statements: list[Statement], bracket: Bracket | None = None, *, may_prepare: bool = False
 ) -> list[Any]:
-    return await drive_async(bracketed(statements, bracket), partial(_rows, connection))
+    return await drive_async(bracketed(statements, bracket), partial(_rows, connection, may_prepare))
 
 
-async def _rows(connection: AsyncConnection, statement: Statement) -> list[Any]:
+async def _rows(connection: AsyncConnection, may_prepare: bool, statement: Statement) -> list[Any]:
     with translated():
         async with psycopg.AsyncCursor(connection, row_factory=namedtuple_row) as cursor:
-            await cursor.execute(statement.text, statement.values, prepare=False)
+            await cursor.execute(statement.text, statement.values, prepare=may_prepare and statement.is_frequent)
             return [] if cursor.description is None else await cursor.fetchall()

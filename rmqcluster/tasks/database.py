@@ -111,14 +111,16 @@ def _address(where: str, name: str) -> str:
         ) from None
 
 
-def execute(connection: Connection, statements: list[Statement], bracket: Bracket | None = None) -> list[Any]:
+def execute(
+    connection: Connection, statements: list[Statement], bracket: Bracket | None = None, *, may_prepare: bool = False
+) -> list[Any]:
     """The rows of the last one, as named tuples, whatever factories the connection has."""
-    return drive(bracketed(statements, bracket), partial(_rows, connection))
+    return drive(bracketed(statements, bracket), partial(_rows, connection, may_prepare))
 
 
-def _rows(connection: Connection, statement: Statement) -> list[Any]:
+def _rows(connection: Connection, may_prepare: bool, statement: Statement) -> list[Any]:
     with translated(), psycopg.Cursor(connection, row_factory=namedtuple_row) as cursor:
-        cursor.execute(statement.text, statement.values, prepare=False)
+        cursor.execute(statement.text, statement.values, prepare=may_prepare and statement.is_frequent)
         return [] if cursor.description is None else cursor.fetchall()
 
 

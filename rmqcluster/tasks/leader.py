@@ -27,7 +27,7 @@ from rmqcluster.tasks.rules import (
     Undelivered,
     decide,
 )
-from rmqcluster.worker.assignments import ahead
+from rmqcluster.worker.assignments import ahead, gather_seconds
 from rmqcluster.worker.messages import BarrierMarker, Drop, Grant, Release, Result, TaskClaim, TaskMessage, WorkerReport
 from rmqcluster.worker.queues import TIERS
 
@@ -36,6 +36,7 @@ LEASE_SECONDS = 15.0  # a worker reports every 2
 GONE_SECONDS = 7.0  # without a report: it gets no further tasks
 CLAIM_SECONDS = 60.0
 AGAIN_SECONDS = 2.0  # until an offer to one worker is repeated: it is lost with a connection
+READ_SECONDS = 0.2  # how often it looks for tasks whose time has come
 KEEP_SECONDS = 1.0  # how often it says that it leads, with or without work
 PREEMPT_SECONDS, PREEMPTING_MAX = 5.0, 10  # for what is ended for others, before more is; tasks at a time
 WORKERS_MAX, SLOTS_MAX = 10_000, 1000  # of what anybody with a worker's account may claim to be there
@@ -130,7 +131,8 @@ class Leader:
         self._offered_at: dict[str, float] = {}  # last, of those with an addressee
         self._workers: dict[str, _Worker] = {}
         self._turns, self._next_at = Turns(), dict[str, float]()
-        self._claimed_at = self._kept_at = now
+        self._claimed_at = self._kept_at = self._read_at = now
+        self._may_have_more = True  # due tasks that are not offered
         self._barrier: Barrier | None = None
         self.refused = Counter[tuple[str, str]]()  # messages by account and reason, until the audit trail has them
         self._preempting: dict[str, float] = {}  # since when; the order may have been lost
@@ -140,21 +142,25 @@ class Leader:
         ]
 
     @property
-    def is_ahead(self) -> bool:
-        """Do the workers hold so many tasks that none of their slots waits for the next round?"""
-        return len(self._tasks) > 2 * sum(one.report.slots for one in self._workers.values()) > 0
+    def gather_seconds(self) -> float:
+        """How long the next round may wait."""
+        return gather_seconds(len(self._tasks), sum(one.report.slots for one in self._workers.values()))
 
     def work(
-        self, heard: Iterable[Heard], now: float, undelivered: Iterable[Undelivered] = ()
+        self, heard: Iterable[Heard], now: float, undelivered: Iterable[Undelivered] = (), is_woken: bool = True
     ) -> list[Reply | Dispatch | BarrierMarker]:
-        """Returns what to send. All of it is recorded already, and may be lost."""
+        """Returns what to send. All of it is recorded already, and may be lost.
+
+        `is_woken`: somebody has said that the database has news.
+        """
         reports = [one for one in heard if self._hear(one, now)]
         for offer in undelivered:
             self._decide(self._tasks.get(offer.ticket.task), offer, now)
         self._look_at_time(now)
-        for task, event in self._unchanged(self._store.endings(), lambda one: one[0]):
-            self._decide(self._tasks.get(task.id, task), event, now)
-        self._dispatch(now)
+        if is_woken or reports or self._may_have_more or now - self._read_at > READ_SECONDS:
+            for task, event in self._unchanged(self._store.endings(), lambda one: one[0]):
+                self._decide(self._tasks.get(task.id, task), event, now)
+            self._read_at, self._may_have_more = now, self._dispatch(now)
         if self._changes or reports or now - self._kept_at > KEEP_SECONDS:
             self._store.commit(self._changes, reports)
             self._kept_at = now
@@ -271,21 +277,23 @@ class Leader:
             if task.state is State.RUNNING and sent_at - self._heard_at[task.id] > LEASE_SECONDS:
                 self._decide(task, LeaseEnded(), sent_at)
 
-    def _dispatch(self, now: float) -> None:
+    def _dispatch(self, now: float) -> bool:
+        """Could more be due than it has offered?"""
         definitions = self._store.definitions()
         present = [one for one in self._workers.values() if now - one.heard_at <= GONE_SECONDS]
         rooms = [one.room(now) for one in sorted(present, key=lambda one: -one.heard_at)]  # the others may be dead
         free = sum(room.tasks for room in rooms) - len(self._tasks)
         most = min(OFFERED_MAX, max(0, free) + PREEMPTING_MAX) if rooms else 0
         at_once = Counter(task.name for task in self._tasks.values())
-        allowed = {
-            name: min(most, allowance)
+        allowances = {
+            name: min(most, self._allowance(one, at_once[name], now))
             for name, one in definitions.items()
-            if most and (allowance := self._allowance(one, at_once[name], now)) > 0 and _can_run(rooms, one)
+            if _can_run(rooms, one)
         }
+        allowed = {name: count for name, count in allowances.items() if count > 0}
         waiting = self._unchanged(self._store.waiting(allowed), lambda task: task) if allowed else []
         if not waiting:
-            return
+            return len(allowed) < len(allowances)
         left = Counter(allowed)
         for task in self._turns.choose(waiting, Capacity(rooms, self._tasks.values())):
             if left[task.name] == 0:
@@ -295,8 +303,10 @@ class Leader:
             if rate := definitions[task.name].most_per_minute:
                 self._next_at[task.name] = max(now - 1, self._next_at.get(task.name, now)) + 60 / rate
         self._preempting = {one: at for one, at in self._preempting.items() if now - at < PREEMPT_SECONDS}
+        passed_over = [task for task in waiting if task.id not in self._tasks]
         if not self._preempting:
-            self._preempt([task for task in waiting if task.id not in self._tasks and left[task.name]], now)
+            self._preempt([task for task in passed_over if left[task.name]], now)
+        return bool(passed_over) or not all(left[name] for name in allowances)
 
     def _allowance(self, definition: Definition, at_once: int, now: float) -> int:
         """How many more tasks of this definition may be offered now."""

@@ -1,7 +1,7 @@
 """The process of a scheduler. One of them leads; the others wait for its end.
 
 The leader reads its inbox in batches: all that has come until now is decided and recorded in one transaction, then
-acknowledged, then answered. Whatever is lost in between is said again by a worker.
+answered, then acknowledged. Whatever is lost in between is said again by a worker.
 """
 
 import logging
@@ -35,7 +35,6 @@ log = logging.getLogger("rmqcluster.scheduler")
 
 AT_ONCE = 50  # messages that are decided together; each may have a megabyte
 TICK_SECONDS = 0.25
-GATHER_SECONDS = 0.02  # under load: a round costs nearly the same for one message as for many
 POLL_SECONDS = 0.5  # between two tries to lead
 OFFER_SECONDS = 60.0
 REPLY_SECONDS = 5.0
@@ -121,22 +120,22 @@ class Scheduler:
     def _lead(self, store: PostgresStore, publisher: Publisher, upkeep: Upkeep) -> None:
         leader = Leader(store, self._account, time.monotonic())
         while not self._stopping.is_set():
-            if leader.is_ahead and self._arrived.qsize() < self._at_once:
-                self._stopping.wait(GATHER_SECONDS)
-            deliveries, undelivered = self._collect()
+            if self._arrived.qsize() < self._at_once:
+                self._stopping.wait(leader.gather_seconds)
+            deliveries, undelivered, is_woken = self._collect()
             try:
                 heard = _parse([one for one in deliveries if one.queue == INBOX], leader.refused)
                 undelivered += upkeep.bury([one for one in deliveries if one.queue == DEAD])
-                acts = leader.work(heard, time.monotonic(), undelivered)
+                acts = leader.work(heard, time.monotonic(), undelivered, is_woken)
             except RmqclusterError:
                 raise
             except Exception as bug:
                 self._set_aside(deliveries, bug, upkeep)
                 return
             self._at_once = min(AT_ONCE, 2 * self._at_once)
+            self._send(acts, store, publisher)
             for delivery in deliveries:
                 _acknowledge(delivery)
-            self._send(acts, store, publisher)
             upkeep.tick(publisher)
             upkeep.note_refusals(leader.refused)
 
@@ -148,10 +147,11 @@ class Scheduler:
             _acknowledge(deliveries[0])
         self._at_once = 1
 
-    def _collect(self) -> tuple[list[Delivery], list[Undelivered]]:
-        """All that has come, as soon as there is something to do. Raises `Refused`."""
+    def _collect(self) -> tuple[list[Delivery], list[Undelivered], bool]:
+        """All that has come, as soon as there is something to do, and whether the database has news. Raises `Refused`."""
         found: list[Delivery] = []
         undelivered: list[Undelivered] = []
+        is_woken = False
         with suppress(queue.Empty):
             one = self._arrived.get(timeout=TICK_SECONDS)
             while True:
@@ -161,10 +161,12 @@ class Scheduler:
                     found.append(one)
                 elif one is not None:
                     undelivered.append(one)
+                else:
+                    is_woken = True
                 if len(found) >= self._at_once:
                     break
                 one = self._arrived.get_nowait()
-        return found, undelivered
+        return found, undelivered, is_woken
 
     def _send(
         self, acts: Sequence[Reply | Dispatch | BarrierMarker], store: PostgresStore, publisher: Publisher

@@ -21,6 +21,7 @@ _ENDINGS = (Exception, CancelledError, KeyboardInterrupt)
 class Statement:
     text: str
     values: Sequence[Any] | Mapping[str, Any] | None = None
+    is_frequent: bool = False  # and has a plan that suits tables of any size, so it may be prepared
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,7 +29,7 @@ _LEAD = """
     from (select nullif(until, '-infinity') as ended from scheduler) as last
     where leader = %(me)s or until < clock_timestamp() returning epoch, until, last.ended"""
 # Plans are kept, and one that was made for an empty table would read it whole when it holds a million tasks.
-_PLANS = "set enable_seqscan = off; set jit = off"
+_PLANS = "set enable_seqscan = off; set jit = off; set plan_cache_mode = force_generic_plan"
 _STAMP = "select md5(string_agg(concat_ws(' ', name, version, enabled), ',' order by name)) as stamp from definition"
 # Not of a definition that has changed since it was read: a change holds for the very next submission.
 _WAITING = f"""

@@ -22,6 +22,7 @@ AT_ONCE = 200  # payloads that are encoded before an event loop gets its turn
 ANY_FUNCTION = ""
 
 # The payloads are one value, cut up by the server: a driver takes long to encode an array of them.
+# The subselects hide the lengths of the arrays, or the server would plan the statement again each time.
 _INSERT = f"""
     with defined as (
         select name, coalesce(content->>'priority', 'normal') as priority, function, content->>'run' as run,
@@ -31,7 +32,8 @@ _INSERT = f"""
         insert into task (id, definition, key, payload, priority, ready_at, deadline, submitted_by)
         select id, name, %(key)s, substring(%(payloads)b::bytea from start for size), coalesce(%(priority)s, priority),
             coalesce(%(not_before)s::timestamptz, now()), %(deadline)s::timestamptz, %(by)s::text
-        from defined, unnest(%(ids)s::uuid[], %(starts)s::int[], %(sizes)s::int[]) as given (id, start, size) where fits
+        from defined, unnest((select %(ids)s::uuid[]), (select %(starts)s::int[]), (select %(sizes)s::int[]))
+            as given (id, start, size) where fits
         on conflict (definition, key) where key is not null do nothing returning id),
     lines as (
         insert into history (task, attempt, after, rule, reason, actor)
@@ -98,7 +100,7 @@ def submit_all(submission: Submission, payloads: Iterable[bytes]) -> Steps[list[
         **dict(zip(("rule", "reason"), STARTING, strict=True)),
         **{"payloads": joined, "by": printable(submission.by, 200), "channel": WAKE},  # noqa: PIE800
     }
-    rows = yield from query(Statement(_INSERT, values), after=[_REPLAN] if len(ids) > AT_ONCE else [])
+    rows = yield from query(Statement(_INSERT, values, is_frequent=True), after=[_REPLAN] if len(ids) > AT_ONCE else [])
     if not rows and submission.function is None:
         yield from catalog.refuse_unknown(submission.name)
     if not rows or not rows[0].fits:

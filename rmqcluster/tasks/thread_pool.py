@@ -67,7 +67,8 @@ class ThreadedPool:
         if callers is not None:
             return execute(callers, statements, pooling.callers_bracket(callers, psycopg.Connection))
         with self.borrowed() as connection:
-            return execute(connection, statements, self._state.bracket(connection, statements))
+            bracket = self._state.bracket(connection, statements)
+            return execute(connection, statements, bracket, may_prepare=bracket is None)
 
     def _take(self) -> Connection:
         began_at = time.monotonic()
@@ -101,8 +102,9 @@ class ThreadedPool:
     def _open(self, name: str) -> tuple[Connection, bool]:
         with ExitStack() as failed:
             connection = failed.enter_context(closing(drive(login(self._where, name), dial)))
-            connection.prepare_threshold = None
             is_direct = bool(execute(connection, [pooling.set_if_direct(connection)]))
+            if not is_direct:
+                connection.prepare_threshold = None
             failed.pop_all()
         return connection, is_direct
 

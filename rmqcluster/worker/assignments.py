@@ -9,10 +9,12 @@ more as it has ended within the last second, and gives them back when they do no
 from collections import deque
 from dataclasses import dataclass
 from enum import IntEnum
+from itertools import islice
 
 from rmqcluster.worker.messages import Drop, Grant, Offer, Release, Result, TaskClaim, Ticket
 
-AHEAD_MAX = 50
+AHEAD_MAX = 100
+GATHER_SECONDS, GATHER_SECONDS_MAX = 0.002, 0.05  # for each task that waits behind a slot, and in all
 GIVEN_BACK_MAX = 1000  # that are remembered
 WAIT_SECONDS = 1.0  # for a slot, before it is given back
 GRANT_SECONDS = 10.0  # how old a claim may be when it is granted; the lease that begins with it is longer
@@ -74,6 +76,14 @@ def ahead(ended_at: deque[float], now: float) -> int:
     return min(len(ended_at), AHEAD_MAX)
 
 
+def gather_seconds(held: int, slots: int) -> float:
+    """How long messages may wait for others, without a slot running dry.
+
+    A write of a quorum queue, and a round of the leader, cost nearly the same for one message as for many.
+    """
+    return min(GATHER_SECONDS_MAX, GATHER_SECONDS * max(0, held // slots - 2)) if slots else 0.0
+
+
 class Assignments:
     """Times are seconds of any clock that only goes forward."""
 
@@ -90,9 +100,8 @@ class Assignments:
         return self._is_stopping and not self._held
 
     @property
-    def is_ahead(self) -> bool:
-        """Does it hold so many tasks that no slot waits for what it says next?"""
-        return not self._is_stopping and len(self._held) > 2 * self.slots
+    def gather_seconds(self) -> float:
+        return 0.0 if self._is_stopping else gather_seconds(len(self._held), self.slots)
 
     @property
     def claimed(self) -> tuple[Ticket, ...]:
@@ -188,8 +197,8 @@ class Assignments:
 
     def _start_next(self, now: float) -> list[Act]:
         free = 0 if self._is_stopping else self.slots - len(self._of(AssignmentStage.RUNNING))
-        granted = [self._held[ticket] for ticket in self._of(AssignmentStage.GRANTED)]
-        chosen = [one for one in granted if now - one.since <= WAIT_SECONDS][:free]
+        granted = (one for one in self._held.values() if one.stage is AssignmentStage.GRANTED)
+        chosen = list(islice((one for one in granted if now - one.since <= WAIT_SECONDS), free))
         for one in chosen:
             one.stage, one.since = AssignmentStage.RUNNING, now
         return [Start(one.offer) for one in chosen]

@@ -42,7 +42,6 @@ from rmqcluster.worker.slots import Slots
 log = logging.getLogger("rmqcluster.worker")
 
 TICK_SECONDS = 0.1
-GATHER_SECONDS = 0.02  # under load: the brokers write messages that come together to their disks at once
 SECRETS_SECONDS = 0.5  # between two looks at their directory
 DRAIN_LOG_SECONDS = 30.0
 CUT_OFF_SECONDS = 60.0  # without a broker, until a worker stops draining: its leases have long ended
@@ -116,7 +115,7 @@ class Worker:
         tick_at = 0.0
         while not self._assignments.is_done:
             with suppress(queue.Empty):
-                due_at = min(tick_at, self._sent_at + GATHER_SECONDS) if self._outbox else tick_at
+                due_at = min(tick_at, self._send_at)
                 self._events.get(timeout=max(0.0, due_at - time.monotonic()))()
             now = time.monotonic()
             if now > self._ends_at + LAST_WORDS_SECONDS:
@@ -125,7 +124,7 @@ class Worker:
             if now >= tick_at or self._stopping.is_set():
                 tick_at = now + TICK_SECONDS
                 self._tick(now)
-            if self._outbox and (now >= self._sent_at + GATHER_SECONDS or not self._assignments.is_ahead):
+            if now >= self._send_at:
                 self._flush(now)
             if (wants := self._assignments.has_room(now) and not self._is_full) != self._wants.is_set():
                 (self._wants.set if wants else self._wants.clear)()
@@ -189,6 +188,10 @@ class Worker:
                 self._slots.start(act.offer)
             elif isinstance(act, End):
                 self._slots.end(act.ticket)
+
+    @property
+    def _send_at(self) -> float:
+        return self._sent_at + self._assignments.gather_seconds if self._outbox else math.inf
 
     def _flush(self, now: float) -> None:
         messages, self._outbox, self._sent_at = self._outbox, [], now
