@@ -19,13 +19,13 @@ from rmqcluster.process.procfs import ProcessId
 from rmqcluster.tasks.client import Tasks
 from rmqcluster.tasks.definition import Definition
 
-TASKS = 500  # in each round
+TASKS = 2000  # in each round
 SINGLE, IDLE_SECONDS = 40, 0.03  # one after the other, and the pause between them
 COUNT_SECONDS, COUNT_ONE_SECONDS = 0.05, 0.001  # between two counts of what is done
 MANY, VERY_MANY, DRAIN_SECONDS = 10_000, 100_000, 10.0
 MEMORY_MIB, DISPATCH_SECONDS, TAKEN_SECONDS = 120, 5.0, 18.0
 OURS, RIVAL = "rmqcluster", "Celery, results in PostgreSQL"
-ONE_BY_ONE = f"{TASKS} tasks in {SLOTS} slots, submitted one by one"
+ONE_BY_ONE = f"{TASKS:,} tasks in {SLOTS} slots, submitted one by one"
 TOGETHER = "the same, submitted together (`map`, `group`, `batch_defer`)"
 COUNTED, AWAITED = "one task on an idle system, until it is counted", "the same, until the library returns its result"
 Figures = dict[str, dict[str, list[float]]]  # what -> whose -> each measurement

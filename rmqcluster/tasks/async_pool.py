@@ -80,7 +80,8 @@ class LoopPool:
         connection = await self._take(began_at)
         overdue = asyncio.get_running_loop().call_later(pooling.BUSY_SECONDS, pooling.cut, connection)
         try:
-            return await _execute(connection, statements, self._state.bracket(connection, statements))
+            bracket = self._state.bracket(connection, statements)
+            return await _execute(connection, statements, bracket, may_prepare=bracket is None)
         finally:
             overdue.cancel()
             await self._pool.putconn(connection)
@@ -151,7 +152,11 @@ async def _dial(address: str) -> AsyncConnection:
 
 
 async def _execute(
-    connection: AsyncConnection, statements: list[Statement], bracket: Bracket | None = None, *, may_prepare: bool = False
+    connection: AsyncConnection,
+    statements: list[Statement],
+    bracket: Bracket | None = None,
+    *,
+    may_prepare: bool = False,
 ) -> list[Any]:
     return await drive_async(bracketed(statements, bracket), partial(_rows, connection, may_prepare))
 

@@ -144,7 +144,14 @@ class Leader:
     @property
     def gather_seconds(self) -> float:
         """How long the next round may wait."""
-        return gather_seconds(len(self._tasks), sum(one.report.slots for one in self._workers.values()))
+        workers = self._workers.values()
+        slots, rate = sum(one.report.slots for one in workers), sum(len(one.ended_at) for one in workers)
+        return gather_seconds(len(self._tasks), slots, rate)
+
+    @property
+    def bundle_takers(self) -> set[str]:
+        """The addresses of workers that are known to read bundles."""
+        return {one.reply_to for one in self._workers.values() if one.abilities is not None}
 
     def work(
         self, heard: Iterable[Heard], now: float, undelivered: Iterable[Undelivered] = (), is_woken: bool = True

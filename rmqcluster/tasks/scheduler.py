@@ -8,8 +8,8 @@ import logging
 import queue
 import time
 import uuid
-from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Container, Iterable, Sequence
 from concurrent.futures import Future
 from contextlib import ExitStack, closing, suppress
 from threading import Event, Thread
@@ -23,12 +23,15 @@ from rmqcluster.client.servers import Servers
 from rmqcluster.errors import RmqclusterError, StoreUnavailable
 from rmqcluster.tasks import origin, roles
 from rmqcluster.tasks.database import Connection, Deposed, connect, migrate, translated
+from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.housekeeping import Upkeep
 from rmqcluster.tasks.leader import Dispatch, Heard, Leader, Reply
 from rmqcluster.tasks.metrics import served
+from rmqcluster.tasks.model import Task
 from rmqcluster.tasks.rules import Undelivered
 from rmqcluster.tasks.store import WAKE, PostgresStore
-from rmqcluster.worker.messages import BarrierMarker, Offer, decode, encode
+from rmqcluster.worker.bundles import BUNDLE, packed, unpacked
+from rmqcluster.worker.messages import BarrierMarker, Offer, TaskMessage, encode
 from rmqcluster.worker.queues import DEAD, INBOX, OFFERS, routing_key
 
 log = logging.getLogger("rmqcluster.scheduler")
@@ -133,7 +136,7 @@ class Scheduler:
                 self._set_aside(deliveries, bug, upkeep)
                 return
             self._at_once = min(AT_ONCE, 2 * self._at_once)
-            self._send(acts, store, publisher)
+            self._send(acts, leader.bundle_takers, store, publisher)
             for delivery in deliveries:
                 _acknowledge(delivery)
             upkeep.tick(publisher)
@@ -148,7 +151,7 @@ class Scheduler:
         self._at_once = 1
 
     def _collect(self) -> tuple[list[Delivery], list[Undelivered], bool]:
-        """All that has come, as soon as there is something to do, and whether the database has news. Raises `Refused`."""
+        """All that has come as soon as there is something to do, and if the database has news. Raises `Refused`."""
         found: list[Delivery] = []
         undelivered: list[Undelivered] = []
         is_woken = False
@@ -169,36 +172,35 @@ class Scheduler:
         return found, undelivered, is_woken
 
     def _send(
-        self, acts: Sequence[Reply | Dispatch | BarrierMarker], store: PostgresStore, publisher: Publisher
+        self,
+        acts: Sequence[Reply | Dispatch | BarrierMarker],
+        bundle_takers: Container[str],
+        store: PostgresStore,
+        publisher: Publisher,
     ) -> None:
+        """What goes to one worker may be lost: it claims again, and the leader repeats a direct offer."""
+        offered = [act.task.id for act in acts if isinstance(act, Dispatch)]
+        inputs, direct = store.inputs(offered) if offered else {}, defaultdict[str, list[TaskMessage]](list)
         for act in acts:
             if isinstance(act, BarrierMarker):
                 properties = BasicProperties(type=act.kind, user_id=self._account)
                 publisher.publish("", INBOX, encode(act), properties, timeout=OFFER_SECONDS)
-            elif isinstance(act, Reply) and act.to.startswith(REPLIES):
-                properties = BasicProperties(type=act.message.kind)
-                body = encode(act.message)
-                publisher.publish("", act.to, body, properties, timeout=REPLY_SECONDS, mandatory=False)
-        offers = [act for act in acts if isinstance(act, Dispatch)]
-        inputs = store.inputs([one.task.id for one in offers]) if offers else {}
-        for one in offers:
-            if one.task.id in inputs:  # else the database was restored just now
-                self._offer(one, inputs, store, publisher)
+            elif isinstance(act, Reply):
+                direct[act.to].append(act.message)
+            elif act.task.id in inputs:  # else the database was restored just now
+                offer = _offer_of(act.task, store.definition(act.task.name), *inputs[act.task.id])
+                if act.task.needs is None:
+                    self._queue(offer, act.task, publisher)
+                else:
+                    direct[act.to].append(offer)
+        for to in filter(lambda to: to.startswith(REPLIES), direct):
+            bundles = ((BUNDLE, body) for body in packed(direct[to]))
+            for kind, body in bundles if to in bundle_takers else ((one.kind, encode(one)) for one in direct[to]):
+                properties = BasicProperties(type=kind, user_id=self._account)
+                publisher.publish("", to, body, properties, timeout=REPLY_SECONDS, mandatory=False)
 
-    def _offer(
-        self, act: Dispatch, inputs: Mapping[str, tuple[bytes, str]], store: PostgresStore, publisher: Publisher
-    ) -> None:
+    def _queue(self, offer: Offer, task: Task, publisher: Publisher) -> None:
         """Tried for a minute; then it is offered again."""
-        task = act.task
-        definition, (payload, key) = store.definition(task.name), inputs[task.id]
-        variables = tuple(f"{name}={value}" for name, value in definition.environment.items())
-        needs = definition.function, variables, definition.secrets
-        offer = Offer(task.ticket, task.name, definition.run, key, definition.limits, payload, *needs)
-        if task.needs is not None:
-            if act.to.startswith(REPLIES):  # the leader repeats it until it is claimed
-                properties = BasicProperties(type=offer.kind, user_id=self._account)
-                publisher.publish("", act.to, encode(offer), properties, timeout=REPLY_SECONDS, mandatory=False)
-            return
         properties = BasicProperties(type=offer.kind, message_id=str(task.ticket))
         where = routing_key(task.tier, task.priority)
         arrived = self._arrived
@@ -228,6 +230,12 @@ class Scheduler:
                 arrived.put(None)
 
 
+def _offer_of(task: Task, definition: Definition, payload: bytes, key: str) -> Offer:
+    variables = tuple(f"{name}={value}" for name, value in definition.environment.items())
+    needs = definition.function, variables, definition.secrets
+    return Offer(task.ticket, task.name, definition.run, key, definition.limits, payload, *needs)
+
+
 def _acknowledge(delivery: Delivery) -> None:
     with suppress(DeliveryLost):  # it comes again, and changes nothing
         delivery.ack()
@@ -240,7 +248,7 @@ def _parse(deliveries: Iterable[Delivery], refused: Counter[tuple[str, str]]) ->
         account, reply_to = delivery.properties.user_id, delivery.properties.reply_to or ""
         with suppress(ValueError):
             if account and isinstance(reply_to, str):  # what is not UTF-8 arrives as bytes
-                heard.append(Heard(decode(delivery.properties.type, delivery.body), account, reply_to))
+                heard += [Heard(one, account, reply_to) for one in unpacked(delivery.properties.type, delivery.body)]
                 continue
         refused[account or "unknown", "no worker says that"] += 1
     return heard

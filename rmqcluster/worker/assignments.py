@@ -14,7 +14,9 @@ from itertools import islice
 from rmqcluster.worker.messages import Drop, Grant, Offer, Release, Result, TaskClaim, Ticket
 
 AHEAD_MAX = 100
-GATHER_SECONDS, GATHER_SECONDS_MAX = 0.002, 0.05  # for each task that waits behind a slot, and in all
+GATHER_SECONDS_MAX = 0.05
+BACKLOG_SECONDS = 0.002  # that messages may wait for each task that waits behind a slot
+BUSY_RATE, BUSY_SECONDS = 50, 0.02  # above so many tasks a second they wait too, up to so long at twice that rate
 GIVEN_BACK_MAX = 1000  # that are remembered
 WAIT_SECONDS = 1.0  # for a slot, before it is given back
 GRANT_SECONDS = 10.0  # how old a claim may be when it is granted; the lease that begins with it is longer
@@ -76,12 +78,13 @@ def ahead(ended_at: deque[float], now: float) -> int:
     return min(len(ended_at), AHEAD_MAX)
 
 
-def gather_seconds(held: int, slots: int) -> float:
-    """How long messages may wait for others, without a slot running dry.
+def gather_seconds(held: int, slots: int, rate: int) -> float:
+    """How long messages may wait for others, by the tasks that are held and those that ended within a second.
 
     A write of a quorum queue, and a round of the leader, cost nearly the same for one message as for many.
     """
-    return min(GATHER_SECONDS_MAX, GATHER_SECONDS * max(0, held // slots - 2)) if slots else 0.0
+    backlog = max(0, held // slots - 2) if slots else 0
+    return min(GATHER_SECONDS_MAX, max(BACKLOG_SECONDS * backlog, BUSY_SECONDS * min(1.0, rate / BUSY_RATE - 1)))
 
 
 class Assignments:
@@ -101,7 +104,7 @@ class Assignments:
 
     @property
     def gather_seconds(self) -> float:
-        return 0.0 if self._is_stopping else gather_seconds(len(self._held), self.slots)
+        return 0.0 if self._is_stopping else gather_seconds(len(self._held), self.slots, len(self._ended_at))
 
     @property
     def claimed(self) -> tuple[Ticket, ...]:

@@ -22,6 +22,7 @@ from rmqcluster.client.publisher import REPLIES, BasicProperties, Publisher, Rec
 from rmqcluster.client.servers import Servers
 from rmqcluster.text import printable
 from rmqcluster.worker.assignments import WAIT_SECONDS, Act, Assignments, End, Send, Settle, Start
+from rmqcluster.worker.bundles import BUNDLE, packed, unpacked
 from rmqcluster.worker.disk import is_full
 from rmqcluster.worker.messages import (
     Drop,
@@ -30,6 +31,7 @@ from rmqcluster.worker.messages import (
     Release,
     Result,
     TaskClaim,
+    TaskMessage,
     Ticket,
     WorkerReport,
     decode,
@@ -195,8 +197,14 @@ class Worker:
 
     def _flush(self, now: float) -> None:
         messages, self._outbox, self._sent_at = self._outbox, [], now
+        # The scheduler that makes direct offers reads bundles, and reports repeat a claim that is lost.
+        bundled = [one for one in messages if isinstance(one, TaskClaim) and one.ticket not in self._deliveries]
+        for body in packed(bundled):
+            properties = BasicProperties(type=BUNDLE, reply_to=REPLIES, user_id=self._account)
+            self._publisher.publish(WORDS, f"scheduler.{TaskClaim.kind}", body, properties)
         for message in messages:
-            self._send(message)
+            if not isinstance(message, TaskClaim) or message.ticket in self._deliveries:
+                self._send(message)
 
     def _send(self, message: TaskClaim | Result | Release) -> None:
         properties = BasicProperties(type=message.kind, reply_to=REPLIES, user_id=self._account)
@@ -245,6 +253,13 @@ class Worker:
             self._look_at_disk()
         self._do(self._assignments.ended(result, self._ended_at))
 
+    def _replied(self, orders: Sequence[TaskMessage], sender: str | None) -> None:
+        for order in orders:
+            if isinstance(order, Grant | Drop):
+                self._do(self._assignments.heard(order, time.monotonic()))
+            elif isinstance(order, Offer):
+                self._addressed(order, sender)
+
     def _addressed(self, offer: Offer, sender: str | None) -> None:
         """Any account can send a reply, but the broker lets none put another one's name on it."""
         trusted = self._settings.scheduler_user
@@ -292,11 +307,7 @@ class Worker:
 
     def _on_reply(self, properties: BasicProperties, body: bytes) -> None:
         with suppress(ValueError):
-            order = decode(properties.type, body)
-            if isinstance(order, Grant | Drop):
-                self._events.put(lambda: self._do(self._assignments.heard(order, time.monotonic())))
-            elif isinstance(order, Offer):
-                self._events.put(partial(self._addressed, order, properties.user_id))
+            self._events.put(partial(self._replied, unpacked(properties.type, body), properties.user_id))
 
     def _on_result(self, result: Result) -> None:
         self._events.put(partial(self._ended, result))

@@ -211,7 +211,7 @@ class SimScheduler:
                 self.leader = Leader(self._store, "scheduler", now, lambda: f"{world.random.getrandbits(64):x}")
             heard, undelivered = list(world.inbox), world.undelivered
             world.undelivered = []  # a scheduler hears of its own offers alone
-            acts = self.leader.work(heard, now, undelivered)
+            acts = self.leader.work(heard, now, undelivered, is_woken=False)
         except StoreUnavailable:
             self.leader = None
             return

@@ -9,8 +9,9 @@ from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.leader import Dispatch, Heard, Leader, Reply, TaskStore
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.rules import PREEMPTED
-from rmqcluster.worker.assignments import Assignments
-from rmqcluster.worker.messages import Drop, Limits, Offer, TaskClaim, WorkerReport
+from rmqcluster.worker.assignments import gather_seconds
+from rmqcluster.worker.bundles import BUNDLE, packed, unpacked
+from rmqcluster.worker.messages import Drop, Limits, Offer, Result, TaskClaim, WorkerReport
 
 RESIZE = Definition("resize", function="shop:resize", secrets=("key",))
 WAITING = Task("id", "resize", "small", "normal", 3, 5.0, needs=RESIZE.needs)
@@ -76,13 +77,40 @@ def test_only_a_worker_that_could_run_the_urgent_task_is_preempted():
     assert term.work([report("able"), report("old", trusts="")], 1) == [Reply("able", Drop(low[0].ticket, PREEMPTED))]
 
 
-@pytest.mark.parametrize(("held", "is_ahead"), [(0, False), (2, False), (3, True)])
-def test_messages_are_gathered_only_while_tasks_wait_behind_every_slot(held, is_ahead):
-    running = [replace(WAITING, id=f"{one}", state=State.RUNNING, worker="one") for one in range(held)]
-    leader, worker = Term(offered=running).leader, Assignments("one", 1)
-    leader.work([report("one")], 1)
-    for task in running:
-        worker.offered(Offer(task.ticket, "resize", "", "", Limits(), b""), 1)
-    assert (leader.is_ahead, worker.is_ahead) == (is_ahead, is_ahead)
-    worker.stop()
-    assert not worker.is_ahead
+@pytest.mark.parametrize(
+    ("held", "rate", "seconds"), [(0, 0, 0), (5, 50, 0), (10, 0, 0.006), (1, 75, 0.01), (1, 900, 0.02), (900, 0, 0.05)]
+)
+def test_messages_wait_for_others_only_under_load(held, rate, seconds):
+    assert gather_seconds(held, 2, rate) == pytest.approx(seconds)
+
+
+def test_an_idle_leader_reads_the_database_when_it_is_woken_and_now_and_then():
+    term = Term()
+    term.work([report("one", slots=2)], 1)
+    term.tasks["id"] = WAITING
+    assert term.work([], 1.1, is_woken=False) == []
+    assert term.offers([], 1.1) == [("one", 1)]
+    term.tasks["later"] = replace(WAITING, id="later")
+    assert [act.task.id for act in term.work([], 1.4, is_woken=False)] == ["later"]
+
+
+def test_a_leader_with_a_backlog_offers_the_next_task_with_each_result():
+    term = Term(WAITING, replace(WAITING, id="next"))
+    term.work([report("one")], 1)
+    result = Result("one", term.tasks["id"].ticket, "resize", "", False, 0, 0.0, 0.0, 0, "", b"1")
+    assert [act.task.id for act in term.work([Heard(result, "account", "one")], 1.01, is_woken=False)] == ["next"]
+
+
+def test_bundles_keep_messages_whole_and_in_order_within_their_limits():
+    small = [TaskClaim("one", WAITING.ticket, float(number)) for number in range(201)]
+    large = [Offer(WAITING.ticket, "a", "a", "", Limits(), b"\n" * size) for size in (2**20, 2**19, 2**19)]
+    bundles = [unpacked(BUNDLE, body) for body in packed([*small, *large])]
+    assert [len(one) for one in bundles] == [200, 1, 1, 1, 1]
+    assert [one for bundle in bundles for one in bundle] == [*small, *large]
+
+
+def test_a_damaged_bundle_is_refused():
+    [whole] = packed([TaskClaim("one", WAITING.ticket, 0.0)])
+    for body in (whole[:-1], whole + b"x", whole * 201, b"claim -1\n" + whole, b"\xff 1\nx", b"bundle 1\nx"):
+        with pytest.raises(ValueError):  # noqa: PT011
+            unpacked(BUNDLE, body)

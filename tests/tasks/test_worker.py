@@ -17,7 +17,8 @@ from slot_rig import project
 from support import wait_until
 
 from rmqcluster.worker import worker as module
-from rmqcluster.worker.messages import Grant, Limits, Offer, Release, Result, TaskClaim, Ticket, decode, encode
+from rmqcluster.worker.bundles import BUNDLE, packed, unpacked
+from rmqcluster.worker.messages import Grant, Limits, Offer, Release, Result, TaskClaim, Ticket, encode
 from rmqcluster.worker.worker import Worker, WorkerSettings
 
 
@@ -44,10 +45,10 @@ class Rig:
         return nullcontext(self)
 
     def publish(self, exchange, key, body, properties, timeout=None):
-        message = decode(properties.type, body)
-        self.sent.append((key, properties, message))
-        if isinstance(message, TaskClaim):
-            self.reply(Grant(message.ticket, message.at))
+        for message in unpacked(properties.type, body):
+            self.sent.append((key, properties, message))
+            if isinstance(message, TaskClaim):
+                self.reply(Grant(message.ticket, message.at))
         done = Future()
         done.set_result(None)
         return done
@@ -198,3 +199,14 @@ def test_the_command_refuses_to_start(words: list[str], variables: dict[str, str
     with project() as place, command(place, *words, **variables) as process:
         assert said in process.communicate(timeout=60)[0]
         assert process.returncode == code
+
+
+def test_only_direct_offers_are_claimed_in_bundles(rig: Rig) -> None:
+    """A scheduler of an earlier release, which offers through the queues, does not read bundles."""
+    told = {"properties": SimpleNamespace(type="offer"), "body": encode(offer(1, function="")), "queue": "tasks.normal"}
+    rig.queue.put(SimpleNamespace(**told, ack=lambda: None))
+    rig.on_reply(SimpleNamespace(type=BUNDLE, user_id="worker2"), *packed([offer(2)]))
+    rig.on_reply(SimpleNamespace(type=BUNDLE, user_id="boss"), *packed([offer(3)]))
+    wait_until(lambda: len(rig.of(Result)) == 2, 20, "both have ended")
+    claims = {one.ticket.task: properties.type for _, properties, one in rig.sent if isinstance(one, TaskClaim)}
+    assert claims == {"t1": "claim", "t3": BUNDLE}
