@@ -130,7 +130,7 @@ class Upkeep:
         ):
             days = self._retention_days if column != "seen_at" else 1
             self._connection.execute(
-                f"delete from {table} where {key} in (select {key} from {table}"  # noqa: S608 - made of constants
-                f" where {column} < now() - %s * interval '1 day' limit {REMOVED_AT_ONCE})",
+                f"delete from {table} where {key} = any(array(select {key} from {table}"  # noqa: S608 - made of constants
+                f" where {column} < now() - %s * interval '1 day' limit {REMOVED_AT_ONCE}))",
                 (days,),
             )

@@ -59,7 +59,7 @@ _COMMIT = """
         from kept, json_to_recordset(%(tasks)s) as c (id uuid, state text, attempt int, token text, worker text,
             account text, failures int, postponed int, preempted int, error text, delay float8, is_final bool,
             output int)
-        where task.id = c.id
+        where task.id = c.id and task.id = any(%(ids)s::uuid[])  -- the join alone may read the whole table
         returning case when c.is_final then pg_notify(%(channel)s, replace(c.id::text, '-', '')) end),
     lines as (
         insert into history (task, attempt, before, after, rule, reason, actor)
@@ -171,6 +171,7 @@ class PostgresStore:
             "until": self._until,
             "channel": FINISHED,
             "is_durable": starts_once or any(one.task.state.is_final for one in changes),
+            "ids": f"{{{','.join(one.task.id for one in latest)}}}",
             "tasks": json.dumps([_row(one, number) for number, one in enumerate(latest, 2)]),
             "outputs": [b"", *map(_output, latest)],  # the first gives the array its type
             "history": json.dumps([_line(one) for one in changes]),
