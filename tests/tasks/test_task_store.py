@@ -42,8 +42,8 @@ def finish_next(store):
 
 def test_plans_that_were_made_for_few_tasks_do_not_read_all_of_many(tasks, store, connection):
     def rows_read():
-        query = """select sum(pg_stat_get_xact_tuples_returned(oid)) from pg_class
-            where oid = 'task'::regclass or oid in (select indexrelid from pg_index where indrelid = 'task'::regclass)"""
+        query = """select sum(pg_stat_get_xact_tuples_returned(oid)) from pg_class where oid = 'task'::regclass
+            or oid in (select indexrelid from pg_index where indrelid = 'task'::regclass)"""
         return connection.execute(query).fetchone()[0]
 
     for _ in range(8):  # psycopg prepares a statement after five
