@@ -334,7 +334,8 @@ class Leader:
         self._acts.append(Dispatch(offered, self._workers[task.addressee].reply_to if task.addressee else ""))
 
     def _preempt(self, waiting: list[Task], now: float) -> None:
-        rooms = {name: one.room(now) for name, one in self._workers.items()}
+        # A draining worker gives up each slot that becomes free.
+        rooms = {name: one.room(now) for name, one in self._workers.items() if not one.report.draining}
         for task in to_preempt(waiting, self._tasks, rooms):
             self._preempting[task.id] = now
             self._acts.append(Reply(self._workers[task.worker].reply_to, Drop(task.ticket, PREEMPTED)))

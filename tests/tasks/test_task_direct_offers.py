@@ -114,3 +114,10 @@ def test_a_damaged_bundle_is_refused():
     for body in (whole[:-1], whole + b"x", whole * 201, b"claim -1\n" + whole, b"\xff 1\nx", b"bundle 1\nx"):
         with pytest.raises(ValueError):  # noqa: PT011
             unpacked(BUNDLE, body)
+
+
+def test_a_draining_worker_is_not_preempted_since_that_frees_no_slot():
+    low = [Task(one, "low", "small", "low", 3, 5.0, State.RUNNING, 1, "t", one, "account") for one in ("new", "old")]
+    term = Term(replace(WAITING, priority="high", needs=None), offered=low)
+    workers = [report("new"), report("old", trusts="", draining=True)]
+    assert term.work(workers, 1) == [Reply("new", Drop(low[0].ticket, PREEMPTED))]
