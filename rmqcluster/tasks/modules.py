@@ -20,7 +20,7 @@ def tables_of(modules: Sequence[str]) -> dict[str, dict[str, Any]]:
     for module in modules:
         if module.endswith(".py") or not all(part.replace("-", "_").isidentifier() for part in module.split(".")):
             raise WrongArgument(f"--app {printable(module, 200)}: give a module's name, like shop.jobs, not its file")
-    found = list(_load(modules).values())
+    found = _load(modules)
     tables = functions.tables(found)
     for one in found:
         if "schedule" in (table := tables[one.name]):
@@ -43,18 +43,18 @@ def as_toml(tables: Mapping[str, Mapping[str, Any]]) -> str:
     return "\n".join(lines)
 
 
-def _load(modules: Sequence[str]) -> dict[str, functions.TaskFunction[..., Any]]:
+def _load(modules: Sequence[str]) -> list[functions.TaskFunction[..., Any]]:
     sys.path.insert(0, here := str(Path.cwd()))
     try:
         with _output_to_stderr():
-            return functions.load(modules)
+            return functions.find(modules)
     except ConfigurationError:
         raise
     except (Exception, SystemExit) as error:
         if isinstance(error, ModuleNotFoundError) and any(f"{one}.".startswith(f"{error.name}.") for one in modules):
             raise WrongArgument(f"there is no module {error.name} in {here} or installed; see --app") from None
         frames = traceback.extract_tb(error.__traceback__)
-        theirs = [one for one in frames if "importlib" not in one.filename][2:]  # after this function and `load`
+        theirs = [one for one in frames if "importlib" not in one.filename][2:]  # after this function and `find`
         lines = "".join([*traceback.format_list(theirs), *traceback.format_exception_only(error)]).splitlines()
         raise ConfigurationError(
             "\n".join([f"importing {', '.join(modules)} failed:", *map(printable, lines)])

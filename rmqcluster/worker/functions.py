@@ -45,8 +45,10 @@ class TaskFunction(Generic[P, R]):
     """A function under `@task`. Calling it runs it here and now, as a unit test wants it."""
 
     def __init__(self, function: Callable[P, R], options: TaskOptions) -> None:
+        function = function.function if isinstance(function, TaskFunction) else function  # under a second name
         update_wrapper(self, function)
-        self.function, self._options, self._signature = function, options, inspect.signature(function)
+        self.function: Callable[P, R] = function
+        self._options, self._signature = options, inspect.signature(function)
         self.name = options.get("name", function.__name__)
         self.reference = f"{function.__module__}:{function.__qualname__}"
         if unknown := sorted(options.keys() - TaskOptions.__optional_keys__):
@@ -122,7 +124,12 @@ def as_json(value: object, what: str) -> bytes:
 
 
 def load(modules: Iterable[str]) -> dict[str, TaskFunction[..., Any]]:
-    """The tasks that these modules define or import, by reference.
+    """What `find` finds, by reference."""
+    return {one.reference: one for one in find(modules)}
+
+
+def find(modules: Iterable[str]) -> list[TaskFunction[..., Any]]:
+    """The tasks that these modules define or import. One function may be several, under different names.
 
     Raises ConfigurationError for a module without one and for a name that two have, and whatever an import raises.
     """
@@ -137,7 +144,12 @@ def load(modules: Iterable[str]) -> dict[str, TaskFunction[..., Any]]:
                 raise ConfigurationError(f'{both} are both the task {one.name}; give one @task(name="…")')
             if "<" in one.reference:
                 raise ConfigurationError(f"{one.reference} is no module-level function; define it with def in {module}")
-    return {one.reference: one for one in named.values()}
+    first: dict[str, TaskFunction[..., Any]] = {}
+    for one in named.values():
+        if (other := first.setdefault(one.reference, one)).function is not one.function:
+            both = f"the tasks {other.name} and {one.name} are different functions"
+            raise ConfigurationError(f"{both}, and both are called {one.reference}; give each a def of its own")
+    return list(named.values())
 
 
 def tables(functions: Iterable[TaskFunction[..., Any]]) -> dict[str, dict[str, Any]]:

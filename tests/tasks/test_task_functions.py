@@ -2,11 +2,13 @@
 
 import pickle
 import sys
+from functools import wraps
 from types import ModuleType
 
 import pytest
 
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.tasks.modules import tables_of
 from rmqcluster.worker.functions import load, payload_of, secret, tables, task
 
 
@@ -67,3 +69,17 @@ def test_a_secret_is_a_variable(monkeypatch: pytest.MonkeyPatch) -> None:
     assert secret("shop.api-key") == "k"
     with pytest.raises(ConfigurationError, match=r"add secrets=\['lacking'\]"):
         secret("lacking")
+
+
+def test_a_function_is_defined_under_each_of_its_names(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "a", module := ModuleType("a"))
+    module.daily, module.urgent = task(name="daily")(shrink.function), task(name="urgent")(shrink)
+    assert tables_of(["a"]) == {name: {"function": shrink.reference} for name in ("daily", "urgent")}
+
+
+def test_two_functions_cannot_have_one_reference(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A worker would run one of them for both."""
+    monkeypatch.setitem(sys.modules, "a", module := ModuleType("a"))
+    module.plain, module.wrapped = shrink, task(name="wrapped")(wraps(shrink.function)(lambda: "another"))
+    with pytest.raises(ConfigurationError, match="shrink and wrapped are different functions"):
+        load(["a"])
