@@ -41,6 +41,7 @@ class Capacity:
         # Of a tier and all above it: room that is left.
         self._left = [sum(rooms[one] - taken[one] for one in TIERS[place:]) for place in range(len(TIERS))]
         self._held = Counter(task.worker or task.addressee for task in offered)
+        self._queued = [task.tier for task in offered if not (task.worker or task.addressee)]
 
     def fits(self, tier: str, needs: Abilities | None = None) -> bool:
         return min(self._left[: TIERS.index(tier) + 1]) > 0 and (needs is None or any(self._free(tier, needs)))
@@ -50,6 +51,7 @@ class Capacity:
         for place in range(TIERS.index(task.tier) + 1):
             self._left[place] -= 1
         if task.needs is None:
+            self._queued.append(task.tier)
             return task
         best = min(self._free(task.tier, task.needs), key=self._burden)
         self._held[best.worker] += 1
@@ -61,6 +63,11 @@ class Capacity:
         return held // max(1, room.slots), TIERS.index(room.tier), held
 
     def _free(self, tier: str, needs: Abilities) -> Iterator[Room]:
+        """Offers in the queues get their room first, or direct ones would take every slot that becomes free."""
+        while self._queued:
+            queued = self._queued.pop()
+            if able := [one for one in self._workers if one.suits(queued, None)]:
+                self._held[min(able, key=self._burden).worker] += 1
         return (one for one in self._workers if self._held[one.worker] < one.tasks and one.suits(tier, needs))
 
 

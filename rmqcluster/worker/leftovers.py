@@ -1,6 +1,7 @@
 """What the runs so far have left in a child of the warm process, and whether it can take another one."""
 
 import ctypes
+import fcntl
 import os
 import resource
 import signal
@@ -14,6 +15,7 @@ from rmqcluster.process.memory import PAGE_BYTES, forget_peak, private_bytes
 # Processor microseconds since the fork, the run's peak in KiB, faults since the fork, pages that it may still hold.
 FIGURES = struct.Struct("4I")
 HELD_SHARE = 0.25  # of the memory limit
+KEPT_DESCRIPTORS = 100  # beyond that they are leaked, and a later task would run out of them
 LINKS_OF_ONE_THREAD = 3  # of /proc/self/task
 _FLUSH = ctypes.CDLL(None).fflush
 
@@ -28,6 +30,7 @@ def flush() -> None:
 class Leftovers:
     def __init__(self) -> None:
         self._streams = sys.stdout, sys.stderr
+        self._descriptors_max = _next_descriptor() + KEPT_DESCRIPTORS
         self._before, self._held_bytes = resource.getrusage(resource.RUSAGE_SELF), 0
 
     def settle(self, cpu_seconds: float, memory_bytes: int) -> bytes:
@@ -43,6 +46,7 @@ class Leftovers:
                 has_time
                 and self._streams == (sys.stdout, sys.stderr)
                 and _is_alone()
+                and _next_descriptor() < self._descriptors_max
                 and self._fits(used, memory_bytes)
             ):
                 figures = FIGURES.pack(
@@ -71,6 +75,13 @@ def _is_alone() -> bool:
     return not (
         has_threads or may_have_forked or has_children() or resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss
     )
+
+
+def _next_descriptor() -> int:
+    """The lowest free one above those that each run opens and closes."""
+    found = fcntl.fcntl(2, fcntl.F_DUPFD, 32)
+    os.close(found)
+    return found
 
 
 def _faults(used: resource.struct_rusage) -> int:

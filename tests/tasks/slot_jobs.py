@@ -214,6 +214,8 @@ def step(do="", amount=0):  # noqa: C901 - one function, so that the runs can sh
         SEEN.append(subprocess.Popen(["sleep", "99"]))
     elif do == "orphan":
         os.system("sleep 99 &")
+    elif do == "leak":
+        SEEN.extend(os.dup(2) for _ in range(150))
     elif do == "stream":
         sys.stdout = sys.stderr
     elif do == "budget":

@@ -67,7 +67,17 @@ def test_it_has_ended_before_anything_else_starts(caller: Caller) -> None:
 
 @pytest.mark.parametrize(
     "payload",
-    [["raise"], ["thread"], ["process"], ["orphan"], ["stream"], ["keep", 20], ["copy", 20], ["budget", 3600]],
+    [
+        ["raise"],
+        ["thread"],
+        ["process"],
+        ["orphan"],
+        ["stream"],
+        ["leak"],
+        ["keep", 20],
+        ["copy", 20],
+        ["budget", 3600],
+    ],
     ids=str,
 )
 def test_what_ends_the_process(caller: Caller, payload: list) -> None:

@@ -121,3 +121,11 @@ def test_a_draining_worker_is_not_preempted_since_that_frees_no_slot():
     term = Term(replace(WAITING, priority="high", needs=None), offered=low)
     workers = [report("new"), report("old", trusts="", draining=True)]
     assert term.work(workers, 1) == [Reply("new", Drop(low[0].ticket, PREEMPTED))]
+
+
+def test_direct_offers_leave_room_for_an_offer_that_waits_in_a_queue():
+    """Only the large worker can take either, and the idle small one hides that."""
+    queued = Task("queued", "program", "large", "normal", 3, 5.0, State.DISPATCHED, 1, "token")
+    term = Term(WAITING, replace(WAITING, id="next"), offered=[queued])
+    workers = [report("big", tier="large", slots=2), report("idle", functions=(), slots=8)]
+    assert [to for to, _ in term.offers(workers, 1)] == ["", "big"]
