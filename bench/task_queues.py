@@ -6,6 +6,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from runpy import run_path
 from typing import Any
@@ -73,9 +74,7 @@ def celery(demo: DemoState, *, results_in_redis: bool) -> Iterator[TaskQueue]:
         if results_in_redis:
             name, backend = "celery_redis", f"redis://:{_secret(demo, 'redis')}@{HOST}:{demo.redis.port}/1"
             store = ends.enter_context(redis.Redis.from_url(backend))
-
-            def done(ids: Sequence[Any]) -> int:
-                return int(store.exists(*(f"celery-task-meta-{one}" for one in ids)))  # type: ignore[arg-type]
+            done: Callable[[Sequence[Any]], int] = partial(_count_keys, store)
         else:
             name, url = "celery_postgres", _database(demo, "celery")
             backend = url.replace("postgresql:", "db+postgresql+psycopg:")
@@ -117,6 +116,10 @@ def procrastinate(demo: DemoState) -> Iterator[TaskQueue]:
                 lambda numbers: square.batch_defer(*({"number": one} for one in numbers)),
                 done,
             )
+
+
+def _count_keys(store: redis.Redis, ids: Sequence[Any]) -> int:
+    return int(store.exists(*(f"celery-task-meta-{one}" for one in ids)))
 
 
 def _secret(demo: DemoState, name: str) -> str:
