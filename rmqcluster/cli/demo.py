@@ -212,6 +212,7 @@ def _addresses(found: DemoState) -> list[str]:
     if upgrade.lacks_accounts(found):
         return [*members, f"accounts {ADMIN_USER} and worker1 to worker3; their passwords are in {secrets}"]
     celery = [";".join(f"{url}/{vhost}" for url in urls) for vhost in own]
+    some = min(2, found.size)
     return [
         *members,
         f"accounts {ADMIN_USER}, scheduler, worker1 to worker3 and app1; their passwords are in {secrets}",
@@ -222,5 +223,5 @@ def _addresses(found: DemoState) -> list[str]:
         f"live page:  {page}/",
         f'request:  curl -X POST -H "Authorization: Bearer $(cat {token})" {page}/rebalance',
         f"change it:  edit rabbitmq.conf, definitions.json or enabled_plugins in {found.directory}, then make demo",
-        "next: make demo-status, make demo-kill NODE=2, make demo-start NODE=2, make demo-down",
+        f"next: make demo-status, make demo-kill NODE={some}, make demo-start NODE={some}, make demo-down",
     ]

@@ -56,7 +56,8 @@ def _slots_for(definition: Definition, workers: Sequence[Any], worker: str) -> t
         old = f"it needs a newer release than the leading scheduler or every {worker} has: update them"
         demands.append((lambda one: one.functions is not None, old))
     if function := definition.function:
-        advice = f"start one with --app {function.partition(':')[0]}"
+        module = function.partition(":")[0]
+        advice = f"start one with --app {module}, or add that module to `demo app` or `swarm app`"
         demands.append((lambda one: function in one.functions, f"no {worker} has the function {function}: {advice}"))
     for name in definition.secrets:
         lack = f"no {worker} that could run it has the secret {name}: add that file to RMQCLUSTER_WORKER_SECRETS"

@@ -52,7 +52,7 @@ def _load(modules: Sequence[str]) -> list[functions.TaskFunction[..., Any]]:
         raise
     except (Exception, SystemExit) as error:
         if isinstance(error, ModuleNotFoundError) and any(f"{one}.".startswith(f"{error.name}.") for one in modules):
-            raise WrongArgument(f"there is no module {error.name} in {here} or installed; see --app") from None
+            raise WrongArgument(f"there is no module {error.name} in {here} or installed; check its name") from None
         frames = traceback.extract_tb(error.__traceback__)
         theirs = [one for one in frames if "importlib" not in one.filename][2:]  # after this function and `find`
         lines = "".join([*traceback.format_list(theirs), *traceback.format_exception_only(error)]).splitlines()
