@@ -4,6 +4,7 @@ import re
 from pathlib import Path
 
 from rmqcluster.config import table
+from rmqcluster.swarm import wiring, worker_wiring
 from rmqcluster.swarm.unused_settings import OF_COMMANDS
 
 TOP = Path(__file__).parent.parent
@@ -77,6 +78,7 @@ def test_the_example_has_every_variable_of_the_stack_and_invents_none() -> None:
     text = "".join((TOP / name).read_text() for name in ("compose.yml", "compose.publish.yml", "compose.tasks.yml"))
     read = set(re.findall(r"\$\{(?!HASH_)(\w+)", text)) | {*OF_COMMANDS, "POSTGRES_PASS", "REDIS_ADMIN_PASS"}
     read |= {f"RABBITMQ{n}_{what}" for n in (1, 2, 3) for what in ("STREAM_PORT", "ADVERTISED_HOST")}
+    read |= {wiring.APP_PASS, worker_wiring.APP, worker_wiring.APP_FROM, worker_wiring.SECRETS}
     read |= {"RABBITMQ1_AMQPS_PORT", "RABBITMQ1_TLS_CONSOLE_PORT", "REDIS_TLS_PUBLISHED_PORT"}
 
     assert read <= listed

@@ -324,6 +324,10 @@ class Worker:
             with suppress(DeliveryLost):
                 delivery.reject()
             return
+        if self._is_full:  # it was under way when the disk filled up
+            with suppress(DeliveryLost):
+                delivery.reject(requeue=True)
+            return
         self._deliveries[offer.ticket] = delivery
         self._do(self._assignments.offered(offer, time.monotonic()))
 

@@ -210,3 +210,14 @@ def test_only_direct_offers_are_claimed_in_bundles(rig: Rig) -> None:
     wait_until(lambda: len(rig.of(Result)) == 2, 20, "both have ended")
     claims = {one.ticket.task: properties.type for _, properties, one in rig.sent if isinstance(one, TaskClaim)}
     assert claims == {"t1": "claim", "t3": BUNDLE}
+
+
+def test_an_offer_that_was_under_way_when_the_disk_filled_up_goes_back(rig: Rig) -> None:
+    """Unclaimed, so that another worker can take it."""
+    rig.is_full, requeued = True, []
+    rig.reported(slots=0)
+    told = {"properties": SimpleNamespace(type="offer"), "body": encode(offer(1, function="")), "queue": "tasks.normal"}
+    delivery = SimpleNamespace(**told, reject=lambda requeue: requeued.append(requeue))
+    rig.worker._events.put(lambda: rig.worker._offered(delivery))
+    wait_until(lambda: requeued, 20, "it goes back")
+    assert (requeued, rig.of(TaskClaim)) == ([True], [])
