@@ -204,7 +204,8 @@ install_project() {
   is_installed dev && return 0
   say "installing the project into .venv"
   rm -f "$STAMP"
-  pip_install --require-hashes -r requirements/dev.txt
+  # The lock is complete. Resolving it, an older pip takes an extra such as psycopg[pool] for an unpinned requirement.
+  pip_install --require-hashes --no-deps -r requirements/dev.txt
   pip_install --no-deps --no-build-isolation --config-settings editable_mode=compat -e .
   { stamp_of dev && stamp_of runtime; } >"$STAMP"
 }
