@@ -8,6 +8,8 @@ with the very same code.
 
 - Replicas of quorum queues: from 4.x `ra:key_metrics`, current counters; before, a local query of each replica
   (the metrics of 3.10 are up to 5 s old).
+- A follower that seems to lag is asked itself. On an idle queue it may not apply its last entry, or count a snapshot,
+  until the next entry arrives. If it has written that far in the leader's term, its log equals the leader's.
 - Counters also look right when nothing moves. So in the second round each replica has to answer a ping, and a leader
   with uncommitted entries has to commit one, within two seconds. A replica that loads its log or a snapshot is exempt.
 - Replicas of streams: the counters of `osiris`.
@@ -49,6 +51,13 @@ Position = fun(Name) -> case Current of
             _ -> {0, -1, -1} end end end,
 Commits = fun Again(Name, Index) -> element(2, Position(Name)) > Index
     orelse (Left() > 0 andalso timer:sleep(10) =:= ok andalso Again(Name, Index)) end,
+Reached = fun(Name, Index) -> case Leaders of
+    #{Name := {Term, _, Goal}} when Current, Index < Goal ->
+        case catch ra:member_overview({Name, node()}, Left()) of
+            {ok, #{last_applied := Applied}, _} when Applied >= Goal -> Goal;
+            {ok, #{log := #{last_written_index_term := {Written, Term}}}, _} when Written >= Goal -> Goal;
+            _ -> Index end;
+    _ -> Index end end,
 Replica = fun(Row, {Term, Index, Logged}) ->
     {Name, State} = {element(1, Row), element(2, Row)},
     Voter = (Current orelse Index >= 0)
@@ -56,7 +65,8 @@ Replica = fun(Row, {Term, Index, Logged}) ->
     Live = case maps:get(Name, Pongs, unknown) of
         true when State =:= leader, Logged > Index -> Commits(Name, Index);
         Answered -> Answered end,
-    {Name, State, Voter, Term, Index, Live} end,
+    At = case {State, Live} of {follower, true} -> Reached(Name, Index); _ -> Index end,
+    {Name, State, Voter, Term, At, Live} end,
 Positions = [{Row, Position(element(1, Row))} || Row <- States],
 Offset = fun(Role, C) -> case Role of
     osiris_writer -> maps:get(committed_offset, C, -1);
@@ -83,17 +93,18 @@ Either = fun(New, Old) -> case erlang:function_exported(rabbit_nodes, New, 0) of
     true -> rabbit_nodes:New(); false -> rabbit_nodes:Old() end end,
 {ok, Tokens, _} = erl_scan:string(%(on_node)s),
 {ok, Parsed} = erl_parse:parse_exprs(Tokens),
-Ask = fun(Nodes, Probe) ->
-    Answers = lists:zip(Nodes, erpc:multicall(Nodes, erl_eval, exprs, [Parsed, [{'Probe', Probe}]], 10000)),
+Ask = fun(Nodes, Probe, Leading) ->
+    Bindings = [{'Leaders', Leading}, {'Probe', Probe}],
+    Answers = lists:zip(Nodes, erpc:multicall(Nodes, erl_eval, exprs, [Parsed, Bindings], 10000)),
     [{Node, Replicas, Streams, Held, Room} || {Node, {ok, {value, {Replicas, Streams, Held, Room}, _}}} <- Answers] end,
-First = Ask(Either(list_running, all_running), false),
-Second = Ask([Node || {Node, _, _, _, _} <- First], true),
-Held = maps:from_list([{{Node, Name}, Row} || {Node, _, _, Rows, _} <- Second, {Name, Row} <- Rows]),
+First = Ask(Either(list_running, all_running), false, #{}),
 Leaders = lists:foldl(fun({Name, Term, Node, Index}, Known) ->
     case Known of
         #{Name := {Other, _, _}} when Other >= Term -> Known;
         _ -> Known#{Name => {Term, Node, Index}} end end, #{},
     [{Name, Term, Node, Index} || {Node, Rows, _, _, _} <- First, {Name, leader, _, Term, Index, _} <- Rows]),
+Second = Ask([Node || {Node, _, _, _, _} <- First], true, Leaders),
+Held = maps:from_list([{{Node, Name}, Row} || {Node, _, _, Rows, _} <- Second, {Name, Row} <- Rows]),
 Replicas = maps:from_list([{{Name, Node}, {Voter, Index}} || {Node, Rows, _, _, _} <- Second,
     {Name, _, Voter, _, Index, _} <- Rows]),
 Writers = maps:from_list([{Name, {0, Node, Index}} || {Node, _, Rows, _, _} <- First,
