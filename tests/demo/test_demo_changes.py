@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 from support import PATIENCE_SECONDS, wait_until
-from typed_demo import goes_on, typed_demo
+from typed_demo import goes_on, lived_in_demo, typed_demo
 
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.demo import clients, layout, tasks
@@ -64,7 +64,7 @@ def test_an_edited_file_is_rolled_out():
 @pytest.mark.slow
 @pytest.mark.timeout(2400)
 def test_two_upgrades_and_scaling_lose_nothing():
-    with typed_demo(3, "3.13") as demo, under_ledger(demo) as ledger:
+    with lived_in_demo(3, "3.13") as demo, under_ledger(demo) as ledger:
         with demo.killed_when(lambda said: "step 2 of" in said, *UP, "--rabbitmq", "4.1", "--yes"):
             wait_until(lambda: "-> 4.1" in str(demo.json("demo", "status")["change"]), 10, "status names the change")
             second = [one for one in demo.state.nodes if one.setup.rabbitmq_series == "3.13"]

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import pika
 import pytest
 import redis
-from typed_demo import goes_on, typed_demo
+from typed_demo import goes_on, lived_in_demo, typed_demo
 
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.client.servers import configured
@@ -55,7 +55,7 @@ def accepts_cookie(demo, number, cookie, tmp_path):
 
 
 def test_all_secrets_rotate_and_the_old_ones_are_refused(tmp_path):
-    with typed_demo(3, "4.2", with_tasks=True) as demo, under_ledger(demo):
+    with lived_in_demo(3, "4.2", with_tasks=True) as demo, under_ledger(demo):
         old, old_database = secrets_of(demo), tasks.url(demo.state)
         demo.run("demo", "kill", "2")
         assert "rmq2 does not" in demo.run("demo", "rotate", "--all", code=1)

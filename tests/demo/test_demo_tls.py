@@ -11,7 +11,7 @@ from contextlib import contextmanager
 
 import psycopg
 import pytest
-from typed_demo import goes_on, typed_demo
+from typed_demo import goes_on, lived_in_demo, typed_demo
 
 from rmqcluster.client import Publisher
 from rmqcluster.client.ledger import Ledger
@@ -95,7 +95,7 @@ def under_ledger(demo):
 
 
 def test_a_running_demo_turns_tls_on_and_loses_nothing():
-    with typed_demo(3, "4.2") as demo, under_ledger(demo) as ledger:
+    with lived_in_demo(3, "4.2") as demo, under_ledger(demo) as ledger:
         assert "make demo TLS=1" in demo.run(*UP, "--tls")
         assert ports(demo.state) == ({True}, {True})
         ledger.use(clients.servers(demo.state).listed)

@@ -1,19 +1,22 @@
 """A real demo that is changed only by the commands that a person types."""
 
+import http.client
 import json
 import os
 import subprocess
 import sys
 import tempfile
 import time
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+import lived_in
 import pika
+import pytest
 import redis
 from support import PATIENCE_SECONDS, broker_of, wait_until
 
-from rmqcluster.demo import acts, clients, layout, state, watch
+from rmqcluster.demo import acts, clients, layout, setups, state, watch
 from rmqcluster.demo.state import HOST
 from rmqcluster.timed_http import TimedConnection, ask, login
 
@@ -24,6 +27,7 @@ class TypedDemo:
     def __init__(self, top):
         self.top, self.directory = top, top / "demo"
         self.cwd = None
+        self.home = lived_in.LivedIn(lambda: clients.servers(self.state), self.management)
         self.environment = {
             name: value for name, value in os.environ.items() if name not in ("RABBITMQ", "TASKS", "TLS")
         }
@@ -110,6 +114,13 @@ class TypedDemo:
         port = self.state.node(number).amqp_port
         return pika.BlockingConnection(pika.ConnectionParameters(HOST, port, "/fog", credentials))
 
+    def management(self):
+        """A connection to the API of the first member, with TLS if all have it."""
+        first, context = self.state.node(1), clients.servers(self.state).tls
+        if context is None:
+            return http.client.HTTPConnection(HOST, first.management_port, timeout=60)
+        return http.client.HTTPSConnection("localhost", first.management_tls_port, timeout=60, context=context)
+
     def plugins(self, number):
         """Those that its broker runs."""
         account, one = clients.servers(self.state).listed[0], self.state.node(number)
@@ -142,6 +153,18 @@ def typed_demo(size, series=None, **more):
         finally:
             if acts.is_there(demo.directory):
                 acts.down(demo.directory, print)
+
+
+@contextmanager
+def lived_in_demo(size, series=None, **more):
+    """A demo with all of `lived_in`, which has to be intact at the end of the block."""
+    with pytest.MonkeyPatch.context() as patch, ExitStack() as stack:
+        patch.setattr(setups, "DEFAULT_PLUGINS", f"[rabbitmq_management,{lived_in.PLUGIN}].\n")
+        demo = stack.enter_context(typed_demo(size, series, **more))
+        patch.undo()
+        demo.home.move_in()
+        yield demo
+        demo.home.assert_intact()
 
 
 def goes_on(ledger):
