@@ -125,6 +125,7 @@ class Announcement:
     operations: frozenset[str] = frozenset()  # the kinds of operations that it knows; empty from older releases
     adopting: bool = False  # its disk waits for the operator's consent to the adoption
     tls: TlsState | None = None  # None without TLS
+    answers: bool | None = None  # does its ready broker answer its supervisor? None unknown
 
     @property
     def has_identity(self) -> bool:

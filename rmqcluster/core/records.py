@@ -12,6 +12,7 @@ from rmqcluster.core.operations import Operation, OperationKind
 STOPPING = "stopping"  # state of a member whose stop was requested
 NO_MAJORITY = "without majority"  # state of a member whose broker paused (pause_minority)
 FROZEN = "frozen"  # state of a member whose broker does not answer, and was given up by a serving majority
+UNRESPONSIVE = "unresponsive"  # shown for any other member whose broker does not answer its supervisor
 OLD_DISK = "old disk"  # state of a member that waits to be replaced, as its data is an old copy
 STOP_REQUESTED = "stop requested"  # why a broker is stopped that may be started again at any time
 FORGOTTEN = "FORGOTTEN"  # begins the reason of a held member that its peers no longer list

@@ -54,6 +54,16 @@ class Session:
         return {node: address for node, address in found.items() if address} | own
 
     @property
+    def start_commands(self) -> dict[str, str]:
+        """Node name -> what starts it, for the demo's members that do not run. Other platforms start theirs."""
+        if not self.demo:
+            return {}
+        demo = state.load(default_directory())
+        is_ready = demo.redis.is_up and demo.epmd.is_up
+        stopped = (node for node in demo.nodes if not node.is_up and node.number <= demo.size)
+        return {node.name: f"make demo-start NODE={node.number}" if is_ready else "make demo" for node in stopped}
+
+    @property
     def supervisors(self) -> dict[str, str]:
         """ "host:port" -> node name of the supervisors that are known without Redis."""
         if self.demo:

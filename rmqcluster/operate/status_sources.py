@@ -20,7 +20,7 @@ from rmqcluster.config import parse
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.certificates import TlsState
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
-from rmqcluster.core.records import Past
+from rmqcluster.core.records import FROZEN, UNRESPONSIVE, Past
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError, StoreUnavailable
 from rmqcluster.operate.postgres import WELL, postgres_word
 from rmqcluster.operate.session import Session
@@ -47,7 +47,8 @@ def read_status(session: Session, stack: bool = False) -> Status:
     sources = read_sources(session)
     word = postgres_word(os.environ) if stack else ""
     lost_at = tasks_lost_at(session.settings.scheduler) if stack or session.demo else ""
-    return summarise(replace(sources, postgres="" if word in WELL else word, tasks_lost=lost_at))
+    sources = replace(sources, postgres="" if word in WELL else word, tasks_lost=lost_at)
+    return summarise(replace(sources, start_commands=session.start_commands))
 
 
 def read_sources(session: Session) -> Sources:
@@ -203,11 +204,13 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
     if row is None:
         return None
     mode, days = _part(row, "tls", str), (_part(row, name, int) for name in ("certificate_days", "ca_days"))
+    runs, is_silent = _part(row, "running", bool), row.get("state") in (UNRESPONSIVE, FROZEN)
     return Announcement(
         node=node,
         instance="",
         disk=DiskKind.DATA,  # not reported; a disk only counts as lost when its own supervisor says so
-        broker=BrokerPhase.READY if row.get("running") is True else BrokerPhase.DOWN,
+        broker=BrokerPhase.DOWN if runs is False and not is_silent else BrokerPhase.READY,
+        answers=False if is_silent else runs or None,
         version=_part(row, "version", str),
         mutual=_part(row, "mutual", bool),
         management=_part(row, "management", str),

@@ -9,6 +9,7 @@ from rmqcluster.core.adoption import is_pending
 from rmqcluster.core.operations import in_words
 from rmqcluster.core.records import FORGOTTEN
 from rmqcluster.status.format import in_full
+from rmqcluster.status.members import known_views
 from rmqcluster.status.model import MemberStatus, Sources, Status
 from rmqcluster.status.picture import Picture, picture_of
 from rmqcluster.status.summary import summarise
@@ -90,10 +91,12 @@ def _unsettled(status: Status) -> str:
 def _member(one: MemberStatus, picture: Picture) -> SurveyedMember:
     said = picture.said(one.node)
     is_down = one.running is False or one.mutual is False
+    # While no broker answers, all may merely be overloaded: that is no reason to restart them together.
+    is_unknown = one.node in picture.unresponsive and not known_views(picture.sources)
     failure, trouble = picture.failure(one.node), in_full(said.trouble) if said else ""
     why = in_full(failure[1]) if failure else trouble if _CRASH_LOOP.search(trouble) else ""
     return SurveyedMember(
-        serves=False if is_down else one.running,
+        serves=None if is_unknown else False if is_down else one.running,
         ready=one.proven,
         drained=bool(one.drained),
         version=one.version,

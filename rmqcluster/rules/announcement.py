@@ -74,7 +74,14 @@ def announcement(
         flags=o.disk.flags,
         operations=frozenset(kind.value for kind in OperationKind),
         adopting=o.disk.adopting,
+        answers=_answers(o),
     )
+
+
+def _answers(o: Observation) -> bool | None:
+    if o.view is not None:
+        return True
+    return False if o.probe_failed and o.broker.phase is BrokerPhase.READY else None
 
 
 def announced_disk(o: Observation) -> DiskKind:

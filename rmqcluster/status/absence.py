@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from rmqcluster.core.causes import fix_of
-from rmqcluster.core.model import BrokerPhase, DiskKind
+from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind
 from rmqcluster.core.records import FORGOTTEN, FROZEN, NO_MAJORITY, STOPPING
 from rmqcluster.core.restores import KEEP_NEWER
 from rmqcluster.status.format import duration, in_full, name, names
@@ -70,12 +70,27 @@ def unresponsive(picture: Picture) -> Iterator[Note]:
                 f"restart {node}" if due is None else f"check the load and the disk of {node}, or restart it now",
                 essential=True,
             )
-        elif said.broker is BrokerPhase.READY and said.view is None and member.heartbeat_age_seconds is not None:
+        elif said.answers is False or (_seems_silent(said) and member.heartbeat_age_seconds is not None):
             yield Note(
                 f"{node} UNRESPONSIVE{picture.place(node)}: its broker runs, but does not answer its supervisor",
                 do=f"check the load and the disk of {node}; restart it if this lasts",
                 essential=True,
             )
+
+
+def _seems_silent(said: Announcement) -> bool:
+    """Earlier releases do not announce whether their broker answers."""
+    return said.broker is BrokerPhase.READY and said.view is None and said.answers is None
+
+
+def startable(picture: Picture) -> Iterator[Note]:
+    """Members that the platform knows not to run, each with the command that starts it."""
+    for node, command in sorted(picture.sources.start_commands.items()):
+        if picture.is_restarted(node) and not picture.is_overdue(node):
+            continue
+        is_reported = picture.said(node) is None and any(member.node == node for member in picture.members)
+        reason = "" if is_reported else f"{node} does not run"
+        yield Note(reason, do=f"start {node}: {command}", harmless=is_reported, essential=True)
 
 
 def majority(picture: Picture) -> Iterator[Note]:
@@ -107,7 +122,8 @@ def majority(picture: Picture) -> Iterator[Note]:
     else:
         whom = _some(wanted, places)
         silent = [node for node in useful if not (picture.said(node) or picture.failure(node))]
-        off = [name(node) + picture.place(node) for node in silent if not picture.is_restarted(node)]
+        unexplained = [node for node in silent if not picture.is_restarted(node) or picture.is_overdue(node)]
+        off = [name(node) + picture.place(node) for node in unexplained]
         power = f"power on {' OR '.join(off) if wanted == 1 else _some(wanted, off)}, or fix the network there{recover}"
         for node in picture.up:
             yield Note(f"{node} WAITING for {whom}")
@@ -140,6 +156,7 @@ def absent(picture: Picture) -> Iterator[Note]:
     on_the_way: dict[tuple[str, bool], list[str]] = {}  # by state, and whether they have no trouble
     for member in picture.members:
         expected = picture.is_restarted(member.node) and member.state not in (NO_MAJORITY, TWIN)
+        expected = expected and not picture.is_overdue(member.node)
         if member.held is not None or expected or member.node in picture.unconverted:
             continue
         if member.heartbeat_age_seconds is not None and member.state != STOPPING:
@@ -147,7 +164,7 @@ def absent(picture: Picture) -> Iterator[Note]:
         if picture.is_wiped(member.node) or picture.is_replaced(member.node):
             continue  # reported as a blank disk
         said = picture.said(member.node)
-        if said is not None and said.state == FROZEN:
+        if said is not None and (said.state == FROZEN or said.answers is False):
             continue
         if not member.running and (picture.failure(member.node) or _retries(picture, member.node)):
             continue  # reported with its cause

@@ -46,7 +46,8 @@ def postgres(picture: Picture) -> Iterator[Note]:
         yield Note(
             f"postgres: started EMPTY at {shown(picture.sources.tasks_lost)}; earlier tasks and definitions are gone",
             "new tasks run; a restore replaces them",
-            "restore a backup (restore FILE --only tasks, see docs/backup.md), or keep it empty (task accept-empty)",
+            "restore a backup (rmqcluster restore FILE --only tasks, see docs/backup.md), "
+            "or keep it empty (rmqcluster task accept-empty)",
             restarts_fix=True,
             essential=True,
         )

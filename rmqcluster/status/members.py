@@ -4,6 +4,7 @@ from collections.abc import Mapping
 
 from rmqcluster.core.model import Announcement, BrokerPhase, Policy, View
 from rmqcluster.core.node_address import own_address
+from rmqcluster.core.records import FROZEN, STOPPING, UNRESPONSIVE
 from rmqcluster.status.format import in_full, name, shown
 from rmqcluster.status.model import MemberStatus, Sources
 
@@ -27,7 +28,10 @@ def member_names(sources: Sources) -> list[str]:
 
 
 def is_running(node: str, said: Announcement | None, views: Mapping[str, View]) -> bool | None:
-    """Does this member's broker run? Its own answer first, then any broker that sees it, then those that miss it."""
+    """Does this member's broker run? Its own answer first, then any broker that sees it, then those that miss it.
+
+    If no broker lists it, its supervisor's word counts. That its process lives proves nothing: it may be frozen.
+    """
     own = views.get(node)
     if own is not None:
         return node in own.running
@@ -38,7 +42,7 @@ def is_running(node: str, said: Announcement | None, views: Mapping[str, View]) 
         return True
     if others:
         return False
-    return True if said is not None and said.broker is BrokerPhase.READY else None
+    return said.answers if said is not None else None
 
 
 def membership_confirmed(node: str, policy: Policy, views: Mapping[str, View]) -> bool | None:
@@ -100,6 +104,8 @@ def _heartbeat_age(node: str, sources: Sources) -> float | None:
 
 
 def _state(node: str, said: Announcement | None, sources: Sources, running: bool | None) -> str | None:
+    if said is not None and said.answers is False and said.state not in (FROZEN, STOPPING):
+        return UNRESPONSIVE
     if said is not None and said.drained and said.broker is BrokerPhase.READY:
         return "drained"
     if said is not None and said.state:

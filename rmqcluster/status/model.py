@@ -6,8 +6,8 @@ in `members.py`, the sentences in `summary.py` and the checks that it calls, the
 Unknown is `None` and counts as neither good nor bad.
 """
 
-from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field
+from collections.abc import Callable, Mapping
+from dataclasses import asdict, dataclass, field, replace
 from enum import StrEnum
 
 from rmqcluster.core.model import Announcement, Policy, StoreView, View
@@ -51,6 +51,7 @@ class Sources:
     cluster_id: str | None = None  # from another source than Redis
     postgres: str = ""  # what is wrong with the database beside the cluster, if it was checked
     tasks_lost: str = ""  # when PostgreSQL started empty in place of a task database, as a scheduler reports
+    start_commands: Mapping[str, str] = field(default_factory=dict)  # of members that the platform knows not to run
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,6 +154,13 @@ class Status:
         """`do` in two parts: what to type, and what not to."""
         wanted = tuple(item for item in self.do if not item.startswith(DONT))
         return wanted, tuple(item.removeprefix(DONT) for item in self.do if item.startswith(DONT))
+
+    def reworded(self, reword: Callable[[str], str]) -> "Status":
+        """With `reword` applied to the texts that may name a command."""
+        members = tuple(replace(member, held=member.held and reword(member.held)) for member in self.members)
+        reasons, then, do, notes = (tuple(map(reword, part)) for part in (self.reasons, self.next, self.do, self.notes))
+        essential = frozenset(map(reword, self.essential))
+        return replace(self, reasons=reasons, next=then, do=do, notes=notes, essential=essential, members=members)
 
     def as_json(self) -> dict[str, object]:
         """The contract's JSON: these keys, this order, unknown as null."""

@@ -103,9 +103,16 @@ class Picture:
             said = self.said(member.node)
             blank = said is not None and said.disk in (DiskKind.BLANK, DiskKind.AMNESIC)
             waits = said is not None and said.broker in (BrokerPhase.STARTING, BrokerPhase.READY)
+            waits = waits and member.node not in self.unresponsive
             if member.held is None and (member.serves or (waits and not blank)):
                 found.append(member.node)
         return tuple(found)
+
+    @property
+    def unresponsive(self) -> tuple[str, ...]:
+        """Members whose broker has booted, and does not answer its supervisor."""
+        announced = ((member.node, self.said(member.node)) for member in self.members)
+        return tuple(node for node, said in announced if said is not None and said.answers is False)
 
     @property
     def majority_lost(self) -> bool:
@@ -142,6 +149,10 @@ class Picture:
         if newest is not None and node not in store.announcements:
             ages.append(max(0.0, newest - store.written[node]))
         return min(ages, default=None)
+
+    def is_overdue(self, node: str) -> bool:
+        """Has its supervisor been away for longer than a restart takes?"""
+        return self.said(node) is None and (self.lost_seconds(node) or 0.0) >= LASTING_SECONDS
 
     def may_be_gone(self, node: str) -> bool:
         """May giving it up be mentioned? Not while a restart or a failed start explains its absence."""

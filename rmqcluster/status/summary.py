@@ -11,7 +11,7 @@ from rmqcluster.status import absence as absence
 from rmqcluster.status import adoption, certificates, changes, safety
 from rmqcluster.status import checks as checks
 from rmqcluster.status import operations as acts
-from rmqcluster.status.format import duration, in_full, name, short_name, shown
+from rmqcluster.status.format import duration, in_full, name, names, short_name, shown
 from rmqcluster.status.model import DONT, OperationStatus, Sources, Status, Verdict
 from rmqcluster.status.picture import Note, Picture, picture_of
 
@@ -32,6 +32,7 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     acts.blank,
     acts.restored,
     checks.forming,
+    absence.startable,
     absence.absent,
     acts.maintenance,
     acts.operation,
@@ -141,6 +142,11 @@ def _unavailable(picture: Picture) -> str:
             f"a founding needs {policy.majority}."
         )
     up = len(picture.up)
+    if frozen := picture.unresponsive:
+        return (
+            f"{picture.serving} of {picture.total} serve; no answer from the broker of {names(frozen)}. "
+            "Data on the disks is kept."
+        )
     if up >= picture.needed:
         return f"{up} of {picture.total} up, {picture.serving} serve: the others boot. Data on the disks is kept."
     return f"{up} of {picture.total} up; metadata and quorum queues have no majority. Data on the disks is kept."

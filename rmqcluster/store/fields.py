@@ -130,7 +130,7 @@ _ANNOUNCEMENT = record(
         maybe(record(View, {nodes: "members running", _short: "alarms"})): "view",
     },
     {
-        flag: "drained adopting",
+        flag: "drained adopting answers",
         text: "trouble",
         number: "size inspected_seconds generation restart_seconds",
         each(counted): "generations",

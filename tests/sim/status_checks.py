@@ -1,14 +1,19 @@
-"""Nobody is told HEALTHY while something is wrong that lasts (L6): the truth beside what each supervisor would show."""
+"""Nobody is told HEALTHY while something is wrong that lasts, or that a member serves which does not (L6).
+
+The truth is set beside what each supervisor would show.
+"""
 
 from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
+from rmqcluster.agent.prober import ANSWER_SECONDS_MIN
 from rmqcluster.api.document import status_of
 from rmqcluster.core.model import BrokerPhase
 from rmqcluster.core.records import Snapshot
-from rmqcluster.status.model import Verdict
+from rmqcluster.status.model import Status, Verdict
 
+from .brokers import SILENT_SECONDS
 from .kernel import Violation
 
 if TYPE_CHECKING:
@@ -27,23 +32,40 @@ class StatusChecker:
         self._wrong: dict[str, float] = {}  # what is wrong, and from when on it has to show
         self._looked_at = -LOOKS_SECONDS
         self._read_at: dict[str, float] = {}
+        self._down_since: dict[str, float] = {}
 
     def shows(self, process: "SimProcess", snapshot: Snapshot) -> None:
         now = self._world.kernel.now
         if now - self._looked_at >= LOOKS_SECONDS:
             self._looked_at = now
             self._wrong = {what: self._wrong.get(what, now + seconds) for what, seconds in self._troubles()}
+            self._down_since = {node: self._down_since.get(node, now) for node in self._down()}
         lasting = [what for what, due in self._wrong.items() if due <= now]
-        if not lasting or now - self._read_at.get(process.instance, -READS_SECONDS) < READS_SECONDS:
+        down = {node for node, since in self._down_since.items() if now - since > self._noticed_seconds()}
+        if not (lasting or down) or now - self._read_at.get(process.instance, -READS_SECONDS) < READS_SECONDS:
             return
         self._read_at[process.instance] = now
         status = status_of(snapshot, process.clock.monotonic(), SETTINGS)
+        self._check_serving(process, status, down)
         if status.reasons and not (status.next or status.to_do[0]):
             raise Violation("L6", f"{process.instance} expects nothing and advises nothing, and {status.reasons[0]}")
         if status.verdict is Verdict.HEALTHY:
             still = [what for what, _ in self._troubles() if what in lasting]
             if still:
                 raise Violation("L6", f"{process.instance} shows HEALTHY, and {still[0]}")
+
+    def _noticed_seconds(self) -> float:
+        """Its peers give it up, their last answers run out, and so do the announcements that hold those."""
+        policy = self._world.policy
+        return SILENT_SECONDS + max(ANSWER_SECONDS_MIN, 2 * policy.heartbeat_seconds) + policy.ttl_seconds
+
+    def _down(self) -> set[str]:
+        return set(self._world.names) - {broker.name for broker in self._world.brokers() if broker.serves}
+
+    def _check_serving(self, process: "SimProcess", status: Status, down: set[str]) -> None:
+        for member in status.members:
+            if member.serves and member.node in down and member.node in self._down():
+                raise Violation("L6", f"{process.instance} shows that {member.node} serves: {status.headline}")
 
     def _troubles(self) -> Iterator[tuple[str, float]]:
         clusters = [c for c in self._world.clusters if c.stamp]
