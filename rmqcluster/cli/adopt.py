@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 import click
 
 from rmqcluster.broker.adoption_plan import CONSENT, CONVERSION, PlanItem
+from rmqcluster.cli.hints import hint
 from rmqcluster.cli.operation_commands import Mode, carry_out, nothing_to_do, operation_options
 from rmqcluster.cli.session import Session, echo_json
 from rmqcluster.control import guards
@@ -37,7 +38,7 @@ def adopt(session: Session, mode: Mode, plan: bool, node: str | None) -> int:
         members = [f"{name}: RabbitMQ {version or 'unknown'}" for name, version in found.versions.items()]
         lines = [*members, *_in_words(found.items, CONVERSION), *_in_words(found.items, CONSENT)]
         lines += [f"warning: {line}" for line in found.warnings]
-        echo_json(found.as_json()) if mode.as_json else click.echo("\n".join(lines))
+        echo_json(found.as_json()) if mode.as_json else click.echo(hint("\n".join(lines)))
         return int(ExitCode.OK)
     view = session.store.snapshot()
     members_said = [one for one in view.announcements.values() if one.disk is DiskKind.DATA]

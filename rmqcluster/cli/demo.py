@@ -8,7 +8,7 @@ import click
 
 from rmqcluster.cli import demo_app, demo_rollout
 from rmqcluster.cli.demo_rollout import DemoRequest
-from rmqcluster.cli.hints import say
+from rmqcluster.cli.hints import FOR_DEMO, say
 from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options, size_of
 from rmqcluster.cli.status import status as cluster_status
 from rmqcluster.cli.terminal import waiting_for
@@ -32,6 +32,7 @@ def demo(directory: Path | None) -> None:
     """A real cluster and Redis on this machine, without containers."""
     if directory is not None:
         os.environ[layout.DIRECTORY_VARIABLE] = str(directory)
+    FOR_DEMO.set(True)
 
 
 demo.add_command(demo_app.app)
@@ -163,8 +164,8 @@ def kill(node: str) -> None:
 def start(node: str) -> None:
     """Start a killed NODE again and wait until it is a member."""
     link = layout.default_directory()
-    with acts.exclusive(link), waiting_for("the member", say) as tell:
-        found = acts.start(link, acts.node_number(node), tell)
+    with waiting_for("the member", say) as tell:
+        found = acts.start_or_await(link, acts.node_number(node), tell)
     _settled_status(found)
 
 

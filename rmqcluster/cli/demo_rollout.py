@@ -1,14 +1,13 @@
 """`demo up`, `scale` and `restart` on an existing demo: check, plan, ask, roll out."""
 
 import json
-import re
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from rmqcluster.cli import rollout
-from rmqcluster.cli.hints import say
+from rmqcluster.cli.hints import hint, say
 from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.session import Session
 from rmqcluster.cli.survey import survey, surveyed
@@ -19,13 +18,12 @@ from rmqcluster.demo.platform import DemoPlatform, WantedDemo
 from rmqcluster.demo.state import DemoState
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
 from rmqcluster.rollout.loop import Rollout, request_restart
-from rmqcluster.rollout.model import RolloutPlan, Step, StepKind
+from rmqcluster.rollout.model import Intent, RolloutPlan, Step, StepKind
 from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.rotation import CERTIFICATES, NEW_SECRET, chosen, is_continued
 
 UP, RESTART = "make demo", "make restart TARGET=demo"
-_STACK_TARGET = re.compile(r"\bmake (status|finalize)\b(?! TARGET)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +89,8 @@ def rotate(link: Path, names: Sequence[str], options: PlanOptions, *, everything
 def restart(link: Path, options: PlanOptions) -> int:
     """Like `up`, for members that keep their files, size and RabbitMQ."""
     demo = state.load(link)
-    if not acts.is_running(demo):
+    continues = bool(Intent.from_text(demo.intent).restart) and demo.redis.is_up and demo.epmd.is_up
+    if not (acts.is_running(demo) or continues):
         raise OperationRefused(f"not all parts of the demo run. Type: {UP}, which starts what is missing")
     platform = DemoPlatform(demo, None, layout.find_owner(), say, _survey)
     request_restart(platform)
@@ -102,9 +101,7 @@ def restart(link: Path, options: PlanOptions) -> int:
 
 
 def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, command: str) -> int:
-    plan = replace(
-        plan, afterwards=tuple(map(_for_demo, plan.afterwards)), refusals=tuple(map(_for_demo, plan.refusals))
-    )
+    plan = replace(plan, afterwards=tuple(map(hint, plan.afterwards)), refusals=tuple(map(hint, plan.refusals)))
     try:
         code = rollout.show(plan, options, unchanged="the demo is already running", where=_where(platform.demo))
         if options.only_plan:
@@ -119,16 +116,12 @@ def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, 
     except RmqclusterError as error:
         back = change.way_back(platform.demo)
         more = f"\nThe demo has an unfinished change. To withdraw it, type: {back}" if back else ""
-        raise type(error)(_for_demo(str(error)) + more) from error
+        raise type(error)(f"{error}{more}") from error
     return int(ExitCode.OK)
 
 
 def _where(demo: DemoState) -> str:
     return f"demo in {demo.directory}, with {rabbitmq.of_demo(demo, say)}"
-
-
-def _for_demo(text: str) -> str:
-    return _STACK_TARGET.sub(r"make \1 TARGET=demo", text).replace("rmqcluster finalize", "rmqcluster --demo finalize")
 
 
 def _survey(arguments: Sequence[str]) -> CommandOutput:

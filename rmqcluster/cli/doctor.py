@@ -2,8 +2,8 @@
 
 import click
 
+from rmqcluster.cli.hints import hint, say
 from rmqcluster.cli.session import Session, command_options, echo_json
-from rmqcluster.cli.terminal import echo
 from rmqcluster.core.model import StoreView
 from rmqcluster.errors import ConfigurationError, ExitCode, StoreUnavailable
 from rmqcluster.operate import doctor_checks
@@ -34,9 +34,9 @@ def doctor(session: Session, connect: bool, account: str | None, at: str | None,
         found = [Finding("configuration", Level.WRONG, line, fix) for line in str(error).splitlines()]
         code = ExitCode.CONFIGURATION
     if as_json:
-        echo_json([{"about": f.about, "level": f.level, "found": f.found, "mend": f.fix} for f in found])
+        echo_json([{"about": f.about, "level": f.level, "found": f.found, "mend": hint(f.fix)} for f in found])
     else:
-        echo("\n".join(map(_line, found)))
+        say("\n".join(map(_line, found)))
     return int(code)
 
 

@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from rmqcluster.cli.hints import hint
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.core.model import Announcement, StoreView
 from rmqcluster.core.node_address import own_address
@@ -30,13 +31,13 @@ def explain(session: Session, as_json: bool) -> int:
         "monitor": _monitor(view),
         "members": {name: _member(said) for name, said in sorted(view.announcements.items())} if view else {},
         "next": list(status.next),
-        "do": list(status.do),
+        "do": list(map(hint, status.do)),
     }
     if as_json:
         echo_json(found)
     else:
         click.echo(render_tables())
-        click.echo("\n".join(_lines(found)))
+        click.echo(hint("\n".join(_lines(found))))
     return 0
 
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 import click
 
 from rmqcluster.broker.flags_api import REPLY_SECONDS, Features, FlagsApi, StillEnabling
+from rmqcluster.cli.hints import hint
 from rmqcluster.cli.operation_commands import Mode, confirm, say
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import ended_in_order, waiting_for
@@ -58,7 +59,7 @@ def finalize(session: Session, yes: bool, keep_mnesia: bool, plan: bool, as_json
     api = FlagsApi(session.settings)
     if plan:
         found = _survey(session, api, _view_if_any(session), keep_mnesia)
-        echo_json(found.as_json()) if as_json else click.echo(_in_words(found))
+        echo_json(found.as_json()) if as_json else click.echo(hint(_in_words(found)))
         return int(ExitCode.OK)
     view = session.store.snapshot()
     found = _survey(session, api, view, keep_mnesia)

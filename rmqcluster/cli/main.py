@@ -3,6 +3,7 @@
 import os
 import sys
 from collections.abc import Sequence
+from contextvars import copy_context
 from importlib import import_module
 
 import click
@@ -152,6 +153,10 @@ def healthcheck() -> int:
 
 def run(arguments: Sequence[str]) -> int:
     """Run one command; returns its exit code. An expected error is one message on stderr, never a traceback."""
+    return copy_context().run(_run, arguments)  # which cluster it speaks to must not outlast it
+
+
+def _run(arguments: Sequence[str]) -> int:
     for stream in (sys.stdout, sys.stderr):
         reconfigure = getattr(stream, "reconfigure", None)
         if reconfigure is not None:

@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 import click
 
 from rmqcluster.cli.durations import Seconds
+from rmqcluster.cli.hints import hint
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import Say, waiting_for
 from rmqcluster.cli.turns import TIMEOUT_SECONDS, OperationSeries
@@ -201,7 +202,7 @@ def confirm(mode: Mode, follows: tuple[str, ...]) -> None:
     """Ask only if there are consequences. Raises click.Abort for a no."""
     if not follows:
         return
-    click.echo("\n".join(follows), err=True)
+    click.echo(hint("\n".join(follows)), err=True)
     if not mode.yes:
         click.confirm("Continue?", abort=True, err=True)
 
@@ -212,13 +213,13 @@ def show(outcome: OperationOutcome, mode: Mode) -> int:
         echo_json(outcome.as_json())
     else:
         words = f"{outcome.word}: {shown(outcome.text, SENTENCE_CHARACTERS)}"
-        click.echo(words, err=outcome.exit_code is not ExitCode.OK)
+        click.echo(hint(words), err=outcome.exit_code is not ExitCode.OK)
     return int(outcome.exit_code)
 
 
 def say(words: str) -> None:
     """Progress goes to stderr; it may quote what came from Redis."""
-    click.echo(shown(words, SENTENCE_CHARACTERS), err=True)
+    click.echo(hint(shown(words, SENTENCE_CHARACTERS)), err=True)
 
 
 def nothing_to_do(mode: Mode, words: str) -> int:

@@ -4,6 +4,7 @@ from contextlib import suppress
 
 import click
 
+from rmqcluster.cli.hints import say
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.config import parse
 from rmqcluster.control import pauses
@@ -34,7 +35,7 @@ def pause(session: Session, seconds: float, why: str, as_json: bool) -> int:
     if as_json:
         echo_json(found)
     else:
-        click.echo(
+        say(
             f"paused for {duration(seconds)}, {found['paused']}. It expires by itself; to end it now: rmqcluster resume"
         )
     return 0

@@ -5,6 +5,7 @@ from functools import partial
 import click
 
 from rmqcluster.cli.durations import Seconds
+from rmqcluster.cli.hints import hint
 from rmqcluster.cli.operation_commands import Mode, confirm, nothing_to_do, say, show
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import waiting_for
@@ -71,7 +72,7 @@ def _show_plan(refusals: list[str], leaving: frozenset[str], as_json: bool) -> i
         echo_json({"refusals": refusals})
     else:
         fine = f"No classic queue would be lost with {_named(leaving)}."
-        click.echo("\n".join(f"would be refused: {words}" for words in refusals) or fine)
+        click.echo(hint("\n".join(f"would be refused: {words}" for words in refusals) or fine))
     return int(ExitCode.OK)
 
 

@@ -6,6 +6,7 @@ from typing import Any, TypeVar
 
 import click
 
+from rmqcluster.cli.hints import FOR_DEMO, say
 from rmqcluster.operate.session import Session as Session
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -18,7 +19,9 @@ def command_options() -> Callable[[F], F]:
     def decorate(function: F) -> F:
         def with_session(*args: Any, demo: bool, **options: Any) -> Any:
             root = click.get_current_context().find_root()
-            return function(Session(demo or bool((root.obj or {}).get(DEMO_KEY))), *args, **options)
+            session = Session(demo or bool((root.obj or {}).get(DEMO_KEY)))
+            FOR_DEMO.set(session.demo)
+            return function(session, *args, **options)
 
         with_session.__name__, with_session.__doc__ = function.__name__, function.__doc__
         with_session.__click_params__ = getattr(function, "__click_params__", [])  # type: ignore[attr-defined]
@@ -34,4 +37,4 @@ def echo_json(document: object, *, indent: int | None = 2) -> None:
 
 def warn(*lines: str) -> None:
     """What will follow, said before it is agreed to."""
-    click.echo("\n".join(lines), err=True)
+    say("\n".join(lines), err=True)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from rmqcluster.cli import terminal
+from rmqcluster.cli.hints import hint, say
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.core import bus_peers
 from rmqcluster.errors import BrokerUnavailable, ExitCode
@@ -37,6 +38,7 @@ def status(session: Session, watch: bool, stack: bool, as_json: bool) -> int:
 
     def refresh() -> tuple[int, list["Part"]]:
         found = read_status(session, stack)
+        found = found.reworded(hint) if session.demo else found
         if as_json:
             return int(found.exit_code), [json.dumps(found.as_json(), indent=None if watch else 2)]
         table = ["", member_table(found)] if found.members else []
@@ -77,7 +79,7 @@ def health(session: Session, as_json: bool) -> int:
         brokers = {member.node: member_word(member) for member in found.members}
         echo_json({"verdict": found.verdict, "rabbitmq": brokers, "redis": redis_word(found), "postgres": word})
     else:
-        terminal.echo(health_text(found, word))
+        say(health_text(found, word))
     ill = word not in WELL
     return int(max(found.exit_code, ExitCode.DEGRADED if ill else ExitCode.OK))
 
@@ -100,10 +102,10 @@ def wait(session: Session, nodes: int | None, whole: bool, timeout_seconds: floa
             return tell(f"waiting for {wanted} confirmed and registered members: {_progress(found)}")
         return tell(f"waiting for full replication: {found.not_whole}") if whole and found.not_whole else ""
 
-    with terminal.waiting_for("the members", partial(click.echo, err=True)) as say:
-        left = Retry(timeout_seconds, POLL_SECONDS).until_gone(partial(missing, changes(say)))
+    with terminal.waiting_for("the members", partial(say, err=True)) as report:
+        left = Retry(timeout_seconds, POLL_SECONDS).until_gone(partial(missing, changes(report)))
     if left:
-        click.echo(f"not within {timeout_seconds:g} s. See: rmqcluster status", err=True)
+        say(f"not within {timeout_seconds:g} s. See: rmqcluster status", err=True)
         return int(ExitCode.UNREACHABLE)
     if as_json:
         echo_json(found.as_json())

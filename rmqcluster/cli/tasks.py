@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from rmqcluster.cli.durations import Seconds, point_in_time
+from rmqcluster.cli.hints import hint
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.task_definitions import dead, definitions
 from rmqcluster.cli.task_output import opened, plain, show_table, word
@@ -149,7 +150,7 @@ def explain(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
     """Say what a task waits for, or why it has ended."""
     with opened(session) as tasks:
         found = tasks.explain(id)
-    echo_json({"explanation": found}) if as_json else click.echo(printable(found))
+    echo_json({"explanation": found}) if as_json else click.echo(hint(printable(found)))
     return ExitCode.OK
 
 

@@ -18,6 +18,7 @@ from rmqcluster.demo.state import DemoState, NodeState, ServiceState
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.demo.watch import Say
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused, WrongArgument
+from rmqcluster.retry import Retry, changes
 
 DEFAULT_SIZE = 3
 READY_SECONDS = 180.0
@@ -141,6 +142,25 @@ def start_supervisor(demo: DemoState, number: int, owner: Owner, extra: Mapping[
     demo = node.start(demo, number, owner, dict(extra or {}))
     state.save(demo)
     return demo
+
+
+def start_or_await(link: Path, number: int, say: Say) -> DemoState:
+    """`start` under the lock. A change that holds the lock starts a missing member itself, or ends: wait for either."""
+    tell = changes(say)
+
+    def attempt() -> DemoState:
+        try:
+            with exclusive(link):
+                return start(link, number, say)
+        except Busy:
+            demo = state.load(link)
+            if not demo.node(number).is_up:
+                tell("waiting for the demo command that is running")
+                raise
+        watch.await_members(demo, [number], say, READY_SECONDS, held_seconds=HELD_SECONDS)
+        return demo
+
+    return Retry(READY_SECONDS, watch.LOGIN_POLL_SECONDS, (Busy,)).call(attempt)
 
 
 def start(link: Path, number: int, say: Say) -> DemoState:

@@ -92,9 +92,9 @@ def _members(o: Observed) -> int:
 
 def _started(o: Observed) -> list[Seat]:
     """All members of a new cluster, and known members that are missing: those have to run even to leave."""
-    if o.deployment.size is None:
-        return []
     missing = [one for one in o.deployment.seats if not one.deployed]
+    if o.deployment.size is None:
+        return [one for one in missing if one.wanted]
     is_new = o.survey.listed == () or len(missing) == len(o.deployment.seats)
     return [one for one in missing if (one.wanted if is_new else o.survey.lists(one.node))]
 

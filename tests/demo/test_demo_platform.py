@@ -15,7 +15,10 @@ from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import acts, change, layout, node, rabbitmq, services, setups, state, tasks, tls
 from rmqcluster.demo.platform import DemoPlatform, WantedDemo
 from rmqcluster.errors import ConfigurationError, OperationRefused
-from rmqcluster.rollout.model import Intent, Underway
+from rmqcluster.rollout import planner
+from rmqcluster.rollout.loop import request_restart
+from rmqcluster.rollout.model import Intent, Observed, StepKind, Underway
+from rmqcluster.rollout.survey import unanswered
 
 SUPERVISOR = """
 trap 'echo SIGTERM; exit' TERM
@@ -158,6 +161,27 @@ def test_a_killed_member_is_not_deployed_and_one_that_exits_has_failed(rig):
     failure = wait_until(lambda: platform.observe().seat("rmq2").failure, 10, "it has exited")
     assert failure.endswith("supervisor.log:\n  | this fails")  # nothing of its earlier runs
     assert not rig.platform().observe().seat("rmq2").deployed
+
+
+def test_a_restart_first_starts_a_member_that_was_killed_meanwhile(rig):
+    restarting = DemoPlatform(rig.demo, None, rig.owner, print)
+    request_restart(restarting)
+    node.kill(rig.demo, 3)
+    first, *others = planner.steps(Observed(restarting.observe(), unanswered("not asked")))
+
+    assert (first.kind, first.names) == (StepKind.DEPLOY, ("rmq3",))
+    assert [step.names for step in others] == [("rmq1",), ("rmq2",)]
+
+
+def test_start_leaves_a_member_to_the_change_that_holds_the_lock(rig, monkeypatch):
+    awaited, changing = [], rig.platform()
+    monkeypatch.setattr(acts.watch, "await_members", lambda demo, numbers, *_, **__: awaited.append(numbers))
+    node.kill(rig.demo, 3)
+    with acts.exclusive(rig.directory):
+        acts.start_or_await(rig.directory, 3, lambda _waiting: changing.deploy(["rmq3"]))
+
+    assert awaited == [[3]]
+    assert rig.demo.node(3).supervisor == changing.demo.node(3).supervisor
 
 
 def test_a_rollback_restores_what_ran_before_the_first_attempt(rig):

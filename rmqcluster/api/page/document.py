@@ -20,7 +20,10 @@ from rmqcluster.status.model import DONT, Status
 SCRIPT = Path(__file__).with_name("page.js").read_text("utf-8")
 STYLE = Path(__file__).with_name("page.css").read_text("utf-8")
 REFRESH_SECONDS = 5  # without a script
-WHERE = "Commands work where rmqcluster runs. On Swarm, <code>rmqcluster swarm cli rabbitmq</code> opens a shell."
+WHERE = (
+    "Commands work where rmqcluster runs. On Swarm, <code>rmqcluster swarm cli rabbitmq</code> opens a shell. "
+    "On the demo, add <code>--demo</code>."
+)
 
 
 def _hash(text: str) -> str:
