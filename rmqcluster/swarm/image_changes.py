@@ -170,6 +170,7 @@ def _dump_and_restore(change: ImageChange) -> str:
         [
             "To move the data, on the host of postgres, while it runs with the old image (stop if a step fails):",
             f"  docker service scale {change.stack}_scheduler=0    # with TASKS=1; stop your own clients too",
+            "  install -m 600 /dev/null postgres.sql && install -m 600 /dev/null postgres.tar    # for you alone",
             f"""  {inside} 'pg_dumpall -U "$POSTGRES_USER"' > postgres.sql""",
             f"  docker service rm {service}",
             f"  while docker ps -aqf volume={volume} | grep -q .; do sleep 1; done",
@@ -178,5 +179,6 @@ def _dump_and_restore(change: ImageChange) -> str:
             "  make up TASKS=no    # with the new POSTGRES_IMAGE",
             f"""  {inside} 'psql -q -U "$POSTGRES_USER" postgres' < postgres.sql    # two "already exist" are fine""",
             "  make up",
+            "Both files hold all data and the passwords' hashes. Remove them once you have checked the database.",
         ]
     )
