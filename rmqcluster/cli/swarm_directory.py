@@ -7,14 +7,14 @@ import click
 
 from rmqcluster.cli.swarm import project_here, swarm, write_env
 from rmqcluster.errors import OperationRefused
-from rmqcluster.swarm import directory, project
+from rmqcluster.swarm import directory, gitignore, project
 
 
 @swarm.command("init")
 @click.argument("place", metavar="DIR", type=click.Path(path_type=Path, file_okay=False))
 @click.option("--overwrite", is_flag=True, help="Also replace files that were changed; never .env.")
 def init(place: Path, overwrite: bool) -> None:
-    """Write the stack's files and .env into DIR, to run the other commands there. Files that exist are kept."""
+    """Write the stack's files, .env and .gitignore into DIR, to run the other commands there. Edits are kept."""
     try:
         missing, different = directory.compare(place)
         directory.copy([*missing, *(different if overwrite else [])], place)
@@ -26,6 +26,8 @@ def init(place: Path, overwrite: bool) -> None:
         click.echo(f"overwritten: {', '.join(different)}")
     elif different:
         click.echo(f"kept, though this version has others: {', '.join(different)} (--overwrite replaces them)")
+    for line in gitignore.protect(place, os.environ):
+        click.echo(line)
     write_env(place)
 
 

@@ -16,7 +16,7 @@ def test_its_files_are_those_of_the_repository(run: Run, tmp_path: Path) -> None
     """All that describes the stack, and an `.env` with secrets; together they are the same stack."""
     code, out, _ = run("init", "fog")
     place = Path("fog")
-    written = {str(path.relative_to(place)) for path in place.rglob("*") if path.is_file()} - {".env"}
+    written = {str(path.relative_to(place)) for path in place.rglob("*") if path.is_file()} - {".env", ".gitignore"}
 
     assert (code, written) == (0, set(directory.names()))
     assert all((place / name).read_bytes() == (TOP / name).read_bytes() for name in written)

@@ -1,0 +1,89 @@
+"""What `git add .` takes of a stack's directory."""
+
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from rmqcluster.swarm import directory, gitignore, rotation
+
+TOP = Path(__file__).parents[2]
+PRIVATE = [
+    *(".env.bak", ".env~", "prod.env", ".k2j4.env", "..previous.env.12.new", "tls/own.key", "secrets/api_key"),
+    *("backup.zip", ".backup.zip.new", "backups/monday", "postgres.sql", "postgres.tar", ".demo/secrets/cookie"),
+]
+
+
+@pytest.fixture(autouse=True)
+def no_configuration_of_git(monkeypatch, tmp_path):
+    for name in [name for name in os.environ if name.startswith("GIT_")]:
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("GIT_CONFIG_GLOBAL", os.devnull)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+
+
+def added():
+    subprocess.run("git init -q && git add .", shell=True, check=True)
+    return set(subprocess.check_output(["git", "ls-files", "-z"], text=True).split("\0")[:-1])
+
+
+def write(*names, text=""):
+    for name in names:
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).write_text(text)
+
+
+@pytest.mark.parametrize("place", [".", "deploy/fog"])
+def test_git_takes_the_stacks_files_and_no_secret(run, place):
+    run("init", place)
+    write(*(Path(place, name) for name in PRIVATE))
+    rotation.store(Path(place, ".env"), {"REDIS_PASS": "another"})
+
+    assert added() == {str(Path(place, name)) for name in (*directory.names(), ".gitignore")}
+
+
+def test_names_of_the_users_choice_are_covered(run):
+    write("monday [1] ", text="rmqcluster backup format 1 sha256 " + "0" * 64)
+    write("keys/api_key", "certificates/own", "tls/__init__.py")
+    run("init", ".", ENV_FILE="prod", WORKER_SECRETS="keys", TLS_KEY="certificates/own")
+    rotation.store(Path("prod"), {"REDIS_PASS": "another"})
+
+    assert added() == {*directory.names(), ".gitignore", "tls/__init__.py"}
+
+
+@pytest.mark.parametrize("before", [b"build", b"\xef\xbb\xbf# \xe9\r\nbuild\r\n", b"build\n!.env\n"])
+def test_an_existing_file_is_completed_once(run, before):
+    write("build/a", "mine.zip")
+    Path(".gitignore").write_bytes(b"!/*.zip\n" + before)
+    _, out, _ = run("init", ".")
+    after = Path(".gitignore").read_bytes()
+
+    assert ".gitignore keeps secrets out of git; added: *.env" in out
+    assert after.startswith(b"!/*.zip\n" + before)
+    assert added() == {*directory.names(), ".gitignore", "mine.zip"}
+    assert ".gitignore" not in run("init", "--overwrite", ".")[1]
+    assert Path(".gitignore").read_bytes() == after
+
+
+def test_secrets_that_git_has_already_are_named(run):
+    run("init", ".")
+    Path(".gitignore").unlink()
+    assert ".env" in added()
+
+    assert "warning: git does not ignore .env. " in run("init", ".")[1]
+
+
+@pytest.mark.parametrize(
+    "make", [Path.mkdir, lambda path: path.symlink_to("../shared"), lambda path: path.write_text("a", "utf-16")]
+)
+def test_a_file_that_git_cannot_read_gets_a_warning(run, make):
+    make(Path(".gitignore"))
+    code, out, _ = run("init", ".")
+
+    assert (code, Path(".env").exists(), Path("../shared").exists()) == (0, True, False)
+    assert "warning: .gitignore was not changed" in out
+
+
+def test_a_checkout_has_the_same_patterns():
+    assert set(gitignore.PATTERNS) <= set((TOP / ".gitignore").read_text().splitlines())
