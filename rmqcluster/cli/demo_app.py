@@ -24,8 +24,9 @@ DIRECTORY = click.Path(exists=True, file_okay=False, path_type=Path)
 def app(modules: tuple[str, ...], source: Path, secrets: Path | None) -> None:
     """Run the @task functions of your modules on the demo's workers; repeat it after an edit.
 
-    The workers get a copy of the code, without hidden files, virtual environments and secrets. Nothing changes unless
-    the requirements install and the modules import.
+    The workers get a copy of the code, without hidden files, virtual environments, secrets, keys, backups and what
+    .dockerignore excludes; paths in .rmqcluster-include are added. Nothing changes unless the requirements install and
+    the modules import.
     """
     try:
         names = parse.modules(" ".join(modules))

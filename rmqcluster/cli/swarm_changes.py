@@ -99,8 +99,9 @@ def scale(size: str, options: PlanOptions) -> int:
 def app(modules: tuple[str, ...], source: str | None, secrets: str | None, yes: bool) -> int:
     """Run the @task functions of your modules on the workers: builds their image, and runs `up`.
 
-    The image gets the code, without hidden files, virtual environments and secrets. Nothing changes unless the
-    requirements install and the modules import. The choice is kept in .env; repeat the command after an edit.
+    The image gets the code, without hidden files, virtual environments, secrets, keys, backups and what .dockerignore
+    excludes; paths in .rmqcluster-include are added. Nothing changes unless the requirements install and the modules
+    import. The choice is kept in .env; repeat the command after an edit.
     """
     found, path = project.find(Path.cwd(), os.environ), project.dotenv(Path.cwd(), os.environ)
     edits = app_settings.edits(found, modules, source, secrets, os.environ)

@@ -1,9 +1,8 @@
-"""The directory of a user's functions: which files are its code, what it requires, and its secrets."""
+"""The directory of a user's functions: what it requires, and its secrets."""
 
 import os
 import re
-from collections.abc import Collection, Iterator, Sequence
-from fnmatch import fnmatch
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from rmqcluster.config import files
@@ -11,54 +10,12 @@ from rmqcluster.errors import ConfigurationError
 from rmqcluster.text import printable
 
 REQUIREMENTS = "requirements.txt"
-FILES_MAX, BYTES_MAX = 20_000, 512 * files.MIB
-NO_CODE = (".*", "*.env", "__pycache__", "node_modules")
-ENVIRONMENT_MARKS = ("pyvenv.cfg", "conda-meta")
 _COMMENT = re.compile(r"(^|\s)#.*")
 _INCLUDE = re.compile(r"(-r|--requirement|-c|--constraint)[\s=]*(.+)")
 _EDITABLE = re.compile(r"^(-e|--editable)[\s=]*")
 _OURS = re.compile(
     r"^rmqcluster(?![\w.-])|#egg=rmqcluster(?![\w.-])|(^|/)rmqcluster(-\d[^/]*|\.git(@\S*)?|\[.*)?$", re.I
 )
-
-
-def code(source: Path, excluded: Collection[Path] = ()) -> list[Path]:
-    """The files that workers get, relative to `source`; links count as what they point to.
-
-    Every task can read them, so hidden files, virtual environments, directories named `secrets` and `excluded` are
-    left out. Raises ConfigurationError.
-    """
-    found, size, top = [], 0, source.resolve()
-    try:
-        for path in _walk(top, top, {one.resolve() for one in excluded}, (top,)):
-            found.append(path.relative_to(top))
-            size += path.stat().st_size
-            if len(found) > FILES_MAX or size > BYTES_MAX:
-                limits = f"{FILES_MAX} files or {BYTES_MAX // files.MIB} MiB"
-                raise ConfigurationError(f"{_shown(top)} has more than {limits}; name the code's directory with --from")
-    except OSError as error:
-        raise ConfigurationError(f"{_shown(error.filename)} cannot be read: {error.strerror}") from None
-    return found
-
-
-def _walk(directory: Path, top: Path, excluded: Collection[Path], above: tuple[Path, ...]) -> Iterator[Path]:
-    for path in sorted(directory.iterdir()):
-        real = Path(os.path.realpath(path))
-        shared = Path(os.path.commonpath([real, top]))
-        on_the_way = [one for one in (real, *real.parents) if one != shared and one.is_relative_to(shared)]
-        if real in above or _is_no_code(path) or any(one in excluded or _is_no_code(one) for one in on_the_way):
-            continue
-        if path.is_dir():
-            yield from _walk(path, top, excluded, (*above, real))
-        elif path.is_file():
-            yield path
-
-
-def _is_no_code(path: Path) -> bool:
-    if any(fnmatch(path.name, pattern) for pattern in NO_CODE):
-        return True
-    holds_secrets = path.name.lower() == "secrets" and not any(path.glob("*.py"))
-    return holds_secrets or any(os.access(path / mark, os.F_OK) for mark in ENVIRONMENT_MARKS)
 
 
 def requirements(source: Path, tasks_extra: Sequence[str] = ()) -> list[str]:

@@ -12,13 +12,14 @@ from secrets import token_hex
 from typing import TYPE_CHECKING
 
 import rmqcluster
-from rmqcluster.config import app_files
+from rmqcluster.config import app_code, app_files
 from rmqcluster.demo import change, layout, packages, state, tasks, tls, upgrade
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoApp, DemoState
 from rmqcluster.demo.watch import Say
 from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused
 from rmqcluster.retry import Retry
+from rmqcluster.text import printable
 from rmqcluster.worker.users import USERS, unreadable
 
 if TYPE_CHECKING:
@@ -81,7 +82,8 @@ def _copied(demo: DemoState, app: DemoApp, say: Say) -> DemoApp:
     if app.secrets and source.is_relative_to(app.secrets):
         raise ConfigurationError(f"{app.secrets} holds the code; give --secrets a directory with secrets alone")
     excluded = [demo.directory, source / "rmqcluster", *([Path(app.secrets)] if app.secrets else [])]
-    code, lines = app_files.code(source, excluded), app_files.requirements(source)
+    selected, lines = app_code.select(source, app.modules, excluded), app_files.requirements(source)
+    code = selected.files
     values = app_files.secrets(Path(app.secrets)) if app.secrets else {}
     # Only root's workers run tasks as other users.
     place = layout.make_directory(demo.app_directory(), me, 0o755 if me.uid == 0 else 0o700)
@@ -96,9 +98,11 @@ def _copied(demo: DemoState, app: DemoApp, say: Say) -> DemoApp:
         try:
             shutil.copyfile(source / file, copy / file)
         except OSError as error:
-            raise ConfigurationError(f"{source / file} cannot be copied: {error.strerror}") from None
+            raise ConfigurationError(f"{printable(str(source / file))} cannot be copied: {error.strerror}") from None
         (copy / file).chmod(0o755 if os.access(source / file, os.X_OK) else 0o644)
-    say(f"copied from {source}: {len(code)} files; secrets: {', '.join(values) or 'none'}")
+    say(printable(f"copied from {source}: {len(code)} files; secrets: {', '.join(values) or 'none'}"))
+    for note in selected.notes:
+        say(note)
     return replace(app, packages=packages.provide(place, lines, source, app.revision, say))
 
 

@@ -1,15 +1,17 @@
 """The files that the image of the user's functions is built from."""
 
+import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from urllib.parse import unquote
 
-from rmqcluster.config import app_files
+from rmqcluster.config import app_code, app_files
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.swarm import directory
 from rmqcluster.swarm.project import Project, dotenv
-from rmqcluster.swarm.worker_wiring import APP_FROM, SECRETS
+from rmqcluster.swarm.service_progress import Say
+from rmqcluster.swarm.worker_wiring import APP, APP_FROM, SECRETS
 from rmqcluster.text import printable
 
 Context = Mapping[str, Path | bytes]  # by path in the build context
@@ -32,20 +34,28 @@ def source(project: Project) -> Path:
     return found
 
 
-def contexts(project: Project) -> tuple[Context, Context]:
-    """For the requirements, empty without any; and for the code. Raises ConfigurationError."""
+def contexts(project: Project, say: Say) -> tuple[Context, Context]:
+    """For the requirements, empty without any; and for the code. Says what is left out. Raises ConfigurationError."""
     top = source(project)
-    files = app_files.code(top, [*_of_stack(project), *_private(top)])
+    modules, excluded = project.variables.get(APP, "").replace(",", " ").split(), [*_of_stack(project), *_private(top)]
+    selected = app_code.select(top, modules, excluded)
+    for note in selected.notes:
+        say(note)
     lines = app_files.requirements(top)
     if not any("--hash" in line for line in lines):  # a file with hashes lists all that its extras need
         lines = app_files.requirements(top, TASKS_EXTRA)
-    return _requirements(top, files, lines) if lines else {}, {f"code/{one}": top / one for one in files}
+    files = selected.files
+    local = [path for line in lines for path in _local_paths(line) if os.path.lexists(top / path)]
+    # pip needs what a line names, even if .dockerignore keeps it out of the code.
+    if lacking := [path for path in local if not any(file.is_relative_to(path) for file in files)]:
+        files = app_code.select(top, modules, excluded, lacking).files
+    return _requirements(top, files, lines) if lines else {}, {f"code/{one}": top / one for one in selected.files}
 
 
 def _of_stack(project: Project) -> Iterator[Path]:
     """The stack's directory may be the code's, or in it."""
     here, variables = project.directory, project.variables
-    yield from (dotenv(here, variables), here / "tls", *here.glob("*.zip"))  # backups
+    yield from (dotenv(here, variables), here / "tls", *here.glob("*.zip"))  # backups, even damaged ones
     yield from (here / name for name in directory.names())
     yield from (here / variables[name] for name in (SECRETS, "TLS_KEY") if variables.get(name))
     yield from project.private_files()

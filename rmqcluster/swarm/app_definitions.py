@@ -55,7 +55,7 @@ def of_stack(prepared: Prepared, engine: Engine) -> str:
 def read(engine: Engine, modules: str, image: str, scheduler_image: str) -> str:
     """As TOML. Raises ConfigurationError if the modules do not import, or a scheduler would refuse them."""
     apps = [f"--app={one}" for one in modules.replace(",", " ").split()]
-    said = _in_image(engine, image, ["rmqcluster", "task", "definitions", "print", *apps])
+    said = in_image(engine, image, ["rmqcluster", "task", "definitions", "print", *apps])
     if said.code and re.search(r"No such command|tasks need rmqcluster\[tasks\]", said.err.partition("Traceback")[0]):
         raise ConfigurationError(
             "the workers' image has an rmqcluster without function tasks. Type:  make build  (and build an image of "
@@ -68,7 +68,7 @@ def read(engine: Engine, modules: str, image: str, scheduler_image: str) -> str:
             "Is --from the directory that you import from, and does its requirements.txt name every package? "
             "While it is imported, a module has neither secrets nor a network"
         )
-    checked = _in_image(engine, scheduler_image, ["python3", "-c", _VALIDATE], said.out)
+    checked = in_image(engine, scheduler_image, ["python3", "-c", _VALIDATE], said.out)
     if checked.code:
         lines = quoted(checked.err, SHOWN_LINES)
         raise ConfigurationError(f"the tasks of {modules} were refused, and the stack is unchanged:\n{lines}")
@@ -99,7 +99,7 @@ def quoted(output: str, lines: int) -> str:
     return "\n".join([f"  | {line}" for line in plain.splitlines() if line.strip()][-lines:])
 
 
-def _in_image(engine: Engine, image: str, argv: Sequence[str], text: str = "") -> Said:
+def in_image(engine: Engine, image: str, argv: Sequence[str], text: str = "") -> Said:
     name = f"rmqcluster-check-{uuid.uuid4().hex[:8]}"
     options = ["-i", f"--name={name}", "--log-driver=none", "--no-healthcheck", *_CONFINED, f"--entrypoint={argv[0]}"]
     try:

@@ -9,6 +9,7 @@ import re
 import shutil
 import subprocess
 import sys
+from collections.abc import Mapping
 from contextlib import closing, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -22,6 +23,7 @@ from rmqcluster.swarm.facts import Missing
 from rmqcluster.swarm.project import Project, variables_here
 from rmqcluster.swarm.service_progress import Say
 from rmqcluster.swarm.worker_wiring import APP, IMAGE, app_image
+from rmqcluster.text import printable
 
 INPUTS_LABEL = "rmqcluster.app-inputs"
 BUILD_SECONDS = 3600.0
@@ -30,6 +32,10 @@ INSTALLER = "image/install-python.sh"
 PIP_ADVICE = (
     "A version that pip calls a constraint is that of a package of rmqcluster itself: allow it in requirements.txt. "
     f"For a compiler or a system library, build an image from the members' and name it in {IMAGE}"
+)
+MUSL_ADVICE = (
+    "{base} is based on Alpine, where pip can use only wheels for musl (musllinux). If it found no version of a "
+    "package, or tried to compile one, that package probably has none. {remedy}"
 )
 # What the builders say of their own steps, around the output of the one that failed.
 _STEPS = re.compile(
@@ -48,14 +54,20 @@ def build(project: Project, engine: Engine, say: Say) -> None:
     names = {one.variable: one.name for one in chosen}
     if not names.keys() >= {IMAGE, "SCHEDULER_IMAGE"}:
         raise ConfigurationError("\n".join(f"{one.what}. Type:  {one.fix}" for one in preflight.images(missing)))
-    requirements, code = app_context.contexts(project)
+    requirements, code = app_context.contexts(project, say)
     base, name = names[IMAGE], app_image(project.variables)
     if requirements:
         context = {**requirements, INSTALLER: assets.ROOT / INSTALLER, **_dockerfile("requirements")}
         packages, inputs = f"rmqcluster-requirements:{project.stack}", _inputs(engine, base, context)
         if _built_from(engine, packages) != inputs:
             say(f"installing requirements.txt on {base}")
-            _build(engine, packages, base, context, inputs, PIP_ADVICE)
+            try:
+                _build(engine, packages, base, context, inputs, PIP_ADVICE)
+            except CommandFailed as error:
+                if error.timed_out or not _is_alpine(engine, base):
+                    raise
+                advice = MUSL_ADVICE.format(base=base, remedy=_way_to_glibc(project.variables))
+                raise CommandFailed(f"{error}\n{advice}") from None
         base = packages
     context = {**code, **_dockerfile("app")}
     inputs, unchecked = _inputs(engine, base, context), f"rmqcluster-unchecked:{project.stack}"
@@ -72,6 +84,22 @@ def build(project: Project, engine: Engine, say: Say) -> None:
         say(f"pushing {registry}/{name}")
         _docker(engine, ["tag", name, f"{registry}/{name}"], "Correct REGISTRY in .env")
         _docker(engine, ["push", "-q", f"{registry}/{name}"], f"Log in:  docker login {registry.partition('/')[0]}")
+
+
+def _is_alpine(engine: Engine, image: str) -> bool:
+    return app_definitions.in_image(engine, image, ["test", "-e", "/etc/alpine-release"]).code == 0
+
+
+def _way_to_glibc(variables: Mapping[str, str]) -> str:
+    if variables.get(IMAGE):
+        return f"Build the image of {IMAGE} on the Ubuntu variant, or remove that setting"
+    setting = "set RABBITMQ_VARIANT=ubuntu"
+    if variables.get(images.BASE):
+        setting = f"remove {images.BASE} and {setting}"
+    return (
+        f"Ubuntu takes the usual wheels: {setting} in .env, type  make build  and repeat this command. The members "
+        "change too; if they have data, that takes an outage, and `up` prints the steps"
+    )
 
 
 def _dockerfile(name: str) -> Context:
@@ -97,7 +125,7 @@ def _read(content: Path | bytes) -> bytes:
     try:
         return content if isinstance(content, bytes) else content.read_bytes()
     except OSError as error:
-        raise ConfigurationError(f"{content!s} cannot be read: {error.strerror}") from None
+        raise ConfigurationError(f"{printable(str(content))} cannot be read: {error.strerror}") from None
 
 
 def _mode(content: Path | bytes) -> int:

@@ -1,36 +1,9 @@
-"""What workers get of a user's directory."""
-
-import os
+"""What a user's directory requires."""
 
 import pytest
 
 from rmqcluster.config import app_files
 from rmqcluster.errors import ConfigurationError
-
-
-def lay_out(top, *names):
-    for name in names:
-        (top / name).parent.mkdir(parents=True, exist_ok=True)
-        (top / name).touch()
-
-
-def test_nothing_private_counts_as_code_even_behind_a_link(tmp_path):
-    top = tmp_path / ".hidden" / "project"
-    kept = ["shop/data.csv", "shop/jobs.py", "shop/secrets/__init__.py"]
-    private = [".env", "prod.env", ".git/config", "env/pyvenv.cfg", "secrets/key", "keys/key", "../.ssh/id"]
-    lay_out(top, *kept, *private, "../library/tools.py")
-    links = {"library": "../library", "shop/up": "..", "gone": "nowhere", "loop": "loop", "again": "keys"}
-    for name, target in {**links, **{f"link{number}": one for number, one in enumerate(private)}}.items():
-        (top / name).symlink_to(target)
-    os.mkfifo(top / "pipe")
-    assert list(map(str, app_files.code(top, [top / "keys"]))) == ["library/tools.py", *kept]
-
-
-def test_a_directory_that_is_too_large_is_refused(tmp_path, monkeypatch):
-    monkeypatch.setattr(app_files, "FILES_MAX", 1)
-    lay_out(tmp_path, "a.py", "b.py")
-    with pytest.raises(ConfigurationError, match="--from"):
-        app_files.code(tmp_path)
 
 
 @pytest.mark.parametrize(

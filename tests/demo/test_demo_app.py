@@ -79,6 +79,17 @@ def test_a_refusal_changes_nothing(idle, capsys, files, words, said):
     assert (state.load(idle.directory), list(idle.app_directory().glob("*"))) == (idle, [])
 
 
+def test_workers_get_nothing_private(idle, capsys):
+    for name in ("server.key", "secrets.toml", "notes.txt", "data.csv"):
+        Path(name).touch()
+    Path(".dockerignore").write_text("notes.txt")
+    Path("jobs.py").write_text("import os\nraise ValueError([*sorted(os.listdir())])")
+    assert run(["demo", "app", "jobs"]) == 78
+    said = capsys.readouterr()
+    assert re.search(r"\[('__pycache__', )?'data.csv', 'jobs.py'\]", said.err)
+    assert "left out (private keys): server.key" in said.out
+
+
 def test_without_an_installer_it_says_how_to_get_one(idle, capsys, monkeypatch):
     monkeypatch.setattr(packages, "find_spec", lambda name: None)
     monkeypatch.setenv("PATH", "")

@@ -16,7 +16,8 @@ here=$(dirname "$0")
 echo "$*" | head -n 1 >>"$here/calls"
 for last; do :; done
 case "$*" in
-  build*) cp -rp "$last" "$here/context" ;;
+  build*) cp -rp "$last" "$here/context"; test ! -e "$here/build-fails" ;;
+  *alpine-release) test -e "$here/is-alpine" ;;
   *" print "*) cat "$here/out"; cat "$here/err" >&2; test ! -s "$here/err" ;;
 esac
 """
@@ -30,7 +31,7 @@ def write(place, files):
 
 def contexts(place, files, **variables):
     write(made(place), files)
-    return app_context.contexts(Project(place, GIVEN | {"TASKS": "1"} | variables))
+    return app_context.contexts(Project(place, GIVEN | {"TASKS": "1"} | variables), print)
 
 
 def test_the_stacks_directory_may_be_the_codes(tmp_path):
@@ -38,7 +39,7 @@ def test_the_stacks_directory_may_be_the_codes(tmp_path):
     write(made(tmp_path), dict.fromkeys([*private, "v/lib.py", "licence", "vars", "jobs.py", "shop/tls/x.py"], "A=1"))
     add(tmp_path, secrets="own: {file: licence}", services="web: {image: web, env_file: vars}")
     variables = {"TASKS": "1", "ENV_FILE": "prod", "WORKER_SECRETS": "keys", "TLS_KEY": "own.key"}
-    requirements, code = app_context.contexts(Project(tmp_path, GIVEN | variables))
+    requirements, code = app_context.contexts(Project(tmp_path, GIVEN | variables), print)
 
     assert (requirements, sorted(code)) == ({}, ["code/jobs.py", "code/shop/tls/x.py"])
 
@@ -57,6 +58,17 @@ def test_requirements_get_only_the_files_that_they_name(tmp_path):
         *("-f wheels", "./lib[fast]", "b.whl", "-c constraints-7.txt"),
     ]
     assert "code/requirements.txt" not in code
+
+
+def test_the_ignore_file_does_not_keep_requirements_from_being_installed(tmp_path):
+    names = ["wheels/a.whl", "wheels/server.key", "lib/setup.py", "lib/local.py", "jobs.py"]
+    files = dict.fromkeys(names, "") | {"requirements.txt": "-f wheels\n./lib\n-r more.txt", "more.txt": "a"}
+    files[".dockerignore"] = "*.txt\nwheels\n**/local.py"
+    requirements, code = contexts(tmp_path, files, WORKER_APP="jobs")
+
+    assert requirements.pop("lists/requirements.txt") == b"-f wheels\n./lib\na\n"
+    assert sorted(requirements) == ["project/lib/setup.py", "project/wheels/a.whl"]
+    assert sorted(code) == ["code/jobs.py", "code/lib/setup.py"]
 
 
 def test_a_file_with_hashes_gets_no_line_without(tmp_path):
@@ -113,6 +125,32 @@ def test_code_that_does_not_import_gets_no_name(tools, run, said, words):
     assert (code, calls(tools), Path(".env").read_text()) == (78, ["build", "run"], before)
     assert words in err
     assert (tools / "context/code/jobs.py").stat().st_mode & 0o777 == 0o644
+
+
+def test_the_image_gets_nothing_private(tools, run):
+    write(Path("../shop"), {"server.key": "x", "secrets.toml": "x", "notes.txt": "", ".dockerignore": "notes.txt"})
+    _, out, _ = run("app", "jobs", "--from", "../shop")
+
+    assert [path.name for path in (tools / "context/code").iterdir()] == ["jobs.py"]
+    assert "(private keys): server.key\nleft out (secrets): secrets.toml\nleft out (.dockerignore): notes.txt" in out
+
+
+@pytest.mark.parametrize(
+    ("base", "variables", "words"),
+    [
+        ("is-alpine", {}, "wheels: set RABBITMQ_VARIANT=ubuntu in .env"),
+        ("is-alpine", {"RABBITMQ_BASE": "mine"}, "remove RABBITMQ_BASE and set RABBITMQ_VARIANT=ubuntu"),
+        ("is-alpine", {"WORKER_IMAGE": "rmqcluster:latest"}, "Build the image of WORKER_IMAGE on the Ubuntu variant"),
+        ("is-ubuntu", {}, "For a compiler"),
+    ],
+)
+def test_a_failed_installation_gets_advice_for_its_base(tools, run, base, variables, words):
+    write(tools, {base: "", "build-fails": ""})
+    write(Path("../shop"), {"requirements.txt": "torch"})
+    code, _, err = run("app", "jobs", "--from", "../shop", **variables)
+
+    assert (code != 0, "musl" in err) == (True, base == "is-alpine")
+    assert words in err
 
 
 def test_it_is_pushed_and_a_missing_secret_stops_the_deployment(tools, run):
