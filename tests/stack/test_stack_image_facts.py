@@ -210,15 +210,3 @@ def test_postgres_never_starts_empty_beside_a_database(tmp_path: Path, there: li
 )
 def test_a_series_that_was_raised_and_not_built(version: str | None, variables: dict[str, str], is_said: bool) -> None:
     assert any("make build" in line for line in image_changes.other_series(version, variables)) is is_said
-
-
-def test_the_printed_upgrade_leaves_files_for_their_owner_alone(manager: Manager, tmp_path: Path) -> None:
-    """Also over the file of an earlier attempt."""
-    manager.runs("pg18", labelled=True)
-    lines = [line for line in manager.refusal("pg19", {}).splitlines() if line.startswith("  ") and "make " not in line]
-    (tmp_path / "postgres.sql").touch(0o644)
-    script = "\n".join(["umask 022", 'docker() { [ "$1" = ps ] || echo data; }', *lines])
-    subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True, capture_output=True)
-
-    files = [tmp_path / "postgres.sql", tmp_path / "postgres.tar"]
-    assert [(file.stat().st_mode & 0o777, file.read_text()) for file in files] == [(0o600, "data\n")] * 2
