@@ -13,7 +13,7 @@ import click
 from rmqcluster.cli.hints import hint, say
 from rmqcluster.cli.terminal import ended_in_order, watch
 from rmqcluster.errors import ExitCode, OperationRefused
-from rmqcluster.swarm import acts, environment, project, report, rotation, stack_file, up
+from rmqcluster.swarm import acts, environment, gitignore, project, report, rotation, stack_file, up
 from rmqcluster.swarm.engine import Engine
 from rmqcluster.swarm.facts import BROKERS, EngineUnavailable
 from rmqcluster.swarm.inside import POSTGRES, REDIS, Inside
@@ -67,6 +67,13 @@ def swarm() -> None:
 def env() -> None:
     """Write .env from .env.example, with strong random secrets; to an existing one, add missing secrets."""
     write_env(Path.cwd())
+    keep_from_git()
+
+
+def keep_from_git(*also: Path) -> None:
+    """Completes the `.gitignore` here; on standard error, as the command's output may be JSON."""
+    for line in gitignore.protect(Path.cwd(), os.environ, also):
+        say(line, err=True)
 
 
 def write_env(directory: Path) -> None:

@@ -5,8 +5,9 @@ from pathlib import Path
 import click
 
 from rmqcluster.cli.backup import backup_options, restore_options, run_backup, run_restore
-from rmqcluster.cli.swarm import place, swarm
+from rmqcluster.cli.swarm import keep_from_git, place, swarm
 from rmqcluster.operate.backup.site import of_stack
+from rmqcluster.swarm.project import COMPOSE
 
 JSON = click.option("--json", "as_json", is_flag=True, help="JSON instead of text.")
 
@@ -17,7 +18,10 @@ JSON = click.option("--json", "as_json", is_flag=True, help="JSON instead of tex
 def backup(file: Path, only: str | None, as_json: bool) -> int:
     """Write accounts, queue definitions and the task database to FILE. Queued messages are not included."""
     with place() as here:
-        return run_backup(of_stack(here), file, only, as_json=as_json)
+        code = run_backup(of_stack(here), file, only, as_json=as_json)
+    if Path(COMPOSE).exists():
+        keep_from_git(file)
+    return code
 
 
 @swarm.command("restore")

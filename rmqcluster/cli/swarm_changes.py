@@ -11,7 +11,17 @@ import click
 from rmqcluster.cli import rollout
 from rmqcluster.cli.hints import say
 from rmqcluster.cli.rollout import PlanOptions, plan_options
-from rmqcluster.cli.swarm import ask, credentials, pages, place, project_to_deploy, say_health, swarm, yes_option
+from rmqcluster.cli.swarm import (
+    ask,
+    credentials,
+    keep_from_git,
+    pages,
+    place,
+    project_to_deploy,
+    say_health,
+    swarm,
+    yes_option,
+)
 from rmqcluster.cli.terminal import waiting_for
 from rmqcluster.config.table import SIZE
 from rmqcluster.errors import ConfigurationError, OperationRefused
@@ -132,6 +142,7 @@ def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[]
                 return code
             rollout.agree(plan, options)
             agreed()
+            keep_from_git()
             rollout.follow(platform, plan, UP, f"stack {here.stack}", yes=options.yes)
             is_adopting = Observer(platform).survey().adopting
             deployment.finish(prepared, platform, here, rotation.previous(project.dotenv(Path.cwd(), os.environ)))

@@ -197,6 +197,8 @@ class DemoState:
 
 
 def save(state: DemoState) -> None:
+    if not (ignore := state.directory / ".gitignore").exists():  # it is often in a project, and holds secrets
+        write_file(ignore, b"*\n", mode=0o644)
     content = json.dumps({"format": FORMAT, **asdict(state)}, indent=1, default=str).encode() + b"\n"
     write_file(state.directory / layout.STATE_FILE, content, mode=0o644)
 

@@ -2,10 +2,13 @@
 
 import os
 import subprocess
+import tempfile
 from pathlib import Path
 
 import pytest
 
+from rmqcluster.cli import swarm_backup
+from rmqcluster.demo import acts, layout
 from rmqcluster.swarm import directory, gitignore, rotation
 
 TOP = Path(__file__).parents[2]
@@ -83,6 +86,26 @@ def test_a_file_that_git_cannot_read_gets_a_warning(run, make):
 
     assert (code, Path(".env").exists(), Path("../shared").exists()) == (0, True, False)
     assert "warning: .gitignore was not changed" in out
+
+
+@pytest.mark.parametrize("words", [["env"], ["backup", "old/monday"]])
+def test_the_directory_of_an_earlier_release_gets_one(run, server, monkeypatch, words):
+    run("init", ".")
+    Path(".gitignore").unlink()
+    monkeypatch.setattr(swarm_backup, "of_stack", lambda here: None)
+    monkeypatch.setattr(swarm_backup, "run_backup", lambda site, file, *_, **__: write(file) or 0)
+
+    assert run(*words, **server.environment)[0] == 0
+    assert added() == {*directory.names(), ".gitignore"}
+
+
+def test_git_takes_nothing_of_a_demo(monkeypatch):
+    with tempfile.TemporaryDirectory() as name:
+        Path(name).chmod(0o755)
+        monkeypatch.chdir(name)
+        acts.create(Path("demo"), 1, layout.find_owner(), {})
+
+        assert (Path("demo/secrets/cookie").exists(), added()) == (True, set())
 
 
 def test_a_checkout_has_the_same_patterns():
