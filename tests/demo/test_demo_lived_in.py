@@ -24,7 +24,10 @@ def demo():
 
 
 def await_status(demo, condition, what):
-    return wait_until(lambda: condition(status := demo.json("demo", "status")) and status, PATIENCE_SECONDS, what)
+    try:
+        return wait_until(lambda: condition(status := demo.json("demo", "status")) and status, PATIENCE_SECONDS, what)
+    except AssertionError as error:
+        raise AssertionError(f"{error}\n{demo.json('demo', 'status')}") from None
 
 
 def await_healthy(demo):
@@ -60,6 +63,8 @@ def test_three_rolling_restarts_in_a_row_end_healthy(demo):
 
 
 def test_a_follower_that_cannot_write_is_stuck(demo):
+    demo.run("--demo", "pause")  # a rebalance would move leaders onto it, and every queue would be named
+    await_status(demo, lambda status: status["operation"] is None, "no leader moves")
     leader = demo.home.api("GET", "queues/shop/idle.0")["leader"]
     follower = next(member for member in demo.state.nodes if member.name != leader)
     with suspended_log(demo, follower.number):
@@ -67,7 +72,8 @@ def test_a_follower_that_cannot_write_is_stuck(demo):
             channel.confirm_delivery()
             channel.basic_publish("", "idle.0", b"not on the follower")
         status = await_status(demo, lambda status: re.search(r"STUCK.*idle\.0", str(status["reasons"])), "it is found")
-        assert follower.name in str(status["do"])
+        assert f"restart {follower.name}" in status["do"]
+    demo.run("--demo", "resume")
     await_healthy(demo)
 
 
