@@ -8,6 +8,7 @@ with the very same code.
 
 - Replicas of quorum queues: from 4.x `ra:key_metrics`, current counters; before, a local query of each replica
   (the metrics of 3.10 are up to 5 s old).
+- A follower applies entries before they are on its disk, so only what it has also written counts.
 - A follower that seems to lag is asked itself. On an idle queue it may not apply its last entry, or count a snapshot,
   until the next entry arrives. If it has written that far in the leader's term, its log equals the leader's.
 - Counters also look right when nothing moves. So in the second round each replica has to answer a ping, and a leader
@@ -44,18 +45,22 @@ LogEnds = maps:from_list([{Ra, End} || not Current, {{resource, _, _, _} = Key, 
 Position = fun(Name) -> case Current of
     true ->
         M = ra:key_metrics({Name, node()}),
-        {maps:get(term, M, 0), maps:get(last_applied, M, -1), maps:get(last_index, M, -1)};
+        Applied = maps:get(last_applied, M, -1),
+        Written = case M of #{state := follower, last_written_index := Last} -> Last; _ -> Applied end,
+        {maps:get(term, M, 0), min(Applied, Written), maps:get(last_index, M, -1)};
     false ->
         case maps:get(Name, Pongs, true) andalso (catch ra:local_query({Name, node()}, {erlang, is_map, []}, 1000)) of
             {ok, {{Index, Term}, _}, _} -> {Term, Index, maps:get(Name, LogEnds, -1)};
             _ -> {0, -1, -1} end end end,
 Commits = fun Again(Name, Index) -> element(2, Position(Name)) > Index
     orelse (Left() > 0 andalso timer:sleep(10) =:= ok andalso Again(Name, Index)) end,
-Reached = fun(Name, Index) -> case Leaders of
+Reached = fun Again(Name, Index) -> case Leaders of
     #{Name := {Term, _, Goal}} when Current, Index < Goal ->
         case catch ra:member_overview({Name, node()}, Left()) of
-            {ok, #{last_applied := Applied}, _} when Applied >= Goal -> Goal;
-            {ok, #{log := #{last_written_index_term := {Written, Term}}}, _} when Written >= Goal -> Goal;
+            {ok, #{last_applied := Applied, log := #{last_written_index_term := {Written, In}}}, _}
+                when Written >= Goal, Applied >= Goal orelse In =:= Term -> Goal;
+            {ok, #{log := #{last_index := Received}}, _} when Received >= Goal ->
+                case Left() > 20 of true -> timer:sleep(10), Again(Name, Index); false -> Index end;
             _ -> Index end;
     _ -> Index end end,
 Replica = fun(Row, {Term, Index, Logged}) ->
