@@ -4,7 +4,6 @@ It needs nothing new of the stack's files, so that those of any release follow i
 """
 
 import math
-import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -17,13 +16,13 @@ from rmqcluster.swarm.stack_file import Stack, role
 from rmqcluster.swarm.wiring import Wiring, given
 from rmqcluster.text import printable
 from rmqcluster.worker.functions import variable_of
+from rmqcluster.worker.secret_files import SECRET
 
 APP, APP_FROM, SECRETS, DRAIN = "WORKER_APP", "WORKER_APP_FROM", "WORKER_SECRETS", "WORKER_DRAIN"
 IMAGE = "WORKER_IMAGE"
 DRAIN_SECONDS = 3600.0
 LAST_SECONDS = 30  # between the end of a drain and SIGKILL: to stop tasks, and to give them back
 KEY_PREFIX, TARGET_PREFIX = "tasks.", "tasks/"  # of a task secret in the stack, and below /run/secrets
-_SECRET_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,99}")
 _HOST = '{{printf "%.48s" .Node.Hostname}}'  # the kernel takes 64 characters in all
 
 
@@ -108,7 +107,7 @@ def _secret_names(place: Path) -> list[str]:
     named: dict[str, str] = {}
     for name, content in app_files.secrets(place).items():
         file = printable(str(place / name), 400)
-        if not _SECRET_NAME.fullmatch(name):
+        if not SECRET.fullmatch(name):
             raise ConfigurationError(f"{file} cannot name a secret; give it a name like api_key, or remove it")
         if not 0 < len(content) < BYTES_MAX["secrets"]:
             raise ConfigurationError(f"{file} has {len(content)} bytes; Swarm takes secrets of 1 byte to 500 KiB")

@@ -26,12 +26,12 @@ from rmqcluster.text import printable
 from rmqcluster.worker.functions import variable_of
 from rmqcluster.worker.messages import Limits, is_text
 from rmqcluster.worker.queues import PRIORITIES, TIERS
+from rmqcluster.worker.secret_files import SECRET
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,99}", re.ASCII)
 RUN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.+-]{0,199}", re.ASCII)
-FUNCTION = re.compile(r"[\w.]{1,120}:[\w.]{1,120}")
+FUNCTION = re.compile(r"[\w.-]{1,120}:[\w.]{1,120}")
 VARIABLE = re.compile(r"(?!RMQCLUSTER_TASK_)[A-Za-z_][A-Za-z0-9_]{0,99}", re.ASCII)
-SECRET = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,99}", re.ASCII)
 VARIABLES_MAX, VALUE_BYTES_MAX, PAYLOAD_BYTES_MAX = 100, 4096, 64 * 1024  # of what every scheduler keeps in memory
 MISSED = ("once", "skip")
 DAYS_30 = 30 * 86400.0

@@ -9,18 +9,22 @@ from contextlib import contextmanager, redirect_stdout
 from pathlib import Path
 from typing import Any
 
+from rmqcluster.config import parse
 from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.strict_json import parse_json
 from rmqcluster.text import printable
 from rmqcluster.worker import functions
 
+NOT_A_FILE = "give a module's name, like shop.jobs, not its file"
+
 
 def tables_of(modules: Sequence[str]) -> dict[str, dict[str, Any]]:
     """Imports them, from the working directory first. Raises ConfigurationError and WrongArgument."""
-    for module in modules:
-        if module.endswith(".py") or not all(part.replace("-", "_").isidentifier() for part in module.split(".")):
-            raise WrongArgument(f"--app {printable(module, 200)}: give a module's name, like shop.jobs, not its file")
-    found = _load(modules)
+    try:
+        names = parse.modules(" ".join(modules))
+    except ValueError:
+        raise WrongArgument(f"--app {printable(' '.join(modules), 200)}: {NOT_A_FILE}") from None
+    found = _load(names)
     tables = functions.tables(found)
     for one in found:
         if "schedule" in (table := tables[one.name]):
@@ -52,7 +56,8 @@ def _load(modules: Sequence[str]) -> list[functions.TaskFunction[..., Any]]:
         raise
     except (Exception, SystemExit) as error:
         if isinstance(error, ModuleNotFoundError) and any(f"{one}.".startswith(f"{error.name}.") for one in modules):
-            raise WrongArgument(f"there is no module {error.name} in {here} or installed; check its name") from None
+            advice = NOT_A_FILE if any(one.endswith(".py") for one in modules) else "check its name"
+            raise WrongArgument(f"there is no module {error.name} in {here} or installed; {advice}") from None
         frames = traceback.extract_tb(error.__traceback__)
         theirs = [one for one in frames if "importlib" not in one.filename][2:]  # after this function and `find`
         lines = "".join([*traceback.format_list(theirs), *traceback.format_exception_only(error)]).splitlines()

@@ -32,6 +32,7 @@ from application_rig import (  # noqa: F401
 )
 from psycopg.rows import dict_row
 
+from rmqcluster.config import parse
 from rmqcluster.tasks import (
     AsyncTasks,
     ConfigurationError,
@@ -361,6 +362,15 @@ def test_a_module_that_cannot_be_applied(typed, tmp_path, source, words, code, s
         (tmp_path / f"{words[1]}.py").write_text(source)
     found = typed("definitions", "apply", "--yes", *words)
     assert (found[0], said in found[2]) == (code, True), found
+
+
+def test_modules_are_named_for_definitions_as_for_a_worker(typed, tmp_path):
+    for name in ("my-jobs", "others"):
+        source = f"from rmqcluster.tasks import task\n@task(name='of-{name}')\ndef job(): ..."
+        (tmp_path / f"{name}.py").write_text(source)
+    code, said, _ = typed("definitions", "apply", "--yes", "--app", "my-jobs,others")
+    assert (code, "runs my-jobs:job" in said) == (0, True)
+    assert parse.modules("my-jobs,others") == ("my-jobs", "others")
 
 
 def test_a_worker_imports_the_names_without_a_driver():
