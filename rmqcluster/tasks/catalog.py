@@ -27,8 +27,13 @@ _WRITE = """
     on conflict (name) do update
     set content = excluded.content, version = definition.version + 1, changed_at = now(),
         next_run = case when %(keeps_run)s then definition.next_run else excluded.next_run end"""
+# `switches`: when it changed between an executable and a function, and which it was before. Results are read by that.
 _EXTEND = """
-    insert into definition_extension select name, version, %(later)s from definition where name = %(name)s
+    insert into definition_extension
+    select name, version, %(later)s::jsonb || jsonb_build_object('switches', %(switches)s::jsonb
+        || case when %(is_switch)s then jsonb_build_array(
+            jsonb_build_object('at', clock_timestamp(), 'was_function', %(was_function)s)) else '[]' end)
+    from definition where name = %(name)s
     on conflict (name) do update set version = excluded.version, content = excluded.content"""
 _KEYS = frozenset(field.name for field in fields(Definition))
 
@@ -76,6 +81,9 @@ def apply(definitions: Sequence[Definition], by: str) -> Steps[None]:
         if not server.is_extended:
             _refuse_later_keys(one)
         values = _values(one, before, server.now.astimezone(UTC))
+        was_function = bool((before or one).function)
+        values |= {"was_function": was_function, "is_switch": was_function != bool(one.function)}
+        values["switches"] = json.dumps(row.content.pop("switches", []) if row else [])  # no key for the audit trail
         statements += [Statement(text, values) for text in ((_WRITE, _EXTEND) if server.is_extended else (_WRITE,))]
         statements.append(audit_line(by, "definition", one.name, row and row.content, one.content()))
     if statements:

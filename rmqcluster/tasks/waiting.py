@@ -21,10 +21,15 @@ POLL_SECONDS_MIN, POLL_SECONDS_MAX, POLL_SECONDS_EACH = 0.01, 1.0, 0.0001
 LISTENING_SECONDS, LISTENING_SECONDS_EACH = 10.0, 0.002  # a restore or a removal sends no notification
 MANY, COLLECT_SECONDS = 50, 0.02  # while so many are left, their ends are collected for one query
 
+# A result is JSON if the definition had a function when the task was last offered.
 # `limit` makes each a lookup by index: a join may read the whole table for every few hundred ids.
 _ENDED = f"""
-    select wanted.id, state, result, error,
-        (select content->>'function' <> '' from {catalog.DEFINITIONS} where name = t.definition) as is_function
+    select wanted.id, state, result, error, (
+        select coalesce((
+            select was_function from jsonb_to_recordset(content->'switches') as s (at timestamptz, was_function bool)
+            where s.at > (select max(h.at) from history h where task = wanted.id and after = 'dispatched')
+            order by s.at limit 1), content->>'function' <> '')
+        from {catalog.DEFINITIONS} where name = t.definition) as is_function
     from unnest(%s::uuid[]) as wanted (id)
     left join lateral (select definition, state, result, error from task where id = wanted.id limit 1) as t on true
     where state is null or state not in ('waiting', 'dispatched', 'running')"""  # noqa: S608 - made of constants
