@@ -18,7 +18,7 @@ from rmqcluster.config.sources import Reader
 from rmqcluster.errors import ConfigurationError, RmqclusterError
 from rmqcluster.tasks.errors import DatabaseUnavailable as DatabaseUnavailable
 from rmqcluster.tasks.errors import TablesMissing
-from rmqcluster.tasks.schema import EXTENSIONS, LOCK, MIGRATIONS, ORIGIN
+from rmqcluster.tasks.schema import EXTENSIONS, LOCK, MIGRATIONS, ORIGIN, TABLES, revisions
 from rmqcluster.tasks.steps import Bracket, Statement, Steps, bracketed, drive
 
 # A host that is gone is noticed within seconds, with and without unanswered bytes.
@@ -150,8 +150,19 @@ def audit_line(by: str, what: str, subject: str, before: Any = None, after: Any 
     return Statement("insert into audit (actor, what, subject, before, after) values (%s, %s, %s, %s, %s)", values)
 
 
+def _is_up_to_date(where: str) -> bool:
+    missing = "select from unnest(%s::text[]) as name where to_regclass(name) is null"
+    current = "select from alembic_version, task_origin where version_num = %s"
+    with closing(connect(where, "rmqcluster migrations")) as connection, translated():
+        if connection.execute(missing, ([*TABLES, "alembic_version"],)).rowcount:
+            return False
+        return connection.execute(current, (max(revisions()),)).rowcount == 1
+
+
 def migrate(where: str) -> None:
     """Bring the schema up to date; several processes may do so at once. Raises ConfigurationError for a newer one."""
+    if _is_up_to_date(where):  # any role can hold the lock below
+        return
     from alembic import command
     from alembic.config import Config
     from alembic.util import CommandError

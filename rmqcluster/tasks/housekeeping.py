@@ -6,13 +6,16 @@ from collections import Counter
 from collections.abc import Iterable
 from concurrent.futures import Future
 from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from psycopg.errors import LockNotAvailable
 
 from rmqcluster.client.consumer import Delivery
 from rmqcluster.client.errors import Unknown
 from rmqcluster.client.publisher import BasicProperties, Publisher, Receipt
 from rmqcluster.errors import OperationRefused
 from rmqcluster.tasks.catalog import DEFINITIONS, of_row
-from rmqcluster.tasks.database import Connection, audit, translated
+from rmqcluster.tasks.database import Connection, DatabaseUnavailable, audit, translated
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.rules import Undelivered
 from rmqcluster.tasks.submit import insert
@@ -101,15 +104,22 @@ class Upkeep:
         """A run that was missed is made up for once, or not at all, as its definition says."""
         due = f"select *, now() as now from {DEFINITIONS} where next_run <= now() and enabled"  # noqa: S608
         for row in self._connection.execute(due).fetchall():
-            definition = of_row(row)
-            is_missed = row.now - row.next_run > timedelta(seconds=MISSED_SECONDS)
-            with self._connection.transaction():
-                if not (is_missed and definition.missed == "skip"):
-                    self._submit(definition, row.next_run.astimezone(UTC))
-                values = definition.next_run(row.now.astimezone(UTC)), row.name, row.next_run
-                self._connection.execute(
-                    "update definition set next_run = %s where name = %s and next_run = %s", values
-                )
+            try:
+                self._run_schedule(row)
+            except DatabaseUnavailable as error:
+                if not isinstance(error.__cause__, LockNotAvailable):
+                    raise
+
+    def _run_schedule(self, row: Any) -> None:
+        """It stays due while an open transaction has submitted a task under the same key."""
+        definition = of_row(row)
+        is_missed = row.now - row.next_run > timedelta(seconds=MISSED_SECONDS)
+        with translated(), self._connection.transaction():
+            self._connection.execute("set local lock_timeout = '1ms'")
+            if not (is_missed and definition.missed == "skip"):
+                self._submit(definition, row.next_run.astimezone(UTC))
+            values = definition.next_run(row.now.astimezone(UTC)), row.name, row.next_run
+            self._connection.execute("update definition set next_run = %s where name = %s and next_run = %s", values)
 
     def _submit(self, definition: Definition, at: datetime) -> None:
         try:
@@ -131,6 +141,6 @@ class Upkeep:
             days = self._retention_days if column != "seen_at" else 1
             self._connection.execute(
                 f"delete from {table} where {key} = any(array(select {key} from {table}"  # noqa: S608 - made of constants
-                f" where {column} < now() - %s * interval '1 day' limit {REMOVED_AT_ONCE}))",
+                f" where {column} < now() - %s * interval '1 day' limit {REMOVED_AT_ONCE} for update skip locked))",
                 (days,),
             )

@@ -9,7 +9,7 @@ import psycopg
 from psycopg import sql
 
 from rmqcluster.errors import OperationRefused, WrongArgument
-from rmqcluster.tasks.database import Connection, audit, connect, translated
+from rmqcluster.tasks.database import TIMEOUTS, Connection, audit, connect, translated
 from rmqcluster.tasks.errors import DatabaseUnavailable
 from rmqcluster.tasks.records import READABLE
 from rmqcluster.tasks.schema import GUARDS, LOCK
@@ -36,6 +36,8 @@ _REFUSE = """
     end $$;
     alter function task_refuse owner to {owner}"""
 _TURN = f"select pg_advisory_xact_lock({LOCK})"  # two grants at once fail each other, and a restore drops the tables
+# A new trigger waits for open transactions that have written to its table, and the leader waits behind it.
+_GUARD = f"set local lock_timeout = '300ms'; {GUARDS}; set local lock_timeout = '{TIMEOUTS['lock_timeout']}'"
 _TABLES = """
     select current_database() as database, nspname as schema, pg_get_userbyid(relowner) as owner,
         pg_has_role(relowner, 'usage') as is_ours, to_regproc('task_refuse') is not null as is_guarded,
@@ -64,20 +66,29 @@ def grant(connection: Connection, role: str, by: str) -> None:
         audit(connection, by, "granted", role)
 
 
-def provide(database: str, role: ApplicationRole, ended: Event) -> None:
+def provide(database: str, role: ApplicationRole | None, ended: Event) -> None:
     """For a leader's term, on a thread of its own: no task waits for this, and no failure of it stops one."""
+    what = f"POSTGRES_APP_USER: the role {role.name!r} is" if role else "the limits of applications' roles are"
     while not ended.is_set():
         try:
             with closing(connect(database, "rmqcluster roles")) as connection:
-                _create(connection, role)
+                if role is not None:
+                    _create(connection, role)
+                _guard(connection)
             return
         except (OperationRefused, psycopg.Error) as error:
-            words = printable(str(error).partition("\n")[0])
-            log.warning("POSTGRES_APP_USER: the role %r is not set up: %s", role.name, words)
+            log.warning("%s not set up: %s", what, printable(str(error).partition("\n")[0]))
             return
         except DatabaseUnavailable as error:
-            log.warning("POSTGRES_APP_USER: the role %r is not set up yet: %s", role.name, error)
+            log.warning("%s not set up yet: %s", what, error)
         ended.wait(AGAIN_SECONDS)
+
+
+def _guard(connection: Connection) -> None:
+    """Roles that an earlier release has granted rights get today's limits, too."""
+    with translated(), connection.transaction():
+        connection.execute(_TURN)
+        connection.execute(_GUARD)
 
 
 def _create(connection: Connection, role: ApplicationRole) -> None:
@@ -115,5 +126,5 @@ def _give_rights(connection: Connection, role: str) -> None:
     names = {key: sql.Identifier(name) for key, name in given.items()}
     if not tables.is_guarded:
         connection.execute(sql.SQL(_REFUSE).format(**names))
-    connection.execute(GUARDS)
+    connection.execute(_GUARD)
     connection.execute(sql.SQL(_RIGHTS).format(**names))

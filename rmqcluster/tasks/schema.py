@@ -7,7 +7,7 @@ LOCK = 0x726D71  # of PostgreSQL's advisory locks
 # The leader locks `scheduler` first, so whoever locks them all does too.
 TABLES = (
     *("scheduler", "definition", "task", "attempt", "history", "audit", "worker", "dead_letter", "task_origin"),
-    *("definition_extension", "worker_extension"),
+    *("definition_extension", "worker_extension", "reservation"),
 )
 LANDMARK = "scheduler.database"  # an exchange that exists once the cluster has had a task database
 
@@ -38,6 +38,10 @@ create table if not exists worker_extension (
     draining boolean not null,
     seen_at timestamptz not null
 );
+create table if not exists reservation (  -- running tasks whose workers have no slot for them yet
+    task uuid primary key,
+    token text not null
+);
 """
 EMPTY_EXTENSIONS = {  # what a query joins in their place while they are missing
     "definition_extension": "(select '' as name, 0 as version, null::jsonb as content limit 0)",
@@ -48,6 +52,15 @@ EMPTY_EXTENSIONS = {  # what a query joins in their place while they are missing
 # `roles.grant` has created their function.
 GUARDS = """
 do $$ declare one record; begin
+    if to_regproc('task_refuse') is not null and to_regproc('task_has_history') is null then
+        -- By its full name, or a temporary table could stand in. The plan is kept while the table grows.
+        execute format('create function task_has_history(uuid) returns boolean language plpgsql'
+            ' set enable_seqscan = off as %L',
+            format('begin return exists (select from %s.history where task = $1); end',
+                (select relnamespace::regnamespace from pg_class where oid = 'history'::regclass)));
+        execute format('alter function task_has_history owner to %s',
+            (select relowner::regrole from pg_class where oid = 'history'::regclass));
+    end if;
     for one in select * from (values
         ('task', 'submits', 'insert', 'insert', $if$ new.priority in ('high', 'normal', 'low')
             and length(new.payload) <= 1048576 and coalesce(octet_length(new.key), 0) <= 1000
@@ -57,7 +70,11 @@ do $$ declare one record; begin
             $if$ old.finished_at is null and coalesce(length(new.cancel_by), 0) between 1 and 200 $if$),
         ('history', 'submits', 'insert', 'insert',
             $if$ (new.attempt, new.after, new.rule, new.reason) = (0, 'waiting', 0, 'submitted') $if$),
-        ('audit', 'cancels', 'insert', 'insert', $if$ new.what = 'cancelled' $if$)
+        ('audit', 'cancels', 'insert', 'insert', $if$ new.what = 'cancelled' $if$),
+        ('task', 'is_bounded', 'insert', 'insert', $if$ length(new.submitted_by) <= 2000 $if$),
+        ('history', 'is_bounded', 'insert', 'insert',
+            $if$ length(new.actor) <= 2000 and not task_has_history(new.task) $if$),
+        ('audit', 'is_bounded', 'insert', 'insert', $if$ length(new.actor) <= 2000 and length(new.subject) <= 36 $if$)
     ) as guard (relation, name, event, privilege, allowed)
     where to_regproc('task_refuse') is not null
         and not exists (select from pg_trigger where tgrelid = relation::regclass and tgname = name)
