@@ -7,11 +7,16 @@ from typing import Any
 DEPTH_MAX = 100
 
 
-def parse_json(text: str | bytes, *, unique_keys: bool = False) -> Any:
+def parse_json(text: str | bytes, *, unique_keys: bool = False, values_max: int | None = None) -> Any:
     """Like `json.loads`, but nesting deeper than `DEPTH_MAX` is a ValueError like any other invalid input.
 
     With `unique_keys`, so is a key that one object has twice; otherwise the last one counts.
+    With `values_max`, so are more values than that, which are counted before parsing; bytes must then be UTF-8.
     """
+    if values_max is not None:
+        text = text if isinstance(text, str) else text.decode()
+        if _has_too_many_values(text, values_max):
+            raise ValueError(f"too many values; the limit is {values_max}")
     too_deep = ValueError(f"nested too deeply; the limit is {DEPTH_MAX} levels")
     try:
         value = json.loads(text, object_pairs_hook=_without_duplicates if unique_keys else None)
@@ -21,6 +26,17 @@ def parse_json(text: str | bytes, *, unique_keys: bool = False) -> Any:
     if _is_too_deep(value):
         raise too_deep
     return value
+
+
+def _has_too_many_values(text: str, most: int) -> bool:
+    """Each but the outermost follows a comma or an opening bracket that stands outside of strings."""
+    if len(text) < most:
+        return False
+    unescaped = text.replace("\\\\", "").replace('\\"', "")
+    if unescaped.count('"') > 4 * most:  # a key and a string for each
+        return True
+    structure = "".join(unescaped.split('"')[::2])
+    return sum(map(structure.count, ",[{")) >= most
 
 
 def _is_too_deep(value: Any) -> bool:

@@ -6,14 +6,15 @@ offers are sent twice and leases begin again, and neither starts anything twice.
 
 import uuid
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
-from typing import Protocol, TypeVar
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
+from typing import TypeVar
 
 from rmqcluster.tasks.barrier import Barrier
 from rmqcluster.tasks.capacity import Capacity, Room, Turns, to_preempt
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import Abilities, State, Task
+from rmqcluster.tasks.rounds import Change, Decisions, Dispatch, Heard, Reply, TaskStore
 from rmqcluster.tasks.rules import (
     PREEMPTED,
     Cancelled,
@@ -21,14 +22,14 @@ from rmqcluster.tasks.rules import (
     Event,
     Held,
     LeaseEnded,
+    NoSlot,
     NotClaimed,
-    TimeOver,
     Transition,
     Undelivered,
     decide,
 )
-from rmqcluster.worker.assignments import ahead, gather_seconds
-from rmqcluster.worker.messages import BarrierMarker, Drop, Grant, Release, Result, TaskClaim, TaskMessage, WorkerReport
+from rmqcluster.worker.assignments import NO_ROOM, WAIT_SECONDS, ahead, gather_seconds
+from rmqcluster.worker.messages import BarrierMarker, Drop, Grant, Release, Result, TaskClaim, Ticket, WorkerReport
 from rmqcluster.worker.queues import TIERS
 
 T = TypeVar("T")
@@ -41,66 +42,7 @@ KEEP_SECONDS = 1.0  # how often it says that it leads, with or without work
 PREEMPT_SECONDS, PREEMPTING_MAX = 5.0, 10  # for what is ended for others, before more is; tasks at a time
 WORKERS_MAX, SLOTS_MAX = 10_000, 1000  # of what anybody with a worker's account may claim to be there
 OFFERED_MAX = 10_000  # tasks at a time
-
-
-@dataclass(frozen=True, slots=True)
-class Heard:
-    """A message from the inbox. The broker has checked the account."""
-
-    message: TaskMessage
-    account: str
-    reply_to: str
-
-
-@dataclass(frozen=True, slots=True)
-class Reply:
-    """To one worker."""
-
-    to: str
-    message: Grant | Drop
-
-
-@dataclass(frozen=True, slots=True)
-class Dispatch:
-    """Offer it to the workers of its tier, or to the one with this address."""
-
-    task: Task
-    to: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class Change:
-    """What is recorded of one verdict; `task` is as it is after it."""
-
-    task: Task
-    before: State
-    verdict: Transition
-    actor: str
-    result: Result | None = None
-
-
-class TaskStore(Protocol):
-    """What the leader needs of PostgreSQL. Each method may raise `Deposed`, and what a lost database raises."""
-
-    def definitions(self) -> Mapping[str, Definition]:
-        """Those that are enabled."""
-        ...
-
-    def offered(self) -> Sequence[Task]:
-        """All that are dispatched or running, the longest one first."""
-        ...
-
-    def endings(self) -> Sequence[tuple[Task, Cancelled | TimeOver]]:
-        """Tasks that are to end before they are done."""
-        ...
-
-    def waiting(self, most: Mapping[str, int]) -> Sequence[Task]:
-        """Due tasks, at most so many of each definition and priority, the longest waiting first."""
-        ...
-
-    def commit(self, changes: Sequence[Change], reports: Sequence[Heard]) -> None:
-        """Record all of them or none."""
-        ...
+REFUSALS_MAX = 500  # that one account is sent in a round; its next reports ask again
 
 
 @dataclass(slots=True)
@@ -110,11 +52,14 @@ class _Worker:
     reply_to: str
     heard_at: float
     abilities: Abilities | None
-    ended_at: deque[float] = field(default_factory=deque)
+    slots: int  # that it really has; a report counts otherwise while it drains or its disk is full
+    ended_at: deque[float]
 
     def room(self, now: float) -> Room:
         report, slots = self.report, min(self.report.slots, SLOTS_MAX)
-        return Room(report.tier, slots + ahead(self.ended_at, now), report.worker, slots, self.abilities)
+        extra = ahead(self.ended_at, now)  # also forgets the old ends
+        tasks = slots + extra if slots and not report.draining else slots
+        return Room(report.tier, tasks, report.worker, slots, self.abilities)
 
 
 def _random_token() -> str:
@@ -136,17 +81,27 @@ class Leader:
         self._barrier: Barrier | None = None
         self.refused = Counter[tuple[str, str]]()  # messages by account and reason, until the audit trail has them
         self._preempting: dict[str, float] = {}  # since when; the order may have been lost
-        self._changes: list[Change] = []
-        self._acts: list[Reply | Dispatch | BarrierMarker] = [
+        self._started = Counter((one.worker, one.account) for one in self._tasks.values() if one.takes_slot)
+        self._deferred: dict[tuple[Ticket, str], tuple[TaskClaim, Heard, float]] = {}  # with their workers; since when
+        self._refusals = Counter[str]()  # sent in this round, by account
+        self._decided = Decisions()
+        self._decided.acts += [
             Dispatch(task) for task in self._tasks.values() if task.state is State.DISPATCHED and task.needs is None
         ]
 
     @property
     def gather_seconds(self) -> float:
-        """How long the next round may wait."""
-        workers = self._workers.values()
+        """How long the next round may wait: only while no slot waits for a grant."""
+        tasks, workers = self._tasks.values(), self._workers.values()
+        if self._deferred or not any(one.is_reserved for one in tasks) or not all(one.has_retries for one in tasks):
+            return 0.0
         slots, rate = sum(one.report.slots for one in workers), sum(len(one.ended_at) for one in workers)
-        return gather_seconds(len(self._tasks), slots, rate)
+        return gather_seconds(len(tasks), slots, rate)
+
+    @property
+    def unrecorded(self) -> dict[str, Task]:
+        """Tasks that have changed only here. Between rounds, those whose rows are locked."""
+        return {change.task.id: change.task for change in self._decided.changes}
 
     @property
     def bundle_takers(self) -> set[str]:
@@ -160,7 +115,9 @@ class Leader:
 
         `is_woken`: somebody has said that the database has news.
         """
+        self._refusals.clear()
         reports = [one for one in heard if self._hear(one, now)]
+        self._decide_deferred(now)
         for offer in undelivered:
             self._decide(self._tasks.get(offer.ticket.task), offer, now)
         self._look_at_time(now)
@@ -168,15 +125,16 @@ class Leader:
             for task, event in self._unchanged(self._store.endings(), lambda one: one[0]):
                 self._decide(self._tasks.get(task.id, task), event, now)
             self._read_at, self._may_have_more = now, self._dispatch(now)
-        if self._changes or reports or now - self._kept_at > KEEP_SECONDS:
-            self._store.commit(self._changes, reports)
+        if self._decided.changes or reports or now - self._kept_at > KEEP_SECONDS:
+            for task_id in self._decided.record(self._store, reports):
+                self._forget(task_id)
             self._kept_at = now
-        acts, self._acts, self._changes = self._acts, [], []
+        acts, self._decided.acts = self._decided.acts, []
         return acts
 
     def _unchanged(self, read: Iterable[T], task_of: Callable[[T], Task]) -> list[T]:
         """What was read is older than what was decided since."""
-        changed = {change.task.id for change in self._changes}
+        changed = self.unrecorded
         return [one for one in read if task_of(one).id not in changed]
 
     def _hear(self, one: Heard, now: float) -> bool:
@@ -185,34 +143,65 @@ class Leader:
         if isinstance(message, BarrierMarker):
             self._read_marker(message, one.account, now)
         elif isinstance(message, WorkerReport):
-            for ticket in message.granted:
-                self._decide(self._tasks.get(ticket.task), Held(message.worker, ticket), now, one)
-            for ticket in message.claimed:
-                self._decide(self._tasks.get(ticket.task), TaskClaim(message.worker, ticket, message.at), now, one)
-            known = self._workers.get(message.worker)
-            may_report = known.account == one.account if known else len(self._workers) < WORKERS_MAX
-            if message.tier not in TIERS or not may_report:
-                self.refused[one.account, "it cannot be that worker"] += 1
-                return False
-            ended_at = known.ended_at if known else deque[float]()
-            able = Abilities(frozenset(message.functions), frozenset(message.secrets))
-            abilities = able if message.trusts == self._account else None
-            self._workers[message.worker] = _Worker(message, one.account, one.reply_to, now, abilities, ended_at)
+            return self._read_report(message, one, now)
         elif isinstance(message, TaskClaim | Result | Release):
             self._decide(self._tasks.get(message.ticket.task), message, now, one)
             if isinstance(message, Result) and message.worker in self._workers:
                 self._workers[message.worker].ended_at.append(now)
-        return isinstance(message, WorkerReport)
+        return False
+
+    def _read_report(self, report: WorkerReport, heard: Heard, now: float) -> bool:
+        """Is it believed?"""
+        known = self._workers.get(report.worker)
+        may_report = known.account == heard.account if known else len(self._workers) < WORKERS_MAX
+        if is_believed := may_report and report.tier in TIERS:
+            able = Abilities(frozenset(report.functions), frozenset(report.secrets))
+            abilities = able if report.trusts == self._account else None
+            slots, ended_at = (known.slots, known.ended_at) if known else (1, deque[float]())
+            slots = report.slots if report.slots and not report.draining else slots
+            worker = _Worker(report, heard.account, heard.reply_to, now, abilities, slots, ended_at)
+            self._workers[report.worker] = worker
+        else:
+            self.refused[heard.account, "it cannot be that worker"] += 1
+        reserved = set(report.reserved)
+        for ticket in report.granted:
+            self._decide(self._tasks.get(ticket.task), Held(report.worker, ticket, ticket in reserved), now, heard)
+        for ticket in report.claimed:
+            claim = TaskClaim(report.worker, ticket, report.at, ticket in reserved)
+            self._decide(self._tasks.get(ticket.task), claim, now, heard)
+        return is_believed
+
+    def _has_free_slot(self, worker: str, account: str) -> bool:
+        """One that has not reported to this leader yet has one slot at least."""
+        return self._started[worker, account] < (self._workers[worker].slots if worker in self._workers else 1)
+
+    def _decide_deferred(self, now: float) -> None:
+        """Workers of earlier releases claim more than they have slots for, and may start whatever is granted."""
+        for key, (claim, heard, since) in list(self._deferred.items()):
+            task = self._tasks.get(claim.ticket.task)
+            is_open = task is not None and task.ticket == claim.ticket and not task.takes_slot
+            if not is_open or self._has_free_slot(claim.worker, heard.account):
+                del self._deferred[key]
+                if is_open:
+                    self._decide(task, claim, now, heard)
+            elif task is not None and not task.worker and now - since > WAIT_SECONDS:
+                self._decide(task, NoSlot(), now)
+                self._decided.acts.append(Reply(heard.reply_to, Drop(claim.ticket, NO_ROOM)))
 
     def _decide(self, task: Task | None, event: Event, now: float, heard: Heard | None = None) -> None:
-        verdict = decide(Case(task, event, heard.account if heard else ""))
+        account = heard.account if heard else ""
+        has_free_slot = isinstance(event, TaskClaim | Held) and self._has_free_slot(event.worker, account)
+        verdict = decide(Case(task, event, account, has_free_slot))
         if heard is not None and isinstance(event, TaskClaim | Held | Result | Release):
             if verdict.refusal and isinstance(event, TaskClaim | Result):  # the others cross an ending every day
-                self.refused[heard.account, verdict.refusal] += 1
-            if verdict.refusal and not isinstance(event, Result | Release):
-                self._acts.append(Reply(heard.reply_to, Drop(event.ticket, verdict.refusal)))
+                self.refused[account, verdict.refusal] += 1
+            if verdict.refusal and isinstance(event, TaskClaim | Held) and self._refusals[account] < REFUSALS_MAX:
+                self._refusals[account] += 1
+                self._decided.acts.append(Reply(heard.reply_to, Drop(event.ticket, verdict.refusal)))
             if verdict.grant and isinstance(event, TaskClaim):
-                self._acts.append(Reply(heard.reply_to, Grant(event.ticket, event.at)))
+                self._decided.acts.append(Reply(heard.reply_to, Grant(event.ticket, event.at)))
+            if verdict.defers and isinstance(event, TaskClaim):
+                self._deferred.setdefault((event.ticket, event.worker), (event, heard, now))
         if task is None:
             return
         if isinstance(event, TaskClaim | Held) and not verdict.refusal:
@@ -223,7 +212,7 @@ class Leader:
     def _change(self, task: Task, event: Event, verdict: Transition, now: float, heard: Heard | None) -> None:
         assert verdict.state is not None
         if verdict.stop and task.worker in self._workers:
-            self._acts.append(Reply(self._workers[task.worker].reply_to, Drop(task.ticket, verdict.stop)))
+            self._decided.acts.append(Reply(self._workers[task.worker].reply_to, Drop(task.ticket, verdict.stop)))
         result = event if isinstance(event, Result) else None
         claims = isinstance(event, TaskClaim | Held)
         changed = replace(
@@ -234,15 +223,24 @@ class Leader:
             failures=task.failures + verdict.counts,
             postponed=task.postponed + bool(result and result.again and not verdict.counts),
             preempted=task.preempted + (isinstance(event, Release) and event.reason == PREEMPTED),
+            is_reserved=verdict.reserves,
         )
-        self._changes.append(Change(changed, task.state, verdict, _actor(event, heard), result))
+        self._decided.changes.append(Change(changed, task.state, verdict, _actor(event, heard), result))
         self._preempting.pop(task.id, None)
+        if task.takes_slot:
+            self._started[task.worker, task.account] -= 1
+            if not self._started[task.worker, task.account]:
+                del self._started[task.worker, task.account]
+        if changed.takes_slot:
+            self._started[changed.worker, changed.account] += 1
         if changed.is_offered:
             self._tasks[task.id], self._claimed_at = changed, now
         else:
-            self._tasks.pop(task.id, None)
-            self._heard_at.pop(task.id, None)
-            self._offered_at.pop(task.id, None)
+            self._forget(task.id)
+
+    def _forget(self, task_id: str) -> None:
+        for by_task in (self._tasks, self._heard_at, self._offered_at):
+            by_task.pop(task_id, None)
 
     def _look_at_time(self, now: float) -> None:
         for worker in [worker for worker, one in self._workers.items() if now - one.heard_at > LEASE_SECONDS]:
@@ -258,7 +256,7 @@ class Leader:
                 self._offer_again(task, now)
         self._barrier = (self._barrier or Barrier(now, self._token)) if late else None
         if self._barrier is not None:
-            self._acts += self._barrier.markers(now)
+            self._decided.acts += self._barrier.markers(now)
 
     def _offer_again(self, task: Task, now: float) -> None:
         """No queue keeps an offer to one worker. Whom an earlier leader chose is not known."""
@@ -267,7 +265,7 @@ class Leader:
             self._decide(task, NotClaimed(), now)
         elif now - self._offered_at[task.id] > AGAIN_SECONDS:
             self._offered_at[task.id] = now
-            self._acts.append(Dispatch(task, worker.reply_to))
+            self._decided.acts.append(Dispatch(task, worker.reply_to))
 
     def _has_room(self, now: float) -> bool:
         """Is a worker there that would take an offer?"""
@@ -328,17 +326,17 @@ class Leader:
             task, state=State.DISPATCHED, attempt=task.attempt + 1, token=self._token(), worker="", account=""
         )
         self._tasks[task.id], self._heard_at[task.id] = offered, now
-        self._changes.append(Change(offered, task.state, Transition(5, "a worker has room"), "scheduler"))
+        self._decided.changes.append(Change(offered, task.state, Transition(5, "a worker has room"), "scheduler"))
         if task.addressee:
             self._offered_at[task.id] = now
-        self._acts.append(Dispatch(offered, self._workers[task.addressee].reply_to if task.addressee else ""))
+        self._decided.acts.append(Dispatch(offered, self._workers[task.addressee].reply_to if task.addressee else ""))
 
     def _preempt(self, waiting: list[Task], now: float) -> None:
         # A draining worker gives up each slot that becomes free.
         rooms = {name: one.room(now) for name, one in self._workers.items() if not one.report.draining}
         for task in to_preempt(waiting, self._tasks, rooms):
             self._preempting[task.id] = now
-            self._acts.append(Reply(self._workers[task.worker].reply_to, Drop(task.ticket, PREEMPTED)))
+            self._decided.acts.append(Reply(self._workers[task.worker].reply_to, Drop(task.ticket, PREEMPTED)))
 
 
 def _can_run(rooms: Iterable[Room], definition: Definition) -> bool:

@@ -54,10 +54,20 @@ class Task:
     preempted: int = 0
     needs: Abilities | None = None  # None: any worker of its tier can run it, also one of an earlier release
     addressee: str = ""  # the one worker that it is offered to; not recorded
+    is_reserved: bool = False  # its worker has not said yet that it has a slot for it
 
     @property
     def ticket(self) -> Ticket:
         return Ticket(self.id, self.attempt, self.token)
+
+    @property
+    def has_retries(self) -> bool:
+        return self.failures < self.retries
+
+    @property
+    def takes_slot(self) -> bool:
+        """May it have started?"""
+        return self.state is State.RUNNING and not self.is_reserved
 
     @property
     def is_offered(self) -> bool:

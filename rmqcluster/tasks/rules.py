@@ -23,6 +23,7 @@ class Held:
 
     worker: str
     ticket: Ticket
+    reserves: bool = False  # as of a claim
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +34,11 @@ class LeaseEnded:
 @dataclass(frozen=True, slots=True)
 class NotClaimed:
     """No worker has taken it for long, though they take others."""
+
+
+@dataclass(frozen=True, slots=True)
+class NoSlot:
+    """The worker that claims it has had no free slot for too long."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +60,7 @@ class Undelivered:
 
 
 Word = TaskClaim | Held | Result | Release  # of a worker
-Event = Word | Undelivered | LeaseEnded | NotClaimed | TimeOver | Cancelled
+Event = Word | Undelivered | LeaseEnded | NotClaimed | NoSlot | TimeOver | Cancelled
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +70,7 @@ class Case:
     task: Task | None  # None: it is neither waiting nor offered
     event: Event
     account: str = ""
+    has_free_slot: bool = True  # the worker that speaks, by the tasks that it may have started
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +83,8 @@ class Transition:
     delay_seconds: float = 0.0  # until it may be offered again
     counts: bool = False  # as one of its tries
     grant: bool = False  # the worker that claims it may start
+    reserves: bool = False  # but only after it has announced that
+    defers: bool = False  # the claim is decided again when its worker has a free slot
     refusal: str = ""  # why the worker that reports it may not have it
     stop: str = ""  # why the worker that has it must end it
 
@@ -98,6 +107,20 @@ def is_claimed(c: Case) -> bool:
     return c.task is not None and bool(c.task.worker)
 
 
+def is_in_advance(c: Case) -> bool:
+    """Never a last try: if an announcement is lost, the task runs again."""
+    assert c.task is not None
+    return isinstance(c.event, TaskClaim | Held) and c.event.reserves and (c.task.has_retries or is_claimed(c))
+
+
+def is_reserved(c: Case) -> bool:
+    return c.task is not None and c.task.is_reserved
+
+
+def has_no_slot(c: Case) -> bool:
+    return c.task is not None and not c.task.takes_slot and not c.has_free_slot
+
+
 def succeeded(c: Case) -> bool:
     return isinstance(c.event, Result) and not c.event.error
 
@@ -112,7 +135,7 @@ def was_cut_short(c: Case) -> bool:
 
 
 def has_retries(c: Case) -> bool:
-    return c.task is not None and c.task.failures < c.task.retries
+    return c.task is not None and c.task.has_retries
 
 
 def _error(c: Case) -> str:
@@ -138,6 +161,19 @@ def ignore(_: Case) -> Transition:
 
 def refuse_second(c: Case) -> Transition:
     return Transition(refusal="another worker has it")
+
+
+def reserve(c: Case) -> Transition:
+    state = None if is_claimed(c) else State.RUNNING
+    return Transition(state=state, grant=isinstance(c.event, TaskClaim), reserves=True)
+
+
+def defer(c: Case) -> Transition:
+    return Transition(defers=isinstance(c.event, TaskClaim))
+
+
+def note_start(_: Case) -> Transition:
+    return Transition(state=State.RUNNING)
 
 
 def grant(c: Case) -> Transition:
@@ -192,9 +228,13 @@ class TaskRule:
 RULES = (
     TaskRule(10, (TaskClaim, Held, Result, Release, Undelivered), (is_over,), refuse, "only the newest attempt counts"),
     TaskRule(20, (TaskClaim, Held, Result, Release), (is_of_another,), refuse_second, "one worker has it"),
+    TaskRule(24, (TaskClaim, Held), (is_in_advance,), reserve, "a worker runs it when a slot is free"),
+    TaskRule(26, (TaskClaim, Held), (has_no_slot,), defer, "a worker starts one task per slot"),
+    TaskRule(28, (TaskClaim, Held), (is_reserved,), note_start, "its worker has a slot for it"),
     TaskRule(30, (TaskClaim, Held), (), grant, "a worker runs it"),
     TaskRule(40, (Result,), (succeeded,), succeed, "it is done"),
     TaskRule(50, (Result,), (asks_for_time,), postpone, "the task asked for another try later"),
+    TaskRule(55, (LeaseEnded,), (is_reserved,), give_back, "its worker was lost before it started"),
     TaskRule(60, (Result, LeaseEnded), (has_retries,), retry, "it is tried again"),
     TaskRule(70, (Result, LeaseEnded), (), fail, "no try is left"),
     TaskRule(75, (Release,), (was_cut_short,), fail, "no try is left"),
@@ -202,6 +242,7 @@ RULES = (
     TaskRule(85, (Undelivered,), (is_claimed,), ignore, "a worker has claimed it all the same"),
     TaskRule(86, (Undelivered,), (), offer_later, "the offer reached no worker"),
     TaskRule(90, (NotClaimed,), (), give_back, "no worker took the offer, which may be lost"),
+    TaskRule(95, (NoSlot,), (), give_back, "the worker that claimed it has no free slot"),
     TaskRule(100, (Cancelled,), (), cancel, "it was cancelled"),
     TaskRule(110, (TimeOver,), (), expire, "its deadline has passed"),
 )

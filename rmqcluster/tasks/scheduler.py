@@ -8,8 +8,8 @@ import logging
 import queue
 import time
 import uuid
-from collections import Counter, defaultdict
-from collections.abc import Container, Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Container, Sequence
 from concurrent.futures import Future
 from contextlib import ExitStack, closing, suppress
 from threading import Event, Thread
@@ -17,7 +17,7 @@ from threading import Event, Thread
 import psycopg
 
 from rmqcluster.client.consumer import Consumer, Delivery
-from rmqcluster.client.errors import DeliveryLost, Full, Refused
+from rmqcluster.client.errors import Full, Refused
 from rmqcluster.client.publisher import BasicProperties, Publisher, Receipt
 from rmqcluster.client.servers import Servers
 from rmqcluster.errors import RmqclusterError, StoreUnavailable
@@ -25,18 +25,19 @@ from rmqcluster.tasks import origin, roles
 from rmqcluster.tasks.database import Connection, Deposed, connect, migrate, translated
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.housekeeping import Upkeep
-from rmqcluster.tasks.leader import Dispatch, Heard, Leader, Reply
+from rmqcluster.tasks.inbox import AT_ONCE, Inbox, acknowledge, share_of_round
+from rmqcluster.tasks.leader import Leader
 from rmqcluster.tasks.metrics import served
 from rmqcluster.tasks.model import Task
+from rmqcluster.tasks.rounds import Dispatch, Reply
 from rmqcluster.tasks.rules import Undelivered
 from rmqcluster.tasks.store import WAKE, PostgresStore
-from rmqcluster.worker.bundles import BUNDLE, packed, unpacked
+from rmqcluster.worker.bundles import BUNDLE, packed
 from rmqcluster.worker.messages import BarrierMarker, Offer, TaskMessage, encode
 from rmqcluster.worker.queues import DEAD, INBOX, OFFERS, routing_key
 
 log = logging.getLogger("rmqcluster.scheduler")
 
-AT_ONCE = 50  # messages that are decided together; each may have a megabyte
 TICK_SECONDS = 0.25
 POLL_SECONDS = 0.5  # between two tries to lead
 OFFER_SECONDS = 60.0
@@ -114,20 +115,18 @@ class Scheduler:
                 Thread(
                     target=origin.watch, args=(self._database, self._servers, ended), name="origin", daemon=True
                 ).start()
-                if self._role is not None:
-                    arguments = self._database, self._role, ended
-                    Thread(target=roles.provide, args=arguments, name="role", daemon=True).start()
+                Thread(target=roles.provide, args=(self._database, self._role, ended), name="role", daemon=True).start()
                 self._lead(store, publisher, Upkeep(connection, self._retention_days))
             store.resign()
 
     def _lead(self, store: PostgresStore, publisher: Publisher, upkeep: Upkeep) -> None:
-        leader = Leader(store, self._account, time.monotonic())
+        leader, inbox = Leader(store, self._account, time.monotonic()), Inbox()
         while not self._stopping.is_set():
             if self._arrived.qsize() < self._at_once:
                 self._stopping.wait(leader.gather_seconds)
             deliveries, undelivered, is_woken = self._collect()
             try:
-                heard = _parse([one for one in deliveries if one.queue == INBOX], leader.refused)
+                heard = inbox.read([one for one in deliveries if one.queue == INBOX], leader.refused)
                 undelivered += upkeep.bury([one for one in deliveries if one.queue == DEAD])
                 acts = leader.work(heard, time.monotonic(), undelivered, is_woken)
             except RmqclusterError:
@@ -137,8 +136,10 @@ class Scheduler:
                 return
             self._at_once = min(AT_ONCE, 2 * self._at_once)
             self._send(acts, leader.bundle_takers, store, publisher)
+            inbox.settle(leader.unrecorded)
             for delivery in deliveries:
-                _acknowledge(delivery)
+                if delivery.queue == DEAD:
+                    acknowledge(delivery)
             upkeep.tick(publisher)
             upkeep.note_refusals(leader.refused)
 
@@ -147,14 +148,14 @@ class Scheduler:
         log.error("a bug, with %d messages: %r", len(deliveries), bug, exc_info=bug)
         if len(deliveries) == 1:
             upkeep.keep(deliveries[0])
-            _acknowledge(deliveries[0])
+            acknowledge(deliveries[0])
         self._at_once = 1
 
     def _collect(self) -> tuple[list[Delivery], list[Undelivered], bool]:
         """All that has come as soon as there is something to do, and if the database has news. Raises `Refused`."""
         found: list[Delivery] = []
         undelivered: list[Undelivered] = []
-        is_woken = False
+        is_woken, share = False, 0.0
         with suppress(queue.Empty):
             one = self._arrived.get(timeout=TICK_SECONDS)
             while True:
@@ -162,11 +163,12 @@ class Scheduler:
                     raise one
                 if isinstance(one, Delivery):
                     found.append(one)
+                    share += share_of_round(one)
                 elif one is not None:
                     undelivered.append(one)
                 else:
                     is_woken = True
-                if len(found) >= self._at_once:
+                if len(found) >= self._at_once or share >= 1:
                     break
                 one = self._arrived.get_nowait()
         return found, undelivered, is_woken
@@ -233,22 +235,4 @@ class Scheduler:
 def _offer_of(task: Task, definition: Definition, payload: bytes, key: str) -> Offer:
     variables = tuple(f"{name}={value}" for name, value in definition.environment.items())
     needs = definition.function, variables, definition.secrets
-    return Offer(task.ticket, task.name, definition.run, key, definition.limits, payload, *needs)
-
-
-def _acknowledge(delivery: Delivery) -> None:
-    with suppress(DeliveryLost):  # it comes again, and changes nothing
-        delivery.ack()
-
-
-def _parse(deliveries: Iterable[Delivery], refused: Counter[tuple[str, str]]) -> list[Heard]:
-    """What is no message of a worker is counted in `refused`."""
-    heard = []
-    for delivery in deliveries:
-        account, reply_to = delivery.properties.user_id, delivery.properties.reply_to or ""
-        with suppress(ValueError):
-            if account and isinstance(reply_to, str):  # what is not UTF-8 arrives as bytes
-                heard += [Heard(one, account, reply_to) for one in unpacked(delivery.properties.type, delivery.body)]
-                continue
-        refused[account or "unknown", "no worker says that"] += 1
-    return heard
+    return Offer(task.ticket, task.name, definition.run, key, definition.limits, payload, *needs, task.has_retries)

@@ -2,15 +2,17 @@
 
 import json
 import logging
+import time
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
 from rmqcluster.tasks.catalog import DEFINITIONS, of_row
 from rmqcluster.tasks.database import Connection, Deposed, audit, translated
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.leader import Change, Heard
 from rmqcluster.tasks.model import State, Task
+from rmqcluster.tasks.rounds import Change, Heard, RowsLocked
 from rmqcluster.tasks.rules import Cancelled, TimeOver
 from rmqcluster.worker.messages import Result, WorkerReport
 from rmqcluster.worker.queues import PRIORITIES
@@ -19,6 +21,7 @@ log = logging.getLogger("rmqcluster.scheduler")
 
 GAP_SECONDS = 60.0  # without a leader: an outage, or a backup of that age
 TERM_SECONDS = 3.0  # a leader that is not heard of for so long is replaced
+SKIP_SECONDS = 10.0  # after a locked row was met, so long are waiting tasks read without those that are locked
 WAKE, FINISHED = "rmqcluster_tasks", "rmqcluster_finished"  # channels: work for the leader; a task has ended
 STARTING = 0, "submitted"  # rule and reason of the first line of a history
 
@@ -39,38 +42,56 @@ _WAITING = f"""
     cross join lateral (
         select {_TASK}, ready_at, number from task where task.definition = wanted.name and priority = line.line
             and state = 'waiting' and ready_at <= now() and cancel_by is null
-        order by ready_at, number limit wanted.most) as due
+        order by ready_at, number limit wanted.most {{locking}}) as due
     where enabled order by ready_at, number"""  # noqa: S608 - made of constants
+_OFFERED = f"""
+    select {_TASK}, exists (select from reservation r where (r.task, r.token) = (id, task.token)) as is_reserved
+    from task where state in ('dispatched', 'running') order by number"""  # noqa: S608
+# A leader of an earlier release, or a restore, has ended these attempts.
+_STALE = """
+    delete from reservation r
+    where not exists (select from task where (id, token, state) = (r.task, r.token, 'running'))"""
 _ENDINGS = f"""
     select {_TASK} from task where cancel_by is not null and finished_at is null
     union all
     select {_TASK} from task where deadline < now() and finished_at is null and cancel_by is null limit 1000"""  # noqa: S608
 # One statement, so one round trip; without `kept` it changes nothing.
+# It waits for no task's row: an application's open transaction may hold one for any time.
 # A backup from this very term has the same leader and epoch: only `until` shows that it was restored.
 _COMMIT = """
     with kept as (
         update scheduler set until = clock_timestamp() + %(term)s * interval '1 second'
         where leader = %(me)s and epoch = %(epoch)s and until = %(until)s returning until),
+    free as (
+        select id from task where id = any(%(ids)s::uuid[]) and exists (select from kept)
+        for no key update skip locked),
     changed as (
         update task set state = c.state, attempt = c.attempt, token = c.token, worker = c.worker, account = c.account,
             failures = c.failures, postponed = c.postponed, preempted = c.preempted, error = c.error,
             ready_at = case when c.delay > 0 then now() + c.delay * interval '1 second' else ready_at end,
             finished_at = case when c.is_final then now() end, result = (%(outputs)b::bytea[])[c.output]
-        from kept, json_to_recordset(%(tasks)s) as c (id uuid, state text, attempt int, token text, worker text,
+        from json_to_recordset(%(tasks)s) as c (id uuid, state text, attempt int, token text, worker text,
             account text, failures int, postponed int, preempted int, error text, delay float8, is_final bool,
             output int)
-        where task.id = c.id and task.id = any(%(ids)s::uuid[])  -- the join alone may read the whole table
+        where task.id = c.id and task.id = any(array(table free))  -- the join alone may read the whole table
         returning case when c.is_final then pg_notify(%(channel)s, replace(c.id::text, '-', '')) end),
+    reserved as (
+        insert into reservation select c.* from json_to_recordset(%(reserved)s) as c (task uuid, token text)
+        where c.task in (table free) on conflict (task) do update set token = excluded.token),
+    unreserved as (
+        delete from reservation where task = any(array(table free except select unnest(%(reserved_ids)s::uuid[])))),
     lines as (
         insert into history (task, attempt, before, after, rule, reason, actor)
-        select c.* from kept, json_to_recordset(%(history)s)
-            as c (task uuid, attempt int, before text, after text, rule int, reason text, actor text)),
+        select c.* from json_to_recordset(%(history)s)
+            as c (task uuid, attempt int, before text, after text, rule int, reason text, actor text)
+        where c.task = any(array(table free))),
     attempts as (
         insert into attempt (task, number, worker, error, exit_code, seconds, cpu_seconds, memory_bytes, log)
-        select c.* from kept, json_to_recordset(%(attempts)s) as c (task uuid, number int, worker text, error text,
+        select c.* from json_to_recordset(%(attempts)s) as c (task uuid, number int, worker text, error text,
             exit_code int, seconds float8, cpu_seconds float8, memory_bytes bigint, log text)
-        on conflict do nothing)
-    select until, case when not %(is_durable)s then set_config('synchronous_commit', 'off', true) end from kept"""
+        where c.task in (table free) on conflict do nothing)
+    select until, array(select id from task where id = any(array(select unnest(%(ids)s::uuid[]) except table free)))
+        as locked, case when not %(is_durable)s then set_config('synchronous_commit', 'off', true) end from kept"""
 _WORKER = """
     with reported as (
         insert into worker values (%s, %s, %s, %s, %s, %s, %s, now())
@@ -87,7 +108,7 @@ class PostgresStore:
     def __init__(self, connection: Connection, me: str, account: str = "") -> None:
         self._connection, self._me, self._account, self._epoch = connection, me, account, 0
         self._until: datetime | None = None
-        self._stamp = ""
+        self._stamp, self._skips_until = "", 0.0
         self._definitions: dict[str, Definition] = {}
         self._enabled: dict[str, int] = {}  # their versions
 
@@ -99,6 +120,7 @@ class PostgresStore:
                 return False
             self._epoch, self._until = found.epoch, found.until
             self._connection.execute(_PLANS)
+            self._connection.execute(_STALE)
             audit(self._connection, "scheduler", "leads", f"{self._me[:8]}, epoch {found.epoch}")
             if found.ended is not None and (found.until - found.ended).total_seconds() > GAP_SECONDS:
                 words = (
@@ -108,10 +130,6 @@ class PostgresStore:
                 log.warning("PostgreSQL: %s", words)
                 audit(self._connection, "scheduler", "gap", words)
         return True
-
-    def keep(self) -> None:
-        """Go on leading. Raises Deposed."""
-        self.commit((), ())
 
     def definitions(self) -> Mapping[str, Definition]:
         self._refresh()
@@ -138,7 +156,9 @@ class PostgresStore:
                 self._enabled = {row.name: row.version for row in rows if row.enabled}
 
     def offered(self) -> list[Task]:
-        return self._tasks(f"select {_TASK} from task where state in ('dispatched', 'running') order by number")  # noqa: S608
+        with translated():
+            rows = self._connection.execute(_OFFERED).fetchall()
+        return [replace(self._task(row), is_reserved=row.is_reserved and row.state == State.RUNNING) for row in rows]
 
     def endings(self) -> list[tuple[Task, Cancelled | TimeOver]]:
         with translated():
@@ -147,7 +167,11 @@ class PostgresStore:
 
     def waiting(self, most: Mapping[str, int]) -> list[Task]:
         versions = [self._enabled.get(name, 0) for name in most]
-        return self._tasks(_WAITING, (list(most), list(most.values()), versions, list(PRIORITIES)))
+        # Not always, since each row that is read so is written to as well.
+        query = _WAITING.format(locking="for no key update skip locked" if time.monotonic() < self._skips_until else "")
+        with translated():
+            rows = self._connection.execute(query, (list(most), list(most.values()), versions, list(PRIORITIES)))
+            return [self._task(row) for row in rows]
 
     def inputs(self, ids: Sequence[str]) -> dict[str, tuple[bytes, str]]:
         """Payload and key of these tasks."""
@@ -164,6 +188,7 @@ class PostgresStore:
         """
         latest = list({change.task.id: change for change in changes}.values())
         starts_once = any(one.task.retries == 0 and one.task.state is State.RUNNING for one in changes)
+        reserved = [one.task for one in latest if one.task.is_reserved]
         values = {
             "term": TERM_SECONDS,
             "me": self._me,
@@ -173,8 +198,10 @@ class PostgresStore:
             "is_durable": starts_once or any(one.task.state.is_final for one in changes),
             "ids": f"{{{','.join(one.task.id for one in latest)}}}",
             "tasks": json.dumps([_row(one, number) for number, one in enumerate(latest, 2)]),
+            "reserved": json.dumps([{"task": one.id, "token": one.token} for one in reserved]),
+            "reserved_ids": f"{{{','.join(one.id for one in reserved)}}}",
             "outputs": [b"", *map(_output, latest)],  # the first gives the array its type
-            "history": json.dumps([_line(one) for one in changes]),
+            "history": json.dumps([_line(one) for one in changes if one.task.state is not one.before]),
             "attempts": json.dumps([_attempt(one.task, one.result) for one in changes if one.result is not None]),
         }
         with translated():
@@ -186,10 +213,11 @@ class PostgresStore:
                 with self._connection.transaction(), self._connection.cursor() as cursor:
                     cursor.execute("set local synchronous_commit to off")
                     cursor.executemany(_WORKER, [_worker(one, self._account) for one in reports])
-
-    def _tasks(self, query: str, values: Sequence[Any] = ()) -> list[Task]:
-        with translated():
-            return [self._task(row) for row in self._connection.execute(query, values)]
+        if found.locked:
+            if time.monotonic() >= self._skips_until:
+                log.info("task %s waits for a transaction that has locked its row", found.locked[0].hex)
+            self._skips_until = time.monotonic() + SKIP_SECONDS
+            raise RowsLocked(frozenset(one.hex for one in found.locked))
 
     def _task(self, row: Any) -> Task:
         definition = self.definition(row.definition)

@@ -1,15 +1,19 @@
 """What a worker has taken on, and what it does about it. Decides only: no clock, no process, no connection.
 
     offered -> claimed -> granted -> running -> ended
+                             `-> announced -^
 
-A task that ends in milliseconds would leave its slot idle while the next one is claimed. So a worker takes on as many
-more as it has ended within the last second, and gives them back when they do not get their turn.
+If the worker is lost, the scheduler must be in doubt about one task per slot at most. So a task is claimed only for a
+free slot, and the slot's next task starts only when the broker has confirmed the last result.
+
+A task that ends in milliseconds would then leave its slot idle while the next claim is answered. So a busy worker
+reserves tasks in advance, if their offers allow it. When a slot is free it announces one with a second claim, and
+starts it as soon as the broker has confirmed that. What does not get its turn is given back.
 """
 
-from collections import deque
+from collections import OrderedDict, deque
 from dataclasses import dataclass
 from enum import IntEnum
-from itertools import islice
 
 from rmqcluster.worker.messages import Drop, Grant, Offer, Release, Result, TaskClaim, Ticket
 
@@ -17,10 +21,12 @@ AHEAD_MAX = 100
 GATHER_SECONDS_MAX = 0.05
 BACKLOG_SECONDS = 0.002  # that messages may wait for each task that waits behind a slot
 BUSY_RATE, BUSY_SECONDS = 50, 0.02  # above so many tasks a second they wait too, up to so long at twice that rate
-GIVEN_BACK_MAX = 1000  # that are remembered
+PAST_MAX = 1000  # attempts that are remembered after their end
 WAIT_SECONDS = 1.0  # for a slot, before it is given back
 GRANT_SECONDS = 10.0  # how old a claim may be when it is granted; the lease that begins with it is longer
+CONFIRM_SECONDS = 3.0  # for an announcement; it must be in the inbox before that lease ends
 NO_ROOM = "this worker has no free slot"
+NOT_CONFIRMED = "no broker confirmed its start in time"
 STOPPING = "this worker stops"
 
 
@@ -59,8 +65,9 @@ class AssignmentStage(IntEnum):
     OFFERED = 1
     CLAIMED = 2
     GRANTED = 3
-    RUNNING = 4
-    ENDED = 5  # until what became of it is confirmed
+    ANNOUNCED = 4  # until the broker confirms that
+    RUNNING = 5
+    ENDED = 6  # until what became of it is confirmed
 
 
 @dataclass(slots=True)
@@ -69,22 +76,30 @@ class _Held:
     stage: AssignmentStage
     since: float  # of the stage
     dropped: str = ""  # why its run was ended
+    has_slot: bool = False  # the scheduler may take it for started
 
 
 def ahead(ended_at: deque[float], now: float) -> int:
-    """How many tasks a worker takes beyond its slots, by the times at which its last ones ended."""
+    """How many tasks a worker takes beyond its slots, by the times at which its last ones ended.
+
+    Half of what it ends within `WAIT_SECONDS`, so that each gets its turn in time.
+    """
     while ended_at and now - ended_at[0] > WAIT_SECONDS:
         ended_at.popleft()
-    return min(len(ended_at), AHEAD_MAX)
+    return min((len(ended_at) + 1) // 2, AHEAD_MAX)
 
 
 def gather_seconds(held: int, slots: int, rate: int) -> float:
-    """How long messages may wait for others, by the tasks that are held and those that ended within a second.
+    """How long the leader may let messages wait for others, by the tasks that are held and ended within a second.
 
-    A write of a quorum queue, and a round of the leader, cost nearly the same for one message as for many.
+    Its round costs nearly the same for one message as for many.
     """
     backlog = max(0, held // slots - 2) if slots else 0
     return min(GATHER_SECONDS_MAX, max(BACKLOG_SECONDS * backlog, BUSY_SECONDS * min(1.0, rate / BUSY_RATE - 1)))
+
+
+def _may_start(held: _Held, now: float) -> bool:
+    return held.stage is AssignmentStage.GRANTED and now - held.since <= WAIT_SECONDS
 
 
 class Assignments:
@@ -93,7 +108,7 @@ class Assignments:
     def __init__(self, worker: str, slots: int) -> None:
         self._worker, self.slots = worker, slots
         self._held: dict[Ticket, _Held] = {}
-        self._given_back: deque[Ticket] = deque(maxlen=GIVEN_BACK_MAX)  # other workers may have them
+        self._past: OrderedDict[Ticket, bool] = OrderedDict()  # never to be started here; whether it has run
         self._ended_at: deque[float] = deque()
         self._is_stopping = False
 
@@ -103,10 +118,6 @@ class Assignments:
         return self._is_stopping and not self._held
 
     @property
-    def gather_seconds(self) -> float:
-        return 0.0 if self._is_stopping else gather_seconds(len(self._held), self.slots, len(self._ended_at))
-
-    @property
     def claimed(self) -> tuple[Ticket, ...]:
         """What waits for a grant. The scheduler answers again when it is told so: its answer may have been lost."""
         return self._of(AssignmentStage.CLAIMED)
@@ -114,7 +125,14 @@ class Assignments:
     @property
     def granted(self) -> tuple[Ticket, ...]:
         """What the scheduler must not give to another worker."""
-        return self._of(AssignmentStage.GRANTED, AssignmentStage.RUNNING, AssignmentStage.ENDED)
+        ended = (ticket for ticket in self._of(AssignmentStage.ENDED) if self._held[ticket].has_slot)
+        return *self._of(AssignmentStage.GRANTED, AssignmentStage.ANNOUNCED, AssignmentStage.RUNNING), *ended
+
+    @property
+    def reserved(self) -> tuple[Ticket, ...]:
+        """What is claimed or granted, and has no slot yet."""
+        asked = self._of(AssignmentStage.CLAIMED, AssignmentStage.GRANTED)
+        return tuple(ticket for ticket in asked if not self._held[ticket].has_slot)
 
     @property
     def running(self) -> list[Offer]:
@@ -127,7 +145,7 @@ class Assignments:
         return not self._is_stopping and len(self._held) < self.slots + ahead(self._ended_at, now)
 
     def offered(self, offer: Offer, now: float) -> list[Act]:
-        if offer.ticket in self._held or offer.ticket in self._given_back:
+        if offer.ticket in self._held or offer.ticket in self._past:
             return [Settle(offer.ticket)]  # delivered again
         self._held[offer.ticket] = _Held(offer, AssignmentStage.OFFERED, now)
         return [self._give_back(offer.ticket, STOPPING)] if self._is_stopping else self._claim_next(now)
@@ -137,40 +155,46 @@ class Assignments:
         found = self._held.get(order.ticket)
         if isinstance(order, Grant):
             if found is None:
-                return [self._give_back(order.ticket, "it was given back already")]
+                has_run = self._past.get(order.ticket, False)  # a new leader may read a release before the result
+                return [] if has_run else [self._give_back(order.ticket, "it was given back already")]
             # A late grant is ignored: the next report asks again.
             if found.stage is AssignmentStage.CLAIMED and now - order.at <= GRANT_SECONDS:
                 found.stage, found.since = AssignmentStage.GRANTED, now
-            return self._start_next(now)
+            return self._advance(now)
         if found is None or found.stage is AssignmentStage.ENDED:
             return []
         if found.stage is AssignmentStage.RUNNING:
             found.dropped = order.reason
             return [End(order.ticket)]
-        return [self._give_back(order.ticket, order.reason)]
+        return [self._give_back(order.ticket, order.reason), *self._advance(now)]
 
     def ended(self, result: Result, now: float) -> list[Act]:
         """A run has ended, and its slot is free. What was done before the order to end it came is done."""
         found = self._held[result.ticket]
         found.stage = AssignmentStage.ENDED
         self._ended_at.append(now)
+        if not found.offer.may_reserve:  # it may be one that runs only once
+            self._remember(result.ticket, has_run=True)
         if found.dropped and result.error:
-            return [Send(Release(self._worker, result.ticket, found.dropped, True)), *self._start_next(now)]
-        return [Send(result), *self._start_next(now)]
+            return [Send(Release(self._worker, result.ticket, found.dropped, True)), *self._advance(now)]
+        return [Send(result), *self._advance(now)]
 
     def confirmed(self, message: TaskClaim | Result | Release, now: float) -> list[Act]:
         """What was sent is safe, so the offer, if it is still there, is acknowledged."""
-        if isinstance(message, Result | Release) and message.ticket in self._held:
-            del self._held[message.ticket]
-        return [Settle(message.ticket), *self._claim_next(now)]
+        held = self._held.get(message.ticket)
+        if not isinstance(message, TaskClaim):
+            self._held.pop(message.ticket, None)
+        elif held is not None and held.stage is AssignmentStage.ANNOUNCED and not message.reserves:
+            if now - held.since > CONFIRM_SECONDS:
+                return [self._give_back(message.ticket, NOT_CONFIRMED), *self._advance(now)]
+            held.stage, held.since = AssignmentStage.GRANTED, now
+        return [Settle(message.ticket), *self._advance(now)]
 
     def stop(self) -> list[Act]:
         """Take nothing more, and give back what does not run."""
         self._is_stopping = True
-        return [
-            self._give_back(one, STOPPING)
-            for one in self._of(AssignmentStage.OFFERED, AssignmentStage.CLAIMED, AssignmentStage.GRANTED)
-        ]
+        unstarted = [ticket for ticket, one in self._held.items() if one.stage < AssignmentStage.RUNNING]
+        return [self._give_back(ticket, STOPPING) for ticket in unstarted]
 
     def end_all(self) -> list[Act]:
         """The time of a stop is over: what still runs is given back."""
@@ -185,29 +209,49 @@ class Assignments:
 
     def tick(self, now: float) -> list[Act]:
         """Call it a few times a second."""
-        waiting = self._of(AssignmentStage.OFFERED, AssignmentStage.GRANTED)
-        late = [ticket for ticket in waiting if now - self._held[ticket].since > WAIT_SECONDS]
-        return [*(self._give_back(ticket, NO_ROOM) for ticket in late), *self._claim_next(now)]
+        acts: list[Act] = []
+        for ticket, one in self._held.items():
+            if one.stage in (AssignmentStage.OFFERED, AssignmentStage.GRANTED) and now - one.since > WAIT_SECONDS:
+                acts.append(self._give_back(ticket, NO_ROOM))
+            elif one.stage is AssignmentStage.ANNOUNCED and now - one.since > CONFIRM_SECONDS:
+                acts.append(self._give_back(ticket, NOT_CONFIRMED))
+        return [*acts, *self._advance(now)]
+
+    def _advance(self, now: float) -> list[Act]:
+        return [*self._start_next(now), *self._claim_next(now)]
 
     def _claim_next(self, now: float) -> list[Act]:
-        """Offers wait unclaimed while there is no room."""
-        waiting = self._of(AssignmentStage.OFFERED)
-        room = self.slots + ahead(self._ended_at, now) - (len(self._held) - len(waiting))
-        chosen = waiting[: max(0, room)]
-        for ticket in chosen:
-            self._held[ticket].stage, self._held[ticket].since = AssignmentStage.CLAIMED, now
-        return [Send(TaskClaim(self._worker, ticket, now)) for ticket in chosen]
+        """Free slots go to the tasks in the order of their offers. Others are reserved, or wait unclaimed."""
+        held, acts = self._held.values(), list[Act]()
+        free = self.slots - sum(one.has_slot and one.stage is not AssignmentStage.ENDED for one in held)
+        room = self.slots + ahead(self._ended_at, now) - sum(one.stage is not AssignmentStage.OFFERED for one in held)
+        for one in held:
+            if one.stage is AssignmentStage.OFFERED and (free > 0 or (room > 0 and one.offer.may_reserve)):
+                one.stage, room = AssignmentStage.CLAIMED, room - 1
+            elif free > 0 and not one.has_slot and _may_start(one, now):
+                one.stage = AssignmentStage.ANNOUNCED
+            else:
+                continue
+            one.has_slot, one.since, free = free > 0, now, free - 1
+            acts.append(Send(TaskClaim(self._worker, one.offer.ticket, now, not one.has_slot)))
+        return acts
 
     def _start_next(self, now: float) -> list[Act]:
-        free = 0 if self._is_stopping else self.slots - len(self._of(AssignmentStage.RUNNING))
-        granted = (one for one in self._held.values() if one.stage is AssignmentStage.GRANTED)
-        chosen = list(islice((one for one in granted if now - one.since <= WAIT_SECONDS), free))
+        """A slot stays taken until what became of its last task is confirmed."""
+        with_slot = [one for one in self._held.values() if one.has_slot]
+        free = self.slots - sum(one.stage >= AssignmentStage.RUNNING for one in with_slot)
+        chosen = [one for one in with_slot if _may_start(one, now)][: max(0, free)]
         for one in chosen:
             one.stage, one.since = AssignmentStage.RUNNING, now
         return [Start(one.offer) for one in chosen]
 
+    def _remember(self, ticket: Ticket, *, has_run: bool) -> None:
+        self._past[ticket] = has_run
+        if len(self._past) > PAST_MAX:
+            self._past.popitem(last=False)
+
     def _give_back(self, ticket: Ticket, reason: str) -> Send:
         if ticket in self._held:
             self._held[ticket].stage = AssignmentStage.ENDED
-        self._given_back.append(ticket)
+        self._remember(ticket, has_run=False)
         return Send(Release(self._worker, ticket, reason, False))

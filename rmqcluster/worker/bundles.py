@@ -35,5 +35,7 @@ def unpacked(kind: str | None, body: bytes) -> list[TaskMessage]:
         inner, digits = head.decode().split()
         if len(found) == MESSAGES_MAX or not 0 < int(digits) <= len(body) - stream.tell():
             raise ValueError("a bundle is too long, or cut short")
+        if len(body) > PAYLOAD_BYTES_MAX + HEAD_BYTES_MAX and len(head) + int(digits) < len(body):
+            raise ValueError("only a bundle of one message may be so large")
         found.append(decode(inner, stream.read(int(digits))))
     return found

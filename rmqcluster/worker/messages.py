@@ -16,6 +16,8 @@ TEXT_MAX, LONG_MAX = 1000, 64 * 1024  # bytes
 LONG = ("log", "error", "reason", "key", "environment")
 RANGES = {"memory_bytes": (0, 2**62), "exit_code": (-1000, 1000)}  # other numbers: from 0 to what an integer holds
 LIST_MAX = 10_000
+# Of the line of JSON. The longest is an offer whose environment is all escapes; the fullest is a report.
+LINE_BYTES_MAX, VALUES_MAX = 3 * 1024 * 1024, 32_000
 OPTIONAL = (
     "function",
     "functions",
@@ -24,6 +26,9 @@ OPTIONAL = (
     "raised",
     "trusts",
     "draining",
+    "may_reserve",
+    "reserves",
+    "reserved",
 )  # not in earlier releases
 
 
@@ -87,14 +92,18 @@ class Offer(TaskMessage):
     function: str = ""  # like shop.jobs:resize, instead of `run`; it is looked up, and never imported
     environment: tuple[str, ...] = ()  # NAME=value
     secrets: tuple[str, ...] = ()  # their names; only the worker has the values
+    may_reserve: bool = False  # it may be claimed before a slot is free for it
 
 
 @dataclass(frozen=True, slots=True)
 class TaskClaim(TaskMessage):
+    """For a free slot. Or it only reserves the task, and is followed by another one when a slot is free."""
+
     kind = "claim"
     worker: str
     ticket: Ticket
     at: float  # by the worker's clock, which only it understands
+    reserves: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,6 +123,7 @@ class WorkerReport(TaskMessage):
     functions: tuple[str, ...] = ()
     secrets: tuple[str, ...] = ()  # their names
     draining: bool = False  # it ends when its tasks have
+    reserved: tuple[Ticket, ...] = ()  # those of `granted` and `claimed` that have no slot yet
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,10 +197,10 @@ def decode(kind: str | None, body: bytes) -> TaskMessage:
     found = KINDS.get(kind or "")
     if found is None:
         raise ValueError("another kind of message")
-    head, _, data = body.partition(b"\n")
-    if len(data) > PAYLOAD_BYTES_MAX:
+    head, _, data = body[: LINE_BYTES_MAX + PAYLOAD_BYTES_MAX + 2].partition(b"\n")
+    if len(head) > LINE_BYTES_MAX or len(data) > PAYLOAD_BYTES_MAX:
         raise ValueError("too many bytes")
-    return found.parse(parse_json(head), data)
+    return found.parse(parse_json(head, values_max=VALUES_MAX), data)
 
 
 def _plain(part: Part) -> tuple[dict[str, Any], bytes]:

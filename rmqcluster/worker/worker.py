@@ -22,7 +22,7 @@ from rmqcluster.client.publisher import REPLIES, BasicProperties, Publisher, Rec
 from rmqcluster.client.servers import Servers
 from rmqcluster.text import printable
 from rmqcluster.worker.assignments import WAIT_SECONDS, Act, Assignments, End, Send, Settle, Start
-from rmqcluster.worker.bundles import BUNDLE, packed, unpacked
+from rmqcluster.worker.bundles import BUNDLE, MESSAGES_MAX, packed, unpacked
 from rmqcluster.worker.disk import is_full
 from rmqcluster.worker.messages import (
     Drop,
@@ -77,7 +77,6 @@ class Worker:
         self._deliveries: dict[Ticket, Delivery] = {}
         self._unsent: list[Result | Release] = []
         self._outbox: list[TaskClaim | Result | Release] = []
-        self._sent_at = -math.inf
         self._place, self._is_full = Path(tempfile.gettempdir()), False
         self._secrets, self._secrets_at = secret_names(settings.secrets), 0.0
         self._told: tuple[object, ...] = ()  # what the last report said that cannot wait for the next
@@ -117,8 +116,9 @@ class Worker:
         tick_at = 0.0
         while not self._assignments.is_done:
             with suppress(queue.Empty):
-                due_at = min(tick_at, self._send_at)
-                self._events.get(timeout=max(0.0, due_at - time.monotonic()))()
+                self._events.get(timeout=max(0.0, tick_at - time.monotonic()))()
+            for _ in range(self._events.qsize()):  # what they have to say leaves together
+                self._events.get()()
             now = time.monotonic()
             if now > self._ends_at + LAST_WORDS_SECONDS:
                 log.warning("the results of some tasks could not be sent: they run again if their definitions allow it")
@@ -126,8 +126,7 @@ class Worker:
             if now >= tick_at or self._stopping.is_set():
                 tick_at = now + TICK_SECONDS
                 self._tick(now)
-            if now >= self._send_at:
-                self._flush(now)
+            self._flush()
             if (wants := self._assignments.has_room(now) and not self._is_full) != self._wants.is_set():
                 (self._wants.set if wants else self._wants.clear)()
 
@@ -143,6 +142,7 @@ class Worker:
         news = report.slots, report.trusts, report.secrets, report.draining, self._publisher.server
         if news != self._told or now >= self._report_at:
             self._told = news
+            self._flush()  # a claim in the report must not overtake the result that has freed its slot
             self._publish_report(report)
         if now >= self._report_at:
             self._report_at = now + REPORT_SECONDS
@@ -191,37 +191,43 @@ class Worker:
             elif isinstance(act, End):
                 self._slots.end(act.ticket)
 
-    @property
-    def _send_at(self) -> float:
-        return self._sent_at + self._assignments.gather_seconds if self._outbox else math.inf
-
-    def _flush(self, now: float) -> None:
-        messages, self._outbox, self._sent_at = self._outbox, [], now
-        # The scheduler that makes direct offers reads bundles, and reports repeat a claim that is lost.
-        bundled = [one for one in messages if isinstance(one, TaskClaim) and one.ticket not in self._deliveries]
-        for body in packed(bundled):
-            properties = BasicProperties(type=BUNDLE, reply_to=REPLIES, user_id=self._account)
-            self._publisher.publish(WORDS, f"scheduler.{TaskClaim.kind}", body, properties)
-        for message in messages:
-            if not isinstance(message, TaskClaim) or message.ticket in self._deliveries:
+    def _flush(self) -> None:
+        """Results leave before the claims for their slots."""
+        messages, self._outbox, bundled = self._outbox, [], list[TaskClaim]()
+        for message in sorted(messages, key=lambda one: isinstance(one, TaskClaim)):
+            # A scheduler that makes direct offers or allows reservations reads bundles.
+            if isinstance(message, TaskClaim) and message.ticket not in self._deliveries:
+                bundled.append(message)
+            else:
                 self._send(message)
+        for start in range(0, len(bundled), MESSAGES_MAX):
+            claims = bundled[start : start + MESSAGES_MAX]
+            for body in packed(claims):
+                properties = BasicProperties(type=BUNDLE, reply_to=REPLIES, user_id=self._account)
+                self._publish(f"scheduler.{TaskClaim.kind}", body, properties, claims)
 
     def _send(self, message: TaskClaim | Result | Release) -> None:
         properties = BasicProperties(type=message.kind, reply_to=REPLIES, user_id=self._account)
         if isinstance(message, Result):  # others may read the results, too: the broker routes it by both keys
             outcome = "failed" if message.error else "success"
             properties.headers = {"CC": [f"results.{outcome}.{message.name}"]}
-        sent = self._publisher.publish(WORDS, f"scheduler.{message.kind}", encode(message), properties)
-        sent.add_done_callback(lambda done: self._events.put(partial(self._heard_of, message, done)))
+        self._publish(f"scheduler.{message.kind}", encode(message), properties, [message])
 
-    def _heard_of(self, message: TaskClaim | Result | Release, sent: "Future[Receipt]") -> None:
+    def _publish(
+        self, key: str, body: bytes, properties: BasicProperties, messages: Sequence[TaskClaim | Result | Release]
+    ) -> None:
+        sent = self._publisher.publish(WORDS, key, body, properties)
+        sent.add_done_callback(lambda done: self._events.put(partial(self._heard_of, messages, done)))
+
+    def _heard_of(self, messages: Sequence[TaskClaim | Result | Release], sent: "Future[Receipt]") -> None:
         """What is not safe is sent again; the scheduler recognises it by its ticket. Reports repeat the claims."""
         error = sent.exception()
-        if error is None:
-            self._do(self._assignments.confirmed(message, time.monotonic()))
-        elif not isinstance(message, TaskClaim):
-            log.warning("a result is sent again: %s", error)
-            self._unsent.append(message)
+        for message in messages:
+            if error is None:
+                self._do(self._assignments.confirmed(message, time.monotonic()))
+            elif not isinstance(message, TaskClaim):
+                log.warning("a result is sent again: %s", error)
+                self._unsent.append(message)
 
     def _settle(self, ticket: Ticket) -> None:
         delivery = self._deliveries.pop(ticket, None)
@@ -236,7 +242,8 @@ class Worker:
             slots = len(granted) + len(claimed)  # a leader counts its tasks against the slots of all workers
         trusts = "" if draining or self._is_full else settings.scheduler_user
         what = settings.tier, slots, granted, claimed, now, words, trusts
-        return WorkerReport(self._me, self._name, *what, self._slots.functions, self._secrets, draining)
+        abilities = self._slots.functions, self._secrets
+        return WorkerReport(self._me, self._name, *what, *abilities, draining, self._assignments.reserved)
 
     def _publish_report(self, one: WorkerReport) -> None:
         """Only the newest one matters, so none waits for long."""

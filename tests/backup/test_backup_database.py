@@ -87,7 +87,7 @@ def test_tasks_are_overwritten_only_with_consent_and_the_leader_is_deposed(datab
 
         assert (run(*RESTORE, "--yes")[0], len(database.query(TASKS))) == (0, 1)
         with pytest.raises(Deposed):
-            leader.keep()
+            leader.commit((), ())
         assert leader.lead()
 
 

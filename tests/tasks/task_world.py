@@ -9,43 +9,21 @@ import random
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from task_world_workers import DEFINITIONS, SLOTS, WORKER_FAULTS, Broken, SimWorker, offer_of
+
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.leader import Change, Dispatch, Heard, Leader, Reply
+from rmqcluster.tasks.leader import LEASE_SECONDS, Leader
 from rmqcluster.tasks.model import State, Task
+from rmqcluster.tasks.rounds import Change, Dispatch, Heard, Reply, RowsLocked
 from rmqcluster.tasks.rules import Cancelled, TimeOver, Undelivered
-from rmqcluster.worker.assignments import Act, Assignments, End, Send, Settle, Start
-from rmqcluster.worker.messages import (
-    BarrierMarker,
-    Limits,
-    Offer,
-    Result,
-    TaskClaim,
-    TaskMessage,
-    Ticket,
-    WorkerReport,
-)
+from rmqcluster.worker.messages import BarrierMarker, Offer, Release, Result, TaskClaim, Ticket, WorkerReport
 
 TERM_SECONDS = 3.0
 FAULTS_SECONDS = 120.0
+BUSY_SECONDS = 3.0, 6.0  # a busy world gets all its tasks at the first time, and its faults until the second
 END_SECONDS = 400.0  # after the last fault; a lease, an unclaimed offer and a backoff follow each other
-FAULTS = (
-    *("kill", "stop", "pause", "pause after claim", "database", "scheduler", "pause scheduler", "repeat", "cancel"),
-    "purge",
-)
-DEFINITIONS = {
-    "once": Definition("once", "run", retries=0),
-    "often": Definition("often", "run", retries=50, backoff_seconds=1, most_at_once=4),
-    "urgent": Definition("urgent", "run", priority="high", retries=50, backoff_seconds=1),
-    "slow": Definition("slow", "run", priority="low", retries=50, backoff_seconds=1),
-    "function": Definition("function", function="jobs:f", retries=50, backoff_seconds=1),
-    "function once": Definition("function once", function="jobs:f", priority="high", retries=0),
-}
-OLD_WORKER = "worker0"  # of a release without functions
-
-
-class Broken(AssertionError):
-    """A promise was broken."""
+FAULTS = (*WORKER_FAULTS, "database", "scheduler", "pause scheduler", "repeat", "cancel", "purge", "lock")
 
 
 @dataclass(slots=True)
@@ -54,12 +32,18 @@ class Row:
     ready_at: float = 0.0
     cancel: bool = False
     line: list[State] = field(default_factory=lambda: [State.WAITING])
-    started: int = 0  # runs that began
+    locked_until: float = 0.0  # by an application's transaction
+    started: list[Ticket] = field(default_factory=list)  # runs that began
     succeeded: int = 0  # runs that ended well
 
 
 class World:
-    def __init__(self, seed: int, tasks: int = 25, workers: int = 3) -> None:
+    def __init__(self, seed: int, tasks: int = 25, workers: int = 3, *, is_busy: bool = False) -> None:
+        self.is_busy = is_busy
+        self.has_old_scheduler = seed % 4 == 3
+        self.reserving: set[Ticket] = set()  # claimed without a free slot
+        self.excused: set[str] = set()  # workers whose claims without a slot an old scheduler has taken for starts
+        self.in_doubt: dict[str, list[float]] = {}  # by worker: when an attempt ended with an unknown outcome
         self.random, self.now = random.Random(seed), 0.0
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._numbers = itertools.count()
@@ -70,11 +54,12 @@ class World:
         self.inbox: list[Heard] = []
         self.undelivered: list[Undelivered] = []
         for number in range(tasks):
-            self.at(self.random.uniform(0, FAULTS_SECONDS / 2), lambda number=number: self._submit(f"task{number}"))
+            seconds = BUSY_SECONDS[0] if is_busy else self.random.uniform(0, FAULTS_SECONDS / 2)
+            self.at(seconds, lambda number=number: self._submit(f"task{number}"))
         self.workers = [SimWorker(self, f"worker{number}") for number in range(workers)]
-        self.schedulers = [SimScheduler(self, f"scheduler{number}") for number in range(2)]
+        self.schedulers = [SimScheduler(self, "first", False), SimScheduler(self, "second", self.has_old_scheduler)]
         for _ in range(self.random.randint(0, 12)):
-            self.at(self.random.uniform(1, FAULTS_SECONDS), self._strike)
+            self.at(self.random.uniform(*BUSY_SECONDS if is_busy else (1, FAULTS_SECONDS)), self._strike)
 
     def at(self, seconds: float, act: Callable[[], None]) -> None:
         heapq.heappush(self._events, (self.now + seconds, next(self._numbers), act))
@@ -99,8 +84,8 @@ class World:
         for row in self.rows.values():
             if row.task.state is State.SUCCEEDED and not row.succeeded:
                 raise Broken(f"{row.task.id} was recorded as done and never was")
-            if row.task.retries == 0 and row.started > 1:
-                raise Broken(f"{row.task.id} may run once, and was started {row.started} times")
+            if row.task.retries == 0 and len(row.started) > 1:
+                raise Broken(f"{row.task.id} may run once, and was started {len(row.started)} times")
 
     def _submit(self, name: str) -> None:
         kind = self.random.choice(list(DEFINITIONS.values()))
@@ -109,14 +94,11 @@ class World:
 
     def _strike(self) -> None:
         seconds, kind = self.random.choice((0.5, 5, 20, 40)), self.random.choice(FAULTS)
-        if kind == "kill":
-            self.random.choice(self.workers).kill()
-        elif kind == "stop":
-            self.random.choice(self.workers).stop()
-        elif kind == "pause":
-            self.random.choice(self.workers).paused_until = self.now + seconds
-        elif kind == "pause after claim":
-            self.random.choice(self.workers).pause_after_claim = seconds
+        if kind in WORKER_FAULTS:
+            self.random.choice(self.workers).suffer(kind, seconds)
+        elif kind == "lock":
+            for row in self.random.sample(list(self.rows.values()), len(self.rows) // 4):
+                row.locked_until = self.now + seconds
         elif kind == "database":
             self.down_until = self.now + seconds
         elif kind == "scheduler":
@@ -135,8 +117,8 @@ class World:
 class SimStore:
     """`TaskStore` for one scheduler."""
 
-    def __init__(self, world: World, name: str) -> None:
-        self._world, self._name = world, name
+    def __init__(self, world: World, name: str, is_old: bool) -> None:
+        self._world, self._name, self._is_old = world, name, is_old
 
     def _reach(self) -> None:
         if self._world.now < self._world.down_until:
@@ -154,7 +136,8 @@ class SimStore:
 
     def offered(self) -> Sequence[Task]:
         self._reach()
-        return [row.task for row in self._world.rows.values() if row.task.is_offered]
+        offered = [row.task for row in self._world.rows.values() if row.task.is_offered]
+        return [replace(task, is_reserved=False) for task in offered] if self._is_old else offered
 
     def endings(self) -> Sequence[tuple[Task, Cancelled | TimeOver]]:
         self._reach()
@@ -167,7 +150,7 @@ class SimStore:
         left = dict(most)
         waiting = [row for row in self._world.rows.values() if row.task.state is State.WAITING]
         for row in sorted(waiting, key=lambda row: row.ready_at):
-            if row.ready_at <= self._world.now and left.get(row.task.name):
+            if max(row.ready_at, row.locked_until - 1) <= self._world.now and left.get(row.task.name):
                 left[row.task.name] -= 1
                 found.append(row.task)
         return found
@@ -177,8 +160,14 @@ class SimStore:
         if self._world.leader_name != self._name:
             raise StoreUnavailable("another one leads")
         self._world.until = self._world.now + TERM_SECONDS
-        for change in changes:
+        locked = frozenset(
+            one.task.id for one in changes if self._world.rows[one.task.id].locked_until > self._world.now
+        )
+        if locked and self._is_old:
+            raise StoreUnavailable("a lock was not free")
+        for change in [one for one in changes if one.task.id not in locked]:
             row = self._world.rows[change.task.id]
+            self._check_loss(change, row)
             if row.task.state is not change.before:
                 raise Broken(f"{row.task.id} is {row.task.state}, and not {change.before}")
             if row.task.state.is_final:
@@ -189,11 +178,37 @@ class SimStore:
             self._world.unfinished -= change.task.state.is_final
         if self._world.random.random() < 0.01:
             raise StoreUnavailable("recorded, and the answer was lost")
+        if locked:
+            raise RowsLocked(locked)
+
+    def _check_loss(self, change: Change, row: Row) -> None:
+        world, worker = self._world, change.task.worker
+        if self._is_old and change.task.ticket in world.reserving:
+            world.excused.add(worker)
+        if change.verdict.rule == 55 and change.task.ticket in row.started and not world.has_old_scheduler:
+            raise Broken(f"{change.task.ticket} has started, and is taken for one that has not")
+        was_locked = world.now - row.locked_until < 1  # then this was decided earlier
+        if "outcome is unknown" in change.verdict.reason and worker not in world.excused and not was_locked:
+            times = world.in_doubt.setdefault(worker, [])
+            times.append(world.now)
+            if sum(world.now - at < LEASE_SECONDS for at in times) > SLOTS:
+                raise Broken(f"the loss of {worker} leaves more tasks in doubt than it has slots")
+
+
+class OldLeader(Leader):
+    """As in releases up to 0.5.0: it knows no reservations, and grants every claim."""
+
+    def _has_free_slot(self, worker: str, account: str) -> bool:
+        return True
+
+    def _hear(self, one: Heard, now: float) -> bool:
+        unknown = {TaskClaim: {"reserves": False}, WorkerReport: {"reserved": ()}}.get(type(one.message), {})
+        return super()._hear(replace(one, message=replace(one.message, **unknown)), now)
 
 
 class SimScheduler:
-    def __init__(self, world: World, name: str) -> None:
-        self._world, self._store, self._name = world, SimStore(world, name), name
+    def __init__(self, world: World, name: str, is_old: bool) -> None:
+        self._world, self._store, self._name, self._is_old = world, SimStore(world, name, is_old), name, is_old
         self.leader: Leader | None = None
         self.paused_until = 0.0
         self._skew = world.random.uniform(-600, 600)  # of its clock against those of the database and the workers
@@ -201,14 +216,15 @@ class SimScheduler:
 
     def _round(self) -> None:
         world, now = self._world, self._world.now + self._skew
-        world.at(0.25, self._round)
+        world.at(0.03 if world.is_busy and world.now < BUSY_SECONDS[1] else 0.25, self._round)
         if world.now < self.paused_until:
             return
         try:
             if self.leader is None:
                 if not self._store.lead():
                     return
-                self.leader = Leader(self._store, "scheduler", now, lambda: f"{world.random.getrandbits(64):x}")
+                kind = OldLeader if self._is_old else Leader
+                self.leader = kind(self._store, "scheduler", now, lambda: f"{world.random.getrandbits(64):x}")
             heard, undelivered = list(world.inbox), world.undelivered
             world.undelivered = []  # a scheduler hears of its own offers alone
             acts = self.leader.work(heard, now, undelivered, is_woken=False)
@@ -216,7 +232,9 @@ class SimScheduler:
             self.leader = None
             return
         if world.leader_name == self._name:  # else it was not the one that reads the inbox
-            del world.inbox[: len(heard)]
+            unrecorded = self.leader.unrecorded
+            ends = [one for one in heard if isinstance(one.message, Result | Release)]
+            world.inbox[: len(heard)] = [one for one in ends if one.message.ticket.task in unrecorded]
         for act in acts:
             if isinstance(act, Dispatch) and not act.to:
                 self._offer(act.task)
@@ -225,11 +243,11 @@ class SimScheduler:
             elif isinstance(act, Reply | Dispatch) and world.random.random() < 0.97:
                 worker = next((one for one in world.workers if one.address == act.to), None)
                 if worker is not None:
-                    world.soon(lambda act=act, worker=worker: worker.hear(act))
+                    world.soon(lambda act=act, worker=worker: worker.hear(act, self._is_old))
 
     def _offer(self, task: Task) -> None:
         """Whether an unconfirmed one arrives is unknown."""
-        world, offer = self._world, _offer_of(task)
+        world, offer = self._world, offer_of(task, self._is_old)
         is_unconfirmed = world.random.random() < 0.05
         if is_unconfirmed:
             world.undelivered.append(Undelivered(offer.ticket, "not confirmed"))
@@ -237,121 +255,9 @@ class SimScheduler:
             world.soon(lambda: world.offers.append(offer))
 
 
-def _offer_of(task: Task) -> Offer:
-    return Offer(task.ticket, task.name, "run", "", Limits(), b"", DEFINITIONS[task.name].function)
-
-
-class SimWorker:
-    def __init__(self, world: World, account: str) -> None:
-        self._world, self._account, self._lives = world, account, 0
-        self.paused_until = self.pause_after_claim = 0.0
-        self.kill()
-        world.at(world.random.random(), self._round)
-
-    def kill(self) -> None:
-        """And start again, as another process."""
-        self._lives += 1
-        self.address = f"{self._account}.{self._lives}"
-        if self._lives > 1:
-            self._world.offers += self._unsettled.values()
-        self._unsettled: dict[Ticket, Offer] = {}
-        self._running: dict[Ticket, Offer] = {}
-        self._is_draining = False
-        self._assignments, self._report_at = Assignments(self.address, 2), 0.0
-
-    def stop(self) -> None:
-        """In order: what still runs after a while is given back."""
-        self._is_draining, self._report_at = True, 0.0
-        self._do(self._assignments.stop())
-        self._later(lambda: self._do(self._assignments.end_all()), 8.0)
-        self._later(self.kill, 10.0)
-
-    def _later(self, act: Callable[[], None], seconds: float | None = None) -> None:
-        """In this life, and not while it is paused."""
-        life = self._lives
-
-        def do() -> None:
-            if life != self._lives:
-                return
-            if self._world.now < self.paused_until:
-                self._world.at(self.paused_until - self._world.now, do)
-            else:
-                act()
-
-        self._world.at(self._world.random.expovariate(50) if seconds is None else seconds, do)
-
-    def _round(self) -> None:
-        world = self._world
-        world.at(0.3, self._round)
-        if world.now < self.paused_until:
-            return
-        while world.offers and self._assignments.has_room(world.now):
-            offer = world.offers.pop(0)
-            self._unsettled[offer.ticket] = offer
-            self._do(self._assignments.offered(offer, world.now))
-        self._do(self._assignments.tick(world.now))
-        if world.now >= self._report_at:
-            self._report_at = world.now + 2
-            tickets = self._assignments.granted, self._assignments.claimed
-            able = () if self._account == OLD_WORKER or self._is_draining else ("scheduler", ("jobs:f",))
-            self._say(WorkerReport(self.address, self._account, "small", 2, *tickets, world.now, "", *able))
-
-    def _say(self, message: TaskMessage) -> None:
-        self._world.inbox.append(Heard(message, self._account, self.address))
-
-    def hear(self, reply: Reply | Dispatch) -> None:
-        if reply.to == self.address and isinstance(reply, Dispatch):
-            self._later(lambda: self._do(self._assignments.offered(_offer_of(reply.task), self._world.now)), 0.0)
-        elif reply.to == self.address:
-            self._later(lambda: self._do(self._assignments.heard(reply.message, self._world.now)), 0.0)
-
-    def _do(self, acts: list[Act]) -> None:
-        for act in acts:
-            if isinstance(act, Send):
-                self._later(lambda act=act: self._publish(act))
-            elif isinstance(act, Settle):
-                self._unsettled.pop(act.ticket, None)
-            elif isinstance(act, Start):
-                self._start(act.offer)
-            elif isinstance(act, End):
-                self._later(lambda act=act: self._end(act.ticket, "ended by an order"))
-
-    def _publish(self, act: Send) -> None:
-        self._say(act.message)
-        if isinstance(act.message, TaskClaim) and self.pause_after_claim:
-            self.paused_until, self.pause_after_claim = self._world.now + self.pause_after_claim, 0.0
-
-        def confirm() -> None:
-            self._do(self._assignments.confirmed(act.message, self._world.now))
-
-        self._later(confirm)
-
-    def _start(self, offer: Offer) -> None:
-        row = self._world.rows[offer.ticket.task]
-        if row.task.attempt != offer.ticket.attempt:
-            raise Broken(f"attempt {offer.ticket} begins after it was given up")
-        if offer.function and self._account == OLD_WORKER:
-            raise Broken(f"{offer.ticket} came to a worker that has no functions")
-        row.started += 1
-        self._running[offer.ticket] = offer
-        if len(self._running) > 2:
-            raise Broken(f"{self.address} runs {len(self._running)} tasks in two slots")
-        error = self._world.random.choice(("", "", "", "exit code 1"))
-        self._later(lambda: self._end(offer.ticket, error), self._world.random.choice((0.01, 0.5, 5, 30)))
-
-    def _end(self, ticket: Ticket, error: str) -> None:
-        offer = self._running.pop(ticket, None)
-        if offer is None:
-            return
-        if not error:
-            self._world.rows[ticket.task].succeeded += 1
-        result = Result(self.address, ticket, offer.name, error, False, bool(error), 0.0, 0.0, 0, "", b"")
-        self._do(self._assignments.ended(result, self._world.now))
-
-
-def run_seed(seed: int) -> int:
+def run_seed(seed: int, *, is_busy: bool = False) -> int:
     """How many tasks have ended. Raises Broken."""
     try:
-        return World(seed).run()
+        return (World(seed, 100, 2, is_busy=True) if is_busy else World(seed)).run()
     except Broken as broken:
         raise Broken(f"seed {seed}: {broken}") from broken

@@ -129,3 +129,13 @@ def test_direct_offers_leave_room_for_an_offer_that_waits_in_a_queue():
     term = Term(WAITING, replace(WAITING, id="next"), offered=[queued])
     workers = [report("big", tier="large", slots=2), report("idle", functions=(), slots=8)]
     assert [to for to, _ in term.offers(workers, 1)] == ["", "big"]
+
+
+def test_a_worker_without_slots_has_no_room_however_many_tasks_it_has_just_ended():
+    program = replace(WAITING, needs=None)
+    term = Term(program)
+    term.store.definitions = lambda: {"resize": Definition("resize", "program")}
+    term.work([report("one")], 1)
+    result = Result("one", term.tasks["id"].ticket, "resize", "", False, 0, 0.0, 0.0, 0, "", b"")
+    term.tasks["next"] = replace(program, id="next")
+    assert term.offers([Heard(result, "account", "one"), report("one", slots=0, trusts="")], 1.1) == []

@@ -1,11 +1,13 @@
 """Whom the leader believes, and when it gives a worker up."""
 
+from dataclasses import replace
 from unittest.mock import Mock
 
 from rmqcluster.tasks.leader import Heard, Leader, Reply, TaskStore
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.rules import Cancelled
-from rmqcluster.worker.messages import BarrierMarker, Drop, WorkerReport
+from rmqcluster.worker.assignments import NO_ROOM
+from rmqcluster.worker.messages import BarrierMarker, Drop, Grant, Result, TaskClaim, WorkerReport
 
 TASK = Task("id", "once", "small", "normal", 0, 5.0, State.RUNNING, 1, "token", "me", "worker1")
 REPORT = Heard(WorkerReport("me", "host", "small", 1, (TASK.ticket,), (), 0.0, ""), "worker1", "its address")
@@ -58,3 +60,17 @@ def test_another_account_cannot_divert_the_orders_for_a_worker() -> None:
     term.store.endings = lambda: [(TASK, Cancelled("somebody"))]
     assert term.leader.work([], 2) == [Reply("its address", Drop(TASK.ticket, "it is cancelled"))]
     assert term.leader.refused == {("worker2", "it cannot be that worker"): 1}
+
+
+def test_a_claim_beyond_the_slots_is_granted_with_the_next_result_or_taken_back() -> None:
+    """A worker of an earlier release makes such claims, and would start them all."""
+    term = Term()
+    first, second = (replace(TASK, id=name, state=State.DISPATCHED, worker="", account="") for name in "ab")
+    term.store.offered = lambda: [TASK, first, second]
+    leader = Leader(term.store, "scheduler", 0.0)
+    leader.work([REPORT], 1)
+    assert leader.work([replace(REPORT, message=TaskClaim("me", one.ticket, 7.0)) for one in (first, second)], 1) == []
+    result = Result("me", TASK.ticket, "once", "", False, 0, 0.0, 0.0, 0, "", b"")
+    assert leader.work([replace(REPORT, message=result)], 1.5) == [Reply("its address", Grant(first.ticket, 7.0))]
+    assert leader.work([], 2.5) == [Reply("its address", Drop(second.ticket, NO_ROOM))]
+    assert term.states() == [State.SUCCEEDED, State.RUNNING, State.WAITING]

@@ -1,9 +1,11 @@
 """Tasks through crashes, pauses and lost replies of everybody, in virtual time."""
 
 from collections.abc import Callable
+from dataclasses import replace
 
 import pytest
-from task_world import Broken, run_seed
+from task_world import run_seed
+from task_world_workers import Broken, OldAssignments
 
 from rmqcluster.tasks import rules
 from rmqcluster.tasks.capacity import Room
@@ -11,12 +13,21 @@ from rmqcluster.tasks.leader import Leader
 from rmqcluster.worker import assignments
 from rmqcluster.worker.assignments import Assignments, AssignmentStage
 
-SEEDS = 1000
+SEEDS, BUSY_SEEDS = 1000, 120
 
 
 def test_every_task_ends_once() -> None:
     """Processes die: one final state, success only after a run that succeeded, and what may run once runs once."""
     assert run_seeds(SEEDS) > 20 * SEEDS
+
+
+def test_a_lost_worker_leaves_one_task_per_slot_in_doubt() -> None:
+    """Among tasks of milliseconds, of which workers take many in advance; also beside earlier releases."""
+    assert run_busy_seeds() == 100 * BUSY_SEEDS
+
+
+def run_busy_seeds() -> int:
+    return sum(run_seed(seed, is_busy=True) for seed in range(BUSY_SEEDS))
 
 
 def run_seeds(count: int) -> int:
@@ -68,3 +79,35 @@ def test_a_planted_fault_is_found(plant: Callable[[pytest.MonkeyPatch], None], m
     plant(monkeypatch)
     with pytest.raises((Broken, KeyError, AssertionError)):
         run_seeds(SEEDS)
+
+
+def grants_beyond_slots(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Leader, "_has_free_slot", lambda *_: True)
+
+
+def charges_reserved_tasks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(rules, "RULES", tuple(rule for rule in rules.RULES if rule.number != 55))
+
+
+def ignores_announcements(monkeypatch: pytest.MonkeyPatch) -> None:
+    ignored = [replace(rule, then=rules.ignore) if rule.number == 28 else rule for rule in rules.RULES]
+    monkeypatch.setattr(rules, "RULES", ignored)
+
+
+def starts_before_the_last_result_is_safe(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Assignments, "_start_next", OldAssignments._start_next)
+
+
+@pytest.mark.parametrize(
+    ("plant", "words"),
+    [
+        (grants_beyond_slots, "more tasks in doubt"),
+        (charges_reserved_tasks, "more tasks in doubt"),
+        (ignores_announcements, "has started, and is taken for one that has not"),
+        (starts_before_the_last_result_is_safe, "without reporting their ends"),
+    ],
+)
+def test_a_planted_fault_is_found_in_a_busy_world(plant, words, monkeypatch):
+    plant(monkeypatch)
+    with pytest.raises(Broken, match=words):
+        run_busy_seeds()

@@ -221,3 +221,13 @@ def test_an_offer_that_was_under_way_when_the_disk_filled_up_goes_back(rig: Rig)
     rig.worker._events.put(lambda: rig.worker._offered(delivery))
     wait_until(lambda: requeued, 20, "it goes back")
     assert (requeued, rig.of(TaskClaim)) == ([True], [])
+
+
+def test_a_result_leaves_before_the_claim_for_its_slot(rig: Rig) -> None:
+    """Or the scheduler would take three tasks for started in two slots."""
+    rig.on_reply(SimpleNamespace(type=BUNDLE, user_id="boss"), *packed(offer(number) for number in range(4)))
+    wait_until(lambda: len(rig.of(Result | Release)) == 4, 20, "all have ended")
+    claimed = set()
+    for message in rig.of(TaskClaim | Result | Release):
+        (claimed.add if isinstance(message, TaskClaim) else claimed.discard)(message.ticket)
+        assert len(claimed) <= 2

@@ -1,0 +1,201 @@
+"""The workers of `task_world`."""
+
+from collections.abc import Callable
+
+from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.model import Task
+from rmqcluster.tasks.rounds import Dispatch, Heard, Reply
+from rmqcluster.worker.assignments import (
+    WAIT_SECONDS,
+    Act,
+    Assignments,
+    AssignmentStage,
+    End,
+    Send,
+    Settle,
+    Start,
+    ahead,
+)
+from rmqcluster.worker.messages import Limits, Offer, Release, Result, TaskClaim, TaskMessage, Ticket, WorkerReport
+
+SLOTS = 2
+WORKER_FAULTS = "kill", "stop", "pause", "pause after claim", "cut off", "cut off and kill"
+DEFINITIONS = {
+    "once": Definition("once", "run", retries=0),
+    "often": Definition("often", "run", retries=50, backoff_seconds=1, most_at_once=4),
+    "urgent": Definition("urgent", "run", priority="high", retries=50, backoff_seconds=1),
+    "slow": Definition("slow", "run", priority="low", retries=50, backoff_seconds=1),
+    "function": Definition("function", function="jobs:f", retries=50, backoff_seconds=1),
+    "function once": Definition("function once", function="jobs:f", priority="high", retries=0),
+}
+OLD_WORKER = "worker0"  # of a release without functions and reservations
+
+
+class Broken(AssertionError):
+    """A promise was broken."""
+
+
+class OldAssignments(Assignments):
+    """As in releases up to 0.5.0: it claims beyond its slots, and starts whatever is granted."""
+
+    reserved = ()
+
+    @property
+    def granted(self) -> tuple[Ticket, ...]:
+        return self._of(AssignmentStage.GRANTED, AssignmentStage.RUNNING, AssignmentStage.ENDED)
+
+    def _claim_next(self, now: float) -> list[Act]:
+        waiting = self._of(AssignmentStage.OFFERED)
+        chosen = waiting[: max(0, self.slots + ahead(self._ended_at, now) - len(self._held) + len(waiting))]
+        for ticket in chosen:
+            self._held[ticket].stage, self._held[ticket].since = AssignmentStage.CLAIMED, now
+        return [Send(TaskClaim(self._worker, ticket, now)) for ticket in chosen]
+
+    def _start_next(self, now: float) -> list[Act]:
+        granted = [self._held[ticket] for ticket in self._of(AssignmentStage.GRANTED)]
+        chosen = [one for one in granted if now - one.since <= WAIT_SECONDS][: self.slots - len(self.running)]
+        for one in chosen:
+            one.stage, one.since = AssignmentStage.RUNNING, now
+        return [Start(one.offer) for one in chosen]
+
+
+def offer_of(task: Task, is_scheduler_old: bool) -> Offer:
+    function, may_reserve = DEFINITIONS[task.name].function, task.has_retries and not is_scheduler_old
+    return Offer(task.ticket, task.name, "run", "", Limits(), b"", function, may_reserve=may_reserve)
+
+
+class SimWorker:
+    def __init__(self, world, account: str) -> None:
+        self._world, self._account, self._lives = world, account, 0
+        self.paused_until = self.pause_after_claim = 0.0
+        self.kill()
+        world.at(world.random.random(), self._round)
+
+    def kill(self) -> None:
+        """And start again, as another process."""
+        self._lives += 1
+        self.address = f"{self._account}.{self._lives}"
+        if self._lives > 1:
+            self._world.offers += self._unsettled.values()
+        self._unsettled: dict[Ticket, Offer] = {}
+        self._running: dict[Ticket, Offer] = {}
+        self._is_draining = False
+        self._unsent: list[TaskClaim | Result | Release] = []
+        self._unreported: set[Ticket] = set()  # started, and the broker has no word of their end
+        self._cut_until = self._report_at = 0.0
+        self._assignments = (OldAssignments if self._account == OLD_WORKER else Assignments)(self.address, SLOTS)
+
+    def suffer(self, fault: str, seconds: float) -> None:
+        if fault == "kill":
+            self.kill()
+        elif fault == "stop":
+            self.stop()
+        elif fault == "pause":
+            self.paused_until = self._world.now + seconds
+        elif fault == "pause after claim":
+            self.pause_after_claim = seconds
+        else:  # it works on, and what it sends waits in its own memory
+            self._cut_until = self._world.now + seconds
+            self._later(self._publish if fault == "cut off" else self.kill, seconds)
+
+    def stop(self) -> None:
+        """In order: what still runs after a while is given back."""
+        self._is_draining, self._report_at = True, 0.0
+        self._do(self._assignments.stop())
+        self._later(lambda: self._do(self._assignments.end_all()), 8.0)
+        self._later(self.kill, 10.0)
+
+    def _later(self, act: Callable[[], None], seconds: float | None = None) -> None:
+        """In this life, and not while it is paused."""
+        life = self._lives
+
+        def do() -> None:
+            if life != self._lives:
+                return
+            if self._world.now < self.paused_until:
+                self._world.at(self.paused_until - self._world.now, do)
+            else:
+                act()
+
+        self._world.at(self._world.random.expovariate(50) if seconds is None else seconds, do)
+
+    def _round(self) -> None:
+        world = self._world
+        world.at(0.3, self._round)
+        if world.now < self.paused_until:
+            return
+        while world.offers and world.now >= self._cut_until and self._assignments.has_room(world.now):
+            offer = world.offers.pop(0)
+            self._unsettled[offer.ticket] = offer
+            self._do(self._assignments.offered(offer, world.now))
+        self._do(self._assignments.tick(world.now))
+        if world.now >= max(self._report_at, self._cut_until):
+            if self._account != OLD_WORKER:
+                self._publish()
+            self._report_at = world.now + 2
+            tickets = self._assignments.granted, self._assignments.claimed
+            able = () if self._account == OLD_WORKER or self._is_draining else ("scheduler", ("jobs:f",))
+            what = self.address, self._account, "small", SLOTS, *tickets, world.now, "", *able
+            self._say(WorkerReport(*what, reserved=self._assignments.reserved))
+
+    def _say(self, message: TaskMessage) -> None:
+        self._world.inbox.append(Heard(message, self._account, self.address))
+
+    def hear(self, reply: Reply | Dispatch, is_scheduler_old: bool) -> None:
+        if self._world.now < self._cut_until:
+            return
+        if reply.to == self.address and isinstance(reply, Dispatch):
+            offer = offer_of(reply.task, is_scheduler_old)
+            self._later(lambda: self._do(self._assignments.offered(offer, self._world.now)), 0.0)
+        elif reply.to == self.address:
+            self._later(lambda: self._do(self._assignments.heard(reply.message, self._world.now)), 0.0)
+
+    def _do(self, acts: list[Act]) -> None:
+        for act in acts:
+            if isinstance(act, Send):
+                self._unsent.append(act.message)
+                self._later(self._publish)
+                if isinstance(act.message, TaskClaim) and (act.message.reserves or self._account == OLD_WORKER):
+                    self._world.reserving.add(act.message.ticket)
+            elif isinstance(act, Settle):
+                self._unsettled.pop(act.ticket, None)
+            elif isinstance(act, Start):
+                self._start(act.offer)
+            elif isinstance(act, End):
+                self._later(lambda act=act: self._end(act.ticket, "ended by an order"))
+
+    def _publish(self) -> None:
+        """In order, as one channel does."""
+        while self._unsent and self._world.now >= self._cut_until:
+            self._say(message := self._unsent.pop(0))
+            if not isinstance(message, TaskClaim):
+                self._unreported.discard(message.ticket)
+            elif self.pause_after_claim:
+                self.paused_until, self.pause_after_claim = self._world.now + self.pause_after_claim, 0.0
+            self._later(lambda message=message: self._do(self._assignments.confirmed(message, self._world.now)))
+
+    def _start(self, offer: Offer) -> None:
+        row = self._world.rows[offer.ticket.task]
+        if row.task.attempt != offer.ticket.attempt:
+            raise Broken(f"attempt {offer.ticket} begins after it was given up")
+        if offer.function and self._account == OLD_WORKER:
+            raise Broken(f"{offer.ticket} came to a worker that has no functions")
+        row.started.append(offer.ticket)
+        self._unreported.add(offer.ticket)
+        if len(self._unreported) > SLOTS and self._account != OLD_WORKER:
+            raise Broken(f"{self.address} has started more tasks without reporting their ends than it has slots")
+        self._running[offer.ticket] = offer
+        if len(self._running) > SLOTS:
+            raise Broken(f"{self.address} runs {len(self._running)} tasks in two slots")
+        error = self._world.random.choice(("", "", "", "exit code 1"))
+        seconds = self._world.random.choice((0.002, 0.01, 0.03) if self._world.is_busy else (0.01, 0.5, 5, 30))
+        self._later(lambda: self._end(offer.ticket, error), seconds)
+
+    def _end(self, ticket: Ticket, error: str) -> None:
+        offer = self._running.pop(ticket, None)
+        if offer is None:
+            return
+        if not error:
+            self._world.rows[ticket.task].succeeded += 1
+        result = Result(self.address, ticket, offer.name, error, False, bool(error), 0.0, 0.0, 0, "", b"")
+        self._do(self._assignments.ended(result, self._world.now))
