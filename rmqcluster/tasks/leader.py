@@ -171,16 +171,17 @@ class Leader:
             self._decide(self._tasks.get(ticket.task), claim, now, heard)
         return is_believed
 
-    def _has_free_slot(self, worker: str, account: str) -> bool:
-        """One that has not reported to this leader yet has one slot at least."""
-        return self._started[worker, account] < (self._workers[worker].slots if worker in self._workers else 1)
+    def _has_free_slot(self, task: Task | None, worker: str, account: str) -> bool:
+        """One that has not reported to this leader yet has one slot at least, and one for each task it announces."""
+        started, known = self._started[worker, account], self._workers.get(worker)
+        return started < known.slots if known else not started or (task is not None and task.is_reserved)
 
     def _decide_deferred(self, now: float) -> None:
         """Workers of earlier releases claim more than they have slots for, and may start whatever is granted."""
         for key, (claim, heard, since) in list(self._deferred.items()):
             task = self._tasks.get(claim.ticket.task)
             is_open = task is not None and task.ticket == claim.ticket and not task.takes_slot
-            if not is_open or self._has_free_slot(claim.worker, heard.account):
+            if not is_open or self._has_free_slot(task, claim.worker, heard.account):
                 del self._deferred[key]
                 if is_open:
                     self._decide(task, claim, now, heard)
@@ -190,7 +191,7 @@ class Leader:
 
     def _decide(self, task: Task | None, event: Event, now: float, heard: Heard | None = None) -> None:
         account = heard.account if heard else ""
-        has_free_slot = isinstance(event, TaskClaim | Held) and self._has_free_slot(event.worker, account)
+        has_free_slot = isinstance(event, TaskClaim | Held) and self._has_free_slot(task, event.worker, account)
         verdict = decide(Case(task, event, account, has_free_slot))
         if heard is not None and isinstance(event, TaskClaim | Held | Result | Release):
             if verdict.refusal and isinstance(event, TaskClaim | Result):  # the others cross an ending every day

@@ -198,7 +198,7 @@ class SimStore:
 class OldLeader(Leader):
     """As in releases up to 0.5.0: it knows no reservations, and grants every claim."""
 
-    def _has_free_slot(self, worker: str, account: str) -> bool:
+    def _has_free_slot(self, *_: object) -> bool:
         return True
 
     def _hear(self, one: Heard, now: float) -> bool:

@@ -24,6 +24,7 @@ def test_every_task_ends_once() -> None:
 def test_a_lost_worker_leaves_one_task_per_slot_in_doubt() -> None:
     """Among tasks of milliseconds, of which workers take many in advance; also beside earlier releases."""
     assert run_busy_seeds() == 100 * BUSY_SEEDS
+    assert run_seed(981, is_busy=True) == 100  # a new leader reads announcements of a worker that never reports again
 
 
 def run_busy_seeds() -> int:
