@@ -146,6 +146,8 @@ class Leader:
             return self._read_report(message, one, now)
         elif isinstance(message, TaskClaim | Result | Release):
             self._decide(self._tasks.get(message.ticket.task), message, now, one)
+            for ticket in message.announces if isinstance(message, Result) else ():
+                self._decide(self._tasks.get(ticket.task), Held(message.worker, ticket), now, one)
             if isinstance(message, Result) and message.worker in self._workers:
                 self._workers[message.worker].ended_at.append(now)
         return False

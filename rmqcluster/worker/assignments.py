@@ -7,12 +7,12 @@ If the worker is lost, the scheduler must be in doubt about one task per slot at
 free slot, and the slot's next task starts only when the broker has confirmed the last result.
 
 A task that ends in milliseconds would then leave its slot idle while the next claim is answered. So a busy worker
-reserves tasks in advance, if their offers allow it. When a slot is free it announces one with a second claim, and
-starts it as soon as the broker has confirmed that. What does not get its turn is given back.
+reserves tasks in advance, if their offers allow it. When a slot is free it announces one, with the last result or a
+second claim, and starts it as soon as the broker has confirmed that. What does not get its turn is given back.
 """
 
 from collections import OrderedDict, deque
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import IntEnum
 
 from rmqcluster.worker.messages import Drop, Grant, Offer, Release, Result, TaskClaim, Ticket
@@ -177,17 +177,26 @@ class Assignments:
             self._remember(result.ticket, has_run=True)
         if found.dropped and result.error:
             return [Send(Release(self._worker, result.ticket, found.dropped, True)), *self._advance(now)]
-        return [Send(result), *self._advance(now)]
+        acts = self._advance(now)
+        for act in acts:  # a message of its own would keep the slot waiting for a second write of the brokers
+            if isinstance(act, Send) and self._held[act.message.ticket].stage is AssignmentStage.ANNOUNCED:
+                acts.remove(act)
+                return [Send(replace(result, announces=(act.message.ticket,))), *acts]
+        return [Send(result), *acts]
 
     def confirmed(self, message: TaskClaim | Result | Release, now: float) -> list[Act]:
         """What was sent is safe, so the offer, if it is still there, is acknowledged."""
-        held = self._held.get(message.ticket)
-        if not isinstance(message, TaskClaim):
+        announced: tuple[Ticket, ...]
+        if isinstance(message, TaskClaim):
+            announced = () if message.reserves else (message.ticket,)
+        else:
+            announced = message.announces if isinstance(message, Result) else ()
             self._held.pop(message.ticket, None)
-        elif held is not None and held.stage is AssignmentStage.ANNOUNCED and not message.reserves:
-            if now - held.since > CONFIRM_SECONDS:
-                return [self._give_back(message.ticket, NOT_CONFIRMED), *self._advance(now)]
-            held.stage, held.since = AssignmentStage.GRANTED, now
+        for ticket in announced:
+            held = self._held.get(ticket)
+            # One that is confirmed too late is given back by the next tick.
+            if held is not None and held.stage is AssignmentStage.ANNOUNCED and now - held.since <= CONFIRM_SECONDS:
+                held.stage, held.since = AssignmentStage.GRANTED, now
         return [Settle(message.ticket), *self._advance(now)]
 
     def stop(self) -> list[Act]:

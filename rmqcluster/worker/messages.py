@@ -29,6 +29,7 @@ OPTIONAL = (
     "may_reserve",
     "reserves",
     "reserved",
+    "announces",
 )  # not in earlier releases
 
 
@@ -97,7 +98,7 @@ class Offer(TaskMessage):
 
 @dataclass(frozen=True, slots=True)
 class TaskClaim(TaskMessage):
-    """For a free slot. Or it only reserves the task, and is followed by another one when a slot is free."""
+    """For a free slot. Or it only reserves the task, which is announced when a slot is free."""
 
     kind = "claim"
     worker: str
@@ -143,6 +144,7 @@ class Result(TaskMessage):
     log: str  # the end of its standard error
     output: bytes
     raised: bool = False  # `output` is a function's exception: a JSON object of type, message and traceback
+    announces: tuple[Ticket, ...] = ()  # the reserved task that gets its slot; instead of a claim
 
 
 @dataclass(frozen=True, slots=True)

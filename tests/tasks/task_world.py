@@ -202,7 +202,8 @@ class OldLeader(Leader):
         return True
 
     def _hear(self, one: Heard, now: float) -> bool:
-        unknown = {TaskClaim: {"reserves": False}, WorkerReport: {"reserved": ()}}.get(type(one.message), {})
+        later = {TaskClaim: {"reserves": False}, WorkerReport: {"reserved": ()}, Result: {"announces": ()}}
+        unknown = later.get(type(one.message), {})
         return super()._hear(replace(one, message=replace(one.message, **unknown)), now)
 
 

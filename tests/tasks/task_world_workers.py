@@ -188,6 +188,8 @@ class SimWorker:
         if len(self._running) > SLOTS:
             raise Broken(f"{self.address} runs {len(self._running)} tasks in two slots")
         error = self._world.random.choice(("", "", "", "exit code 1"))
+        if row.task.failures >= 8:  # the next backoff would outlast the world
+            error = ""
         seconds = self._world.random.choice((0.002, 0.01, 0.03) if self._world.is_busy else (0.01, 0.5, 5, 30))
         self._later(lambda: self._end(offer.ticket, error), seconds)
 
