@@ -69,4 +69,10 @@ def key_of(delivery: Delivery) -> str:
     """What a repeat has in common with the first one. Handed over and back, a message is another one."""
     if delivery.message_id is None:
         return f"{id(delivery._channel)} {delivery._tag}"
-    return f"{delivery.queue} {(delivery.properties.headers or {}).get(HOPS_HEADER, 0)} {delivery.message_id}"
+    return f"{delivery.queue} {hops_of(delivery)} {delivery.message_id}"
+
+
+def hops_of(delivery: Delivery) -> int | None:
+    """How often it was handed over; None if its header is no count. Any publisher can write one, of any size."""
+    hops = (delivery.properties.headers or {}).get(HOPS_HEADER, 0)
+    return hops if isinstance(hops, int) and hops >= 0 else None

@@ -6,6 +6,7 @@ from threading import Lock
 from pika.adapters.blocking_connection import BlockingChannel
 
 from rmqcluster.client.consumer import HOPS_HEADER, Consumer, Delivery
+from rmqcluster.client.delivery import hops_of
 from rmqcluster.client.errors import Closed, NotHandedOver
 from rmqcluster.client.presence import Peer
 from rmqcluster.client.publisher import Publisher
@@ -32,8 +33,10 @@ class HandOver:
         Raises `NotHandedOver` for one that was passed on too often, and what a publish raises; it is not settled then.
         """
         headers = dict(delivery.properties.headers or {})
-        hops = headers.get(HOPS_HEADER, 0)
-        if not isinstance(hops, int) or hops >= HOPS_MAX:
+        hops = hops_of(delivery)
+        if hops is None:
+            raise NotHandedOver(f"message {delivery.message_id} has an invalid {HOPS_HEADER}; reject it instead")
+        if hops >= HOPS_MAX:
             raise NotHandedOver(f"message {delivery.message_id} was handed over {hops} times; reject it instead")
         properties = copy(delivery.properties)
         properties.headers = headers | {HOPS_HEADER: hops + 1}

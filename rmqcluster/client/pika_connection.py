@@ -14,6 +14,12 @@ from pika.heartbeat import HeartbeatChecker
 log = logging.getLogger("rmqcluster.client")
 
 BATCH_BYTES = 64 * 1024  # pika copies the rest of a buffer after each partial write
+PROPERTIES_BYTES_MAX = 1024 * 1024  # AMQP 0-9-1 allows one frame of 128 KiB, but other protocols publish, too
+_HEADER_FRAME = struct.Struct(">BHLLQ")  # type, channel, size, class and weight, size of the body
+
+
+class UnreadProperties(pika.BasicProperties):  # type: ignore[misc]
+    """Empty, in place of those that could not be decoded."""
 
 
 class _HeartbeatSender(HeartbeatChecker):  # type: ignore[misc]  # pika has no types
@@ -72,12 +78,29 @@ class PikaConnection(SelectConnection):  # type: ignore[misc]
 
     def _read_frame(self) -> Any:
         """A message whose properties pika cannot decode arrives without them, or it would end every connection."""
+        buffer = self._frame_buffer
+        if len(buffer) > PROPERTIES_BYTES_MAX and buffer[0] == pika.spec.FRAME_HEADER:
+            size = _HEADER_FRAME.unpack_from(buffer)[2]
+            if PROPERTIES_BYTES_MAX < size <= len(buffer) - pika.spec.FRAME_HEADER_SIZE - pika.spec.FRAME_END_SIZE:
+                return _without_properties(buffer, f"{size} bytes are more than {PROPERTIES_BYTES_MAX}")
         try:
             return super()._read_frame()
         except (RecursionError, ValueError, OverflowError, OSError, amqp.InvalidFieldTypeException) as error:
-            if self._frame_buffer[0] != pika.spec.FRAME_HEADER:
+            if buffer[0] != pika.spec.FRAME_HEADER:
                 raise
-            log.warning("the properties of a message cannot be read, and are left out: %r", error)
-            _, channel, size, _, body_size = struct.unpack_from(">BHLLQ", self._frame_buffer)
-            consumed = pika.spec.FRAME_HEADER_SIZE + size + pika.spec.FRAME_END_SIZE
-            return consumed, pika.frame.Header(channel, body_size, pika.BasicProperties())
+            return _without_properties(buffer, repr(error))
+
+
+class BriefConnection(PikaConnection):
+    """For a `BlockingConnection`, which has no owner to watch the server."""
+
+    def _create_heartbeat_checker(self) -> HeartbeatChecker:
+        return SelectConnection._create_heartbeat_checker(self)
+
+
+def _without_properties(buffer: bytes, why: str) -> tuple[int, pika.frame.Header]:
+    """The size of the header frame that begins the buffer, and that frame."""
+    log.warning("the properties of a message cannot be read, and are left out: %s", why)
+    _, channel, size, _, body_size = _HEADER_FRAME.unpack_from(buffer)
+    consumed = pika.spec.FRAME_HEADER_SIZE + size + pika.spec.FRAME_END_SIZE
+    return consumed, pika.frame.Header(channel, body_size, UnreadProperties())

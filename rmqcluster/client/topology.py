@@ -12,6 +12,7 @@ from pika.adapters.utils.connection_workflow import AMQPConnectorException
 
 from rmqcluster.client.connection import ACCESS_REFUSED, PRECONDITION_FAILED, blocking_parameters
 from rmqcluster.client.errors import Refused
+from rmqcluster.client.pika_connection import BriefConnection
 from rmqcluster.client.pika_errors import in_words
 from rmqcluster.client.servers import FailedLogins, Servers, configured
 from rmqcluster.retry import Retry
@@ -36,7 +37,7 @@ def through_any(
         how = blocking_parameters(servers, server, "topology")
         how.blocked_connection_timeout = LIMIT_SECONDS
         try:
-            with closing(pika.BlockingConnection(how)) as connection:
+            with closing(pika.BlockingConnection(how, _impl_class=BriefConnection)) as connection:
                 act(connection.channel())
         except (amqp.AMQPError, AMQPConnectorException, OSError, ValueError) as error:
             _close_sockets_of(error)
