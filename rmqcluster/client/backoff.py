@@ -45,9 +45,12 @@ class Failures:
     def __init__(self) -> None:
         self._counts: OrderedDict[Hashable, int] = OrderedDict()
 
-    def add(self, message: Hashable, deliveries: int) -> int:
-        """The new count. It never exceeds `deliveries`, so a message that is published again starts afresh."""
-        count = self._counts[message] = min(self._counts.pop(message, 0) + 1, deliveries)
+    def add(self, message: Hashable, attempts_max: float) -> int:
+        """The new count. It never exceeds `attempts_max`, so a message that is published again starts afresh."""
+        count = self._counts[message] = int(min(self._counts.pop(message, 0) + 1, attempts_max))
         if len(self._counts) > REMEMBERED:
             self._counts.popitem(last=False)
         return count
+
+    def forget(self, message: Hashable) -> None:
+        self._counts.pop(message, None)

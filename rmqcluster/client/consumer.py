@@ -4,6 +4,7 @@ import inspect
 import logging
 import math
 import queue
+import re
 import time
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator, Sequence
@@ -34,7 +35,9 @@ log = logging.getLogger("rmqcluster.client")
 CLOSE_SECONDS = 30.0
 POLL_SECONDS = 0.1
 WINDOW = 10_000
-RETURNS_MAX = 10  # well below the 20 after which RabbitMQ 4 drops a message, where no policy lifts that limit
+RETURNS_WARNED = 2  # one return is what every restart causes
+# The shipped queues, which have a delivery limit and a dead-letter exchange.
+TASK_QUEUE = re.compile(r"tasks\.((high|low)_priority|normal|(medium|large)\.(high|normal|low))")
 SETTLED = object()
 Arrived = Delivery | Refused | bool | None  # True: look again; None: closed
 
@@ -72,6 +75,8 @@ class Consumer:
         self._channel: Channel | None = None
         self._unsettled: dict[int, None] = {}  # tags of this channel, in their order
         self._subscribing = 0  # subscriptions that are not answered yet
+        self._warned: set[str] = set()  # queues
+        self._left_to_broker: set[str] = set()  # task queues for which this account may not keep dead letters
         self._trouble = ""
         self._refused: Refused | None = None
         self._closed = False
@@ -201,14 +206,17 @@ class Consumer:
         return self._in_work.get(key_of(delivery)) is delivery
 
     def _failed(self, delivery: Delivery, error: BaseException, backoff: Backoff) -> None:
-        """It stays unacknowledged while it waits, so it survives this process."""
+        """It stays unacknowledged while it waits, so it survives this process.
+
+        It is retried here, and not through its queue: each return counts towards a delivery limit, which a policy may
+        set to 0 at any time, and which an application's account cannot read.
+        """
         if not self._holds(delivery):
             log.error("%s: the handler failed after it had settled its message", delivery.queue, exc_info=error)
             return
         identity = (delivery.queue, delivery.message_id or hash(delivery.body))
-        deliveries = (returns_of(delivery) or int(delivery.redelivered)) + delivery._retries + 1
         with self._settled:
-            failures = max(self._failures.add(identity, deliveries), delivery._retries + 1)
+            failures = max(self._failures.add(identity, _attempts_max(delivery)), delivery._retries + 1)
         what = f"{delivery.queue}: attempt {failures} at message {delivery.message_id or 'without an id'} failed"
         if backoff.is_exhausted(failures):
             try:
@@ -217,7 +225,11 @@ class Consumer:
                 return
             except Exception as trouble:
                 what += f", and it cannot be dead-lettered ({trouble})"
+                if isinstance(trouble, Refused) and TASK_QUEUE.fullmatch(delivery.queue):
+                    self._left_to_broker.add(delivery.queue)
             else:
+                with self._settled:
+                    self._failures.forget(identity)
                 log.error("%s; moved to %s", what, self._dead_letter_route(delivery.queue)[0], exc_info=error)
                 return
         log.error("%s; retrying in %g s", what, backoff.delay(failures), exc_info=error)
@@ -237,11 +249,6 @@ class Consumer:
     def _dead_letter_route(self, queue_name: str) -> tuple[str, str]:
         """Where the copy goes, and how the original is settled: a queue's own dead-letter exchange gets it, too."""
         return queue_name + SUFFIX, GIVE_UP
-
-    def _retries_through_queue(self, delivery: Delivery) -> bool:
-        """That gives a healthier instance a chance, and lets a queue's own delivery limit work."""
-        returns = returns_of(delivery)
-        return returns is not None and returns < RETURNS_MAX
 
     def _settle(self, delivery: Delivery, word: str) -> None:
         self._connection.check_process()
@@ -304,7 +311,7 @@ class Consumer:
         now = time.monotonic()
         with self._settled:
             for delivery in [one for one, due_at in self._delayed.items() if due_at <= now]:
-                if delivery._channel is not self._channel or self._retries_through_queue(delivery):
+                if delivery._channel is not self._channel or delivery.queue in self._left_to_broker:
                     with suppress(DeliveryLost):
                         self._settle(delivery, REQUEUE)
                 else:
@@ -352,4 +359,25 @@ class Consumer:
         self._unsettled[method.delivery_tag] = None
         came_from = (queue_name, method.exchange, method.routing_key, method.redelivered)
         settled_by = (method.delivery_tag, method.consumer_tag, channel, self)
-        self._hand_on(Delivery(body, properties, *came_from, *settled_by))
+        delivery = Delivery(body, properties, *came_from, *settled_by)
+        if method.redelivered and queue_name not in self._warned:
+            self._warn_of_returns(delivery)
+        self._hand_on(delivery)
+
+    def _warn_of_returns(self, delivery: Delivery) -> None:
+        returns = returns_of(delivery) or 0
+        if returns >= RETURNS_WARNED and not TASK_QUEUE.fullmatch(delivery.queue):
+            self._warned.add(delivery.queue)
+            log.warning(
+                "%s: a message has gone back to this queue %d times. If the queue has a delivery limit and no "
+                "dead-letter exchange, the broker will drop it; `rmqcluster doctor` names such queues",
+                delivery.queue,
+                returns,
+            )
+
+
+def _attempts_max(delivery: Delivery) -> float:
+    """How many of the failures on record can be this message's. Without an id, equal bodies share one record."""
+    if delivery.redelivered and delivery.message_id is not None:
+        return math.inf
+    return (returns_of(delivery) or int(delivery.redelivered)) + delivery._retries + 1

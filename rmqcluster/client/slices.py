@@ -20,7 +20,7 @@ from rmqcluster.client.backoff import Backoff
 from rmqcluster.client.bus import Bus
 from rmqcluster.client.consumer import CLOSE_SECONDS, Consumer
 from rmqcluster.client.dead_letters import DeadLetters
-from rmqcluster.client.delivery import MOVED, Delivery
+from rmqcluster.client.delivery import MOVED
 from rmqcluster.client.errors import Closed, Full, KeyStopped, Unsent
 from rmqcluster.client.lifecycle import PublishFuture, on_fork, untrack
 from rmqcluster.client.presence import Peer
@@ -290,10 +290,6 @@ class Runner(Consumer):
 
     def _dead_letter_route(self, queue_name: str) -> tuple[str, str]:
         return self._dead, MOVED
-
-    def _retries_through_queue(self, delivery: Delivery) -> bool:
-        """A queue without a delivery limit would put it behind the later ones."""
-        return False
 
     def _steps_back(self, queue_name: str) -> bool:
         runners = runners_of(self._slices_name, self._bus.peers())

@@ -259,10 +259,9 @@ async def test_run_acknowledges_retries_and_gives_up(error):
         broker.deliver(b"bad", b"good")
         await until(broker.settled)
         core.tick()
-        broker.deliver(b"bad", redelivered=True)
-        await until(lambda: len(broker.settled()) == 3)
+        await until(lambda: len(broker.settled()) == 2)
     await running
-    assert broker.settled() == [("ack", 2), ("reject", 1, True), ("reject", 3, False)]
+    assert broker.settled() == [("ack", 2), ("reject", 1, False)]
     assert core._dead_letters.write.call_args.args[1].reason == repr(error)
 
 

@@ -7,6 +7,7 @@ from unittest.mock import Mock
 import pika
 import pytest
 
+from rmqcluster.broker.task_topology import topology
 from rmqcluster.client import Backoff, Consumer, Refused, Server, Servers, Slices
 from rmqcluster.errors import ConfigurationError
 
@@ -24,13 +25,13 @@ class Rig:
         self.channel = Mock()
         self.consumer.opened(self.channel)
 
-    def deliver(self, returns=0, message_id="1"):
+    def deliver(self, returns=0, message_id="1", queue="q"):
         self.tag += 1
         method = SimpleNamespace(
             delivery_tag=self.tag, consumer_tag="c", exchange="", routing_key="", redelivered=returns != 0
         )
         properties = pika.BasicProperties(message_id=message_id, headers={"x-delivery-count": returns})
-        self.consumer._on_message("q", self.channel, method, properties, b"x")
+        self.consumer._on_message(queue, self.channel, method, properties, b"x")
 
     def fail(self, backoff=None):
         self.consumer._failed(self.consumer.get(0), OSError("down"), backoff or self.consumer._backoff)
@@ -63,19 +64,58 @@ def test_an_impossible_backoff_is_refused(values):
 
 
 @pytest.mark.parametrize("message_id", ["1", None])
-@pytest.mark.parametrize(("untouched", "requeues"), [(0, 10), (7, 3), (25, 0)])
-def test_every_message_gets_all_retries_and_stays_below_the_default_limit(rig, untouched, requeues, message_id):
+@pytest.mark.parametrize("untouched", [0, 7, 25])
+def test_every_message_gets_all_retries_and_never_returns_to_its_queue(rig, untouched, message_id):
     rig.deliver(untouched, message_id)
     for _ in range(10):
         rig.fail()
         rig.end_delays()
-        if len(rig.requeues()) == rig.tag:
-            rig.deliver(untouched + rig.tag, message_id)
     rig.write.assert_not_called()
     rig.fail()
     rig.end_delays()
     rig.write.assert_called_once()
-    assert rig.requeues() == [True] * requeues + [False]
+    assert rig.requeues() == [False]
+
+
+def test_failures_add_up_across_connections_until_the_message_is_given_up(rig):
+    """A short consumer-timeout ends each delivery before its retries are over."""
+    for returns in range(3):
+        rig.write.assert_not_called()
+        rig.deliver(returns)
+        for _ in range(4):
+            rig.fail(Backoff(retries=11))
+            rig.end_delays()
+        rig.consumer.lost(OSError())
+        rig.connect()
+    rig.deliver(1)  # requeued from the dead letters, and prefetched once
+    rig.fail(Backoff(retries=11))
+    rig.write.assert_called_once()
+
+
+def test_messages_that_keep_returning_are_warned_of_once_by_their_queue(rig, caplog):
+    rig.deliver(1)
+    assert not caplog.records
+    rig.deliver(2)
+    rig.deliver(3)
+    [record] = caplog.records
+    assert record.getMessage().startswith("q: a message has gone back to this queue 2 times")
+
+
+def test_a_worker_without_dead_letters_leaves_a_shipped_queue_to_its_limit(rig):
+    rig.write.side_effect = Refused("no access")
+    shipped = [row["name"] for row in topology("/")["queues"] if "x-dead-letter-exchange" in row["arguments"]]
+    for name in [*shipped, "tasks.mine"]:
+        rig.deliver(queue=name)
+        rig.fail(Backoff(retries=0))
+    rig.end_delays()
+    assert rig.requeues() == [True] * 9
+
+
+def test_a_huge_header_is_not_remembered(rig):
+    properties = pika.BasicProperties(message_id="2", headers={"x-rmqcluster-hops": "x" * 100_000})
+    rig.consumer._on_message("q", rig.channel, Mock(redelivered=False), properties, b"")
+    rig.consumer.get(0).ack()
+    assert [len(key) < 100 for key in rig.consumer._done] == [True]
 
 
 @pytest.mark.parametrize("returns", [None, "many", -5])
@@ -99,7 +139,7 @@ def test_a_message_that_cannot_be_dead_lettered_is_kept(rig, caplog):
     rig.deliver()
     rig.fail(Backoff(retries=0))
     rig.end_delays()
-    assert rig.requeues() == [True]
+    assert (rig.requeues(), rig.consumer.get(0).body) == ([], b"x")
     assert "cannot be dead-lettered (no access)" in caplog.text
 
 

@@ -157,15 +157,16 @@ def test_dead_letters_survive_deleted_queues_and_listings(formed, servers, queue
         assert [one.body for one in dead.list()] == [b"1"]
 
 
-def test_the_delivery_limit_of_a_queue_still_works(formed, servers, queue):
+def test_the_dead_letter_exchange_of_a_queue_gets_what_is_given_up(formed, servers, queue):
     limited, handler = f"{queue}.other", Handler()
     with formed.channel(1) as channel:
         arguments = {"x-queue-type": "quorum", "x-delivery-limit": 1, "x-dead-letter-exchange": queue}
         channel.queue_declare(limited, durable=True, arguments=arguments)
         channel.basic_publish("", limited, b"x")
-        with running(Consumer(limited, servers), handler):
+        with running(Consumer(limited, servers), handler, backoff=QUICK):
             await_ready(channel, queue, 1)
-    assert handler.failed == [b"x", b"x"]
+    assert (handler.failed, DeadLetters(limited, servers).count()) == (3 * [b"x"], 1)
+    remove(formed, f"{limited}.dead-letters")
 
 
 def test_a_failing_handler_keeps_the_order_of_a_key(slices):
