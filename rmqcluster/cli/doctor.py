@@ -1,13 +1,17 @@
 """`doctor`: checks everything that a cluster depends on, and says how to fix what is wrong."""
 
+from collections.abc import Callable
+from functools import cache
+
 import click
 
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import echo
 from rmqcluster.core.model import StoreView
-from rmqcluster.errors import ConfigurationError, ExitCode, StoreUnavailable
+from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode, StoreUnavailable
 from rmqcluster.operate import doctor_checks
 from rmqcluster.operate.doctor_checks import Finding, Level
+from rmqcluster.operate.doctor_policies import queue_policies
 from rmqcluster.operate.doctor_queues import delivery_limits
 from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.operate.status_sources import read_status
@@ -45,7 +49,8 @@ def _run_checks(session: Session) -> list[Finding]:
     found = [*doctor_checks.configuration(settings), *doctor_checks.redis_server(session.store, settings)]
     view = _view(session)
     found += [*doctor_checks.cluster(read_status(session)), *doctor_checks.peers(view, settings)]
-    found += delivery_limits(lambda path: ask_a_broker(session, view, path, READ_SECONDS))
+    ask = _asking_once(session, view)
+    found += [*delivery_limits(ask), *queue_policies(ask)]
     if not session.demo:  # the demo's members have their own directories and ports, all checked when it starts
         found += [
             *doctor_checks.broker_files(settings),
@@ -53,6 +58,22 @@ def _run_checks(session: Session) -> list[Finding]:
             *doctor_checks.ports(settings),
         ]
     return [*found, *doctor_checks.versions(settings, local_broker=not session.demo)]
+
+
+def _asking_once(session: Session, view: StoreView | None) -> Callable[[str], object]:
+    """Two checks read the same lists, and brokers that hang are waited for only once."""
+    failures: list[BrokerUnavailable] = []
+
+    @cache
+    def ask(path: str) -> object:
+        if not failures:
+            try:
+                return ask_a_broker(session, view, path, READ_SECONDS)
+            except BrokerUnavailable as error:
+                failures.append(error)
+        raise failures[0]
+
+    return ask
 
 
 def _view(session: Session) -> StoreView | None:

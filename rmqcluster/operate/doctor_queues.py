@@ -1,5 +1,6 @@
 """The check of `doctor` for quorum queues that drop a message once it has been returned too often."""
 
+import re
 import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping
 
@@ -13,12 +14,15 @@ from rmqcluster.status.queue_problems import queue_rows
 
 ABOUT = "delivery limit"
 OVERVIEW = "/api/overview?disable_stats=true&columns=rabbitmq_version"
-QUEUES = "/api/queues?columns=vhost,name,type,arguments,operator_policy,effective_policy_definition"
-EXCHANGES = "/api/exchanges?disable_stats=true&columns=vhost,name"
+QUEUES = "/api/queues?columns=vhost,name,type,exclusive,arguments,policy,operator_policy,effective_policy_definition"
+EXCHANGES = "/api/exchanges?disable_stats=true&columns=vhost,name,type,arguments,policy"
 VHOSTS = "/api/vhosts?disable_stats=true&columns=name"
 DEFAULT_LIMIT = 20  # from RabbitMQ 4.0 on
 UNREACHED_LIMIT = 1_000_000  # a limit so high is meant as none
 NAMED_MAX = 20
+# The library and the scheduler do not look for these messages anywhere else.
+OWN_QUEUE = re.compile(r"\.dead-letters$|\.slices\.dead$|^scheduler\.inbox$|^dlq$")
+OWN_QUEUE_FIX = "rmqcluster keeps messages there; narrow the policy's pattern so that it does not match"
 
 Row = Mapping[str, object]
 
@@ -29,11 +33,11 @@ def delivery_limits(ask: Callable[[str], object]) -> list[Finding]:
         found = list(_findings(ask))
     except BrokerUnavailable as error:
         return [Finding(ABOUT, Level.UNKNOWN, f"the queues were not checked: {shown(str(error))}")]
-    return found or [Finding(ABOUT, Level.OK, "no quorum queue drops a message for being returned too often")]
+    return found or [Finding(ABOUT, Level.OK, "every quorum queue that has one also has a dead-letter exchange")]
 
 
 def _findings(ask: Callable[[str], object]) -> Iterator[Finding]:
-    version, vhosts = as_numbers(str(_mapping(ask(OVERVIEW)).get("rabbitmq_version"))), ask(VHOSTS)
+    version, vhosts = as_numbers(str(as_mapping(ask(OVERVIEW)).get("rabbitmq_version"))), ask(VHOSTS)
     if version is None or not isinstance(vhosts, list):
         raise BrokerUnavailable("the broker reports no version or no virtual hosts")
     has_default = version >= (4, 0)
@@ -43,20 +47,21 @@ def _findings(ask: Callable[[str], object]) -> Iterator[Finding]:
         if row.get("type") == "quorum" and (risk := _risk(row, exchanges, has_default)):
             alike.setdefault(risk, []).append(f"{row['vhost']} {row['name']}")
     for risk, labels in alike.items():
-        yield Finding(ABOUT, risk.level, f"{_named(labels)}: {risk.found}", risk.fix)
+        yield Finding(ABOUT, risk.level, f"{named(labels)}: {risk.found}", risk.fix)
     # The monitoring account lists every virtual host, but sees into the provisioned ones only.
-    unseen = {str(_mapping(row).get("name")) for row in vhosts} - {vhost for vhost, _ in exchanges}
+    unseen = {str(as_mapping(row).get("name")) for row in vhosts} - {vhost for vhost, _ in exchanges}
     if unseen and has_default:
         found = f"not provisioned, so quorum queues there may drop a message after {DEFAULT_LIMIT} returns"
         fix = 'add it to "vhosts" in the definitions file, or name it in MQ_APP<n>_VHOST'
-        yield Finding(ABOUT, Level.WARN, f"virtual host {_named(unseen)}: {found}", fix)
+        yield Finding(ABOUT, Level.WARN, f"virtual host {named(unseen)}: {found}", fix)
 
 
 def _risk(queue: Row, exchanges: Collection[tuple[object, object]], has_default: bool) -> Finding | None:
     if queue.get("effective_policy_definition") is None:
         return Finding(ABOUT, Level.UNKNOWN, "the broker reports no policies yet", "run this again in a few seconds")
-    arguments, policy = _mapping(queue.get("arguments")), _mapping(queue["effective_policy_definition"])
-    exchange = arguments.get("x-dead-letter-exchange", policy.get("dead-letter-exchange"))
+    arguments, policy = as_mapping(queue.get("arguments")), as_mapping(queue["effective_policy_definition"])
+    is_own = OWN_QUEUE.search(str(queue["name"])) is not None
+    exchange = None if is_own else arguments.get("x-dead-letter-exchange", policy.get("dead-letter-exchange"))
     if isinstance(exchange, str) and (queue["vhost"], exchange) in exchanges:
         return None
     given = [one for one in (arguments.get("x-delivery-limit"), policy.get("delivery-limit")) if isinstance(one, int)]
@@ -64,6 +69,8 @@ def _risk(queue: Row, exchanges: Collection[tuple[object, object]], has_default:
         # A negative limit means none to RabbitMQ 4, and is exceeded at once in 3.x.
         limit = min((max(one, 0) for one in given if one >= 0 or not has_default), default=UNREACHED_LIMIT)
         fix = "set a dead-letter-exchange in its policy and bind a queue to that exchange, or remove its delivery limit"
+        if is_own:
+            fix = OWN_QUEUE_FIX
     elif other := queue.get("operator_policy"):
         limit = DEFAULT_LIMIT
         fix = f'add "delivery-limit": {DELIVERY_LIMIT} to the operator policy {shown(str(other))}'
@@ -81,10 +88,10 @@ def _risk(queue: Row, exchanges: Collection[tuple[object, object]], has_default:
     return Finding(ABOUT, Level.WARN, f"a message that is returned more than {limit} times is dropped", fix)
 
 
-def _mapping(value: object) -> Row:
+def as_mapping(value: object) -> Row:
     """RabbitMQ writes some empty objects as empty lists."""
     return value if isinstance(value, Mapping) else {}
 
 
-def _named(labels: Collection[str]) -> str:
+def named(labels: Collection[str]) -> str:
     return listed(tuple(map(shown, sorted(labels))), NAMED_MAX)

@@ -55,6 +55,12 @@ def test_a_queue_that_would_drop_is_named_with_its_fix(queue, limit, fix):
     assert fix in found.fix
 
 
+def test_a_limit_on_dead_letters_is_named_despite_a_dead_letter_exchange():
+    found = finding(name="q.dead-letters", policy={"delivery-limit": 5, "dead-letter-exchange": "dlx"})
+    assert found.found.startswith("/fog q.dead-letters: a message that is returned more than 5 times")
+    assert "narrow the policy's pattern" in found.fix
+
+
 def test_a_vhost_that_was_not_provisioned_is_named():
     """Its queues cannot be seen, and its name is a stranger's text."""
     found = finding(answers={VHOSTS: [{"name": "/fog"}, {"name": "mine\x1b"}]})

@@ -1,0 +1,190 @@
+"""The check of `doctor` for queues whose policy discards messages, or whose dead-lettering does not work.
+
+Limits in a queue's own arguments are not reported: whoever declared it chose them for that queue.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from rmqcluster.errors import BrokerUnavailable
+from rmqcluster.operate.doctor_checks import Finding, Level
+from rmqcluster.operate.doctor_queues import EXCHANGES, OWN_QUEUE, OWN_QUEUE_FIX, QUEUES, Row, as_mapping, named
+from rmqcluster.status.format import shown
+from rmqcluster.status.queue_problems import queue_rows
+
+ABOUT = "queue policies"
+POLICIES = "/api/policies"
+BINDINGS = "/api/bindings?columns=vhost,source,destination,destination_type,routing_key"
+KEEP = "set a dead-letter-exchange in the policy and bind a queue to that exchange"
+_STREAM_KEYS = ("max-age", "stream-max-segment-size-bytes", "initial-cluster-size")
+_MIRRORING_KEYS = ("ha-mode", "ha-params", "ha-sync-mode", "ha-promote-on-shutdown", "ha-promote-on-failure")
+# RabbitMQ ignores a whole policy for a queue whose type does not support one of its keys.
+UNSUPPORTED = {
+    "quorum": {*_STREAM_KEYS, *_MIRRORING_KEYS, "max-priority", "queue-mode", "queue-master-locator"},
+    "classic": {
+        *_STREAM_KEYS,
+        *("delivery-limit", "dead-letter-strategy", "max-in-memory-length", "max-in-memory-bytes", "target-group-size"),
+    },
+}
+
+Name = tuple[object, object]  # virtual host and name
+Risk = tuple[str, str]  # what happens, and the fix
+
+
+@dataclass(frozen=True, slots=True)
+class _Topology:
+    queues: Mapping[Name, Row]
+    exchanges: Mapping[Name, Row]
+    bindings: Mapping[Name, Sequence[Row]]  # by source
+    policies: Mapping[Name, Row]
+
+
+def queue_policies(ask: Callable[[str], object]) -> list[Finding]:
+    """`ask` returns the management API's answer for a path, or raises BrokerUnavailable."""
+    try:
+        topology = _read(ask)
+    except BrokerUnavailable as error:
+        return [Finding(ABOUT, Level.UNKNOWN, f"the queues were not checked: {shown(str(error))}")]
+    alike: dict[Finding, list[str]] = {}
+    for queue in topology.queues.values():
+        for finding in _findings(queue, topology):
+            alike.setdefault(finding, []).append(f"{queue['vhost']} {queue['name']}")
+    findings = [
+        Finding(ABOUT, risk.level, f"{named(labels)}: {risk.found}", risk.fix) for risk, labels in alike.items()
+    ]
+    return findings or [Finding(ABOUT, Level.OK, "none drops messages in the provisioned virtual hosts")]
+
+
+def _read(ask: Callable[[str], object]) -> _Topology:
+    def by_name(path: str) -> dict[Name, Row]:
+        return {(row["vhost"], row["name"]): row for row in queue_rows(ask(path))}
+
+    queues, exchanges, policies, rows = by_name(QUEUES), by_name(EXCHANGES), by_name(POLICIES), ask(BINDINGS)
+    if not isinstance(rows, list):
+        raise BrokerUnavailable("the broker reports no bindings")
+    bindings: dict[Name, list[Row]] = {}
+    for row in map(as_mapping, rows):
+        bindings.setdefault((str(row.get("vhost")), str(row.get("source"))), []).append(row)
+    return _Topology(queues, exchanges, bindings, policies)
+
+
+def _findings(queue: Row, topology: _Topology) -> Iterator[Finding]:
+    # An exclusive queue, like those of the bus, ends with its connection anyway.
+    if queue.get("type") not in UNSUPPORTED or queue.get("exclusive") is True:
+        return
+    if queue.get("effective_policy_definition") is None:
+        yield Finding(ABOUT, Level.UNKNOWN, "the broker reports no policies yet", "run this again in a few seconds")
+        return
+    has_exchange = _setting(queue, "dead-letter-exchange") is not None
+    dead_end = _dead_end(queue, topology) if has_exchange else ""
+    is_own = OWN_QUEUE.search(str(queue["name"])) is not None
+    for what, fix in _discards(queue, is_kept=has_exchange and not dead_end and not is_own):
+        yield Finding(ABOUT, Level.WARN, what, OWN_QUEUE_FIX if is_own else fix)
+    risks = list(_ignored_policies(queue, topology))
+    if dead_end and not is_own:  # nothing of ours rejects a message there
+        fate = "pile up unseen" if _is_at_least_once(queue) else "are dropped"
+        risks.append((f"its dead letters {fate}, because {dead_end}", "route them to another queue that exists"))
+    if has_exchange and _asks_at_least_once(queue) and not _is_at_least_once(queue):
+        risks.append(("dead-letter-strategy at-least-once has no effect", 'set "overflow": "reject-publish"'))
+    yield from (Finding(ABOUT, Level.WARN, what, fix) for what, fix in risks)
+
+
+def _discards(queue: Row, is_kept: bool) -> Iterator[Risk]:
+    """`is_kept`: what the queue dead-letters arrives where its owner looks for it."""
+    policy = as_mapping(queue["effective_policy_definition"])
+    if _is_lowered(queue, "expires"):
+        yield f"deleted with its messages when unused for {policy['expires']} ms", 'remove "expires" from the policy'
+    if is_kept:
+        return
+    if _is_lowered(queue, "message-ttl"):
+        yield f"a message is removed after {policy['message-ttl']} ms", f'{KEEP}, or remove "message-ttl"'
+    if _overflow(queue) != "drop-head":
+        return
+    is_overridden = _arguments(queue).get("x-overflow") == "reject-publish"
+    for key, unit in (("max-length", "messages"), ("max-length-bytes", "bytes")):
+        limit = policy[key] if _is_lowered(queue, key) else _arguments(queue).get(f"x-{key}") if is_overridden else None
+        if isinstance(limit, int):
+            yield f"the oldest messages are removed above {limit} {unit}", 'set "overflow": "reject-publish"'
+
+
+def _dead_end(queue: Row, topology: _Topology) -> str:
+    """Why no dead letter of this queue can arrive; "" if one may. Topic patterns and headers count as matching."""
+    vhost, name = queue["vhost"], str(_setting(queue, "dead-letter-exchange"))
+    key = _setting(queue, "dead-letter-routing-key")
+    if name == "":
+        if key is None or (key != queue["name"] and (vhost, str(key)) in topology.queues):
+            return ""
+        return f"its dead-letter-routing-key {shown(str(key))} names no other queue"
+    exchange = topology.exchanges.get((vhost, name))
+    if exchange is None:
+        return f"the exchange {shown(name)} does not exist"
+    bindings = topology.bindings.get((vhost, name), ())
+    if exchange.get("type") == "direct" and key is not None:
+        bindings = [row for row in bindings if row.get("routing_key") == key]
+    if not bindings:
+        policy = as_mapping(topology.policies.get((vhost, str(exchange.get("policy"))), {}).get("definition"))
+        has_alternate = "alternate-exchange" in {*_arguments(exchange), *policy}
+        return "" if has_alternate else f"the exchange {shown(name)} has no binding for them"
+    if all((row.get("destination_type"), row.get("destination")) == ("queue", queue["name"]) for row in bindings):
+        return f"the exchange {shown(name)} leads only back to it"  # the broker breaks that cycle, except for a reject
+    return ""
+
+
+def _ignored_policies(queue: Row, topology: _Topology) -> Iterator[Risk]:
+    """Those that were meant to keep this queue's messages, and would win if RabbitMQ did not ignore them."""
+    kind, applied = str(queue["type"]), topology.policies.get((queue["vhost"], str(queue.get("policy"))))
+    for (vhost, name), policy in topology.policies.items():
+        keys = as_mapping(policy.get("definition")).keys()
+        unsupported = ", ".join(sorted(keys & UNSUPPORTED[kind]))
+        lacking = [key for key in ("dead-letter-exchange", "overflow") if key in keys and _setting(queue, key) is None]
+        would_win = applied is None or _priority(policy) >= _priority(applied)
+        if vhost == queue["vhost"] and unsupported and lacking and would_win and _matches(policy, queue):
+            what = f"the policy {shown(str(name))} is ignored, with its {' and '.join(lacking)}"
+            fix = f"give {kind} queues a policy without {unsupported}"
+            yield f"{what}, because {kind} queues do not support {unsupported}", fix
+
+
+def _matches(policy: Row, queue: Row) -> bool:
+    if policy.get("apply-to") not in ("all", "queues", f"{queue['type']}_queues"):
+        return False
+    try:
+        return re.search(str(policy.get("pattern")), str(queue["name"])) is not None
+    except re.error:  # PCRE knows more than Python; a needless warning is better than a missing one
+        return True
+
+
+def _priority(policy: Row) -> int:
+    priority = policy.get("priority")
+    return priority if isinstance(priority, int) else 0
+
+
+def _arguments(row: Row) -> Row:
+    return as_mapping(row.get("arguments"))
+
+
+def _setting(queue: Row, key: str) -> object:
+    """For the keys where an argument wins over the policy."""
+    return _arguments(queue).get(f"x-{key}", as_mapping(queue["effective_policy_definition"]).get(key))
+
+
+def _is_lowered(queue: Row, key: str) -> bool:
+    """Does the policy set a limit that is below the queue's own? The lower one applies."""
+    limit, own = as_mapping(queue["effective_policy_definition"]).get(key), _arguments(queue).get(f"x-{key}")
+    return isinstance(limit, int) and not (isinstance(own, int) and own <= limit)
+
+
+def _overflow(queue: Row) -> object:
+    """In a quorum queue the policy wins, and `reject-publish-dlx` is taken for `drop-head`."""
+    if queue["type"] != "quorum":
+        return _setting(queue, "overflow") or "drop-head"
+    overflow = as_mapping(queue["effective_policy_definition"]).get("overflow", _arguments(queue).get("x-overflow"))
+    return overflow if overflow == "reject-publish" else "drop-head"
+
+
+def _asks_at_least_once(queue: Row) -> bool:
+    return queue["type"] == "quorum" and _setting(queue, "dead-letter-strategy") == "at-least-once"
+
+
+def _is_at_least_once(queue: Row) -> bool:
+    return _asks_at_least_once(queue) and _overflow(queue) == "reject-publish"

@@ -1,0 +1,92 @@
+"""Which queues `doctor` names as losing messages to a policy."""
+
+import pytest
+
+from rmqcluster.operate.doctor_policies import BINDINGS, POLICIES, queue_policies
+from rmqcluster.operate.doctor_queues import EXCHANGES, QUEUES
+
+DLX = {"dead-letter-exchange": "dlx"}
+REJECT = {"x-overflow": "reject-publish"}
+MIRRORED = {"vhost": "/", "name": "ha", "pattern": ".*", "apply-to": "all", "definition": {"ha-mode": "all", **DLX}}
+
+
+def findings(effective, name="q", policies=(), answers=(), **more):
+    queue = {"vhost": "/", "name": name, "type": "quorum", "effective_policy_definition": effective, **more}
+    bound = {"vhost": "/", "destination_type": "queue", "routing_key": "k"}
+    broker = {
+        QUEUES: [queue, {"vhost": "/", "name": "kept", "type": "quorum", "effective_policy_definition": []}],
+        EXCHANGES: [
+            *({"vhost": "/", "name": name, "type": "direct"} for name in ("", "dlx", "unbound", "loop")),
+            {"vhost": "/", "name": "spare", "type": "direct", "arguments": {"alternate-exchange": "dlx"}},
+        ],
+        BINDINGS: [{**bound, "source": "dlx", "destination": "kept"}, {**bound, "source": "loop", "destination": name}],
+        POLICIES: list(policies),
+    }
+    return queue_policies((broker | dict(answers)).get)
+
+
+@pytest.mark.parametrize(
+    ("policy", "queue"),
+    [
+        ({}, {"arguments": {"x-message-ttl": 5, "x-max-length": 5, "x-expires": 5}}),
+        ({"max-length": 9}, {"arguments": {"x-max-length": 5}}),
+        ({"message-ttl": 5, "max-length": 5, **DLX}, {}),
+        ({"max-length": 5}, {"arguments": REJECT}),
+        ({"max-length": 5, "overflow": "drop-head"}, {"arguments": REJECT, "type": "classic"}),
+        ({"message-ttl": 5}, {"type": "classic", "exclusive": True}),
+        ({"max-length-bytes": 5}, {"type": "stream"}),
+        ({"dead-letter-exchange": "", "dead-letter-routing-key": "kept"}, {}),
+        ({"dead-letter-exchange": "spare"}, {}),
+        ({"dead-letter-exchange": "loop"}, {"name": "dlq"}),
+        ({"dead-letter-strategy": "at-least-once", **DLX}, {"arguments": REJECT}),
+        ({}, {"policies": [{**MIRRORED, "pattern": "^other"}]}),
+        ({}, {"policies": [{**MIRRORED, "apply-to": "classic_queues"}]}),
+        ({}, {"policies": [{**MIRRORED, "definition": {"ha-mode": "all"}}]}),
+        (DLX, {"policies": [{**MIRRORED, "pattern": "^q"}]}),
+    ],
+)
+def test_a_queue_that_keeps_its_messages_or_chose_its_limits_is_not_named(policy, queue):
+    assert [finding.level for finding in findings(policy, **queue)] == ["ok"]
+
+
+@pytest.mark.parametrize(
+    ("policy", "queue", "words"),
+    [
+        ({"message-ttl": 0}, {}, "removed after 0 ms"),
+        ({"expires": 500, **DLX}, {}, "deleted with its messages when unused for 500 ms"),
+        ({"max-length": 5}, {"type": "classic"}, "removed above 5 messages"),
+        ({"max-length-bytes": 5, "overflow": "reject-publish-dlx"}, {}, "removed above 5 bytes"),
+        ({"overflow": "drop-head"}, {"arguments": {"x-max-length": 7, **REJECT}}, "removed above 7 messages"),
+        ({"dead-letter-exchange": "typo"}, {}, "are dropped, because the exchange typo does not exist"),
+        ({"dead-letter-exchange": "unbound"}, {}, "has no binding"),
+        ({"dead-letter-routing-key": "other", **DLX}, {}, "has no binding"),
+        ({"dead-letter-exchange": "loop"}, {}, "only back to it"),
+        ({"dead-letter-exchange": "", "dead-letter-routing-key": "gone"}, {}, "gone names no other queue"),
+        ({"dead-letter-strategy": "at-least-once", **DLX}, {}, "at-least-once has no effect"),
+        ({"dead-letter-strategy": "at-least-once", "dead-letter-exchange": "typo"}, {"arguments": REJECT}, "pile up"),
+        ({}, {"policies": [{**MIRRORED, "pattern": "^q"}]}, "ha is ignored, with its dead-letter-exchange"),
+        ({}, {"policies": [{**MIRRORED, "definition": {"delivery-limit": 5, **DLX}}], "type": "classic"}, "ignored"),
+    ],
+)
+def test_a_queue_that_would_lose_messages_is_named(policy, queue, words):
+    [finding] = findings(policy, **queue)
+    assert (finding.level, finding.found[:5]) == ("warn", "/ q: ")
+    assert words in finding.found
+    assert finding.fix
+
+
+@pytest.mark.parametrize("name", ["app1.orders.dead-letters", "app1.orders.slices.dead", "scheduler.inbox", "dlq"])
+def test_a_dead_letter_exchange_does_not_help_our_own_queues(name):
+    [finding] = findings({"message-ttl": 5, **DLX}, name)
+    assert finding.found == f"/ {name}: a message is removed after 5 ms"
+    assert "narrow the policy's pattern" in finding.fix
+
+
+def test_names_are_a_strangers_text():
+    [finding] = findings({"dead-letter-exchange": "x\x1b"}, "q\n")
+    assert finding.found.isprintable()
+
+
+@pytest.mark.parametrize("path", [QUEUES, EXCHANGES, BINDINGS, POLICIES, None])
+def test_a_missing_answer_is_unknown(path):
+    assert [finding.level for finding in findings({} if path else None, answers={path: 1})] == ["unknown"]
