@@ -2,36 +2,49 @@
 
 The client moves them itself, with confirms. A dead-letter exchange would have to be an argument of the queue, which
 cannot be added to an existing one, or a policy, which an application may not set.
+
+A policy's delivery limit also applies to the dead-letter queue, and overrides its arguments. So a letter that was read
+is not returned, which would count as a delivery, but replaced with a copy at the end of the queue.
 """
 
+import logging
+from bisect import insort
 from collections.abc import Callable, Mapping, Sequence
-from concurrent.futures import wait
+from concurrent.futures import Future, wait
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from itertools import islice
 from threading import Event, Lock
 from typing import Any
 
 import pika
 from pika.adapters.blocking_connection import BlockingChannel
 
-from rmqcluster.client.errors import Closed, Returned
-from rmqcluster.client.publisher import TRY_HEADER, Publisher
+from rmqcluster.client.errors import Closed, NotConfirmed, Refused, Returned
+from rmqcluster.client.pika_connection import UnreadProperties
+from rmqcluster.client.publisher import TRY_HEADER, Publisher, Receipt
 from rmqcluster.client.servers import Servers, configured
 from rmqcluster.client.topology import messages_in, through_any
-from rmqcluster.errors import ConfigurationError
+from rmqcluster.errors import ConfigurationError, RmqclusterError
 from rmqcluster.retry import Retry
+
+log = logging.getLogger("rmqcluster.client")
 
 SUFFIX = ".dead-letters"
 QUEUE_HEADER, REASON_HEADER, TIME_HEADER = "x-rmqcluster-queue", "x-rmqcluster-reason", "x-rmqcluster-time"
 COUNT_HEADER = "x-delivery-count"
 DROPPED_HEADERS = (QUEUE_HEADER, REASON_HEADER, TIME_HEADER, COUNT_HEADER, "x-acquired-count", TRY_HEADER)
 REASON_LENGTH = 500  # all headers have to fit in one frame
-# Listing counts as a delivery. The limit is not -1, with which RabbitMQ 3 drops a message at its first return.
-ARGUMENTS = {"x-queue-type": "quorum", "x-delivery-limit": 1_000_000_000}
+ARGUMENTS = {
+    "x-queue-type": "quorum",
+    "x-delivery-limit": 1_000_000_000,  # not -1, with which RabbitMQ 3 drops a message at its first return
+    "x-overflow": "reject-publish",  # or a policy's max-length would drop the oldest letters
+}
 DURABLE_SECONDS = 3.0  # RabbitMQ writes a new queue to its disk up to so late
-BATCH = 1000  # sorted at a time: the broker shuffles what a listing gives back
+BATCH = 1000  # read and sorted at a time
+QUIET_SECONDS = 1.0
 RETURN_SECONDS = 2.0
 POLL_SECONDS = 0.05
 
@@ -71,10 +84,17 @@ class DeadLetters:
         return messages_in(self._servers, self.name) or 0
 
     def list(self, limit: int = 100) -> Sequence[DeadLetter]:
-        """The oldest ones. They stay where they are."""
-        found: dict[int, DeadLetter] = {}  # by delivery tag, which starts again on a new connection
-        self._scan(max(limit, BATCH), lambda _, tag, letter: found.update({tag: letter}))
-        return sorted(found.values(), key=_time)[: max(0, limit)]
+        """The oldest ones. They stay in the queue; all of its letters are read and written again."""
+        oldest: list[DeadLetter] = []
+
+        def note(_: BlockingChannel, letter: DeadLetter) -> bool:
+            insort(oldest, letter, key=_time)
+            del oldest[max(0, limit) :]
+            return False
+
+        with Publisher(self._servers, name=self.name) as publisher:
+            self._scan(publisher, note, limit=max(limit, BATCH), on_start=oldest.clear)
+        return oldest
 
     def requeue(self, message_id: str | None = None) -> int:
         """Move all of them, or those with this id, to the end of their queue, oldest first. Returns how many.
@@ -82,55 +102,83 @@ class DeadLetters:
         Raises what a publish raises, for example when the queue is full; the rest then stays here.
         """
         moved, routed = 0, set()
+        failure: RmqclusterError | None = None
 
-        def move(channel: BlockingChannel, tag: int, letter: DeadLetter) -> bool:
-            nonlocal moved
-            if message_id not in (None, letter.message_id):
+        def move(channel: BlockingChannel, letter: DeadLetter) -> bool:
+            nonlocal moved, failure
+            if failure is not None or message_id not in (None, letter.message_id):
                 return False
             exchange = f"{letter.queue}.requeue"  # the original one would also feed other queues
-            if exchange not in routed:
-                if messages_in(self._servers, letter.queue) is None:
-                    raise Returned(letter.message_id or "", f"there is no queue {letter.queue}; declare it first")
-                _route(channel, exchange, letter.queue)
-                routed.add(exchange)
-            sent = publisher.publish(exchange, letter.routing_key, letter.body, _properties(letter, self._servers, {}))
-            while wait([sent], POLL_SECONDS).not_done:
-                channel.connection.process_data_events()  # heartbeats
-            sent.result()
-            channel.basic_ack(tag)
+            try:
+                if exchange not in routed:
+                    if messages_in(self._servers, letter.queue) is None:
+                        raise Returned(letter.message_id or "", f"there is no queue {letter.queue}; declare it first")
+                    _declare_route(self._servers, exchange, letter.queue)
+                    routed.add(exchange)
+                properties = _properties(letter, self._servers, {})
+                _finished(channel, publisher.publish(exchange, letter.routing_key, letter.body, properties)).result()
+            except RmqclusterError as error:
+                failure = error  # raised once the letters in hand are safe
+                return False
             moved += 1
             return True
 
         with Publisher(self._servers, name=self.name) as publisher:
-            self._scan(None, move)
+            self._scan(publisher, move)
+        if failure is not None:
+            raise failure
         return moved
 
-    def _scan(self, limit: int | None, take: Callable[[BlockingChannel, int, DeadLetter], bool | None]) -> None:
-        """Offer each to `take`, which says if it removed it. Later arrivals are left out, or this might never end."""
+    def _scan(
+        self,
+        publisher: Publisher,
+        take: Callable[[BlockingChannel, DeadLetter], bool],
+        limit: int | None = None,
+        on_start: Callable[[], None] = lambda: None,
+    ) -> None:
+        """Offer each to `take`, which says if it took it. Later arrivals are left out, or this might never end.
+
+        Copies keep their order only if all letters are copied, so `limit` applies only when none can be made.
+        """
         left = self.count()
+        if not left:
+            return
+        renewal = _Renewal(self.name, self._servers, publisher)
 
         def read(channel: BlockingChannel) -> None:
             nonlocal left
-            wanted = left if limit is None else min(left, limit)
+            on_start()
+            wanted = left
             for start in range(0, wanted, BATCH):
-                for tag, letter in self._batch(channel, min(BATCH, wanted - start)):
-                    if take(channel, tag, letter):
+                size, kept = min(BATCH, wanted - start), []
+                batch = self._batch(channel, size)
+                for tag, letter in batch:
+                    if take(channel, letter):
+                        channel.basic_ack(tag)
                         left -= 1
+                    else:
+                        kept.append((tag, letter))
+                renewal.replace(channel, kept)
+                if len(batch) < size or (limit is not None and start + size >= limit and not renewal.is_possible):
+                    return
 
-        if left:
-            through_any(self._servers, read, f"{self.name} cannot be read")
-            # The broker takes the others back only after the connection has closed; the next call must find them.
-            Retry(RETURN_SECONDS, POLL_SECONDS).until(lambda: self.count() >= left)
+        through_any(self._servers, read, f"{self.name} cannot be read")
+        # The broker takes back what was not copied only after the connection has closed; the next call must find it.
+        Retry(RETURN_SECONDS, POLL_SECONDS).until(lambda: self.count() >= left)
 
     def _batch(self, channel: BlockingChannel, size: int) -> Sequence[tuple[int, DeadLetter]]:
-        """With their delivery tags, oldest first."""
-        found = []
-        for _ in range(size):
-            method, properties, body = channel.basic_get(self.name)
-            if method is None:
+        """With their delivery tags, oldest first. A subscription is quick, but only `get` says that none is left."""
+        messages = []
+        channel.basic_qos(prefetch_count=size)
+        for message in islice(channel.consume(self.name, inactivity_timeout=QUIET_SECONDS), size):
+            if message[0] is None:
                 break
-            found.append((method.delivery_tag, self._letter(method.routing_key, properties, body)))
-        return sorted(found, key=lambda one: _time(one[1]))
+            messages.append(message)
+        channel.cancel()
+        while len(messages) < size and (message := channel.basic_get(self.name))[0] is not None:
+            messages.append(message)
+        letters = [(method.delivery_tag, self._letter(method.routing_key, *rest)) for method, *rest in messages]
+        return sorted(letters, key=lambda pair: _time(pair[1]))
 
     def _letter(self, routing_key: str, properties: pika.BasicProperties, body: bytes) -> DeadLetter:
         """From our headers, or from the broker's: it moves what a slice's runner rejects."""
@@ -151,6 +199,54 @@ class DeadLetters:
         )
 
 
+class _Renewal:
+    """Replaces the letters of one scan with copies. What it cannot copy returns when the channel closes."""
+
+    def __init__(self, name: str, servers: Servers, publisher: Publisher) -> None:
+        self._name, self._servers, self._publisher = name, servers, publisher
+        self._obstacle: BaseException | None = None
+        self._has_warned = False
+        try:
+            _declare_route(servers, name, name)
+        except Refused as error:
+            self._obstacle = error
+
+    @property
+    def is_possible(self) -> bool:
+        return self._obstacle is None
+
+    def replace(self, channel: BlockingChannel, letters: Sequence[tuple[int, DeadLetter]]) -> None:
+        """The first goes alone: copies that an alarm holds up may arrive later, as duplicates."""
+        for part in (letters[:1], letters[1:]):
+            if part and not self.is_possible:
+                self._warn(self._obstacle)
+                return
+            for tag, sent in [(tag, self._copy(letter)) for tag, letter in part]:
+                error = "their properties cannot be read" if sent is None else _finished(channel, sent).exception()
+                if error is None:
+                    channel.basic_ack(tag)
+                    continue
+                self._warn(error)
+                if isinstance(error, NotConfirmed):  # anything else is about this letter alone
+                    self._obstacle = error
+
+    def _copy(self, letter: DeadLetter) -> "Future[Receipt] | None":
+        if isinstance(letter.properties, UnreadProperties):
+            return None
+        properties = _properties(letter, self._servers, _headers(letter, letter.given_up_at))
+        return self._publisher.publish(self._name, letter.routing_key, letter.body, properties)
+
+    def _warn(self, why: object) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "%s: letters cannot be written back (%s), so reading them counts towards any delivery limit of this "
+                "queue; `rmqcluster doctor` names the queues that have one",
+                self._name,
+                why,
+            )
+
+
 class DeadLetterWriter:
     """Connects and declares on first use, since most queues never have a dead letter. For any thread."""
 
@@ -164,9 +260,7 @@ class DeadLetterWriter:
 
     def write(self, name: str, letter: DeadLetter) -> None:
         """Returns when it is safe in the queue `name`. Raises as a declaration or a publish does."""
-        reason = letter.reason.encode(errors="backslashreplace").decode()[:REASON_LENGTH]
-        headers = {QUEUE_HEADER: letter.queue, REASON_HEADER: reason, TIME_HEADER: datetime.now(UTC).isoformat()}
-        properties = _properties(letter, self._servers, headers)
+        properties = _properties(letter, self._servers, _headers(letter, datetime.now(UTC)))
         self._declare(name)
         try:
             self._connected().publish(name, letter.routing_key, letter.body, properties).result()
@@ -206,6 +300,23 @@ class DeadLetterWriter:
 
 def _time(letter: DeadLetter) -> datetime:
     return letter.given_up_at or datetime.min.replace(tzinfo=UTC)
+
+
+def _finished(channel: BlockingChannel, sent: "Future[Receipt]") -> "Future[Receipt]":
+    while wait([sent], POLL_SECONDS).not_done:
+        channel.connection.process_data_events()  # heartbeats
+    return sent
+
+
+def _headers(letter: DeadLetter, given_up_at: datetime | None) -> dict[str, str]:
+    reason = letter.reason[:REASON_LENGTH].encode(errors="backslashreplace").decode()[:REASON_LENGTH]
+    headers = {QUEUE_HEADER: letter.queue, REASON_HEADER: reason}
+    return headers if given_up_at is None else headers | {TIME_HEADER: given_up_at.isoformat()}
+
+
+def _declare_route(servers: Servers, exchange: str, queue: str) -> None:
+    """On a channel of its own: a refusal closes it, which would return the letters in hand."""
+    through_any(servers, lambda channel: _route(channel, exchange, queue), f"{exchange} cannot be declared")
 
 
 def _route(channel: BlockingChannel, exchange: str, queue: str) -> None:
