@@ -8,8 +8,9 @@ is not returned, which would count as a delivery, but replaced with a copy at th
 """
 
 import logging
+import math
 from bisect import insort
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, wait
 from contextlib import suppress
 from copy import copy
@@ -45,6 +46,7 @@ ARGUMENTS = {
 DURABLE_SECONDS = 3.0  # RabbitMQ writes a new queue to its disk up to so late
 BATCH = 1000  # read and sorted at a time
 QUIET_SECONDS = 1.0
+ACK_SECONDS = 1.0
 RETURN_SECONDS = 2.0
 POLL_SECONDS = 0.05
 
@@ -206,6 +208,7 @@ class _Renewal:
         self._name, self._servers, self._publisher = name, servers, publisher
         self._obstacle: BaseException | None = None
         self._has_warned = False
+        self._first_held = math.inf  # the lowest delivery tag of a letter that has no copy
         try:
             _declare_route(servers, name, name)
         except Refused as error:
@@ -216,7 +219,18 @@ class _Renewal:
         return self._obstacle is None
 
     def replace(self, channel: BlockingChannel, letters: Sequence[tuple[int, DeadLetter]]) -> None:
-        """The first goes alone: copies that an alarm holds up may arrive later, as duplicates."""
+        """With one acknowledgement if possible: of many in a row, the broker drops some when the channel closes."""
+        copied = set(self._copy_all(channel, letters))
+        self._first_held = min([self._first_held, *(tag for tag, _ in letters if tag not in copied)])
+        if up_to := max((tag for tag in copied if tag < self._first_held), default=0):
+            channel.basic_ack(up_to, multiple=True)
+        if later := sorted(tag for tag in copied if tag > up_to):
+            for tag in later:
+                channel.basic_ack(tag)
+            channel.connection.sleep(ACK_SECONDS)  # AMQP does not confirm them
+
+    def _copy_all(self, channel: BlockingChannel, letters: Sequence[tuple[int, DeadLetter]]) -> Iterator[int]:
+        """The tags of those that are safe. The first goes alone: what an alarm holds up may arrive later, twice."""
         for part in (letters[:1], letters[1:]):
             if part and not self.is_possible:
                 self._warn(self._obstacle)
@@ -224,7 +238,7 @@ class _Renewal:
             for tag, sent in [(tag, self._copy(letter)) for tag, letter in part]:
                 error = "their properties cannot be read" if sent is None else _finished(channel, sent).exception()
                 if error is None:
-                    channel.basic_ack(tag)
+                    yield tag
                     continue
                 self._warn(error)
                 if isinstance(error, NotConfirmed):  # anything else is about this letter alone

@@ -91,7 +91,7 @@ def test_more_than_a_batch_of_letters_keeps_its_order(servers, queue, set_policy
         for _ in bodies:
             consumer.get(PATIENCE_SECONDS).dead_letter()
     for _ in range(2):
-        assert [letter.body for letter in dead.list(5)] == bodies[:5]
+        assert ([letter.body for letter in dead.list(5)], dead.count()) == (bodies[:5], len(bodies))
     assert dead.requeue() == len(bodies)
     with Consumer(queue, servers, prefetch=len(bodies)) as consumer:
         deliveries = [consumer.get(PATIENCE_SECONDS) for _ in bodies]
@@ -100,18 +100,18 @@ def test_more_than_a_batch_of_letters_keeps_its_order(servers, queue, set_policy
     assert [delivery.body for delivery in deliveries] == bodies
 
 
+@pytest.mark.slow
 def test_a_letter_with_unreadable_properties_is_listed_and_left_as_it_is(formed, servers, queue, caplog):
     dead, nested = DeadLetters(queue, servers), {}
     for _ in range(600):
         nested = {"a": nested}
     declare_queue(dead.name, servers)
-    with formed.channel(1) as channel:
-        with deep_recursion():
-            channel.basic_publish(dead.name, "", b"deep", pika.BasicProperties(headers=nested))
-        channel.basic_publish(dead.name, "", b"plain")
-    assert sorted(letter.body for letter in dead.list()) == [b"deep", b"plain"]
+    with formed.channel(1) as channel, deep_recursion():
+        channel.basic_publish(dead.name, "", b"deep", pika.BasicProperties(headers=nested))
+    bodies = publish(servers, dead.name, 60)
+    assert sorted(letter.body for letter in dead.list()) == sorted([b"deep", *bodies])
     assert f"{dead.name}: letters cannot be written back" in caplog.text
-    assert dead.count() == 2
+    assert dead.count() == 61
 
 
 @contextmanager
