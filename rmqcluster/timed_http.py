@@ -1,12 +1,75 @@
-"""One deadline for a whole HTTP exchange, however slowly the peer sends."""
+"""Deadlines that sockets lack: for the lookup of a name, and for a whole HTTP answer, however slowly the peer sends."""
 
+import errno
 import http.client
+import ipaddress
 import socket
 import ssl
+import threading
 import time
 from base64 import b64encode
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from queue import Empty, SimpleQueue
 from typing import Any
+
+LATE_ANSWER_SECONDS = 30.0
+_late_answers: dict[str, tuple[float, list[str]]] = {}  # by name: until when they count, and its addresses
+
+
+def resolved(host: str, port: int, seconds: float) -> list[tuple[str, int]]:
+    """The addresses of a name, within so many seconds: musl waits 5 s for that of a stopped service. Raises OSError.
+
+    An answer that came too late serves the next call, which starts a new lookup without waiting for it. Otherwise a
+    resolver that is always slow would never let a connection through.
+    """
+    with suppress(ValueError):
+        ipaddress.ip_address(host)
+        return [(host, port)]
+    answers: SimpleQueue[list[str] | OSError] = SimpleQueue()
+    valid_until, late = _late_answers.get(host, (0.0, []))
+    arguments = (host, time.monotonic() + seconds, answers)
+    try:
+        threading.Thread(target=_look_up, args=arguments, name=f"resolve {host}", daemon=True).start()
+        answer = late if time.monotonic() < valid_until else answers.get(timeout=seconds)
+    except Empty:
+        raise TimeoutError("its name could not be resolved in time") from None
+    except RuntimeError as error:
+        raise OSError(errno.ENOMEM, f"its name could not be looked up: {error}") from error
+    if isinstance(answer, OSError):
+        raise answer
+    return [(address, port) for address in answer]
+
+
+def _look_up(host: str, deadline: float, answers: SimpleQueue[list[str] | OSError]) -> None:
+    answer: list[str] | OSError
+    try:
+        answer = [str(where[0]) for *_, where in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)]
+    except OSError as error:
+        answer = error
+    except UnicodeError:
+        answer = OSError("its name is malformed")
+    if isinstance(answer, list) and time.monotonic() > deadline:
+        _late_answers[host] = (time.monotonic() + LATE_ANSWER_SECONDS, answer)
+    else:
+        _late_answers.pop(host, None)
+    answers.put(answer)
+
+
+def connect(host: str, port: int, seconds: float) -> socket.socket:
+    """At most so long for its name, and for each of its addresses. Raises OSError."""
+    return connect_to_first(resolved(host, port, seconds), seconds)
+
+
+def connect_to_first(addresses: Iterable[tuple[str, int]], seconds: float) -> socket.socket:
+    """To the first address that accepts within so many seconds. Raises OSError."""
+    trouble = OSError("its name has no address")
+    for address in addresses:
+        try:
+            return socket.create_connection(address, seconds)
+        except OSError as error:
+            trouble = error
+    raise trouble
 
 
 class Timed(socket.socket):
@@ -53,8 +116,8 @@ class TimedConnection(http.client.HTTPConnection):
     """`timeout` is for the whole answer, not for each piece of it."""
 
     def connect(self) -> None:
-        super().connect()
-        self.sock = TimedSocket(self.sock, self.timeout or 0.0)
+        seconds = self.timeout or 0.0
+        self.sock = TimedSocket(connect(self.host, self.port, seconds), seconds)
 
 
 def ask(

@@ -1,19 +1,16 @@
 """One bounded HTTP request to a management API: a deadline for the whole answer, a limit to its size."""
 
 import http.client
-import socket
 import ssl
-import threading
 from collections.abc import Mapping
 from contextlib import closing, suppress
-from queue import Empty, SimpleQueue
 
 from rmqcluster.config import parse
 from rmqcluster.config.settings import Secret
 from rmqcluster.config.tls_context import ReloadingContext
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable
 from rmqcluster.strict_json import parse_json
-from rmqcluster.timed_http import Timed, TimedSocket, ask, login, secured
+from rmqcluster.timed_http import Timed, TimedSocket, ask, connect, login, secured
 
 REPLY_BYTES_MAX = 4 * 1024 * 1024
 LOOPBACK = "127.0.0.1"
@@ -119,39 +116,3 @@ def get_json(
         return parse_json(body)
     except ValueError as error:
         raise BrokerUnavailable(f"the broker at {address} answered {path} with something that is not JSON") from error
-
-
-def connect(host: str, port: int, seconds: float) -> socket.socket:
-    """To the first address that accepts; at most so long for its name, and for each address. Raises OSError."""
-    trouble: OSError = OSError("its name has no address")
-    for address in resolved(host, port, seconds):
-        try:
-            return socket.create_connection(address, seconds)
-        except OSError as error:
-            trouble = error
-    raise trouble
-
-
-def resolved(host: str, port: int, seconds: float) -> list[tuple[str, int]]:
-    """Resolve within a time limit, as the resolver itself may wait long for a dead name server. Raises OSError."""
-    if host == LOOPBACK:  # asked all the time, and needs no thread
-        return [(host, port)]
-    answers: SimpleQueue[list[tuple[str, int]] | OSError] = SimpleQueue()
-
-    def ask() -> None:
-        try:
-            found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-            answers.put([(str(where[0]), port) for *_, where in found])
-        except OSError as error:
-            answers.put(error)
-        except UnicodeError:
-            answers.put(OSError("its name is malformed"))
-
-    threading.Thread(target=ask, name=f"resolve {host}", daemon=True).start()
-    try:
-        answer = answers.get(timeout=seconds)
-    except Empty:
-        raise TimeoutError("its name could not be resolved in time") from None
-    if isinstance(answer, OSError):
-        raise answer
-    return answer

@@ -13,7 +13,6 @@ from rmqcluster.broker import definitions, distribution, operator_files, review
 from rmqcluster.broker.decided_keys import sift
 from rmqcluster.broker.desired import admitted, vhosts
 from rmqcluster.broker.endpoints import amqps_context, amqps_port, management_endpoint
-from rmqcluster.broker.http import resolved
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.config import parse
 from rmqcluster.config.keyring import keyring
@@ -26,6 +25,7 @@ from rmqcluster.status.format import shown
 from rmqcluster.status.model import Status
 from rmqcluster.store.facts import ServerFacts
 from rmqcluster.store.redis_store import RedisStore
+from rmqcluster.timed_http import resolved
 
 RESOLVE_SECONDS = 3.0
 CONNECT_SECONDS = 1.0

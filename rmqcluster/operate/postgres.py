@@ -1,8 +1,9 @@
 """Does PostgreSQL accept connections? Sends the first message of its wire protocol, without a password."""
 
-import socket
 import struct
 from collections.abc import Mapping
+
+from rmqcluster.timed_http import connect
 
 USER = b"user\0rmqcluster\0\0"
 STARTUP = struct.pack("!ii", 8 + len(USER), 3 << 16) + USER  # length, protocol 3.0
@@ -19,11 +20,10 @@ def postgres_word(environ: Mapping[str, str]) -> str:
     if not (port.isascii() and port.isdigit() and 0 < int(port) < 65536):
         return "unknown (POSTGRES_PORT is not a port)"
     try:
-        with socket.create_connection((host, int(port)), DEADLINE_SECONDS) as connection:
-            connection.settimeout(DEADLINE_SECONDS)
+        with connect(host, int(port), DEADLINE_SECONDS) as connection:
             connection.sendall(STARTUP)
             answer = connection.recv(1024)
-    except (OSError, UnicodeError) as error:
+    except OSError as error:
         return f"unreachable ({error})"
     if NOT_NOW in answer:
         return "starting"

@@ -15,6 +15,7 @@ import uuid
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from signal import SIGINT, SIGTERM
 from typing import Any
@@ -57,6 +58,7 @@ from rmqcluster.process.reserve import raise_limit
 from rmqcluster.process.signals import Wakeup
 from rmqcluster.run.cookie import settle_cookie
 from rmqcluster.run.failed_start import failure_recorded
+from rmqcluster.store import client as store_client
 from rmqcluster.store.redis_store import RedisStore
 
 JOURNAL_SECONDS = 0.4  # a part of `supervisor.RESERVE_SECONDS`
@@ -189,7 +191,10 @@ def _run(site: Site) -> int:
     for warning in review.warnings(settings, scripts):
         site.journal.say(warning, kind="warning")
     commands = Provisioner(settings, definitions, ctl)
-    store = RedisStore(settings, node=settings.node, instance=site.instance, follow_seconds=LISTEN_SECONDS)
+    connect = partial(store_client.connect, retries_soon=True)
+    store = RedisStore(
+        settings, node=settings.node, instance=site.instance, connect=connect, follow_seconds=LISTEN_SECONDS
+    )
     worker = StoreWorker(store, policy, time, site.instance)
     prober = Prober(api, policy, time)
     long_acts = LongActRunner(site.wakeup.wake, site.journal)

@@ -14,13 +14,14 @@ import redis
 from redis.backoff import NoBackoff
 from redis.credentials import CredentialProvider, UsernamePasswordCredentialProvider
 from redis.retry import Retry
-from redis.sentinel import Sentinel, SentinelConnectionPool
+from redis.sentinel import Sentinel, SentinelConnectionPool, SentinelManagedConnection
 
 from rmqcluster.config.secrets import read_secret_file, verbatim
 from rmqcluster.config.settings import Settings, TlsSettings
 from rmqcluster.config.tls_context import ReloadingContext, client_context
 from rmqcluster.store.address import Address, Login, read_address
 from rmqcluster.store.trouble import PasswordUnreadable
+from rmqcluster.timed_http import connect_to_first, resolved
 
 REPLY_SECONDS_MAX = 2.5
 SENTINEL_SECONDS_MIN = 0.2
@@ -50,15 +51,46 @@ class FreshLogin(CredentialProvider):
         return user, password
 
 
-class _PrivateTlsConnection(redis.Connection):
+class _Connection(redis.Connection):
+    """redis-py's own waits for the lookup of a name as long as the resolver likes."""
+
+    def __init__(self, lookup_seconds: float, **options: Any) -> None:
+        super().__init__(**options)  # type: ignore[no-untyped-call]
+        self._lookup_seconds = lookup_seconds
+
+    def _connect(self) -> socket.socket:
+        try:
+            addresses = resolved(self.host, self.port, self._lookup_seconds)
+        except TimeoutError as error:  # redis-py would report a server that is slow
+            raise OSError(str(error)) from error
+        connected = connect_to_first(addresses, self.socket_connect_timeout or 0.0)
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        connected.settimeout(self.socket_timeout)
+        return connected
+
+
+class _TlsConnection(redis.SSLConnection, _Connection):
+    pass
+
+
+class _MasterConnection(SentinelManagedConnection, _Connection):
+    pass
+
+
+class _MasterTlsConnection(SentinelManagedConnection, _TlsConnection):
+    pass
+
+
+class _PrivateTlsConnection(_Connection):
     """Trusts one file of CAs. redis-py's own would also load all of the system's, again for every connection."""
 
     def __init__(self, ca: Path, **options: Any) -> None:
-        super().__init__(**options)  # type: ignore[no-untyped-call]
+        super().__init__(**options)
         self._context = _shared_context(ca)
 
     def _connect(self) -> socket.socket:
-        with super()._connect() as connected:  # type: ignore[no-untyped-call]
+        with super()._connect() as connected:
             return self._context.current().wrap_socket(connected, server_hostname=self.host)
 
 
@@ -89,14 +121,17 @@ def reply_seconds(settings: Settings) -> float:
     return min(settings.policy.heartbeat_seconds / 2, REPLY_SECONDS_MAX)
 
 
-def connect(settings: Settings, name: str, seconds: float) -> "redis.Redis":
+def connect(settings: Settings, name: str, seconds: float, *, retries_soon: bool = False) -> "redis.Redis":
     """A client that waits at most `seconds` for a connection and for each reply; nothing is sent yet.
 
+    A name may take REPLY_SECONDS_MAX to resolve, as a command has one attempt; with `retries_soon`, as long as a reply.
     Raises ConfigurationError for a malformed URL.
     """
     address = read_address(settings.redis)
     limit = reply_seconds(settings)
     options = _options(address, name, seconds, limit)
+    if retries_soon:
+        options["lookup_seconds"] = limit
     if address.service is not None:
         return redis.Redis.from_pool(_sentinel_pool(address, options, limit))
     return _direct(address, options)
@@ -122,7 +157,7 @@ def answers_without_password(settings: Settings) -> bool | None:
 
 def _direct(address: Address, options: dict[str, Any]) -> "redis.Redis":
     host, port = address.places[0]
-    kind: type[redis.Connection] = redis.SSLConnection if address.tls else redis.Connection
+    kind: type[redis.Connection] = _TlsConnection if address.tls else _Connection
     if address.tls and address.only_ca is not None:
         kind, options = _PrivateTlsConnection, {**options, "ca": address.only_ca}
     return redis.Redis.from_pool(redis.ConnectionPool(connection_class=kind, host=host, port=port, **options))
@@ -134,7 +169,7 @@ def _options(address: Address, name: str, seconds: float, connect_seconds: float
         "protocol": 2,  # the same on every version of Redis
         "socket_timeout": seconds,
         "socket_connect_timeout": connect_seconds,
-        "socket_keepalive": True,
+        "lookup_seconds": REPLY_SECONDS_MAX,
         "decode_responses": True,
         "encoding_errors": "backslashreplace",  # invalid bytes must not fail a reading
         "client_name": name,
@@ -163,11 +198,11 @@ def _sentinel_pool(address: Address, options: dict[str, Any], limit: float) -> S
     own.pop("credential_provider", None)
     if address.sentinel_login:
         own["credential_provider"] = FreshLogin(address.sentinel_login)
-    if address.tls:
-        own["ssl"] = True
-    own.pop("driver_info", None)
+    own["lookup_seconds"] = max(each, options["lookup_seconds"] / len(address.places))
     sentinel: Any = Sentinel  # untyped in redis-py
-    manager = sentinel(address.places, sentinel_kwargs=own)
+    manager = sentinel([])
+    manager.sentinels = [_direct(replace(address, places=(place,)), own) for place in address.places]
+    kind = _MasterTlsConnection if address.tls else _MasterConnection
     pool: Any = SentinelConnectionPool
-    found: SentinelConnectionPool = pool(address.service, manager, ssl=address.tls, **options)
+    found: SentinelConnectionPool = pool(address.service, manager, connection_class=kind, **options)
     return found
