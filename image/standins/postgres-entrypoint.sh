@@ -1,6 +1,7 @@
 #!/bin/sh
-# What the stack needs of the official image's entrypoint: gives up root, makes the cluster and its database at the
-# first start, then becomes PostgreSQL.
+# What the stack needs of the official image's entrypoint, with the same weakness: it gives up root, makes the cluster in
+# place, adds the rule for other hosts and the database, and skips all that once PG_VERSION exists.
+# Then it becomes PostgreSQL, unless it was called as docker-ensure-initdb.sh.
 set -eu
 
 if [ "$(id -u)" = 0 ]; then
@@ -11,16 +12,12 @@ fi
 user=${POSTGRES_USER:-postgres}
 database=${POSTGRES_DB:-$user}
 
-# initdb leaves its directory empty when it fails, and a directory under another name is none yet: whatever
-# interrupts the first start, the next one begins again.
 if [ ! -s "$PGDATA/PG_VERSION" ]; then
-  rm -rf "$PGDATA.new"
-  initdb --pgdata "$PGDATA.new" --username "$user" --pwfile "${POSTGRES_PASSWORD_FILE:?names the file with the password}" \
+  initdb --username "$user" --pwfile "${POSTGRES_PASSWORD_FILE:?names the file with the password}" \
     --auth-local trust --auth-host scram-sha-256 --encoding UTF8
-  echo 'host all all all scram-sha-256' >>"$PGDATA.new/pg_hba.conf"
+  echo 'host all all all scram-sha-256' >>"$PGDATA/pg_hba.conf"
   if [ "$database" != postgres ]; then
-    echo "CREATE DATABASE \"$database\";" | postgres --single -j -D "$PGDATA.new" postgres
+    echo "CREATE DATABASE \"$database\";" | postgres --single -j postgres
   fi
-  mv "$PGDATA.new" "$PGDATA"
 fi
-exec "$@"
+[ "${0##*/}" = docker-ensure-initdb.sh ] || exec "$@"

@@ -18,8 +18,13 @@ RUN set -eu; \
     chown postgres:postgres /var/lib/postgresql /var/run/postgresql
 
 COPY postgres-entrypoint.sh /usr/local/bin/docker-entrypoint.sh
-RUN chmod 755 /usr/local/bin/docker-entrypoint.sh
+RUN set -eu; \
+    chmod 755 /usr/local/bin/docker-entrypoint.sh; \
+    ln -s docker-entrypoint.sh /usr/local/bin/docker-ensure-initdb.sh; \
+    chmod 1777 /var/lib/postgresql; \
+    chmod 3777 /var/run/postgresql
 
+# PGDATA lacks the official one's major version: stacks on earlier stand-ins have their data there.
 ENV PATH=/usr/local/postgresql:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
     PGDATA=/var/lib/postgresql/docker LANG=C.UTF-8
 VOLUME /var/lib/postgresql

@@ -32,12 +32,12 @@ echo "postgres=$(postgres --version | cut -d ' ' -f 3 | grep -o '^[0-9]*')"
 echo "rabbitmq=$(python3 -c 'import os; from rmqcluster.broker.version import find_scripts
 print(find_scripts(os.environ).version or "")')"
 """
-# A directory that ends in .new is a first start of the stand-in that was interrupted.
+# Interrupted first starts are no databases; image/postgres-start.sh skips the same directories.
 _IN_VOLUME = """
 cd /volume && [ -n "$(ls -A)" ] || exit 0
 echo "uid=$(stat -c %u .)"
 for one in . ./* ./*/*; do
-  case $one in *.new) continue ;; esac
+  case $one in *.rmqcluster-first-start | *.new) continue ;; esac
   if [ -d "$one/global" ] && [ -s "$one/PG_VERSION" ]; then echo "$one=$(cat "$one/PG_VERSION")"; fi
 done
 """
