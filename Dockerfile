@@ -20,7 +20,8 @@ COPY enabled_plugins rabbitmq.conf definitions.json /build/conf/
 COPY image/tasks /build/tasks
 # COPY keeps the modes of the checkout, which under umask 077 would shut out the broker's user.
 RUN chmod -R u=rwX,go=rX /opt/rmqcluster /build \
-    && python3 -m compileall -q --invalidation-mode unchecked-hash /opt/rmqcluster
+    && python3 -m compileall -q --invalidation-mode unchecked-hash /opt/rmqcluster \
+    && mkdir -p -m 755 /closed/rabbitmq && chown rabbitmq:rabbitmq /closed/rabbitmq
 
 FROM ${BASE}
 USER root
@@ -31,8 +32,13 @@ COPY --from=build /build/bin/rmqcluster /usr/local/bin/rmqcluster
 COPY --from=build /build/conf/* /etc/rabbitmq/
 COPY --from=build /build/tasks /etc/rmqcluster/tasks
 
-# A new volume belongs to whom this directory belongs to; a base where that is another user would fail at run time.
-RUN test "$(stat -c %U /var/lib/rabbitmq)" = rabbitmq
+# The official images let everybody write to these. A new volume takes the owner and mode of its directory, and workers
+# get one too, in which tasks could fill the host's disk. COPY, because the classic builder discards what RUN does to a volume.
+COPY --from=build /closed /var/lib
+RUN for place in /var/lib/rabbitmq /var/log/rabbitmq /etc/rabbitmq /etc/rabbitmq/conf.d; do \
+      [ ! -d "$place" ] || chmod go-w,-t "$place"; \
+    done \
+    && test "$(stat -c %U /var/lib/rabbitmq)" = rabbitmq
 
 ENV PYTHONPATH=/opt/rmqcluster PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 USER rabbitmq

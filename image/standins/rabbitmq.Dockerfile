@@ -1,5 +1,5 @@
-# A broker from Debian packages, by the conventions of the official image: user rabbitmq with uid 999, home and data
-# in /var/lib/rabbitmq, configuration in /etc/rabbitmq, log on stdout. It has no start script: rmqcluster is one.
+# A broker from Debian packages, with the layout, modes and variables of the official Ubuntu image: user rabbitmq with
+# uid 999, programs in /opt, data in /var/lib/rabbitmq, log on stdout. It has no start script: rmqcluster is one.
 ARG DEBIAN
 FROM ${DEBIAN}
 
@@ -14,6 +14,17 @@ RUN set -eu; \
     echo '[rabbitmq_management,rabbitmq_prometheus].' >/etc/rabbitmq/enabled_plugins; \
     chown -R rabbitmq:rabbitmq /etc/rabbitmq /var/lib/rabbitmq
 
-ENV HOME=/var/lib/rabbitmq LANG=C.UTF-8
+# Debian's wrappers go. Its Erlang has its own path compiled in, so a link stays there.
+RUN set -eu; \
+    mv /usr/lib/rabbitmq/lib/rabbitmq_server-* /opt/rabbitmq; \
+    mv /usr/lib/erlang /opt/erlang; \
+    ln -s /opt/erlang /usr/lib/erlang; \
+    rm -rf /usr/lib/rabbitmq /usr/sbin/rabbitmq* /etc/rabbitmq/rabbitmq-env.conf; \
+    printf '%s\n' 'loopback_users.guest = false' 'log.console = true' >/etc/rabbitmq/conf.d/10-defaults.conf; \
+    install -d -o rabbitmq -g rabbitmq -m 1777 /var/lib/rabbitmq /var/log/rabbitmq /etc/rabbitmq /etc/rabbitmq/conf.d
+
+ENV PATH=/opt/rabbitmq/sbin:/opt/erlang/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
+    RABBITMQ_HOME=/opt/rabbitmq RABBITMQ_DATA_DIR=/var/lib/rabbitmq RUNNING_UNDER_SYSTEMD=true \
+    HOME=/var/lib/rabbitmq LANG=C.UTF-8 LANGUAGE=C.UTF-8 LC_ALL=C.UTF-8
 VOLUME /var/lib/rabbitmq
 EXPOSE 4369 5671 5672 15691 15692 25672 15671 15672

@@ -16,7 +16,12 @@ RUN set -eu; \
 ARG PREFIX
 COPY lib ${PREFIX}/lib
 RUN sed -i 's/^SYS_PREFIX=.*/SYS_PREFIX=/' "$PREFIX/lib/rabbitmq/sbin/rabbitmq-defaults"
+RUN set -eu; \
+    ln -s "$PREFIX/lib/rabbitmq" "$PREFIX/lib/erlang" /opt/; \
+    printf '%s\n' 'loopback_users.guest = false' 'log.console = true' >/etc/rabbitmq/conf.d/10-defaults.conf; \
+    install -d -o rabbitmq -g rabbitmq -m 1777 /var/lib/rabbitmq /var/log/rabbitmq /etc/rabbitmq /etc/rabbitmq/conf.d
 
-ENV HOME=/var/lib/rabbitmq LANG=C.UTF-8 \
-    PATH=${PREFIX}/lib/rabbitmq/sbin:${PREFIX}/lib/erlang/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+ENV PATH=/opt/rabbitmq/sbin:/opt/erlang/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
+    RABBITMQ_HOME=/opt/rabbitmq RABBITMQ_DATA_DIR=/var/lib/rabbitmq RUNNING_UNDER_SYSTEMD=true \
+    HOME=/var/lib/rabbitmq LANG=C.UTF-8 LANGUAGE=C.UTF-8 LC_ALL=C.UTF-8
 VOLUME /var/lib/rabbitmq

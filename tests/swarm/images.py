@@ -8,6 +8,7 @@ All checkouts on a machine build in one store, and each keeps links to the state
 """
 
 import fcntl
+import hashlib
 import shutil
 import subprocess
 from collections.abc import Iterable, Iterator
@@ -86,7 +87,8 @@ def build(suite: str, older: Iterable[str] = ()) -> Images:
 
 
 def _build(engine: Engine, suite: str) -> dict[str, str]:
-    variables = BUILDER | ({"RABBITMQ_SERIES": "4.3"} if suite == OFFICIAL else {"STANDIN": suite})
+    of_new_stacks = {"RABBITMQ_SERIES": "4.3", "RABBITMQ_VARIANT": "ubuntu"}
+    variables = BUILDER | (of_new_stacks if suite == OFFICIAL else {"STANDIN": suite})
     said = _succeed(engine, [str(PROJECT / "scripts" / "images.sh")], variables)
     names = dict(line.split("=", 1) for line in said.splitlines())
     named = "no" if suite == OFFICIAL else "yes"  # as scripts/build.sh says, which then builds the same image
@@ -97,12 +99,14 @@ def _build(engine: Engine, suite: str) -> dict[str, str]:
 
 
 def _build_older(engine: Engine, suite: str, series: str) -> None:
-    base = f"rabbitmq:{series}-management-alpine"
+    base = f"rabbitmq:{series}-management"
     if suite != OFFICIAL:
         base, prefix = f"rmqcluster/standin-rabbitmq:conda-{series}", conda.install(series, print)
-        if engine.run("docker", "image", "inspect", base).returncode != 0:
+        file, made_from = "tests/swarm/conda.Dockerfile", '{{index .Config.Labels "conda-dockerfile"}}'
+        digest = hashlib.sha256((PROJECT / file).read_bytes()).hexdigest()
+        if engine.run("docker", "image", "inspect", "--format", made_from, base).stdout.strip() != digest:
             arguments = [f"DEBIAN=rmqcluster/standin-debian:{suite}", f"PREFIX={prefix}"]
-            _docker_build(engine, base, "tests/swarm/conda.Dockerfile", arguments, prefix)
+            _docker_build(engine, base, file, arguments, prefix, f"--label=conda-dockerfile={digest}")
     _build_stages(engine, member_on(series), "Dockerfile", f"BASE={base}")
 
 

@@ -77,6 +77,36 @@ def test_the_facts_of_the_images(engine: Engine, images: Images) -> None:
     assert not engine.api.volumes()["Volumes"]
 
 
+def test_a_task_can_write_to_no_volume_of_the_image(single: Swarm) -> None:
+    """Whatever a stack's files mount: the volumes that a worker inherits lie on the host's disk."""
+    writable = "find / /var/lib/rabbitmq -xdev -type d -writable -prune 2>/dev/null; touch /var/lib/rabbitmq/a 2>&1 ||:"
+    run = ("run", "--rm", "--network", "none", "--entrypoint", "sh")
+    said = single.manager.docker(*run, "--user", "61000:61000", IMAGE, "-c", writable)
+
+    assert "Permission denied" in said
+    assert [line for line in said.splitlines() if line.startswith("/") and "rabbitmq" in line] == []
+    single.manager.docker(*run, IMAGE, "-c", "touch /var/lib/rabbitmq/a")
+
+
+def test_an_interrupted_first_start_of_postgres_begins_again(single: Swarm, images: Images) -> None:
+    """SIGKILL as soon as there is a PG_VERSION: long before the database and the rule for other hosts."""
+    script = """
+        echo secret >/tmp/password; export POSTGRES_PASSWORD_FILE=/tmp/password POSTGRES_DB=tasks
+        cat >/tmp/start.sh
+        setsid sh /tmp/start.sh postgres >&2 &
+        until [ -n "$(find /var/lib/postgresql -name PG_VERSION -size +0)" ]; do :; done
+        kill -KILL -- -$!; wait
+        sh /tmp/start.sh postgres >&2 &
+        until pg_isready -q -h 127.0.0.1; do kill -0 $! || exit; done
+        psql -d tasks -Atc "select current_database(), count(*) from pg_hba_file_rules where address = 'all'"
+    """
+    run = ("docker", "run", "--rm", "-i", "--network", "none", "--user", "postgres", "--entrypoint", "bash")
+    start = (PROJECT / "image/postgres-start.sh").read_text()
+    done = single.manager.run(*run, images.names["POSTGRES_IMAGE"], "-c", script, said=start, seconds=START_SECONDS)
+
+    assert done.stdout == "tasks|1\n", done.stderr
+
+
 def test_postgres_keeps_its_data_through_a_change_of_image(single: Swarm, engine: Engine, tmp_path: Path) -> None:
     """Refused while it runs and while it is down; stopped by its container if deployed by hand; moved as printed."""
     environment.write(PROJECT / ".env.example", tmp_path / "env")
