@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the image of the members on the base that is there (RABBITMQ_BASE, else the official image of RABBITMQ_SERIES,
-# else a stand-in from Debian packages) and sees that images of the stack's Redis and PostgreSQL are there too.
+# Builds the image of the members on the base that is there (RABBITMQ_BASE, else the official image of RABBITMQ_SERIES
+# and RABBITMQ_VARIANT, else a stand-in from Debian packages) and sees that those of Redis and PostgreSQL are there too.
 # These come from the environment or from .env (ENV_FILE), which BUILD_PYTHON reads, by default that of .venv:
 #   IMAGE=name:tag     what the image is called; rmqcluster:latest
 #   TASKS=1            builds the schedulers' image too: SCHEDULER_IMAGE, rmqcluster-scheduler:latest
@@ -23,6 +23,9 @@ export DOCKER_BUILDKIT=${DOCKER_BUILDKIT:-$buildkit}
 # An attestation has the time of the build in it: with the containerd store, each build would restart the members.
 export BUILDX_NO_DEFAULT_ATTESTATIONS=1
 
+if [[ -n $RABBITMQ_BASE && -n $RABBITMQ_VARIANT ]]; then
+  say "warning: RABBITMQ_VARIANT=$RABBITMQ_VARIANT is not used: RABBITMQ_BASE wins. Remove one of them"
+fi
 say "looking for what the stack is made from; to pull or build it takes minutes"
 # shellcheck disable=SC2086
 found=$(scripts/images.sh $PARTS)

@@ -8,6 +8,7 @@
 #   STANDIN=trixie images.sh      a stand-in from that suite (sid, trixie, bookworm), whatever can be pulled
 #   BUILD_NETWORK=host images.sh  build in that network, for an engine whose bridge has no way out
 #   RABBITMQ_SERIES=4.3 images.sh the official image of that series; without it, of 4.1
+#   RABBITMQ_VARIANT=ubuntu …     that variant of it; without it, alpine
 # A stand-in that is here is kept: Debian's versions move on. STANDIN= builds it again if its sources have changed.
 set -euo pipefail
 umask 022 # what is written here is read by the users in the images
@@ -20,8 +21,13 @@ readonly PULL_SECONDS=300
 export BUILDX_NO_DEFAULT_ATTESTATIONS=1
 
 declare -Ar VARIABLE=([broker]=RABBITMQ_BASE [redis]=REDIS_IMAGE [postgres]=POSTGRES_IMAGE)
+case ${RABBITMQ_VARIANT:-alpine} in
+  ubuntu) readonly TAG_END= ;;
+  alpine) readonly TAG_END=-alpine ;;
+  *) echo "images: RABBITMQ_VARIANT is ubuntu or alpine, not $RABBITMQ_VARIANT" >&2; exit 78 ;;
+esac
 declare -Ar OFFICIAL=(
-  [broker]=rabbitmq:${RABBITMQ_SERIES:-4.1}-management-alpine [redis]=redis:8-alpine [postgres]=postgres:18-alpine
+  [broker]=rabbitmq:${RABBITMQ_SERIES:-4.1}-management$TAG_END [redis]=redis:8-alpine [postgres]=postgres:18-alpine
 )
 declare -Ar STANDIN_NAME=([broker]=rabbitmq [redis]=redis [postgres]=postgres)
 

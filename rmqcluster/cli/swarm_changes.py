@@ -61,7 +61,7 @@ def check(before_build: bool) -> None:
             prepared = up.prepare(found, here.engine)
             stack, checked = prepared.stack, validation.validate(here.engine, prepared.stack, found.directory)
             app_definitions.of_stack(prepared, here.engine)
-            unbuilt = image_changes.other_series(prepared.version, found.variables)
+            unbuilt = image_changes.unbuilt(prepared.member_image, found.variables)
             checked = checked._replace(warnings=(*unbuilt, *checked.warnings))
         for line in checked.warnings:
             say(f"warning: {line}", err=True)

@@ -7,11 +7,11 @@ import sys
 from pathlib import Path
 
 from rmqcluster.errors import ConfigurationError, RmqclusterError
-from rmqcluster.swarm.images import BASE, SERIES
+from rmqcluster.swarm.images import BASE, SERIES, VARIANT, variant
 from rmqcluster.swarm.project import Project, variables_here
 from rmqcluster.swarm.worker_wiring import APP
 
-NAMES = ("IMAGE", "SCHEDULER_IMAGE", "REGISTRY", BASE, SERIES, "REDIS_IMAGE", "POSTGRES_IMAGE")
+NAMES = ("IMAGE", "SCHEDULER_IMAGE", "REGISTRY", BASE, SERIES, VARIANT, "REDIS_IMAGE", "POSTGRES_IMAGE")
 
 
 def settings(project: Project) -> dict[str, str]:
@@ -21,6 +21,7 @@ def settings(project: Project) -> dict[str, str]:
         raise ConfigurationError(
             f"{SERIES}: {found[SERIES][:40]!r} is not a series; give one like 4.3, or name an exact image in {BASE}"
         )
+    variant(found)
     parts = {"broker": True, "redis": project.has_redis, "postgres": project.has_postgres}
     switches = {"TASKS": project.has_tasks, "HAS_APP": project.has_tasks and project.variables.get(APP)}
     found |= {name: "yes" if is_on else "" for name, is_on in switches.items()}

@@ -37,7 +37,7 @@ def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside) -> Rollout
     checked = validation.Validated()
     if any(name in MEMBERS for step in found.steps for name in step.names):
         checked = validation.validate(engine, prepared.stack, project.directory)
-    unbuilt = image_changes.other_series(prepared.version, prepared.given.variables)
+    unbuilt = image_changes.unbuilt(prepared.member_image, prepared.given.variables)
     return replace(
         found,
         refusals=(*checked.problems, *refused, *found.refusals),

@@ -1,15 +1,18 @@
 """Which changes of an image the data in a volume would not survive, or nobody asked for. Pure."""
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 
 from rmqcluster.core.versions import series
 from rmqcluster.swarm.facts import BROKER_ROLE, POSTGRES_ROLE, REDIS_ROLE, SERVICE_LABEL
-from rmqcluster.swarm.images import BASE, SERIES, UNNAMED_SERIES
+from rmqcluster.swarm.images import ALPINE, BASE, SERIES, UBUNTU, UNNAMED_SERIES, VARIANT, variant
 
 VARIABLES = {BROKER_ROLE: BASE, REDIS_ROLE: "REDIS_IMAGE", POSTGRES_ROLE: "POSTGRES_IMAGE"}
 POSTGRES_HOME = "/var/lib/postgresql"
+_OFFICIAL_BASE = re.compile(r"rabbitmq:[0-9.]+-management(?P<alpine>-alpine)?")
+_VARIANT_BY_UID = {100: ALPINE, 999: UBUNTU}
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,8 +58,13 @@ def refusals(change: ImageChange, variables: Mapping[str, str]) -> list[str]:
     """The most important reason against it, if there is any."""
     of_postgres = (_data_outside, _other_database) if change.role == POSTGRES_ROLE else ()
     found = [rule(change) for rule in of_postgres]
-    found += [_unasked_kind(change, variables), _unasked_series(change, variables), _other_owner(change)]
+    found += [_unasked_kind(change, variables), _unasked_series(change, variables), _other_owner(change, variables)]
     return [words for words in found if words][:1]
+
+
+def unbuilt(image: ImageFacts, variables: Mapping[str, str]) -> list[str]:
+    """Warnings if the members' image is not what `.env` asks `build` for."""
+    return [*other_series(image.rabbitmq_version, variables), *_other_variant(image, variables)]
 
 
 def other_series(version: str | None, variables: Mapping[str, str]) -> list[str]:
@@ -66,6 +74,16 @@ def other_series(version: str | None, variables: Mapping[str, str]) -> list[str]
         return []
     advice = "Type:  make build  (a stand-in, or an image that you built yourself, keeps its version)"
     return [f"{SERIES} is {asked}, but the members' image has RabbitMQ {version}. {advice}"]
+
+
+def _other_variant(image: ImageFacts, variables: Mapping[str, str]) -> list[str]:
+    asked, official = variant(variables), _OFFICIAL_BASE.fullmatch(image.name or "")
+    if official is None or image.base_was_named is not False or variables.get(BASE):
+        return []
+    built = ALPINE if official["alpine"] else UBUNTU
+    if built == asked:
+        return []
+    return [f".env asks for {asked}, but the members' image is on {built}. Set {VARIANT}={built}, or type:  make build"]
 
 
 def mount_of(image: ImageFacts, mounts: Mapping[str, str]) -> str | None:
@@ -140,14 +158,14 @@ def _unasked_series(change: ImageChange, variables: Mapping[str, str]) -> str:
     )
 
 
-def _other_owner(change: ImageChange) -> str:
+def _other_owner(change: ImageChange, variables: Mapping[str, str]) -> str:
     owner, user = change.data.uid if change.data else None, change.new.uid
     if owner is None or user is None or owner == user:
         return ""
-    words = (
-        f"{_subject(change)}: the data belongs to uid {owner}, and the new image runs as uid {user}. Set "
-        f"{VARIABLES[change.role]} to an image of the same variant as before (Alpine, Debian or stand-in)."
-    )
+    stay = f"Set {VARIABLES[change.role]} to an image of the same variant as before (Alpine, Debian or stand-in)."
+    if change.role == BROKER_ROLE and owner in _VARIANT_BY_UID and not (variables.get(BASE) or change.new.is_standin):
+        stay = f"To stay, set {VARIANT}={_VARIANT_BY_UID[owner]} in .env and type make build."
+    words = f"{_subject(change)}: the data belongs to uid {owner}, and the new image runs as uid {user}. {stay}"
     if change.role == POSTGRES_ROLE:  # the variants also sort text differently, which would corrupt indexes
         return f"{words} {_dump_and_restore(change)}"
     return (

@@ -7,12 +7,14 @@ or loaded here is named by its id: Swarm does not ask a registry for it, and eac
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 
+from rmqcluster.errors import ConfigurationError
 from rmqcluster.swarm.facts import Image
 from rmqcluster.swarm.project import Project
 from rmqcluster.swarm.worker_wiring import APP, app_image
 
-BASE, SERIES = "RABBITMQ_BASE", "RABBITMQ_SERIES"
+BASE, SERIES, VARIANT = "RABBITMQ_BASE", "RABBITMQ_SERIES", "RABBITMQ_VARIANT"
 UNNAMED_SERIES = "4.1"  # what a .env without a series has always meant; a new one names its series
+UBUNTU, ALPINE = "ubuntu", "alpine"
 # The stand-ins that scripts/images.sh makes where no official image can be pulled.
 CANDIDATES = {
     "IMAGE": ("rmqcluster:latest",),
@@ -34,6 +36,16 @@ class Chosen:
     @property
     def is_standin(self) -> bool:
         return "/standin-" in self.name
+
+
+def variant(variables: Mapping[str, str]) -> str:
+    """Of the official RabbitMQ image; a `.env` that names none has always meant Alpine. Raises ConfigurationError."""
+    asked = variables.get(VARIANT, "").strip() or ALPINE
+    if asked not in (UBUNTU, ALPINE):
+        raise ConfigurationError(
+            f"{VARIANT}: {asked[:40]!r} is not a variant; give {UBUNTU} or {ALPINE}, or name an exact image in {BASE}"
+        )
+    return asked
 
 
 def _digest(image: Image, name: str, registry: str) -> str | None:

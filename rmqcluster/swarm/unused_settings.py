@@ -16,7 +16,7 @@ from rmqcluster.text import printable
 # The commands read these themselves.
 OF_COMMANDS = (
     *("STACK", "NETWORK", "FOG_NETWORK", "SINGLE_HOST", "PUBLISH", "TASKS", "POSTGRES", "RMQCLUSTER_SIZE"),
-    *("REGISTRY", "RABBITMQ_BASE", "RABBITMQ_SERIES"),
+    *("REGISTRY", "RABBITMQ_BASE", "RABBITMQ_SERIES", "RABBITMQ_VARIANT"),
     *("TLS", "TLS_CA", "TLS_CERT", "TLS_KEY", "TLS_NAMES"),
 )
 # Every .env has them, whatever its stack has.

@@ -1,6 +1,5 @@
 """What `up` deploys: the project with this Swarm's images and limits, once all prerequisites are there."""
 
-import socket
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -13,8 +12,10 @@ from rmqcluster.rollout.files import permitted_features
 from rmqcluster.swarm import containers, image_facts, images, preflight, settings, stack_file, stack_label, tls
 from rmqcluster.swarm.engine import Engine, docker_errors
 from rmqcluster.swarm.facts import BROKER_ROLE, MEMBERS, ROLE_LABEL, Service
+from rmqcluster.swarm.image_facts import ImageFacts
 from rmqcluster.swarm.images import Chosen
 from rmqcluster.swarm.project import Project
+from rmqcluster.timed_http import connect
 
 PORT_SECONDS = 1.0  # until a silent port counts as free
 NOFILE, NOFILE_WANTED = "BROKER_NOFILE", 65536
@@ -30,6 +31,7 @@ class Prepared:
     stack: stack_file.Stack
     version: str | None = None  # of RabbitMQ in the members' image
     labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict)  # of services, on their images
+    member_image: ImageFacts = field(default_factory=ImageFacts)
 
     @cached_property
     def largest(self) -> stack_file.Stack:
@@ -72,9 +74,9 @@ def prepare(project: Project, engine: Engine) -> Prepared:
         limit = containers.open_files_limit(engine, next(one.reference for one in chosen if one.variable == "IMAGE"))
         project = project.having({NOFILE: str(min(NOFILE_WANTED, limit))})
         stack = project.render()
-    facts = image_facts.inspect(engine, stack["services"][MEMBERS[0]]["image"])
+    facts = image_facts.inspect(engine, stack["services"][MEMBERS[0]]["image"]) or ImageFacts()
     labels = image_facts.service_labels(engine, project.render(len(MEMBERS)))
-    return Prepared(given, project, tuple(chosen), stack, facts.rabbitmq_version if facts else None, labels)
+    return Prepared(given, project, tuple(chosen), stack, facts.rabbitmq_version, labels, facts)
 
 
 def _signs_nothing(service: Service) -> bool:
@@ -84,6 +86,7 @@ def _signs_nothing(service: Service) -> bool:
 
 def check(project: Project, engine: Engine, missing_images: Sequence[str] = ()) -> stack_file.Stack:
     """Swarm, secrets, placements, settings; the stack as it would be. Raises ConfigurationError, as `prepare`."""
+    images.variant(project.variables)
     trouble = engine.swarm_trouble()
     if trouble:
         raise ConfigurationError(f"not ready: {trouble}")
@@ -116,7 +119,7 @@ def _exists(engine: Engine, kind: str, name: str) -> bool:
 
 def answers(host: str, port: int) -> bool:
     """Does anything there accept connections?"""
-    with suppress(OSError), socket.create_connection((host, port), PORT_SECONDS):
+    with suppress(OSError), connect(host, port, PORT_SECONDS):
         return True
     return False
 

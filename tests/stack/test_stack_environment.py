@@ -1,6 +1,7 @@
 """`.env`: written once, read after the environment."""
 
 import os
+import re
 import stat
 import threading
 from pathlib import Path
@@ -184,3 +185,15 @@ def test_the_example_has_to_be_there(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match="project's directory"):
         environment.write(tmp_path / "none", tmp_path / ".env")
     assert not (tmp_path / ".env").exists()
+
+
+def test_only_a_new_stack_gets_a_variant(run) -> None:
+    """An older one has its data under Alpine's user."""
+    run("init", ".")
+    new = Path(".env").read_text()
+    Path(".env").write_text(re.sub(r"(?m)^(RABBITMQ_VARIANT|REDIS_PASS)=.*\n", "", new))
+    _, out, _ = run("init", "--overwrite", ".")
+
+    assert "\nRABBITMQ_VARIANT=ubuntu\n" in new
+    assert "got random values for REDIS_PASS" in out
+    assert "RABBITMQ_VARIANT" not in Path(".env").read_text()

@@ -112,6 +112,9 @@ def test_an_image_is_probed_once_and_leaves_no_container(manager: Manager) -> No
         ("4.1", "4.2", {}, "names no series, which means 4.1"),
         ("4.1", "4.2", {"RABBITMQ_SERIES": "4.1"}, "asks for 4.1"),
         ("4.1", "4.1-debian", {}, "belongs to uid 100, and the new image runs as uid 999"),
+        ("4.1", "4.1-debian", {"RABBITMQ_VARIANT": "ubuntu"}, "To stay, set RABBITMQ_VARIANT=alpine"),
+        ("4.1-debian", "4.1", {}, "To stay, set RABBITMQ_VARIANT=ubuntu"),
+        ("4.1", "4.1-debian", {"RABBITMQ_BASE": "a-base"}, "Set RABBITMQ_BASE to an image of the same variant"),
         ("4.1", "4.1-standin", {}, "Set RABBITMQ_BASE=rabbitmq:4.1 to stay"),
         ("4.1", "4.1-standin", {"RABBITMQ_BASE": "a-base"}, "belongs to uid 100"),
         ("4.1-standin", "4.1-debian", {}, "an official image would replace a stand-in"),
@@ -178,6 +181,7 @@ def test_an_image_that_never_ran_can_be_taken_back(manager: Manager) -> None:
         (["19/docker"], True),
         (["18/docker", "19/docker"], True),
         (["docker.new"], True),
+        (["18/docker.rmqcluster-first-start"], True),
         (["18/docker"], False),
         (["docker"], False),
         (["."], False),
@@ -210,3 +214,19 @@ def test_postgres_never_starts_empty_beside_a_database(tmp_path: Path, there: li
 )
 def test_a_series_that_was_raised_and_not_built(version: str | None, variables: dict[str, str], is_said: bool) -> None:
     assert any("make build" in line for line in image_changes.other_series(version, variables)) is is_said
+
+
+@pytest.mark.parametrize(
+    ("base", "variables", "words"),
+    [
+        ("rabbitmq:4.3-management-alpine", {"RABBITMQ_VARIANT": "ubuntu"}, "asks for ubuntu"),
+        ("rabbitmq:4.3-management", {}, "Set RABBITMQ_VARIANT=ubuntu"),
+        ("rabbitmq:4.3-management", {"RABBITMQ_VARIANT": "ubuntu"}, ""),
+        ("rabbitmq:4.3-management-alpine", {}, ""),
+        ("rmqcluster/standin-rabbitmq:sid", {"RABBITMQ_VARIANT": "alpine"}, ""),
+    ],
+)
+def test_a_variant_that_was_changed_and_not_built(base: str, variables: dict[str, str], words: str) -> None:
+    said = "".join(image_changes.unbuilt(image_facts.ImageFacts(name=base, base_was_named=False), variables))
+
+    assert words in said if words else said == ""

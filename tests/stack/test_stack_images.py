@@ -70,7 +70,7 @@ def build(programs: Path, text: str, **variables: str) -> tuple[int, str, str]:
     (programs / "env").write_text(f"REDIS_IMAGE=here:2\nPOSTGRES_IMAGE=here:3\n{text}\n")
     (programs / "docker.asked").touch()
     environment = {"PATH": f"{programs}:/usr/bin:/bin", "ENV_FILE": str(programs / "env"), "TMPDIR": str(programs)}
-    environment |= {"BUILD_PYTHON": sys.executable, "HAS": "alpine", **variables}
+    environment |= {"BUILD_PYTHON": sys.executable, "HAS": "management", **variables}
     done = subprocess.run([TOP / "scripts/build.sh"], capture_output=True, text=True, timeout=60, env=environment)
     return done.returncode, done.stderr, (programs / "docker.asked").read_text()
 
@@ -109,6 +109,9 @@ def test_an_external_server_needs_no_image(programs: Path) -> None:
     [
         ("", "rabbitmq:4.1-management-alpine", "no"),
         ("RABBITMQ_SERIES=4.3", "rabbitmq:4.3-management-alpine", "no"),
+        ("RABBITMQ_SERIES=4.3\nRABBITMQ_VARIANT=ubuntu", "rabbitmq:4.3-management", "no"),
+        ("RABBITMQ_VARIANT=ubuntu", "rabbitmq:4.1-management", "no"),
+        ("RABBITMQ_SERIES=4.2\nRABBITMQ_VARIANT=alpine", "rabbitmq:4.2-management-alpine", "no"),
         ("RABBITMQ_SERIES=4.3\nRABBITMQ_BASE=here:1", "here:1", "yes"),
     ],
 )
@@ -129,6 +132,26 @@ def test_a_wrong_series_builds_nothing(programs: Path) -> None:
 
     assert (code, asked) == (78, "")
     assert "RABBITMQ_SERIES: 'latest' is not a series" in said
+
+
+def test_a_new_stack_is_on_ubuntu(programs: Path) -> None:
+    assert "BASE=rabbitmq:4.3-management " in build(programs, (TOP / ".env.example").read_text())[2]
+
+
+@pytest.mark.parametrize("beside", ["", "RABBITMQ_BASE=here:1"])
+def test_a_wrong_variant_builds_nothing(programs: Path, beside: str) -> None:
+    code, said, asked = build(programs, f"RABBITMQ_VARIANT=debian\n{beside}")
+
+    assert (code, asked) == (78, "")
+    assert "RABBITMQ_VARIANT: 'debian' is not a variant; give ubuntu or alpine" in said
+
+
+def test_a_variant_beside_a_base_is_pointed_out(programs: Path) -> None:
+    code, said, asked = build(programs, "RABBITMQ_VARIANT=ubuntu\nRABBITMQ_BASE=here:1")
+
+    assert code == 0
+    assert "RABBITMQ_VARIANT=ubuntu is not used: RABBITMQ_BASE wins" in said
+    assert "BASE=here:1 " in asked
 
 
 @pytest.mark.parametrize(

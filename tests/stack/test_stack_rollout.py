@@ -11,7 +11,7 @@ from stack_fakes import STACK, FakeEngine, node, task
 from stack_places import GIVEN, add, edit, made
 from stack_swarm import FakeSwarm
 
-from rmqcluster.errors import CommandFailed, NotRunning, OperationRefused
+from rmqcluster.errors import CommandFailed, ConfigurationError, NotRunning, OperationRefused
 from rmqcluster.rollout import text
 from rmqcluster.rollout.loop import Rollout, Timer, request_restart
 from rmqcluster.rollout.model import Intent, Underway
@@ -38,7 +38,7 @@ class Operator:
     def up(self, **variables: str) -> list[str]:
         """What it changed."""
         project = Project(self.place, GIVEN | variables)
-        prepared = up.Prepared(project, project, (), project.render(), VERSION)
+        prepared = up.Prepared(project, project, (), project.render(), VERSION, member_image=ImageFacts(VERSION))
         platform = self.platform(prepared)
         plan = deployment.plan(prepared, platform, self.swarm)
         self.said += text.plan_text(plan).splitlines()
@@ -195,6 +195,11 @@ def test_a_member_that_stops_is_not_said_to_lack_a_host(operator: Operator) -> N
 def test_a_series_that_was_not_built_is_pointed_out(operator: Operator) -> None:
     assert operator.up(RABBITMQ_SERIES="4.3") == []
     assert operator.said[0].startswith("warning: RABBITMQ_SERIES is 4.3, but the members' image has RabbitMQ 4.2.5")
+
+
+def test_a_wrong_variant_is_refused(operator: Operator) -> None:
+    with pytest.raises(ConfigurationError, match="RABBITMQ_VARIANT: 'Debian' is not a variant"):
+        operator.up(RABBITMQ_VARIANT="Debian")
 
 
 def test_a_restart_forces_one_member_after_the_other(operator: Operator) -> None:
