@@ -11,6 +11,7 @@ from support import wait_until
 
 from rmqcluster.broker import life
 from rmqcluster.broker.http import get_json
+from rmqcluster.client.server import Server, look_up
 from rmqcluster.config.settings import RedisSettings, Secret, Settings
 from rmqcluster.errors import BrokerUnavailable, StoreUnavailable
 from rmqcluster.operate import postgres, status_sources
@@ -87,7 +88,12 @@ def try_port(port):
     assert not up.answers("slow.test", port)
 
 
-@pytest.mark.parametrize("ask", [ask_broker, ask_supervisor, ask_epmd, ask_postgres, try_port])
+def list_brokers(port):
+    with pytest.raises(OSError, match=TOO_SLOW):
+        look_up(Server("slow.test", port, every=True), SECONDS)
+
+
+@pytest.mark.parametrize("ask", [ask_broker, ask_supervisor, ask_epmd, ask_postgres, try_port, list_brokers])
 def test_a_deadline_covers_the_lookup(resolver, port, ask):
     began = time.monotonic()
     ask(port)

@@ -2,14 +2,13 @@
 
 import http.client
 import re
-import socket
 from dataclasses import dataclass, field, replace
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from rmqcluster.config.parse import whole_number
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.strict_json import parse_json
-from rmqcluster.timed_http import TimedConnection, ask
+from rmqcluster.timed_http import TimedConnection, ask, resolved
 
 PORTS = {"amqp": 5672, "amqps": 5671}
 SUPERVISOR_PORT = 15680
@@ -141,8 +140,7 @@ def look_up(server: Server, seconds: float = ASK_SECONDS) -> list[Server]:
         return [replace(encrypted if tls else plain, host=host) for host, tls in _members(server, seconds).items()]
     if not server.every:
         return [server]
-    found = socket.getaddrinfo(server.host, server.port, type=socket.SOCK_STREAM)
-    hosts = sorted({str(entry[4][0]) for entry in found})
+    hosts = sorted({address for address, _ in resolved(server.host, server.port, seconds)})
     return [replace(server, host=host, every=False, name=server.host) for host in hosts]
 
 
