@@ -32,6 +32,7 @@ from rmqcluster.core.records import BrokerFacts, Counted, Counts, Identity
 from rmqcluster.rules.founding import remembered
 from rmqcluster.rules.frozen import broker_frozen
 from rmqcluster.rules.lost_disks import was_never_committed
+from rmqcluster.rules.partition import side_looks_smaller
 
 RECOVERY_SECONDS = (5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0)
 FAILING_SECONDS = 600.0  # above the longest pause between two attempts plus one attempt
@@ -83,6 +84,7 @@ class Memory:
     missed_since: Mapping[str, float] = field(default_factory=dict)
     observed_at: float = 0.0
     frozen_since: float | None = None
+    smaller_side_since: float | None = None
     drained: bool = False
     stop_prepared: bool = False
     hopeless_since: float = 0.0
@@ -221,6 +223,7 @@ def observe(
         memory.drained = False  # maintenance does not outlive the broker's run
     if now - memory.observed_at > GAP_SECONDS:
         memory.frozen_since = None  # this process stood still too, so the broker had no chance to answer
+        memory.smaller_side_since = None
     memory.observed_at = now
     o = Observation(
         now=now,
@@ -262,10 +265,11 @@ def _heard(answers: ProbeAnswers, reading: Reading, not_before: float, missed: M
 
 def _conclude(memory: Memory, o: Observation) -> Observation:
     """Remember what follows from the whole observation, and compare the disk with it."""
-    if o.broker.phase is not BrokerPhase.DOWN or e.join_target(o) is not None or (o.store and o.store.claim):
+    if o.broker.phase is not BrokerPhase.DOWN or e.join_target(o) is not None or e.open_claim(o) is not None:
         memory.hopeless_since = o.now
     memory.founding = remembered(o)
     memory.frozen_since = (memory.frozen_since or o.now) if broker_frozen(o) else None
+    memory.smaller_side_since = (memory.smaller_side_since or o.now) if side_looks_smaller(o) else None
     if e.strayed(o):
         memory.strayed = True
     elif e.stage(o) is Stage.MEMBER:

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Mapping
 
 from rmqcluster.core.generations import is_current
-from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, Stage, View, once
+from rmqcluster.core.model import Announcement, BrokerPhase, Claim, DiskKind, Observation, Stage, View, once
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.retirement import is_outside, retired
 from rmqcluster.core.versions import series
@@ -189,6 +189,12 @@ def claim_is_mine(o: Observation) -> bool:
     return o.store.claim is not None and o.store.claim.instance == o.instance
 
 
+def open_claim(o: Observation) -> Claim | None:
+    """The founding that I may take part in: none beside a cluster that this process has met, which may only hang."""
+    claim = o.store.claim if o.store is not None else None
+    return claim if claim is not None and o.seen_cluster_id in (None, claim.cluster_id) else None
+
+
 def is_committed(o: Observation) -> bool:
     """Is the cluster that my marker names the committed one? A record that was read once counts while none is there."""
     return o.disk.cluster_id is not None and (committed_id(o) or o.seen_cluster_id) == o.disk.cluster_id
@@ -288,7 +294,7 @@ def join_target(o: Observation) -> Announcement | None:
         master = others(o).get(o.store.master or "")
         proven = master is not None and master.mutual and master.view and master.cluster_id == committed
         return master if proven and master is not None and master.broker is BrokerPhase.READY else None
-    claim = o.store.claim
+    claim = open_claim(o)
     founder = others(o).get(claim.node) if claim is not None else None
     if claim is None or founder is None or founder.instance != claim.instance:
         return None
@@ -324,10 +330,8 @@ def waits_for_founder(version: str | None) -> bool:
 
 def target_cluster_id(o: Observation) -> str | None:
     """The id that a joiner joins now: the committed one, else that of the standing claim."""
-    committed = committed_id(o)
-    if committed is not None or o.store is None or o.store.claim is None:
-        return committed
-    return o.store.claim.cluster_id
+    claim = open_claim(o)
+    return committed_id(o) or (claim.cluster_id if claim is not None else None)
 
 
 def stands_alone(o: Observation) -> bool:

@@ -276,11 +276,12 @@ class Observation(_Answered):
     view: View | None = None  # whom my own broker lists; None unknown
     probe_failed: bool = False  # the last request to my own broker got no answer
     frozen_since: float | None = None  # since when every tick has found my broker frozen
+    smaller_side_since: float | None = None  # the same of my broker on the smaller side of a partition
     peer_views: Mapping[str, View] = field(default_factory=dict)  # asked of peers directly, when Redis is silent
     peer_disks: Mapping[str, DiskReport] = field(default_factory=dict)  # the same of their supervisors
     silence: Silence | None = None  # of the members that the operator gave up; None: not asked yet, or not possible
     host: str | None = None
-    seen_cluster_id: str | None = None  # a committed id this process has met; it never founds beside one
+    seen_cluster_id: str | None = None  # a committed id this process has met; it takes no part in a founding beside one
     claim_safe_until: float = 0.0  # until when my claim can be trusted without asking Redis again
     owner_moved_at: float = 0.0  # when the owner of my name last sent a heartbeat, or was first seen
     owner_moves: int = 0  # how many heartbeats it has sent while I watched

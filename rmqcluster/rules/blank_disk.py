@@ -60,6 +60,10 @@ def claim_already_used(o: Observation) -> bool:
     return marker is not None and claim is not None and marker.cluster_id == claim.cluster_id
 
 
+def another_cluster_seen(o: Observation) -> bool:
+    return e.open_claim(o) is None
+
+
 def founding_open(o: Observation) -> bool:
     """No record, no claim, no node with data, a blank majority, and no cluster ever seen by this process."""
     free = o.store is not None and o.store.record is None and o.store.claim is None
@@ -75,8 +79,8 @@ def missing_for_founding(o: Observation) -> str:
     """What a founding is still waiting for."""
     blanks = e.blank_announcements(o)
     missing = o.policy.majority - len(blanks)
-    if o.store is not None and o.store.claim is not None:
-        return f"{o.store.claim.node} claims the founding: waiting until its broker boots"
+    if claim := e.open_claim(o):
+        return f"{claim.node} claims the founding: waiting until its broker boots"
     if o.seen_cluster_id is not None:
         return f"cluster {cluster_name(o.seen_cluster_id)} was seen before: waiting for a member with data"
     waits = [f"{n} had joined {', '.join(sorted(whom))}" for n, whom in sorted(e.undecided(o).items())]
@@ -142,6 +146,11 @@ def start_new_founding(o: Observation) -> Outcome:
     return Outcome((AbandonClaim(text),), text, "waiting")
 
 
+def give_up_claim(o: Observation) -> Outcome:
+    text = f"cluster {cluster_name(o.seen_cluster_id)} was seen since this node claimed a founding: it is abandoned"
+    return Outcome((AbandonClaim(text),), text, "waiting")
+
+
 def found(o: Observation) -> Outcome:
     claim = o.store.claim if o.store else None
     assert claim is not None, "guarded by claim_is_mine with a reading"
@@ -176,6 +185,7 @@ RULES = section(broker_down,
     Rule(482, (spoiled_again,), hold_spoiled, "a third founding would fail like the two before"),
     Rule(483, (claim_is_mine, claim_already_used), start_new_founding,
          "one id, one broker: nodes that joined the old broker must not count as members of the next"),
+    Rule(484, (claim_is_mine, another_cluster_seen), give_up_claim, "a member that was heard may only hang"),
     Rule(485, (claim_is_mine,), found, "the claim is mine: the intent is written to disk first"),
     Rule(490, (founding_open,), claim, "a majority announced blank disks and no node has data"),
     Rule(492, (master_wait_over,), exit_without_master, "every wait has a timeout"),

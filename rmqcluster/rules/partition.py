@@ -15,23 +15,22 @@ from rmqcluster.rules.shared import broker_ready, found_for, membership_confirme
 RECONNECTED_SECONDS = 10.0  # brokers that connect again see each other well before
 
 
-def on_smaller_side(o: Observation) -> bool:
+def side_looks_smaller(o: Observation) -> bool:
     """My broker and a running peer do not see each other, and the peer's side is larger, or the first by name."""
-    return o.view is not None and any(_rank(theirs) < _rank(o.view) for theirs in _other_sides(o))
-
-
-def restart_is_due(o: Observation) -> bool:
-    """The other side is a majority without me, or nothing has changed here for longer than a heartbeat is believed.
-
-    Without the second no side would ever be a majority again. Sooner, each side could restart because of an old report
-    of the other.
-    """
     if o.view is None:
         return False
-    settled_seconds = o.policy.ttl_seconds + o.policy.heartbeat_seconds
-    missed = o.view.members - o.view.running
-    settled = all(o.waited(o.missed_since.get(n, o.now), settled_seconds) for n in missed)
-    return settled or any(side.sees_majority() for side in _other_sides(o))
+    views, missed = e.peer_views(o), o.view.members - o.view.running
+    other_sides = [views[n] for n in missed & views.keys() if n in views[n].running and o.me not in views[n].running]
+    return any(_rank(theirs) < _rank(o.view) for theirs in other_sides)
+
+
+def on_smaller_side(o: Observation) -> bool:
+    """My side has looked the smaller one for longer than brokers take to reconnect, and than a report is believed.
+
+    The views that are compared differ in age. While a member comes or goes, each side can look smaller to itself.
+    """
+    seconds = max(RECONNECTED_SECONDS, o.policy.ttl_seconds + o.policy.heartbeat_seconds)
+    return o.smaller_side_since is not None and o.waited(o.smaller_side_since, seconds) and side_looks_smaller(o)
 
 
 def mnesia_partitioned(o: Observation) -> bool:
@@ -55,16 +54,9 @@ def _rank(side: View) -> tuple[int, list[str]]:
     return -len(side.running), sorted(side.running)
 
 
-def _other_sides(o: Observation) -> list[View]:
-    """What running peers see that my broker has missed for long, and that do not see it either."""
-    views = e.peer_views(o)
-    missed = [n for n, since in o.missed_since.items() if n in views and o.waited(since, RECONNECTED_SECONDS)]
-    return [views[n] for n in missed if n in views[n].running and o.me not in views[n].running]
-
-
 # fmt: off
 RULES = section(broker_ready,
-    Rule(634, (membership_confirmed, on_smaller_side, restart_is_due, mnesia_partitioned), restart_partitioned,
+    Rule(634, (membership_confirmed, on_smaller_side, mnesia_partitioned), restart_partitioned,
          "Mnesia reunites only when one side boots again; the smaller side does"),
     Rule(636, (membership_confirmed, on_smaller_side, not_checked_lately), check_mnesia,
          "a network partition heals by itself, one that only Mnesia remembers does not"),

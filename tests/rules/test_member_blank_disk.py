@@ -30,7 +30,7 @@ from rule_checks import fires
 from rmqcluster.core import actions as act
 from rmqcluster.core import evidence as e
 from rmqcluster.core.founding_facts import Founding
-from rmqcluster.core.model import DiskKind, Observation, Policy, Purpose, Record
+from rmqcluster.core.model import Disk, DiskKind, Observation, Policy, Purpose, Record
 from rmqcluster.core.operations import OperationKind
 
 
@@ -134,6 +134,11 @@ def test_450_joins_a_founder_that_is_up() -> None:
     assert fires(450, observe(store=store), act.StartBroker).actions[0].target == B  # type: ignore[attr-defined]
 
 
+def test_450_joins_a_founder_of_the_cluster_that_was_seen() -> None:
+    """450: Redis went back to before the commit; that founding is no second cluster."""
+    fires(450, observe(store=stored(founder_of_ours(), claim=CLAIM_OF_B), seen_cluster_id=ID), act.StartBroker)
+
+
 def test_460_holds_when_all_disks_are_blank() -> None:
     """460: Redis remembers a cluster and a blank majority is all there is: an operator decides."""
     assert fires(460, observe(store=stored(says(B), record=Record(ID, 1, B)))).held
@@ -165,6 +170,11 @@ def test_482_holds_after_two_spoiled_foundings() -> None:
 def test_483_gives_a_used_claim_back() -> None:
     """483: a second broker under the same founding id would be taken for the first: the claim is given up."""
     fires(483, observe(FOUNDING, store=stored(says(B), claim=MY_CLAIM)), act.AbandonClaim)
+
+
+def test_484_gives_a_claim_back_after_a_member_was_heard() -> None:
+    """484: a member with data spoke between the claim and the boot, and is silent again (S1)."""
+    fires(484, observe(store=stored(says(B), claim=MY_CLAIM), seen_cluster_id=OTHER_ID), act.AbandonClaim)
 
 
 def test_485_founds_with_the_claim() -> None:
@@ -232,3 +242,11 @@ def test_495_an_older_copy_of_redis_does_not_remember_the_end_of_a_founding() ->
 def test_a_version_that_is_none_waits_for_no_founder(version: str | None) -> None:
     """Versions of others come from Redis: a digit that is no number must not end a tick."""
     assert not e.waits_for_founder(version)
+
+
+@pytest.mark.parametrize("disk", [BLANK, JOINING], ids=["blank", "it had joined that founding"])
+def test_495_joins_no_founding_beside_a_cluster_that_was_seen(disk: Disk) -> None:
+    """495: the members of that cluster may only hang while Redis is empty (S1)."""
+    o = observe(disk, store=stored(founder_of_ours(), claim=CLAIM_OF_B), seen_cluster_id=OTHER_ID)
+
+    assert "was seen before" in fires(495, o).reason
