@@ -29,8 +29,10 @@ def on_smaller_side(o: Observation) -> bool:
 
     The views that are compared differ in age. While a member comes or goes, each side can look smaller to itself.
     """
+    if o.smaller_side_since is None or not side_looks_smaller(o):
+        return False
     seconds = max(RECONNECTED_SECONDS, o.policy.ttl_seconds + o.policy.heartbeat_seconds)
-    return o.smaller_side_since is not None and o.waited(o.smaller_side_since, seconds) and side_looks_smaller(o)
+    return o.waited(o.smaller_side_since, seconds)
 
 
 def mnesia_partitioned(o: Observation) -> bool:
