@@ -75,3 +75,19 @@ def test_a_member_that_boots_between_two_sides_restarts_only_the_smaller() -> No
     converge(world)
 
     assert [node for node, run in runs.items() if world.processes[node].broker.run != run] == [hung]
+
+
+def test_the_duplicate_that_holds_half_of_a_pair_is_kept_though_it_died() -> None:
+    """The blank one is held and asks for the right volume; with that the pair serves again (S4, L2)."""
+    world = new_world(size=2, start_at=(COLD_START_SECONDS, 0.0))
+    name = world.names[0]
+    twin = world.start_twin(name)
+    world.kernel.run_until(COLD_START_SECONDS - 1.0)
+    twin.kill()
+    run_for(world, 30.0)
+    said = world.processes[name].agent.snapshot
+    assert said is not None
+    assert "mount the right volume" in (said.decision.held or "")
+    converge(world)
+
+    assert world.disks[name] is twin.disk

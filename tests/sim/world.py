@@ -185,13 +185,23 @@ class World:
             return
         original = self.processes.get(twin.node)
         proven = twin.disk.marker is not None and twin.disk.marker.stage is Stage.MEMBER
-        if twin.dead or not (proven or self.disks[twin.node].db is None or self._has_joined_instead(twin)):
+        serves = not twin.dead and (proven or self.disks[twin.node].db is None or self._has_joined_instead(twin))
+        if not (serves or self._is_needed(twin.disk)):
             twin.kill()
             return
         if original is not None:
             original.kill()
         self.processes[twin.node], self.disks[twin.node] = twin, twin.disk
         self.hosts[twin.node] = twin.host
+        self.start(twin.node)
+
+    def _is_needed(self, disk: SimDisk) -> bool:
+        """Would a committed cluster be left without a majority of its disks? No schedule may do that: `may_wipe`."""
+        db = disk.db
+        if db is None or not db.is_member or db.cluster.founding_id not in self.checker.committed:
+            return False
+        intact = sum(1 for n, d in db.cluster.members.items() if n != disk.node and self._is_intact(n, d))
+        return intact <= len(db.cluster.members) // 2
 
     def _has_joined_instead(self, twin: SimProcess) -> bool:
         """Is its disk the one that a founding counts on? Without it the commit may have no majority of disks."""
