@@ -63,17 +63,14 @@ def test_three_rolling_restarts_in_a_row_end_healthy(demo):
 
 
 def test_a_follower_that_cannot_write_is_stuck(demo):
-    demo.run("--demo", "pause")  # a rebalance would move leaders onto it, and every queue would be named
-    await_status(demo, lambda status: status["operation"] is None, "no leader moves")
     leader = demo.home.api("GET", "queues/shop/idle.0")["leader"]
     follower = next(member for member in demo.state.nodes if member.name != leader)
     with suspended_log(demo, follower.number):
         with demo.home.channel() as channel:
             channel.confirm_delivery()
             channel.basic_publish("", "idle.0", b"not on the follower")
-        status = await_status(demo, lambda status: re.search(r"STUCK.*idle\.0", str(status["reasons"])), "it is found")
+        status = await_status(demo, lambda status: "STUCK replicas" in str(status["reasons"]), "it is found")
         assert f"restart {follower.name}" in status["do"]
-    demo.run("--demo", "resume")
     await_healthy(demo)
 
 

@@ -39,7 +39,7 @@ class StatusChecker:
         if now - self._looked_at >= LOOKS_SECONDS:
             self._looked_at = now
             self._wrong = {what: self._wrong.get(what, now + seconds) for what, seconds in self._troubles()}
-            self._down_since = {node: self._down_since.get(node, now) for node in self._down()}
+        self._down_since = {node: self._down_since.get(node, now) for node in self._down()}
         lasting = [what for what, due in self._wrong.items() if due <= now]
         down = {node for node, since in self._down_since.items() if now - since > self._noticed_seconds()}
         if not (lasting or down) or now - self._read_at.get(process.instance, -READS_SECONDS) < READS_SECONDS:
@@ -64,7 +64,7 @@ class StatusChecker:
 
     def _check_serving(self, process: "SimProcess", status: Status, down: set[str]) -> None:
         for member in status.members:
-            if member.serves and member.node in down and member.node in self._down():
+            if member.serves and member.node in down:
                 raise Violation("L6", f"{process.instance} shows that {member.node} serves: {status.headline}")
 
     def _troubles(self) -> Iterator[tuple[str, float]]:
