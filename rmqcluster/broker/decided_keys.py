@@ -93,13 +93,15 @@ def terms(file: Path) -> Iterator[tuple[int, str]]:
     would find is found; a file that is no valid term is refused by the broker itself.
     """
     text, within, application, first = read_text(file), list[str](), "", False
+    line, counted = 1, 0
     for token in _TOKEN.finditer(text):
         bracket, atom = token["bracket"], token["word"] or token["quoted"]
         if bracket is None:
             if first and atom and within == _APPLICATION:
                 application = atom
             elif first and atom and within == _KEY:
-                yield text.count("\n", 0, token.start()) + 1, f"{application}.{atom}"
+                line, counted = line + text.count("\n", counted, token.start()), token.start()
+                yield line, f"{application}.{atom}"
             first = first and token[0].startswith("%")
         elif bracket in "[{":
             within.append(bracket)

@@ -35,7 +35,9 @@ def _is_pattern(value: object) -> bool:
     """Only what is wrong in RabbitMQ's dialect too, which has more escapes and groups than Python's."""
     if not isinstance(value, str):
         return False
-    plain = re.sub(r"\\Q.*?(?:\\E|$)|\\.|\[\^?\]?(?:\[:\w+:\]|\\.|[^\]])*\]", "x", value)
+    # A class that is never closed takes the rest, so that no text is scanned twice.
+    parts = r"\\Q.*?(?:\\E|$)|\\.|\[\^?\]?(?:\[:\w+:\]|\\.|[^\]])*+(?:\]|(?P<open>\Z))"
+    plain = re.sub(parts, lambda part: "x" if part["open"] is None else "[", value)
     return "[" not in plain and plain.count("(") == plain.count(")") and not plain.startswith(("*", "+", "?"))
 
 

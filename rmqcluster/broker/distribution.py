@@ -18,7 +18,7 @@ from rmqcluster.errors import ConfigurationError
 TOOL_ARGUMENTS = "RABBITMQ_CTL_ERL_ARGS"
 _PROTOCOL, _OPTIONS_FILE = ("-proto_dist", "inet_tls"), "distribution.config"
 _OWN_PROTOCOL = re.compile(r"^[^#\n]*?(-proto_dist|-ssl_dist_opt)", re.MULTILINE)
-_TOOL_LINE = re.compile(r"^\s*(export\s+)?(RABBITMQ_)?CTL_ERL_ARGS=.*", re.MULTILINE)
+_TOOL_LINE = re.compile(r"^[ \t]*(export\s+)?(RABBITMQ_)?CTL_ERL_ARGS=.*", re.MULTILINE)
 _PLAIN_PATH = re.compile(r"[\w/.@+,:=-]+", re.ASCII)  # RabbitMQ's scripts split and expand what they pass to Erlang
 
 

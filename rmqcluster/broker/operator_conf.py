@@ -107,7 +107,7 @@ def is_erlang(file: Path) -> bool:
     """Is it in the old format, Erlang terms? Then it replaces `advanced.config`."""
     if file.suffix in (".conf", ".config"):
         return file.suffix == ".config"
-    return re.match(r"(?:\s|%.*)*\[", read_text(file)) is not None
+    return re.match(r"(?:\s|%.*)*+\[", read_text(file)) is not None
 
 
 def read_text(file: Path) -> str:

@@ -22,8 +22,11 @@ def listed(file: Path) -> dict[str, int]:
 
 def listed_in(content: str) -> dict[str, int]:
     text = _COMMENT.sub("", content)
-    found = re.finditer(r"'([^']+)'|[a-z]\w*", text)
-    return {one[1] or one[0]: text.count("\n", 0, one.start()) + 1 for one in found}
+    lines, line, counted = {}, 1, 0
+    for name in re.finditer(r"'([^']+)'|[a-z]\w*", text):
+        line, counted = line + text.count("\n", counted, name.start()), name.start()
+        lines[name[1] or name[0]] = line
+    return lines
 
 
 def check_syntax(file: Path) -> None:

@@ -122,7 +122,7 @@ class ReplyReader:
         bad = [name for name in found if not is_node_name(name)]
         if bad:
             self._warn(key, f"holds an invalid node name ({printable(bad[0], 60)})")
-        good = [name for name in found if name not in bad]
+        good = [name for name in found if is_node_name(name)]
         if len(good) > NAMES_LIMIT:
             self._warn(key, f"holds {len(good)} names; only {NAMES_LIMIT} are read")
         return frozenset(good)

@@ -18,6 +18,7 @@ from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm.facts import DEFAULT_SIZE, MEMBERS
 
 ANSWER_SECONDS = 20.0
+ANSWER_BYTES_MAX = 64 * 1024 * 1024
 
 
 def main() -> int:
@@ -66,9 +67,12 @@ def _purge(host: str, header: dict[str, str]) -> int:
 def ask(host: str, method: str, path: str, header: dict[str, str]) -> bytes:
     """Raises OSError or HTTPException without an answer, ValueError if it is a refusal."""
     api = management_endpoint(load(os.environ, None, role="client"))
-    status, body = timed_http.ask(open_connection(host, api.port, api.tls, ANSWER_SECONDS), method, path, header)
+    connection = open_connection(host, api.port, api.tls, ANSWER_SECONDS)
+    status, body = timed_http.ask(connection, method, path, header, ANSWER_BYTES_MAX + 1)
     if status >= 300:
         raise ValueError(f"HTTP {status}")
+    if len(body) > ANSWER_BYTES_MAX:
+        raise ValueError(f"the answer is longer than {ANSWER_BYTES_MAX} bytes")
     return body
 
 

@@ -16,6 +16,7 @@ from rmqcluster.swarm.facts import SOCKET, STACK_LABEL
 from rmqcluster.timed_http import TimedSocket, ask
 
 ANSWER_SECONDS = 20.0
+ANSWER_BYTES_MAX = 16 * 1024 * 1024
 IN_USE_SECONDS = 60.0  # containers of a stack that was just removed may still be stopping
 POLL_SECONDS = 1.0
 IN_USE = 409
@@ -61,7 +62,7 @@ def _names(stack: str) -> list[str]:
 
 
 def ask_engine(method: str, path: str) -> tuple[int, bytes]:
-    return ask(_Connection("localhost"), method, path)
+    return ask(_Connection("localhost"), method, path, most_bytes=ANSWER_BYTES_MAX)
 
 
 if __name__ == "__main__":
