@@ -15,6 +15,7 @@ from rmqcluster.strict_json import parse_json
 from rmqcluster.text import printable
 
 SHIPPED_VHOST = "/fog"  # in the shipped files; it stands for the one that RMQCLUSTER_VHOST names
+_STOCK_VHOST = "/"  # a stock broker has it, so files that were written for one do not list it
 _SECTIONS = ("vhosts", "users", "permissions", "topic_permissions", "parameters", "global_parameters", "policies")
 _TOPOLOGY = ("queues", "exchanges", "bindings")
 _NAMED = ("vhosts", "users", "policies", "queues", "exchanges")
@@ -106,6 +107,8 @@ def check(document: object, vhost: str = SHIPPED_VHOST) -> Definitions:
         raise ValueError(f"unknown section {name!r}; {parse.meant(name, _SECTIONS + _TOPOLOGY) or 'remove it'}")
     definitions = {name: _section(document, name) for name in (*_SECTIONS, *_TOPOLOGY) if name in document}
     definitions = _placed(definitions, document, vhost)
+    if _STOCK_VHOST in _named_vhosts(definitions):
+        definitions = with_vhost(definitions, _STOCK_VHOST)
     vhosts = {row["name"] for row in definitions.get("vhosts", [])}
     for section in _IN_VHOST:
         for index, row in enumerate(definitions.get(section, [])):
@@ -125,12 +128,13 @@ def check(document: object, vhost: str = SHIPPED_VHOST) -> Definitions:
 def _placed(definitions: Definitions, document: Mapping[str, object], vhost: str) -> Definitions:
     """With every row in a virtual host. The configured one gets the rows that name none, and the shipped topology."""
     listed = [row["name"] for row in definitions.get("vhosts", [])]
-    named = {row.get("vhost") for section in _IN_VHOST for row in definitions.get(section, [])}
+    named = _named_vhosts(definitions)
     # The export of one virtual host lists none, though its policies may name the one that they came from.
     in_topology = {row.get("vhost") for section in _TOPOLOGY for row in definitions.get(section, [])}
     is_export = not listed and in_topology == {None} and len(named) <= 2
     moved = named if is_export else {None} if vhost in listed else {None, SHIPPED_VHOST}
-    if listed and {vhost, SHIPPED_VHOST}.isdisjoint(listed):
+    about = listed or (list(named) if _STOCK_VHOST in named and not is_export else [])
+    if about and {vhost, SHIPPED_VHOST}.isdisjoint(about):
         return definitions  # the file is about other virtual hosts: a row that names none has forgotten it
     placed = dict(definitions)
     for section in placed.keys() & _IN_VHOST:
@@ -141,6 +145,10 @@ def _placed(definitions: Definitions, document: Mapping[str, object], vhost: str
         metadata = document.get("metadata")  # with its default queue type
         placed["vhosts"] = [{"name": vhost, **({"metadata": metadata} if isinstance(metadata, dict) else {})}]
     return placed
+
+
+def _named_vhosts(definitions: Definitions) -> set[object]:
+    return {row.get("vhost") for section in _IN_VHOST for row in definitions.get(section, [])}
 
 
 def _section(document: Mapping[str, object], name: str) -> list[dict[str, object]]:

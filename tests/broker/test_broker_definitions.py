@@ -232,6 +232,25 @@ def test_what_a_definitions_file_may_leave_out_is_filled_in() -> None:
     assert (made["exchanges"][0]["auto_delete"], made["exchanges"][0]["durable"]) == (False, True)
 
 
+@pytest.mark.parametrize(
+    ("listed", "used", "vhosts"),
+    [
+        (None, ["/"], ["/"]),
+        ([], ["/"], ["/"]),
+        (["shop"], ["/", "shop"], ["shop", "/"]),
+        (None, ["/", "/fog"], ["/fog", "/"]),
+        (["/"], ["/"], ["/"]),
+        (["shop"], ["shop"], ["shop"]),
+    ],
+)
+def test_the_vhost_of_a_stock_broker_need_not_be_listed(listed, used, vhosts) -> None:
+    given = {"queues": [{**QUEUE, "vhost": name} for name in used]}
+    checked = definitions.check(given if listed is None else given | {"vhosts": [{"name": name} for name in listed]})
+
+    assert [row["name"] for row in checked["vhosts"]] == vhosts
+    assert [row["vhost"] for row in checked["queues"]] == used
+
+
 BINDING = {"vhost": "/", "destination": "q", "destination_type": "queue", "routing_key": ""}
 QUEUE = {"name": "q", "vhost": "/", "durable": True, "arguments": {}}
 
@@ -244,7 +263,8 @@ QUEUE = {"name": "q", "vhost": "/", "durable": True, "arguments": {}}
         ('{"que": []}', "unknown section 'que'"),
         ('{"queues": {}}', "queues: must be a list"),
         ('{"vhosts": [{}]}', r"vhosts\[0\]: has no name"),
-        ({"queues": [QUEUE]}, "vhost '/' is not among"),
+        ({"queues": [{**QUEUE, "vhost": "shop"}]}, "vhost 'shop' is not among"),
+        ({"queues": [QUEUE, {"name": "r", "durable": True}]}, r'queues\[1\]: has no "vhost"'),
         ({"vhosts": [{"name": "/"}], "queues": [{**QUEUE, "durable": False}]}, r"queues\[0\] \(q\): must be durable"),
         (
             {"vhosts": [{"name": "/"}], "queues": [{**QUEUE, "arguments": {"x-queue-mode": "lazy"}}]},
