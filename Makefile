@@ -61,8 +61,9 @@ finalize: client ## end an upgrade: enable the new feature flags and Khepri (ask
 backup: client ## write accounts, queue definitions and tasks, but no messages, to FILE=backup.zip (TARGET=demo)
 	@$(if $(filter demo,$(TARGET)),$(RMQCLUSTER) --demo,$(SWARM)) backup '$(or $(FILE),backup.zip)'
 
-restore: client ## restore FILE=backup.zip into the running cluster; asks before it overwrites (PLAN=1 only shows; TARGET=demo)
-	@$(if $(filter demo,$(TARGET)),$(RMQCLUSTER) --demo,$(SWARM)) restore '$(or $(FILE),backup.zip)' $(if $(call is_on,$(PLAN)),--plan) $(ASKED)
+restore: client ## restore FILE=backup.zip into the running cluster; asks before it overwrites (PLAN=1 only shows; SKIP_REFUSED=1; ONLY=definitions or tasks; TARGET=demo)
+	@$(if $(filter demo,$(TARGET)),$(RMQCLUSTER) --demo,$(SWARM)) restore '$(or $(FILE),backup.zip)' $(if $(call is_on,$(PLAN)),--plan) $(ASKED) \
+		$(if $(call is_on,$(SKIP_REFUSED)),--skip-refused) $(if $(ONLY),--only '$(ONLY)')
 
 down: client ## stop and remove the stack; volumes stay (asks)
 	@$(SWARM) down $(ASKED)

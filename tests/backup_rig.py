@@ -33,9 +33,20 @@ def queue(name, **arguments):
     return {"vhost": "/fog", "name": name, "durable": True, "auto_delete": False, "arguments": arguments}
 
 
+def exchange(name, **more):
+    return {"vhost": "/fog", "name": name, "type": "topic", "durable": True, "internal": False, **more}
+
+
+def binding(source, destination, kind="queue"):
+    return {"vhost": "/fog", "source": source, "destination": destination, "destination_type": kind}
+
+
 @dataclass
 class MemoryBroker:
-    """`imports` are the bodies of all requests that changed something. `refuses` names a section."""
+    """`imports` are the bodies of all requests that changed something. `refuses` names a section.
+
+    It refuses rows and exports as the release in `definitions` does.
+    """
 
     port: int = 0
     definitions: dict = field(default_factory=dict)
@@ -43,13 +54,16 @@ class MemoryBroker:
     down: set = field(default_factory=set)
     imports: list = field(default_factory=list)
     refuses: str = ""
+    refused_names: set = field(default_factory=set)
+    ignored_names: set = field(default_factory=set)  # an import succeeds without these rows
+    plugins: tuple = ("rabbit",)
 
-    def found(self, cluster_id):
+    def found(self, cluster_id, version="4.2.5"):
         """Blank, as provisioned with secrets of its own."""
         made = [["permission", "/fog", "admin"]]
         self.members, self.imports = {}, []
         self.definitions = {
-            "rabbitmq_version": "4.2.5",
+            "rabbitmq_version": version,
             "users": [user(name, cluster_id, "rmqcluster") for name in ("admin", MONITOR_USER)],
             "vhosts": [{"name": "/fog"}],
             "permissions": [permission("admin", "/fog")],
@@ -79,23 +93,49 @@ class MemoryBroker:
 
     def answer(self, path, body):
         if path == "/api/nodes":
-            return 200, [
-                {"name": n, "running": n not in self.down, "applications": [{"name": "rabbit"}]} for n in NODES
-            ]
+            applications = [{"name": name} for name in self.plugins]
+            return 200, [{"name": n, "running": n not in self.down, "applications": applications} for n in NODES]
+        if path == "/api/exchanges":
+            built_in = [exchange(name) for name in ("", "amq.topic")]
+            return 200, [*built_in, *self.definitions.get("exchanges", ())]
+        if path == "/api/global-parameters":
+            return 200, self.definitions["global_parameters"]
         if path == "/api/queues":
             rows = self.definitions.get("queues", ())
             kinds = {row["name"]: row["arguments"].get("x-queue-type", "quorum") for row in rows}
             return 200, [{**row, "type": kinds[row["name"]], "members": self.members[row["name"]]} for row in rows]
         if body is None:
-            return 200, self.definitions
+            return 200, self.export()
         if self.refuses in body:
             return 400, {"reason": "not today"}
         self.imports.append(body)
         if path.endswith("/replicas/add"):
             self.members[unquote(path.split("/")[-3])].append(body["node"])
-        else:
-            self.declare(**body)
+            return 200, None
+        for section, rows in body.items():
+            for row in rows:
+                if reason := self.objection(section, row):
+                    return 400, {"reason": reason}
+                if row.get("name") not in self.ignored_names:
+                    self.declare(**{section: [row]})
         return 200, None
+
+    def export(self):
+        if self.definitions["rabbitmq_version"] != "4.3.6":
+            return self.definitions
+        exchanges = [row for row in self.definitions.get("exchanges", ()) if not row.get("internal")]
+        parameters = [row for row in self.definitions["global_parameters"] if not row["name"].startswith("internal")]
+        return self.definitions | {"exchanges": exchanges, "global_parameters": parameters}
+
+    def objection(self, section, row):
+        needs = []
+        if section == "bindings":
+            needs = [("exchanges", row["source"]), (f"{row['destination_type']}s", row["destination"])]
+        if section == "topic_permissions" and self.definitions["rabbitmq_version"] == "4.3.6":
+            needs = [("exchanges", row["exchange"])]
+        if any(name != "amq.topic" and self.row(where, name) is None for where, name in needs):
+            return "resources_missing"
+        return f"invalid: {row.get('value', row['name'])}" if row.get("name") in self.refused_names else None
 
 
 @contextmanager

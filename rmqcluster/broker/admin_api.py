@@ -5,10 +5,10 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from functools import partial
-from itertools import islice
 from typing import Any
 from urllib.parse import quote
 
+from rmqcluster.broker.definition_export import BYTES_MAX, VALUES_MAX, completed, count_values
 from rmqcluster.broker.endpoints import management_endpoint
 from rmqcluster.broker.http import open_connection
 from rmqcluster.config import parse
@@ -20,7 +20,8 @@ from rmqcluster.timed_http import login
 
 NODES_SECONDS = 20.0
 REPLY_SECONDS = 120.0
-REPLY_MIB_MAX, _MIB = 256, 1024 * 1024
+_MIB = 1024 * 1024
+_EXCHANGES = "/api/exchanges?disable_stats=true&columns=vhost,name,type,durable,auto_delete,internal,arguments"
 # RabbitMQ limits a request's size, and closes a connection that is idle for 60 s.
 _ROWS_AT_ONCE = {"vhosts": 5, "queues": 25}
 _OTHER_ROWS_AT_ONCE = 200
@@ -56,8 +57,15 @@ class AdminApi:
         rows = self._rows("/api/queues?disable_stats=true&columns=vhost,name,type,members", REPLY_SECONDS)
         return [{**row, "members": row.get("members") or []} for row in rows if row.get("type")]
 
-    def definitions(self) -> Any:
-        return self._get("/api/definitions", REPLY_SECONDS)
+    def definitions(self) -> dict[str, Any]:
+        """The export, with what RabbitMQ leaves out of it."""
+        export = self._get("/api/definitions", REPLY_SECONDS)
+        listings = self._rows(_EXCHANGES, REPLY_SECONDS), self._rows("/api/global-parameters", REPLY_SECONDS)
+        try:
+            return completed(export, *listings)
+        except (AttributeError, TypeError) as error:
+            words = f"the broker at {self._address} reported its definitions in an unknown form"
+            raise BrokerUnavailable(words) from error
 
     def declare(self, definitions: Mapping[str, Sequence[Mapping[str, Any]]]) -> None:
         """Import them in the given order of sections. May be repeated."""
@@ -94,14 +102,25 @@ class AdminApi:
             with closing(open_connection(*parse.address(self._address), self._tls, seconds)) as connection:
                 connection.request(method, path, body, self._headers)
                 answer = connection.getresponse()
-                parts = iter(partial(answer.read, _MIB), b"")  # one large read would reserve its whole limit
-                status, content = answer.status, b"".join(islice(parts, REPLY_MIB_MAX))
+                status, content = answer.status, self._read(answer, path)
         except (OSError, http.client.HTTPException) as error:
             words = str(error) or type(error).__name__
             raise BrokerUnavailable(f"the management API at {self._address} does not answer: {words}") from error
         if status in (http.client.UNAUTHORIZED, http.client.FORBIDDEN):
             raise BrokerRefused(f"the broker at {self._address} does not accept MQ_ADMIN_USER as an administrator")
         return status, content
+
+    def _read(self, answer: http.client.HTTPResponse, path: str) -> bytes:
+        parts, size, values = [], 0, 0
+        for part in iter(partial(answer.read, _MIB), b""):  # one large read would reserve its whole limit
+            size, values = size + len(part), values + count_values(part)
+            if size > BYTES_MAX or values > VALUES_MAX:
+                raise BrokerUnavailable(
+                    f"the answer of the broker at {self._address} to {path} is past the limit of "
+                    f"{BYTES_MAX // _MIB} MiB or {VALUES_MAX:,} values"
+                )
+            parts.append(part)
+        return b"".join(parts)
 
 
 def _in_parts(definitions: Mapping[str, Sequence[Mapping[str, Any]]]) -> Iterator[tuple[str, Sequence[object]]]:

@@ -9,6 +9,7 @@ import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 
+from rmqcluster.broker.definition_support import MIRRORING
 from rmqcluster.broker.definitions import Definitions, identity
 from rmqcluster.broker.version import as_numbers
 from rmqcluster.text import printable
@@ -108,13 +109,9 @@ _ARGUMENTS = {
     "exchanges": {"alternate-exchange": _NAME},
     "bindings": {"x-match": _one_of("all", "any", "all-with-x", "any-with-x")},
 }
-_MIRRORING = (
-    *("ha-mode", "ha-params", "ha-sync-mode", "ha-sync-batch-size"),
-    *("ha-promote-on-shutdown", "ha-promote-on-failure"),
-)
 _POLICY = {
     **_OF_QUEUES,
-    **dict.fromkeys((*_MIRRORING, "target-group-size"), _ANY),
+    **dict.fromkeys((*MIRRORING, "target-group-size"), _ANY),
     **dict.fromkeys(("alternate-exchange", "federation-upstream", "federation-upstream-set"), _NAME),
 }
 
@@ -205,7 +202,7 @@ def _of_policy(row: Row, series: tuple[int, ...] | None) -> Iterator[str]:
         yield '"definition" is empty; add a key, or remove the policy'
     if series is None:
         return
-    if series >= (4, 0) and (mirroring := [name for name in policy if name in _MIRRORING]):
+    if series >= (4, 0) and (mirroring := [name for name in policy if name in MIRRORING]):
         yield f"RabbitMQ 4 has no mirrored queues; remove {', '.join(mirroring)}, and use quorum queues"
     if series < (3, 12) and row.get("apply-to") in ("classic_queues", "quorum_queues", "streams"):
         yield f'"apply-to": "{row["apply-to"]}" needs RabbitMQ 3.12; give "queues"'

@@ -37,7 +37,7 @@ _DEFAULTS: dict[str, dict[str, object]] = {
     "exchanges": {"durable": True, "auto_delete": False},
 }
 # What RabbitMQ creates in every virtual host.
-_BUILT_IN = frozenset(f"amq.{name}" for name in ("direct", "fanout", "headers", "match", "topic", "rabbitmq.trace"))
+BUILT_IN = frozenset(f"amq.{name}" for name in ("direct", "fanout", "headers", "match", "topic", "rabbitmq.trace"))
 # Components, exchange types and policy keys that need a plugin, and the part that its name has in all versions.
 _OF_PLUGINS = {
     "federation-upstream": "federation",
@@ -45,6 +45,7 @@ _OF_PLUGINS = {
     "shovel": "shovel",
     "x-consistent-hash": "consistent_hash_exchange",
     "x-delayed-message": "delayed_message_exchange",
+    "x-federation-upstream": "federation",
     "x-jms-topic": "jms_topic_exchange",
     "x-random": "random_exchange",
     "x-recent-history": "recent_history_exchange",
@@ -195,12 +196,17 @@ def _check_bindings(definitions: Definitions) -> None:
         kind = row.get("destination_type")
         if kind not in known:
             raise ValueError(f"bindings[{index}]: destination_type must be queue or exchange, not {kind!r}")
-        if (vhost, destination) not in known[kind] and not (kind == "exchange" and destination in _BUILT_IN):
-            raise ValueError(f"bindings[{index}]: there is no {kind} named {destination!r} in {vhost!r}")
-        if (vhost, source) not in known["exchange"] and source not in _BUILT_IN:
-            raise ValueError(f"bindings[{index}]: there is no exchange named {source!r} in {vhost!r}")
+        if (vhost, destination) not in known[kind] and not (kind == "exchange" and destination in BUILT_IN):
+            raise ValueError(f"bindings[{index}]: {_undefined(kind, destination, vhost)}")
+        if (vhost, source) not in known["exchange"] and source not in BUILT_IN:
+            raise ValueError(f"bindings[{index}]: {_undefined('exchange', source, vhost)}")
         if not isinstance(row.get("routing_key"), str):
             raise ValueError(f"bindings[{index}]: has no routing_key")
+
+
+def _undefined(kind: object, name: object, vhost: object) -> str:
+    why = " (RabbitMQ's export may leave out internal ones)" if kind == "exchange" else ""
+    return f"there is no {kind} named {name!r} in {vhost!r}{why}; define it, or remove its bindings"
 
 
 def check_users(file: Path, definitions: Definitions, accounts: Collection[str]) -> None:
@@ -218,11 +224,16 @@ def check_users(file: Path, definitions: Definitions, accounts: Collection[str])
 def check_plugins(file: Path, definitions: Definitions, plugins: Collection[str]) -> None:
     """Raises ConfigurationError for a plugin that the definitions need and that is not enabled."""
     for place, feature in _features(definitions):
-        wanted = _OF_PLUGINS.get(feature)
-        if wanted is not None and not any(wanted in name for name in plugins):
+        if plugin := lacking_plugin(feature, plugins):
             raise ConfigurationError(
-                f"{file}: {place}: {feature} needs rabbitmq_{wanted}. Add that to enabled_plugins on all members."
+                f"{file}: {place}: {feature} needs {plugin}. Add that to enabled_plugins on all members."
             )
+
+
+def lacking_plugin(feature: str, plugins: Collection[str]) -> str | None:
+    """The plugin that a component, an exchange type or a policy key needs, if it is not among these."""
+    wanted = _OF_PLUGINS.get(feature)
+    return None if wanted is None or any(wanted in name for name in plugins) else f"rabbitmq_{wanted}"
 
 
 def _features(definitions: Definitions) -> Iterator[tuple[str, str]]:

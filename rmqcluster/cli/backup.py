@@ -21,6 +21,9 @@ def backup_options(command: F) -> F:
 
 def restore_options(command: F) -> F:
     command = click.option("--yes", is_flag=True, help="Overwrite without asking.")(command)
+    command = click.option(
+        "--skip-refused", is_flag=True, help="Go on without the definitions, or their keys, that RabbitMQ refuses."
+    )(command)
     command = click.option("--only", type=click.Choice([DEFINITIONS, TASKS]), help="Restore this part alone.")(command)
     return FILE(click.option("--plan", is_flag=True, help="Check the file and show what would change.")(command))
 
@@ -39,38 +42,55 @@ def backup(session: Session, file: Path, only: str | None, as_json: bool) -> int
 @click.command()
 @restore_options
 @command_options()
-def restore(session: Session, file: Path, plan: bool, only: str | None, yes: bool, as_json: bool) -> int:
+def restore(
+    session: Session, file: Path, plan: bool, only: str | None, skip_refused: bool, yes: bool, as_json: bool
+) -> int:
     """Restore a backup into the running cluster. It asks before it overwrites anything.
 
     It may be interrupted and run again.
     """
-    return run_restore(of_session(session), file, only, plan=plan, yes=yes, as_json=as_json)
+    return run_restore(of_session(session), file, only, plan=plan, skip_refused=skip_refused, yes=yes, as_json=as_json)
 
 
 def run_backup(site: BackupSite, file: Path, only: str | None, *, as_json: bool) -> int:
     with ended_in_order(), waiting_for("the backup", warn):
         taken = taking.take(site, file, with_tasks=only is None)
     echo_json(reports.taken_json(file, taken)) if as_json else click.echo(hint(reports.taken_text(file, taken)))
+    if not taken.is_complete:
+        warn(hint(f"rmqcluster: {reports.incomplete_text(taken)}"))
     if taken.unrecorded:
-        warn(f"rmqcluster: the backup is whole, but the metric of its age was not updated: {taken.unrecorded}")
-    return int(ExitCode.DEGRADED if taken.unrecorded else ExitCode.OK)
+        state = "whole" if taken.is_complete else "kept"
+        warn(f"rmqcluster: the backup is {state}, but the metric of its age was not updated: {taken.unrecorded}")
+    return int(ExitCode.OK if taken.is_complete and not taken.unrecorded else ExitCode.DEGRADED)
 
 
-def run_restore(site: BackupSite, file: Path, only: str | None, *, plan: bool, yes: bool, as_json: bool) -> int:
+def run_restore(
+    site: BackupSite, file: Path, only: str | None, *, plan: bool, yes: bool, as_json: bool, skip_refused: bool = False
+) -> int:
     with ended_in_order(), archive.opened(file) as saved:
-        found = restoring.plan(site, file, saved, only)
-        document = reports.plan_json(saved.manifest, found)
+        found = restoring.plan(site, file, saved, only, skip_refused=skip_refused)
+        document = reports.plan_json(saved, found)
         if not (plan and as_json):
-            click.echo(reports.plan_text(saved.manifest, found), err=as_json)
+            click.echo(reports.plan_text(saved, found), err=as_json)
         if plan:
             if as_json:
                 echo_json(document)
+            if error := restoring.unfinished(found, restoring.Restored()):
+                raise error
             return int(ExitCode.OK)
         if found.overwrites and not yes:
             click.confirm("This overwrites data. Continue?", abort=True, err=True)
         with waiting_for("the restore", warn) as say:
-            left = restoring.carry_out(site, saved, found, say)
-    for replica in left:
-        warn(reports.left_text(replica))
-    echo_json({"outcome": "done", **document}) if as_json else click.echo(f"done: {file} is restored")
-    return int(ExitCode.DEGRADED if left else ExitCode.OK)
+            done = restoring.carry_out(site, saved, found, say)
+    for words in (*map(reports.refused_text, done.refused), *map(reports.left_text, done.replicas)):
+        warn(words)
+    error, refused = restoring.unfinished(found, done), [*found.refused, *done.refused]
+    if as_json:
+        result = {"refused": [reports.deviation_json(one) for one in refused], "tasks_restored": done.has_tasks}
+        echo_json({"outcome": "incomplete" if error else "done", **document, **result})
+    if error:
+        raise error
+    if not as_json:
+        but = ", except for what is refused or skipped above" if refused or found.skipped else ""
+        click.echo(f"done: {file} is restored{but}")
+    return int(ExitCode.DEGRADED if done.replicas else ExitCode.OK)

@@ -23,7 +23,7 @@ def backup(file: Path, only: str | None, as_json: bool) -> int:
 @swarm.command("restore")
 @restore_options
 @JSON
-def restore(file: Path, plan: bool, only: str | None, yes: bool, as_json: bool) -> int:
+def restore(file: Path, plan: bool, only: str | None, skip_refused: bool, yes: bool, as_json: bool) -> int:
     """Restore a backup into the running stack. It asks before it overwrites anything."""
     with place() as here:
-        return run_restore(of_stack(here), file, only, plan=plan, yes=yes, as_json=as_json)
+        return run_restore(of_stack(here), file, only, plan=plan, skip_refused=skip_refused, yes=yes, as_json=as_json)

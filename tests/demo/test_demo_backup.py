@@ -55,6 +55,8 @@ def furnish(demo):
     for path, document in BY_HAND.items():
         api(demo, path, document)
     api(demo, f"bindings/{THERE}/e/inner/q/orders", {"routing_key": "a.#"}, "POST")
+    api(demo, f"bindings/{THERE}/e/amq.topic/e/inner", {"routing_key": "#"}, "POST")
+    api(demo, f"topic-permissions/{THERE}/ada", {"exchange": "inner", "write": "^a", "read": "^b"})
     api(demo, f"queues/quorum/{THERE}/grown/replicas/add", {"node": "rmq2@localhost"}, "POST")
 
 

@@ -39,7 +39,7 @@ def test_a_cleaned_stack_gets_its_accounts_queues_and_tasks_back(deployed, run, 
         migrate(server.url)
         with Tasks(server.url) as tasks:
             task = tasks.submit("hello", "Ada")
-        broker.declare(users=[user("ada", "ada")], queues=[queue("orders")])
+        broker.declare(users=[user("ada", "ada")], queues=[queue("odd"), queue("orders")])
         code, out, err = run("backup", "b.zip", **outside)
         assert (code, err, "task database: tasks 1" in out) == (0, "", True)
 
@@ -49,7 +49,10 @@ def test_a_cleaned_stack_gets_its_accounts_queues_and_tasks_back(deployed, run, 
         code, _, err = run("restore", "b.zip")
         assert (code, "sees no majority" in err) == (69, True)
         broker.down = set()
-        assert run("restore", "b.zip")[0] == 0
+        broker.refused_names = {"odd"}
+        code, _, err = run("restore", "b.zip")
+        assert (code, "not restored: queues /fog odd: RabbitMQ refused" in err) == (1, True)
+        assert run("restore", "b.zip", "--only", "definitions", "--skip-refused")[0] == 0
 
         assert (broker.row("users", "ada"), len(broker.members["orders"])) == (user("ada", "ada"), 3)
         with Tasks(server.url) as tasks:

@@ -5,6 +5,7 @@ So a file is judged whole before any of it is parsed, and `unzip` opens it witho
 
 import fcntl
 import hashlib
+import io
 import json
 import os
 import re
@@ -13,12 +14,13 @@ import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass
-from datetime import datetime
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO, Any
-from zipfile import ZIP_DEFLATED, BadZipFile, ZipFile
+from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile, ZipFile
 
 from rmqcluster.broker.atomic import sync_directory
+from rmqcluster.broker.definition_export import BYTES_MAX, VALUES_MAX, count_values
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused
 from rmqcluster.operate.backup.contents import Inventory, parse_contents
 from rmqcluster.strict_json import parse_json
@@ -27,10 +29,13 @@ from rmqcluster.text import printable
 FORMAT = 1
 MANIFEST, DEFINITIONS, REPLICAS, TASKS = "manifest.json", "definitions.json", "replicas.json", "tasks.sql"
 CHUNK_BYTES = 1024 * 1024
-JSON_BYTES_MAX = 256 * 1024 * 1024
+MANIFEST_BYTES_MAX = 64 * 1024
+# What a small file may expand to: a fixed amount, and so much for each packed byte. `write` packs at most 230 to 1.
+_FREE_BYTES, _BYTES_PER_BYTE = 4 * 1024 * 1024, 300
+_FREE_VALUES, _VALUES_PER_BYTE = 500_000, 10
 _DIGITS = 64
 _TRAILER = re.compile(rb"rmqcluster backup format ([0-9]{1,6}) sha256 ([0-9a-f]{64})\Z")
-_UNREADABLE = (BadZipFile, KeyError, TypeError, ValueError, EOFError, RuntimeError, zlib.error)
+_UNREADABLE = (BadZipFile, KeyError, TypeError, ValueError, EOFError, OverflowError, RuntimeError, zlib.error)
 
 Sink = Callable[[bytes], object]
 
@@ -51,6 +56,7 @@ class Manifest:
     rmqcluster: str
     rabbitmq: str
     database: Dumped | None
+    internal_exchanges_included: bool = False  # False also where an earlier release does not say
 
     def as_json(self) -> dict[str, object]:
         return asdict(self) | {"at": self.at.isoformat(timespec="seconds"), "messages_included": False}
@@ -66,11 +72,18 @@ class Archive:
 
     def dump(self) -> Iterator[bytes]:
         try:
-            with self._zip.open(TASKS) as member:
-                while chunk := member.read(CHUNK_BYTES):
-                    yield chunk
+            yield from _unpacked(self._zip, TASKS)
         except (OSError, *_UNREADABLE) as error:
             raise CommandFailed(f"{TASKS} cannot be read from the backup: {error}") from error
+
+
+class _PieceReader(io.BufferedReader):
+    """zipfile reads an archive's table of contents at once, whatever its size, and makes an object of each entry."""
+
+    def read(self, size: int | None = -1, /) -> bytes:
+        if size is not None and size > CHUNK_BYTES:
+            raise ValueError("its table of contents is too large")
+        return super().read(size)
 
 
 @contextmanager
@@ -80,15 +93,20 @@ def opened(path: Path) -> Iterator[Archive]:
         try:
             if _format(path, file)[1] != _digest(file):
                 raise _refusal(path, "is damaged or was altered: its checksum is wrong. Use another copy")
-            packed = ZipFile(file)
-            manifest = _manifest(packed)
-            contents = parse_contents({"definitions": _json(packed, DEFINITIONS), "queues": _json(packed, REPLICAS)})
-            if manifest.database:
-                packed.getinfo(TASKS)
+            found = _parse(file)
         except (OSError, *_UNREADABLE) as error:
             raise _refusal(path, f"cannot be read as a backup ({printable(str(error), 200)})") from error
-        with packed:
-            yield Archive(manifest, contents, packed)
+        yield found
+
+
+def read_back(file: IO[bytes], path: Path) -> None:
+    """Raises CommandFailed unless a restore could read all that `write` has written for `path`."""
+    try:
+        written = _parse(file)
+        for _ in written.dump() if written.manifest.database else ():
+            pass  # to its end, where zipfile compares the CRC
+    except (CommandFailed, *_UNREADABLE) as error:
+        raise CommandFailed(f"{path} was not written, as it could not be restored: {error}") from error
 
 
 def previous(path: Path) -> Manifest | None:
@@ -166,7 +184,7 @@ def _open(path: Path) -> IO[bytes]:
     try:
         if not stat.S_ISREG(path.stat().st_mode):
             raise _refusal(path, "is not a regular file")
-        return path.open("rb")
+        return _PieceReader(io.FileIO(path))
     except OSError as error:
         raise _refusal(path, f"cannot be read: {error.strerror}") from error
 
@@ -191,14 +209,39 @@ def _digest(file: IO[bytes]) -> bytes:
     return digest.hexdigest().encode()
 
 
-def _json(packed: ZipFile, name: str) -> Any:
-    if packed.getinfo(name).file_size > JSON_BYTES_MAX:
-        raise ValueError(f"{name} is too large")
-    return parse_json(packed.read(name))
+def _parse(file: IO[bytes]) -> Archive:
+    packed = ZipFile(file)
+    manifest = _manifest(packed)
+    documents = {"definitions": _json(packed, DEFINITIONS, BYTES_MAX), "queues": _json(packed, REPLICAS, BYTES_MAX)}
+    contents = parse_contents(documents | {"internal_exchanges_included": manifest.internal_exchanges_included})
+    if manifest.database:
+        next(_unpacked(packed, TASKS), None)
+    return Archive(manifest, contents, packed)
+
+
+def _unpacked(packed: ZipFile, name: str) -> Iterator[bytes]:
+    """Never more than a chunk at a time, which zipfile ensures for these two methods only."""
+    if packed.getinfo(name).compress_type not in (ZIP_STORED, ZIP_DEFLATED):
+        raise ValueError(f"{name} is packed by an unknown method")
+    with packed.open(name) as member:
+        while chunk := member.read(CHUNK_BYTES):
+            yield chunk
+
+
+def _json(packed: ZipFile, name: str, bytes_max: int) -> Any:
+    entry = packed.getinfo(name)
+    packed_bytes = min(entry.compress_size, packed.start_dir)  # the entry may claim more than the file has
+    bytes_max = min(bytes_max, _FREE_BYTES + _BYTES_PER_BYTE * packed_bytes)
+    if entry.file_size > bytes_max:
+        raise ValueError(f"{name} is too large: it expands to {entry.file_size:,} bytes; the limit is {bytes_max:,}")
+    values_max = min(VALUES_MAX, _FREE_VALUES + _VALUES_PER_BYTE * packed_bytes)
+    if sum(map(count_values, _unpacked(packed, name))) > values_max:
+        raise ValueError(f"{name} is too large: it has more than {values_max:,} values")
+    return parse_json(b"".join(_unpacked(packed, name)))
 
 
 def _manifest(packed: ZipFile) -> Manifest:
-    found = _json(packed, MANIFEST)
+    found = _json(packed, MANIFEST, MANIFEST_BYTES_MAX)
     at, database = datetime.fromisoformat(found["at"]), found["database"]
     if at.tzinfo is None:
         raise ValueError("its time has no zone")
@@ -206,7 +249,8 @@ def _manifest(packed: ZipFile) -> Manifest:
     cluster_id, version, rabbitmq = texts
     if database is not None:
         database = Dumped(int(database["postgres"]), printable(str(database["schema"]), 40), int(database["tasks"]))
-    return Manifest(at, cluster_id, version, rabbitmq, database)
+    included = found.get("internal_exchanges_included") is True
+    return Manifest(at.astimezone(UTC), cluster_id, version, rabbitmq, database, included)
 
 
 def _refusal(path: Path, words: str) -> OperationRefused:

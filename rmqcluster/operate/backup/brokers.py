@@ -41,6 +41,7 @@ def _read(session: Session, api: AdminApi, _: None) -> dict[str, object]:
         "queues": api.queues(),
         "nodes": api.nodes(),
         "accounts": [one.name for one in session.settings.accounts],
+        "internal_exchanges_included": True,
     }
 
 

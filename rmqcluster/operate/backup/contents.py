@@ -4,13 +4,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from rmqcluster.broker.definition_export import omits_internal_exchanges
 from rmqcluster.broker.desired import PARAMETER
 
 BACKUP_PARAMETER = "rmqcluster_backup"  # {"at": Unix time, "continues": id of the cluster that was restored here}
-SECTIONS = (
-    *("users", "vhosts", "permissions", "topic_permissions", "global_parameters", "policies"),
-    *("exchanges", "queues", "bindings", "parameters"),
+SECTIONS = (  # each may refer to those before it
+    *("users", "vhosts", "permissions", "global_parameters", "policies"),
+    *("exchanges", "topic_permissions", "queues", "bindings", "parameters"),
 )
+_NAMING = ("vhost", "name", "user", "exchange", "source", "destination", "destination_type")
 Row = dict[str, Any]
 QueueName = tuple[str, str]  # virtual host, name
 
@@ -23,12 +25,13 @@ class Replicated:
 
 @dataclass(frozen=True, slots=True)
 class Inventory:
-    """`definitions` is RabbitMQ's export. The fields after `queues` are known of a running cluster only."""
+    """`definitions` is RabbitMQ's export. `nodes` and `accounts` are known of a running cluster only."""
 
     definitions: Mapping[str, Any]
     queues: Mapping[QueueName, Replicated]
     nodes: Mapping[str, bool] = field(default_factory=dict)  # does it run?
     accounts: frozenset[str] = frozenset()  # those that the settings define
+    internal_exchanges_included: bool = False  # earlier releases took the export as it came
 
     def rows(self, section: str) -> list[Row]:
         return list(self.definitions.get(section, ()))
@@ -41,6 +44,14 @@ class Inventory:
     @property
     def cluster_id(self) -> str:
         return str(self.parameter(PARAMETER).get("cluster_id", ""))
+
+    @property
+    def version(self) -> str:
+        return str(self.definitions.get("rabbitmq_version", ""))
+
+    @property
+    def omits_internal_exchanges(self) -> bool:
+        return not self.internal_exchanges_included and omits_internal_exchanges(self.version)
 
     def queue_rows(self) -> list[Row]:
         return [
@@ -56,10 +67,19 @@ def parse_contents(found: Any) -> Inventory:
         raise ValueError("the definitions have no users")
     for section in SECTIONS:
         rows = definitions.get(section, [])
-        if not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):
-            raise ValueError(f"{section} is not a list of objects")
+        if not isinstance(rows, list) or not all(_is_row(section, row) for row in rows):
+            raise ValueError(f"{section} is not a list of definitions")
     queues = {
         (str(row["vhost"]), str(row["name"])): Replicated(str(row["type"]), tuple(map(str, row["members"])))
         for row in found["queues"]
     }
-    return Inventory(definitions, queues, dict(found.get("nodes", {})), frozenset(found.get("accounts", ())))
+    nodes, accounts = dict(found.get("nodes", {})), frozenset(found.get("accounts", ()))
+    return Inventory(definitions, queues, nodes, accounts, found.get("internal_exchanges_included") is True)
+
+
+def _is_row(section: str, row: object) -> bool:
+    if not isinstance(row, dict) or (section == "users" and "name" not in row):
+        return False
+    # The name of a global parameter is an Erlang atom, and JSON has its own words for some of those.
+    has_names = section == "global_parameters" or all(isinstance(row.get(key, ""), str) for key in _NAMING)
+    return has_names and all(isinstance(row.get(key) or {}, dict) for key in ("arguments", "metadata"))

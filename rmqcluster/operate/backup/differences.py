@@ -4,16 +4,19 @@ Nothing is ever deleted, and what identifies the running cluster stays its own.
 """
 
 from collections import Counter
-from collections.abc import Iterator
-from dataclasses import dataclass, field
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any
 
 from rmqcluster.broker.account import MONITOR_USER
+from rmqcluster.broker.definition_support import Target
 from rmqcluster.broker.definitions import identity
 from rmqcluster.broker.desired import PARAMETER
 from rmqcluster.broker.leftovers import TAG
 from rmqcluster.operate.backup.contents import SECTIONS, Inventory, Row
+from rmqcluster.operate.backup.references import Reference, all_defined, defined, is_built_in, needed
+from rmqcluster.operate.backup.refusals import foreseen
 
 _OF_THE_CLUSTER = ("cluster_name", "cluster_tags", "internal_cluster_id", "imported_definition_hash")
 _IMMUTABLE = ("queues", "exchanges")
@@ -33,7 +36,11 @@ class Effect(StrEnum):
     OVERWRITE = "overwrite"
     KEEP = "keep"  # configured by the running cluster's settings
     CONFLICT = "conflict"  # it exists with other properties, which only deleting it could change
-    SKIP = "skip"  # a binding of one of RabbitMQ's own exchanges, which is not there
+    SKIP = "skip"  # it needs something that neither the cluster has nor the backup can give
+    REFUSE = "refuse"  # RabbitMQ does not import it
+
+
+WRITTEN = (Effect.ADD, Effect.OVERWRITE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +50,13 @@ class Deviation:
     effect: Effect
     section: str
     row: Row = field(repr=False)  # it may hold a password hash, or a URI with a password
+    reason: str = ""  # why it is skipped or refused; of a row that is written, why it has lost some keys
+    plugin: str | None = None  # whose absence is the reason
+
+    @property
+    def is_refused(self) -> bool:
+        """As a whole, or in part."""
+        return bool(self.reason) and self.effect is not Effect.SKIP
 
     @property
     def label(self) -> str:
@@ -60,30 +74,80 @@ class NewReplica:
     node: str
 
 
-def deviations(saved: Inventory, running: Inventory) -> list[Deviation]:
-    """In the order in which they can be imported."""
+def deviations(saved: Inventory, running: Inventory, plugins: Collection[str] | None = None) -> list[Deviation]:
+    """In the order in which they can be imported. `plugins` are those that run, if that is known."""
+    target, present = Target(running.version, plugins), all_defined(running)
+    refused: set[Reference | None] = set()
+    found = []
+    for differing in _differing(saved, running, target):
+        deviation = _given(differing, present, refused, target) if differing.effect in WRITTEN else differing
+        if deviation.effect in (Effect.ADD, Effect.REFUSE):
+            (present if deviation.effect is Effect.ADD else refused).add(defined(deviation.section, deviation.row))
+        found.append(deviation)
+    return found
+
+
+def needs_refused(lacking: Reference) -> str:
+    return f"the {lacking} is refused"
+
+
+def _differing(saved: Inventory, running: Inventory, target: Target) -> Iterator[Deviation]:
     configured = running.accounts | {MONITOR_USER}
     configured |= {row["name"] for row in running.rows("users") if TAG in _tags(row)}
     made = running.parameter(PARAMETER).get("made")
     provisioned = {one[1] for one in made if isinstance(one, list) and one[1:]} if isinstance(made, list) else set()
-    absent = _built_in(saved) - _built_in(running)
-    found = []
     for section in SECTIONS:
         there = {identity(section, row): row for row in running.rows(section)}
         for row in _restorable(saved, section):
-            now = there.get(identity(section, row))
-            if now is not None and _essence(section, row, saved) == _essence(section, now, running):
+            now, refusal = there.get(identity(section, row)), foreseen(section, row, target)
+            rest = refusal.rest if refusal and refusal.rest else row
+            if now is not None and _essence(section, now, running) in (
+                _essence(section, x, saved) for x in (row, rest)
+            ):
                 continue
             if _is_configured(section, row, configured):
                 is_free = now is None and section != "users"
                 is_free = is_free and (section == "topic_permissions" or row.get("vhost") not in provisioned)
                 effect = Effect.ADD if is_free else Effect.KEEP
             elif now is None:
-                effect = Effect.SKIP if (row.get("vhost"), row.get("source")) in absent else Effect.ADD
+                effect = Effect.ADD
             else:
                 effect = Effect.CONFLICT if section in _IMMUTABLE else Effect.OVERWRITE
-            found.append(Deviation(effect, section, row))
-    return found
+            if refusal and effect in WRITTEN:
+                yield Deviation(
+                    effect if refusal.rest else Effect.REFUSE, section, rest, refusal.reason, refusal.plugin
+                )
+            else:
+                yield Deviation(effect, section, row)
+
+
+def _given(
+    deviation: Deviation, present: set[Reference | None], refused: set[Reference | None], target: Target
+) -> Deviation:
+    """What becomes of a row that is to be written, given what exists when its turn comes."""
+    section, row = deviation.section, deviation.row
+    if (own := defined(section, row)) and own.is_reserved:
+        return replace(deviation, effect=Effect.SKIP, reason="only RabbitMQ can give a name that begins with amq.")
+    lacking = next((reference for reference in needed(section, row) if reference not in present), None)
+    if lacking is not None and lacking in refused:
+        return replace(deviation, effect=Effect.REFUSE, reason=needs_refused(lacking))
+    if lacking is not None:
+        return replace(deviation, effect=Effect.SKIP, reason=_absent(lacking))
+    if section == "topic_permissions" and target.is_at_least("4.3.2"):
+        exchange = Reference("exchange", row.get("vhost", ""), row.get("exchange", ""))
+        if exchange not in present and not is_built_in(exchange):
+            # Not skipped without consent: a user who has no topic permission may use every routing key.
+            reason = f"RabbitMQ {target.version} wants the {exchange} first; until then the user may use any topic"
+            return replace(deviation, effect=Effect.REFUSE, reason=reason)
+    return deviation
+
+
+def _absent(lacking: Reference) -> str:
+    if not lacking.is_reserved:
+        return f"neither the backup nor the cluster has the {lacking}; create it, then restore again"
+    if lacking.kind == "queue":
+        return "their queue is skipped"
+    return "RabbitMQ has not created their exchange; enable its plugin or restart, then restore again"
 
 
 def missing_replicas(saved: Inventory, running: Inventory) -> list[NewReplica]:
@@ -99,15 +163,6 @@ def missing_replicas(saved: Inventory, running: Inventory) -> list[NewReplica]:
             load[node] += 1
             found.append(NewReplica(*name, now.kind, node))
     return found
-
-
-def _built_in(of: Inventory) -> set[tuple[Any, Any]]:
-    """Some versions export exchanges such as amq.rabbitmq.log. Only RabbitMQ itself can create them."""
-    return {(row.get("vhost"), row["name"]) for row in of.rows("exchanges") if _is_built_in(row)}
-
-
-def _is_built_in(exchange: Row) -> bool:
-    return str(exchange.get("name")).startswith("amq.")
 
 
 def _is_configured(section: str, row: Row, accounts: frozenset[str]) -> bool:
@@ -128,7 +183,7 @@ def _restorable(saved: Inventory, section: str) -> Iterator[Row]:
         elif section == "bindings" and row.get("destination_type") == "queue":
             yield from [row] if (row.get("vhost"), row.get("destination")) in lasting else []
         elif section == "exchanges":
-            yield from [] if _is_built_in(row) else [row]
+            yield from [] if name.startswith("amq.") else [row]
         elif section == "global_parameters":
             yield from [] if name.startswith(PARAMETER) or name in _OF_THE_CLUSTER else [row]
         elif (section, name) != ("policies", PARAMETER):

@@ -3,13 +3,12 @@
 from collections.abc import Iterator
 from dataclasses import asdict
 from datetime import UTC
-from itertools import groupby
 from pathlib import Path
 from shlex import quote
 
-from rmqcluster.operate.backup.archive import Manifest
-from rmqcluster.operate.backup.differences import Effect, NewReplica
-from rmqcluster.operate.backup.restoring import TASKS, WRITTEN, RestorePlan
+from rmqcluster.operate.backup.archive import Archive
+from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect, NewReplica
+from rmqcluster.operate.backup.restoring import TASKS, RestorePlan
 from rmqcluster.operate.backup.taking import Taken
 from rmqcluster.text import printable
 
@@ -17,14 +16,23 @@ NO_MESSAGES = "Queued messages are NOT in a backup."
 NAMED_MAX = 6
 _COUNTED = ("users", "vhosts", "policies", "exchanges", "queues", "bindings")
 _WHY = {
-    Effect.KEEP: " (as this cluster is configured)",
-    Effect.SKIP: " (RabbitMQ has not created their exchange; enable its plugin or restart, then restore again)",
-    Effect.CONFLICT: " (they exist with other properties, and stay; delete them to get those of the backup)",
+    Effect.KEEP: "as this cluster is configured",
+    Effect.CONFLICT: "they exist with other properties, and stay; delete them to get those of the backup",
 }
 
 
 def taken_json(file: Path, taken: Taken) -> dict[str, object]:
-    return {"file": str(file), "bytes": taken.size_bytes, **taken.manifest.as_json(), "definitions": _counts(taken)}
+    about = {"file": str(file), "bytes": taken.size_bytes, **taken.manifest.as_json()}
+    return about | {"definitions": _counts(taken), "lacking": [str(reference) for reference in taken.lacking]}
+
+
+def incomplete_text(taken: Taken) -> str:
+    """Of a backup that is not complete."""
+    names = ", ".join(printable(str(reference), 80) for reference in taken.lacking[:NAMED_MAX])
+    words = f"the backup is written, but lacks {names or 'internal exchanges, if there are any'}"
+    if taken.contents.omits_internal_exchanges:
+        return f"{words}: the stack runs an earlier rmqcluster. Type:  make build up"
+    return f"{words}, which RabbitMQ refers to and does not list. A restore skips the definitions that need them"
 
 
 def taken_text(file: Path, taken: Taken) -> str:
@@ -40,17 +48,28 @@ def taken_text(file: Path, taken: Taken) -> str:
     )
 
 
-def plan_json(manifest: Manifest, plan: RestorePlan) -> dict[str, object]:
+def plan_json(backup: Archive, plan: RestorePlan) -> dict[str, object]:
     return {
-        "backup": manifest.as_json(),
-        "definitions": [{"effect": one.effect, "section": one.section, "name": one.label} for one in plan.deviations],
+        "backup": backup.manifest.as_json(),
+        "definitions": [deviation_json(one) for one in plan.deviations],
+        "refused": [deviation_json(one) for one in plan.refused],
         "replicas": [asdict(one) for one in plan.replicas],
         "database": plan.found and {"empty": plan.found.is_empty, "tasks": plan.found.tasks},
         "overwrites": plan.overwrites,
     }
 
 
-def plan_text(manifest: Manifest, plan: RestorePlan) -> str:
+def deviation_json(deviation: Deviation) -> dict[str, str]:
+    about = {"effect": deviation.effect, "section": deviation.section, "name": deviation.label}
+    return about | ({"reason": deviation.reason} if deviation.reason else {})
+
+
+def refused_text(deviation: Deviation) -> str:
+    return f"not restored: {deviation.section} {printable(deviation.label, 160)}: {printable(deviation.reason, 500)}"
+
+
+def plan_text(backup: Archive, plan: RestorePlan) -> str:
+    manifest = backup.manifest
     lines = [f"Backup of {manifest.at.astimezone(UTC):%Y-%m-%d %H:%M:%SZ}, RabbitMQ {manifest.rabbitmq}"]
     if plan.only != TASKS:
         lines += _of_brokers(plan)
@@ -62,6 +81,14 @@ def plan_text(manifest: Manifest, plan: RestorePlan) -> str:
             held = f"tasks: {now.tasks}, definitions: {now.definitions}, other tables: {now.other_tables}"
             lines.append(f"  overwrite  the task database ({held}) with {saved}. CANNOT BE UNDONE")
         lines.append("Tasks that had not ended at the time of the backup run again, even with retries = 0.")
+    if plan.is_blocked:
+        but = ", only the tasks are" if plan.found is not None else ""
+        lines.append(f"Some definitions are refused. Without --skip-refused none is restored{but}.")
+    if plan.only != TASKS and backup.contents.omits_internal_exchanges:
+        lines.append(
+            "An earlier rmqcluster wrote this file, and left out the internal exchanges, if there were any. Declare "
+            "them yourself; another restore then adds their bindings."
+        )
     if plan.only != TASKS:
         lines.append(
             "This cluster keeps its id, its provisioning, and the accounts that .env or definitions.json define, with "
@@ -76,13 +103,17 @@ def left_text(replica: NewReplica) -> str:
 
 
 def _of_brokers(plan: RestorePlan) -> Iterator[str]:
+    labels: dict[tuple[Effect, str, str], list[str]] = {}
+    for one in plan.deviations:
+        labels.setdefault((one.effect, one.section, one.reason), []).append(one.label)
     for effect in Effect:
-        for section, same in groupby((x for x in plan.deviations if x.effect is effect), lambda one: one.section):
-            names = _listed([one.label for one in same])
-            yield f"  {effect:<9}  {section.replace('_', ' ')}{_WHY.get(effect, '')}: {names}"
+        for (_, section, reason), names in (group for group in labels.items() if group[0][0] is effect):
+            why = f"in part: {reason}" if reason and effect in WRITTEN else reason or _WHY.get(effect)
+            about = section.replace("_", " ") + (f" ({printable(why, 300)})" if why else "")
+            yield f"  {effect:<9}  {about}: {_listed(names)}"
     if plan.replicas:
         yield f"  add        replicas: {_listed([f'{one.vhost} {one.name}' for one in plan.replicas])}"
-    if not plan.replicas and not any(one.effect in WRITTEN for one in plan.deviations):
+    if not plan.replicas and not plan.refused and not any(one.effect in WRITTEN for one in plan.deviations):
         yield "  no definition has to be restored"
 
 

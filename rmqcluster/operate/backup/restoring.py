@@ -1,28 +1,32 @@
-"""Restores a backup: plan, then the brokers, then the database.
+"""Restores a backup: plan, then the definitions, the database, and the replicas.
 
 What is left to do follows from comparing again, so a restore that was killed is simply run again.
 """
 
 from collections.abc import Callable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC
+from functools import partial
 from pathlib import Path
 
-from rmqcluster.broker.definitions import check_plugins
-from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused
+from rmqcluster.broker.definitions import identity
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused, RmqclusterError
 from rmqcluster.operate.backup.archive import Archive, Dumped
-from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory, Row
+from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory
 from rmqcluster.operate.backup.database import DatabaseFacts, TaskDatabase
-from rmqcluster.operate.backup.differences import Deviation, Effect, NewReplica, deviations, missing_replicas
+from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect, NewReplica, deviations, missing_replicas
+from rmqcluster.operate.backup.importing import import_rows
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.taking import record
 from rmqcluster.retry import Retry
 from rmqcluster.tasks.schema import revisions
+from rmqcluster.text import printable
 
 DEFINITIONS, TASKS = "definitions", "tasks"
 SETTLE_SECONDS, POLL_SECONDS = 60.0, 1.0
 AGAIN = "What was restored stays; to continue, run the same command again"
-WRITTEN = (Effect.ADD, Effect.OVERWRITE)
+WITHOUT_TASKS = " with --only definitions, as the tasks are restored"
+SKIP = "To go on without what is refused, add: --skip-refused"
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,15 +38,45 @@ class RestorePlan:
     replicas: list[NewReplica]  # of queues that exist already
     database: TaskDatabase | None
     found: DatabaseFacts | None
+    skip_refused: bool = False
+
+    @property
+    def refused(self) -> list[Deviation]:
+        return [one for one in self.deviations if one.is_refused]
+
+    @property
+    def skipped(self) -> list[Deviation]:
+        return [one for one in self.deviations if one.effect is Effect.SKIP]
+
+    @property
+    def is_blocked(self) -> bool:
+        """Only the operator can tell whether the definitions are of use without those that are refused."""
+        return bool(self.refused) and not self.skip_refused
+
+    @property
+    def changes_brokers(self) -> bool:
+        return self.only != TASKS and not self.is_blocked
 
     @property
     def overwrites(self) -> bool:
         has_data = self.found is not None and not self.found.is_empty
-        return has_data or any(one.effect is Effect.OVERWRITE for one in self.deviations)
+        return has_data or (self.changes_brokers and any(one.effect is Effect.OVERWRITE for one in self.deviations))
 
 
-def plan(site: BackupSite, file: Path, backup: Archive, only: str | None) -> RestorePlan:
-    """Changes nothing. Raises for all that can be known to fail."""
+@dataclass(slots=True)
+class Restored:
+    has_tasks: bool = False
+    refused: list[Deviation] = field(default_factory=list)  # beyond those of the plan
+    replicas: list[NewReplica] = field(default_factory=list)  # that only RabbitMQ's own tools can add
+
+    @property
+    def again(self) -> str:
+        """A second load of the database would drop new tasks, and run the unfinished ones once more."""
+        return AGAIN + (WITHOUT_TASKS if self.has_tasks else "")
+
+
+def plan(site: BackupSite, file: Path, backup: Archive, only: str | None, *, skip_refused: bool = False) -> RestorePlan:
+    """Changes nothing. Raises for all that can be known to fail, except for refused definitions."""
     found: list[Deviation] = []
     replicas: list[NewReplica] = []
     dumped = backup.manifest.database
@@ -50,88 +84,111 @@ def plan(site: BackupSite, file: Path, backup: Archive, only: str | None) -> Res
         raise _refusal(f"{file} has no task database")
     if only != TASKS:
         running = site.contents()
-        found, replicas = deviations(backup.contents, running), missing_replicas(backup.contents, running)
-        _check_members(running, _document(found), grows=bool(replicas))
-        if _document(found) and (plugins := site.ask("plugins", None)) is not None:
-            check_plugins(file, _document(found), plugins)
+        found = deviations(backup.contents, running, site.ask("plugins", None))
+        replicas = missing_replicas(backup.contents, running)
+        _check_members(running, {one.section for one in found if one.effect in WRITTEN}, grows=bool(replicas))
     if only == DEFINITIONS or dumped is None:
-        return RestorePlan(only, found, replicas, None, None)
+        return RestorePlan(only, found, replicas, None, None, skip_refused)
     database = site.database()
     if isinstance(database, str):
-        raise _refusal(f"{file} has a task database, but {database}. For the brokers alone, add: --only definitions")
+        besides = next((f" (some are refused: {printable(one.reason)})" for one in found if one.is_refused), "")
+        raise _refusal(
+            f"{file} has a task database, but {database}. For the brokers alone, add: --only definitions{besides}"
+        )
     facts = database.facts()
     _check_database(file, dumped, facts)
-    return RestorePlan(only, found, replicas, database, facts)
+    return RestorePlan(only, found, replicas, database, facts, skip_refused)
 
 
-def carry_out(site: BackupSite, backup: Archive, agreed: RestorePlan, say: Callable[[str], None]) -> list[NewReplica]:
-    """Returns the replicas that only RabbitMQ's own tools can add."""
-    left: list[NewReplica] = []
-    manifest = backup.manifest
+def carry_out(site: BackupSite, backup: Archive, agreed: RestorePlan, say: Callable[[str], None]) -> Restored:
+    """Whatever RabbitMQ refuses, the tasks are restored. `unfinished` judges the result."""
+    done, manifest = Restored(), backup.manifest
     try:
-        if agreed.only != TASKS:
-            left = _restore_brokers(site, backup.contents, agreed, say)
+        if agreed.changes_brokers:
+            done.refused = _restore_definitions(site, backup.contents, agreed, say)
         if agreed.database and agreed.found and manifest.database:
             say("restoring the task database")
             taken = f"{manifest.at.astimezone(UTC):%Y-%m-%d %H:%M:%SZ}"
             has_tasks, overwrite = bool(manifest.database.schema), not agreed.found.is_empty
             agreed.database.load(backup.dump(), has_tasks=has_tasks, taken=taken, overwrite=overwrite)
-        if agreed.only is None:
-            _continue_backups(site, backup)
+            done.has_tasks = True
+        if agreed.only is None and done.has_tasks:
+            record(site, {**site.contents().parameter(BACKUP_PARAMETER), "tasks_of": int(manifest.at.timestamp())})
+        if agreed.changes_brokers:
+            done.replicas = _add_replicas(site, backup.contents, say)
+            if unfinished(agreed, done) is None:
+                _continue_backups(site, backup, agreed.only)
     except (BrokerUnavailable, CommandFailed) as error:
-        raise type(error)(f"{error}. {AGAIN}") from error
-    return left
+        raise type(error)(f"{error}. {done.again}") from error
+    return done
 
 
-def _restore_brokers(
+def unfinished(agreed: RestorePlan, done: Restored) -> RmqclusterError | None:
+    """The error that a restore ends with if definitions were refused, and the operator has not accepted that."""
+    if agreed.is_blocked:
+        kind = ConfigurationError if any(one.plugin for one in agreed.refused) else OperationRefused
+        count = f"this cluster refuses {len(agreed.refused)} of the definitions"
+        if done.has_tasks:
+            return kind(f"no definition was restored: {count}. {done.again}. {SKIP}")
+        return kind(f"refused, nothing was changed: {count}. {SKIP}")
+    if done.refused and not agreed.skip_refused:
+        return CommandFailed(f"RabbitMQ refused {len(done.refused)} of the definitions. {done.again}. {SKIP}")
+    return None
+
+
+def _restore_definitions(
     site: BackupSite, saved: Inventory, agreed: RestorePlan, say: Callable[[str], None]
-) -> list[NewReplica]:
-    if document := _document(agreed.deviations):
-        say("restoring the definitions")
-        site.ask("declare", document)
-    running: Inventory
+) -> list[Deviation]:
+    """Returns those that RabbitMQ has refused."""
+    rows = [one for one in agreed.deviations if one.effect in WRITTEN]
+    if not rows:
+        return []
+    say("restoring the definitions")
+    refused = import_rows(rows, partial(site.ask, "declare"))
+    awaited = {_key(one) for one in rows} - {_key(one) for one in refused}
 
     def absent() -> list[Deviation]:
-        nonlocal running
         running = site.contents()
-        return [one for one in deviations(saved, running) if one.effect is Effect.ADD and not _is_fleeting(one)]
+        missing = (one for one in deviations(saved, running) if one.effect is Effect.ADD and _key(one) in awaited)
+        return [one for one in missing if not _may_be_unseen(one, running)]
 
     # RabbitMQ may go on with an import after its answer, and passes over some rows in silence.
-    if left := Retry(SETTLE_SECONDS, POLL_SECONDS).until_gone(absent):
-        raise CommandFailed(
-            f"RabbitMQ has not created {len(left)} definitions, first of {left[0].section} {left[0].label!r}"
-        )
-    wanted = missing_replicas(saved, running)
+    reason = "RabbitMQ took the import, but has not created it; see its log"
+    left = Retry(SETTLE_SECONDS, POLL_SECONDS).until_gone(absent)
+    return [*refused, *(replace(one, effect=Effect.REFUSE, reason=reason) for one in left)]
+
+
+def _key(deviation: Deviation) -> tuple[str, str]:
+    return deviation.section, identity(deviation.section, deviation.row)
+
+
+def _may_be_unseen(one: Deviation, running: Inventory) -> bool:
+    """A queue may have expired and a shovel finished; containers of an earlier release may hide an exchange."""
+    if one.section in ("bindings", "parameters") or (one.row.get("internal") and running.omits_internal_exchanges):
+        return True
+    return bool(one.row.get("auto_delete")) or "x-expires" in (one.row.get("arguments") or {})
+
+
+def _add_replicas(site: BackupSite, saved: Inventory, say: Callable[[str], None]) -> list[NewReplica]:
+    wanted = missing_replicas(saved, site.contents())
     if of_quorum := [asdict(one) for one in wanted if one.kind == "quorum"]:
         say(f"adding {len(of_quorum)} replicas")
         site.ask("grow", of_quorum)
     return [one for one in wanted if one.kind != "quorum"]
 
 
-def _is_fleeting(one: Deviation) -> bool:
-    """It may be gone again when it is looked for: a queue that expires, its bindings, a shovel that has finished."""
-    arguments = one.row.get("arguments") or {}
-    return one.section in ("bindings", "parameters") or bool(one.row.get("auto_delete")) or "x-expires" in arguments
+def _continue_backups(site: BackupSite, backup: Archive, only: str | None) -> None:
+    """Once all of that file is restored, this cluster may replace it, and its newest backup is at least that one."""
+    manifest, noted = backup.manifest, site.contents().parameter(BACKUP_PARAMETER)
+    if only is None or manifest.database is None or noted.get("tasks_of") == int(manifest.at.timestamp()):
+        last = noted.get("at")
+        at = max(int(manifest.at.timestamp()), last if isinstance(last, int) else 0)
+        record(site, {"at": at, "continues": manifest.cluster_id})
 
 
-def _continue_backups(site: BackupSite, backup: Archive) -> None:
-    """This cluster may replace that file from now on, and its newest backup is at least that one."""
-    last = site.contents().parameter(BACKUP_PARAMETER).get("at")
-    at = max(int(backup.manifest.at.timestamp()), last if isinstance(last, int) else 0)
-    record(site, {"at": at, "continues": backup.manifest.cluster_id})
-
-
-def _document(found: list[Deviation]) -> dict[str, list[Row]]:
-    document: dict[str, list[Row]] = {}
-    for one in found:
-        if one.effect in WRITTEN:
-            document.setdefault(one.section, []).append(one.row)
-    return document
-
-
-def _check_members(running: Inventory, document: dict[str, list[Row]], *, grows: bool) -> None:
+def _check_members(running: Inventory, sections: set[str], *, grows: bool) -> None:
     down = sorted(node for node, runs in running.nodes.items() if not runs)
-    if down and (grows or "queues" in document or "vhosts" in document):
+    if down and (grows or "queues" in sections or "vhosts" in sections):
         raise _refusal(f"queues get their replicas only while all members run. Start {', '.join(down)}")
 
 

@@ -58,13 +58,14 @@ def of_stack(here: "Inside") -> BackupSite:
     def ask(request: str, argument: Any) -> Any:
         helper = program("rmqcluster in the stack", MEMBERS, ["python3", "-m", brokers.__name__, request])
         try:
-            return brokers.unwrapped(parse_json(helper.output(json.dumps(argument).encode())))
+            reply = parse_json(helper.output(json.dumps(argument).encode()))
         except ValueError as error:
             raise BrokerUnavailable("the answer from the stack's container broke off. Try again") from error
         except CommandFailed as error:
             if "No module named" not in str(error):
-                raise
+                raise BrokerUnavailable(str(error)) from error  # CommandFailed is for what RabbitMQ refuses
             raise ConfigurationError("the stack runs an rmqcluster without backups. Type:  make build up") from error
+        return brokers.unwrapped(reply)
 
     def database() -> TaskDatabase | str:
         services = here.engine.services(here.stack)

@@ -10,6 +10,7 @@ from rmqcluster.operate.backup import archive
 from rmqcluster.operate.backup.archive import Dumped, Manifest
 from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory
 from rmqcluster.operate.backup.database import TaskDatabase
+from rmqcluster.operate.backup.references import Reference, dangling
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.tasks.schema import LANDMARK
 
@@ -23,26 +24,42 @@ class Taken:
     size_bytes: int
     no_database: str  # why the backup has none
     unrecorded: str  # why the cluster does not know of this backup
+    lacking: list[Reference]  # what its definitions refer to, and do not define
+
+    @property
+    def is_complete(self) -> bool:
+        return not self.lacking and not self.contents.omits_internal_exchanges
 
 
 def take(site: BackupSite, file: Path, *, with_tasks: bool) -> Taken:
     path = file.resolve()  # a link stays a link
     before = archive.previous(path)
     with archive.replacing(path) as stream:
-        at, contents = datetime.now(UTC), site.contents()
+        at = datetime.now(UTC)
+        contents, lacking = _read_brokers(site)
         _check_cluster(file, before, contents)
         found = _database(site, before, contents) if with_tasks else "left out by --only definitions"
         database, dumped = (None, None) if isinstance(found, str) else found
-        version = str(contents.definitions.get("rabbitmq_version", ""))
-        manifest = Manifest(at, contents.cluster_id, __version__, version, dumped)
+        included = not contents.omits_internal_exchanges
+        manifest = Manifest(at, contents.cluster_id, __version__, contents.version, dumped, included)
         archive.write(stream, manifest, contents, database.dump if database else None)
         size_bytes = stream.tell()
+        archive.read_back(stream, file)
     try:
         record(site, {**contents.parameter(BACKUP_PARAMETER), "at": int(at.timestamp())})
         unrecorded = ""
     except RmqclusterError as error:
         unrecorded = str(error)
-    return Taken(manifest, contents, size_bytes, found if isinstance(found, str) else "", unrecorded)
+    return Taken(manifest, contents, size_bytes, found if isinstance(found, str) else "", unrecorded, lacking)
+
+
+def _read_brokers(site: BackupSite) -> tuple[Inventory, list[Reference]]:
+    """An export is no snapshot. What only one of two lacks was being created or deleted, and is no fault."""
+    contents = site.contents()
+    if lacking := dangling(contents):
+        contents = site.contents()
+        lacking &= dangling(contents)
+    return contents, sorted(lacking)
 
 
 def record(site: BackupSite, value: dict[str, object]) -> None:
