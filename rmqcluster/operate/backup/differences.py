@@ -101,9 +101,8 @@ def _differing(saved: Inventory, running: Inventory, target: Target) -> Iterator
         for row in _restorable(saved, section):
             now, refusal = there.get(identity(section, row)), foreseen(section, row, target)
             rest = refusal.rest if refusal and refusal.rest else row
-            if now is not None and _essence(section, now, running) in (
-                _essence(section, x, saved) for x in (row, rest)
-            ):
+            as_good = (_essence(section, form, saved) for form in (row, rest))
+            if now is not None and _essence(section, now, running) in as_good:
                 continue
             if _is_configured(section, row, configured):
                 is_free = now is None and section != "users"
@@ -114,9 +113,8 @@ def _differing(saved: Inventory, running: Inventory, target: Target) -> Iterator
             else:
                 effect = Effect.CONFLICT if section in _IMMUTABLE else Effect.OVERWRITE
             if refusal and effect in WRITTEN:
-                yield Deviation(
-                    effect if refusal.rest else Effect.REFUSE, section, rest, refusal.reason, refusal.plugin
-                )
+                effect = effect if refusal.rest else Effect.REFUSE
+                yield Deviation(effect, section, rest, refusal.reason, refusal.plugin)
             else:
                 yield Deviation(effect, section, row)
 
