@@ -10,6 +10,7 @@ from rmqcluster.errors import CommandFailed
 
 READ_SECONDS = 60.0
 # Settings are read as text, under their names in rabbitmq.conf. A node that does not answer is left out.
+# RabbitMQ's export lacks the internal exchanges, so their names are added.
 _EXPRESSION = """
 Text = fun(Term) when is_binary(Term) -> Term;
     (Term) -> unicode:characters_to_binary(io_lib:format("~0tp", [Term])) end,
@@ -35,7 +36,10 @@ Node = fun(N) ->
 Nodes = [{N, catch Node(N)} || N <- [node() | nodes()]],
 Mirrored = [[VHost, element(4, amqqueue:get_name(Q))] || VHost <- rabbit_vhost:list_names(),
     Q <- rabbit_amqqueue:list(VHost), [_ | _] <- [catch amqqueue:get_slave_pids(Q)]],
-base64:encode(iolist_to_binary(rabbit_json:encode(#{definitions => rabbit_definitions:all_definitions(),
+Internal = [#{vhost => element(2, Name), name => element(4, Name), internal => true} || X <- rabbit_exchange:list(),
+    [{name, Name}, {internal, true}] <- [rabbit_exchange:info(X, [name, internal])]],
+Definitions = maps:update_with(exchanges, fun(Listed) -> Listed ++ Internal end, rabbit_definitions:all_definitions()),
+base64:encode(iolist_to_binary(rabbit_json:encode(#{definitions => Definitions,
     nodes => maps:from_list([One || {_, Found} = One <- Nodes, is_map(Found)]), mirrored => Mirrored})))."""
 
 

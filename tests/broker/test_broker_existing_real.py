@@ -1,0 +1,21 @@
+"""What an adoption reads of a real broker."""
+
+import json
+
+import pytest
+from broker_rig import rigs
+
+from rmqcluster.broker.existing import read_existing
+
+pytestmark = [pytest.mark.broker, pytest.mark.slow]
+
+
+def test_internal_exchanges_are_known_to_exist():
+    common = {"vhost": "shop", "type": "topic", "durable": True, "auto_delete": False}
+    exchanges = [{**common, "name": "inner", "internal": True}, {**common, "name": "front"}]
+    with rigs() as [rig]:
+        rig.start_ready()
+        rig.ctl.import_definitions(json.dumps({"vhosts": [{"name": "shop"}], "exchanges": exchanges}).encode())
+        listed = read_existing(rig.ctl).definitions["exchanges"]
+
+    assert {("shop", "inner"), ("shop", "front")} <= {(row["vhost"], row["name"]) for row in listed}
