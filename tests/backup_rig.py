@@ -56,7 +56,7 @@ class MemoryBroker:
     refuses: str = ""
     refused_names: set = field(default_factory=set)
     ignored_names: set = field(default_factory=set)  # an import succeeds without these rows
-    plugins: tuple = ("rabbit",)
+    plugins: tuple = ()  # enabled, and not yet among the applications, as after a boot
 
     def found(self, cluster_id, version="4.2.5"):
         """Blank, as provisioned with secrets of its own."""
@@ -93,8 +93,8 @@ class MemoryBroker:
 
     def answer(self, path, body):
         if path == "/api/nodes":
-            applications = [{"name": name} for name in self.plugins]
-            return 200, [{"name": n, "running": n not in self.down, "applications": applications} for n in NODES]
+            statistics = {"applications": [{"name": "rabbit"}], "enabled_plugins": self.plugins}
+            return 200, [{"name": n, "running": n not in self.down, **statistics} for n in NODES]
         if path == "/api/exchanges":
             built_in = [exchange(name) for name in ("", "amq.topic")]
             return 200, [*built_in, *self.definitions.get("exchanges", ())]

@@ -47,9 +47,16 @@ class AdminApi:
         return {str(row.get("name")): row.get("running") is True for row in rows}
 
     def plugins(self) -> list[str] | None:
-        """Those that run on every member; None if statistics are off or not there yet."""
-        rows = self._rows("/api/nodes?columns=name,applications", REPLY_SECONDS)
-        known = [{one["name"] for one in row["applications"]} for row in rows if row.get("applications")]
+        """Those that every member has; None if statistics are off or not there yet.
+
+        For some seconds after a boot, the applications lack plugins that are enabled and run.
+        """
+        rows = self._rows("/api/nodes?columns=name,applications,enabled_plugins", REPLY_SECONDS)
+        known = [
+            {*(one["name"] for one in row["applications"]), *row.get("enabled_plugins", ())}
+            for row in rows
+            if row.get("applications")
+        ]
         return sorted(set.intersection(*known)) if known else None
 
     def queues(self) -> list[dict[str, Any]]:
