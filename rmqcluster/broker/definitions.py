@@ -15,6 +15,7 @@ from rmqcluster.strict_json import parse_json
 from rmqcluster.text import printable
 
 SHIPPED_VHOST = "/fog"  # in the shipped files; it stands for the one that RMQCLUSTER_VHOST names
+_STOCK_VHOST = "/"  # a stock broker has it, so files that were written for one do not list it
 _SECTIONS = ("vhosts", "users", "permissions", "topic_permissions", "parameters", "global_parameters", "policies")
 _TOPOLOGY = ("queues", "exchanges", "bindings")
 _NAMED = ("vhosts", "users", "policies", "queues", "exchanges")
@@ -36,7 +37,7 @@ _DEFAULTS: dict[str, dict[str, object]] = {
     "exchanges": {"durable": True, "auto_delete": False},
 }
 # What RabbitMQ creates in every virtual host.
-_BUILT_IN = frozenset(f"amq.{name}" for name in ("direct", "fanout", "headers", "match", "topic", "rabbitmq.trace"))
+BUILT_IN = frozenset(f"amq.{name}" for name in ("direct", "fanout", "headers", "match", "topic", "rabbitmq.trace"))
 # Components, exchange types and policy keys that need a plugin, and the part that its name has in all versions.
 _OF_PLUGINS = {
     "federation-upstream": "federation",
@@ -44,6 +45,7 @@ _OF_PLUGINS = {
     "shovel": "shovel",
     "x-consistent-hash": "consistent_hash_exchange",
     "x-delayed-message": "delayed_message_exchange",
+    "x-federation-upstream": "federation",
     "x-jms-topic": "jms_topic_exchange",
     "x-random": "random_exchange",
     "x-recent-history": "recent_history_exchange",
@@ -106,6 +108,8 @@ def check(document: object, vhost: str = SHIPPED_VHOST) -> Definitions:
         raise ValueError(f"unknown section {name!r}; {parse.meant(name, _SECTIONS + _TOPOLOGY) or 'remove it'}")
     definitions = {name: _section(document, name) for name in (*_SECTIONS, *_TOPOLOGY) if name in document}
     definitions = _placed(definitions, document, vhost)
+    if _STOCK_VHOST in _named_vhosts(definitions):
+        definitions = with_vhost(definitions, _STOCK_VHOST)
     vhosts = {row["name"] for row in definitions.get("vhosts", [])}
     for section in _IN_VHOST:
         for index, row in enumerate(definitions.get(section, [])):
@@ -125,12 +129,13 @@ def check(document: object, vhost: str = SHIPPED_VHOST) -> Definitions:
 def _placed(definitions: Definitions, document: Mapping[str, object], vhost: str) -> Definitions:
     """With every row in a virtual host. The configured one gets the rows that name none, and the shipped topology."""
     listed = [row["name"] for row in definitions.get("vhosts", [])]
-    named = {row.get("vhost") for section in _IN_VHOST for row in definitions.get(section, [])}
+    named = _named_vhosts(definitions)
     # The export of one virtual host lists none, though its policies may name the one that they came from.
     in_topology = {row.get("vhost") for section in _TOPOLOGY for row in definitions.get(section, [])}
     is_export = not listed and in_topology == {None} and len(named) <= 2
     moved = named if is_export else {None} if vhost in listed else {None, SHIPPED_VHOST}
-    if listed and {vhost, SHIPPED_VHOST}.isdisjoint(listed):
+    about = listed or (list(named) if _STOCK_VHOST in named and not is_export else [])
+    if about and {vhost, SHIPPED_VHOST}.isdisjoint(about):
         return definitions  # the file is about other virtual hosts: a row that names none has forgotten it
     placed = dict(definitions)
     for section in placed.keys() & _IN_VHOST:
@@ -141,6 +146,10 @@ def _placed(definitions: Definitions, document: Mapping[str, object], vhost: str
         metadata = document.get("metadata")  # with its default queue type
         placed["vhosts"] = [{"name": vhost, **({"metadata": metadata} if isinstance(metadata, dict) else {})}]
     return placed
+
+
+def _named_vhosts(definitions: Definitions) -> set[object]:
+    return {row.get("vhost") for section in _IN_VHOST for row in definitions.get(section, [])}
 
 
 def _section(document: Mapping[str, object], name: str) -> list[dict[str, object]]:
@@ -187,12 +196,17 @@ def _check_bindings(definitions: Definitions) -> None:
         kind = row.get("destination_type")
         if kind not in known:
             raise ValueError(f"bindings[{index}]: destination_type must be queue or exchange, not {kind!r}")
-        if (vhost, destination) not in known[kind] and not (kind == "exchange" and destination in _BUILT_IN):
-            raise ValueError(f"bindings[{index}]: there is no {kind} named {destination!r} in {vhost!r}")
-        if (vhost, source) not in known["exchange"] and source not in _BUILT_IN:
-            raise ValueError(f"bindings[{index}]: there is no exchange named {source!r} in {vhost!r}")
+        if (vhost, destination) not in known[kind] and not (kind == "exchange" and destination in BUILT_IN):
+            raise ValueError(f"bindings[{index}]: {_undefined(kind, destination, vhost)}")
+        if (vhost, source) not in known["exchange"] and source not in BUILT_IN:
+            raise ValueError(f"bindings[{index}]: {_undefined('exchange', source, vhost)}")
         if not isinstance(row.get("routing_key"), str):
             raise ValueError(f"bindings[{index}]: has no routing_key")
+
+
+def _undefined(kind: object, name: object, vhost: object) -> str:
+    why = " (RabbitMQ's export may leave out internal ones)" if kind == "exchange" else ""
+    return f"there is no {kind} named {name!r} in {vhost!r}{why}; define it, or remove its bindings"
 
 
 def check_users(file: Path, definitions: Definitions, accounts: Collection[str]) -> None:
@@ -210,11 +224,16 @@ def check_users(file: Path, definitions: Definitions, accounts: Collection[str])
 def check_plugins(file: Path, definitions: Definitions, plugins: Collection[str]) -> None:
     """Raises ConfigurationError for a plugin that the definitions need and that is not enabled."""
     for place, feature in _features(definitions):
-        wanted = _OF_PLUGINS.get(feature)
-        if wanted is not None and not any(wanted in name for name in plugins):
+        if plugin := lacking_plugin(feature, plugins):
             raise ConfigurationError(
-                f"{file}: {place}: {feature} needs rabbitmq_{wanted}. Add that to enabled_plugins on all members."
+                f"{file}: {place}: {feature} needs {plugin}. Add that to enabled_plugins on all members."
             )
+
+
+def lacking_plugin(feature: str, plugins: Collection[str]) -> str | None:
+    """The plugin that a component, an exchange type or a policy key needs, if it is not among these."""
+    wanted = _OF_PLUGINS.get(feature)
+    return None if wanted is None or any(wanted in name for name in plugins) else f"rabbitmq_{wanted}"
 
 
 def _features(definitions: Definitions) -> Iterator[tuple[str, str]]:
