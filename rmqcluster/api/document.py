@@ -1,18 +1,26 @@
 """The state that one supervisor knows, as the same `Status` that the command line shows."""
 
+from dataclasses import replace
+
 from rmqcluster.config.settings import Settings
-from rmqcluster.core.model import Observation
+from rmqcluster.core.model import Observation, Policy
 from rmqcluster.core.records import Past, Snapshot
 from rmqcluster.status.model import Sources, Status
 from rmqcluster.status.summary import summarise
 
 FROM_MONITOR = "from_monitor"  # marks the /status of `rmqcluster monitor`, which is not a member's own report
+BELIEVED_SECONDS_MIN = 10.0  # a busy machine may delay the loop
 
 
 def status_of(snapshot: Snapshot, now: float, settings: Settings) -> Status:
     """The cluster as this supervisor's newest observation shows it; `now` is monotonic seconds."""
     seen = snapshot.observation
-    store = seen.store
+    store, said, peer_views = seen.store, snapshot.said, seen.peer_views
+    # After this process or its loop stood still, what it knew of the brokers may be long past.
+    if store is not None and now - store.at > believed_seconds(seen.policy):
+        store = replace(store, announcements={})
+    if now - snapshot.tick_at > believed_seconds(seen.policy):
+        said, peer_views = replace(said, view=None, mutual=None, answers=None), {}
     peers = seen.disk.marker.peers if seen.disk.marker else ()
     missed = {node: max(0.0, now - since) for node, since in seen.missed_since.items()}
     return summarise(
@@ -24,13 +32,18 @@ def status_of(snapshot: Snapshot, now: float, settings: Settings) -> Status:
             store_trouble=seen.store_trouble,
             store_lost_seconds=None if store else max(0.0, now - seen.store_since),
             last_contact_seconds=_last_contact(seen, now),
-            views=seen.peer_views,
-            reports={seen.me: snapshot.said},
+            views=peer_views,
+            reports={seen.me: said},
             management=dict(peers),
             past=snapshot.past if store else Past(lost_seconds=missed),
             cluster_id=seen.seen_cluster_id,
         )
     )
+
+
+def believed_seconds(policy: Policy) -> float:
+    """How long a reading says anything about the brokers."""
+    return max(BELIEVED_SECONDS_MIN, policy.ttl_seconds + policy.heartbeat_seconds)
 
 
 def _last_contact(seen: Observation, now: float) -> float | None:

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from rmqcluster.agent.prober import ANSWER_SECONDS_MIN
-from rmqcluster.api.document import status_of
+from rmqcluster.api.document import believed_seconds, status_of
 from rmqcluster.core.model import BrokerPhase
 from rmqcluster.core.records import Snapshot
 from rmqcluster.status.model import Status, Verdict
@@ -55,9 +55,10 @@ class StatusChecker:
                 raise Violation("L6", f"{process.instance} shows HEALTHY, and {still[0]}")
 
     def _noticed_seconds(self) -> float:
-        """Its peers give it up, their last answers run out, and so do the announcements that hold those."""
+        """Its peers give it up, their last answers run out, then the announcements of those, then their reading."""
         policy = self._world.policy
-        return SILENT_SECONDS + max(ANSWER_SECONDS_MIN, 2 * policy.heartbeat_seconds) + policy.ttl_seconds
+        answer_seconds = max(ANSWER_SECONDS_MIN, 2 * policy.heartbeat_seconds)
+        return SILENT_SECONDS + answer_seconds + policy.ttl_seconds + believed_seconds(policy)
 
     def _down(self) -> set[str]:
         return set(self._world.names) - {broker.name for broker in self._world.brokers() if broker.serves}

@@ -29,3 +29,11 @@ def test_frozen_brokers_are_never_counted_as_serving(size, frozen, redis):
         if redis:
             assert status.verdict is not Verdict.UNKNOWN
     converge(world)
+
+
+def test_a_supervisor_that_stood_still_vouches_for_no_broker():
+    process = running_cluster().running()[0]
+    snapshot, now = process.agent.snapshot, process.clock.monotonic()
+
+    assert status_of(snapshot, now, SETTINGS).verdict is Verdict.HEALTHY
+    assert status_of(snapshot, now + 30, SETTINGS).verdict is Verdict.UNKNOWN
