@@ -1,8 +1,10 @@
 """The rights of an application in PostgreSQL: it submits, reads and cancels tasks, and changes nothing else."""
 
 import logging
+from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass, field
+from functools import partial
 from threading import Event
 
 import psycopg
@@ -68,13 +70,16 @@ def grant(connection: Connection, role: str, by: str) -> None:
 
 def provide(database: str, role: ApplicationRole | None, ended: Event) -> None:
     """For a leader's term, on a thread of its own: no task waits for this, and no failure of it stops one."""
-    what = f"POSTGRES_APP_USER: the role {role.name!r} is" if role else "the limits of applications' roles are"
+    if role is not None:
+        _set_up(database, partial(_create, role=role), f"POSTGRES_APP_USER: the role {role.name!r} is", ended)
+    _set_up(database, _guard, "the limits of applications' roles are", ended)
+
+
+def _set_up(database: str, act: Callable[[Connection], None], what: str, ended: Event) -> None:
     while not ended.is_set():
         try:
             with closing(connect(database, "rmqcluster roles")) as connection:
-                if role is not None:
-                    _create(connection, role)
-                _guard(connection)
+                act(connection)
             return
         except (OperationRefused, psycopg.Error) as error:
             log.warning("%s not set up: %s", what, printable(str(error).partition("\n")[0]))

@@ -61,6 +61,10 @@ do $$ declare one record; begin
         execute format('alter function task_has_history owner to %s',
             (select relowner::regrole from pg_class where oid = 'history'::regclass));
     end if;
+    -- A trigger's condition runs with the rights of whoever inserts, and default privileges may withhold this one.
+    if not has_function_privilege('public', to_regproc('task_has_history'), 'execute') then
+        grant execute on function task_has_history to public;
+    end if;
     for one in select * from (values
         ('task', 'submits', 'insert', 'insert', $if$ new.priority in ('high', 'normal', 'low')
             and length(new.payload) <= 1048576 and coalesce(octet_length(new.key), 0) <= 1000

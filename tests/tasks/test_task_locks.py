@@ -153,6 +153,22 @@ def test_a_role_of_an_earlier_release_gets_the_bounds_and_still_does_its_work(ta
         app.execute(TASK.format("repeat('x', 1000000)"))
 
 
+def test_the_bounds_come_even_if_the_scheduler_may_not_manage_the_role(tasks, app, filled, caplog):
+    filled.query("drop trigger is_bounded on task; create role foreign_app")
+    provide(filled.url, ApplicationRole("foreign_app", "p"), Event())
+    assert "the role 'foreign_app' is not set up" in caplog.text
+    with pytest.raises(psycopg.errors.InsufficientPrivilege, match="such a row"):
+        app.execute(TASK.format("repeat('x', 1000000)"))
+
+
+def test_an_application_submits_where_new_functions_are_private(tasks, app_url, filled):
+    filled.query("alter default privileges revoke execute on functions from public")
+    filled.query("drop function task_has_history cascade")
+    provide(filled.url, None, Event())
+    with Tasks(app_url) as client:
+        assert client.submit("hello")
+
+
 def test_a_result_is_read_as_what_its_task_ran(tasks, app_url, filled):
     """Whatever its definition has become since."""
     program, function, ids = Definition("job", "job"), Definition("job", function="jobs:f"), []
