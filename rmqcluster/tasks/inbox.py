@@ -52,11 +52,11 @@ class Inbox:
     def settle(self, unrecorded: Mapping[str, Task]) -> None:
         """Acknowledge them, but keep the ends that are not recorded yet for the next leader.
 
-        Past `KEPT_MAX` only for tasks that may run once: others run again if this leader ends before their locks do.
+        Past `KEPT_MAX` only for tasks on their last try: others run again if this leader ends before their locks do.
         """
         unsettled, self._unsettled = self._unsettled, []
         for delivery, task in unsettled:
-            if task in unrecorded and (len(self._unsettled) < KEPT_MAX or unrecorded[task].retries == 0):
+            if task in unrecorded and (len(self._unsettled) < KEPT_MAX or not unrecorded[task].has_retries):
                 self._unsettled.append((delivery, task))
             else:
                 acknowledge(delivery)

@@ -104,10 +104,11 @@ def test_a_report_of_thousands_of_tickets_is_not_answered_with_thousands_of_mess
     assert [len(leader.work([Heard(report, "worker1", "address")], now)) for now in (1, 2)] == [REFUSALS_MAX] * 2
 
 
-def test_a_result_is_acknowledged_when_it_is_recorded():
+@pytest.mark.parametrize("retries", [0, 3])
+def test_a_result_is_acknowledged_when_it_is_recorded(retries):
     """Or when so many wait for locks that the inbox would stop, unless its task cannot run again."""
     tasks = {str(number): replace(TASK, id=str(number)) for number in range(KEPT_MAX + 1)}
-    tasks["once"] = replace(TASK, id="once", retries=0)
+    tasks["once"] = replace(TASK, id="once", retries=retries, failures=retries)
     results = [delivery("result", encode(replace(RESULT, ticket=one.ticket))) for one in (*tasks.values(), TASK)]
     inbox = Inbox()
     inbox.read(results, Counter())
