@@ -89,7 +89,8 @@ def write_env(directory: Path) -> None:
     names = environment.write(directory / project.EXAMPLE, path)
     say(f"{path} is written (mode 600), with random values for {', '.join(names)}")
     there = "" if directory == Path.cwd() else f"cd {directory} && "
-    say(f"Check it, then: {there}make build up")
+    then = "make build up" if (directory / "Makefile").exists() else "rmqcluster swarm build && rmqcluster swarm up"
+    say(f"Check it, then: {there}{then}")
 
 
 @swarm.command("render")

@@ -39,7 +39,7 @@ def rebalance(view: StoreView) -> Plan:
 def drain(view: StoreView, node: str) -> Plan:
     node = resolve(node, members.known(view))
     follows = (
-        f"{name(node)} goes into maintenance: no leader, no client; its replicas pause until rmqcluster revive.",
+        f"{name(node)} goes into maintenance: no leader, no client; its replicas pause until you revive it.",
         "Until then one more loss may stop queues.",
     )
     is_so = f"{name(node)} is already in maintenance" if members.is_drained(view, node) else ""

@@ -53,7 +53,7 @@ def queue_policies(ask: Callable[[str], object]) -> list[Finding]:
     findings = [
         Finding(ABOUT, risk.level, f"{named(labels)}: {risk.found}", risk.fix) for risk, labels in alike.items()
     ]
-    return findings or [Finding(ABOUT, Level.OK, "none drops messages in the provisioned virtual hosts")]
+    return findings or [Finding(ABOUT, Level.OK, "no TTL, length limit or dead-lettering drops messages here")]
 
 
 def _read(ask: Callable[[str], object]) -> _Topology:

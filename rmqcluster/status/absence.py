@@ -229,9 +229,11 @@ def _lost(picture: Picture, member: MemberStatus) -> Note:
     if picture.majority_lost:
         return Note(reason)  # what to do is reported once for all of them
     do = f"start the host or container of {node}; if it runs or keeps exiting, check its log and its network"
+    do = "" if node in picture.sources.start_commands else do  # `startable` has the command
     if picture.serving >= picture.needed and picture.may_be_gone(node) and not picture.is_adopting:
-        do += (
-            f". Its disk gone for good: start {node} with a blank one and, if it is then held, "
+        given_up = (
+            f"Its disk gone for good: start {node} with a blank one and, if it is then held, "
             f"rmqcluster replace {node}. Never to return: rmqcluster forget {node}"
         )
+        do = f"{do}. {given_up}" if do else given_up
     return Note(reason, f"nothing is forgotten: {node} keeps its place until it returns with its disk", do)

@@ -59,6 +59,7 @@ def test_a_member_that_does_not_run_is_named_with_its_command(reading, change):
 
     assert found.verdict is Verdict.DEGRADED
     assert found.do[0] == f"start {C}: make demo-start NODE=3"
+    assert "host or container" not in status_text(found)
 
 
 @pytest.mark.parametrize(("seconds", "is_lost"), [(5.0, False), (90.0, True)])
