@@ -6,45 +6,63 @@ import lived_in
 import pytest
 from failover.swarm import MANAGEMENT
 from stack import NAME, Stack
+from support import PATIENCE_SECONDS
+
+from rmqcluster.broker.version import as_numbers
+from rmqcluster.retry import Retry
 
 pytestmark = pytest.mark.timeout(2400)
 
 
 @pytest.fixture(scope="module")
-def stack(single, tmp_path_factory):
-    return Stack(single, tmp_path_factory.mktemp("stack"))
+def place(tmp_path_factory):
+    return tmp_path_factory.mktemp("place")
+
+
+@pytest.fixture(scope="module")
+def stack(single, place, tmp_path_factory):
+    stack = Stack(single, tmp_path_factory.mktemp("stack"))
+    swarm(stack, place, "init", ".")
+    (place / "enabled_plugins").write_text(f"[rabbitmq_management,{lived_in.PLUGIN}].\n")
+    swarm(stack, place, "up", "--yes")
+    assert all(as_numbers(row["version"]) >= (4, 3) for row in stack.status()["members"])
+    with home_of(stack) as home:
+        home.move_in()
+    return stack
+
+
+def swarm(stack, place, *words):
+    done = stack.run_swarm(*words, directory=place)
+    print(done.stdout, done.stderr, flush=True)
+    assert done.returncode == 0
+    return done.stdout
 
 
 @contextmanager
 def home_of(stack):
     with stack.target() as target:
-        yield lived_in.LivedIn(target.servers, lambda: target.connection(target.nodes()[0], MANAGEMENT, 60))
+        home = lived_in.LivedIn(target.servers, lambda: target.connection(target.nodes()[0], MANAGEMENT, 60))
+        Retry(PATIENCE_SECONDS, 0.5, (OSError,)).call(lambda: home.api("GET", "whoami"))  # the gate has to listen
+        yield home
 
 
-def test_it_restarts_and_its_backup_restores(stack, tmp_path):
-    def swarm(*words):
-        done = stack.run_swarm(*words, directory=tmp_path)
-        print(done.stdout, done.stderr, flush=True)
-        assert done.returncode == 0
-        return done.stdout
+def test_a_rolling_restart_ends_healthy(stack, place):
+    swarm(stack, place, "restart", "--yes")
 
-    swarm("init", ".")
-    (tmp_path / "enabled_plugins").write_text(f"[rabbitmq_management,{lived_in.PLUGIN}].\n")
-    swarm("up", "--yes")
-    assert all(row["version"] >= "4.3" for row in stack.status()["members"])
+    assert "HEALTHY" in swarm(stack, place, "status")
     with home_of(stack) as home:
-        home.move_in()
-        swarm("restart", "--yes")
-        assert "HEALTHY" in swarm("status")
         home.assert_intact()
-    task = swarm("task", "submit", "hello", "--payload", "Ada").strip()
-    assert "Hello, Ada" in swarm("task", "wait", task)
-    swarm("backup", "backup.zip")
 
-    swarm("clean", "--stack", NAME)
-    swarm("up", "--yes")
-    swarm("restore", "backup.zip")
+
+def test_its_backup_restores_into_a_blank_stack(stack, place):
+    task = swarm(stack, place, "task", "submit", "hello", "--payload", "Ada").strip()
+    assert "Hello, Ada" in swarm(stack, place, "task", "wait", task)
+    swarm(stack, place, "backup", "backup.zip")
+
+    swarm(stack, place, "clean", "--stack", NAME)
+    swarm(stack, place, "up", "--yes")
+    swarm(stack, place, "restore", "backup.zip")
 
     with home_of(stack) as home:
         home.assert_routes()
-    assert "Hello, Ada" in swarm("task", "wait", task)
+    assert "Hello, Ada" in swarm(stack, place, "task", "wait", task)
