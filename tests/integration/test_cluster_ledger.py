@@ -112,7 +112,7 @@ def test_a_broker_that_dies_as_it_accepts_leaves_no_open_socket(monkeypatch: pyt
     """pika tells of it with a ValueError and drops the socket; here it is a lost connection, and the socket closed."""
     accepted = socket.socket()
 
-    def dies(parameters: pika.ConnectionParameters) -> None:
+    def dies(parameters: pika.ConnectionParameters, **_options: object) -> None:
         sock = accepted
         raise ValueError(f"Expected connected socket: {sock}")
 
