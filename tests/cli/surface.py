@@ -6,6 +6,7 @@ The exception is `X requires Y`: dropping a requirement is compatible, adding on
 import ast
 import inspect
 import json
+import pkgutil
 import re
 import runpy
 import textwrap
@@ -29,6 +30,11 @@ ROOT = Path(__file__).parents[2]
 REQUIRES = " requires "
 LIBRARIES = ("rmqcluster.client", "rmqcluster.tasks")
 ALSO_PUBLIC = ("rmqcluster.tasks.definition.Definition", "rmqcluster.tasks.client.TaskOutcome")
+# Run or imported by name in a container or a script, which may be of another release than the caller.
+RUN_BY_NAME = (
+    *("swarm.purge", "swarm.contents", "swarm.volumes", "swarm.end_drain", "swarm.draining_tasks"),
+    *("swarm.build_settings", "swarm.app_image", "operate.backup.brokers"),
+)
 # Nobody else calls these.
 MADE_BY_THE_LIBRARY = (
     "Delivery",
@@ -53,7 +59,20 @@ def breaks(promised: set[str], found: set[str]) -> list[str]:
 
 def declared() -> set[str]:
     """Everything that can be read without a server."""
-    return {*commands(cli, "command rmqcluster"), *names(), *files(), *http(), *metrics(), *library(), *printed()}
+    parts = (commands(cli, "command rmqcluster"), names(), files(), http(), metrics(), library(), printed(), modules())
+    return {entry for part in parts for entry in part}
+
+
+def modules() -> Iterator[str]:
+    """Paths that stay importable, and the programs among them."""
+    for library in LIBRARIES:
+        below = pkgutil.walk_packages(import_module(library).__path__, f"{library}.")
+        yield from (f"module {module.name}" for module in below)
+    yield f"module {import_module('rmqcluster.errors').__name__}"
+    for name in RUN_BY_NAME:
+        if 'if __name__ == "__main__":' in inspect.getsource(import_module(f"rmqcluster.{name}")):
+            yield f"program rmqcluster.{name}"
+    yield from python(import_module("rmqcluster.broker.version").find_scripts, "python broker.version.find_scripts")
 
 
 def commands(command: click.Command, path: str) -> Iterator[str]:
