@@ -17,7 +17,7 @@ from rmqcluster.errors import BrokerUnavailable, StoreUnavailable
 from rmqcluster.operate import postgres, status_sources
 from rmqcluster.store import client
 from rmqcluster.store.trouble import translated
-from rmqcluster.swarm import up
+from rmqcluster.swarm.deploy import up
 
 SECONDS, MUSL_SECONDS = 0.1, 5.0
 TOO_SLOW = "could not be resolved in time"

@@ -4,8 +4,8 @@ import re
 from pathlib import Path
 
 from rmqcluster.config import table
-from rmqcluster.swarm import wiring, worker_wiring
-from rmqcluster.swarm.unused_settings import OF_COMMANDS
+from rmqcluster.swarm.project import wiring, worker_wiring
+from rmqcluster.swarm.project.unused_settings import OF_COMMANDS
 
 TOP = Path(__file__).parent.parent
 

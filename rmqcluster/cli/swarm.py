@@ -13,12 +13,15 @@ import click
 from rmqcluster.cli.hints import hint, say
 from rmqcluster.cli.terminal import ended_in_order, watch
 from rmqcluster.errors import ExitCode, OperationRefused
-from rmqcluster.swarm import acts, environment, gitignore, project, report, rotation, stack_file, up
-from rmqcluster.swarm.engine import Engine
+from rmqcluster.swarm.compose import stack_file
+from rmqcluster.swarm.deploy import acts, report, rotation, up
+from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS, Inside
+from rmqcluster.swarm.engine.client import Engine
 from rmqcluster.swarm.facts import BROKERS, EngineUnavailable
-from rmqcluster.swarm.inside import POSTGRES, REDIS, Inside
-from rmqcluster.swarm.project import Project
-from rmqcluster.swarm.wiring import APP_PASS
+from rmqcluster.swarm.project import environment, gitignore
+from rmqcluster.swarm.project import wanted as project
+from rmqcluster.swarm.project.wanted import Project
+from rmqcluster.swarm.project.wiring import APP_PASS
 
 if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part

@@ -7,7 +7,7 @@ import click
 from rmqcluster.cli.backup import backup_options, restore_options, run_backup, run_restore
 from rmqcluster.cli.swarm import keep_from_git, place, swarm
 from rmqcluster.operate.backup.site import of_stack
-from rmqcluster.swarm.project import COMPOSE
+from rmqcluster.swarm.project.wanted import COMPOSE
 
 JSON = click.option("--json", "as_json", is_flag=True, help="JSON instead of text.")
 

@@ -28,26 +28,16 @@ from rmqcluster.errors import ConfigurationError, OperationRefused
 from rmqcluster.rollout.loop import request_restart
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
-from rmqcluster.swarm import (
-    app_definitions,
-    app_image,
-    app_settings,
-    deployment,
-    drain,
-    environment,
-    image_changes,
-    project,
-    report,
-    rotation,
-    tls_stages,
-    up,
-    validation,
-)
+from rmqcluster.swarm import app_image
+from rmqcluster.swarm.deploy import app_definitions, deployment, drain, report, rotation, up, validation
+from rmqcluster.swarm.deploy.inside import Inside
+from rmqcluster.swarm.deploy.platform import SwarmPlatform
+from rmqcluster.swarm.engine.stack_lock import alone
 from rmqcluster.swarm.facts import MEMBERS
-from rmqcluster.swarm.inside import Inside
-from rmqcluster.swarm.platform import SwarmPlatform
-from rmqcluster.swarm.ports import AMQP_PORTS
-from rmqcluster.swarm.stack_lock import alone
+from rmqcluster.swarm.images import image_changes
+from rmqcluster.swarm.project import app_settings, environment, tls_stages
+from rmqcluster.swarm.project import wanted as project
+from rmqcluster.swarm.project.ports import AMQP_PORTS
 
 UP, RESTART = "make up", "make restart"
 DIRECTORY = click.Path(exists=True, file_okay=False)

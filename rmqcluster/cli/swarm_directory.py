@@ -7,7 +7,8 @@ import click
 
 from rmqcluster.cli.swarm import project_here, swarm, write_env
 from rmqcluster.errors import OperationRefused
-from rmqcluster.swarm import directory, gitignore, project
+from rmqcluster.swarm.project import directory, gitignore
+from rmqcluster.swarm.project import wanted as project
 
 
 @swarm.command("init")

@@ -23,10 +23,10 @@ from rmqcluster.cli.swarm import (
 )
 from rmqcluster.cli.terminal import echo
 from rmqcluster.errors import ExitCode, OperationRefused
-from rmqcluster.swarm import inside, report
-from rmqcluster.swarm.containers import Said
+from rmqcluster.swarm.deploy import inside, report
+from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS, SCHEDULER, Inside
+from rmqcluster.swarm.engine.containers import Said
 from rmqcluster.swarm.facts import MEMBERS, EngineUnavailable, Service
-from rmqcluster.swarm.inside import POSTGRES, REDIS, SCHEDULER, Inside
 
 PARTS = ("rabbitmq", REDIS, POSTGRES)
 LOG_LINES = 100

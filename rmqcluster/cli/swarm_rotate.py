@@ -14,8 +14,9 @@ from rmqcluster.errors import OperationRefused
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES, NEW_SECRET, chosen, is_continued
 from rmqcluster.rollout.text import refusal_text
-from rmqcluster.swarm import deployment, project, rotation, tls, up
-from rmqcluster.swarm.inside import Inside
+from rmqcluster.swarm.deploy import deployment, rotation, tls, up
+from rmqcluster.swarm.deploy.inside import Inside
+from rmqcluster.swarm.project import wanted as project
 
 
 @swarm.command("rotate")

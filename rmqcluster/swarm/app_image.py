@@ -16,13 +16,16 @@ from tempfile import TemporaryDirectory
 
 from rmqcluster import assets
 from rmqcluster.errors import CommandFailed, ConfigurationError, RmqclusterError
-from rmqcluster.swarm import app_context, app_definitions, images, preflight
-from rmqcluster.swarm.app_context import Context
-from rmqcluster.swarm.engine import Engine, docker_errors
+from rmqcluster.swarm.deploy import app_definitions
+from rmqcluster.swarm.engine.client import Engine, docker_errors
+from rmqcluster.swarm.engine.service_progress import Say
 from rmqcluster.swarm.facts import Missing
-from rmqcluster.swarm.project import Project, variables_here
-from rmqcluster.swarm.service_progress import Say
-from rmqcluster.swarm.worker_wiring import APP, IMAGE, app_image
+from rmqcluster.swarm.images import app_context
+from rmqcluster.swarm.images import names as images
+from rmqcluster.swarm.images.app_context import Context
+from rmqcluster.swarm.project import preflight
+from rmqcluster.swarm.project.wanted import Project, variables_here
+from rmqcluster.swarm.project.worker_wiring import APP, IMAGE, app_image
 from rmqcluster.text import printable
 
 INPUTS_LABEL = "rmqcluster.app-inputs"

@@ -7,9 +7,9 @@ import sys
 from pathlib import Path
 
 from rmqcluster.errors import ConfigurationError, RmqclusterError
-from rmqcluster.swarm.images import BASE, SERIES, VARIANT, variant
-from rmqcluster.swarm.project import Project, variables_here
-from rmqcluster.swarm.worker_wiring import APP
+from rmqcluster.swarm.images.names import BASE, SERIES, VARIANT, variant
+from rmqcluster.swarm.project.wanted import Project, variables_here
+from rmqcluster.swarm.project.worker_wiring import APP
 
 NAMES = ("IMAGE", "SCHEDULER_IMAGE", "REGISTRY", BASE, SERIES, VARIANT, "REDIS_IMAGE", "POSTGRES_IMAGE")
 

@@ -15,9 +15,9 @@ from psycopg.conninfo import make_conninfo
 
 from rmqcluster.errors import CommandFailed, NotRunning, OperationRefused
 from rmqcluster.retry import Retry
-from rmqcluster.swarm import containers
+from rmqcluster.swarm.deploy.inside import BROKERS, POSTGRES, REDIS, SCHEDULER, Inside
+from rmqcluster.swarm.engine import containers
 from rmqcluster.swarm.facts import SERVICE_LABEL, SwarmTask
-from rmqcluster.swarm.inside import BROKERS, POSTGRES, REDIS, SCHEDULER, Inside
 from tests.failover.swarm import SwarmTarget, await_whole
 
 from .load import END_SECONDS, RECORD, SCHEDULERS, Load, Say

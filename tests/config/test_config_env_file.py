@@ -13,7 +13,7 @@ from config_rig import accepted, refused
 from rmqcluster.client import configured
 from rmqcluster.config import env_file, files
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm import environment
+from rmqcluster.swarm.project import environment
 
 SEEDS = range(30)
 ENCODINGS = [

@@ -17,10 +17,12 @@ from rmqcluster.client import Server, Servers
 from rmqcluster.core.model import Policy
 from rmqcluster.errors import OperationRefused
 from rmqcluster.retry import Retry, changes
-from rmqcluster.swarm import containers, project, tls
-from rmqcluster.swarm.engine import Engine, docker_errors
+from rmqcluster.swarm.deploy import tls
+from rmqcluster.swarm.deploy.inside import BROKERS, REDIS, Inside, redis_cli
+from rmqcluster.swarm.engine import containers
+from rmqcluster.swarm.engine.client import Engine, docker_errors
 from rmqcluster.swarm.facts import EngineUnavailable, Service, SwarmTask
-from rmqcluster.swarm.inside import BROKERS, REDIS, Inside, redis_cli
+from rmqcluster.swarm.project import wanted as project
 
 from . import gate
 

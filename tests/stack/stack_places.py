@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.swarm import directory, loader, stack_file
+from rmqcluster.swarm.compose import loader, stack_file
+from rmqcluster.swarm.project import directory
 
 RELEASED = Path(__file__).with_name("released")  # the files of 8181eb3, and the labels that it wrote for them
 ACCOUNTS = {

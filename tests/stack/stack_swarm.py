@@ -9,9 +9,9 @@ from stack_fakes import FakeEngine, service, task
 
 from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.survey import Survey, SurveyedMember
-from rmqcluster.swarm.containers import Said
+from rmqcluster.swarm.engine.containers import Said
 from rmqcluster.swarm.facts import MEMBERS, STACK_LABEL, Missing
-from rmqcluster.swarm.preflight import fulfils
+from rmqcluster.swarm.project.preflight import fulfils
 
 
 @dataclass

@@ -8,10 +8,10 @@ import pytest
 from engine_server import EngineServer, Run
 
 from rmqcluster.errors import ExitCode
-from rmqcluster.swarm import stack_lock as busy
-from rmqcluster.swarm.engine import Engine
+from rmqcluster.swarm.engine import stack_lock as busy
+from rmqcluster.swarm.engine.client import Engine
+from rmqcluster.swarm.engine.stack_lock import BEAT_LABEL, LABEL, Busy, alone
 from rmqcluster.swarm.facts import EngineUnavailable
-from rmqcluster.swarm.stack_lock import BEAT_LABEL, LABEL, Busy, alone
 
 TAKEN = (409, {"message": "rpc error: code = AlreadyExists desc = config fog_busy already exists"})
 HOLDER = {"ID": "k", "Spec": {"Name": "fog_busy", "Labels": {LABEL: "make up on manager2 since 03:11:20Z"}}}

@@ -6,8 +6,9 @@ from pathlib import Path
 import pytest
 from stack_places import GIVEN, add, made
 
-from rmqcluster.swarm import app_context, up
-from rmqcluster.swarm.project import Project
+from rmqcluster.swarm.deploy import up
+from rmqcluster.swarm.images import app_context
+from rmqcluster.swarm.project.wanted import Project
 
 TOP = Path(__file__).parents[2]
 # Stands in for the docker command: notes its arguments, keeps a build's context, and answers `run` from files.

@@ -12,7 +12,8 @@ from stack_places import made
 from terminal import Terminal
 
 from rmqcluster.cli.swarm import place
-from rmqcluster.swarm import acts, environment
+from rmqcluster.swarm.deploy import acts
+from rmqcluster.swarm.project import environment
 
 TOP = Path(__file__).parent.parent.parent
 CHANGING = ("down", "restart", "purge", "redis-flush", "redis-clear-cluster", "postgres-drop-db")

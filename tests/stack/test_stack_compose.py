@@ -12,8 +12,10 @@ import pytest
 from stack_places import GIVEN, RELEASED, SECRETS, add, assert_docker_takes, edit, made
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm import compose_yaml, loader, project, settings, stack_file, stack_label
-from rmqcluster.swarm.project import Project
+from rmqcluster.swarm.compose import compose_yaml, loader, stack_file, stack_label
+from rmqcluster.swarm.project import settings
+from rmqcluster.swarm.project import wanted as project
+from rmqcluster.swarm.project.wanted import Project
 
 MANY_FORMS = """
 version: "3.9"

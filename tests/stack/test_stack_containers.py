@@ -9,11 +9,12 @@ import pytest
 from engine_server import EngineServer, frame
 
 from rmqcluster.errors import CommandFailed, ExitCode
-from rmqcluster.swarm import acts, containers, report
-from rmqcluster.swarm import engine as engine_module
-from rmqcluster.swarm.engine import Engine
+from rmqcluster.swarm.deploy import acts, report
+from rmqcluster.swarm.deploy.inside import Inside
+from rmqcluster.swarm.engine import client as engine_module
+from rmqcluster.swarm.engine import containers
+from rmqcluster.swarm.engine.client import Engine
 from rmqcluster.swarm.facts import EngineUnavailable, InUse, Missing
-from rmqcluster.swarm.inside import Inside
 
 HERE = "rabbitmq1 on this host"
 SPEC: dict[str, Any] = {

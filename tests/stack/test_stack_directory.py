@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from conftest import Run
 
-from rmqcluster.swarm import directory
-from rmqcluster.swarm.project import Project
+from rmqcluster.swarm.project import directory
+from rmqcluster.swarm.project.wanted import Project
 
 TOP = Path(__file__).parent.parent.parent
 

@@ -11,8 +11,9 @@ from stack_fakes import node, task
 from test_stack_containers import node_of, service_of, task_of
 
 from rmqcluster.errors import CommandFailed
-from rmqcluster.swarm import containers, drain
-from rmqcluster.swarm.containers import Said
+from rmqcluster.swarm.deploy import drain
+from rmqcluster.swarm.engine import containers
+from rmqcluster.swarm.engine.containers import Said
 from rmqcluster.swarm.facts import EngineUnavailable
 
 OLD = task("old", wanted="shutdown", drain_seconds=3600.0, changed="2026-01-01T00:00:00.123456789Z")

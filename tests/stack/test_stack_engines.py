@@ -9,8 +9,9 @@ import pytest
 from engine_server import INFO, EngineServer
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm import endpoint, images
-from rmqcluster.swarm.engine import CONTAINERD_STORE, Engine
+from rmqcluster.swarm.engine import endpoint
+from rmqcluster.swarm.engine.client import CONTAINERD_STORE, Engine
+from rmqcluster.swarm.images import names as images
 
 PUSHED = "registry.example:5000/rmqcluster@sha256:1"
 

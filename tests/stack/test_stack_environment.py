@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.errors import ConfigurationError, OperationRefused
-from rmqcluster.swarm import environment
+from rmqcluster.swarm.project import environment
 
 TOP = Path(__file__).parent.parent.parent
 EXAMPLE = TOP / ".env.example"

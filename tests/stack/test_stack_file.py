@@ -9,7 +9,7 @@ import pytest
 from ruamel.yaml import YAML
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm import stack_file
+from rmqcluster.swarm.compose import stack_file
 
 GIVEN = {"SET": "value", "EMPTY": ""}
 

@@ -9,7 +9,8 @@ import pytest
 
 from rmqcluster.cli import swarm_backup
 from rmqcluster.demo import acts, layout
-from rmqcluster.swarm import directory, gitignore, rotation
+from rmqcluster.swarm.deploy import rotation
+from rmqcluster.swarm.project import directory, gitignore
 
 TOP = Path(__file__).parents[2]
 PRIVATE = [

@@ -10,10 +10,10 @@ import pytest
 from engine_server import EngineServer, frame
 from stack_fakes import service
 
-from rmqcluster.swarm import image_changes, image_facts
-from rmqcluster.swarm.engine import Engine
+from rmqcluster.swarm.engine.client import Engine
 from rmqcluster.swarm.facts import Service
-from rmqcluster.swarm.project import Project
+from rmqcluster.swarm.images import image_changes, image_facts
+from rmqcluster.swarm.project.wanted import Project
 
 HOME = "/var/lib/postgresql"
 STANDIN = {"rmqcluster.made-from": "1"}

@@ -7,7 +7,7 @@ from stack_places import GIVEN, assert_docker_takes, edit, made
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.swarm.facts import MEMBERS
-from rmqcluster.swarm.project import Project, brokers
+from rmqcluster.swarm.project.wanted import Project, brokers
 
 TOP = Path(__file__).parent.parent.parent
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from engine_server import TEMPLATE, EngineServer, Run, frame
 
-from rmqcluster.swarm import inside
+from rmqcluster.swarm.deploy import inside
 
 
 def test_with_yes_it_is_done(deployed: EngineServer, run: Run) -> None:

@@ -5,9 +5,10 @@ from typing import Any
 import pytest
 from stack_fakes import node
 
-from rmqcluster.swarm import images, preflight
 from rmqcluster.swarm.facts import Image
-from rmqcluster.swarm.preflight import Prerequisite
+from rmqcluster.swarm.images import names as images
+from rmqcluster.swarm.project import preflight
+from rmqcluster.swarm.project.preflight import Prerequisite
 
 MASTER, REP1, REP2 = "manager-master", "manager-rep1", "manager-rep2"
 THREE = (

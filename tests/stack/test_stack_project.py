@@ -8,8 +8,10 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm import environment, project, settings, stack_file
-from rmqcluster.swarm.project import Project, brokers
+from rmqcluster.swarm.compose import stack_file
+from rmqcluster.swarm.project import environment, settings
+from rmqcluster.swarm.project import wanted as project
+from rmqcluster.swarm.project.wanted import Project, brokers
 
 TOP = Path(__file__).parent.parent.parent
 FILES = ("compose.yml", "compose.publish.yml", "rabbitmq.conf", "enabled_plugins", "definitions.json", "redis.conf")

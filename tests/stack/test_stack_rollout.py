@@ -16,13 +16,15 @@ from rmqcluster.rollout import text
 from rmqcluster.rollout.loop import Rollout, Timer, request_restart
 from rmqcluster.rollout.model import Intent, Underway
 from rmqcluster.rollout.questions import Observer
-from rmqcluster.swarm import credentials, deployment, image_facts, report, service_progress, specs, up, validation
-from rmqcluster.swarm.containers import Said
-from rmqcluster.swarm.image_facts import ImageFacts
-from rmqcluster.swarm.platform import SwarmPlatform
-from rmqcluster.swarm.probe import Probe
-from rmqcluster.swarm.project import Project
-from rmqcluster.swarm.replacements import replaced
+from rmqcluster.swarm.deploy import credentials, deployment, report, up, validation
+from rmqcluster.swarm.deploy.platform import SwarmPlatform
+from rmqcluster.swarm.deploy.probe import Probe
+from rmqcluster.swarm.deploy.replacements import replaced
+from rmqcluster.swarm.engine import service_progress, specs
+from rmqcluster.swarm.engine.containers import Said
+from rmqcluster.swarm.images import image_facts
+from rmqcluster.swarm.images.image_facts import ImageFacts
+from rmqcluster.swarm.project.wanted import Project
 
 BROKERS = ["rabbitmq1", "rabbitmq2", "rabbitmq3"]
 MASTER_LAST = ["rabbitmq2", "rabbitmq3", "rabbitmq1"]

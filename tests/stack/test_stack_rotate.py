@@ -15,10 +15,11 @@ from rmqcluster.cli import swarm_changes, swarm_rotate
 from rmqcluster.cli.swarm_changes import _say_addresses
 from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.survey import Survey
-from rmqcluster.swarm import credentials, deployment, environment
-from rmqcluster.swarm.containers import Said
-from rmqcluster.swarm.platform import SwarmPlatform
-from rmqcluster.swarm.probe import Probe
+from rmqcluster.swarm.deploy import credentials, deployment
+from rmqcluster.swarm.deploy.platform import SwarmPlatform
+from rmqcluster.swarm.deploy.probe import Probe
+from rmqcluster.swarm.engine.containers import Said
+from rmqcluster.swarm.project import environment
 
 COMPOSE, COOKIE = Path("compose.yml"), "RABBITMQ_ERLANG_COOKIE"
 ENV, PREVIOUS, CA = Path(".env"), Path(".previous.env"), Path("tls/fog/ca.pem")

@@ -15,8 +15,10 @@ from test_stack_up import WholeSwarm, swarm  # noqa: F401
 from rmqcluster.pki import issuing, local
 from rmqcluster.pki.checks import check
 from rmqcluster.pki.model import AuthorityStage, Leaf, PemFiles
-from rmqcluster.swarm import report, stack_file, tls, tls_stages
-from rmqcluster.swarm.project import Project
+from rmqcluster.swarm.compose import stack_file
+from rmqcluster.swarm.deploy import report, tls
+from rmqcluster.swarm.project import tls_stages
+from rmqcluster.swarm.project.wanted import Project
 
 BROKERS = ("rabbitmq1", "rabbitmq2", "rabbitmq3")
 NEEDED = (*BROKERS, "rabbitmq", "redis", "postgres")

@@ -16,10 +16,13 @@ from rmqcluster.cli import swarm_changes
 from rmqcluster.config.load import load
 from rmqcluster.core.model import Marker, Stage
 from rmqcluster.rollout import loop
-from rmqcluster.swarm import containers, image_facts, loader, service_progress, specs, validation
+from rmqcluster.swarm.compose import loader
+from rmqcluster.swarm.deploy import validation
+from rmqcluster.swarm.deploy.probe import Probe
+from rmqcluster.swarm.engine import containers, service_progress, specs
 from rmqcluster.swarm.facts import Image
-from rmqcluster.swarm.image_facts import ImageFacts
-from rmqcluster.swarm.probe import Probe
+from rmqcluster.swarm.images import image_facts
+from rmqcluster.swarm.images.image_facts import ImageFacts
 
 
 class ApiWithSecrets(Api):

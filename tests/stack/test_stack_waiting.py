@@ -4,9 +4,9 @@ import pytest
 from stack_fakes import STACK, FakeEngine, task
 
 from rmqcluster.errors import ExitCode, NotRunning
-from rmqcluster.swarm import service_progress
+from rmqcluster.swarm.engine import service_progress
+from rmqcluster.swarm.engine.service_progress import FAILURES_MAX, await_running, in_words
 from rmqcluster.swarm.facts import EngineUnavailable, SwarmTask
-from rmqcluster.swarm.service_progress import FAILURES_MAX, await_running, in_words
 
 HOSTS = {"id-manager1": "manager1"}
 

@@ -6,8 +6,10 @@ import pytest
 from stack_places import GIVEN, assert_docker_takes, edit, made
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm import environment, project, settings, stack_file
-from rmqcluster.swarm.project import Project, brokers
+from rmqcluster.swarm.compose import stack_file
+from rmqcluster.swarm.project import environment, settings
+from rmqcluster.swarm.project import wanted as project
+from rmqcluster.swarm.project.wanted import Project, brokers
 
 EVERYTHING = GIVEN | {"TASKS": "1", "PUBLISH": "on"}
 

@@ -8,9 +8,11 @@ from stack_places import GIVEN, add, assert_docker_takes, edit, made
 from test_stack_rollout import Operator, swarm  # noqa: F401 - a fixture
 
 from rmqcluster.errors import ConfigurationError, OperationRefused
-from rmqcluster.swarm import images, project, specs
+from rmqcluster.swarm.engine import specs
 from rmqcluster.swarm.facts import Image
-from rmqcluster.swarm.project import Project
+from rmqcluster.swarm.images import names as images
+from rmqcluster.swarm.project import wanted as project
+from rmqcluster.swarm.project.wanted import Project
 
 WORKERS = ("worker-large", "worker-medium", "worker-small")
 DRAIN = "RMQCLUSTER_WORKER_DRAIN_SECONDS"

@@ -26,8 +26,8 @@ from support import wait_until
 from swarms import Swarm
 
 from rmqcluster.client.ledger import Ledger
+from rmqcluster.swarm.deploy.inside import BROKERS, POSTGRES, REDIS, redis_cli
 from rmqcluster.swarm.facts import MEMBERS
-from rmqcluster.swarm.inside import BROKERS, POSTGRES, REDIS, redis_cli
 
 NAME = "fog"
 SERVICES = (*BROKERS, REDIS, POSTGRES)

@@ -16,7 +16,7 @@ from stack import MAKE_SECONDS, SERVE_SECONDS, WHOLE_SECONDS, Stack
 from support import wait_until
 from swarms import Swarm
 
-from rmqcluster.swarm.app_context import TASKS_EXTRA
+from rmqcluster.swarm.images.app_context import TASKS_EXTRA
 
 KEY = "canary-of-the-task"
 DRAINED_SECONDS = 25  # longer than any worker of a release was given

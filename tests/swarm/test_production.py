@@ -13,7 +13,7 @@ from stack import BROKERS, NAME, POSTGRES, Stack, goes_on, loaded, settle
 from support import wait_until
 from swarms import Swarm
 
-from rmqcluster.swarm.inside import postgres_tool
+from rmqcluster.swarm.deploy.inside import postgres_tool
 from rmqcluster.timed_http import TimedConnection, ask, login
 
 pytestmark = pytest.mark.timeout(3000)

@@ -22,7 +22,7 @@ from rmqcluster.operate.session import Session
 from rmqcluster.strict_json import parse_json
 
 if TYPE_CHECKING:
-    from rmqcluster.swarm.inside import Inside
+    from rmqcluster.swarm.deploy.inside import Inside
 
 _KEPT = ("PATH", "HOME", "LANG", "LD_LIBRARY_PATH")  # for PostgreSQL's programs, beside their own variables
 
@@ -48,7 +48,7 @@ def of_session(session: Session) -> BackupSite:
 
 def of_stack(here: "Inside") -> BackupSite:
     """Everything runs in the stack's containers, which have the passwords, the network and the right pg_dump."""
-    from rmqcluster.swarm import inside, report
+    from rmqcluster.swarm.deploy import inside, report
     from rmqcluster.swarm.facts import MEMBERS
 
     def program(name: str, services: tuple[str, ...], argv: list[str]) -> Piped:

@@ -1,0 +1,1 @@
+"""Reads stack files as Docker does, into one normal form."""

@@ -1,0 +1,126 @@
+"""The definitions of the user's functions: read in the workers' image, applied where the schedulers are."""
+
+import re
+import subprocess
+import tomllib
+import uuid
+from collections.abc import Sequence
+from contextlib import suppress
+
+from rmqcluster.errors import CommandFailed, ConfigurationError
+from rmqcluster.retry import Retry
+from rmqcluster.swarm.deploy.inside import SCHEDULER, Inside
+from rmqcluster.swarm.deploy.up import Prepared
+from rmqcluster.swarm.engine.client import Engine, docker_errors
+from rmqcluster.swarm.engine.containers import Said
+from rmqcluster.swarm.engine.service_progress import Say
+from rmqcluster.swarm.facts import EngineUnavailable
+from rmqcluster.swarm.project import worker_wiring
+from rmqcluster.swarm.project.worker_wiring import APP, IMAGE
+
+RUN_SECONDS = 300.0  # large libraries take long to import
+APPLY_SECONDS, POLL_SECONDS = 60.0, 2.0  # schedulers may be restarting, or migrating
+SHOWN_LINES = 20
+# As a slot has it: no privileges, and no place to write but one.
+_CONFINED = ("--network=none", "--read-only", "--tmpfs=/tmp", "--env=HOME=/tmp", "--user=65534", "--cap-drop=ALL")
+_VALIDATE = """
+import sys
+from rmqcluster.errors import ConfigurationError
+from rmqcluster.tasks import definition
+if not hasattr(definition, "FUNCTION"):
+    sys.exit("the schedulers' image has an rmqcluster without function tasks. Type:  make build")
+try:
+    definition.read(sys.stdin.read())
+except ConfigurationError as error:
+    sys.exit(str(error))
+"""
+
+
+def of_stack(prepared: Prepared, engine: Engine) -> str:
+    """As `read`, if the stack has an app; else "". Raises ConfigurationError, also for a secret that no worker gets."""
+    variables = prepared.project.variables
+    if not (prepared.project.has_tasks and variables.get(APP)):
+        return ""
+    text = read(engine, variables[APP], variables[IMAGE], variables["SCHEDULER_IMAGE"])
+    there = worker_wiring.mounted_secrets(prepared.stack)
+    for name, table in tomllib.loads(text).items():
+        if missing := sorted(set(table.get("secrets", ())) - there):
+            raise ConfigurationError(
+                f"the task {name} needs the secret {', '.join(missing)}, and the stack is unchanged. Put a file of "
+                f"that name into a directory, and type:  rmqcluster swarm app {variables[APP]} --secrets DIR"
+            )
+    return text
+
+
+def read(engine: Engine, modules: str, image: str, scheduler_image: str) -> str:
+    """As TOML. Raises ConfigurationError if the modules do not import, or a scheduler would refuse them."""
+    apps = [f"--app={one}" for one in modules.replace(",", " ").split()]
+    said = in_image(engine, image, ["rmqcluster", "task", "definitions", "print", *apps])
+    if said.code and re.search(r"No such command|tasks need rmqcluster\[tasks\]", said.err.partition("Traceback")[0]):
+        raise ConfigurationError(
+            "the workers' image has an rmqcluster without function tasks. Type:  make build  (and build an image of "
+            f"your own in {IMAGE} again from that)"
+        )
+    if said.code:
+        raise ConfigurationError(
+            f"{modules} cannot be loaded in the workers' image, and the stack is unchanged:\n"
+            f"{quoted(said.err or said.out, SHOWN_LINES)}\n"
+            "Is --from the directory that you import from, and does its requirements.txt name every package? "
+            "While it is imported, a module has neither secrets nor a network"
+        )
+    checked = in_image(engine, scheduler_image, ["python3", "-c", _VALIDATE], said.out)
+    if checked.code:
+        lines = quoted(checked.err, SHOWN_LINES)
+        raise ConfigurationError(f"the tasks of {modules} were refused, and the stack is unchanged:\n{lines}")
+    return said.out
+
+
+def apply(inside: Inside, text: str, say: Say) -> None:
+    """Raises CommandFailed."""
+
+    def once() -> str:
+        command = ["rmqcluster", "task", "definitions", "apply", "--yes", "-"]
+        said = _docker(inside.engine, ["exec", "-i", inside.container(SCHEDULER), *command], text)
+        if said.code:
+            raise CommandFailed((said.err or said.out).strip() or f"it exited with {said.code}")
+        return said.out.strip()
+
+    try:
+        done = Retry(APPLY_SECONDS, POLL_SECONDS, (CommandFailed, EngineUnavailable)).call(once)
+    except (CommandFailed, EngineUnavailable) as error:
+        words = f"the workers have the code, but its definitions were not applied: {error}. Type:  make up"
+        raise CommandFailed(words) from error
+    say("\n".join(["task definitions:", *(f"  {line}" for line in done.splitlines())]))
+
+
+def quoted(output: str, lines: int) -> str:
+    """The last lines of a program's output, without colours."""
+    plain = re.sub(r"\x1b\[[0-9;]*m", "", output)
+    return "\n".join([f"  | {line}" for line in plain.splitlines() if line.strip()][-lines:])
+
+
+def in_image(engine: Engine, image: str, argv: Sequence[str], text: str = "") -> Said:
+    name = f"rmqcluster-check-{uuid.uuid4().hex[:8]}"
+    options = ["-i", f"--name={name}", "--log-driver=none", "--no-healthcheck", *_CONFINED, f"--entrypoint={argv[0]}"]
+    try:
+        return _docker(engine, ["run", *options, image, *argv[1:]], text)
+    finally:
+        with suppress(EngineUnavailable), docker_errors():
+            engine.api.remove_container(name, v=True, force=True)
+
+
+def _docker(engine: Engine, arguments: Sequence[str], text: str) -> Said:
+    try:
+        done = subprocess.run(
+            [engine.program(), *arguments],
+            env=engine.program_environment(),
+            input=text,
+            capture_output=True,
+            encoding="utf-8",
+            errors="replace",
+            timeout=RUN_SECONDS,
+            check=False,
+        )
+    except subprocess.TimeoutExpired:
+        return Said(1, "", f"it did not end within {RUN_SECONDS:g} s")
+    return Said(done.returncode, done.stdout, done.stderr)

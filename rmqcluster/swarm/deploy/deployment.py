@@ -1,0 +1,107 @@
+"""What comes before and after a rollout on Swarm: the refusals that only Swarm has, and the tidying up."""
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from rmqcluster.errors import CommandFailed, OperationRefused
+from rmqcluster.rollout.model import RolloutPlan
+from rmqcluster.rollout.questions import Observer
+from rmqcluster.rollout.rotation import end_rotation
+from rmqcluster.swarm.deploy import drain, external_volumes, refusals, rotation, tls, validation
+from rmqcluster.swarm.deploy.inside import POSTGRES, Inside, postgres_tool
+from rmqcluster.swarm.deploy.platform import EARLY, SwarmPlatform
+from rmqcluster.swarm.deploy.up import Prepared
+from rmqcluster.swarm.engine.client import Engine
+from rmqcluster.swarm.facts import MEMBERS, ROLE_LABEL, Service
+from rmqcluster.swarm.images import image_changes, image_facts
+from rmqcluster.swarm.project import preflight, tls_stages
+
+
+def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside) -> RolloutPlan:
+    """Changes nothing. The files are validated if a member would be started with them."""
+    engine, project = inside.engine, prepared.project
+    services = engine.services(project.stack)
+    refused = tuple(_refusals(prepared, services, inside))
+    found = Observer(platform).plan()
+    checked = validation.Validated()
+    if any(name in MEMBERS for step in found.steps for name in step.names):
+        checked = validation.validate(engine, prepared.stack, project.directory)
+    unbuilt = image_changes.unbuilt(prepared.member_image, prepared.given.variables)
+    return replace(
+        found,
+        refusals=(*checked.problems, *refused, *found.refusals),
+        afterwards=(*found.afterwards, *(tls_stages.notes(project.tls, services) if found.steps else ())),
+        warnings=(*unbuilt, *checked.warnings, *found.warnings, *_strays(prepared, services), *tls.warnings(project)),
+    )
+
+
+def _refusals(prepared: Prepared, services: Mapping[str, Service], inside: Inside) -> Iterator[str]:
+    engine = inside.engine
+    checks: list[Callable[[], None]] = [
+        partial(refusals.two_halves, prepared.stack, services),
+        partial(refusals.tls_with_rotation, prepared.stack, services),
+        partial(refusals.lost_task_secrets, prepared.project, prepared.stack, services),
+        partial(refusals.first_start, prepared.stack, services, inside),
+    ]
+    for check in checks if services else ():
+        try:
+            check()
+        except OperationRefused as error:
+            yield str(error)
+    yield from rotation.refusals(prepared, services)
+    yield from image_facts.refusals(engine, prepared.given, prepared.stack, services)
+    yield from external_volumes.refusals(engine, prepared.project.stack, prepared.stack, services)
+
+
+def _strays(prepared: Prepared, services: Mapping[str, Service]) -> Iterator[str]:
+    for name, service in sorted(services.items()):
+        if name not in prepared.largest["services"] and ROLE_LABEL not in service.labels:
+            full = f"{prepared.project.stack}_{name}"
+            yield f"{name} is not in the stack's files, and keeps running. To remove it:  docker service rm {full}"
+
+
+def about_images(prepared: Prepared, engine: Engine) -> list[str]:
+    """Of the images that some service has yet to get: which are stand-ins, and which each host has to load."""
+    deployed = {name: one.image for name, one in engine.services(prepared.project.stack).items()}
+    due = {one["image"] for name, one in prepared.stack["services"].items() if one["image"] != deployed.get(name)}
+    new = [one for one in prepared.chosen if one.reference in due]
+    lines = [
+        f"{one.variable}: {one.name}, a stand-in from Debian packages for the official image"
+        for one in new
+        if one.is_standin
+    ]
+    loaded = [one.name for one in new if one.is_local]
+    return [*lines, *filter(None, [preflight.to_load(loaded, engine.nodes(), engine.my_node())])]
+
+
+def finish(prepared: Prepared, platform: SwarmPlatform, inside: Inside, previous: Path | None = None) -> None:
+    """Wait for the other services, and remove old versions of secrets and configs. Raises NotRunning, CommandFailed.
+
+    `previous` is the file that may hold the secrets from before a rotation.
+    """
+    engine, name, stack = inside.engine, prepared.project.stack, prepared.stack
+    platform.probe.close()  # it has borrowed secrets and configs
+    platform.await_companions([one for one in stack["services"] if one not in platform.deployed.intersection(EARLY)])
+    drain.stop_replaced(engine, name)
+    kept = previous if previous and previous.exists() else None
+    if POSTGRES in platform.deployed or (kept and POSTGRES in stack["services"]):
+        _log_in_to_postgres(inside, kept)
+    secrets, configs = ({str(one["name"]) for one in stack[kind].values()} for kind in ("secrets", "configs"))
+    engine.remove_secrets([key for one, key in engine.secrets(name).items() if one not in secrets])
+    engine.remove_configs([key for one, key in engine.configs(name).items() if one not in configs])
+    if previous:
+        previous.unlink(missing_ok=True)
+    end_rotation(platform)
+
+
+def _log_in_to_postgres(inside: Inside, previous: Path | None) -> None:
+    """Its volume may be older: the user, password and database of the first start stay."""
+    said = inside.run(POSTGRES, postgres_tool("psql", "-qAtc", "select 1"))
+    if said.code != 0:
+        raise CommandFailed(
+            f"PostgreSQL runs, but the login in .env does not work: {said.err.strip()}. Its volume keeps the "
+            "POSTGRES_USER, POSTGRES_PASS and POSTGRES_DB of its first start: put those back and type make up"
+            + (f". Those from before the last rotation are in {previous}" if previous else "")
+        )

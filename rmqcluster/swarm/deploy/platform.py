@@ -1,0 +1,276 @@
+"""Swarm as the platform of a rollout: members are services, and the intent is a label."""
+
+import hashlib
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from functools import cache, partial
+from typing import Any
+
+from rmqcluster.core.node_address import MEMBERS_VARIABLE
+from rmqcluster.errors import OperationRefused
+from rmqcluster.rollout.model import COOKIE, Companion, Credential, Deployment, Intent, Seat
+from rmqcluster.rollout.platform import CommandOutput
+from rmqcluster.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS_PASS, check_switched
+from rmqcluster.strict_json import parse_json
+from rmqcluster.swarm.compose import stack_file
+from rmqcluster.swarm.deploy import changes, credentials, refusals, rotation
+from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS
+from rmqcluster.swarm.deploy.probe import Probe
+from rmqcluster.swarm.deploy.replacements import replaced
+from rmqcluster.swarm.deploy.up import Prepared
+from rmqcluster.swarm.engine import containers, specs
+from rmqcluster.swarm.engine.client import Engine, docker_errors
+from rmqcluster.swarm.engine.service_progress import FAILURES_MAX, Say, await_running, explain, in_words
+from rmqcluster.swarm.facts import (
+    BROKER_ROLE,
+    DEFAULT_SIZE,
+    MEMBERS,
+    ROLE_LABEL,
+    STACK_LABEL,
+    Missing,
+    Service,
+    SwarmTask,
+)
+from rmqcluster.swarm.images import image_facts
+from rmqcluster.swarm.project import tls_stages
+from rmqcluster.swarm.project.wanted import brokers
+
+INTENT_LABEL = "rmqcluster.intent"
+EARLY = (REDIS, POSTGRES)
+RUN_SECONDS = 300.0
+
+
+class SwarmPlatform:
+    """Without `prepared`, everything is wanted as it is deployed. `guard` is called before each change."""
+
+    def __init__(self, engine: Engine, stack: str, prepared: Prepared | None, say: Say) -> None:
+        self._engine, self._stack, self._prepared, self._say = engine, stack, prepared, say
+        self._wanted: Mapping[str, Any] = prepared.stack["services"] if prepared else {}
+        self._fingerprints = rotation.fingerprints(prepared.project) if prepared else {}
+        self._ignored: dict[str, set[str]] = {}  # tasks, by service
+        self._versions: dict[str, str | None] = {}  # by image
+        self._old_tasks: dict[str, str] = {}
+        self._had_members = False
+        self._installed: dict[str, str] = {}  # credential -> the task of its server, where a restart loses it
+        self._content = cache(partial(specs.config_content, engine))
+        self._last_version = cache(partial(image_facts.last_version, engine, stack, prepared.stack if prepared else {}))
+        self.deployed: set[str] = set()  # by this command
+        self.guard: Callable[[], None] = lambda: None
+        services = engine.services(stack)
+        known = [name for name in MEMBERS if name in self._wanted or name in services]
+        environment = {MEMBERS_VARIABLE: ",".join(map(_node, known))}
+        if prepared:
+            environment["RMQCLUSTER_SIZE"] = str(prepared.project.size)
+        self.probe = Probe(engine, stack, self._wanted[MEMBERS[0]]["image"] if prepared else "", environment)
+
+    def observe(self) -> Deployment:
+        services, prepared = self._engine.services(self._stack), self._prepared
+        has_members = not services.keys().isdisjoint(MEMBERS)
+        if self._had_members and not has_members:
+            raise OperationRefused(f"stack {self._stack} was removed in the meantime. Type:  make up")
+        self._had_members = has_members
+        hosts = {node.id: node.name for node in self._engine.nodes()}
+        record = specs.find_config(self._engine, f"{self._stack}_change")
+        seats = tuple(self._seat(name, services.get(name), hosts) for name in MEMBERS)
+        intent = Intent.from_text(specs.labels_of(record).get(INTENT_LABEL, "")) if record else Intent()
+        due = self._due(services, seats, intent)
+        return Deployment(
+            seats=seats,
+            credentials=self._credentials(due),
+            size=prepared.project.size if prepared else None,
+            version=prepared.version if prepared else None,
+            companions=self._companions(services, due) if prepared else (),
+            permitted=prepared.permitted if prepared else frozenset(),
+            intent=intent,
+            fingerprints=self._fingerprints,
+        )
+
+    def invoke(self, arguments: Sequence[str], seconds: float) -> CommandOutput:
+        if "--yes" in arguments:
+            self.guard()
+        services = self._engine.services(self._stack)
+        source = next((services[name] for name in MEMBERS if name in services), None)
+        if source is None:
+            raise Missing(f"no member of stack {self._stack} is deployed. Type:  make up")
+        cookies = sorted(name for name in self._engine.secrets(self._stack) if containers.COOKIE_KEY in name)
+        borrowed = _container(source).get("Secrets"), cookies, tls_stages.stage_of(source)
+        return self.probe.invoke((source.name, str(borrowed)), arguments, seconds)
+
+    def remember(self, intent: Intent) -> None:
+        self.guard()
+        name, text = f"{self._stack}_change", intent.as_text()
+        record, labels = specs.find_config(self._engine, name), {STACK_LABEL: self._stack, INTENT_LABEL: text}
+        if record is not None and text:
+            specs.relabel_config(self._engine, record, labels)
+        elif record is not None:
+            self._engine.remove_configs([str(record["ID"])])
+        elif text:
+            with docker_errors():
+                self._engine.api.create_config(name, b"an unfinished change: see the labels\n", labels=labels)
+
+    def deploy(self, names: Sequence[str]) -> None:
+        self.guard()
+        engine, before = self._engine, self._engine.services(self._stack)
+        for name in names:
+            self._ignore_tasks(name, before.get(name))
+        gone: dict[str, str] = {}
+        if self._prepared:
+            gone = replaced(engine, self._stack, names, partial(self._deploy, self._prepared, names))
+            self._old_tasks |= gone
+        # Only if Swarm replaces no task by itself: it rolls back one update, and would not undo the first of two.
+        for name, now in engine.services(self._stack).items():
+            old = before.get(name) if name in names and name in MEMBERS else None
+            if old and now.template == old.template and not (name in gone and now.constraints != old.constraints):
+                engine.force(now)
+        self.deployed.update(names)
+        self.await_companions([name for name in names if name in EARLY])
+
+    def install(self, credential: str) -> None:
+        assert self._prepared is not None
+        self.guard()
+        self._make_secrets(self._prepared)
+        services, secret = (
+            self._engine.services(self._stack),
+            self._fingerprints[credential],
+        )
+        server = self._redis_task(services) if credential == REDIS_PASS else ""
+        if credential == COOKIE:
+            check_switched(self.invoke(("switch-cookie", containers.mounted(secret), "--yes"), RUN_SECONDS))
+        elif credential == REDIS_PASS:
+            credentials.add_to_redis(self._engine, self._stack, secret, self._wanted[MEMBERS[0]]["environment"])
+        else:
+            credentials.set_in_postgres(self._engine, self._stack, secret)
+        self._installed[credential] = server
+
+    def roll_back(self, name: str) -> None:
+        self.guard()
+        if service := self._engine.services(self._stack).get(name):
+            self._ignore_tasks(name, service)
+            specs.roll_back(self._engine, service.id)
+
+    def remove(self, names: Sequence[str]) -> None:
+        self.guard()
+        for name, service in self._engine.services(self._stack).items():
+            if name in names:
+                with suppress(Missing):
+                    self._engine.remove_service(service.id)
+
+    def await_companions(self, names: Sequence[str]) -> None:
+        """Until they run, as far as they are meant to keep running. Raises NotRunning."""
+        lasting = [name for name in names if name not in MEMBERS and stack_file.expected_tasks(self._wanted[name])]
+        await_running(self._engine, self._stack, lasting, RUN_SECONDS, self._say, self._old_tasks)
+
+    def _deploy(self, prepared: Prepared, names: Sequence[str]) -> None:
+        """These alone: a broker that was changed by hand would otherwise be restarted out of turn."""
+        self._make_secrets(prepared)
+        text = stack_file.text(stack_file.part(prepared.deployable(prepared.largest), names))
+        self._engine.deploy(self._stack, text, str(prepared.project.directory))
+
+    def _make_secrets(self, prepared: Prepared) -> None:
+        there = self._engine.secrets(self._stack)
+        for name, value in prepared.project.secrets().items():
+            if name not in there:
+                self._engine.make_secret(self._stack, name, value)
+
+    def _due(self, services: Mapping[str, Service], seats: Sequence[Seat], intent: Intent) -> dict[str, str]:
+        """New secrets whose server runs with the old one, and the task that would lose them by restarting."""
+        # A server may have taken the value of a rotation that the operator has turned away from.
+        abandoned = {name for name, begun in intent.rotating.items() if self._fingerprints.get(name, begun) != begun}
+        due = {COOKIE: ""} if COOKIE in abandoned or any(COOKIE in one.secrets for one in seats) else {}
+        if REDIS_PASS in self._secrets(services.get(REDIS)) and any(one.deployed for one in seats):
+            due[REDIS_PASS] = self._redis_task(services)
+        login = refusals.login_changes(self._prepared.stack, services) if self._prepared else []
+        if login == [POSTGRES_PASS] or (POSTGRES_PASS in abandoned and POSTGRES in services and not login):
+            due[POSTGRES_PASS] = ""
+        return {name: task for name, task in due.items() if name in self._fingerprints}
+
+    def _credentials(self, due: Mapping[str, str]) -> tuple[Credential, ...]:
+        return tuple(one for name, one in CREDENTIALS.items() if name in due and self._installed.get(name) != due[name])
+
+    def _redis_task(self, services: Mapping[str, Service]) -> str:
+        return next((task.id for task in self._engine.tasks(services[REDIS].id) if task.runs), "")
+
+    def _secrets(self, service: Service | None) -> tuple[str, ...]:
+        return changes.changed_secrets(self._prepared, service) if self._prepared and service else ()
+
+    def _seat(self, name: str, service: Service | None, hosts: Mapping[str, str]) -> Seat:
+        wanted = name in self._wanted if self._prepared else service is not None
+        if service is None:
+            return Seat(name, _node(name), wanted, version=self._last_version(name) if wanted else None)
+        tasks = self._engine.tasks(service.id)
+        newest = tasks[0] if tasks else None
+        environment = dict(line.partition("=")[::2] for line in _container(service).get("Env") or ())
+        size = environment.get("RMQCLUSTER_SIZE", "")
+        return Seat(
+            name,
+            _node(name),
+            wanted,
+            deployed=True,
+            runs=newest is not None and newest.runs,
+            revision=hashlib.sha256(repr((service.template, service.constraints)).encode()).hexdigest()[:12],
+            instance=newest.id if newest else "",
+            version=self._version(service),
+            size=int(size) if size.isdecimal() else DEFAULT_SIZE,
+            differences=self._differences(service),
+            secrets=self._secrets(service),
+            progress=_progress(tasks, hosts),
+            failure=self._failure(service, tasks, hosts),
+            together=self._together(service),
+        )
+
+    def _together(self, service: Service) -> str:
+        return tls_stages.together(service, self._prepared.project.tls, datetime.now(UTC)) if self._prepared else ""
+
+    def _version(self, service: Service) -> str | None:
+        if service.image not in self._versions:
+            facts = image_facts.deployed(self._engine, self._stack, service)
+            self._versions[service.image] = facts.rabbitmq_version if facts else None
+        return self._versions[service.image]
+
+    def _differences(self, service: Service) -> tuple[str, ...]:
+        if self._prepared is None:
+            return ()
+        return changes.differences(self._prepared, service, self._content)
+
+    def _ignore_tasks(self, name: str, service: Service | None) -> None:
+        """Before it gets another description, of which the present tasks say nothing."""
+        self._ignored[name] = {task.id for task in self._engine.tasks(service.id)} if service else set()
+
+    def _failure(self, service: Service, tasks: Sequence[SwarmTask], hosts: Mapping[str, str]) -> str:
+        """Of tasks that failed while this command was watching."""
+        before = self._ignored.setdefault(service.name, {task.id for task in tasks if task.has_failed})
+        failed = [task for task in tasks if task.has_failed and task.id not in before]
+        if len(failed) >= FAILURES_MAX or (failed and service.update == "paused" and not tasks[0].runs):
+            return explain(self._engine, self._stack, service, failed[0], hosts)
+        return ""
+
+    def _companions(self, services: Mapping[str, Service], due: Mapping[str, str]) -> tuple[Companion, ...]:
+        assert self._prepared is not None
+        # A restart with the new password would lock out the clients that still have the old one.
+        early = [name for name, secret in ((REDIS, REDIS_PASS), (POSTGRES, POSTGRES_PASS)) if secret not in due]
+        found = []
+        for name in self._wanted.keys() - brokers(self._prepared.stack):
+            if lines := self._differences(services[name]) if name in services else ("new",):
+                found.append(Companion(name, lines, early=name in early))
+        for name, service in services.items():
+            if name not in self._wanted and service.labels.get(ROLE_LABEL) not in (None, BROKER_ROLE):
+                found.append(Companion(name, ("no longer wanted",), wanted=False))
+        return tuple(sorted(found, key=lambda one: one.name))
+
+
+def _progress(tasks: Sequence[SwarmTask], hosts: Mapping[str, str]) -> str:
+    """Until the last task has released its port, Swarm says of the next that no host is suitable."""
+    last = next((task for task in tasks[1:] if task.state == "running"), None)
+    if last and tasks[0].state == "pending":
+        return f"stopping on {hosts.get(last.node_id, last.node_id)}"
+    return in_words(tasks[0] if tasks else None, hosts)
+
+
+def _node(name: str) -> str:
+    return f"rabbit@{name}"
+
+
+def _container(service: Service) -> Mapping[str, Any]:
+    found: Mapping[str, Any] = parse_json(service.template)[0]["ContainerSpec"]
+    return found

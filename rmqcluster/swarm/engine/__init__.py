@@ -1,0 +1,1 @@
+"""Docker's API: nodes, services, configs and containers."""

@@ -1,0 +1,86 @@
+"""The files that the image of the user's functions is built from."""
+
+import os
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from urllib.parse import unquote
+
+from rmqcluster.config import app_code, app_files
+from rmqcluster.errors import ConfigurationError
+from rmqcluster.swarm.engine.service_progress import Say
+from rmqcluster.swarm.project import directory
+from rmqcluster.swarm.project.wanted import Project, dotenv
+from rmqcluster.swarm.project.worker_wiring import APP, APP_FROM, SECRETS
+from rmqcluster.text import printable
+
+Context = Mapping[str, Path | bytes]  # by path in the build context
+# What `Tasks` needs of the extra; migrations are the scheduler's.
+TASKS_EXTRA = ("cronsim>=2.5", "psycopg[binary]>=3.2", "psycopg-pool>=3.2", "tzdata")
+_CONSTRAINTS = "-c file://"
+_FIND_LINKS = re.compile(r"^(-f|--find-links)[\s=]*")
+_LOOKS_LOCAL = re.compile(r"^\.|/|\.(whl|zip|gz)$")
+
+
+def source(project: Project) -> Path:
+    """Raises ConfigurationError."""
+    found = (project.directory / project.variables.get(APP_FROM, "")).resolve()
+    if not found.is_dir():
+        advice = "Copy the code there, or name its directory:  rmqcluster swarm app MODULE --from DIR"
+        raise ConfigurationError(f"{APP_FROM}: there is no directory {printable(str(found), 400)}. {advice}")
+    secrets = project.variables.get(SECRETS)
+    if secrets and found.is_relative_to((project.directory / secrets).resolve()):
+        raise ConfigurationError("the code is in the directory of the secrets; give --secrets a directory of their own")
+    return found
+
+
+def contexts(project: Project, say: Say) -> tuple[Context, Context]:
+    """For the requirements, empty without any; and for the code. Says what is left out. Raises ConfigurationError."""
+    top = source(project)
+    modules, excluded = project.variables.get(APP, "").replace(",", " ").split(), [*_of_stack(project), *_private(top)]
+    selected = app_code.select(top, modules, excluded)
+    for note in selected.notes:
+        say(note)
+    lines = app_files.requirements(top)
+    if not any("--hash" in line for line in lines):  # a file with hashes lists all that its extras need
+        lines = app_files.requirements(top, TASKS_EXTRA)
+    files = selected.files
+    local = [path for line in lines for path in _local_paths(line) if os.path.lexists(top / path)]
+    # pip needs what a line names, even if .dockerignore keeps it out of the code.
+    if lacking := [path for path in local if not any(file.is_relative_to(path) for file in files)]:
+        files = app_code.select(top, modules, excluded, lacking).files
+    return _requirements(top, files, lines) if lines else {}, {f"code/{one}": top / one for one in selected.files}
+
+
+def _of_stack(project: Project) -> Iterator[Path]:
+    """The stack's directory may be the code's, or in it."""
+    here, variables = project.directory, project.variables
+    yield from (dotenv(here, variables), here / "tls", *here.glob("*.zip"))  # backups, even damaged ones
+    yield from (here / name for name in directory.names())
+    yield from (here / variables[name] for name in (SECRETS, "TLS_KEY") if variables.get(name))
+    yield from project.private_files()
+
+
+def _private(top: Path) -> Iterator[Path]:
+    """requirements.txt may have the password of an index."""
+    yield top / app_files.REQUIREMENTS
+    if not any(top.glob("tls/*.py")):
+        yield top / "tls"
+
+
+def _requirements(top: Path, files: Iterable[Path], lines: Sequence[str]) -> Context:
+    """Only the files that the lines name, so that an edit of the code installs nothing again."""
+    found: dict[str, Path | bytes] = {}
+    kept = []
+    for number, line in enumerate(lines):
+        if line.startswith(_CONSTRAINTS):
+            found[f"lists/constraints-{number}.txt"] = Path(unquote(line.removeprefix(_CONSTRAINTS)))
+        kept.append(f"-c constraints-{number}.txt" if line.startswith(_CONSTRAINTS) else line)
+    local = [path for line in kept for path in _local_paths(line)]
+    found |= {f"project/{one}": top / one for one in files if any(map(one.is_relative_to, local))}
+    return {**found, "lists/requirements.txt": "".join(f"{line}\n" for line in kept).encode()}
+
+
+def _local_paths(line: str) -> list[Path]:
+    words = re.split(r"[\s;\[@]+", _FIND_LINKS.sub("./", line.replace("file:", "")))
+    return [Path(unquote(word.strip("\"'"))) for word in words if _LOOKS_LOCAL.search(word)]

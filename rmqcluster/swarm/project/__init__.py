@@ -1,0 +1,1 @@
+"""From `.env` and the stack files to the stack that is wanted."""

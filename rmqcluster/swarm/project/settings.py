@@ -1,0 +1,63 @@
+"""Settings with which the members would refuse to start, found before anything is restarted."""
+
+from collections.abc import Mapping
+from pathlib import PurePosixPath
+from typing import Any
+
+from rmqcluster.config import table
+from rmqcluster.config.load import OWN_PREFIX, TOKEN_CHARACTERS_MIN, load, misspelt
+from rmqcluster.errors import ConfigurationError
+from rmqcluster.swarm.compose import loader, stack_file
+from rmqcluster.swarm.compose.stack_file import Stack
+from rmqcluster.swarm.project.wanted import REDIS_ADMIN, Project, brokers
+from rmqcluster.swarm.project.wiring import APP_PASS
+
+SECRETS = PurePosixPath("/run/secrets")
+FILLED_IN_BY_SWARM = "{{"
+# In the place of a secret that is not made from .env: only the member can check that.
+UNREAD, UNREAD_URL = "the-value-of-a-secret", "redis://unread"
+
+
+def check(project: Project, stack: Stack) -> None:
+    """Raises ConfigurationError with every invalid or unknown setting, or with Docker's objection."""
+    variables = project.secret_variables()
+    values = {key: project.variables.get(name, "") for key, name in variables.items()}
+    odd = sorted(name for key, name in variables.items() if _is_ours(name) and not values[key].isprintable())
+    if odd:  # Redis' would end in its log
+        raise ConfigurationError(f"not ready: a line end or another control character is in {', '.join(odd)}")
+    unknown = {name: text for name, text in project.variables.items() if misspelt([name], OWN_PREFIX)}
+    for name in brokers(stack):
+        service = stack["services"][name]
+        environment = {**unknown, **_of_member(service, values)}
+        try:
+            member = load(environment, None, hostname=str(service.get("hostname") or name))
+        except ConfigurationError as error:
+            lines = [f"  {line}" for line in str(error).splitlines()]
+            raise ConfigurationError("\n".join(["not ready: the members would refuse:", *lines])) from error
+        if project.is_published and member.http_token is None:
+            raise ConfigurationError(
+                "not ready: RMQCLUSTER_HTTP_TOKEN is the password of the published status page; "
+                f"give {TOKEN_CHARACTERS_MIN} characters or more"
+            )
+    if objection := loader.objection(stack_file.text(stack), project.directory, project.secret_values()):
+        raise ConfigurationError(f"not ready: docker stack deploy would refuse the stack: {objection}")
+
+
+def _is_ours(variable: str) -> bool:
+    """A secret of the user's own may be anything, such as a key of several lines."""
+    return table.is_known(variable) or variable in (REDIS_ADMIN, "POSTGRES_PASS", APP_PASS)
+
+
+def _of_member(service: Mapping[str, Any], secrets: Mapping[str, str]) -> dict[str, str]:
+    """The settings as in the container, with the secrets themselves instead of their files."""
+    mounts = [one if isinstance(one, dict) else {"source": one} for one in service.get("secrets", ())]
+    keys = {SECRETS / (one.get("target") or one["source"]): one["source"] for one in mounts}
+    found = {}
+    for name, value in service["environment"].items():
+        key = keys.get(PurePosixPath(str(value)))
+        if key and name.endswith("_FILE") and table.is_known(name.removesuffix("_FILE")):
+            secret = name.removesuffix("_FILE")
+            found[secret] = secrets.get(key, UNREAD_URL if secret == table.REDIS_URL.name else UNREAD)
+        elif value is not None and FILLED_IN_BY_SWARM not in str(value):
+            found[name] = str(value)
+    return found

@@ -1,0 +1,183 @@
+"""How far TLS is switched on in a stack, and which change is safe next. Pure; services' labels are the only record.
+
+A port opens before any service uses it, and closes when none does. So each direction takes two changes:
+off -> both -> only, and only -> unused -> off.
+"""
+
+import re
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from enum import StrEnum
+from itertools import permutations
+
+from rmqcluster.config import parse
+from rmqcluster.pki.model import PemFiles, Trust
+from rmqcluster.swarm.compose.stack_label import NOT_SET
+from rmqcluster.swarm.facts import BROKER_ROLE, POSTGRES_ROLE, REDIS_ROLE, ROLE_LABEL, Service
+from rmqcluster.swarm.project.ports import REDIS_PORTS
+
+STAGE_LABEL = "rmqcluster.tls"
+TRUSTS, NEEDS, EXPIRES, ORIGIN = (f"{STAGE_LABEL}-{what}" for what in ("trusts", "needs", "expires", "origin"))
+TLS_CA_FILE = "/run/secrets/tls_ca"  # in each container that has TLS
+GENERATED, GIVEN = "generated", "given"
+SERVERS, CLIENTS = (BROKER_ROLE, REDIS_ROLE, POSTGRES_ROLE), ("scheduler", "worker")
+_WIRING = re.compile(
+    r"deploy\.labels\.rmqcluster\.tls|names\.tls_|(command|entrypoint|secrets|healthcheck\.test): .*(tls|_file=|--port)"
+    r"|environment\.(RMQCLUSTER_TLS|RMQCLUSTER_SERVERS|REDIS_TLS|REDIS_PORT|PGSSL|RABBITMQ_CTL_ERL_ARGS)"
+)
+
+
+class TlsStage(StrEnum):
+    OFF = "off"
+    UNUSED = "unused"  # the TLS ports are open, and the stack itself uses the plain ones
+    BOTH = "both"  # the plain ports are open, and the stack itself uses TLS, distribution apart
+    ONLY = "only"
+
+
+@dataclass(frozen=True, slots=True)
+class TlsSetup:
+    """What the next change deploys, on the way to `wanted`. `files` and `trust` are by the role of a server."""
+
+    stage: TlsStage
+    wanted: TlsStage
+    files: Mapping[str, PemFiles]
+    trust: Mapping[str, Trust]
+    origin: str
+
+    @property
+    def ca(self) -> str:
+        return str(self.files[BROKER_ROLE].ca)
+
+    def labels(self, role: str) -> dict[str, str]:
+        """Each role's differ only between stages that it runs differently in: another label means a restart."""
+        is_same = role in CLIENTS or (role != BROKER_ROLE and self.stage is TlsStage.UNUSED)
+        found = {STAGE_LABEL: str(TlsStage.BOTH if is_same else self.stage)}
+        found[TRUSTS] = " ".join(sorted(self.trust[BROKER_ROLE].trusts))
+        if own := self.trust.get(role):
+            found |= {NEEDS: " ".join(sorted(own.needs)), EXPIRES: own.expires.isoformat(), ORIGIN: self.origin}
+        return found
+
+
+def setting(text: str) -> TlsStage:
+    """Parses TLS."""
+    if text.lower() in (TlsStage.BOTH, TlsStage.ONLY):
+        return TlsStage(text.lower())
+    try:
+        return TlsStage.ONLY if parse.boolean(text) else TlsStage.OFF
+    except ValueError:
+        raise ValueError("1, both or 0") from None
+
+
+def without_wiring(lines: Sequence[str]) -> tuple[str, ...]:
+    """A service's differences without those that only repeat what TLS changes in it."""
+    stage = f"deploy.labels.{STAGE_LABEL}: "
+    changed = [
+        f"TLS: {one.removeprefix(stage).replace(NOT_SET, TlsStage.OFF)}" for one in lines if one.startswith(stage)
+    ]
+    if changed:
+        return (*changed, *(one for one in lines if not _WIRING.match(one)))
+    others = [one for one in lines if not one.startswith(f"deploy.labels.{STAGE_LABEL}-")]
+    return tuple(others or lines)
+
+
+def is_redis_port(line: str) -> bool:
+    """Is this difference of a member only the move between the two ports of the stack's Redis? It has both by then."""
+    return line in (
+        f"environment.REDIS_PORT: {one} -> {other}" for one, other in permutations((NOT_SET, REDIS_PORTS.tls))
+    )
+
+
+def stage_of(service: Service) -> str:
+    return service.labels.get(STAGE_LABEL, TlsStage.OFF)
+
+
+def having_role(services: Mapping[str, Service], *roles: str) -> list[Service]:
+    return [one for _, one in sorted(services.items()) if one.labels.get(ROLE_LABEL) in roles]
+
+
+def next_stage(wanted: TlsStage, services: Mapping[str, Service]) -> TlsStage:
+    """A change that was interrupted has left some service behind, and so is chosen again."""
+    encrypted = {TlsStage.BOTH, TlsStage.ONLY}
+    members, everything, clients = (
+        set(map(stage_of, having_role(services, *roles)))
+        for roles in ((BROKER_ROLE,), (*SERVERS, *CLIENTS), (BROKER_ROLE, *CLIENTS))
+    )
+    if wanted is TlsStage.ONLY:
+        return wanted if everything <= encrypted or members == {TlsStage.ONLY} else TlsStage.BOTH
+    return TlsStage.UNUSED if wanted is TlsStage.OFF and clients & encrypted else wanted
+
+
+def together(service: Service, setup: TlsSetup | None, now: datetime) -> str:
+    """Why this member could not talk to one that has been restarted; "" if it could."""
+    was, will = stage_of(service) == TlsStage.ONLY, setup is not None and setup.stage is TlsStage.ONLY
+    if was != will:
+        return "members with and without TLS between them cannot talk to each other"
+    return "their certificate has expired" if was and (expiry(service) or now) < now else ""
+
+
+def expiry(service: Service) -> datetime | None:
+    with suppress(ValueError):
+        return datetime.fromisoformat(service.labels.get(EXPIRES, "")).astimezone(UTC)
+    return None
+
+
+def distrust(setup: TlsSetup, services: Mapping[str, Service]) -> str:
+    """Which deployed service and the new certificates would refuse each other; "" for none."""
+    trusts = setup.trust[BROKER_ROLE].trusts
+    needs = {one for trust in setup.trust.values() for one in trust.needs}
+    for service in (one for one in having_role(services, *SERVERS, *CLIENTS) if TRUSTS in one.labels):
+        if not needs <= set(service.labels[TRUSTS].split()):
+            return f"{service.name} does not trust the CA of the new certificate"
+        if not set(service.labels.get(NEEDS, "").split()) <= trusts:
+            return f"the CA of the certificate that {service.name} has now is not in {setup.ca}"
+    return ""
+
+
+def is_trusted_as_deployed(setup: TlsSetup, services: Mapping[str, Service]) -> bool:
+    """Does every service have these CAs, and every server a certificate from the one that issues now?"""
+    return all(
+        one.labels.get(key) == setup.labels(one.labels[ROLE_LABEL]).get(key)
+        for one in having_role(services, *SERVERS, *CLIENTS)
+        if TRUSTS in one.labels
+        for key in (TRUSTS, NEEDS)
+    )
+
+
+def notes(setup: TlsSetup | None, services: Mapping[str, Service]) -> Iterator[str]:
+    """For the plan: which of the two changes this is, and what clients outside the stack have to do."""
+    deployed = having_role(services, *SERVERS)
+    stages = set(map(stage_of, deployed)) - {TlsStage.OFF}
+    if setup is None:
+        yield from ["TLS off, change 2 of 2: the TLS ports close."] if stages else []
+        return
+    if setup.stage is not setup.wanted:
+        yield _remaining(setup)
+    elif setup.stage is TlsStage.ONLY and stages - {TlsStage.ONLY}:
+        yield "TLS on, change 2 of 2: the plain ports close. Clients that still use them are cut off."
+    needs = setup.labels(BROKER_ROLE)[NEEDS]
+    if not stages or any(one.labels.get(NEEDS, needs) != needs for one in deployed):
+        yield f"Clients outside the stack have to trust {setup.ca}."
+
+
+def reminders(setup: TlsSetup | None) -> Iterator[str]:
+    """For the end of `up`, when the plan has scrolled away."""
+    if setup and setup.wanted is not TlsStage.OFF:
+        yield f"clients verify the servers with:  export RMQCLUSTER_TLS_CA={shlex.quote(setup.ca)}"
+    if setup and setup.stage is not setup.wanted:
+        yield _remaining(setup)
+
+
+def _remaining(setup: TlsSetup) -> str:
+    """What the first of two changes leaves to do."""
+    if setup.wanted is TlsStage.ONLY:
+        return (
+            "TLS on, change 1 of 2: TLS ports beside the plain ones. Next, move your clients to them; then "
+            "`make up` closes the plain ports, with a full stop."
+        )
+    return (
+        "TLS off, change 1 of 2: plain ports beside the TLS ones. Next, move your clients to them; then "
+        "`make up` closes the TLS ports."
+    )
