@@ -18,7 +18,7 @@ from typing import Any
 import redis
 
 from rmqcluster.broker.account import MONITOR_USER, monitor_password
-from rmqcluster.broker.env import broker_environment
+from rmqcluster.broker.conf.env import broker_environment
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client import Server, Servers
 from rmqcluster.client.ledger import Ledger

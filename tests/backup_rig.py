@@ -11,7 +11,7 @@ from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 from rmqcluster.broker.account import MONITOR_USER
-from rmqcluster.broker.definitions import identity
+from rmqcluster.broker.definitions.reading import identity
 from rmqcluster.demo import layout, tasks
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.tasks.database import connect

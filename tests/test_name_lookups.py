@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 from support import wait_until
 
-from rmqcluster.broker import life
+from rmqcluster.broker.admin import life
 from rmqcluster.broker.http import get_json
 from rmqcluster.client.server import Server, look_up
 from rmqcluster.config.settings import RedisSettings, Secret, Settings

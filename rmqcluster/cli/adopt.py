@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 import click
 
-from rmqcluster.broker.adoption_plan import CONSENT, CONVERSION, PlanItem
+from rmqcluster.broker.admin.adoption_plan import CONSENT, CONVERSION, PlanItem
 from rmqcluster.cli.hints import hint
 from rmqcluster.cli.operation_commands import Mode, carry_out, nothing_to_do, operation_options
 from rmqcluster.cli.session import Session, echo_json

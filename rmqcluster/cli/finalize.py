@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 import click
 
-from rmqcluster.broker.flags_api import REPLY_SECONDS, Features, FlagsApi, StillEnabling
+from rmqcluster.broker.admin.flags_api import REPLY_SECONDS, Features, FlagsApi, StillEnabling
 from rmqcluster.cli.hints import hint
 from rmqcluster.cli.operation_commands import Mode, confirm, say
 from rmqcluster.cli.session import Session, command_options, echo_json

@@ -10,8 +10,8 @@ from contextlib import suppress
 
 import click
 
-from rmqcluster.broker import review, validation
-from rmqcluster.broker.findings import Findings
+from rmqcluster.broker.conf import review, validation
+from rmqcluster.broker.conf.findings import Findings
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.config.load import load
 from rmqcluster.errors import ConfigurationError, ExitCode

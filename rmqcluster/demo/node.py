@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import rmqcluster
-from rmqcluster.broker import distribution
+from rmqcluster.broker.conf import distribution
 from rmqcluster.config.settings import TlsSettings
 from rmqcluster.demo import layout, proc, rabbitmq, services, setups
 from rmqcluster.demo.layout import Owner

@@ -11,7 +11,7 @@ from functools import cache
 from pathlib import Path
 
 import rmqcluster
-from rmqcluster.broker.files import DataVolume
+from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import TlsMode

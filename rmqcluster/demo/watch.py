@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from rmqcluster.broker.desired import PARAMETER
-from rmqcluster.broker.endpoints import https
+from rmqcluster.broker.conf.endpoints import https
+from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.http import Https, open_connection
 from rmqcluster.config.settings import TlsMode, TlsSettings
 from rmqcluster.demo import layout

@@ -6,12 +6,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
-from rmqcluster.broker import conf, operator_files, overrides, plugins, review
-from rmqcluster.broker.adoption_plan import Intended, PlanItem, compare
-from rmqcluster.broker.ctl import Ctl
-from rmqcluster.broker.desired import wanted_stamp, with_policies
-from rmqcluster.broker.existing import ExistingCluster, read_existing
-from rmqcluster.broker.files import write_cookie
+from rmqcluster.broker.admin.adoption_plan import Intended, PlanItem, compare
+from rmqcluster.broker.conf import generated as conf
+from rmqcluster.broker.conf import operator_files, overrides, plugins, review
+from rmqcluster.broker.definitions.desired import wanted_stamp, with_policies
+from rmqcluster.broker.node.ctl import Ctl
+from rmqcluster.broker.node.existing import ExistingCluster, read_existing
+from rmqcluster.broker.node.files import write_cookie
 from rmqcluster.broker.version import Scripts, find_scripts
 from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core.model import Purpose

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 
-from rmqcluster.broker.cookie_switch import CookieSwitch
+from rmqcluster.broker.node.cookie_switch import CookieSwitch
 from rmqcluster.config.keyring import keyring
 from rmqcluster.config.settings import Secret
 from rmqcluster.control import members

@@ -9,10 +9,11 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from enum import StrEnum
 
-from rmqcluster.broker import definitions, distribution, operator_files, review
-from rmqcluster.broker.decided_keys import sift
-from rmqcluster.broker.desired import admitted, vhosts
-from rmqcluster.broker.endpoints import amqps_context, amqps_port, management_endpoint
+from rmqcluster.broker.conf import distribution, operator_files, review
+from rmqcluster.broker.conf.decided_keys import sift
+from rmqcluster.broker.conf.endpoints import amqps_context, amqps_port, management_endpoint
+from rmqcluster.broker.definitions import reading as definitions
+from rmqcluster.broker.definitions.desired import admitted, vhosts
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.config import parse
 from rmqcluster.config.keyring import keyring

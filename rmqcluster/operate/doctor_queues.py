@@ -4,7 +4,7 @@ import re
 import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping
 
-from rmqcluster.broker.desired import DELIVERY_LIMIT
+from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.version import as_numbers
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable

@@ -8,7 +8,7 @@ report their replicas without statistics, and a quorum queue whose only replica 
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from rmqcluster.broker.endpoints import management_endpoint
+from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.http import get_json
 from rmqcluster.config.settings import Rights
 from rmqcluster.control import members

@@ -1,7 +1,7 @@
 """Questions to the management API of whichever broker answers, with the monitoring account."""
 
 from rmqcluster.broker.account import MONITOR_USER, monitor_passwords
-from rmqcluster.broker.endpoints import management_endpoint
+from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.http import get_json
 from rmqcluster.control import members
 from rmqcluster.core.model import StoreView

@@ -5,8 +5,8 @@ import uuid
 from dataclasses import dataclass
 from functools import cached_property
 
-from rmqcluster.broker.endpoints import management_endpoint
-from rmqcluster.broker.files import DataVolume
+from rmqcluster.broker.conf.endpoints import management_endpoint
+from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.node_address import MEMBERS_VARIABLE, own_address

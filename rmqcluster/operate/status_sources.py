@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from rmqcluster.api.document import FROM_MONITOR
-from rmqcluster.broker.management import ManagementApi
+from rmqcluster.broker.admin.management import ManagementApi
 from rmqcluster.config import parse
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.certificates import TlsState

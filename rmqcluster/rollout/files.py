@@ -3,8 +3,8 @@
 from contextlib import suppress
 from pathlib import Path
 
-from rmqcluster.broker import operator_conf, plugins
-from rmqcluster.broker.operator_conf import ConfSetting
+from rmqcluster.broker.conf import operator_conf, plugins
+from rmqcluster.broker.conf.operator_conf import ConfSetting
 from rmqcluster.errors import ConfigurationError
 
 _PERMIT = "deprecated_features.permit."

@@ -3,7 +3,7 @@
 from contextlib import closing, suppress
 
 from rmqcluster.agent.journal import Journal
-from rmqcluster.broker.files import write_cookie
+from rmqcluster.broker.node.files import write_cookie
 from rmqcluster.config.keyring import COOKIE_FILE, KEYRING_FILE, keyring, lines
 from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core.model import Marker

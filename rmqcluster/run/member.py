@@ -33,18 +33,18 @@ from rmqcluster.agent.threads import LongActRunner, Stepper
 from rmqcluster.agent.watcher import LISTEN_SECONDS, ExpiryWatcher, Watcher
 from rmqcluster.api.lookups import Ask, lookups
 from rmqcluster.api.server import ApiServer
-from rmqcluster.broker import operator_files, review
-from rmqcluster.broker.boot import RabbitProcess
-from rmqcluster.broker.ctl import Ctl
-from rmqcluster.broker.decided_keys import sift
-from rmqcluster.broker.desired import wanted_stamp, with_policies
-from rmqcluster.broker.endpoints import management_endpoint
-from rmqcluster.broker.env import tool_environment
-from rmqcluster.broker.files import DataVolume
+from rmqcluster.broker.admin.life import signs_of_life
+from rmqcluster.broker.admin.management import ManagementApi
+from rmqcluster.broker.admin.provision import Provisioner
+from rmqcluster.broker.conf import operator_files, review
+from rmqcluster.broker.conf.decided_keys import sift
+from rmqcluster.broker.conf.endpoints import management_endpoint
+from rmqcluster.broker.conf.env import tool_environment
+from rmqcluster.broker.definitions.desired import wanted_stamp, with_policies
 from rmqcluster.broker.http import get_json
-from rmqcluster.broker.life import signs_of_life
-from rmqcluster.broker.management import ManagementApi
-from rmqcluster.broker.provision import Provisioner
+from rmqcluster.broker.node.boot import RabbitProcess
+from rmqcluster.broker.node.ctl import Ctl
+from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import Settings

@@ -11,7 +11,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 from rmqcluster import timed_http
-from rmqcluster.broker.endpoints import management_endpoint
+from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.http import open_connection
 from rmqcluster.config.load import load
 from rmqcluster.strict_json import parse_json

@@ -10,7 +10,7 @@ from scenes import ALL, COOKIE, ME, NOW, TOKEN, context, post, snapshot, store
 
 from rmqcluster.api.answers import Answer, Request
 from rmqcluster.api.routes import ROUTES, answer
-from rmqcluster.broker.management import parse_disk
+from rmqcluster.broker.admin.management import parse_disk
 from rmqcluster.config.load import load
 from rmqcluster.config.masking import MASK
 from rmqcluster.core.histogram import Histogram

@@ -114,7 +114,7 @@ def test_a_backup_that_could_not_be_read_does_not_replace_the_previous_one(run, 
 
 @pytest.mark.parametrize("limit", ["BYTES_MAX", "VALUES_MAX"])
 def test_an_answer_of_the_broker_has_limits_too(run, monkeypatch, limit):
-    monkeypatch.setattr(f"rmqcluster.broker.admin_api.{limit}", 5)
+    monkeypatch.setattr(f"rmqcluster.broker.admin.admin_api.{limit}", 5)
     code, said = run(*BACKUP)
 
     assert (code, "past the limit" in said, FILE.exists()) == (69, True, False)

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from backup_rig import binding, exchange, permission, queue, user
 
-from rmqcluster.broker.definition_export import omits_internal_exchanges
-from rmqcluster.broker.definition_support import Target
+from rmqcluster.broker.definitions.export import omits_internal_exchanges
+from rmqcluster.broker.definitions.support import Target
 from rmqcluster.operate.backup import archive, brokers, restoring
 from rmqcluster.operate.backup.database import DatabaseFacts
 from rmqcluster.operate.backup.refusals import foreseen

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from rmqcluster.broker.definitions import load
+from rmqcluster.broker.definitions.reading import load
 from rmqcluster.config.settings import Account, Rights, Secret, Settings
 
 REPOSITORY = Path(__file__).resolve().parents[2]

@@ -17,10 +17,10 @@ from typing import Any
 
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.broker.boot import RabbitProcess
-from rmqcluster.broker.ctl import Ctl
-from rmqcluster.broker.files import DataVolume, write_cookie
-from rmqcluster.broker.management import ManagementApi
+from rmqcluster.broker.admin.management import ManagementApi
+from rmqcluster.broker.node.boot import RabbitProcess
+from rmqcluster.broker.node.ctl import Ctl
+from rmqcluster.broker.node.files import DataVolume, write_cookie
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.config.settings import Paths, Secret, Settings
 from rmqcluster.core.model import BrokerPhase, Policy, Purpose

@@ -5,10 +5,10 @@ from dataclasses import replace
 import pytest
 from rule_builder import ALL, A, B, C, queue, report
 
-from rmqcluster.broker import conf
-from rmqcluster.broker.adoption_plan import Intended, compare
-from rmqcluster.broker.desired import document
-from rmqcluster.broker.existing import ExistingCluster, ExistingNode, read_existing
+from rmqcluster.broker.admin.adoption_plan import Intended, compare
+from rmqcluster.broker.conf import generated as conf
+from rmqcluster.broker.definitions.desired import document
+from rmqcluster.broker.node.existing import ExistingCluster, ExistingNode, read_existing
 from rmqcluster.config.settings import Account, Rights, Secret, Settings
 from rmqcluster.core.model import Purpose
 from rmqcluster.core.queues import QueueKind

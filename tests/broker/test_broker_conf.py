@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.broker import conf
-from rmqcluster.broker.env import broker_environment, tool_environment
+from rmqcluster.broker.conf import generated as conf
+from rmqcluster.broker.conf.env import broker_environment, tool_environment
 from rmqcluster.broker.version import as_numbers, read_version
 from rmqcluster.config.settings import Paths, Secret, Settings
 from rmqcluster.core.model import JoinMode, Policy, Purpose

@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 from broker_given import ADMIN, DEFINITIONS, REPOSITORY, SETTINGS, WORKER
 
-from rmqcluster.broker import definitions
 from rmqcluster.broker.account import MONITOR_USER, password_hash
-from rmqcluster.broker.conf import default_vhost
-from rmqcluster.broker.definitions import check, load
-from rmqcluster.broker.desired import document, wanted_stamp, with_own_vhosts, with_policies
+from rmqcluster.broker.conf.generated import default_vhost
+from rmqcluster.broker.definitions import reading as definitions
+from rmqcluster.broker.definitions.desired import document, wanted_stamp, with_own_vhosts, with_policies
+from rmqcluster.broker.definitions.reading import check, load
 from rmqcluster.config.load import SHARED_PREFIXES
 from rmqcluster.config.settings import Account, Paths, Rights, Secret, Settings
 from rmqcluster.errors import ConfigurationError

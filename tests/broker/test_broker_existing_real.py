@@ -5,7 +5,7 @@ import json
 import pytest
 from broker_rig import rigs
 
-from rmqcluster.broker.existing import read_existing
+from rmqcluster.broker.node.existing import read_existing
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow]
 

@@ -4,7 +4,8 @@ import time
 
 import pytest
 
-from rmqcluster.broker import decided_keys, definition_mistakes, operator_conf, plugins
+from rmqcluster.broker.conf import decided_keys, operator_conf, plugins
+from rmqcluster.broker.definitions import mistakes as definition_mistakes
 
 SIZE = 200_000
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.broker.files import DataVolume, write_cookie
+from rmqcluster.broker.node.files import DataVolume, write_cookie
 from rmqcluster.config.settings import Paths, Secret, Settings
 from rmqcluster.core.model import DiskKind, Marker, Stage
 from rmqcluster.errors import ConfigurationError, IdentityRefused

@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from rmqcluster.broker import life
+from rmqcluster.broker.admin import life
 from rmqcluster.errors import BrokerUnavailable
 
 NODE = "rabbit@localhost"

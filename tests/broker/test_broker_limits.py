@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from rmqcluster.broker import limits
-from rmqcluster.broker.operator_conf import ConfSetting
+from rmqcluster.broker.conf import limits
+from rmqcluster.broker.conf.operator_conf import ConfSetting
 
 GIB = 2**30
 V1, V2 = "sys/fs/cgroup/memory", "sys/fs/cgroup"

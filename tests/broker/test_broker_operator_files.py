@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.broker import operator_files, plugins
+from rmqcluster.broker.conf import operator_files, plugins
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config.settings import Account, Paths, Rights, Secret, Settings
 from rmqcluster.errors import ConfigurationError

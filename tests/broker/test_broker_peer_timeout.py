@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from rmqcluster.broker.env import broker_environment
+from rmqcluster.broker.conf.env import broker_environment
 from rmqcluster.config.load import load
 
 READ_BACK = f"""

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 from broker_given import ADMIN, DEFINITIONS, SETTINGS
 
-from rmqcluster.broker.conf import FOUNDING_VHOST
-from rmqcluster.broker.desired import wanted_stamp
-from rmqcluster.broker.leftovers import Thing
-from rmqcluster.broker.provision import Provisioner
+from rmqcluster.broker.admin.provision import Provisioner
+from rmqcluster.broker.conf.generated import FOUNDING_VHOST
+from rmqcluster.broker.definitions.desired import wanted_stamp
+from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
 

@@ -14,13 +14,14 @@ import pytest
 from broker_rig import REPOSITORY, Rig, rigs
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.broker import desired, limits
 from rmqcluster.broker.account import MONITOR_USER, monitor_password
-from rmqcluster.broker.conf import FOUNDING_VHOST
-from rmqcluster.broker.definitions import load
-from rmqcluster.broker.desired import wanted_stamp
+from rmqcluster.broker.admin.provision import Provisioner
+from rmqcluster.broker.conf import limits
+from rmqcluster.broker.conf.generated import FOUNDING_VHOST
+from rmqcluster.broker.definitions import desired
+from rmqcluster.broker.definitions.desired import wanted_stamp
+from rmqcluster.broker.definitions.reading import load
 from rmqcluster.broker.http import get_json
-from rmqcluster.broker.provision import Provisioner
 from rmqcluster.config.settings import Account, Rights, Secret
 from rmqcluster.core.model import BrokerPhase, Purpose
 from rmqcluster.core.queues import missing_count

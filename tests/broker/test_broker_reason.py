@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.broker.output import LINES_KEPT, OutputPipe, Tail, clean
-from rmqcluster.broker.reason import explain, progress, tells_of_membership
+from rmqcluster.broker.node.output import LINES_KEPT, OutputPipe, Tail, clean
+from rmqcluster.broker.node.reason import explain, progress, tells_of_membership
 
 OUTPUTS = Path(__file__).parent / "outputs"
 PORTS = {25011: "AMQP", 25061: "AMQP"}

@@ -5,10 +5,10 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
-from rmqcluster.broker import inspection
 from rmqcluster.broker.erlang import as_json, quoted
-from rmqcluster.broker.recovery import Recovery
-from rmqcluster.broker.replicas import Replicas
+from rmqcluster.broker.replicas import inspection
+from rmqcluster.broker.replicas.commands import Replicas
+from rmqcluster.broker.replicas.recovery import Recovery
 from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
 

@@ -7,10 +7,12 @@ from dataclasses import replace
 import pytest
 from broker_given import DEFINITIONS, REPOSITORY, SETTINGS
 
-from rmqcluster.broker import conf, operator_files, review, task_topology
-from rmqcluster.broker.definitions import check, load
-from rmqcluster.broker.desired import document, wanted_stamp, with_policies
-from rmqcluster.broker.validation import static_problems
+from rmqcluster.broker.conf import generated as conf
+from rmqcluster.broker.conf import operator_files, review
+from rmqcluster.broker.conf.validation import static_problems
+from rmqcluster.broker.definitions import task_topology
+from rmqcluster.broker.definitions.desired import document, wanted_stamp, with_policies
+from rmqcluster.broker.definitions.reading import check, load
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config.settings import Paths
 from rmqcluster.errors import ConfigurationError

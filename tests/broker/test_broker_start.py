@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from broker_rig import free_ports
 
-from rmqcluster.broker import conf
-from rmqcluster.broker.boot import RabbitProcess
+from rmqcluster.broker.conf import generated as conf
+from rmqcluster.broker.node.boot import RabbitProcess
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config.settings import Paths, Secret, Settings
 from rmqcluster.core.model import BrokerPhase, Purpose

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from rmqcluster.broker.mnesia import Tables, parse
+from rmqcluster.broker.replicas.mnesia import Tables, parse
 from rmqcluster.core.mnesia import Missed
 
 A, B = "rabbit@a", "rabbit@b"

@@ -15,10 +15,11 @@ import pytest
 from broker_given import SETTINGS
 
 from rmqcluster.agent.certificate_watch import CertificateWatch
-from rmqcluster.broker import conf, distribution, review
-from rmqcluster.broker.endpoints import amqps_port
-from rmqcluster.broker.env import tool_environment
-from rmqcluster.broker.management import ManagementApi
+from rmqcluster.broker.admin.management import ManagementApi
+from rmqcluster.broker.conf import distribution, review
+from rmqcluster.broker.conf import generated as conf
+from rmqcluster.broker.conf.endpoints import amqps_port
+from rmqcluster.broker.conf.env import tool_environment
 from rmqcluster.config.settings import Paths, TlsMode, TlsSettings
 from rmqcluster.config.tls_context import server_context
 from rmqcluster.core.certificates import TlsState

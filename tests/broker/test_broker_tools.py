@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from rmqcluster.broker.ctl import Ctl
+from rmqcluster.broker.admin.management import ManagementApi, parse_view
 from rmqcluster.broker.http import get_json
-from rmqcluster.broker.management import ManagementApi, parse_view
+from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core.model import View

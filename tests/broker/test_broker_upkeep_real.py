@@ -11,8 +11,8 @@ import pytest
 from broker_rig import Rig, rigs
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.broker.mnesia import Tables
-from rmqcluster.broker.recovery import Recovery
+from rmqcluster.broker.replicas.mnesia import Tables
+from rmqcluster.broker.replicas.recovery import Recovery
 from rmqcluster.core import queues as q
 from rmqcluster.core.mnesia import STANDING
 from rmqcluster.core.model import BrokerPhase, Purpose

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.broker.decided_keys import DECIDED, decided, sift
+from rmqcluster.broker.conf.decided_keys import DECIDED, decided, sift
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.config.settings import Paths
 from rmqcluster.errors import ConfigurationError

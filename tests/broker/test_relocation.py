@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 from rule_builder import ALL, A, B, C, queue, report
 
-from rmqcluster.broker import relocation
-from rmqcluster.broker.relocation import Relocation
+from rmqcluster.broker.replicas import relocation
+from rmqcluster.broker.replicas.relocation import Relocation
 from rmqcluster.core.operations import RELOCATE_SECONDS
 from rmqcluster.core.queues import QueueKind
 from rmqcluster.errors import CommandFailed

@@ -7,9 +7,9 @@ import pika
 import pytest
 from broker_rig import REPOSITORY, rigs
 
-from rmqcluster.broker.definitions import load
-from rmqcluster.broker.desired import wanted_stamp
-from rmqcluster.broker.provision import Provisioner
+from rmqcluster.broker.admin.provision import Provisioner
+from rmqcluster.broker.definitions.desired import wanted_stamp
+from rmqcluster.broker.definitions.reading import load
 from rmqcluster.client import configured
 from rmqcluster.client.errors import Refused
 from rmqcluster.client.round_trip import RoundTrip

@@ -5,7 +5,7 @@ import json
 import pytest
 from cli_bench import NODES, Executor
 
-from rmqcluster.broker.adoption_plan import CONSENT, CONVERSION, PlanItem
+from rmqcluster.broker.admin.adoption_plan import CONSENT, CONVERSION, PlanItem
 from rmqcluster.cli import adopt
 from rmqcluster.core.model import View
 from rmqcluster.core.operations import OperationKind

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pika
 import pytest
 
-from rmqcluster.broker.task_topology import topology
+from rmqcluster.broker.definitions.task_topology import topology
 from rmqcluster.client import Backoff, Consumer, Refused, Server, Servers, Slices
 from rmqcluster.errors import ConfigurationError
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from config_rig import CANARY, accepted, refused
 
-from rmqcluster.broker.conf import FOUNDING_VHOST
+from rmqcluster.broker.conf.generated import FOUNDING_VHOST
 
 BAD = [
     ("RMQCLUSTER_SIZE", "0"),

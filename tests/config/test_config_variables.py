@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.broker.decided_keys import DECIDED
-from rmqcluster.broker.env import broker_environment, tool_environment
+from rmqcluster.broker.conf.decided_keys import DECIDED
+from rmqcluster.broker.conf.env import broker_environment, tool_environment
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.config import variables
 from rmqcluster.config.load import load

@@ -299,7 +299,7 @@ def full_queue() -> Status:
 
 
 def full_disk() -> Status:
-    """The broker of M2 does not boot; the words are those of `rules/announcement.py` and `broker/reason.py`."""
+    """The broker of M2 does not boot; the words are those of `rules/announcement.py` and `broker/node/reason.py`."""
     pair = ALL - {M2}
     trouble = "its broker exited 4 times, last: no space left on the volume: /var/lib/rabbitmq/mnesia"
     down = said(M2, broker=BrokerPhase.DOWN, view=None, mutual=None, state="crashed", trouble=trouble)

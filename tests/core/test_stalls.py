@@ -7,7 +7,7 @@ from monitor_builder import c_wiped
 from rule_builder import KNOWS_ALL, NOW, PAIR, STARTING, A, B, C, broker, observe, queue, report, says, serving, stored
 
 from rmqcluster.agent.name_check import NameCheck
-from rmqcluster.broker.reason import explain
+from rmqcluster.broker.node.reason import explain
 from rmqcluster.core.causes import fix_of
 from rmqcluster.core.model import Purpose
 from rmqcluster.core.upkeep import WAITS, replacement_blocker

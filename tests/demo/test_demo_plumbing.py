@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from support import arguments_of, wait_until
 
-from rmqcluster.broker.env import tool_environment
+from rmqcluster.broker.conf.env import tool_environment
 from rmqcluster.cli.demo import _addresses
 from rmqcluster.cli.main import run
 from rmqcluster.config.load import load

@@ -10,7 +10,7 @@ import pytest
 from flags_by_series import FLAGS
 from test_demo_platform import rig  # noqa: F401 - a fixture
 
-from rmqcluster.broker.files import DataVolume
+from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.cli import demo as commands
 from rmqcluster.cli import demo_rollout
 from rmqcluster.cli.main import run

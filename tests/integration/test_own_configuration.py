@@ -8,7 +8,8 @@ from dataclasses import replace
 import pytest
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.broker import definition_mistakes, definitions
+from rmqcluster.broker.definitions import mistakes as definition_mistakes
+from rmqcluster.broker.definitions import reading as definitions
 from rmqcluster.demo.state import HOST
 from rmqcluster.demo.tcp_ports import free_ports
 

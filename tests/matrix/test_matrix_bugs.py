@@ -26,7 +26,7 @@ import errno, os, resource, threading, time
 from pathlib import Path
 
 import rmqcluster.agent.agent as agent
-import rmqcluster.broker.files as files
+import rmqcluster.broker.node.files as files
 
 HERE = Path(__file__).parent
 decide, write_file = agent.decide, files.write_file

@@ -11,7 +11,7 @@ from stack_fakes import STACK, node
 from stack_places import GIVEN, add, edit, made
 from stack_swarm import Api, FakeSwarm
 
-from rmqcluster.broker.files import DataVolume
+from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.cli import swarm_changes
 from rmqcluster.config.load import load
 from rmqcluster.core.model import Marker, Stage

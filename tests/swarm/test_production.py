@@ -23,7 +23,7 @@ ACCOUNTS |= {f"MQ_NODE{number}_PASS": f"worker{number}" for number in (1, 2, 3)}
 CONNECT_WITH_COOKIE = """
 import os, sys
 sys.path.insert(0, "/opt/rmqcluster")
-from rmqcluster.broker.cookie_switch import CookieSwitch
+from rmqcluster.broker.node.cookie_switch import CookieSwitch
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import Secret
 CookieSwitch(load(os.environ, None, role="client"), os.environ, ()).has_keyring(sys.argv[1], Secret(input()))"""

@@ -20,7 +20,7 @@ from typing import IO, Any
 from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile, ZipFile
 
 from rmqcluster.broker.atomic import sync_directory
-from rmqcluster.broker.definition_export import BYTES_MAX, VALUES_MAX, count_values
+from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX, count_values
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused
 from rmqcluster.operate.backup.contents import Inventory, parse_contents
 from rmqcluster.strict_json import parse_json

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from rmqcluster.broker.admin_api import AdminApi
+from rmqcluster.broker.admin.admin_api import AdminApi
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, RmqclusterError
 from rmqcluster.operate.session import Session
 from rmqcluster.retry import Retry

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from rmqcluster.broker.definition_export import omits_internal_exchanges
-from rmqcluster.broker.desired import PARAMETER
+from rmqcluster.broker.definitions.desired import PARAMETER
+from rmqcluster.broker.definitions.export import omits_internal_exchanges
 
 BACKUP_PARAMETER = "rmqcluster_backup"  # {"at": Unix time, "continues": id of the cluster that was restored here}
 SECTIONS = (  # each may refer to those before it

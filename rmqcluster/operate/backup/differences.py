@@ -10,10 +10,10 @@ from enum import StrEnum
 from typing import Any
 
 from rmqcluster.broker.account import MONITOR_USER
-from rmqcluster.broker.definition_support import Target
-from rmqcluster.broker.definitions import identity
-from rmqcluster.broker.desired import PARAMETER
-from rmqcluster.broker.leftovers import TAG
+from rmqcluster.broker.definitions.desired import PARAMETER
+from rmqcluster.broker.definitions.leftovers import TAG
+from rmqcluster.broker.definitions.reading import identity
+from rmqcluster.broker.definitions.support import Target
 from rmqcluster.operate.backup.contents import SECTIONS, Inventory, Row
 from rmqcluster.operate.backup.references import Reference, all_defined, defined, is_built_in, needed
 from rmqcluster.operate.backup.refusals import foreseen

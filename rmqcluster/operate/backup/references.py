@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from rmqcluster.broker.definitions import BUILT_IN
+from rmqcluster.broker.definitions.reading import BUILT_IN
 from rmqcluster.operate.backup.contents import SECTIONS, Inventory, Row
 
 _KINDS = {"users": "user", "vhosts": "vhost", "exchanges": "exchange", "queues": "queue"}

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from rmqcluster.broker.definition_support import Target
+from rmqcluster.broker.definitions.support import Target
 from rmqcluster.operate.backup.contents import Row
 
 _FEATURE = {"parameters": "component", "exchanges": "type"}

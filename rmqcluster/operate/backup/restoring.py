@@ -9,7 +9,7 @@ from datetime import UTC
 from functools import partial
 from pathlib import Path
 
-from rmqcluster.broker.definitions import identity
+from rmqcluster.broker.definitions.reading import identity
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused, RmqclusterError
 from rmqcluster.operate.backup.archive import Archive, Dumped
 from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory

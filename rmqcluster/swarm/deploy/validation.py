@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Any, NamedTuple
 
-from rmqcluster.broker.validation import static_problems
+from rmqcluster.broker.conf.validation import static_problems
 from rmqcluster.config import table
 from rmqcluster.errors import ExitCode
 from rmqcluster.strict_json import parse_json

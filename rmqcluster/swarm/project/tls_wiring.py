@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from rmqcluster.broker.distribution import TOOL_ARGUMENTS, tool_arguments
+from rmqcluster.broker.conf.distribution import TOOL_ARGUMENTS, tool_arguments
 from rmqcluster.config import parse, table
 from rmqcluster.config.settings import TlsMode, TlsSettings
 from rmqcluster.errors import ConfigurationError

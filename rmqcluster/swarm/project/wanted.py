@@ -9,7 +9,8 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 from urllib.parse import quote
 
-from rmqcluster.broker import plugins, task_topology
+from rmqcluster.broker.conf import plugins
+from rmqcluster.broker.definitions import task_topology
 from rmqcluster.config import parse, table
 from rmqcluster.config.accounts import ACCOUNTS, accounts_in
 from rmqcluster.config.derived import keyed_hash

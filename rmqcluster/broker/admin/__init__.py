@@ -1,0 +1,1 @@
+"""Administers a running cluster: its management API, provisioning and adoption."""

@@ -1,0 +1,1 @@
+"""The broker's configuration: reads and checks the operator's files, and generates ours."""

@@ -1,0 +1,114 @@
+"""Gives the configuration to RabbitMQ's own parser, cuttlefish, in an Erlang VM without a broker, a name or a port."""
+
+import difflib
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+from rmqcluster.broker.conf import generated as conf
+from rmqcluster.broker.conf.installation import Installation
+from rmqcluster.broker.conf.operator_conf import ConfSetting, find
+from rmqcluster.errors import CommandFailed
+from rmqcluster.process.children import Children
+from rmqcluster.text import printable
+
+_SECONDS = 120.0  # it takes two on an idle machine
+_SMALL = ("+S", "1", "+SDcpu", "1", "+SDio", "1", "+Q", "1024", "+P", "1024")  # a member may run in the same container
+# Prints kind, key and reason of each error. Cuttlefish stops at the first phase that fails, so it is asked again
+# without the keys that it refused. The checks of the two directories would write into them.
+_PARSE = r"""
+logger:set_primary_config(level, none),
+[Operators, Generated | Schemas] = init:get_plain_arguments(),
+Say = fun(Kind, Key, Words) ->
+    io:format("~s\t~ts\t~ts~n", [Kind, Key, string:replace(io_lib:format("~ts", [Words]), "\n", " ", all)]), Key end,
+Words = fun(Error) -> try cuttlefish_error:xlate(Error) catch _:_ -> io_lib:format("~0P", [Error, 12]) end end,
+Tell = fun Tell([]) -> [];
+    Tell([{error, {transform_type, Key}}, Why | Rest]) ->
+        IsDetail = fun({error, {Tag, _}}) -> Tag =/= transform_type andalso Tag =/= unknown_variable; (_) -> true end,
+        {More, Others} = lists:splitwith(IsDetail, Rest),
+        [Say(value, Key, lists:join(", and ", [Words(One) || One <- [Why | More]])) | Tell(Others)];
+    Tell([{error, {unknown_variable, Key}} | Rest]) -> [Say(unknown, Key, "") | Tell(Rest)];
+    Tell([{error, {validation, {Key, Why}}} | Rest]) -> [Say(check, Key, Why) | Tell(Rest)];
+    Tell([{error, {substitution_missing_config, {Key, _}}} | Rest]) -> [Say(variable, Key, "") | Tell(Rest)];
+    Tell([{error, {translation_invalid_configuration, {Term, Why}}} | Rest]) -> [Say(term, Term, Why) | Tell(Rest)];
+    Tell([{error, {translation_missing_setting, {Term, Key}}} | Rest]) ->
+        [Say(term, Term, [Key, " has to be set too"]) | Tell(Rest)];
+    Tell([{error, {translation_unknown_error, {Term, _}}} | Rest]) ->
+        [Say(term, Term, "RabbitMQ cannot use this value") | Tell(Rest)];
+    Tell([{error, {conf_syntax, {_, {Line, _}}}} | Rest]) -> [Say(syntax, integer_to_list(Line), "") | Tell(Rest)];
+    Tell([{error, {in_file, {_, Error}}} | Rest]) -> Tell([{error, Error} | Rest]);
+    Tell([{error, {conf_to_latin1, Line}} | Rest]) -> [Say(syntax, integer_to_list(Line), "") | Tell(Rest)];
+    Tell([Other | Rest]) -> [Say(other, "", Words(Other)) | Tell(Rest)] end,
+Schema = {_, [_ | _], _} = cuttlefish_schema:files(Schemas),
+Without = fun(Keys, Conf) ->
+    [One || {Key, _} = One <- Conf, not lists:member(string:join(Key, "."), Keys),
+        not lists:member(cuttlefish_variable:format(Key), Keys)] end,
+Check = fun Check(Conf) -> case cuttlefish_generator:map(Schema, Conf) of
+    {error, _, {errorlist, Errors}} -> case Without(Tell(Errors), Conf) of Conf -> ok; Less -> Check(Less) end;
+    Valid when is_list(Valid) -> ok end end,
+try cuttlefish_conf:files([Operators, Generated]) of
+    {errorlist, Errors} -> Tell(Errors);
+    Conf -> Check(Without(["log.dir", "tracing.dir"], Conf))
+catch throw:{unable_to_open, File, Why} -> Say(file, File, file:format_error(Why)) end,
+io:format("done\t\t~n"), halt()."""
+_PROGRAM = " ".join(_PARSE.split())
+
+
+def problems(
+    directory: Path, operators: Sequence[ConfSetting], installed: Installation, environment: Mapping[str, str]
+) -> list[str]:
+    """What RabbitMQ refuses in the files that `conf.write` put into `directory`, by the places of `operators`.
+
+    Raises CommandFailed if the parser gave no verdict.
+    """
+    files = [directory / conf.OPERATORS, directory / conf.GENERATED, *installed.schemas()]
+    argv = ["erl", *_SMALL, "-noinput", "-boot", "no_dot_erlang", "-eval", _PROGRAM, "-extra", *map(str, files)]
+    libraries = ":".join([*map(str, installed.places), environment.get("ERL_LIBS", "")]).rstrip(":")
+    done = Children().run(argv, env={**environment, "ERL_LIBS": libraries}, cwd=directory, deadline_seconds=_SECONDS)
+    rows = [line.split("\t", 2) for line in done.stdout.decode("latin-1").split("\n") if line.count("\t") >= 2]
+    if not rows or rows[-1][0] != "done":  # its output may quote a password
+        how = f"did not end within {_SECONDS:g} s" if done.timed_out else f"ended with status {done.status}"
+        raise CommandFailed(f"RabbitMQ's parser {how}", timed_out=done.timed_out)
+    found = [one for kind, key, why in rows[:-1] for one in _explained(kind, key, why, operators, installed)]
+    ordered = sorted(found, key=lambda one: operators.index(one[0]) if one[0] else -1)
+    return list(dict.fromkeys(f"{one.place}: {words}" if one else words for one, words in ordered))
+
+
+def _explained(
+    kind: str, key: str, why: str, operators: Sequence[ConfSetting], installed: Installation
+) -> Iterator[tuple[ConfSetting | None, str]]:
+    why = printable(why.strip().rstrip(".").replace("be converted to a(n) ", "be read as "), 400)
+    culprits = _culprits(kind, key, operators, installed)
+    if not culprits:
+        yield None, f"rabbitmq.conf: {printable(key, 200) or 'a setting'} is refused by RabbitMQ: {why}; correct it"
+    for one in culprits:
+        if kind == "unknown":  # its value may be a password under a misspelt name
+            yield one, f"this RabbitMQ has no setting {one.key}; {_meant(one.key, installed)}"
+        elif kind == "variable":
+            yield one, f"{one.key}: its $(…) names no setting and no variable that the broker gets; write the value out"
+        elif kind == "file":
+            yield one, f"{one.key}: {printable(key, 200)} cannot be read ({why}); add the file, or correct its path"
+        elif kind == "syntax":
+            yield one, f"{one.key}: this RabbitMQ cannot read the value; write it in ASCII, on one line, quotes paired"
+        elif one.is_secret and kind != "check":
+            yield one, f"{one.key}: RabbitMQ cannot use this value; correct it"
+        else:
+            yield one, f"{one.shown}: {why}; correct it, or remove the line"
+
+
+def _culprits(kind: str, key: str, operators: Sequence[ConfSetting], installed: Installation) -> list[ConfSetting]:
+    """Cuttlefish names a key, the pattern of a key, or the Erlang term that several keys make."""
+    last = {one.key: one for one in operators}.values()
+    if kind == "file":
+        return [one for one in operators if one.text == f"$(<{key})"]
+    if kind == "syntax":
+        return conf.written_at(operators, int(key))
+    if exact := find(operators, key):
+        return [exact]
+    patterns = [known for known in installed.known() if key in (known.key, known.term)]
+    return [one for one in last if one.key.replace("\\.", ".") == key or any(x.matches(one.key) for x in patterns)]
+
+
+def _meant(key: str, installed: Installation) -> str:
+    known = sorted({one.key for one in installed.known()})
+    near = difflib.get_close_matches(key[:200].lower(), known, 1, 0.8) or [x for x in known if x.startswith(f"{key}.")]
+    return f"did you mean {near[0]}?" if near else "remove it, or install the plugin that reads it"

@@ -1,0 +1,1 @@
+"""One member's broker: its process, its volume and its local tools."""

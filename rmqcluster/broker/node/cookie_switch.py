@@ -1,0 +1,83 @@
+"""Gives running brokers another Erlang cookie. Their connections stay; only new ones need the new cookie."""
+
+import tempfile
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from rmqcluster.broker.account import MONITOR_USER, monitor_password
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.node.ctl import Ctl
+from rmqcluster.broker.node.files import write_cookie
+from rmqcluster.broker.version import find_scripts
+from rmqcluster.config.keyring import COOKIE_FILE, KEYRING_VARIABLE
+from rmqcluster.config.settings import Secret, Settings
+from rmqcluster.errors import CommandFailed
+from rmqcluster.process.children import Children
+
+SECONDS = 45.0  # a write to Khepri gives up after 30 s
+_ANSWER = "base64:encode(iolist_to_binary(rabbit_json:encode(%s)))."
+_KEYRING = f'os:getenv("{KEYRING_VARIABLE}")'
+# Complete or absent after a power cut, and never readable by others.
+_WRITE = """
+Write = fun(Path, Content) ->
+    New = Path ++ ".new", _ = file:delete(New), ok = file:write_file(New, <<>>), ok = file:change_mode(New, 8#600),
+    ok = file:write_file(New, Content, [sync]), ok = file:change_mode(New, 8#400), ok = file:rename(New, Path),
+    {ok, Directory} = file:open(filename:dirname(Path), [read, raw, directory]),
+    _ = file:sync(Directory), file:close(Directory) end,"""
+_SWITCH = f"""{_WRITE}
+Cookie = %s,
+ok = Write(filename:join(filename:dirname({_KEYRING}), "{COOKIE_FILE}"), Cookie),
+true = erlang:set_cookie(node(), binary_to_atom(Cookie, latin1))."""
+# One broker switches all of them, so that a command that is killed cannot leave them with different cookies.
+_ON_ALL = """
+{ok, Tokens, _} = erl_scan:string(binary_to_list(%s)), {ok, Parsed} = erl_parse:parse_exprs(Tokens),
+Nodes = [binary_to_atom(Name, utf8) || Name <- %s],
+Said = erpc:multicall(Nodes, erl_eval, exprs, [Parsed, []], 30000),
+Failed = [atom_to_binary(Node, utf8) || {Node, One} <- lists:zip(Nodes, Said), element(1, One) =/= ok],"""
+_MONITOR_LOGIN = """
+[User, Password] = %s,
+ok = case {rabbit_auth_backend_internal:lookup_user(User),
+           rabbit_auth_backend_internal:user_login_authentication(User, [{password, Password}])} of
+    {{error, not_found}, _} -> ok; {_, {ok, _}} -> ok;
+    _ -> rabbit_auth_backend_internal:change_password(User, Password, <<"rmqcluster">>) end,"""
+
+
+class CookieSwitch:
+    """Each method logs in with `cookie`, and raises CommandFailed, which shows no cookie."""
+
+    def __init__(self, settings: Settings, environment: Mapping[str, str], secret: Sequence[Secret]) -> None:
+        self._settings, self._secret = settings, secret
+        self._scripts = find_scripts(environment, settings.rabbitmq_dir)
+        self._environment = self._scripts.first_on_path(environment)
+
+    def has_keyring(self, node: str, cookie: Secret) -> bool:
+        """Does its supervisor follow a rotation? That of an earlier release does not."""
+        return self._evaluate(node, cookie, _ANSWER % f"{_KEYRING} =/= false") is True
+
+    def write_keyring(self, node: str, cookie: Secret, listed: Sequence[Secret]) -> None:
+        content = as_json("".join(f"{one.value}\n" for one in listed))
+        self._evaluate(node, cookie, f"{_WRITE} ok = Write({_KEYRING}, {content}), {_ANSWER % 'null'}")
+
+    def switch(self, nodes: Sequence[str], cookie: Secret, new: Secret) -> None:
+        program = _ON_ALL % (as_json(_SWITCH % as_json(new.value)), as_json(list(nodes)))
+        if failed := self._evaluate(nodes[0], cookie, program + _ANSWER % "Failed"):
+            raise CommandFailed(f"{', '.join(failed)} did not take the new cookie; is its disk full? Run this again")
+
+    def set_monitor_password(self, node: str, cookie: Secret) -> None:
+        login = as_json([MONITOR_USER, monitor_password(cookie).value])
+        self._evaluate(node, cookie, _MONITOR_LOGIN % login + _ANSWER % "null")
+
+    def _evaluate(self, node: str, cookie: Secret, expression: str) -> Any:
+        with tempfile.TemporaryDirectory(prefix="rmqcluster-") as home:
+            write_cookie(Path(home), cookie)
+            settings = replace(self._settings, paths=replace(self._settings.paths, home=Path(home)))
+            try:
+                ctl = Ctl(settings, Children(), self._scripts, self._environment)
+                return ctl.eval_json(expression, deadline_seconds=SECONDS, node=node)
+            except CommandFailed as error:
+                words = str(error).replace(f"an expression on {settings.node}", node)
+                for one in self._secret:
+                    words = words.replace(one.value, str(one))
+                raise CommandFailed(words, timed_out=error.timed_out) from None

@@ -1,0 +1,194 @@
+"""Commands that move replicas between running members, and that take this member out of its cluster."""
+
+import time
+from collections.abc import Callable
+from typing import Protocol
+
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.replicas import inspection
+from rmqcluster.broker.replicas.commands import DRAIN_SECONDS, RESTART_REPLICAS, Replicas
+from rmqcluster.core import placement
+from rmqcluster.core import queues as q
+from rmqcluster.core.operations import RELOCATE_SECONDS
+from rmqcluster.core.placement import Steps
+from rmqcluster.core.queues import QueueReport
+from rmqcluster.core.upkeep import listed
+from rmqcluster.errors import CommandFailed
+from rmqcluster.retry import Retry
+
+STALL_SECONDS = 90.0  # without any change in the queues that have to move
+LATE_SECONDS = 30.0  # for queues that were declared while the others moved
+COORDINATOR_SECONDS = 60.0
+STOP_SECONDS = 60.0
+_POLL_SECONDS = 0.5
+
+# Unlike a drain, this leaves the replicas running: of two, each is needed to remove the other.
+_MARK = """
+rabbit_maintenance:mark_as_being_drained(),
+base64:encode(<<"null">>)."""
+
+_CLOSE_CLIENTS = """
+_ = (catch rabbit_maintenance:suspend_all_client_listeners()),
+_ = rabbit_maintenance:close_all_client_connections(),
+base64:encode(<<"null">>)."""
+
+# Sets Coordinator: `none` in a cluster that never had a stream, else what `ra:members` answers.
+_FIND_COORDINATOR = """
+Name = rabbit_stream_coordinator,
+Staying = [binary_to_atom(N, utf8) || N <- %s],
+Coordinator = case [{Name, N} || N <- Staying ++ nodes() ++ [node()],
+        is_pid(rpc:call(N, erlang, whereis, [Name], 2000))] of
+    [] -> none;
+    [First | _] -> ra:members(First, 10000) end,"""
+
+# The coordinator's leader adds running members by itself, but some versions check only once a minute.
+_PLACE_COORDINATOR = """
+Placed = case Coordinator of
+    none -> true;
+    {ok, Members, {_, Leader} = Id} ->
+        case {Staying -- [N || {_, N} <- Members], lists:member(Leader, Staying)} of
+            {[], true} -> true;
+            {[], false} -> catch ra:transfer_leadership(Id, {Name, hd(Staying)}), false;
+            _ -> ra:cast_aux_command(Id, maybe_resize_coordinator_cluster), false end;
+    _ -> false end,
+base64:encode(iolist_to_binary(rabbit_json:encode(Placed)))."""
+
+# In one expression: the coordinator takes a member back as long as its application runs.
+_STOP = """
+_ = case Coordinator of
+    none -> ok;
+    {ok, _, Leader} ->
+        case ra:remove_member(Leader, {Name, node()}, 10000) of
+            {ok, _, _} -> catch ra:force_delete_server(coordination, {Name, node()});
+            {error, not_member} -> ok end end,
+ok = rabbit:stop(),
+base64:encode(<<"null">>)."""
+
+_COORDINATOR_NEEDS = """
+Node = binary_to_atom(%s, utf8),
+Needs = case Coordinator of
+    none -> false;
+    {ok, Members, _} -> lists:member({Name, Node}, Members) andalso length(Members) < 3;
+    _ -> true end,
+base64:encode(iolist_to_binary(rabbit_json:encode(Needs)))."""
+
+
+class NodeTools(Protocol):
+    """The part of `Ctl` that is needed; `node` is another member's broker instead of this one."""
+
+    def run(self, tool: str, *arguments: str, deadline_seconds: float, node: str = "") -> str: ...
+
+    def eval_json(self, expression: str, *, deadline_seconds: float, node: str = "") -> object: ...
+
+    def read_json(self, expression: str, *, deadline_seconds: float, node: str = "") -> object: ...
+
+
+class _On:
+    """The same tools, on another member's broker."""
+
+    def __init__(self, tools: NodeTools, node: str) -> None:
+        self._tools, self._node = tools, node
+
+    def run(self, tool: str, *arguments: str, deadline_seconds: float) -> str:
+        return self._tools.run(tool, *arguments, deadline_seconds=deadline_seconds, node=self._node)
+
+    def eval_json(self, expression: str, *, deadline_seconds: float) -> object:
+        return self._tools.eval_json(expression, deadline_seconds=deadline_seconds, node=self._node)
+
+    def read_json(self, expression: str, *, deadline_seconds: float) -> object:
+        return self._tools.read_json(expression, deadline_seconds=deadline_seconds, node=self._node)
+
+
+class Relocation:
+    """Port `Relocating`; slow, for a worker. Every method raises CommandFailed."""
+
+    def __init__(
+        self,
+        tools: NodeTools,
+        replicas: Replicas,
+        node: str,
+        *,
+        sleep: Callable[[float], None] = time.sleep,
+        monotonic: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._tools, self._replicas, self._node = tools, replicas, node
+        self._sleep, self._monotonic = sleep, monotonic
+
+    def spread(self) -> bool:
+        """Even out the replicas, and put the stream coordinator on all members. False: time ran out before the end."""
+        self._place_coordinator(self._replicas.queues().members)
+        return self._follow(placement.spreading, RELOCATE_SECONDS)
+
+    def evacuate(self, staying: frozenset[str]) -> bool:
+        """Move all replicas to `staying` members, then disconnect the clients. False: time ran out before the end.
+
+        This member is in maintenance from the start, so that it gets no new queue, until it is revived or leaves.
+        """
+
+        def plan(report: QueueReport) -> Steps:
+            return placement.evacuation(report, self._node, staying)
+
+        self._tools.eval_json(_MARK, deadline_seconds=DRAIN_SECONDS)
+        self._tools.eval_json(RESTART_REPLICAS, deadline_seconds=DRAIN_SECONDS)  # an earlier drain has stopped them
+        self._place_coordinator(staying)
+        if not self._follow(plan, RELOCATE_SECONDS):
+            return False
+        self._tools.eval_json(_CLOSE_CLIENTS, deadline_seconds=DRAIN_SECONDS)
+        return self._follow(plan, LATE_SECONDS)
+
+    def leave(self, staying: frozenset[str]) -> None:
+        """Stop this broker's application, and let a staying member forget it; its application stays stopped.
+
+        The virtual machine has to run meanwhile: Khepri needs its vote to go from two members to one.
+        """
+        find, heir = _FIND_COORDINATOR % as_json(sorted(staying)), min(staying)
+        self._tools.eval_json(find + _STOP, deadline_seconds=STOP_SECONDS)
+        theirs = _On(self._tools, heir)
+        replicas = Replicas(theirs, heir, placement.DEFAULT_TARGET, sleep=self._sleep, monotonic=self._monotonic)
+        report = replicas.queues()
+        if late := (*q.dies_with(report, self._node), *q.replicas_on(report, self._node)):
+            raise CommandFailed(f"{listed(tuple(dict.fromkeys(late)))} came to {self._node} at the last moment")
+        question = find + _COORDINATOR_NEEDS % as_json(self._node)
+        if theirs.read_json(question, deadline_seconds=inspection.DEADLINE_SECONDS) is not False:
+            raise CommandFailed(f"the stream coordinator still needs {self._node}")
+        replicas.forget(self._node)
+
+    def _follow(self, plan: Callable[[QueueReport], Steps], seconds: float) -> bool:
+        """Inspect, plan and act until nothing is left, or for so many seconds."""
+        last, changed_at = Steps(), self._monotonic()
+
+        def act(steps: Steps | None) -> None:
+            nonlocal last, changed_at
+            assert steps is not None, "only what is left is acted on"
+            if _progress(steps) != _progress(last):
+                last, changed_at = steps, self._monotonic()
+            elif self._monotonic() - changed_at >= STALL_SECONDS:
+                raise CommandFailed(f"the replicas of {listed(steps.labels)} do not move: see rmqcluster queues")
+            self._replicas.take(steps)
+
+        def left() -> Steps | None:
+            report = self._replicas.queues()
+            if words := placement.why_not_move(report, report.drained - {self._node}):
+                raise CommandFailed(words)
+            steps = plan(report)
+            return steps if steps.labels else None
+
+        return self._within(seconds).until_gone(left, act) is None
+
+    def _place_coordinator(self, staying: frozenset[str]) -> None:
+        """Until the stream coordinator has a replica on each of these members, and its leader on one of them."""
+        expression = _FIND_COORDINATOR % as_json(sorted(staying)) + _PLACE_COORDINATOR
+        placed = self._within(COORDINATOR_SECONDS).until(
+            lambda: self._tools.read_json(expression, deadline_seconds=inspection.DEADLINE_SECONDS) is True
+        )
+        if not placed:
+            raise CommandFailed(f"the stream coordinator did not come to {', '.join(sorted(staying))}")
+
+    def _within(self, seconds: float) -> Retry:
+        return Retry(seconds, _POLL_SECONDS, sleep=self._sleep, monotonic=self._monotonic)
+
+
+def _progress(steps: Steps) -> object:
+    """What changes while a move gets on. Counts of messages change without that."""
+    changed = [(queue.label, node) for queue, node in (*steps.add, *steps.remove)]
+    return changed, steps.lead, [(queue.label, queue.members, queue.behind) for queue in steps.waiting]
