@@ -17,62 +17,62 @@ from rmqcluster.errors import ConfigurationError, ExitCode, RmqclusterError
 TASKS_EXTRA = ("alembic", "cronsim", "psycopg", "psycopg_pool")
 JOBS = {  # the sections of --help: each command with its module in this package, and its summary
     "Set up": {
-        "demo": ("demo", "Run a real cluster on this machine, without containers."),
-        "swarm": ("swarm", "Deploy and manage the stack on Docker Swarm."),
-        "adopt": ("adopt", "Take over a cluster that was made by hand."),
+        "demo": ("demo.commands", "Run a real cluster on this machine, without containers."),
+        "swarm": ("swarm.group", "Deploy and manage the stack on Docker Swarm."),
+        "adopt": ("maintain.adopt", "Take over a cluster that was made by hand."),
         "systemd-unit": ("systemd_unit", "Print the systemd unit of a member on a plain host."),
         "completion": ("completion", "Print the completion script for a shell."),
     },
     "Watch": {
-        "status": ("status", "Show the cluster's state, what happens next and what to do."),
-        "health": ("status", "Show one line of health for each service."),
-        "queues": ("queues", "List the queues with their replicas and problems."),
-        "history": ("history", "Show what happened, oldest first."),
-        "monitor": ("monitor", "Follow and log the cluster's health, without a broker."),
-        "survey": ("survey", "Print the members' state as JSON, as a rollout reads it."),
-        "wait": ("status", "Wait until the members are up."),
+        "status": ("watch.status", "Show the cluster's state, what happens next and what to do."),
+        "health": ("watch.status", "Show one line of health for each service."),
+        "queues": ("watch.queues", "List the queues with their replicas and problems."),
+        "history": ("watch.history", "Show what happened, oldest first."),
+        "monitor": ("watch.monitor", "Follow and log the cluster's health, without a broker."),
+        "survey": ("watch.survey", "Print the members' state as JSON, as a rollout reads it."),
+        "wait": ("watch.status", "Wait until the members are up."),
     },
     "Diagnose": {
-        "doctor": ("doctor", "Check settings, Redis, DNS, cookie, ports, clock, versions."),
+        "doctor": ("watch.doctor", "Check settings, Redis, DNS, cookie, ports, clock, versions."),
         "validate": ("validate", "Check a member's configuration files without starting it."),
-        "explain": ("explain", "Show which rule each supervisor follows, and why."),
-        "logs": ("logs", "Show the logs of the demo's members, merged by time."),
-        "bundle": ("bundle", "Write an archive for support, without secrets."),
-        "drill": ("drill", "Count every message while you kill members or pull cables."),
+        "explain": ("watch.explain", "Show which rule each supervisor follows, and why."),
+        "logs": ("watch.logs", "Show the logs of the demo's members, merged by time."),
+        "bundle": ("watch.bundle", "Write an archive for support, without secrets."),
+        "drill": ("applications.drill", "Count every message while you kill members or pull cables."),
     },
     "Maintain": {
-        "drain": ("operation_commands", "Take a member into maintenance."),
-        "revive": ("operation_commands", "Bring a member back from maintenance."),
-        "failover": ("operation_commands", "Move the master label to another member."),
-        "rebalance": ("operation_commands", "Spread the queue leaders over the members."),
-        "finalize": ("finalize", "Enable the new feature flags after an upgrade."),
-        "switch-cookie": ("switch_cookie", "Switch the running members to a new Erlang cookie."),
-        "retire": ("retire", "Take running members out of the cluster for good."),
-        "pause": ("pause", "Stop automatic actions for a while."),
-        "resume": ("pause", "End a pause."),
-        "backup": ("backup", "Write accounts, queue definitions and tasks to a file."),
-        "restore": ("backup", "Restore a backup into the running cluster."),
-        "provision": ("leftovers", "Show or remove accounts and queues no longer configured."),
+        "drain": ("maintain.operation_commands", "Take a member into maintenance."),
+        "revive": ("maintain.operation_commands", "Bring a member back from maintenance."),
+        "failover": ("maintain.operation_commands", "Move the master label to another member."),
+        "rebalance": ("maintain.operation_commands", "Spread the queue leaders over the members."),
+        "finalize": ("maintain.finalize", "Enable the new feature flags after an upgrade."),
+        "switch-cookie": ("maintain.switch_cookie", "Switch the running members to a new Erlang cookie."),
+        "retire": ("maintain.retire", "Take running members out of the cluster for good."),
+        "pause": ("maintain.pause", "Stop automatic actions for a while."),
+        "resume": ("maintain.pause", "End a pause."),
+        "backup": ("maintain.backup", "Write accounts, queue definitions and tasks to a file."),
+        "restore": ("maintain.backup", "Restore a backup into the running cluster."),
+        "provision": ("maintain.leftovers", "Show or remove accounts and queues no longer configured."),
     },
     "Repair": {
-        "replace": ("operation_commands", "Give up the old disk of a member that came back blank."),
-        "rejoin": ("operation_commands", "Let a forgotten member join again."),
-        "accept": ("operation_commands", "Let a member continue with an old copy of its disk."),
-        "forget": ("destructive_commands", "Remove a member that is down for good."),
-        "recover": ("destructive_commands", "Continue with one member after the majority was lost."),
-        "clear": ("clear", "Delete members, master and heartbeats from Redis."),
+        "replace": ("maintain.operation_commands", "Give up the old disk of a member that came back blank."),
+        "rejoin": ("maintain.operation_commands", "Let a forgotten member join again."),
+        "accept": ("maintain.operation_commands", "Let a member continue with an old copy of its disk."),
+        "forget": ("maintain.destructive_commands", "Remove a member that is down for good."),
+        "recover": ("maintain.destructive_commands", "Continue with one member after the majority was lost."),
+        "clear": ("maintain.clear", "Delete members, master and heartbeats from Redis."),
     },
     "Applications": {
-        "task": ("tasks", "Submit, follow and define tasks."),
-        "bus": ("bus", "List and message the instances on the bus."),
-        "slices": ("bus", "Inspect queues that divide work by key."),
-        "federation": ("bus", "Inspect independent brokers that are used as one."),
+        "task": ("tasks.commands", "Submit, follow and define tasks."),
+        "bus": ("applications.bus", "List and message the instances on the bus."),
+        "slices": ("applications.bus", "Inspect queues that divide work by key."),
+        "federation": ("applications.bus", "Inspect independent brokers that are used as one."),
     },
     "Run as a service": {
         "entrypoint": ("main", "Run and supervise one member, as PID 1 of its container."),
         "healthcheck": ("main", "Check that the local supervisor is alive."),
-        "scheduler": ("services", "Offer tasks to the workers and record their results."),
-        "worker": ("services", "Run the tasks that the scheduler offers."),
+        "scheduler": ("tasks.services", "Offer tasks to the workers and record their results."),
+        "worker": ("tasks.services", "Run the tasks that the scheduler offers."),
     },
 }
 MODULES = {name: module for commands in JOBS.values() for name, (module, _) in commands.items()}
@@ -107,11 +107,9 @@ def _summarise_subcommands(command: click.Command) -> None:
 
 
 def _swarm() -> click.Command:
-    """It needs Docker's SDK, which the image does not have."""
+    """Each module adds its commands to the group. They need Docker's SDK, which the image does not have."""
     try:
-        import_module("rmqcluster.cli.swarm_backup")
-        import_module("rmqcluster.cli.swarm_rotate")
-        from rmqcluster.cli import swarm, swarm_changes, swarm_directory, swarm_parts  # noqa: F401 - they add commands
+        from rmqcluster.cli.swarm import backup, changes, directory, group, parts, rotate  # noqa: F401
     except ModuleNotFoundError as missing:
         words = f"the module {missing.name} is not here: the stack is deployed from outside of its containers"
 
@@ -121,7 +119,7 @@ def _swarm() -> click.Command:
         anything = {"ignore_unknown_options": True, "allow_extra_args": True}
         help_text = "The stack on Docker Swarm; not available inside it."
         return click.Command("swarm", callback=refuse, help=help_text, context_settings=anything)
-    return swarm.swarm
+    return group.swarm
 
 
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})

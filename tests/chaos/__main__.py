@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable
 from types import FrameType
 
-from rmqcluster.cli.drill import account_lines
+from rmqcluster.cli.applications.drill import account_lines
 from rmqcluster.client.ledger import Ledger, Summary
 from rmqcluster.errors import RmqclusterError
 from tests.chaos.swarm import on_swarm

@@ -35,6 +35,11 @@ RUN_BY_NAME = (
     *("swarm.purge", "swarm.contents", "swarm.volumes", "swarm.end_drain", "swarm.draining_tasks"),
     *("swarm.build_settings", "swarm.app_image", "operate.backup.brokers"),
 )
+PRINTS_JSON = {
+    **{name: f"watch/{name}" for name in ("doctor", "logs", "bundle")},
+    **{name: f"applications/{name}" for name in ("bus", "drill")},
+    **{"tasks": "tasks/commands", "task_definitions": "tasks/definitions"},
+}
 # Nobody else calls these.
 MADE_BY_THE_LIBRARY = (
     "Delivery",
@@ -147,8 +152,8 @@ def json_fields(document: object, path: str) -> Iterator[str]:
 
 def printed() -> Iterator[str]:
     """JSON keys as the source spells them, for the commands that need brokers or PostgreSQL to print any."""
-    for module in ("bus", "doctor", "drill", "logs", "tasks", "task_definitions", "bundle"):
-        for node in ast.walk(ast.parse((ROOT / f"rmqcluster/cli/{module}.py").read_text())):
+    for module, path in PRINTS_JSON.items():
+        for node in ast.walk(ast.parse((ROOT / f"rmqcluster/cli/{path}.py").read_text())):
             is_call = isinstance(node, ast.Call) and ast.unparse(node.func) == "echo_json"
             if is_call or (isinstance(node, ast.FunctionDef) and node.name == "_document"):
                 keys = [key for one in ast.walk(node) if isinstance(one, ast.Dict) for key in one.keys]

@@ -6,7 +6,7 @@ import pytest
 from cli_bench import NODES, Executor
 
 from rmqcluster.broker.admin.adoption_plan import CONSENT, CONVERSION, PlanItem
-from rmqcluster.cli import adopt
+from rmqcluster.cli.maintain import adopt
 from rmqcluster.core.model import View
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.operate.adoption import AdoptionPlan

@@ -8,7 +8,7 @@ import threading
 import pytest
 from cli_bench import NODES
 
-from rmqcluster.cli import finalize
+from rmqcluster.cli.maintain import finalize
 from rmqcluster.core.actions import StartOperation
 from rmqcluster.core.model import BrokerPhase, View
 from rmqcluster.core.operations import OperationKind

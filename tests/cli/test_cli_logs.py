@@ -5,7 +5,7 @@ import io
 import pytest
 from cli_bench import Run
 
-from rmqcluster.cli.logs import Source, merged
+from rmqcluster.cli.watch.logs import Source, merged
 
 A = b"""\
 2026-01-31T03:00:01.100Z rmqcluster booting [610] the broker boots

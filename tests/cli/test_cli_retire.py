@@ -6,7 +6,7 @@ import pytest
 from cli_bench import NODES, OPERATION_KEY, Executor
 from cli_scenes import A, B, C
 
-from rmqcluster.cli import turns
+from rmqcluster.cli.maintain import turns
 from rmqcluster.core.model import View
 from rmqcluster.core.operations import OperationKind
 

@@ -16,7 +16,7 @@ import pytest
 from support import arguments_of, wait_until
 
 from rmqcluster.broker.conf.env import tool_environment
-from rmqcluster.cli.demo import _addresses
+from rmqcluster.cli.demo.commands import _addresses
 from rmqcluster.cli.main import run
 from rmqcluster.config.load import load
 from rmqcluster.demo import acts, change, layout, node, proc, rabbitmq, services, setups, state, upgrade, watch

@@ -11,8 +11,8 @@ from flags_by_series import FLAGS
 from test_demo_platform import rig  # noqa: F401 - a fixture
 
 from rmqcluster.broker.node.files import DataVolume
-from rmqcluster.cli import demo as commands
-from rmqcluster.cli import demo_rollout
+from rmqcluster.cli.demo import changes as demo_rollout
+from rmqcluster.cli.demo import commands
 from rmqcluster.cli.main import run
 from rmqcluster.config.load import load
 from rmqcluster.core.model import Marker, Stage

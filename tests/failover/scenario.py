@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from rmqcluster.cli.drill import account_lines
+from rmqcluster.cli.applications.drill import account_lines
 from rmqcluster.client.ledger import Ledger, Summary
 
 from .targets import Target, leaders, replicated

@@ -11,7 +11,7 @@ from engine_server import HERE, TEMPLATE, EngineServer, Run, frame
 from stack_places import made
 from terminal import Terminal
 
-from rmqcluster.cli.swarm import place
+from rmqcluster.cli.swarm.group import place
 from rmqcluster.swarm.deploy import acts
 from rmqcluster.swarm.project import environment
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.cli import swarm_backup
+from rmqcluster.cli.swarm import backup as swarm_backup
 from rmqcluster.demo import acts, layout
 from rmqcluster.swarm.deploy import rotation
 from rmqcluster.swarm.project import directory, gitignore

@@ -11,8 +11,9 @@ from stack_places import GIVEN, edit
 from test_stack_tls import own
 from test_stack_up import running, swarm  # noqa: F401 - fixtures
 
-from rmqcluster.cli import swarm_changes, swarm_rotate
-from rmqcluster.cli.swarm_changes import _say_addresses
+from rmqcluster.cli.swarm import changes as swarm_changes
+from rmqcluster.cli.swarm import rotate as swarm_rotate
+from rmqcluster.cli.swarm.changes import _say_addresses
 from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.survey import Survey
 from rmqcluster.swarm.deploy import credentials, deployment

@@ -12,7 +12,7 @@ from stack_places import GIVEN, add, edit, made
 from stack_swarm import Api, FakeSwarm
 
 from rmqcluster.broker.node.files import DataVolume
-from rmqcluster.cli import swarm_changes
+from rmqcluster.cli.swarm import changes as swarm_changes
 from rmqcluster.config.load import load
 from rmqcluster.core.model import Marker, Stage
 from rmqcluster.rollout import loop

@@ -10,7 +10,7 @@ import pytest
 
 from rmqcluster.cli.durations import Seconds, point_in_time
 from rmqcluster.cli.main import run
-from rmqcluster.cli.tasks import _payload
+from rmqcluster.cli.tasks.commands import _payload
 from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.tasks.definition import Definition, read
 
@@ -83,7 +83,7 @@ def test_what_could_be_another_time_is_refused(text: str) -> None:
 def test_submit_takes_any_number_of_seconds_from_now(monkeypatch: pytest.MonkeyPatch) -> None:
     given = {}
     client = SimpleNamespace(now=now, submit=lambda *_, **options: given.update(options) or "id")
-    monkeypatch.setattr("rmqcluster.cli.tasks.opened", lambda _: nullcontext(client))
+    monkeypatch.setattr("rmqcluster.cli.tasks.commands.opened", lambda _: nullcontext(client))
 
     assert run(["task", "submit", "report", "--not-before", "+-60", "--deadline", "+1e3"]) == 0
     assert [(given[name] - now()).total_seconds() for name in ("not_before", "deadline")] == [-60, 1000]

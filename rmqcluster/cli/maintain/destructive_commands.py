@@ -2,7 +2,7 @@
 
 import click
 
-from rmqcluster.cli.operation_commands import Mode, carry_out, operation_options
+from rmqcluster.cli.maintain.operation_commands import Mode, carry_out, operation_options
 from rmqcluster.cli.session import Session, warn
 from rmqcluster.control import guards, members
 from rmqcluster.control.names import resolve

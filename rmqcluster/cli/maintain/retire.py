@@ -6,10 +6,10 @@ import click
 
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.hints import hint
-from rmqcluster.cli.operation_commands import Mode, confirm, nothing_to_do, say, show
+from rmqcluster.cli.maintain.operation_commands import Mode, confirm, nothing_to_do, say, show
+from rmqcluster.cli.maintain.turns import TIMEOUT_SECONDS, OperationSeries
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import waiting_for
-from rmqcluster.cli.turns import TIMEOUT_SECONDS, OperationSeries
 from rmqcluster.control import members, scaling
 from rmqcluster.control.names import resolve_any
 from rmqcluster.control.request import SENTENCE_CHARACTERS, refuse

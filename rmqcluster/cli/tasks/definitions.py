@@ -6,7 +6,7 @@ from typing import IO
 import click
 
 from rmqcluster.cli.session import Session, command_options, echo_json
-from rmqcluster.cli.task_output import opened, show_table
+from rmqcluster.cli.tasks.output import opened, show_table
 from rmqcluster.config import files
 from rmqcluster.errors import ExitCode, WrongArgument
 from rmqcluster.tasks.modules import as_toml, tables_of

@@ -10,8 +10,8 @@ import click
 from rmqcluster.cli.durations import Seconds, point_in_time
 from rmqcluster.cli.hints import hint
 from rmqcluster.cli.session import Session, command_options, echo_json
-from rmqcluster.cli.task_definitions import dead, definitions
-from rmqcluster.cli.task_output import opened, plain, show_table, word
+from rmqcluster.cli.tasks.definitions import dead, definitions
+from rmqcluster.cli.tasks.output import opened, plain, show_table, word
 from rmqcluster.config import files
 from rmqcluster.errors import ExitCode, WrongArgument
 from rmqcluster.tasks.model import State

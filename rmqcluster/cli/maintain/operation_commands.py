@@ -10,9 +10,9 @@ import click
 
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.hints import hint
+from rmqcluster.cli.maintain.turns import TIMEOUT_SECONDS, OperationSeries
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import Say, waiting_for
-from rmqcluster.cli.turns import TIMEOUT_SECONDS, OperationSeries
 from rmqcluster.control import guards, members, plans, scaling
 from rmqcluster.control.names import resolve
 from rmqcluster.control.plans import Plan

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from rmqcluster.cli.brokers import servers_of
+from rmqcluster.cli.applications.brokers import servers_of
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.errors import BrokerUnavailable, ExitCode

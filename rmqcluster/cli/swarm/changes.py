@@ -11,7 +11,7 @@ import click
 from rmqcluster.cli import rollout
 from rmqcluster.cli.hints import say
 from rmqcluster.cli.rollout import PlanOptions, plan_options
-from rmqcluster.cli.swarm import (
+from rmqcluster.cli.swarm.group import (
     ask,
     credentials,
     keep_from_git,

@@ -13,7 +13,7 @@ import click
 
 from rmqcluster.broker.admin.flags_api import REPLY_SECONDS, Features, FlagsApi, StillEnabling
 from rmqcluster.cli.hints import hint
-from rmqcluster.cli.operation_commands import Mode, confirm, say
+from rmqcluster.cli.maintain.operation_commands import Mode, confirm, say
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import ended_in_order, waiting_for
 from rmqcluster.control import finalizing, guards

@@ -6,12 +6,13 @@ from pathlib import Path
 
 import click
 
-from rmqcluster.cli import demo_app, demo_rollout
-from rmqcluster.cli.demo_rollout import DemoRequest
+from rmqcluster.cli.demo import app as demo_app
+from rmqcluster.cli.demo import changes as demo_rollout
+from rmqcluster.cli.demo.changes import DemoRequest
 from rmqcluster.cli.hints import FOR_DEMO, say
 from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options, size_of
-from rmqcluster.cli.status import status as cluster_status
 from rmqcluster.cli.terminal import waiting_for
+from rmqcluster.cli.watch.status import status as cluster_status
 from rmqcluster.config import parse
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import acts, layout, state, tasks, tls, upgrade, watch

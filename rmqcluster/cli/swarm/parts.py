@@ -10,7 +10,7 @@ from operator import itemgetter
 import click
 
 from rmqcluster.cli.hints import say
-from rmqcluster.cli.swarm import (
+from rmqcluster.cli.swarm.group import (
     ask,
     credentials,
     pages,

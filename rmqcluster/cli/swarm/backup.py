@@ -4,8 +4,8 @@ from pathlib import Path
 
 import click
 
-from rmqcluster.cli.backup import backup_options, restore_options, run_backup, run_restore
-from rmqcluster.cli.swarm import keep_from_git, place, swarm
+from rmqcluster.cli.maintain.backup import backup_options, restore_options, run_backup, run_restore
+from rmqcluster.cli.swarm.group import keep_from_git, place, swarm
 from rmqcluster.operate.backup.site import of_stack
 from rmqcluster.swarm.project.wanted import COMPOSE
 

@@ -13,7 +13,7 @@ from typing import BinaryIO
 
 import click
 
-from rmqcluster.cli.pause import seconds_of
+from rmqcluster.cli.maintain.pause import seconds_of
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import echo
 from rmqcluster.demo import acts, state

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from rmqcluster.cli.brokers import bus_of, servers_of
+from rmqcluster.cli.applications.brokers import bus_of, servers_of
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.errors import BrokerUnavailable, ExitCode

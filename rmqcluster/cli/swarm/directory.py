@@ -5,7 +5,7 @@ from pathlib import Path
 
 import click
 
-from rmqcluster.cli.swarm import project_here, swarm, write_env
+from rmqcluster.cli.swarm.group import project_here, swarm, write_env
 from rmqcluster.errors import OperationRefused
 from rmqcluster.swarm.project import directory, gitignore
 from rmqcluster.swarm.project import wanted as project

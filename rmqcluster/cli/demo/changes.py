@@ -10,8 +10,8 @@ from rmqcluster.cli import rollout
 from rmqcluster.cli.hints import hint, say
 from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.session import Session
-from rmqcluster.cli.survey import survey, surveyed
 from rmqcluster.cli.terminal import ended_in_order, waiting_for
+from rmqcluster.cli.watch.survey import survey, surveyed
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import acts, change, layout, rabbitmq, rotation, setups, state, tasks, tls, upgrade
 from rmqcluster.demo.platform import DemoPlatform, WantedDemo

@@ -6,7 +6,7 @@ import click
 
 from rmqcluster.broker.admin.adoption_plan import CONSENT, CONVERSION, PlanItem
 from rmqcluster.cli.hints import hint
-from rmqcluster.cli.operation_commands import Mode, carry_out, nothing_to_do, operation_options
+from rmqcluster.cli.maintain.operation_commands import Mode, carry_out, nothing_to_do, operation_options
 from rmqcluster.cli.session import Session, echo_json
 from rmqcluster.control import guards
 from rmqcluster.control.request import OperationRequest, refuse

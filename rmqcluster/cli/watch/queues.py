@@ -5,7 +5,7 @@ from dataclasses import asdict
 
 import click
 
-from rmqcluster.cli.operation_commands import Mode, carry_out
+from rmqcluster.cli.maintain.operation_commands import Mode, carry_out
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import echo
 from rmqcluster.control import guards

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from rmqcluster.cli.hints import say
 from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options
-from rmqcluster.cli.swarm import place, project_to_deploy, swarm
-from rmqcluster.cli.swarm_changes import UP, deployed_members, roll_out, stack_platform
+from rmqcluster.cli.swarm.changes import UP, deployed_members, roll_out, stack_platform
+from rmqcluster.cli.swarm.group import place, project_to_deploy, swarm
 from rmqcluster.cli.terminal import waiting_for
 from rmqcluster.errors import OperationRefused
 from rmqcluster.rollout.questions import Observer

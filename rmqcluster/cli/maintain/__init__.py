@@ -1,0 +1,1 @@
+"""Commands that maintain and repair a running cluster."""

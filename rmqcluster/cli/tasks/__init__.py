@@ -1,0 +1,1 @@
+"""`rmqcluster task …`, `scheduler` and `worker`."""

@@ -1,0 +1,1 @@
+"""Commands that show and diagnose a cluster, and change nothing."""
