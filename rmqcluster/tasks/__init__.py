@@ -7,9 +7,9 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument
+from rmqcluster.protocol.functions import Postpone, TaskFunction, secret, task
 from rmqcluster.tasks.errors import DatabaseUnavailable, StillRunning, TaskFailed
 from rmqcluster.tasks.outcomes import TaskId, TaskOutcome
-from rmqcluster.worker.functions import Postpone, TaskFunction, secret, task
 
 __all__ = [
     "AsyncTasks",

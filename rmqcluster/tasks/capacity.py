@@ -7,8 +7,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
+from rmqcluster.protocol.queues import PRIORITIES, TIERS
 from rmqcluster.tasks.model import Abilities, State, Task
-from rmqcluster.worker.queues import PRIORITIES, TIERS
 
 WEIGHTS = {"high": 16, "normal": 4, "low": 1}  # shares of the offers while all three wait
 PREEMPTED_MAX = 3  # times that one task may be ended for others

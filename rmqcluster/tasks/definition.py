@@ -21,12 +21,11 @@ from cronsim import CronSim, CronSimError
 
 from rmqcluster.config import parse
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.protocol.functions import SECRET, variable_of
+from rmqcluster.protocol.messages import Limits, is_text
+from rmqcluster.protocol.queues import PRIORITIES, TIERS
 from rmqcluster.tasks.model import Abilities
 from rmqcluster.text import printable
-from rmqcluster.worker.functions import variable_of
-from rmqcluster.worker.messages import Limits, is_text
-from rmqcluster.worker.queues import PRIORITIES, TIERS
-from rmqcluster.worker.secret_files import SECRET
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,99}", re.ASCII)
 RUN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.+-]{0,199}", re.ASCII)

@@ -14,13 +14,13 @@ from rmqcluster.client.consumer import Delivery
 from rmqcluster.client.errors import Unknown
 from rmqcluster.client.publisher import BasicProperties, Publisher, Receipt
 from rmqcluster.errors import OperationRefused
+from rmqcluster.protocol.messages import Offer, decode
 from rmqcluster.tasks.catalog import DEFINITIONS, of_row
 from rmqcluster.tasks.database import Connection, DatabaseUnavailable, audit, translated
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.rules import Undelivered
 from rmqcluster.tasks.submit import insert
 from rmqcluster.text import printable
-from rmqcluster.worker.messages import Offer, decode
 
 log = logging.getLogger("rmqcluster.scheduler")
 

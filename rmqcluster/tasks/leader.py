@@ -10,6 +10,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
+from rmqcluster.protocol.messages import BarrierMarker, Drop, Grant, Release, Result, TaskClaim, Ticket, WorkerReport
+from rmqcluster.protocol.pace import NO_ROOM, WAIT_SECONDS, ahead, gather_seconds
+from rmqcluster.protocol.queues import TIERS
 from rmqcluster.tasks.barrier import Barrier
 from rmqcluster.tasks.capacity import Capacity, Room, Turns, to_preempt
 from rmqcluster.tasks.definition import Definition
@@ -28,9 +31,6 @@ from rmqcluster.tasks.rules import (
     Undelivered,
     decide,
 )
-from rmqcluster.worker.assignments import NO_ROOM, WAIT_SECONDS, ahead, gather_seconds
-from rmqcluster.worker.messages import BarrierMarker, Drop, Grant, Release, Result, TaskClaim, Ticket, WorkerReport
-from rmqcluster.worker.queues import TIERS
 
 T = TypeVar("T")
 LEASE_SECONDS = 15.0  # a worker reports every 2

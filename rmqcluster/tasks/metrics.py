@@ -8,9 +8,9 @@ from rmqcluster.api.answers import PROMETHEUS, TEXT, Answer, Request, as_json, n
 from rmqcluster.api.exposition import Scrape
 from rmqcluster.api.http_server import HttpServer
 from rmqcluster.errors import ConfigurationError, StoreUnavailable
+from rmqcluster.protocol.queues import TIERS
 from rmqcluster.tasks.database import connect, translated
 from rmqcluster.tasks.origin import lost_at
-from rmqcluster.worker.queues import TIERS
 
 _OLDEST = """
     select extract(epoch from now() - min(ready_at)) from task join definition on definition.name = task.definition

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from enum import StrEnum
 
-from rmqcluster.worker.messages import Ticket
+from rmqcluster.protocol.messages import Ticket
 
 
 class State(StrEnum):

@@ -11,9 +11,9 @@ from typing import Any
 
 from rmqcluster.config import parse
 from rmqcluster.errors import ConfigurationError, WrongArgument
+from rmqcluster.protocol import functions
 from rmqcluster.strict_json import parse_json
 from rmqcluster.text import printable
-from rmqcluster.worker import functions
 
 NOT_A_FILE = "give a module's name, like shop.jobs, not its file"
 

@@ -4,10 +4,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from rmqcluster.protocol.messages import BarrierMarker, Drop, Grant, Result, TaskMessage
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.rules import Cancelled, TimeOver, Transition
-from rmqcluster.worker.messages import BarrierMarker, Drop, Grant, Result, TaskMessage
 
 LOCKED = "another transaction has locked its row"
 

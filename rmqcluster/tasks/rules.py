@@ -7,8 +7,8 @@ import zlib
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
+from rmqcluster.protocol.messages import Release, Result, TaskClaim, Ticket
 from rmqcluster.tasks.model import State, Task
-from rmqcluster.worker.messages import Release, Result, TaskClaim, Ticket
 
 POSTPONED_MAX = 100
 BACKOFF_SECONDS_MAX = 3600.0

@@ -21,6 +21,9 @@ from rmqcluster.client.errors import Full, Refused
 from rmqcluster.client.publisher import BasicProperties, Publisher, Receipt
 from rmqcluster.client.servers import Servers
 from rmqcluster.errors import RmqclusterError, StoreUnavailable
+from rmqcluster.protocol.bundles import BUNDLE, packed
+from rmqcluster.protocol.messages import BarrierMarker, Offer, TaskMessage, encode
+from rmqcluster.protocol.queues import DEAD, INBOX, OFFERS, routing_key
 from rmqcluster.tasks import origin, roles
 from rmqcluster.tasks.database import Connection, Deposed, connect, migrate, translated
 from rmqcluster.tasks.definition import Definition
@@ -32,9 +35,6 @@ from rmqcluster.tasks.model import Task
 from rmqcluster.tasks.rounds import Dispatch, Reply
 from rmqcluster.tasks.rules import Undelivered
 from rmqcluster.tasks.store import WAKE, PostgresStore
-from rmqcluster.worker.bundles import BUNDLE, packed
-from rmqcluster.worker.messages import BarrierMarker, Offer, TaskMessage, encode
-from rmqcluster.worker.queues import DEAD, INBOX, OFFERS, routing_key
 
 log = logging.getLogger("rmqcluster.scheduler")
 

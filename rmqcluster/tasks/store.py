@@ -8,14 +8,14 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
+from rmqcluster.protocol.messages import Result, WorkerReport
+from rmqcluster.protocol.queues import PRIORITIES
 from rmqcluster.tasks.catalog import DEFINITIONS, of_row
 from rmqcluster.tasks.database import Connection, Deposed, audit, translated
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.rounds import Change, Heard, RowsLocked
 from rmqcluster.tasks.rules import Cancelled, TimeOver
-from rmqcluster.worker.messages import Result, WorkerReport
-from rmqcluster.worker.queues import PRIORITIES
 
 log = logging.getLogger("rmqcluster.scheduler")
 

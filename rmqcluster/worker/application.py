@@ -18,12 +18,12 @@ from rmqcluster.process.descendants import end_below, usage_below
 from rmqcluster.process.launch import Program
 from rmqcluster.process.memory import resident
 from rmqcluster.process.pipes import Pipes
+from rmqcluster.protocol.messages import LIST_MAX, PAYLOAD_BYTES_MAX, TEXT_MAX, is_text
 from rmqcluster.strict_json import parse_json
 from rmqcluster.worker.disk import remove
 from rmqcluster.worker.home import Home, python_argv
 from rmqcluster.worker.leftovers import FIGURES
 from rmqcluster.worker.masking import shortened
-from rmqcluster.worker.messages import LIST_MAX, PAYLOAD_BYTES_MAX, TEXT_MAX, is_text
 from rmqcluster.worker.refusals import NotHere
 from rmqcluster.worker.users import unreadable
 from rmqcluster.worker.warm import FORK, KILL, REPORT

@@ -15,17 +15,12 @@ from collections import OrderedDict, deque
 from dataclasses import dataclass, replace
 from enum import IntEnum
 
-from rmqcluster.worker.messages import Drop, Grant, Offer, Release, Result, TaskClaim, Ticket
+from rmqcluster.protocol.messages import Drop, Grant, Offer, Release, Result, TaskClaim, Ticket
+from rmqcluster.protocol.pace import NO_ROOM, WAIT_SECONDS, ahead
 
-AHEAD_MAX = 100
-GATHER_SECONDS_MAX = 0.05
-BACKLOG_SECONDS = 0.002  # that messages may wait for each task that waits behind a slot
-BUSY_RATE, BUSY_SECONDS = 50, 0.02  # above so many tasks a second they wait too, up to so long at twice that rate
 PAST_MAX = 1000  # attempts that are remembered after their end
-WAIT_SECONDS = 1.0  # for a slot, before it is given back
 GRANT_SECONDS = 10.0  # how old a claim may be when it is granted; the lease that begins with it is longer
 CONFIRM_SECONDS = 3.0  # for an announcement; it must be in the inbox before that lease ends
-NO_ROOM = "this worker has no free slot"
 NOT_CONFIRMED = "no broker confirmed its start in time"
 STOPPING = "this worker stops"
 
@@ -77,25 +72,6 @@ class _Held:
     since: float  # of the stage
     dropped: str = ""  # why its run was ended
     has_slot: bool = False  # the scheduler may take it for started
-
-
-def ahead(ended_at: deque[float], now: float) -> int:
-    """How many tasks a worker takes beyond its slots, by the times at which its last ones ended.
-
-    Half of what it ends within `WAIT_SECONDS`, so that each gets its turn in time.
-    """
-    while ended_at and now - ended_at[0] > WAIT_SECONDS:
-        ended_at.popleft()
-    return min((len(ended_at) + 1) // 2, AHEAD_MAX)
-
-
-def gather_seconds(held: int, slots: int, rate: int) -> float:
-    """How long the leader may let messages wait for others, by the tasks that are held and ended within a second.
-
-    Its round costs nearly the same for one message as for many.
-    """
-    backlog = max(0, held // slots - 2) if slots else 0
-    return min(GATHER_SECONDS_MAX, max(BACKLOG_SECONDS * backlog, BUSY_SECONDS * min(1.0, rate / BUSY_RATE - 1)))
 
 
 def _may_start(held: _Held, now: float) -> bool:

@@ -16,12 +16,12 @@ from contextlib import suppress
 from typing import Any, NoReturn
 
 from rmqcluster.process import prctl
+from rmqcluster.protocol import functions
+from rmqcluster.protocol.functions import Postpone, TaskFunction, as_json
+from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX
 from rmqcluster.strict_json import DEPTH_MAX, parse_json
-from rmqcluster.worker import functions
-from rmqcluster.worker.functions import Postpone, TaskFunction, as_json
 from rmqcluster.worker.leftovers import Leftovers, flush
 from rmqcluster.worker.masking import Masker
-from rmqcluster.worker.messages import PAYLOAD_BYTES_MAX
 
 RAISED, TRY_AGAIN, CANNOT_RUN = 1, 75, 126  # exit codes; as in sysexits.h and of a shell
 CHUNK_BYTES = 65536

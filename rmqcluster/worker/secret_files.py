@@ -1,16 +1,15 @@
 """The secrets of a worker, one in each file of a directory."""
 
 import os
-import re
 import stat
 from contextlib import suppress
 from pathlib import Path
 
+from rmqcluster.protocol.functions import SECRET
+from rmqcluster.protocol.messages import LIST_MAX
 from rmqcluster.text import printable
-from rmqcluster.worker.messages import LIST_MAX
 from rmqcluster.worker.refusals import NotAllowed, NotHere
 
-SECRET = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,99}", re.ASCII)
 SECRET_BYTES_MAX = 64 * 1024  # the kernel takes 128 KiB for one variable
 
 

@@ -20,16 +20,16 @@ from rmqcluster.errors import CommandFailed
 from rmqcluster.process import prctl
 from rmqcluster.process.launch import Program
 from rmqcluster.process.pipes import Pipes
+from rmqcluster.protocol.functions import as_json, variable_of
+from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX, Limits, Offer, Result, decode, encode
 from rmqcluster.strict_json import parse_json
 from rmqcluster.worker import scripts
 from rmqcluster.worker.application import Application
 from rmqcluster.worker.call import CANNOT_RUN, RAISED, TRY_AGAIN
 from rmqcluster.worker.disk import remove, remove_all
 from rmqcluster.worker.executables import Executable, find
-from rmqcluster.worker.functions import as_json, variable_of
 from rmqcluster.worker.home import Home, oom_score
 from rmqcluster.worker.masking import Masker, shortened
-from rmqcluster.worker.messages import PAYLOAD_BYTES_MAX, Limits, Offer, Result, decode, encode
 from rmqcluster.worker.refusals import NotAllowed, NotHere
 from rmqcluster.worker.secret_files import read_secret, secret_names
 from rmqcluster.worker.users import unreadable

@@ -18,12 +18,12 @@ from threading import Lock
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.process.procfs import marked
+from rmqcluster.protocol.messages import Offer, Result, Ticket, decode, encode
 from rmqcluster.retry import Retry
 from rmqcluster.strict_json import parse_json
 from rmqcluster.worker.call import CANNOT_RUN
 from rmqcluster.worker.disk import remove_all
 from rmqcluster.worker.home import IDLE_SECONDS, IMPORT_SECONDS, Home, python_argv
-from rmqcluster.worker.messages import Offer, Result, Ticket, decode, encode
 from rmqcluster.worker.slot import END, PREPARE, TASK_ID
 from rmqcluster.worker.users import claim_user
 

@@ -24,8 +24,8 @@ from typing import Any
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.process import prctl
 from rmqcluster.process.descendants import end_below
+from rmqcluster.protocol.functions import TaskFunction, as_json, load
 from rmqcluster.worker.call import run_child, traceback_of
-from rmqcluster.worker.functions import TaskFunction, as_json, load
 
 # Why it could not fork (errno), can it take another task, pid, wait status, processor seconds, peak in KiB, faults.
 REPORT = struct.Struct("i?iidqq")

@@ -11,7 +11,7 @@ from typing import Protocol
 from rmqcluster.process.descendants import Usage, signal_below, usage_below
 from rmqcluster.process.memory import PAGE_BYTES, has_huge_pages, lent_bytes, proportional_bytes, resident
 from rmqcluster.process.pipes import Pipes
-from rmqcluster.worker.messages import PAYLOAD_BYTES_MAX, Limits
+from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX, Limits
 from rmqcluster.worker.users import acting_as
 
 MIB = 1024 * 1024

@@ -20,11 +20,8 @@ from rmqcluster.client.consumer import Consumer, Delivery
 from rmqcluster.client.errors import DeliveryLost, Full, Refused
 from rmqcluster.client.publisher import REPLIES, BasicProperties, Publisher, Receipt
 from rmqcluster.client.servers import Servers
-from rmqcluster.text import printable
-from rmqcluster.worker.assignments import WAIT_SECONDS, Act, Assignments, End, Send, Settle, Start
-from rmqcluster.worker.bundles import BUNDLE, MESSAGES_MAX, packed, unpacked
-from rmqcluster.worker.disk import is_full
-from rmqcluster.worker.messages import (
+from rmqcluster.protocol.bundles import BUNDLE, MESSAGES_MAX, packed, unpacked
+from rmqcluster.protocol.messages import (
     Drop,
     Grant,
     Offer,
@@ -37,7 +34,11 @@ from rmqcluster.worker.messages import (
     decode,
     encode,
 )
-from rmqcluster.worker.queues import METRICS, WORDS, queues_of
+from rmqcluster.protocol.pace import WAIT_SECONDS
+from rmqcluster.protocol.queues import METRICS, WORDS, queues_of
+from rmqcluster.text import printable
+from rmqcluster.worker.assignments import Act, Assignments, End, Send, Settle, Start
+from rmqcluster.worker.disk import is_full
 from rmqcluster.worker.secret_files import secret_names
 from rmqcluster.worker.slots import Slots
 

@@ -21,7 +21,7 @@ from rmqcluster.broker.definitions.reading import check, load
 from rmqcluster.config.load import SHARED_PREFIXES
 from rmqcluster.config.settings import Account, Paths, Rights, Secret, Settings
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.worker.queues import PRIORITIES, TIERS, routing_key
+from rmqcluster.protocol.queues import PRIORITIES, TIERS, routing_key
 
 
 def test_password_hash_follows_rabbitmqs_algorithm() -> None:

@@ -24,12 +24,12 @@ from rmqcluster.demo import app, proc, tasks
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.errors import OperationRefused
 from rmqcluster.process.procfs import identify
+from rmqcluster.protocol.messages import TaskClaim, Ticket, encode
 from rmqcluster.tasks import TaskFailed
 from rmqcluster.tasks.client import Tasks
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.metrics import served
 from rmqcluster.timed_http import ask
-from rmqcluster.worker.messages import TaskClaim, Ticket, encode
 
 LOAD_SECONDS = 20.0
 API_KEY = "canary-of-the-api-key"

@@ -9,10 +9,10 @@ from backup_rig import PASSWORD, postgres
 from support import wait_until
 
 from rmqcluster.cli.main import run
+from rmqcluster.protocol import functions
 from rmqcluster.tasks import Tasks, task
 from rmqcluster.tasks.database import connect, migrate
 from rmqcluster.tasks.definition import of_tables
-from rmqcluster.worker import functions
 
 SECONDS = 60
 RAISED = {"type": "ValueError", "message": "no \x1b[2J", "traceback": 'Traceback:\n  File "jobs.py"\nValueError: no\n'}

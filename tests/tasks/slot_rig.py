@@ -8,7 +8,7 @@ from contextlib import chdir, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from rmqcluster.worker.messages import Limits, Offer, Result, Ticket
+from rmqcluster.protocol.messages import Limits, Offer, Result, Ticket
 from rmqcluster.worker.slots import Slots
 
 MIB = 1024 * 1024

@@ -2,21 +2,12 @@
 
 from collections.abc import Callable
 
+from rmqcluster.protocol.messages import Limits, Offer, Release, Result, TaskClaim, TaskMessage, Ticket, WorkerReport
+from rmqcluster.protocol.pace import WAIT_SECONDS, ahead
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import Task
 from rmqcluster.tasks.rounds import Dispatch, Heard, Reply
-from rmqcluster.worker.assignments import (
-    WAIT_SECONDS,
-    Act,
-    Assignments,
-    AssignmentStage,
-    End,
-    Send,
-    Settle,
-    Start,
-    ahead,
-)
-from rmqcluster.worker.messages import Limits, Offer, Release, Result, TaskClaim, TaskMessage, Ticket, WorkerReport
+from rmqcluster.worker.assignments import Act, Assignments, AssignmentStage, End, Send, Settle, Start
 
 SLOTS = 2
 WORKER_FAULTS = "kill", "stop", "pause", "pause after claim", "cut off", "cut off and kill"

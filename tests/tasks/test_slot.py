@@ -13,7 +13,7 @@ import pytest
 from support import wait_until
 
 from rmqcluster.process.procfs import identify, marked
-from rmqcluster.worker.messages import PAYLOAD_BYTES_MAX, Limits, Offer, Result, Ticket
+from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX, Limits, Offer, Result, Ticket
 from rmqcluster.worker.slot import LOG_CHARACTERS, SPARE_THREADS
 from rmqcluster.worker.slots import Slots
 

@@ -12,7 +12,7 @@ from slot_rig import MIB, Caller, project
 from support import wait_until
 
 from rmqcluster.process.procfs import identify
-from rmqcluster.worker.messages import Limits
+from rmqcluster.protocol.messages import Limits
 
 SMALL = Limits(64 * MIB)
 

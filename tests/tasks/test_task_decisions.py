@@ -7,11 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.tasks.capacity import Capacity, Room, Turns, to_preempt
-from rmqcluster.tasks.definition import read
-from rmqcluster.tasks.model import State, Task
-from rmqcluster.tasks.rules import JITTER, RULES, Case, Event, LeaseEnded, Undelivered, decide
-from rmqcluster.worker.messages import (
+from rmqcluster.protocol.messages import (
     Drop,
     Limits,
     Offer,
@@ -23,6 +19,10 @@ from rmqcluster.worker.messages import (
     decode,
     encode,
 )
+from rmqcluster.tasks.capacity import Capacity, Room, Turns, to_preempt
+from rmqcluster.tasks.definition import read
+from rmqcluster.tasks.model import State, Task
+from rmqcluster.tasks.rules import JITTER, RULES, Case, Event, LeaseEnded, Undelivered, decide
 
 TASK = Task("id", "report", "small", "normal", 2, 5.0, State.RUNNING, 1, "token", "me", "worker1")
 

@@ -9,13 +9,23 @@ import pytest
 
 from rmqcluster import strict_json
 from rmqcluster.client.consumer import Delivery
+from rmqcluster.protocol.bundles import BUNDLE, packed, unpacked
+from rmqcluster.protocol.messages import (
+    LIST_MAX,
+    Limits,
+    Offer,
+    Result,
+    TaskClaim,
+    Ticket,
+    WorkerReport,
+    decode,
+    encode,
+)
 from rmqcluster.tasks.inbox import KEPT_MAX, Inbox
 from rmqcluster.tasks.leader import REFUSALS_MAX, Leader
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.rounds import Heard, TaskStore
 from rmqcluster.tasks.scheduler import Scheduler
-from rmqcluster.worker.bundles import BUNDLE, packed, unpacked
-from rmqcluster.worker.messages import LIST_MAX, Limits, Offer, Result, TaskClaim, Ticket, WorkerReport, decode, encode
 
 TASK = Task("id", "job", "small", "normal", 3, 5.0, State.RUNNING, 1, "token", "me", "worker1")
 RESULT = Result("me", TASK.ticket, "job", "", False, 0, 0.0, 0.0, 0, "", b"")

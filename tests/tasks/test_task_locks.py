@@ -8,6 +8,7 @@ import psycopg
 import pytest
 from application_rig import add, filled, finish, server, tasks, url_of  # noqa: F401
 
+from rmqcluster.protocol.messages import Drop, Result, TaskClaim, WorkerReport
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.database import connect, migrate
 from rmqcluster.tasks.definition import Definition
@@ -17,7 +18,6 @@ from rmqcluster.tasks.roles import ApplicationRole, provide
 from rmqcluster.tasks.rounds import LOCKED, Dispatch, Heard
 from rmqcluster.tasks.schema import LOCK
 from rmqcluster.tasks.store import PostgresStore
-from rmqcluster.worker.messages import Drop, Result, TaskClaim, WorkerReport
 
 REPORT = WorkerReport("me", "host", "small", 1, (), (), 0.0, "")
 TASK = """

@@ -16,9 +16,9 @@ import pytest
 from slot_rig import project
 from support import wait_until
 
+from rmqcluster.protocol.bundles import BUNDLE, packed, unpacked
+from rmqcluster.protocol.messages import Grant, Limits, Offer, Release, Result, TaskClaim, Ticket, encode
 from rmqcluster.worker import worker as module
-from rmqcluster.worker.bundles import BUNDLE, packed, unpacked
-from rmqcluster.worker.messages import Grant, Limits, Offer, Release, Result, TaskClaim, Ticket, encode
 from rmqcluster.worker.worker import Worker, WorkerSettings
 
 

@@ -239,7 +239,7 @@ for _group in (definitions, dead):
 
 
 def _payload(given: str) -> bytes:
-    from rmqcluster.worker.messages import PAYLOAD_BYTES_MAX
+    from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX
 
     if given == "-":
         return files.read_stream(sys.stdin.buffer, "the payload", PAYLOAD_BYTES_MAX)

@@ -10,13 +10,12 @@ from typing import Any
 
 from rmqcluster.config import app_files, parse, table
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.protocol.functions import SECRET, variable_of
 from rmqcluster.swarm.compose.stack_contents import BYTES_MAX
 from rmqcluster.swarm.compose.stack_file import Stack, role
 from rmqcluster.swarm.facts import SCHEDULER_ROLE, WORKER_ROLE
 from rmqcluster.swarm.project.wiring import Wiring, given
 from rmqcluster.text import printable
-from rmqcluster.worker.functions import variable_of
-from rmqcluster.worker.secret_files import SECRET
 
 APP, APP_FROM, SECRETS, DRAIN = "WORKER_APP", "WORKER_APP_FROM", "WORKER_SECRETS", "WORKER_DRAIN"
 IMAGE = "WORKER_IMAGE"

@@ -6,7 +6,7 @@ Each is a line with its kind and its size, and then its body. Earlier releases d
 from collections.abc import Iterable, Iterator
 from io import BytesIO
 
-from rmqcluster.worker.messages import PAYLOAD_BYTES_MAX, TaskMessage, decode, encode
+from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX, TaskMessage, decode, encode
 
 BUNDLE = "bundle"  # their AMQP type
 MESSAGES_MAX, HEAD_BYTES_MAX = 200, 40

@@ -1,0 +1,1 @@
+"""What clients, schedulers and workers agree on: messages, queues, pace, and how a function is called."""
