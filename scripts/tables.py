@@ -24,8 +24,8 @@ from rmqcluster.rules.engine import Rule
 from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 from rmqcluster.status.model import MemberStatus, OperationStatus, Status, Verdict
 from rmqcluster.store.keys import CHANNELS, COMMANDS, KEYS
-from rmqcluster.tasks import metrics as task_metrics
-from rmqcluster.tasks.rules import RULES as TASK_RULES
+from rmqcluster.tasks.scheduling import metrics as task_metrics
+from rmqcluster.tasks.scheduling.rules import RULES as TASK_RULES
 
 TOP = Path(__file__).parent.parent
 SHARED_BY = 4  # a flag with the same help in so many commands is explained once

@@ -14,7 +14,7 @@ from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.broker.definitions.reading import identity
 from rmqcluster.demo import layout, tasks
 from rmqcluster.demo.tcp_ports import free_ports
-from rmqcluster.tasks.database import connect
+from rmqcluster.tasks.storage.database import connect
 from rmqcluster.timed_http import login
 
 NODES = ("rabbit@a", "rabbit@b", "rabbit@c")

@@ -62,7 +62,7 @@ def secrets_of(demo: DemoState, app: DemoApp) -> Path:
 def start(demo: DemoState, owner: Owner, say: Say, names: Sequence[str] = ("scheduler", *WORKERS)) -> DemoState:
     """Start what is missing; returns when the workers are there."""
     from rmqcluster.tasks.client import Tasks
-    from rmqcluster.tasks.database import DatabaseUnavailable, migrate
+    from rmqcluster.tasks.storage.database import DatabaseUnavailable, migrate
 
     if not any(processes(demo, name) for name in WORKERS):
         demo = replace(demo, worker_settings=worker_settings(demo))
@@ -106,7 +106,7 @@ def with_logs(demo: DemoState, names: Sequence[str], what: str, count: int = 5) 
 
 def await_app_role(demo: DemoState) -> None:
     """A scheduler sets its password when it begins to lead. Raises DatabaseUnavailable."""
-    from rmqcluster.tasks.database import DatabaseUnavailable, connect
+    from rmqcluster.tasks.storage.database import DatabaseUnavailable, connect
 
     where = url_as(demo, APP_USER, demo.secret_file(APP_ROLE).read_text().strip())
     Retry(SECONDS, POLL_SECONDS, (DatabaseUnavailable,)).call(lambda: connect(where, "rmqcluster demo").close())

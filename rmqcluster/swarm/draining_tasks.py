@@ -8,7 +8,7 @@ import sys
 from contextlib import closing
 from typing import Any
 
-from rmqcluster.tasks.database import configured_database, connect
+from rmqcluster.tasks.storage.database import configured_database, connect
 
 _QUERY = """
     select task.id, task.definition, worker.name as worker, (definition.content ->> 'wall_seconds')::float8 as wall,

@@ -3,11 +3,13 @@
 Every name here can be imported where the extra `tasks` is not installed, as on a worker.
 """
 
+import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
 
 from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument
 from rmqcluster.protocol.functions import Postpone, TaskFunction, secret, task
+from rmqcluster.tasks._moved import Redirector
 from rmqcluster.tasks.errors import DatabaseUnavailable, StillRunning, TaskFailed
 from rmqcluster.tasks.outcomes import TaskId, TaskOutcome
 
@@ -29,6 +31,7 @@ __all__ = [
 ]
 _CLIENTS = {"Tasks": "client", "AsyncTasks": "async_client"}
 _NEEDED = ("psycopg", "psycopg_pool", "cronsim")
+sys.meta_path.insert(0, Redirector())  # first, so that files left by an earlier installation are not found
 
 if TYPE_CHECKING:
     from rmqcluster.tasks.async_client import AsyncTasks

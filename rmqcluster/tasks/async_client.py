@@ -5,13 +5,14 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequen
 from datetime import datetime
 from typing import Any, Literal, Self, TypeVar, overload
 
-from rmqcluster.tasks import calls, catalog, explanation, records, waiting
+from rmqcluster.tasks import calls, explanation, waiting
 from rmqcluster.tasks.async_pool import AsyncConnection, LoopPool
-from rmqcluster.tasks.database import configured_database
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.errors import TaskFailed
 from rmqcluster.tasks.outcomes import TaskId, TaskOutcome, result_of
 from rmqcluster.tasks.pooling import CONNECTIONS, checked_size
+from rmqcluster.tasks.storage import catalog, records
+from rmqcluster.tasks.storage.database import configured_database
 
 R = TypeVar("R")
 

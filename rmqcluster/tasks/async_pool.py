@@ -11,9 +11,9 @@ from psycopg.rows import namedtuple_row
 from psycopg_pool import AsyncConnectionPool, PoolClosed, PoolTimeout
 
 from rmqcluster.tasks import pooling
-from rmqcluster.tasks.database import login, translated
 from rmqcluster.tasks.errors import DatabaseUnavailable
-from rmqcluster.tasks.steps import Bracket, Interval, Statement, Steps, T, bracketed, drive_async, listed
+from rmqcluster.tasks.storage.database import login, translated
+from rmqcluster.tasks.storage.steps import Bracket, Interval, Statement, Steps, T, bracketed, drive_async, listed
 from rmqcluster.tasks.waiting import Board
 
 AsyncConnection = psycopg.AsyncConnection[Any]

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from rmqcluster.protocol.functions import TaskFunction, payload_of
-from rmqcluster.tasks.steps import Steps
-from rmqcluster.tasks.submit import ANY_FUNCTION, Submission, submit_all, submit_one
+from rmqcluster.tasks.storage.steps import Steps
+from rmqcluster.tasks.storage.submit import ANY_FUNCTION, Submission, submit_all, submit_one
 
 F = TypeVar("F", bound=Callable[..., Any])
 OPTIONS = ("key", "priority", "not_before", "deadline", "connection")

@@ -6,16 +6,17 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import Any, Literal, Self, TypeVar, overload
 
-from rmqcluster.tasks import calls, catalog, explanation, origin, records, roles, waiting
-from rmqcluster.tasks.database import Connection, audit_line, configured_database
+from rmqcluster.tasks import calls, explanation, waiting
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.errors import StillRunning as StillRunning
 from rmqcluster.tasks.errors import TaskFailed
 from rmqcluster.tasks.outcomes import TaskId, result_of
 from rmqcluster.tasks.outcomes import TaskOutcome as TaskOutcome
 from rmqcluster.tasks.pooling import CONNECTIONS, checked_size
-from rmqcluster.tasks.schema import ACCEPT
-from rmqcluster.tasks.steps import Statement, query
+from rmqcluster.tasks.storage import catalog, origin, records, roles
+from rmqcluster.tasks.storage.database import Connection, audit_line, configured_database
+from rmqcluster.tasks.storage.schema import ACCEPT
+from rmqcluster.tasks.storage.steps import Statement, query
 from rmqcluster.tasks.thread_pool import ThreadedPool
 
 R = TypeVar("R")

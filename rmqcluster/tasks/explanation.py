@@ -4,10 +4,10 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from rmqcluster.protocol.queues import TIERS
-from rmqcluster.tasks import catalog, records
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State
-from rmqcluster.tasks.steps import Statement, Steps, query
+from rmqcluster.tasks.storage import catalog, records
+from rmqcluster.tasks.storage.steps import Statement, Steps, query
 
 _LAST = "select at, reason from history where task = %s order by number desc limit 1"
 _AROUND = """

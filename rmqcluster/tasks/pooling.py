@@ -13,10 +13,10 @@ import psycopg
 from psycopg.pq import TransactionStatus
 
 from rmqcluster.errors import ConfigurationError, OperationRefused
-from rmqcluster.tasks.database import TIMEOUTS
 from rmqcluster.tasks.errors import DatabaseUnavailable
-from rmqcluster.tasks.steps import Bracket, Statement
-from rmqcluster.tasks.store import FINISHED
+from rmqcluster.tasks.storage.database import TIMEOUTS
+from rmqcluster.tasks.storage.schema import FINISHED
+from rmqcluster.tasks.storage.steps import Bracket, Statement
 
 CONNECTIONS = 4
 BUSY_SECONDS = 70.0  # for a free connection, and for an answer; longer than a statement may take

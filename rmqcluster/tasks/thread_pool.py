@@ -11,9 +11,9 @@ import psycopg
 from psycopg_pool import ConnectionPool, PoolClosed, PoolTimeout
 
 from rmqcluster.tasks import pooling
-from rmqcluster.tasks.database import Connection, dial, execute, login, translated
 from rmqcluster.tasks.errors import DatabaseUnavailable
-from rmqcluster.tasks.steps import Interval, Steps, T, drive, listed
+from rmqcluster.tasks.storage.database import Connection, dial, execute, login, translated
+from rmqcluster.tasks.storage.steps import Interval, Steps, T, drive, listed
 from rmqcluster.tasks.waiting import Board
 
 STOP_SECONDS = 0.1  # until the listener notices that it is to end

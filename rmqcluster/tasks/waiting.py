@@ -8,11 +8,11 @@ from threading import RLock
 from typing import Any
 
 from rmqcluster.errors import WrongArgument
-from rmqcluster.tasks import catalog, records
 from rmqcluster.tasks.errors import DatabaseUnavailable, StillRunning
 from rmqcluster.tasks.explanation import explain
 from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of, result_of
-from rmqcluster.tasks.steps import Interval, Statement, Steps, query
+from rmqcluster.tasks.storage import catalog, records
+from rmqcluster.tasks.storage.steps import Interval, Statement, Steps, query
 
 AT_ONCE = 500  # ids in one query
 OUTAGE_SECONDS, AGAIN_SECONDS = 15.0, 0.25  # a wait that has begun outlasts a restart of PostgreSQL

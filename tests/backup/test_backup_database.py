@@ -15,8 +15,8 @@ from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.operate.backup import restoring
 from rmqcluster.tasks.client import Tasks
-from rmqcluster.tasks.database import DatabaseUnavailable, Deposed, connect, migrate
-from rmqcluster.tasks.store import PostgresStore
+from rmqcluster.tasks.scheduling.store import PostgresStore
+from rmqcluster.tasks.storage.database import DatabaseUnavailable, Deposed, connect, migrate
 
 pytestmark = pytest.mark.slow
 BACKUP, RESTORE = ("backup", "b.zip"), ("restore", "b.zip")

@@ -13,7 +13,7 @@ from rmqcluster.errors import StoreUnavailable
 from rmqcluster.retry import Retry
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.leader import LEASE_SECONDS
+from rmqcluster.tasks.scheduling.leader import LEASE_SECONDS
 
 from .account import ONCE, Account, draw_up, wrong_results
 

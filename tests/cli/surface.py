@@ -24,7 +24,8 @@ from rmqcluster.config.table import KNOWN_NAMES
 from rmqcluster.errors import ExitCode
 from rmqcluster.status.queue_problems import Queue
 from rmqcluster.store.keys import KEYS
-from rmqcluster.tasks import listings
+from rmqcluster.tasks import _moved
+from rmqcluster.tasks.storage import listings
 
 ROOT = Path(__file__).parents[2]
 REQUIRES = " requires "
@@ -72,12 +73,17 @@ def modules() -> Iterator[str]:
     """Paths that stay importable, and the programs among them."""
     for library in LIBRARIES:
         below = pkgutil.walk_packages(import_module(library).__path__, f"{library}.")
-        yield from (f"module {module.name}" for module in below)
+        yield from (f"module {module.name}" for module in below if not is_private(module.name))
+    yield from (f"module {path}" for path in _moved.PATHS if import_module(path))
     yield f"module {import_module('rmqcluster.errors').__name__}"
     for name in RUN_BY_NAME:
         if 'if __name__ == "__main__":' in inspect.getsource(import_module(f"rmqcluster.{name}")):
             yield f"program rmqcluster.{name}"
     yield from python(import_module("rmqcluster.broker.version").find_scripts, "python broker.version.find_scripts")
+
+
+def is_private(module: str) -> bool:
+    return module.rpartition(".")[2].startswith("_")
 
 
 def commands(command: click.Command, path: str) -> Iterator[str]:

@@ -24,8 +24,8 @@ from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.process.procfs import identify
 from rmqcluster.retry import Retry
 from rmqcluster.tasks import Tasks
-from rmqcluster.tasks.database import DatabaseUnavailable, connect
 from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.storage.database import DatabaseUnavailable, connect
 
 ROOT = Path(__file__).parents[2]
 SHOP = ROOT / "tests/examples/shop"

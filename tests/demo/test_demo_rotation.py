@@ -12,7 +12,7 @@ from rmqcluster.client.ledger import Ledger
 from rmqcluster.client.servers import configured
 from rmqcluster.demo import node, state, tasks
 from rmqcluster.demo.state import HOST
-from rmqcluster.tasks.database import DatabaseUnavailable, connect
+from rmqcluster.tasks.storage.database import DatabaseUnavailable, connect
 from rmqcluster.timed_http import TimedConnection, ask
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(1800)]

@@ -9,7 +9,7 @@ from typed_demo import typed_demo
 
 from rmqcluster.demo import layout, tasks
 from rmqcluster.tasks.client import Tasks
-from rmqcluster.tasks.database import DatabaseUnavailable
+from rmqcluster.tasks.storage.database import DatabaseUnavailable
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow]
 

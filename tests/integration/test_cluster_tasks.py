@@ -28,7 +28,7 @@ from rmqcluster.protocol.messages import TaskClaim, Ticket, encode
 from rmqcluster.tasks import TaskFailed
 from rmqcluster.tasks.client import Tasks
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.metrics import served
+from rmqcluster.tasks.scheduling.metrics import served
 from rmqcluster.timed_http import ask
 
 LOAD_SECONDS = 20.0

@@ -2,7 +2,7 @@
 
 from rmqcluster.demo import tasks
 from rmqcluster.tasks.client import Tasks
-from rmqcluster.tasks.listings import DEFINITIONS
+from rmqcluster.tasks.storage.listings import DEFINITIONS
 
 
 def test_a_waiting_hello_is_explained(cluster):

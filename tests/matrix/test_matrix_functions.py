@@ -13,7 +13,7 @@ from test_matrix_update import WITH_TASKS, checked_out
 
 from rmqcluster.demo import app, layout, proc, tasks
 from rmqcluster.tasks import Tasks
-from rmqcluster.tasks.database import connect
+from rmqcluster.tasks.storage.database import connect
 
 pytestmark = pytest.mark.timeout(600)
 OLD_ACCOUNT, NEW = "worker3", ("scheduler", "worker1")

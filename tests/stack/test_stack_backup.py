@@ -10,7 +10,7 @@ from backup_rig import PASSWORD, memory_broker, postgres, queue, user
 from engine_server import HERE
 
 from rmqcluster.tasks.client import Tasks
-from rmqcluster.tasks.database import migrate
+from rmqcluster.tasks.storage.database import migrate
 
 pytestmark = pytest.mark.slow
 

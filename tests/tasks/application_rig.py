@@ -11,8 +11,8 @@ from support import wait_until
 from rmqcluster.cli.main import run
 from rmqcluster.protocol import functions
 from rmqcluster.tasks import Tasks, task
-from rmqcluster.tasks.database import connect, migrate
 from rmqcluster.tasks.definition import of_tables
+from rmqcluster.tasks.storage.database import connect, migrate
 
 SECONDS = 60
 RAISED = {"type": "ValueError", "message": "no \x1b[2J", "traceback": 'Traceback:\n  File "jobs.py"\nValueError: no\n'}

@@ -14,10 +14,10 @@ from task_world_workers import DEFINITIONS, SLOTS, WORKER_FAULTS, Broken, SimWor
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.protocol.messages import BarrierMarker, Offer, Release, Result, TaskClaim, Ticket, WorkerReport
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.leader import LEASE_SECONDS, Leader
 from rmqcluster.tasks.model import State, Task
-from rmqcluster.tasks.rounds import Change, Dispatch, Heard, Reply, RowsLocked
-from rmqcluster.tasks.rules import Cancelled, TimeOver, Undelivered
+from rmqcluster.tasks.scheduling.leader import LEASE_SECONDS, Leader
+from rmqcluster.tasks.scheduling.rounds import Change, Dispatch, Heard, Reply, RowsLocked
+from rmqcluster.tasks.scheduling.rules import Cancelled, TimeOver, Undelivered
 
 TERM_SECONDS = 3.0
 FAULTS_SECONDS = 120.0

@@ -6,7 +6,7 @@ from rmqcluster.protocol.messages import Limits, Offer, Release, Result, TaskCla
 from rmqcluster.protocol.pace import WAIT_SECONDS, ahead
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import Task
-from rmqcluster.tasks.rounds import Dispatch, Heard, Reply
+from rmqcluster.tasks.scheduling.rounds import Dispatch, Heard, Reply
 from rmqcluster.worker.assignments import Act, Assignments, AssignmentStage, End, Send, Settle, Start
 
 SLOTS = 2

@@ -45,9 +45,9 @@ from rmqcluster.tasks import (
     task,
     waiting,
 )
-from rmqcluster.tasks.catalog import UNKNOWN_PROGRAM
-from rmqcluster.tasks.database import connect
 from rmqcluster.tasks.definition import Definition, read
+from rmqcluster.tasks.storage.catalog import UNKNOWN_PROGRAM
+from rmqcluster.tasks.storage.database import connect
 
 JOBS = """
 import os

@@ -34,9 +34,9 @@ from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.operate.backup.site import _local_database
 from rmqcluster.operate.session import Session
 from rmqcluster.tasks import AsyncTasks, DatabaseUnavailable, StillRunning, Tasks, pooling, waiting
-from rmqcluster.tasks.database import connect
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.roles import ApplicationRole, provide
+from rmqcluster.tasks.storage.database import connect
+from rmqcluster.tasks.storage.roles import ApplicationRole, provide
 
 pytestmark = pytest.mark.slow
 INSERT = "insert into task (id, definition, payload, submitted_by, {}) values (gen_random_uuid(), 'add', '', '', {})"

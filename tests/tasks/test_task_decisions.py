@@ -19,10 +19,10 @@ from rmqcluster.protocol.messages import (
     decode,
     encode,
 )
-from rmqcluster.tasks.capacity import Capacity, Room, Turns, to_preempt
 from rmqcluster.tasks.definition import read
 from rmqcluster.tasks.model import State, Task
-from rmqcluster.tasks.rules import JITTER, RULES, Case, Event, LeaseEnded, Undelivered, decide
+from rmqcluster.tasks.scheduling.capacity import Capacity, Room, Turns, to_preempt
+from rmqcluster.tasks.scheduling.rules import JITTER, RULES, Case, Event, LeaseEnded, Undelivered, decide
 
 TASK = Task("id", "report", "small", "normal", 2, 5.0, State.RUNNING, 1, "token", "me", "worker1")
 

@@ -9,9 +9,9 @@ from rmqcluster.protocol.bundles import BUNDLE, packed, unpacked
 from rmqcluster.protocol.messages import Drop, Limits, Offer, Result, TaskClaim, WorkerReport
 from rmqcluster.protocol.pace import gather_seconds
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.leader import Dispatch, Heard, Leader, Reply, TaskStore
 from rmqcluster.tasks.model import State, Task
-from rmqcluster.tasks.rules import PREEMPTED
+from rmqcluster.tasks.scheduling.leader import Dispatch, Heard, Leader, Reply, TaskStore
+from rmqcluster.tasks.scheduling.rules import PREEMPTED
 
 RESIZE = Definition("resize", function="shop:resize", secrets=("key",))
 WAITING = Task("id", "resize", "small", "normal", 3, 5.0, needs=RESIZE.needs)

@@ -21,11 +21,11 @@ from rmqcluster.protocol.messages import (
     decode,
     encode,
 )
-from rmqcluster.tasks.inbox import KEPT_MAX, Inbox
-from rmqcluster.tasks.leader import REFUSALS_MAX, Leader
 from rmqcluster.tasks.model import State, Task
-from rmqcluster.tasks.rounds import Heard, TaskStore
-from rmqcluster.tasks.scheduler import Scheduler
+from rmqcluster.tasks.scheduling.inbox import KEPT_MAX, Inbox
+from rmqcluster.tasks.scheduling.leader import REFUSALS_MAX, Leader
+from rmqcluster.tasks.scheduling.rounds import Heard, TaskStore
+from rmqcluster.tasks.scheduling.scheduler import Scheduler
 
 TASK = Task("id", "job", "small", "normal", 3, 5.0, State.RUNNING, 1, "token", "me", "worker1")
 RESULT = Result("me", TASK.ticket, "job", "", False, 0, 0.0, 0.0, 0, "", b"")

@@ -5,9 +5,9 @@ from unittest.mock import Mock
 
 from rmqcluster.protocol.messages import BarrierMarker, Drop, Grant, Result, TaskClaim, WorkerReport
 from rmqcluster.protocol.pace import NO_ROOM
-from rmqcluster.tasks.leader import Heard, Leader, Reply, TaskStore
 from rmqcluster.tasks.model import State, Task
-from rmqcluster.tasks.rules import Cancelled
+from rmqcluster.tasks.scheduling.leader import Heard, Leader, Reply, TaskStore
+from rmqcluster.tasks.scheduling.rules import Cancelled
 
 TASK = Task("id", "once", "small", "normal", 0, 5.0, State.RUNNING, 1, "token", "me", "worker1")
 REPORT = Heard(WorkerReport("me", "host", "small", 1, (TASK.ticket,), (), 0.0, ""), "worker1", "its address")

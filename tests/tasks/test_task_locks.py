@@ -10,14 +10,14 @@ from application_rig import add, filled, finish, server, tasks, url_of  # noqa: 
 
 from rmqcluster.protocol.messages import Drop, Result, TaskClaim, WorkerReport
 from rmqcluster.tasks import Tasks
-from rmqcluster.tasks.database import connect, migrate
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.housekeeping import Upkeep
-from rmqcluster.tasks.leader import Leader
-from rmqcluster.tasks.roles import ApplicationRole, provide
-from rmqcluster.tasks.rounds import LOCKED, Dispatch, Heard
-from rmqcluster.tasks.schema import LOCK
-from rmqcluster.tasks.store import PostgresStore
+from rmqcluster.tasks.scheduling.housekeeping import Upkeep
+from rmqcluster.tasks.scheduling.leader import Leader
+from rmqcluster.tasks.scheduling.rounds import LOCKED, Dispatch, Heard
+from rmqcluster.tasks.scheduling.store import PostgresStore
+from rmqcluster.tasks.storage.database import connect, migrate
+from rmqcluster.tasks.storage.roles import ApplicationRole, provide
+from rmqcluster.tasks.storage.schema import LOCK
 
 REPORT = WorkerReport("me", "host", "small", 1, (), (), 0.0, "")
 TASK = """

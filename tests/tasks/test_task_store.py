@@ -9,13 +9,13 @@ from zoneinfo import ZoneInfo
 import pytest
 from application_rig import filled, server, tasks  # noqa: F401
 
-from rmqcluster.tasks.database import Deposed, connect
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.housekeeping import Upkeep
-from rmqcluster.tasks.leader import Change
 from rmqcluster.tasks.model import State
-from rmqcluster.tasks.rules import Transition
-from rmqcluster.tasks.store import PostgresStore
+from rmqcluster.tasks.scheduling.housekeeping import Upkeep
+from rmqcluster.tasks.scheduling.leader import Change
+from rmqcluster.tasks.scheduling.rules import Transition
+from rmqcluster.tasks.scheduling.store import PostgresStore
+from rmqcluster.tasks.storage.database import Deposed, connect
 
 
 @pytest.fixture

@@ -7,9 +7,9 @@ import pytest
 from task_world import run_seed
 from task_world_workers import Broken, OldAssignments
 
-from rmqcluster.tasks import rules
-from rmqcluster.tasks.capacity import Room
-from rmqcluster.tasks.leader import Leader
+from rmqcluster.tasks.scheduling import rules
+from rmqcluster.tasks.scheduling.capacity import Room
+from rmqcluster.tasks.scheduling.leader import Leader
 from rmqcluster.worker import assignments
 from rmqcluster.worker.assignments import Assignments, AssignmentStage
 

@@ -98,7 +98,7 @@ def _tell(outcome: "TaskOutcome", as_json: bool) -> int:
 @command_options()
 def list_tasks(session: Session, state: str | None, limit: int, as_json: bool) -> int:
     """List the newest tasks."""
-    from rmqcluster.tasks.listings import TASKS
+    from rmqcluster.tasks.storage.listings import TASKS
 
     with opened(session) as tasks:
         rows = tasks.rows(TASKS, (state, state, limit))
@@ -181,7 +181,7 @@ def retry(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
 @command_options()
 def workers(session: Session, as_json: bool) -> int:
     """List the workers that were heard of lately."""
-    from rmqcluster.tasks.listings import WORKERS
+    from rmqcluster.tasks.storage.listings import WORKERS
 
     with opened(session) as tasks:
         return show_table(tasks.rows(WORKERS), as_json, "no worker was heard of within a minute")
@@ -191,7 +191,7 @@ def workers(session: Session, as_json: bool) -> int:
 @command_options()
 def summary(session: Session, as_json: bool) -> int:
     """Count the tasks of each definition by their state."""
-    from rmqcluster.tasks.listings import SUMMARY
+    from rmqcluster.tasks.storage.listings import SUMMARY
 
     with opened(session) as tasks:
         return show_table(tasks.rows(SUMMARY), as_json, "no task")
@@ -202,7 +202,7 @@ def summary(session: Session, as_json: bool) -> int:
 @command_options()
 def audit(session: Session, limit: int, as_json: bool) -> int:
     """List what operators did, which scheduler led, and whose messages were refused; the newest first."""
-    from rmqcluster.tasks.listings import AUDIT
+    from rmqcluster.tasks.storage.listings import AUDIT
 
     with opened(session) as tasks:
         rows = tasks.rows(AUDIT, (limit,))

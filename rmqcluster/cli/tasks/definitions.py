@@ -21,7 +21,7 @@ def definitions() -> None:
 @command_options()
 def list_definitions(session: Session, as_json: bool) -> int:
     """List the task definitions."""
-    from rmqcluster.tasks.listings import DEFINITIONS
+    from rmqcluster.tasks.storage.listings import DEFINITIONS
 
     with opened(session) as tasks:
         return show_table(tasks.rows(DEFINITIONS), as_json, "no definition")
@@ -94,7 +94,7 @@ def dead() -> None:
 @command_options()
 def list_dead(session: Session, as_json: bool) -> int:
     """List the messages in `dlq`."""
-    from rmqcluster.tasks.listings import DEAD_LETTERS
+    from rmqcluster.tasks.storage.listings import DEAD_LETTERS
 
     with opened(session) as tasks:
         return show_table(tasks.rows(DEAD_LETTERS), as_json, "no dead letter")

@@ -23,9 +23,9 @@ ECHO_SECONDS = 0.05  # a wrapper such as timeout(1) sends one signal twice
 def scheduler() -> int:
     """Offer tasks to the workers and record what becomes of them. Any number may run; one leads."""
     from rmqcluster.client import configured
-    from rmqcluster.tasks.database import configured_database
-    from rmqcluster.tasks.roles import ApplicationRole
-    from rmqcluster.tasks.scheduler import Scheduler
+    from rmqcluster.tasks.scheduling.scheduler import Scheduler
+    from rmqcluster.tasks.storage.database import configured_database
+    from rmqcluster.tasks.storage.roles import ApplicationRole
 
     reader = Reader(os.environ, Path(".env"), lenient=False)
     port = reader.optional(table.METRICS_PORT)

@@ -7,7 +7,7 @@ from itertools import chain
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup.archive import Sink
 from rmqcluster.operate.backup.streams import Piped
-from rmqcluster.tasks.schema import ACCEPT, EXTENSIONS, GUARDS, LOCK, ORIGIN, TABLES
+from rmqcluster.tasks.storage.schema import ACCEPT, EXTENSIONS, GUARDS, LOCK, ORIGIN, TABLES
 
 # Large objects are left out because their part of a dump commits. Roles may differ where it is restored.
 _DUMP = ("--clean", "--if-exists", "--no-owner", "--no-privileges", "--no-tablespaces", "--no-subscriptions", "-B")

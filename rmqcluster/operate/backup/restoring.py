@@ -19,7 +19,7 @@ from rmqcluster.operate.backup.importing import import_rows
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.taking import record
 from rmqcluster.retry import Retry
-from rmqcluster.tasks.schema import revisions
+from rmqcluster.tasks.storage.schema import revisions
 from rmqcluster.text import printable
 
 DEFINITIONS, TASKS = "definitions", "tasks"

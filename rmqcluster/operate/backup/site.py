@@ -83,7 +83,7 @@ def _local_database(session: Session) -> TaskDatabase | str:
         reader = Reader(os.environ, Path(".env"), lenient=False)
         if not (reader.secret(table.DATABASE_URL) or reader.secret(table.POSTGRES_PASSWORD) or reader.problems):
             return "neither RMQCLUSTER_DATABASE_URL nor POSTGRES_PASSWORD is set"
-    from rmqcluster.tasks.database import configured_database, for_programs
+    from rmqcluster.tasks.storage.database import configured_database, for_programs
 
     address, password = for_programs(tasks.database() if session.demo else configured_database())
     environment = {name: value for name, value in os.environ.items() if name in _KEPT or name.startswith("PG")}

@@ -12,7 +12,7 @@ from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory
 from rmqcluster.operate.backup.database import TaskDatabase
 from rmqcluster.operate.backup.references import Reference, dangling
 from rmqcluster.operate.backup.site import BackupSite
-from rmqcluster.tasks.schema import LANDMARK
+from rmqcluster.tasks.storage.schema import LANDMARK
 
 WITHOUT = "For the brokers alone, add: --only definitions"
 

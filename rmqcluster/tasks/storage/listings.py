@@ -1,6 +1,6 @@
 """What the operator asks of the tables: one query for each list."""
 
-from rmqcluster.tasks import catalog
+from rmqcluster.tasks.storage import catalog
 
 TASKS = """
     select id, definition, state, priority, attempt, submitted_at, error from task

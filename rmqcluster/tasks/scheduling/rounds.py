@@ -7,7 +7,7 @@ from typing import Protocol
 from rmqcluster.protocol.messages import BarrierMarker, Drop, Grant, Result, TaskMessage
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State, Task
-from rmqcluster.tasks.rules import Cancelled, TimeOver, Transition
+from rmqcluster.tasks.scheduling.rules import Cancelled, TimeOver, Transition
 
 LOCKED = "another transaction has locked its row"
 

@@ -14,8 +14,8 @@ from rmqcluster.client import landmark
 from rmqcluster.client.errors import Refused
 from rmqcluster.client.servers import Servers
 from rmqcluster.errors import StoreUnavailable
-from rmqcluster.tasks.database import Connection, connect, translated
-from rmqcluster.tasks.schema import LANDMARK
+from rmqcluster.tasks.storage.database import Connection, connect, translated
+from rmqcluster.tasks.storage.schema import LANDMARK
 
 log = logging.getLogger("rmqcluster.scheduler")
 

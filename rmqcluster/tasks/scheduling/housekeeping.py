@@ -15,11 +15,11 @@ from rmqcluster.client.errors import Unknown
 from rmqcluster.client.publisher import BasicProperties, Publisher, Receipt
 from rmqcluster.errors import OperationRefused
 from rmqcluster.protocol.messages import Offer, decode
-from rmqcluster.tasks.catalog import DEFINITIONS, of_row
-from rmqcluster.tasks.database import Connection, DatabaseUnavailable, audit, translated
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.rules import Undelivered
-from rmqcluster.tasks.submit import insert
+from rmqcluster.tasks.scheduling.rules import Undelivered
+from rmqcluster.tasks.storage.catalog import DEFINITIONS, of_row
+from rmqcluster.tasks.storage.database import Connection, DatabaseUnavailable, audit, translated
+from rmqcluster.tasks.storage.submit import insert
 from rmqcluster.text import printable
 
 log = logging.getLogger("rmqcluster.scheduler")

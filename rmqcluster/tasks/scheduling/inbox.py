@@ -9,7 +9,7 @@ from rmqcluster.client.errors import DeliveryLost
 from rmqcluster.protocol.bundles import BUNDLE, unpacked
 from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX, Release, Result, TaskClaim
 from rmqcluster.tasks.model import Task
-from rmqcluster.tasks.rounds import Heard
+from rmqcluster.tasks.scheduling.rounds import Heard
 
 AT_ONCE = 50  # messages that are decided together
 # A round ends with the message that passes one of these, so that it takes a fraction of the leader's term.

@@ -9,8 +9,8 @@ from rmqcluster.api.exposition import Scrape
 from rmqcluster.api.http_server import HttpServer
 from rmqcluster.errors import ConfigurationError, StoreUnavailable
 from rmqcluster.protocol.queues import TIERS
-from rmqcluster.tasks.database import connect, translated
-from rmqcluster.tasks.origin import lost_at
+from rmqcluster.tasks.storage.database import connect, translated
+from rmqcluster.tasks.storage.origin import lost_at
 
 _OLDEST = """
     select extract(epoch from now() - min(ready_at)) from task join definition on definition.name = task.definition

@@ -2,8 +2,10 @@
 
 from pathlib import Path
 
-MIGRATIONS = Path(__file__).with_name("migrations")
+MIGRATIONS = Path(__file__).parents[1] / "migrations"
 LOCK = 0x726D71  # of PostgreSQL's advisory locks
+WAKE, FINISHED = "rmqcluster_tasks", "rmqcluster_finished"  # channels: work for the leader; a task has ended
+STARTING = 0, "submitted"  # rule and reason of the first line of a history
 # The leader locks `scheduler` first, so whoever locks them all does too.
 TABLES = (
     *("scheduler", "definition", "task", "attempt", "history", "audit", "worker", "dead_letter", "task_origin"),

@@ -18,8 +18,8 @@ from rmqcluster.config.sources import Reader
 from rmqcluster.errors import ConfigurationError, RmqclusterError
 from rmqcluster.tasks.errors import DatabaseUnavailable as DatabaseUnavailable
 from rmqcluster.tasks.errors import TablesMissing
-from rmqcluster.tasks.schema import EXTENSIONS, LOCK, MIGRATIONS, ORIGIN, TABLES, revisions
-from rmqcluster.tasks.steps import Bracket, Statement, Steps, bracketed, drive
+from rmqcluster.tasks.storage.schema import EXTENSIONS, LOCK, MIGRATIONS, ORIGIN, TABLES, revisions
+from rmqcluster.tasks.storage.steps import Bracket, Statement, Steps, bracketed, drive
 
 # A host that is gone is noticed within seconds, with and without unanswered bytes.
 NETWORK: Mapping[str, Any] = {

@@ -3,7 +3,7 @@
 from psycopg import sql
 from psycopg.conninfo import make_conninfo
 
-from rmqcluster.tasks.database import DatabaseUnavailable, connect, translated
+from rmqcluster.tasks.storage.database import DatabaseUnavailable, connect, translated
 
 
 def change_password(where: str, password: str) -> None:

@@ -11,9 +11,9 @@ from datetime import UTC, datetime
 from typing import Any, NoReturn
 
 from rmqcluster.errors import OperationRefused, WrongArgument
-from rmqcluster.tasks.database import audit_line
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.steps import Statement, Steps, query
+from rmqcluster.tasks.storage.database import audit_line
+from rmqcluster.tasks.storage.steps import Statement, Steps, query
 
 LATER_KEYS = ("function", "environment", "secrets", "time_zone", "payload")
 # What an earlier scheduler offers in place of a task that it would start wrongly. No worker has it, so the task waits.

@@ -11,10 +11,10 @@ import psycopg
 from psycopg import sql
 
 from rmqcluster.errors import OperationRefused, WrongArgument
-from rmqcluster.tasks.database import TIMEOUTS, Connection, audit, connect, translated
 from rmqcluster.tasks.errors import DatabaseUnavailable
-from rmqcluster.tasks.records import READABLE
-from rmqcluster.tasks.schema import GUARDS, LOCK
+from rmqcluster.tasks.storage.database import TIMEOUTS, Connection, audit, connect, translated
+from rmqcluster.tasks.storage.records import READABLE
+from rmqcluster.tasks.storage.schema import GUARDS, LOCK
 from rmqcluster.text import printable
 
 log = logging.getLogger("rmqcluster.scheduler")

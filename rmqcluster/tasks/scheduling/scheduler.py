@@ -24,17 +24,18 @@ from rmqcluster.errors import RmqclusterError, StoreUnavailable
 from rmqcluster.protocol.bundles import BUNDLE, packed
 from rmqcluster.protocol.messages import BarrierMarker, Offer, TaskMessage, encode
 from rmqcluster.protocol.queues import DEAD, INBOX, OFFERS, routing_key
-from rmqcluster.tasks import origin, roles
-from rmqcluster.tasks.database import Connection, Deposed, connect, migrate, translated
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.housekeeping import Upkeep
-from rmqcluster.tasks.inbox import AT_ONCE, Inbox, acknowledge, share_of_round
-from rmqcluster.tasks.leader import Leader
-from rmqcluster.tasks.metrics import served
 from rmqcluster.tasks.model import Task
-from rmqcluster.tasks.rounds import Dispatch, Reply
-from rmqcluster.tasks.rules import Undelivered
-from rmqcluster.tasks.store import WAKE, PostgresStore
+from rmqcluster.tasks.scheduling.housekeeping import Upkeep
+from rmqcluster.tasks.scheduling.inbox import AT_ONCE, Inbox, acknowledge, share_of_round
+from rmqcluster.tasks.scheduling.leader import Leader
+from rmqcluster.tasks.scheduling.metrics import served
+from rmqcluster.tasks.scheduling.rounds import Dispatch, Reply
+from rmqcluster.tasks.scheduling.rules import Undelivered
+from rmqcluster.tasks.scheduling.store import PostgresStore
+from rmqcluster.tasks.storage import origin, roles
+from rmqcluster.tasks.storage.database import Connection, Deposed, connect, migrate, translated
+from rmqcluster.tasks.storage.schema import WAKE
 
 log = logging.getLogger("rmqcluster.scheduler")
 

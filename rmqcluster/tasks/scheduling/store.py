@@ -10,20 +10,19 @@ from typing import Any
 
 from rmqcluster.protocol.messages import Result, WorkerReport
 from rmqcluster.protocol.queues import PRIORITIES
-from rmqcluster.tasks.catalog import DEFINITIONS, of_row
-from rmqcluster.tasks.database import Connection, Deposed, audit, translated
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State, Task
-from rmqcluster.tasks.rounds import Change, Heard, RowsLocked
-from rmqcluster.tasks.rules import Cancelled, TimeOver
+from rmqcluster.tasks.scheduling.rounds import Change, Heard, RowsLocked
+from rmqcluster.tasks.scheduling.rules import Cancelled, TimeOver
+from rmqcluster.tasks.storage.catalog import DEFINITIONS, of_row
+from rmqcluster.tasks.storage.database import Connection, Deposed, audit, translated
+from rmqcluster.tasks.storage.schema import FINISHED
 
 log = logging.getLogger("rmqcluster.scheduler")
 
 GAP_SECONDS = 60.0  # without a leader: an outage, or a backup of that age
 TERM_SECONDS = 3.0  # a leader that is not heard of for so long is replaced
 SKIP_SECONDS = 10.0  # after a locked row was met, so long are waiting tasks read without those that are locked
-WAKE, FINISHED = "rmqcluster_tasks", "rmqcluster_finished"  # channels: work for the leader; a task has ended
-STARTING = 0, "submitted"  # rule and reason of the first line of a history
 
 _TASK = "id, definition, priority, state, attempt, token, worker, account, failures, postponed, preempted, cancel_by"
 _LEAD = """

@@ -9,9 +9,9 @@ from uuid import UUID
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of
-from rmqcluster.tasks.steps import Statement, Steps, query
-from rmqcluster.tasks.store import WAKE
-from rmqcluster.tasks.submit import Submission, submit_one
+from rmqcluster.tasks.storage.schema import WAKE
+from rmqcluster.tasks.storage.steps import Statement, Steps, query
+from rmqcluster.tasks.storage.submit import Submission, submit_one
 from rmqcluster.text import printable
 
 SHOWN_MAX = 1000  # bytes of an input or output

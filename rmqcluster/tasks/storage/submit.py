@@ -10,11 +10,11 @@ from typing import Any
 from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument
 from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX
 from rmqcluster.protocol.queues import PRIORITIES
-from rmqcluster.tasks import catalog
-from rmqcluster.tasks.database import Connection, execute
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.steps import Interval, Statement, Steps, drive, listed, query
-from rmqcluster.tasks.store import STARTING, WAKE
+from rmqcluster.tasks.storage import catalog
+from rmqcluster.tasks.storage.database import Connection, execute
+from rmqcluster.tasks.storage.schema import STARTING, WAKE
+from rmqcluster.tasks.storage.steps import Interval, Statement, Steps, drive, listed, query
 from rmqcluster.text import printable
 
 MAP_TASKS_MAX, MAP_BYTES_MAX = 250_000, 256 * 1024 * 1024  # the statement must end within its timeout

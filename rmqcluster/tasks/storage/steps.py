@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 from rmqcluster.tasks.errors import DatabaseUnavailable, TablesMissing
-from rmqcluster.tasks.schema import EMPTY_EXTENSIONS
+from rmqcluster.tasks.storage.schema import EMPTY_EXTENSIONS
 
 T = TypeVar("T")
 Steps = Generator[Any, Any, T]  # yields a Statement, a list of them for one transaction, or an Interval

@@ -13,12 +13,12 @@ from typing import TypeVar
 from rmqcluster.protocol.messages import BarrierMarker, Drop, Grant, Release, Result, TaskClaim, Ticket, WorkerReport
 from rmqcluster.protocol.pace import NO_ROOM, WAIT_SECONDS, ahead, gather_seconds
 from rmqcluster.protocol.queues import TIERS
-from rmqcluster.tasks.barrier import Barrier
-from rmqcluster.tasks.capacity import Capacity, Room, Turns, to_preempt
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import Abilities, State, Task
-from rmqcluster.tasks.rounds import Change, Decisions, Dispatch, Heard, Reply, TaskStore
-from rmqcluster.tasks.rules import (
+from rmqcluster.tasks.scheduling.barrier import Barrier
+from rmqcluster.tasks.scheduling.capacity import Capacity, Room, Turns, to_preempt
+from rmqcluster.tasks.scheduling.rounds import Change, Decisions, Dispatch, Heard, Reply, TaskStore
+from rmqcluster.tasks.scheduling.rules import (
     PREEMPTED,
     Cancelled,
     Case,

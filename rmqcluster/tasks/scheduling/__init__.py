@@ -1,0 +1,1 @@
+"""The scheduler: its process, its leader's rounds and its rules."""

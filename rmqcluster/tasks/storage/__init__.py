@@ -1,0 +1,1 @@
+"""The task database: its schema, roles and statements."""
