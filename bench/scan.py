@@ -36,7 +36,7 @@ from rmqcluster.core.model import (
     StoreView,
     View,
 )
-from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.records import BrokerFacts, Heartbeat, Identity, Snapshot
 from rmqcluster.rules.engine import decide
 from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES

@@ -9,7 +9,6 @@ from dataclasses import replace
 from rmqcluster.agent.act import Executor, Parts
 from rmqcluster.agent.memory import Memory, observe
 from rmqcluster.core import evidence as e
-from rmqcluster.core import queue_notes
 from rmqcluster.core.actions import ExitProcess
 from rmqcluster.core.certificates import TlsState
 from rmqcluster.core.generations import while_running
@@ -25,6 +24,7 @@ from rmqcluster.core.model import (
     Stage,
 )
 from rmqcluster.core.operations import OperationKind
+from rmqcluster.core.queues import notes as queue_notes
 from rmqcluster.core.records import Identity, Snapshot
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.rules import announcement as say

@@ -27,7 +27,7 @@ from rmqcluster.core.model import (
     View,
 )
 from rmqcluster.core.operations import Operation
-from rmqcluster.core.queues import QueueReport
+from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.core.records import BrokerFacts, Counted, Counts, Identity
 from rmqcluster.rules.founding import remembered
 from rmqcluster.rules.frozen import broker_frozen

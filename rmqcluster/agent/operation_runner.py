@@ -12,7 +12,6 @@ from dataclasses import replace
 from rmqcluster.agent.memory import Memory
 from rmqcluster.agent.ports import Clock, Commands, Store, Volume
 from rmqcluster.core import placement
-from rmqcluster.core import queues as q
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import (
     ClaimOperation,
@@ -33,6 +32,7 @@ from rmqcluster.core.operations import (
     recovered_id,
     step,
 )
+from rmqcluster.core.queues import facts as q
 from rmqcluster.core.records import Identity
 from rmqcluster.core.retirement import retiring
 from rmqcluster.core.versions import join_refusal

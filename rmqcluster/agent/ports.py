@@ -13,7 +13,7 @@ from typing import Protocol
 from rmqcluster.core.actions import StoreAction
 from rmqcluster.core.model import BrokerState, Disk, DiskReport, Lease, Marker, StoreView, View
 from rmqcluster.core.operations import Operation
-from rmqcluster.core.queues import QueueReport
+from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.core.records import Boot, BrokerFacts, Event, Heartbeat
 
 

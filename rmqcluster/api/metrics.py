@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from rmqcluster import __version__
 from rmqcluster.api.exposition import Scrape, Value
 from rmqcluster.core.model import BrokerPhase, Observation
-from rmqcluster.core.queues import leaderless, short, stalled
+from rmqcluster.core.queues.facts import leaderless, short, stalled
 from rmqcluster.core.records import Counted, Snapshot
 from rmqcluster.status.model import MemberStatus, Status, Verdict
 

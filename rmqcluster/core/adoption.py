@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from rmqcluster.core.model import Announcement, DiskKind, Observation
 from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.queues import QueueReport
+from rmqcluster.core.queues.facts import QueueReport
 
 ADOPT = "rmqcluster adopt"
 NOT_ADOPTED = f"the cluster is not adopted yet; until `{ADOPT}`, use RabbitMQ's own tools for this"

@@ -20,7 +20,7 @@ from rmqcluster.core.disk import Marker as Marker
 from rmqcluster.core.disk import Stage as Stage
 from rmqcluster.core.founding_facts import Founding
 from rmqcluster.core.operations import Operation
-from rmqcluster.core.queues import QueueReport
+from rmqcluster.core.queues.facts import QueueReport
 
 T = TypeVar("T")
 

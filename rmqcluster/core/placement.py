@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from rmqcluster.core.queues import Move, QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.facts import Move, QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.upkeep import listed
 
 DEFAULT_TARGET = 3  # or all members, where there are fewer; the executor's own size may be the old one

@@ -2,10 +2,10 @@
 
 from rmqcluster.core import evidence as e
 from rmqcluster.core import generations as g
-from rmqcluster.core import queues as q
 from rmqcluster.core.host_ids import host_name, is_same_host
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, StoreView
 from rmqcluster.core.operations import KINDS, Operation
+from rmqcluster.core.queues import facts as q
 from rmqcluster.core.versions import join_refusal
 
 WAITS = "waits for"  # how a blocker begins that resolves without the operator

@@ -14,7 +14,7 @@ from rmqcluster.config.settings import Rights
 from rmqcluster.control import members
 from rmqcluster.core.model import StoreView
 from rmqcluster.core.placement import classic_queues_on
-from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.management import ask_a_broker

@@ -24,12 +24,12 @@ from rmqcluster.core.model import (
 from rmqcluster.core.node_address import own_address
 from rmqcluster.core.operations import JOINS, Operation, OperationKind
 from rmqcluster.core.records import FROZEN, Heartbeat, Identity
-from rmqcluster.core.stalls import stall
 from rmqcluster.rules.frozen import seconds_until_restart
 from rmqcluster.rules.lost_disks import founded_under_known_name
 from rmqcluster.rules.monitor_operations import cannot_act
 from rmqcluster.rules.recovery import lost, recovered_already, recovering
 from rmqcluster.rules.shared import broker_down, broker_starting, foreign, forgotten, has_member_data
+from rmqcluster.rules.stalls import stall
 
 AGE_STEP_SECONDS = 10
 Pairs = tuple[tuple[str, str], ...]

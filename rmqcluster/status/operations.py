@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from rmqcluster.core.model import Announcement, BrokerPhase
 from rmqcluster.core.operations import KINDS, in_words
-from rmqcluster.core.queue_notes import is_disruptive, is_trouble, what_follows
+from rmqcluster.core.queues.notes import is_disruptive, is_trouble, what_follows
 from rmqcluster.core.records import OLD_DISK
 from rmqcluster.core.upkeep import WAITS
 from rmqcluster.status.format import clock, duration, names, shown

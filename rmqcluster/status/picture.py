@@ -6,7 +6,7 @@ from rmqcluster.core.adoption import is_pending
 from rmqcluster.core.host_ids import host_name
 from rmqcluster.core.model import Announcement, BrokerPhase, ChangeNote, DiskKind
 from rmqcluster.core.operations import Operation, OperationKind
-from rmqcluster.core.queues import LASTING_SECONDS
+from rmqcluster.core.queues.facts import LASTING_SECONDS
 from rmqcluster.core.versions import pending_flags
 from rmqcluster.status.format import name, short_name, shown
 from rmqcluster.status.members import describe_members, known_views

@@ -28,7 +28,7 @@ from rmqcluster.core.model import (
     View,
 )
 from rmqcluster.core.operations import Operation, OperationKind
-from rmqcluster.core.queues import QueueReport
+from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.core.records import BrokerFacts, Identity
 from rmqcluster.rules.founding import uninvited
 

@@ -26,7 +26,7 @@ from rmqcluster.core.model import (
     View,
 )
 from rmqcluster.core.operations import Operation, OperationKind, executor_of
-from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.records import Identity
 from rmqcluster.errors import CommandFailed, StoreUnavailable
 

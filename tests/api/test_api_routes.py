@@ -16,7 +16,7 @@ from rmqcluster.config.masking import MASK
 from rmqcluster.core.histogram import Histogram
 from rmqcluster.core.model import BrokerPhase, Decision, DiskReport, Lease, Marker, Stage, View
 from rmqcluster.core.operations import Operation, OperationKind
-from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.records import Counted, Event, Past, Snapshot
 from rmqcluster.errors import BrokerUnavailable
 

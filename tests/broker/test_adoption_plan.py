@@ -11,7 +11,7 @@ from rmqcluster.broker.definitions.desired import document
 from rmqcluster.broker.node.existing import ExistingCluster, ExistingNode, read_existing
 from rmqcluster.config.settings import Account, Rights, Secret, Settings
 from rmqcluster.core.model import Purpose
-from rmqcluster.core.queues import QueueKind
+from rmqcluster.core.queues.facts import QueueKind
 from rmqcluster.core.records import Boot
 from rmqcluster.errors import CommandFailed
 

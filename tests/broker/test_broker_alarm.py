@@ -9,7 +9,7 @@ from broker_rig import Rig, rigs
 from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.broker.account import MONITOR_USER
-from rmqcluster.core.queue_notes import full, in_words
+from rmqcluster.core.queues.notes import full, in_words
 
 pytestmark = pytest.mark.broker
 USER, PASSWORD = "admin", "admin-password"

@@ -13,7 +13,7 @@ from rmqcluster.broker.admin.provision import Provisioner
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST
 from rmqcluster.broker.definitions.desired import wanted_stamp
 from rmqcluster.broker.definitions.leftovers import Thing
-from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
 
 

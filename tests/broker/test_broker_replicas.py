@@ -9,7 +9,7 @@ from rmqcluster.broker.erlang import as_json, quoted
 from rmqcluster.broker.replicas import inspection
 from rmqcluster.broker.replicas.commands import Replicas
 from rmqcluster.broker.replicas.recovery import Recovery
-from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
 
 A, B, C = "rabbit@a", "rabbit@b", "rabbit@c"

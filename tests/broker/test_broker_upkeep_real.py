@@ -13,9 +13,9 @@ from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.broker.replicas.mnesia import Tables
 from rmqcluster.broker.replicas.recovery import Recovery
-from rmqcluster.core import queues as q
 from rmqcluster.core.mnesia import STANDING
 from rmqcluster.core.model import BrokerPhase, Purpose
+from rmqcluster.core.queues import facts as q
 from rmqcluster.core.records import Boot
 from rmqcluster.errors import CommandFailed
 

@@ -8,7 +8,7 @@ from rule_builder import ALL, A, B, C, queue, report
 from rmqcluster.broker.replicas import relocation
 from rmqcluster.broker.replicas.relocation import Relocation
 from rmqcluster.core.operations import RELOCATE_SECONDS
-from rmqcluster.core.queues import QueueKind
+from rmqcluster.core.queues.facts import QueueKind
 from rmqcluster.errors import CommandFailed
 
 LAGGING = queue(caught_up=frozenset({A}))

@@ -26,8 +26,8 @@ from rmqcluster.core.model import (
     View,
 )
 from rmqcluster.core.operations import Operation, OperationKind, deadline_seconds
-from rmqcluster.core.queue_notes import in_words
-from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.notes import in_words
 from rmqcluster.core.records import NO_MAJORITY, Moved, Past
 from rmqcluster.rules.founding import hold_spoiled
 from rmqcluster.rules.identity import hold_renamed

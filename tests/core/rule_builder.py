@@ -24,7 +24,7 @@ from rmqcluster.core.model import (
     View,
 )
 from rmqcluster.core.operations import Operation, OperationKind, executor_of
-from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 
 A, B, C = "rabbit@a", "rabbit@b", "rabbit@c"
 ID, OTHER_ID = "1" * 32, "2" * 32

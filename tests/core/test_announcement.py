@@ -22,7 +22,7 @@ from rmqcluster.core.model import (
     View,
 )
 from rmqcluster.core.operations import Operation, OperationKind
-from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.rules.announcement import (
     brokers_to_ask,
     fully_replicated_with,

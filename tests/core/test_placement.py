@@ -8,7 +8,7 @@ import pytest
 from rule_builder import ALL, A, B, C, queue, report
 
 from rmqcluster.core import placement
-from rmqcluster.core.queues import QueueKind, QueueReport
+from rmqcluster.core.queues.facts import QueueKind, QueueReport
 
 NODES = [f"rabbit@n{number}" for number in range(1, 8)]
 

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 from status_builder import ALL, A, B, C
 
-from rmqcluster.core.queue_history import QueueHistory
-from rmqcluster.core.queue_notes import in_words
-from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport, critical_without
+from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport, critical_without
+from rmqcluster.core.queues.history import QueueHistory
+from rmqcluster.core.queues.notes import in_words
 from rmqcluster.store.fields import REMARK_LIMIT
 
 WELL = QueueFacts("/", "q", QueueKind.QUORUM, True, A, ALL, ALL, ALL)

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from rmqcluster.core import queues as q
-from rmqcluster.core.queue_notes import full, in_words
-from rmqcluster.core.queues import Growth, QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues import facts as q
+from rmqcluster.core.queues.facts import Growth, QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.notes import full, in_words
 
 A, B, C, D = "rabbit@a", "rabbit@b", "rabbit@c", "rabbit@d"
 ALL = frozenset({A, B, C})

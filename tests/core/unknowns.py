@@ -12,7 +12,7 @@ from typing import Any, get_args, get_type_hints
 
 from rmqcluster.core.destructive import is_destructive
 from rmqcluster.core.model import BrokerState, Decision, Observation, Policy, Silence, View
-from rmqcluster.core.queues import QueueReport
+from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.rules.engine import Rule, decide
 
 Path = tuple[str, ...]

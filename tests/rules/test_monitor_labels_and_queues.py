@@ -27,7 +27,7 @@ from rule_checks import fires
 from rmqcluster.core import actions as act
 from rmqcluster.core.model import BrokerPhase, ChangeNote, DiskKind, Purpose, Record, View
 from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.queues import QueueFacts, QueueKind
+from rmqcluster.core.queues.facts import QueueFacts, QueueKind
 from rmqcluster.rules.engine import decide
 from rmqcluster.rules.tables import MONITOR_RULES
 

@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import TYPE_CHECKING
 
-from rmqcluster.core import queues as q
 from rmqcluster.core.model import BrokerPhase
-from rmqcluster.core.queues import Move, QueueKind, QueueReport
+from rmqcluster.core.queues import facts as q
+from rmqcluster.core.queues.facts import Move, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
 
 from .brokers import Cluster

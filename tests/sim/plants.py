@@ -8,7 +8,6 @@ from fakes.memory_store import MemoryState, MemoryStore
 
 from rmqcluster.agent.operation_runner import OperationRunner
 from rmqcluster.core import evidence as e
-from rmqcluster.core import queues as q
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import (
     ClaimFounding,
@@ -22,6 +21,7 @@ from rmqcluster.core.actions import (
 )
 from rmqcluster.core.model import Claim, Lease, Observation, Policy, Record, StoreView
 from rmqcluster.core.operations import Operation, OperationKind
+from rmqcluster.core.queues import facts as q
 from rmqcluster.core.records import Heartbeat
 from rmqcluster.rules.engine import Condition, Outcome, Rule
 from rmqcluster.rules.founding import founding_boot, not_committed

@@ -10,7 +10,7 @@ from rmqcluster.broker.definitions.desired import document
 from rmqcluster.broker.definitions.reading import Definitions, identity
 from rmqcluster.broker.node.existing import ExistingCluster
 from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core import queues as q
+from rmqcluster.core.queues import facts as q
 from rmqcluster.core.versions import series
 
 Row = Mapping[str, Any]

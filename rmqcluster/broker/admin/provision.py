@@ -18,7 +18,7 @@ from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.config.settings import Settings
-from rmqcluster.core.queues import QueueReport
+from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.errors import CommandFailed
 from rmqcluster.retry import Retry
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from rmqcluster.broker.node.ctl import Ctl
-from rmqcluster.core.queues import QueueReport
+from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.errors import CommandFailed
 
 READ_SECONDS = 60.0

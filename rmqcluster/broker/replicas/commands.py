@@ -13,10 +13,10 @@ from typing import Protocol, TypeVar
 
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.replicas import inspection
-from rmqcluster.core import queues as q
 from rmqcluster.core.placement import Replica, Steps
-from rmqcluster.core.queue_history import QueueHistory
-from rmqcluster.core.queues import Growth, Move, QueueKind, QueueReport
+from rmqcluster.core.queues import facts as q
+from rmqcluster.core.queues.facts import Growth, Move, QueueKind, QueueReport
+from rmqcluster.core.queues.history import QueueHistory
 from rmqcluster.errors import CommandFailed
 from rmqcluster.retry import Retry
 

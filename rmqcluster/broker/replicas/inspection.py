@@ -25,7 +25,7 @@ from typing import Any
 
 from rmqcluster.broker.definitions import leftovers
 from rmqcluster.broker.erlang import quoted
-from rmqcluster.core.queues import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
 
 DEADLINE_SECONDS = 40.0  # two rounds of 10 s for nodes that hang, the tool itself, a long list on a slow machine

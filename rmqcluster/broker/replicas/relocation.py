@@ -8,10 +8,10 @@ from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.replicas import inspection
 from rmqcluster.broker.replicas.commands import DRAIN_SECONDS, RESTART_REPLICAS, Replicas
 from rmqcluster.core import placement
-from rmqcluster.core import queues as q
 from rmqcluster.core.operations import RELOCATE_SECONDS
 from rmqcluster.core.placement import Steps
-from rmqcluster.core.queues import QueueReport
+from rmqcluster.core.queues import facts as q
+from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
 from rmqcluster.retry import Retry

@@ -7,7 +7,7 @@ from rmqcluster.cli.maintain.operation_commands import Mode, carry_out, nothing_
 from rmqcluster.cli.session import Session, echo_json
 from rmqcluster.control.request import OperationRequest
 from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.queue_notes import is_leftover
+from rmqcluster.core.queues.notes import is_leftover
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.status_sources import read_status
 

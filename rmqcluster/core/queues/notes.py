@@ -7,8 +7,8 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from rmqcluster.core import queues as q
-from rmqcluster.core.queues import QueueFacts, QueueReport
+from rmqcluster.core.queues import facts as q
+from rmqcluster.core.queues.facts import QueueFacts, QueueReport
 
 HARMLESS = re.compile(r"\d+ (single-replica queue|dead letter|leftover)s?\b")
 LEFTOVERS_SHOWN = 8  # so many fit into a remark with the command

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from rmqcluster.core.memo import cache_last
+from rmqcluster.core.queues.memo import cache_last
 
 METADATA_STORE = "the metadata store"
 LASTING_SECONDS = 60.0  # how long evidence must last before anything destructive is advised

@@ -5,7 +5,7 @@ One inspection cannot tell either from a busy replica or an election.
 
 from dataclasses import replace
 
-from rmqcluster.core.queues import LASTING_SECONDS, QueueFacts, QueueReport
+from rmqcluster.core.queues.facts import LASTING_SECONDS, QueueFacts, QueueReport
 
 STUCK_SECONDS = 10.0
 GAP_SECONDS = 90.0  # inspections further apart say nothing about the time between them

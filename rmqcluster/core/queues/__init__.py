@@ -1,0 +1,1 @@
+"""Queues and their replicas: what inspections found, and what follows from it."""
