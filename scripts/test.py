@@ -14,7 +14,7 @@ from typing import IO
 
 PYTEST = [sys.executable, "-m", "pytest", "-m", "not slow", "--durations=15"]
 # The output of these two parts is shown when they have ended.
-SIMULATED = ("tests/stack", "tests/sim", "tests/rollout", "tests/tasks/test_task_world.py")
+SIMULATED = ("tests/stack", "tests/sim", "tests/rollout", "tests/tasks/scheduling/test_task_world.py")
 SIMULATIONS = [path for path in SIMULATED if Path(path).exists()]
 CLUSTERS = "tests/integration"
 # These share no cluster with others, and run in front so that both parts with brokers take about as long.

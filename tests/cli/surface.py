@@ -39,7 +39,8 @@ RUN_BY_NAME = (
 PRINTS_JSON = {
     **{name: f"watch/{name}" for name in ("doctor", "logs", "bundle")},
     **{name: f"applications/{name}" for name in ("bus", "drill")},
-    **{"tasks": "tasks/commands", "task_definitions": "tasks/definitions"},
+    "tasks": "tasks/commands",
+    "task_definitions": "tasks/definitions",
 }
 # Nobody else calls these.
 MADE_BY_THE_LIBRARY = (

@@ -16,7 +16,7 @@ from rmqcluster.swarm.engine.client import Engine
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Docker's SDK leaves its sockets to the garbage collector, which is reported as a warning."""
     for item in items:
-        if item.path.parent == Path(__file__).parent:
+        if item.path.is_relative_to(Path(__file__).parent):
             item.add_marker(pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"))
 
 

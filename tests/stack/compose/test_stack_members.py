@@ -9,7 +9,7 @@ from rmqcluster.errors import ConfigurationError
 from rmqcluster.swarm.facts import MEMBERS
 from rmqcluster.swarm.project.wanted import Project, brokers
 
-TOP = Path(__file__).parent.parent.parent
+TOP = Path(__file__).parents[3]
 
 
 @pytest.fixture(params=[False, True], ids=["today", "released"])

@@ -11,7 +11,7 @@ import pytest
 from rmqcluster.errors import ConfigurationError, OperationRefused
 from rmqcluster.swarm.project import environment
 
-TOP = Path(__file__).parent.parent.parent
+TOP = Path(__file__).parents[3]
 EXAMPLE = TOP / ".env.example"
 SECRETS = {
     *(

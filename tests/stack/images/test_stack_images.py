@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-TOP = Path(__file__).parent.parent.parent
+TOP = Path(__file__).parents[3]
 DOCKER = """#!/bin/sh
 echo "BUILDKIT=$DOCKER_BUILDKIT $*" >>"$0.asked"
 case "$1 $2" in

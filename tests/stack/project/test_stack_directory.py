@@ -9,7 +9,7 @@ from conftest import Run
 from rmqcluster.swarm.project import directory
 from rmqcluster.swarm.project.wanted import Project
 
-TOP = Path(__file__).parent.parent.parent
+TOP = Path(__file__).parents[3]
 
 
 def test_its_files_are_those_of_the_repository(run: Run, tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from rmqcluster.swarm.deploy import up
 from rmqcluster.swarm.images import app_context
 from rmqcluster.swarm.project.wanted import Project
 
-TOP = Path(__file__).parents[2]
+TOP = Path(__file__).parents[3]
 # Stands in for the docker command: notes its arguments, keeps a build's context, and answers `run` from files.
 DOCKER = """#!/bin/sh
 here=$(dirname "$0")

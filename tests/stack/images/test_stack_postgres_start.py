@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-IMAGE = Path(__file__).parents[2] / "image"
+IMAGE = Path(__file__).parents[3] / "image"
 PROGRAMS = {
     "id": "echo 999",
     "sync": ":",

@@ -21,7 +21,7 @@ from rmqcluster.operate import operation_progress
 from rmqcluster.store.redis_store import RedisStore
 
 pytestmark = pytest.mark.redis
-ROOT = Path(__file__).parent.parent.parent
+ROOT = Path(__file__).parents[3]
 
 
 @pytest.fixture

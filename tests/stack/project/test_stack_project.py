@@ -13,7 +13,7 @@ from rmqcluster.swarm.project import environment, settings
 from rmqcluster.swarm.project import wanted as project
 from rmqcluster.swarm.project.wanted import Project, brokers
 
-TOP = Path(__file__).parent.parent.parent
+TOP = Path(__file__).parents[3]
 FILES = ("compose.yml", "compose.publish.yml", "rabbitmq.conf", "enabled_plugins", "definitions.json", "redis.conf")
 SCRIPTS = ("image/redis-start.sh", "image/postgres-start.sh")
 SECRETS = (

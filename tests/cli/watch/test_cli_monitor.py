@@ -38,7 +38,7 @@ def on_loopback(bare: None, monkeypatch: pytest.MonkeyPatch) -> None:
 def monitor(*flags: str):
     """Gives a function that waits for a text in its log."""
     log = Path("monitor.log")
-    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2])}
+    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[3])}
     argv = [sys.executable, "-m", "rmqcluster", "monitor", *flags]
     with log.open("wb") as out, subprocess.Popen(argv, env=environment, stdout=out, stderr=out) as process:
 

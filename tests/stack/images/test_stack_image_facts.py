@@ -195,7 +195,7 @@ def test_postgres_never_starts_empty_beside_a_database(tmp_path: Path, there: li
         (volume / directory).mkdir(parents=True)
         (volume / directory / "PG_VERSION").write_text("18\n")
     environment = {"PATH": f"{tmp_path}:/usr/bin:/bin", "POSTGRES_VOLUME": volume, "PGDATA": volume / "19/docker"}
-    script = Path(__file__).parents[2] / "image/postgres-start.sh"
+    script = Path(__file__).parents[3] / "image/postgres-start.sh"
     done = subprocess.run(["sh", script, "postgres"], env=environment, capture_output=True, text=True, timeout=30)
 
     assert (done.returncode, done.stdout) == ((0, "started postgres\n") if starts else (78, ""))

@@ -12,7 +12,7 @@ from rmqcluster.demo import acts, layout
 from rmqcluster.swarm.deploy import rotation
 from rmqcluster.swarm.project import directory, gitignore
 
-TOP = Path(__file__).parents[2]
+TOP = Path(__file__).parents[3]
 PRIVATE = [
     *(".env.bak", ".env~", "prod.env", ".k2j4.env", "..previous.env.12.new", "tls/own.key", "secrets/api_key"),
     *("backup.zip", ".backup.zip.new", "backups/monday", "postgres.sql", "postgres.tar", ".demo/secrets/cookie"),

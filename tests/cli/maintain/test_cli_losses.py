@@ -1,15 +1,10 @@
 """What two real brokers tell of the queues that go with one of them."""
 
 import json
-import sys
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
-
-sys.path.insert(0, str(Path(__file__).parent.parent / "broker"))
-
 from broker_rig import rigs
 from support import PATIENCE_SECONDS, wait_until
 
