@@ -102,6 +102,8 @@ class AdminApi:
     def _post(self, path: str, document: object, what: str) -> None:
         status, body = self._request("POST", path, json.dumps(document).encode(), REPLY_SECONDS)
         if status >= http.client.MULTIPLE_CHOICES:
+            if path == "/api/definitions" and status != http.client.BAD_REQUEST:  # its only answer to a refused row
+                raise BrokerUnavailable(f"RabbitMQ failed to import {what} (HTTP {status}): {_reason(body)}")
             raise CommandFailed(f"RabbitMQ refused {what} (HTTP {status}): {_reason(body)}")
 
     def _request(self, method: str, path: str, body: bytes | None, seconds: float) -> tuple[int, bytes]:
