@@ -179,6 +179,22 @@ def test_a_row_that_is_refused_unforeseen_costs_only_what_needs_it(broker, run, 
     assert (result["outcome"], len(result["refused"]), continues(broker)) == ("done", 6, "first")
 
 
+@pytest.mark.parametrize("status", [404, 408, 500, 503])
+def test_a_broker_that_fails_has_refused_no_row(broker, run, lived_in, monkeypatch, status):
+    run(*BACKUP)
+    broker.found("second", "4.3.6")
+    answer = broker.answer
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            broker, "answer", lambda path, body: (status, {}) if "queues" in (body or ()) else answer(path, body)
+        )
+        code, said = run(*RESTORE, "--skip-refused")
+
+    assert (code, "refused" in said, continues(broker)) == (69, False, None)
+    assert f"(HTTP {status})" in said
+    assert (run(*RESTORE)[0], "queues" in broker.definitions, continues(broker)) == (0, True, "first")
+
+
 def test_a_refused_replica_does_not_hold_up_the_tasks(broker, run, add_tasks, monkeypatch):
     monkeypatch.setattr(brokers, "GROW_SECONDS", 0)
     broker.declare(queues=[queue("grown", **{"x-quorum-initial-group-size": 1})])

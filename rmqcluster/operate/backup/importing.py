@@ -15,6 +15,7 @@ _ADDRESS = re.compile(r"://\S*")  # RabbitMQ quotes the URI of a shovel that it 
 def import_rows(rows: Sequence[Deviation], declare: Callable[[dict[str, list[Row]]], object]) -> list[Deviation]:
     """Returns those that were refused, each with its reason. Passes on every error of `declare` but CommandFailed.
 
+    `declare` raises CommandFailed only for HTTP 400; any other failure says nothing about a row.
     RabbitMQ ends an import at the first row that it refuses, so a refused part is tried again in halves.
     """
     refused: list[Deviation] = []
