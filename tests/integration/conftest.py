@@ -6,6 +6,8 @@ import pytest
 from cluster import Cluster
 from shared import pytest_runtest_makereport, shared  # noqa: F401 - the first is a hook
 
+from rmqcluster.client.servers import Servers
+
 Make = Callable[..., Cluster]
 
 
@@ -41,3 +43,10 @@ def make_cluster() -> Iterator[Make]:
 def formed(request: pytest.FixtureRequest) -> Cluster:
     """Three members, shared by all tests: each leaves them as it found them."""
     return shared(request, Cluster.formed, pytest.Session)
+
+
+@pytest.fixture
+def servers(formed: Cluster) -> Servers:
+    """All members of `formed`, with an application's account."""
+    formed.heal()
+    return formed.servers(user="app1", secret="application")

@@ -21,12 +21,6 @@ names = count()
 
 
 @pytest.fixture
-def servers(formed):
-    formed.heal()
-    return formed.servers(user="app1", secret="application")
-
-
-@pytest.fixture
 def queue(formed, servers):
     name = f"app1.policies{next(names)}"
     declare_queue(name, servers)

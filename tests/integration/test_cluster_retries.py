@@ -22,12 +22,6 @@ names = count()
 
 
 @pytest.fixture
-def servers(formed):
-    formed.heal()
-    return formed.servers(user="app1", secret="application")
-
-
-@pytest.fixture
 def queue(formed, servers):
     """Declared with the arguments that every release uses, before and after `declare_queue`."""
     name = f"app1.retries{next(names)}"
