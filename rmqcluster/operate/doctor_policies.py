@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from rmqcluster.broker.definitions.support import MIRRORING
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.doctor_checks import Finding, Level
 from rmqcluster.operate.doctor_queues import EXCHANGES, OWN_QUEUE, OWN_QUEUE_FIX, QUEUES, Row, as_mapping, named
@@ -17,11 +18,11 @@ ABOUT = "queue policies"
 POLICIES = "/api/policies"
 BINDINGS = "/api/bindings?columns=vhost,source,destination,destination_type,routing_key"
 KEEP = "set a dead-letter-exchange in the policy and bind a queue to that exchange"
+UNCHECKED = "Not checked: limits in a queue's own arguments, exclusive queues, and unprovisioned virtual hosts"
 _STREAM_KEYS = ("max-age", "stream-max-segment-size-bytes", "initial-cluster-size")
-_MIRRORING_KEYS = ("ha-mode", "ha-params", "ha-sync-mode", "ha-promote-on-shutdown", "ha-promote-on-failure")
 # RabbitMQ ignores a whole policy for a queue whose type does not support one of its keys.
 UNSUPPORTED = {
-    "quorum": {*_STREAM_KEYS, *_MIRRORING_KEYS, "max-priority", "queue-mode", "queue-master-locator"},
+    "quorum": {*_STREAM_KEYS, *MIRRORING, "max-priority", "queue-mode", "queue-master-locator"},
     "classic": {
         *_STREAM_KEYS,
         *("delivery-limit", "dead-letter-strategy", "max-in-memory-length", "max-in-memory-bytes", "target-group-size"),
@@ -53,7 +54,9 @@ def queue_policies(ask: Callable[[str], object]) -> list[Finding]:
     findings = [
         Finding(ABOUT, risk.level, f"{named(labels)}: {risk.found}", risk.fix) for risk, labels in alike.items()
     ]
-    return findings or [Finding(ABOUT, Level.OK, "no TTL, length limit or dead-lettering drops messages here")]
+    vhosts = named({str(vhost) for vhost, _ in topology.exchanges}) or "(none)"  # those that the account sees into
+    all_clear = f"no policy discards messages of classic or quorum queues in virtual host {vhosts}. {UNCHECKED}"
+    return findings or [Finding(ABOUT, Level.OK, all_clear)]
 
 
 def _read(ask: Callable[[str], object]) -> _Topology:

@@ -90,3 +90,12 @@ def test_names_are_a_strangers_text():
 @pytest.mark.parametrize("path", [QUEUES, EXCHANGES, BINDINGS, POLICIES, None])
 def test_a_missing_answer_is_unknown(path):
     assert [finding.level for finding in findings({} if path else None, answers={path: 1})] == ["unknown"]
+
+
+def test_the_all_clear_says_what_was_checked_and_what_was_not():
+    [finding] = findings({}, name="results.all", arguments={"x-message-ttl": 5})
+    assert finding.level == "ok"
+    assert finding.found == (
+        "no policy discards messages of classic or quorum queues in virtual host /. Not checked: limits in a queue's "
+        "own arguments, exclusive queues, and unprovisioned virtual hosts"
+    )
