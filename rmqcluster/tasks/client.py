@@ -14,9 +14,10 @@ from rmqcluster.tasks.outcomes import TaskId, result_of
 from rmqcluster.tasks.outcomes import TaskOutcome as TaskOutcome
 from rmqcluster.tasks.pooling import CONNECTIONS, checked_size
 from rmqcluster.tasks.storage import catalog, origin, records, roles
+from rmqcluster.tasks.storage.compatibility import query
 from rmqcluster.tasks.storage.database import Connection, audit_line, configured_database
 from rmqcluster.tasks.storage.schema import ACCEPT
-from rmqcluster.tasks.storage.steps import Statement, query
+from rmqcluster.tasks.storage.steps import Statement
 from rmqcluster.tasks.thread_pool import ThreadedPool
 
 R = TypeVar("R")

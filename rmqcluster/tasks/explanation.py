@@ -7,7 +7,8 @@ from rmqcluster.protocol.queues import TIERS
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.storage import catalog, records
-from rmqcluster.tasks.storage.steps import Statement, Steps, query
+from rmqcluster.tasks.storage.compatibility import WORKERS, query
+from rmqcluster.tasks.storage.steps import Statement, Steps
 
 _LAST = "select at, reason from history where task = %s order by number desc limit 1"
 _AROUND = """
@@ -16,11 +17,9 @@ _AROUND = """
         (select count(*) from task where definition = d.name and state in ('dispatched', 'running')) as active,
         (select count(*) from task where state = 'waiting' and ready_at < t.ready_at) as before
     from task t join definition d on d.name = t.definition where t.id = %s"""
-# With `seen_at`: a leader of an earlier release leaves the extension as it was.
-_WORKERS = """
-    select slots, takes_direct_offers, functions, secrets, draining
-    from worker left join worker_extension e using (id, seen_at)
-    where seen_at > now() - interval '10 seconds' and tier = any(%s)"""
+_WORKERS = f"""
+    select slots, takes_direct_offers, functions, secrets, draining from {WORKERS}
+    where seen_at > now() - interval '10 seconds' and tier = any(%s)"""  # noqa: S608 - made of constants
 
 
 def explain(task: str) -> Steps[str]:

@@ -11,8 +11,9 @@ from rmqcluster.errors import WrongArgument
 from rmqcluster.tasks.errors import DatabaseUnavailable, StillRunning
 from rmqcluster.tasks.explanation import explain
 from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of, result_of
-from rmqcluster.tasks.storage import catalog, records
-from rmqcluster.tasks.storage.steps import Interval, Statement, Steps, query
+from rmqcluster.tasks.storage import records
+from rmqcluster.tasks.storage.compatibility import DEFINITIONS, query
+from rmqcluster.tasks.storage.steps import Interval, Statement, Steps
 
 AT_ONCE = 500  # ids in one query
 OUTAGE_SECONDS, AGAIN_SECONDS = 15.0, 0.25  # a wait that has begun outlasts a restart of PostgreSQL
@@ -29,7 +30,7 @@ _ENDED = f"""
             select was_function from jsonb_to_recordset(content->'switches') as s (at timestamptz, was_function bool)
             where s.at > (select max(h.at) from history h where task = wanted.id and after = 'dispatched')
             order by s.at limit 1), content->>'function' <> '')
-        from {catalog.DEFINITIONS} where name = t.definition) as is_function
+        from {DEFINITIONS} where name = t.definition) as is_function
     from unnest(%s::uuid[]) as wanted (id)
     left join lateral (select definition, state, result, error from task where id = wanted.id limit 1) as t on true
     where state is null or state not in ('waiting', 'dispatched', 'running')"""  # noqa: S608 - made of constants

@@ -46,7 +46,7 @@ from rmqcluster.tasks import (
     waiting,
 )
 from rmqcluster.tasks.definition import Definition, read
-from rmqcluster.tasks.storage.catalog import UNKNOWN_PROGRAM
+from rmqcluster.tasks.storage.compatibility import UNKNOWN_PROGRAM
 from rmqcluster.tasks.storage.database import connect
 
 JOBS = """

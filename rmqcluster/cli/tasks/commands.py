@@ -15,6 +15,7 @@ from rmqcluster.cli.tasks.output import opened, plain, show_table, word
 from rmqcluster.config import files
 from rmqcluster.errors import ExitCode, WrongArgument
 from rmqcluster.tasks.model import State
+from rmqcluster.tasks.storage import listings
 from rmqcluster.text import printable
 
 if TYPE_CHECKING:
@@ -98,10 +99,8 @@ def _tell(outcome: "TaskOutcome", as_json: bool) -> int:
 @command_options()
 def list_tasks(session: Session, state: str | None, limit: int, as_json: bool) -> int:
     """List the newest tasks."""
-    from rmqcluster.tasks.storage.listings import TASKS
-
     with opened(session) as tasks:
-        rows = tasks.rows(TASKS, (state, state, limit))
+        rows = tasks.rows(listings.TASKS, (state, state, limit))
     return show_table(rows, as_json, "no task")
 
 
@@ -181,20 +180,16 @@ def retry(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
 @command_options()
 def workers(session: Session, as_json: bool) -> int:
     """List the workers that were heard of lately."""
-    from rmqcluster.tasks.storage.listings import WORKERS
-
     with opened(session) as tasks:
-        return show_table(tasks.rows(WORKERS), as_json, "no worker was heard of within a minute")
+        return show_table(tasks.rows(listings.WORKERS), as_json, "no worker was heard of within a minute")
 
 
 @task.command()
 @command_options()
 def summary(session: Session, as_json: bool) -> int:
     """Count the tasks of each definition by their state."""
-    from rmqcluster.tasks.storage.listings import SUMMARY
-
     with opened(session) as tasks:
-        return show_table(tasks.rows(SUMMARY), as_json, "no task")
+        return show_table(tasks.rows(listings.SUMMARY), as_json, "no task")
 
 
 @task.command()
@@ -202,10 +197,8 @@ def summary(session: Session, as_json: bool) -> int:
 @command_options()
 def audit(session: Session, limit: int, as_json: bool) -> int:
     """List what operators did, which scheduler led, and whose messages were refused; the newest first."""
-    from rmqcluster.tasks.storage.listings import AUDIT
-
     with opened(session) as tasks:
-        rows = tasks.rows(AUDIT, (limit,))
+        rows = tasks.rows(listings.AUDIT, (limit,))
     brief = [{name: row[name] for name in ("at", "actor", "what", "subject")} for row in rows]
     return show_table(rows if as_json else brief, as_json, "nothing has happened yet")
 

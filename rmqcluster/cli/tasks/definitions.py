@@ -10,6 +10,7 @@ from rmqcluster.cli.tasks.output import opened, show_table
 from rmqcluster.config import files
 from rmqcluster.errors import ExitCode, WrongArgument
 from rmqcluster.tasks.modules import as_toml, tables_of
+from rmqcluster.tasks.storage import listings
 
 
 @click.group()
@@ -21,10 +22,8 @@ def definitions() -> None:
 @command_options()
 def list_definitions(session: Session, as_json: bool) -> int:
     """List the task definitions."""
-    from rmqcluster.tasks.storage.listings import DEFINITIONS
-
     with opened(session) as tasks:
-        return show_table(tasks.rows(DEFINITIONS), as_json, "no definition")
+        return show_table(tasks.rows(listings.DEFINITIONS), as_json, "no definition")
 
 
 def _app_option(*, required: bool) -> Callable[[Callable[..., int]], Callable[..., int]]:
@@ -94,10 +93,8 @@ def dead() -> None:
 @command_options()
 def list_dead(session: Session, as_json: bool) -> int:
     """List the messages in `dlq`."""
-    from rmqcluster.tasks.storage.listings import DEAD_LETTERS
-
     with opened(session) as tasks:
-        return show_table(tasks.rows(DEAD_LETTERS), as_json, "no dead letter")
+        return show_table(tasks.rows(listings.DEAD_LETTERS), as_json, "no dead letter")
 
 
 @dead.command()

@@ -7,7 +7,8 @@ from itertools import chain
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup.archive import Sink
 from rmqcluster.operate.backup.streams import Piped
-from rmqcluster.tasks.storage.schema import ACCEPT, EXTENSIONS, GUARDS, LOCK, ORIGIN, TABLES
+from rmqcluster.tasks.storage.compatibility import BEFORE_RESTORE, CREATE_SIDE_TABLES
+from rmqcluster.tasks.storage.schema import ACCEPT, GUARDS, LOCK, TABLES
 
 # Large objects are left out because their part of a dump commits. Roles may differ where it is restored.
 _DUMP = ("--clean", "--if-exists", "--no-owner", "--no-privileges", "--no-tablespaces", "--no-subscriptions", "-B")
@@ -63,7 +64,6 @@ do $$ begin
     end if;
 end $$;
 """
-_FORGET = "drop table if exists definition_extension;\n"  # the dump of an earlier release would leave it
 # A dump has no rights, and dropping a table ends those on it. So the ones that this server has are carried over.
 _SAVE_GRANTS = """
 create temporary table kept_grants on commit drop as
@@ -97,8 +97,7 @@ update task set state = 'waiting', token = '', worker = '', account = '' where s
 update scheduler set leader = '', epoch = epoch + 1, until = '-infinity';
 delete from worker;
 insert into audit (actor, what, subject) values ('restore', 'restored', 'the backup of %s');
-{ORIGIN}
-{EXTENSIONS}
+{CREATE_SIDE_TABLES}
 delete from worker_extension;
 {ACCEPT};
 """  # noqa: S608 - made of constants
@@ -113,7 +112,7 @@ class DatabaseFacts:
     definitions: int = 0  # beside the one that every database begins with
     dead_letters: int = 0
     other_tables: int = 0
-    known: int = 0  # see `tasks.schema.ORIGIN`
+    known: int = 0  # see the table `task_origin`
 
     @property
     def is_empty(self) -> bool:
@@ -142,7 +141,7 @@ class TaskDatabase:
 
     def load(self, dump: Iterable[bytes], *, has_tasks: bool, taken: str, overwrite: bool) -> None:
         """All of it or nothing. `taken` is the backup's time, formatted by the caller."""
-        before = _BEGIN + ("" if overwrite else _STILL_EMPTY) + _SAVE_GRANTS + (_FORGET if has_tasks else "")
+        before = _BEGIN + ("" if overwrite else _STILL_EMPTY) + _SAVE_GRANTS + (BEFORE_RESTORE if has_tasks else "")
         after = (_RESUME % taken + GUARDS if has_tasks else "") + _GRANT_AGAIN + _COMMIT
         script = chain([before.encode()], dump, [after.encode()])
         if _COMMITTED not in _run(self.tool("psql", *_PSQL), script, lambda _: None):

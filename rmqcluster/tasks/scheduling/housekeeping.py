@@ -17,7 +17,8 @@ from rmqcluster.errors import OperationRefused
 from rmqcluster.protocol.messages import Offer, decode
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.scheduling.rules import Undelivered
-from rmqcluster.tasks.storage.catalog import DEFINITIONS, of_row
+from rmqcluster.tasks.storage.catalog import of_row
+from rmqcluster.tasks.storage.compatibility import DEFINITIONS
 from rmqcluster.tasks.storage.database import Connection, DatabaseUnavailable, audit, translated
 from rmqcluster.tasks.storage.submit import insert
 from rmqcluster.text import printable

@@ -14,7 +14,8 @@ from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.scheduling.rounds import Change, Heard, RowsLocked
 from rmqcluster.tasks.scheduling.rules import Cancelled, TimeOver
-from rmqcluster.tasks.storage.catalog import DEFINITIONS, of_row
+from rmqcluster.tasks.storage.catalog import of_row
+from rmqcluster.tasks.storage.compatibility import DEFINITIONS
 from rmqcluster.tasks.storage.database import Connection, Deposed, audit, translated
 from rmqcluster.tasks.storage.schema import FINISHED
 

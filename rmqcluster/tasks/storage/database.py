@@ -18,7 +18,8 @@ from rmqcluster.config.sources import Reader
 from rmqcluster.errors import ConfigurationError, RmqclusterError
 from rmqcluster.tasks.errors import DatabaseUnavailable as DatabaseUnavailable
 from rmqcluster.tasks.errors import TablesMissing
-from rmqcluster.tasks.storage.schema import EXTENSIONS, LOCK, MIGRATIONS, ORIGIN, TABLES, revisions
+from rmqcluster.tasks.storage.compatibility import CREATE_SIDE_TABLES
+from rmqcluster.tasks.storage.schema import LOCK, MIGRATIONS, TABLES, revisions
 from rmqcluster.tasks.storage.steps import Bracket, Statement, Steps, bracketed, drive
 
 # A host that is gone is noticed within seconds, with and without unanswered bytes.
@@ -183,7 +184,7 @@ def migrate(where: str) -> None:
             connection.exec_driver_sql(f"select pg_advisory_xact_lock({LOCK})")
             config.attributes["connection"] = connection
             command.upgrade(config, "head")
-            connection.exec_driver_sql(ORIGIN + EXTENSIONS)
+            connection.exec_driver_sql(CREATE_SIDE_TABLES)
     except CommandError as error:
         raise ConfigurationError(
             f"the database has a schema that this version does not know ({error}): update rmqcluster"

@@ -1,6 +1,6 @@
 """What the operator asks of the tables: one query for each list."""
 
-from rmqcluster.tasks.storage import catalog
+from rmqcluster.tasks.storage import compatibility
 
 TASKS = """
     select id, definition, state, priority, attempt, submitted_at, error from task
@@ -11,15 +11,15 @@ SUMMARY = """
         count(*) filter (where state = 'succeeded') as succeeded,
         count(*) filter (where state in ('failed', 'expired')) as failed
     from task group by definition order by definition"""
-WORKERS = """
+WORKERS = f"""
     select name, tier, slots, running, draining, cardinality(functions) as functions, account, protections,
         now() - seen_at as silent
-    from worker left join worker_extension e using (id, seen_at)
-    where seen_at > now() - interval '1 minute' order by tier, name"""
+    from {compatibility.WORKERS}
+    where seen_at > now() - interval '1 minute' order by tier, name"""  # noqa: S608 - made of constants
 DEFINITIONS = f"""
-    select name, version, enabled, coalesce(nullif(content->>'run', '{catalog.UNKNOWN_PROGRAM}'), '') as run,
+    select name, version, enabled, {compatibility.PROGRAM} as run,
         coalesce(content->>'function', '') as function, coalesce(content->>'tier', 'small') as tier, next_run
-    from {catalog.DEFINITIONS} order by name"""  # noqa: S608 - made of constants
+    from {compatibility.DEFINITIONS} order by name"""  # noqa: S608 - made of constants
 DEAD_LETTERS = """
     select number, at, exchange, routing_key, reason, length(body) as bytes, requeued from dead_letter
     order by number"""

@@ -9,8 +9,9 @@ from uuid import UUID
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of
+from rmqcluster.tasks.storage.compatibility import query
 from rmqcluster.tasks.storage.schema import WAKE
-from rmqcluster.tasks.storage.steps import Statement, Steps, query
+from rmqcluster.tasks.storage.steps import Statement, Steps
 from rmqcluster.tasks.storage.submit import Submission, submit_one
 from rmqcluster.text import printable
 

@@ -12,6 +12,7 @@ from psycopg import sql
 
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.tasks.errors import DatabaseUnavailable
+from rmqcluster.tasks.storage.compatibility import IS_EXTENDED
 from rmqcluster.tasks.storage.database import TIMEOUTS, Connection, audit, connect, translated
 from rmqcluster.tasks.storage.records import READABLE
 from rmqcluster.tasks.storage.schema import GUARDS, LOCK
@@ -40,11 +41,11 @@ _REFUSE = """
 _TURN = f"select pg_advisory_xact_lock({LOCK})"  # two grants at once fail each other, and a restore drops the tables
 # A new trigger waits for open transactions that have written to its table, and the leader waits behind it.
 _GUARD = f"set local lock_timeout = '300ms'; {GUARDS}; set local lock_timeout = '{TIMEOUTS['lock_timeout']}'"
-_TABLES = """
+_TABLES = f"""
     select current_database() as database, nspname as schema, pg_get_userbyid(relowner) as owner,
         pg_has_role(relowner, 'usage') as is_ours, to_regproc('task_refuse') is not null as is_guarded,
-        to_regclass('worker_extension') is not null as is_extended
-    from pg_class join pg_namespace n on n.oid = relnamespace where pg_class.oid = 'task'::regclass"""
+        {IS_EXTENDED} as is_extended
+    from pg_class join pg_namespace n on n.oid = relnamespace where pg_class.oid = 'task'::regclass"""  # noqa: S608
 _ROLE = """
     select shobj_description(oid, 'pg_authid') as mark, rolname in (current_user, session_user) as is_me
     from pg_roles where rolname::text = %s"""

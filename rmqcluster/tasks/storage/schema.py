@@ -2,54 +2,16 @@
 
 from pathlib import Path
 
+from rmqcluster.tasks.storage.compatibility import SIDE_TABLES
+
 MIGRATIONS = Path(__file__).parents[1] / "migrations"
 LOCK = 0x726D71  # of PostgreSQL's advisory locks
 WAKE, FINISHED = "rmqcluster_tasks", "rmqcluster_finished"  # channels: work for the leader; a task has ended
 STARTING = 0, "submitted"  # rule and reason of the first line of a history
 # The leader locks `scheduler` first, so whoever locks them all does too.
-TABLES = (
-    *("scheduler", "definition", "task", "attempt", "history", "audit", "worker", "dead_letter", "task_origin"),
-    *("definition_extension", "worker_extension", "reservation"),
-)
+TABLES = ("scheduler", "definition", "task", "attempt", "history", "audit", "worker", "dead_letter", *SIDE_TABLES)
 LANDMARK = "scheduler.database"  # an exchange that exists once the cluster has had a task database
 
-# Not a migration: schedulers of earlier releases refuse a revision that they do not know, and ignore a table.
-# `known`: the cluster had no database before this one, or the operator has restored or accepted it. One that
-# schedulers have led before is not blank. `lost`: it is not known, and the cluster had one.
-ORIGIN = """
-create table if not exists task_origin (
-    one boolean primary key default true check (one),
-    created_at timestamptz not null default now(),
-    known boolean not null,
-    lost boolean not null default false
-);
-insert into task_origin (known) select exists (select from audit) on conflict do nothing;
-"""
-# Tables for the same reason, and not columns: a new column fails the prepared `select *` of a program that runs.
-EXTENSIONS = """
-create table if not exists definition_extension (
-    name text primary key,
-    version integer not null,
-    content jsonb not null
-);
-create table if not exists worker_extension (
-    id text primary key,
-    takes_direct_offers boolean not null,
-    functions text[] not null,
-    secrets text[] not null,
-    draining boolean not null,
-    seen_at timestamptz not null
-);
-create table if not exists reservation (  -- running tasks whose workers have no slot for them yet
-    task uuid primary key,
-    token text not null
-);
-"""
-EMPTY_EXTENSIONS = {  # what a query joins in their place while they are missing
-    "definition_extension": "(select '' as name, 0 as version, null::jsonb as content limit 0)",
-    "worker_extension": """(select '' as id, false as takes_direct_offers, null::text[] as functions,
-        null::text[] as secrets, false as draining, now() as seen_at limit 0)""",
-}
 # Rights on columns do not limit values. These triggers do, for roles that have no right on the whole table, once
 # `roles.grant` has created their function.
 GUARDS = """

@@ -6,11 +6,10 @@ Each call is a generator. It yields what it needs done, and is sent the rows or 
 from asyncio import CancelledError
 from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from rmqcluster.tasks.errors import DatabaseUnavailable, TablesMissing
-from rmqcluster.tasks.storage.schema import EMPTY_EXTENSIONS
+from rmqcluster.tasks.errors import DatabaseUnavailable
 
 T = TypeVar("T")
 Steps = Generator[Any, Any, T]  # yields a Statement, a list of them for one transaction, or an Interval
@@ -56,21 +55,6 @@ def bracketed(statements: Sequence[Statement], bracket: Bracket | None) -> Steps
         raise
     if bracket is not None:
         yield Statement(bracket.end)
-    return rows
-
-
-def query(statement: Statement, *, after: Sequence[Statement] = ()) -> Steps[list[Any]]:
-    """Its rows. Joined tables that an earlier release's scheduler has not created count as empty."""
-    rows: list[Any]
-    try:
-        rows = yield [*after, statement]
-    except TablesMissing:
-        text = statement.text
-        for table, empty in EMPTY_EXTENSIONS.items():
-            text = text.replace(f"join {table} ", f"join {empty} ")
-        if text == statement.text:
-            raise
-        rows = yield [*after, replace(statement, text=text)]
     return rows
 
 

@@ -12,9 +12,10 @@ from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX
 from rmqcluster.protocol.queues import PRIORITIES
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.storage import catalog
+from rmqcluster.tasks.storage.compatibility import DEFINITIONS, query
 from rmqcluster.tasks.storage.database import Connection, execute
 from rmqcluster.tasks.storage.schema import STARTING, WAKE
-from rmqcluster.tasks.storage.steps import Interval, Statement, Steps, drive, listed, query
+from rmqcluster.tasks.storage.steps import Interval, Statement, Steps, drive, listed
 from rmqcluster.text import printable
 
 MAP_TASKS_MAX, MAP_BYTES_MAX = 250_000, 256 * 1024 * 1024  # the statement must end within its timeout
@@ -27,7 +28,7 @@ _INSERT = f"""
     with defined as (
         select name, coalesce(content->>'priority', 'normal') as priority, function, content->>'run' as run,
             %(function)s::text is null or (function <> '' and %(function)s::text in (function, '')) as fits
-        from {catalog.DEFINITIONS}, coalesce(content->>'function', '') as function where name = %(name)s),
+        from {DEFINITIONS}, coalesce(content->>'function', '') as function where name = %(name)s),
     made as (
         insert into task (id, definition, key, payload, priority, ready_at, deadline, submitted_by)
         select id, name, %(key)s, substring(%(payloads)b::bytea from start for size), coalesce(%(priority)s, priority),
