@@ -18,6 +18,8 @@ RANGES = {"memory_bytes": (0, 2**62), "exit_code": (-1000, 1000)}  # other numbe
 LIST_MAX = 10_000
 # Of the line of JSON. The longest is an offer whose environment is all escapes; the fullest is a report.
 LINE_BYTES_MAX, VALUES_MAX = 3 * 1024 * 1024, 32_000
+# A code, so never reword it: workers of every release copy a `Drop`'s reason, and nothing else, into their `Release`.
+PREEMPTED = "a task of high priority needs its slot"
 OPTIONAL = (
     "function",
     "functions",
@@ -156,6 +158,10 @@ class Release(TaskMessage):
     ticket: Ticket
     reason: str
     started: bool
+
+    @property
+    def was_preempted(self) -> bool:
+        return self.reason == PREEMPTED
 
 
 @dataclass(frozen=True, slots=True)

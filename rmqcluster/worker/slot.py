@@ -33,7 +33,7 @@ from rmqcluster.worker.masking import Masker, shortened
 from rmqcluster.worker.refusals import NotAllowed, NotHere
 from rmqcluster.worker.secret_files import read_secret, secret_names
 from rmqcluster.worker.users import unreadable
-from rmqcluster.worker.watch import ORDERED, TOO_LONG, Meter, RunLost, Running, watch
+from rmqcluster.worker.watch import TOO_LONG, Meter, RunLost, Running, watch
 
 LOG_CHARACTERS = ERROR_CHARACTERS = 8192
 SPARE_THREADS = 1000  # the kernel counts threads as processes, and those of other containers' slots with the same user
@@ -53,6 +53,7 @@ class _Outcome:
     log: str = ""
     output: bytes = b""
     raised: bool = False
+    was_cut_short: bool = False  # by a limit or an order
     meter: Meter | None = None  # once it has begun
 
 
@@ -161,7 +162,7 @@ class Slot:
             application.begin(pipes)
             self._watch(application, pipes, offer.limits, one)
             died_idle = had_child and not application.has_child and pipes.has_unread_input
-        if died_idle and one.error != ORDERED:
+        if died_idle and not self._connection.poll():  # or it has the order to end
             one.error, one.meter = "", None
             self._call(offer, here, secrets, one)
 
@@ -174,7 +175,7 @@ class Slot:
             one.log = pipes.stderr.decode("utf-8", "replace")
         why = why or (TOO_LONG if pipes.is_stdout_full else "")
         one.error, one.again = why or _in_words(ending.code), ending.code == TRY_AGAIN and not why
-        one.code, one.output = ending.code, pipes.stdout[:PAYLOAD_BYTES_MAX]
+        one.code, one.output, one.was_cut_short = ending.code, pipes.stdout[:PAYLOAD_BYTES_MAX], bool(why)
 
 
 def _read_exception(one: _Outcome, masker: Masker) -> None:
@@ -183,7 +184,7 @@ def _read_exception(one: _Outcome, masker: Masker) -> None:
         one.error = "" if one.output else "ended without a result"
         return
     output, one.output = one.output, b""
-    if one.code in (RAISED, TRY_AGAIN) and one.error == _in_words(one.code):
+    if one.code in (RAISED, TRY_AGAIN) and not one.was_cut_short:
         with suppress(ValueError, TypeError, KeyError):
             given = parse_json(output)
             told = masker.exception(*(str(given[name]) for name in ("type", "message", "traceback")))

@@ -124,7 +124,7 @@ def watch(running: Running, pipes: Pipes, meter: Meter, limits: Limits, orders: 
             return why or peak, ending
         now = time.monotonic()
         reason = meter.look(now) if now >= meter.look_at else ""
-        if reason == _too_big(limits):  # no grace: it would go on growing
+        if meter.memory_bytes > limits.memory_bytes:  # no grace: it would go on growing
             killed_at = min(killed_at, now)
         if now >= ends_at:
             reason = f"ran for longer than {limits.wall_seconds:g} s"

@@ -13,10 +13,10 @@ from cluster import Cluster, drain, never
 from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.demo import proc, tasks
+from rmqcluster.protocol.messages import PREEMPTED
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.scheduling.leader import CLAIM_SECONDS, LEASE_SECONDS
-from rmqcluster.tasks.scheduling.rules import PREEMPTED
 from rmqcluster.worker.worker import DISK_FULL
 
 

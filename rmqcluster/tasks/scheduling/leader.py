@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
+from rmqcluster.protocol import messages
 from rmqcluster.protocol.messages import BarrierMarker, Drop, Grant, Release, Result, TaskClaim, Ticket, WorkerReport
 from rmqcluster.protocol.pace import NO_ROOM, WAIT_SECONDS, ahead, gather_seconds
 from rmqcluster.protocol.queues import TIERS
@@ -19,7 +20,6 @@ from rmqcluster.tasks.scheduling.barrier import Barrier
 from rmqcluster.tasks.scheduling.capacity import Capacity, Room, Turns, to_preempt
 from rmqcluster.tasks.scheduling.rounds import Change, Decisions, Dispatch, Heard, Reply, TaskStore
 from rmqcluster.tasks.scheduling.rules import (
-    PREEMPTED,
     Cancelled,
     Case,
     Event,
@@ -225,7 +225,7 @@ class Leader:
             account=heard.account if heard and claims else task.account,
             failures=task.failures + verdict.counts,
             postponed=task.postponed + bool(result and result.again and not verdict.counts),
-            preempted=task.preempted + (isinstance(event, Release) and event.reason == PREEMPTED),
+            preempted=task.preempted + (isinstance(event, Release) and event.was_preempted),
             is_reserved=verdict.reserves,
         )
         self._decided.changes.append(Change(changed, task.state, verdict, _actor(event, heard), result))
@@ -339,7 +339,7 @@ class Leader:
         rooms = {name: one.room(now) for name, one in self._workers.items() if not one.report.draining}
         for task in to_preempt(waiting, self._tasks, rooms):
             self._preempting[task.id] = now
-            self._decided.acts.append(Reply(self._workers[task.worker].reply_to, Drop(task.ticket, PREEMPTED)))
+            self._decided.acts.append(Reply(self._workers[task.worker].reply_to, Drop(task.ticket, messages.PREEMPTED)))
 
 
 def _can_run(rooms: Iterable[Room], definition: Definition) -> bool:

@@ -14,7 +14,6 @@ POSTPONED_MAX = 100
 BACKOFF_SECONDS_MAX = 3600.0
 JITTER = 0.25  # the share by which a backoff may be longer
 UNDELIVERED_SECONDS = 5.0  # before an offer that the brokers gave back is made again
-PREEMPTED = "a task of high priority needs its slot"
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,17 +1,17 @@
 """Tasks that not every worker can run are offered to one that can."""
 
+import json
 from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
 
 from rmqcluster.protocol.bundles import BUNDLE, packed, unpacked
-from rmqcluster.protocol.messages import Drop, Limits, Offer, Result, TaskClaim, WorkerReport
+from rmqcluster.protocol.messages import PREEMPTED, Drop, Limits, Offer, Result, TaskClaim, WorkerReport, decode
 from rmqcluster.protocol.pace import gather_seconds
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.scheduling.leader import Dispatch, Heard, Leader, Reply, TaskStore
-from rmqcluster.tasks.scheduling.rules import PREEMPTED
 
 RESIZE = Definition("resize", function="shop:resize", secrets=("key",))
 WAITING = Task("id", "resize", "small", "normal", 3, 5.0, needs=RESIZE.needs)
@@ -139,3 +139,9 @@ def test_a_worker_without_slots_has_no_room_however_many_tasks_it_has_just_ended
     result = Result("one", term.tasks["id"].ticket, "resize", "", False, 0, 0.0, 0.0, 0, "", b"")
     term.tasks["next"] = replace(program, id="next")
     assert term.offers([Heard(result, "account", "one"), report("one", slots=0, trusts="")], 1.1) == []
+
+
+@pytest.mark.parametrize(("reason", "expected"), [("a task of high priority needs its slot", True), ("other", False)])
+def test_a_preemption_is_known_by_the_reason_that_every_release_sends(reason, expected):
+    sent = {"worker": "w", "ticket": {"task": "t", "attempt": 1, "token": "k"}, "reason": reason, "started": True}
+    assert decode("returned", json.dumps(sent).encode()).was_preempted is expected
