@@ -15,7 +15,7 @@ from rmqcluster.broker.node.existing import ExistingCluster, read_existing
 from rmqcluster.broker.node.files import write_cookie
 from rmqcluster.broker.version import Scripts, find_scripts
 from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core.model import Purpose
+from rmqcluster.core.model import Announcement, Purpose
 from rmqcluster.core.records import Boot
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
 from rmqcluster.process.children import Children
@@ -27,6 +27,18 @@ class AdoptionPlan:
     items: Sequence[PlanItem]
     stamp: str  # of the settings that it was made with
     warnings: Sequence[str] = ()  # about the configuration files, such as a port that would move
+
+    def refusal(self, announced: Sequence[Announcement], asked: str) -> str | None:
+        """Why this plan does not show what adopting the members in Redis would change."""
+        members = [member for member in announced if member.mutual]
+        if self.versions.keys() != {member.node for member in members}:
+            return f"{asked} does not list the members that report to Redis: name one of them with --node"
+        if others := ", ".join(sorted(member.node for member in members if member.wanted != self.stamp)):
+            return (
+                f"the accounts, definitions, size or RabbitMQ here differ from those of {others}, so what would change "
+                "is unknown: configure all members alike, and run this with their settings"
+            )
+        return None
 
     def as_json(self) -> dict[str, object]:
         return {"members": self.versions, "differences": [asdict(one) for one in self.items], "warnings": self.warnings}

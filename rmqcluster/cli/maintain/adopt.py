@@ -46,13 +46,7 @@ def adopt(session: Session, mode: Mode, plan: bool, node: str | None) -> int:
         return nothing_to_do(mode, "rmqcluster has founded or adopted this cluster")
     refuse(guards.adopt(view))
     found = plan_adoption(session.settings, nodes)
-    if found.versions.keys() != {one.node for one in members_said if one.mutual}:
-        refuse(f"{nodes[0]} does not list the members that report to Redis: name one of them with --node")
-    if others := ", ".join(sorted(one.node for one in members_said if one.mutual and one.wanted != found.stamp)):
-        refuse(
-            f"the accounts, definitions, size or RabbitMQ here differ from those of {others}, so what would change is "
-            "unknown: configure all members alike, and run this with their settings"
-        )
+    refuse(found.refusal(members_said, nodes[0]))
     follows = (
         *_in_words(found.items, CONSENT),
         "From then on rmqcluster also replaces lost members and moves leaders.",

@@ -10,31 +10,24 @@ import click
 
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.hints import hint
-from rmqcluster.cli.maintain.turns import TIMEOUT_SECONDS, OperationSeries
 from rmqcluster.cli.session import Session, command_options, echo_json
-from rmqcluster.cli.terminal import Say, waiting_for
-from rmqcluster.control import guards, members, plans, scaling
+from rmqcluster.cli.terminal import waiting_for
+from rmqcluster.control import guards, members, plans
 from rmqcluster.control.names import resolve
 from rmqcluster.control.plans import Plan
 from rmqcluster.control.request import SENTENCE_CHARACTERS, OperationRequest, check_free, refuse
 from rmqcluster.core.model import StoreView
-from rmqcluster.core.operations import UNFINISHED, OperationKind
-from rmqcluster.errors import Busy, ExitCode, OperationRefused, RmqclusterError
+from rmqcluster.core.operations import OperationKind
+from rmqcluster.errors import ExitCode
 from rmqcluster.operate.losses import losses
 from rmqcluster.operate.operation_progress import OperationOutcome, ask
-from rmqcluster.retry import Retry, changes
+from rmqcluster.operate.waiting import TIMEOUT_SECONDS, drain_when_safe, spread_replicas
 from rmqcluster.status.format import name, shown
 
 F = TypeVar("F", bound=Callable[..., Any])
 Guard = Callable[[StoreView, str], str | None]
 LOSSES = "what only its old disk has"
 DRAIN_SECONDS = 600.0
-
-
-class NotSafeInTime(RmqclusterError):
-    """No safe moment came within the timeout; nothing was changed."""
-
-    exit_code = ExitCode.TRY_AGAIN
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,21 +69,14 @@ def failover(session: Session, mode: Mode, target: str | None) -> int:
 @operation_options()
 def rebalance(session: Session, mode: Mode, replicas: bool, timeout: float) -> int:
     """Spread the leaders of the quorum queues over the running members. Publishers may pause for a moment."""
-    if replicas:
-        return _spread(session, mode, timeout)
-    view = session.store.snapshot()
-    return _carry_out_plan(session, mode, view, plans.rebalance(view))
-
-
-def _spread(session: Session, mode: Mode, seconds: float) -> int:
+    if not replicas:
+        view = session.store.snapshot()
+        return _carry_out_plan(session, mode, view, plans.rebalance(view))
     if not mode.follow:
         raise click.UsageError("--replicas may take several operations, so it does not go with --no-wait")
     confirm(mode, ("Replicas are copied to other members, then leaders move; publishers may pause for a moment.",))
     with waiting_for("rebalance --replicas", say) as tell:
-        outcome = OperationSeries(session, scaling.spreading, seconds, tell).follow(
-            lambda done: UNFINISHED not in done.text
-        )
-    assert outcome is not None, "there is always a request"
+        outcome = spread_replicas(session, timeout, tell)
     return show(outcome, mode)
 
 
@@ -109,26 +95,8 @@ def drain(session: Session, mode: Mode, node: str, wait: bool, timeout: float) -
         return _carry_out_plan(session, mode, view, plan)
     confirm(mode, plan.follows)
     with waiting_for(plan.request.words, say) as tell:
-        outcome = _drain_when_safe(session, plan.request, timeout, tell)
+        outcome = drain_when_safe(session, plan.request, timeout, tell)
     return show(outcome, mode)
-
-
-def _drain_when_safe(session: Session, wanted: OperationRequest, seconds: float, say: Say) -> OperationOutcome:
-    """Retry until the timeout. Raises NotSafeInTime with the last refusal."""
-
-    def drained() -> OperationOutcome:
-        refuse(guards.drain(session.store.snapshot(), wanted.subject))
-        outcome = ask(session, wanted, follow=True, say=say)
-        if outcome.word == "refused":
-            raise OperationRefused(f"refused: {outcome.text}")
-        return outcome
-
-    tell = changes(lambda words: say(f"waiting until it is safe: {words}"))
-    safely = Retry(seconds, session.settings.policy.heartbeat_seconds, (OperationRefused, Busy))
-    try:
-        return safely.call(drained, lambda error: tell(str(error)))
-    except (OperationRefused, Busy) as error:
-        raise NotSafeInTime(f"not safe within {seconds:g} s. {shown(str(error), SENTENCE_CHARACTERS)}") from error
 
 
 def _of_member(kind: OperationKind, guard: Guard, help_text: str, *follows: str) -> click.Command:

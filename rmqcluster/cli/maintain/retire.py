@@ -7,16 +7,13 @@ import click
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.hints import hint
 from rmqcluster.cli.maintain.operation_commands import Mode, confirm, nothing_to_do, say, show
-from rmqcluster.cli.maintain.turns import TIMEOUT_SECONDS, OperationSeries
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import waiting_for
 from rmqcluster.control import members, scaling
 from rmqcluster.control.names import resolve_any
-from rmqcluster.control.request import SENTENCE_CHARACTERS, refuse
-from rmqcluster.core.model import StoreView
-from rmqcluster.core.placement import NOBODY_STAYS, classic_refusal
+from rmqcluster.control.request import refuse
 from rmqcluster.errors import BrokerUnavailable, ExitCode
-from rmqcluster.operate.losses import classic_queues
+from rmqcluster.operate.waiting import TIMEOUT_SECONDS, OperationSeries, retirement_refusals
 from rmqcluster.status.format import shown
 
 
@@ -35,14 +32,14 @@ def retire(session: Session, nodes: tuple[str, ...], plan: bool, yes: bool, time
     view, mode = session.store.snapshot(), Mode(yes, True, as_json)
     leaving = frozenset(resolve_any(node, members.known(view) | session.brokers.keys()) for node in nodes)
     if plan:
-        return _show_plan(_refusals(session, view, leaving), leaving, as_json)
+        return _show_plan(retirement_refusals(session, view, leaving), leaving, as_json)
     next_turn = partial(scaling.retirement, leaving=leaving)
     first = OperationSeries(session, next_turn, timeout, say).upcoming()
     if first is None:
         return nothing_to_do(mode, f"the cluster does not list {_named(leaving)}")
     left = first.lost or leaving
     try:
-        refuse("; ".join(_refusals(session, session.store.snapshot(), left)) or None)
+        refuse("; ".join(retirement_refusals(session, session.store.snapshot(), left)) or None)
     except BrokerUnavailable as error:
         say(f"the queues cannot be read from here ({error}); the members check them before any change")
     confirm(mode, (f"Leaving the cluster for good: {_named(left)}.", "Replicas move first, then clients reconnect."))
@@ -56,15 +53,6 @@ def retire(session: Session, nodes: tuple[str, ...], plan: bool, yes: bool, time
     else:
         click.echo(f"done: {words}")
     return int(ExitCode.OK)
-
-
-def _refusals(session: Session, view: StoreView, leaving: frozenset[str]) -> list[str]:
-    """What no waiting cures. Raises BrokerUnavailable."""
-    listed = members.listed(view)
-    if listed and listed <= leaving:
-        return [NOBODY_STAYS]
-    found = classic_queues(session, view, leaving)
-    return [shown(classic_refusal(node, labels), SENTENCE_CHARACTERS) for node, labels in found.items()]
 
 
 def _show_plan(refusals: list[str], leaving: frozenset[str], as_json: bool) -> int:

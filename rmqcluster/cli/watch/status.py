@@ -2,7 +2,6 @@
 
 import json
 import os
-from collections.abc import Callable
 from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING
@@ -17,7 +16,7 @@ from rmqcluster.errors import BrokerUnavailable, ExitCode
 from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.operate.postgres import WELL, postgres_word
 from rmqcluster.operate.status_sources import read_status
-from rmqcluster.retry import Retry, changes
+from rmqcluster.operate.waiting import wait_for_members
 from rmqcluster.status.model import Status
 from rmqcluster.status.text import health_text, member_table, member_word, redis_word, status_text
 
@@ -25,7 +24,6 @@ if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part
 
 REFRESH_SECONDS = 2.0
-POLL_SECONDS = 0.5
 PEERS_SECONDS = 0.5
 
 
@@ -91,20 +89,9 @@ def health(session: Session, as_json: bool) -> int:
 @command_options()
 def wait(session: Session, nodes: int | None, whole: bool, timeout_seconds: float, as_json: bool) -> int:
     """Wait until so many members are confirmed and registered. Exits 69 on timeout."""
-    wanted = nodes or session.settings.policy.size
-    found: Status
-
-    def missing(tell: Callable[[str], str]) -> str:
-        nonlocal found
-        found = read_status(session)
-        without_supervisor = len(found.unconverted) if whole and nodes is None else 0
-        if len(found.proven) + without_supervisor < wanted:
-            return tell(f"waiting for {wanted} confirmed and registered members: {_progress(found)}")
-        return tell(f"waiting for full replication: {found.not_whole}") if whole and found.not_whole else ""
-
     with terminal.waiting_for("the members", partial(say, err=True)) as report:
-        left = Retry(timeout_seconds, POLL_SECONDS).until_gone(partial(missing, changes(report)))
-    if left:
+        found = wait_for_members(session, nodes, whole, timeout_seconds, report)
+    if found is None:
         say(f"not within {timeout_seconds:g} s. See: rmqcluster status", err=True)
         return int(ExitCode.UNREACHABLE)
     if as_json:
@@ -112,11 +99,3 @@ def wait(session: Session, nodes: int | None, whole: bool, timeout_seconds: floa
     else:
         click.echo(f"{len(found.proven)} members: {' '.join(found.proven)}")
     return int(ExitCode.OK)
-
-
-def _progress(found: Status) -> str:
-    if not found.redis_reachable:
-        return "Redis does not answer"
-    there = " ".join(found.proven) or "none so far"
-    others = [f"{m.node} {m.state or 'unknown'}" for m in found.members if not m.proven]
-    return there + (f"; {', '.join(others)}" if others else "")

@@ -6,9 +6,9 @@ import pytest
 from cli_bench import NODES, OPERATION_KEY, Executor
 from cli_scenes import A, B, C
 
-from rmqcluster.cli.maintain import turns
 from rmqcluster.core.model import View
 from rmqcluster.core.operations import OperationKind
+from rmqcluster.operate import waiting
 
 pytestmark = pytest.mark.redis
 KNOWN = frozenset(OperationKind)
@@ -16,8 +16,8 @@ KNOWN = frozenset(OperationKind)
 
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch):
-    monkeypatch.setattr(turns, "PATIENCE_SECONDS", 0.3)
-    monkeypatch.setattr(turns, "POLL_SECONDS", 0.05)
+    monkeypatch.setattr(waiting, "PATIENCE_SECONDS", 0.3)
+    monkeypatch.setattr(waiting, "POLL_SECONDS", 0.05)
 
 
 def announce(bench, nodes=NODES, running=None, **changes):
@@ -65,7 +65,7 @@ def test_members_retire_one_after_the_other_and_a_failure_is_repeated(three, run
     assert run("retire", B, C, "--yes")[:2] == (0, f"nothing to do: the cluster does not list {B}, {C}\n")
 
 
-@pytest.mark.parametrize(("answer", "attempts"), [("refused", 1), ("failed", turns.ATTEMPTS)])
+@pytest.mark.parametrize(("answer", "attempts"), [("refused", 1), ("failed", waiting.ATTEMPTS)])
 def test_it_ends_with_what_does_not_pass(three, run, answer, attempts):
     with leaving(three, answer) as played:
         code, _, said = run("retire", C, "--yes")
