@@ -7,6 +7,7 @@ from typing import Any, TypeVar
 import click
 
 from rmqcluster.cli.hints import FOR_DEMO, say
+from rmqcluster.errors import ExitCode
 from rmqcluster.operate.session import Session as Session
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -33,6 +34,12 @@ def command_options() -> Callable[[F], F]:
 
 def echo_json(document: object, *, indent: int | None = 2) -> None:
     click.echo(json.dumps(document, indent=indent))
+
+
+def echo_result(as_json: bool, document: object, text: str) -> int:
+    """Print what a command has done, in either form; returns its exit code."""
+    echo_json(document) if as_json else click.echo(text)
+    return int(ExitCode.OK)
 
 
 def warn(*lines: str) -> None:

@@ -7,13 +7,12 @@ import click
 from rmqcluster.broker.admin.adoption_plan import CONSENT, CONVERSION, PlanItem
 from rmqcluster.cli.hints import hint
 from rmqcluster.cli.maintain.operation_commands import Mode, carry_out, nothing_to_do, operation_options
-from rmqcluster.cli.session import Session, echo_json
+from rmqcluster.cli.session import Session, echo_result
 from rmqcluster.control import guards
 from rmqcluster.control.request import OperationRequest, refuse
 from rmqcluster.core.adoption import is_pending
 from rmqcluster.core.model import DiskKind
 from rmqcluster.core.operations import OperationKind
-from rmqcluster.errors import ExitCode
 from rmqcluster.operate.adoption import plan_adoption
 from rmqcluster.status.format import in_full
 from rmqcluster.text import is_node_name
@@ -38,8 +37,7 @@ def adopt(session: Session, mode: Mode, plan: bool, node: str | None) -> int:
         members = [f"{name}: RabbitMQ {version or 'unknown'}" for name, version in found.versions.items()]
         lines = [*members, *_in_words(found.items, CONVERSION), *_in_words(found.items, CONSENT)]
         lines += [f"warning: {line}" for line in found.warnings]
-        echo_json(found.as_json()) if mode.as_json else click.echo(hint("\n".join(lines)))
-        return int(ExitCode.OK)
+        return echo_result(mode.as_json, found.as_json(), hint("\n".join(lines)))
     view = session.store.snapshot()
     members_said = [one for one in view.announcements.values() if one.disk is DiskKind.DATA]
     if members_said and not is_pending(view.announcements.values()):

@@ -2,7 +2,7 @@
 
 import click
 
-from rmqcluster.cli.session import Session, command_options, echo_json, warn
+from rmqcluster.cli.session import Session, command_options, echo_result, warn
 from rmqcluster.core.model import StoreView
 from rmqcluster.errors import OperationRefused
 from rmqcluster.status.format import names, shown
@@ -21,11 +21,7 @@ def clear(session: Session, identity: bool, cluster_id: str | None, yes: bool, a
         raise click.UsageError("--identity --yes also needs --id with the cluster id")
     view = session.store.snapshot()
     done = _clear_identity(session, view, cluster_id, yes) if identity else _clear_state(session, view, yes)
-    if as_json:
-        echo_json({"cleared": done})
-    else:
-        click.echo(f"cleared: {', '.join(done)}")
-    return 0
+    return echo_result(as_json, {"cleared": done}, f"cleared: {', '.join(done)}")
 
 
 def _clear_state(session: Session, view: StoreView, yes: bool) -> list[str]:

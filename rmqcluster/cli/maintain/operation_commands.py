@@ -10,7 +10,7 @@ import click
 
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.hints import hint
-from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.terminal import waiting_for
 from rmqcluster.control import guards, members, plans
 from rmqcluster.control.names import resolve
@@ -191,8 +191,4 @@ def say(words: str) -> None:
 
 
 def nothing_to_do(mode: Mode, words: str) -> int:
-    if mode.as_json:
-        echo_json({"operation": None, "outcome": "done", "text": words})
-    else:
-        click.echo(f"nothing to do: {words}")
-    return int(ExitCode.OK)
+    return echo_result(mode.as_json, {"operation": None, "outcome": "done", "text": words}, f"nothing to do: {words}")

@@ -5,7 +5,7 @@ from contextlib import suppress
 import click
 
 from rmqcluster.cli.hints import say
-from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.config import parse
 from rmqcluster.control import pauses
 from rmqcluster.operate.operation_progress import operator
@@ -32,12 +32,8 @@ def seconds_of(_context: click.Context, _option: click.Parameter, text: str | No
 def pause(session: Session, seconds: float, why: str, as_json: bool) -> int:
     """Stop automatic actions for a while: no label moves, nothing is replaced, grown or rebalanced."""
     found = pauses.pause(session.store, seconds, why, operator())
-    if as_json:
-        echo_json(found)
-    else:
-        say(
-            f"paused for {duration(seconds)}, {found['paused']}. It expires by itself; to end it now: rmqcluster resume"
-        )
+    text = f"paused for {duration(seconds)}, {found['paused']}. It expires by itself; to end it now: rmqcluster resume"
+    echo_json(found) if as_json else say(text)
     return 0
 
 
@@ -46,8 +42,5 @@ def pause(session: Session, seconds: float, why: str, as_json: bool) -> int:
 def resume(session: Session, as_json: bool) -> int:
     """End a pause."""
     paused = pauses.resume(session.store, operator())
-    if as_json:
-        echo_json({"resumed": paused is not None, "was": paused})
-    else:
-        click.echo("no pause was active" if paused is None else f"resumed; was paused {shown(paused)}")
-    return 0
+    text = "no pause was active" if paused is None else f"resumed; was paused {shown(paused)}"
+    return echo_result(as_json, {"resumed": paused is not None, "was": paused}, text)

@@ -7,12 +7,12 @@ import click
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.hints import hint
 from rmqcluster.cli.maintain.operation_commands import Mode, confirm, nothing_to_do, say, show
-from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.session import Session, command_options, echo_result
 from rmqcluster.cli.terminal import waiting_for
 from rmqcluster.control import members, scaling
 from rmqcluster.control.names import resolve_any
 from rmqcluster.control.request import refuse
-from rmqcluster.errors import BrokerUnavailable, ExitCode
+from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.waiting import TIMEOUT_SECONDS, OperationSeries, retirement_refusals
 from rmqcluster.status.format import shown
 
@@ -32,7 +32,10 @@ def retire(session: Session, nodes: tuple[str, ...], plan: bool, yes: bool, time
     view, mode = session.store.snapshot(), Mode(yes, True, as_json)
     leaving = frozenset(resolve_any(node, members.known(view) | session.brokers.keys()) for node in nodes)
     if plan:
-        return _show_plan(retirement_refusals(session, view, leaving), leaving, as_json)
+        refusals = retirement_refusals(session, view, leaving)
+        lines = [f"would be refused: {words}" for words in refusals]
+        text = "\n".join(lines) or f"No classic queue would be lost with {_named(leaving)}."
+        return echo_result(as_json, {"refusals": refusals}, hint(text))
     next_turn = partial(scaling.retirement, leaving=leaving)
     first = OperationSeries(session, next_turn, timeout, say).upcoming()
     if first is None:
@@ -48,20 +51,8 @@ def retire(session: Session, nodes: tuple[str, ...], plan: bool, yes: bool, time
     if trouble is not None:
         return show(trouble, mode)
     words = f"retired {_named(left)}; stop {'it' if len(left) == 1 else 'them'} now"
-    if as_json:
-        echo_json({"operation": None, "outcome": "done", "text": words, "retired": sorted(left)})
-    else:
-        click.echo(f"done: {words}")
-    return int(ExitCode.OK)
-
-
-def _show_plan(refusals: list[str], leaving: frozenset[str], as_json: bool) -> int:
-    if as_json:
-        echo_json({"refusals": refusals})
-    else:
-        fine = f"No classic queue would be lost with {_named(leaving)}."
-        click.echo(hint("\n".join(f"would be refused: {words}" for words in refusals) or fine))
-    return int(ExitCode.OK)
+    outcome = {"operation": None, "outcome": "done", "text": words, "retired": sorted(left)}
+    return echo_result(as_json, outcome, f"done: {words}")
 
 
 def _named(nodes: frozenset[str]) -> str:

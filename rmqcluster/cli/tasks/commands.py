@@ -9,7 +9,7 @@ import click
 
 from rmqcluster.cli.durations import Seconds, point_in_time
 from rmqcluster.cli.hints import hint
-from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.tasks.definitions import dead, definitions
 from rmqcluster.cli.tasks.output import opened, plain, show_table, word
 from rmqcluster.config import files
@@ -58,8 +58,7 @@ def submit(
         found = tasks.submit(name, _payload(payload), key=key, priority=priority, not_before=first, deadline=last)
         if wait:
             return _tell(tasks.wait(found, WAIT_SECONDS), as_json)
-    echo_json({"task": found}) if as_json else click.echo(found)
-    return ExitCode.OK
+    return echo_result(as_json, {"task": found}, found)
 
 
 @task.command()
@@ -149,8 +148,7 @@ def explain(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
     """Say what a task waits for, or why it has ended."""
     with opened(session) as tasks:
         found = tasks.explain(id)
-    echo_json({"explanation": found}) if as_json else click.echo(hint(printable(found)))
-    return ExitCode.OK
+    return echo_result(as_json, {"explanation": found}, hint(printable(found)))
 
 
 @task.command()
@@ -161,8 +159,7 @@ def cancel(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
     with opened(session) as tasks:
         tasks.cancel(id)
         outcome = tasks.wait(id, WAIT_SECONDS)
-    echo_json({"task": outcome.task, "state": outcome.state}) if as_json else click.echo(outcome.state)
-    return ExitCode.OK
+    return echo_result(as_json, {"task": outcome.task, "state": outcome.state}, outcome.state)
 
 
 @task.command()
@@ -172,8 +169,7 @@ def retry(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
     """Submit a task that has failed once more, as a new one."""
     with opened(session) as tasks:
         found = tasks.retry(id)
-    echo_json({"task": found}) if as_json else click.echo(found)
-    return ExitCode.OK
+    return echo_result(as_json, {"task": found}, found)
 
 
 @task.command()
@@ -212,8 +208,7 @@ def accept_empty(session: Session, yes: bool, as_json: bool) -> int:
         if not yes:
             click.confirm("Keep this database, and let backups of it replace earlier ones?", abort=True, err=True)
         tasks.accept_empty()
-    echo_json({"outcome": "done"}) if as_json else click.echo("this is the cluster's task database from now on")
-    return ExitCode.OK
+    return echo_result(as_json, {"outcome": "done"}, "this is the cluster's task database from now on")
 
 
 @task.command()
@@ -223,8 +218,7 @@ def grant(session: Session, role: str, as_json: bool) -> int:
     """Let the PostgreSQL role ROLE submit, read and cancel tasks."""
     with opened(session) as tasks:
         tasks.grant(role)
-    echo_json({"outcome": "done"}) if as_json else click.echo(f"{role} may submit, read and cancel tasks")
-    return ExitCode.OK
+    return echo_result(as_json, {"outcome": "done"}, f"{role} may submit, read and cancel tasks")
 
 
 for _group in (definitions, dead):

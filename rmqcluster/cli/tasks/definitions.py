@@ -5,7 +5,7 @@ from typing import IO
 
 import click
 
-from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.tasks.output import opened, show_table
 from rmqcluster.config import files
 from rmqcluster.errors import ExitCode, WrongArgument
@@ -71,8 +71,7 @@ def _switch(enabled: bool) -> Callable[..., int]:
     def switch(session: Session, name: str, as_json: bool) -> int:
         with opened(session) as tasks:
             tasks.enable(name, enabled)
-        echo_json({"name": name, "enabled": enabled}) if as_json else click.echo("done")
-        return ExitCode.OK
+        return echo_result(as_json, {"name": name, "enabled": enabled}, "done")
 
     return switch
 

@@ -10,7 +10,7 @@ import click
 
 from rmqcluster.cli import terminal
 from rmqcluster.cli.hints import hint, say
-from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.core import bus_peers
 from rmqcluster.errors import BrokerUnavailable, ExitCode
 from rmqcluster.operate.management import ask_a_broker
@@ -94,8 +94,4 @@ def wait(session: Session, nodes: int | None, whole: bool, timeout_seconds: floa
     if found is None:
         say(f"not within {timeout_seconds:g} s. See: rmqcluster status", err=True)
         return int(ExitCode.UNREACHABLE)
-    if as_json:
-        echo_json(found.as_json())
-    else:
-        click.echo(f"{len(found.proven)} members: {' '.join(found.proven)}")
-    return int(ExitCode.OK)
+    return echo_result(as_json, found.as_json(), f"{len(found.proven)} members: {' '.join(found.proven)}")
