@@ -7,9 +7,10 @@ from types import ModuleType
 
 MOVED = {
     "scheduling": "barrier capacity housekeeping inbox leader metrics rounds rules scheduler store",
-    "storage": "catalog database listings origin password records roles schema steps submit",
+    "storage": "catalog database listings origin records roles schema steps submit",
 }
 PATHS = {f"{__package__}.{name}": f"{__package__}.{to}.{name}" for to in MOVED for name in MOVED[to].split()}
+PATHS[f"{__package__}.password"] = f"{__package__}.storage.database"
 
 
 class Redirector:

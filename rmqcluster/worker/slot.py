@@ -23,11 +23,10 @@ from rmqcluster.process.pipes import Pipes
 from rmqcluster.protocol.functions import as_json, variable_of
 from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX, Limits, Offer, Result, decode, encode
 from rmqcluster.strict_json import parse_json
-from rmqcluster.worker import scripts
 from rmqcluster.worker.application import Application
 from rmqcluster.worker.call import CANNOT_RUN, RAISED, TRY_AGAIN
 from rmqcluster.worker.disk import remove, remove_all
-from rmqcluster.worker.executables import Executable, find
+from rmqcluster.worker.executables import NOT_STARTED, Executable, find, why_not_started, wrong_line_endings
 from rmqcluster.worker.home import Home, oom_score
 from rmqcluster.worker.masking import Masker, shortened
 from rmqcluster.worker.refusals import NotAllowed, NotHere
@@ -137,9 +136,9 @@ class Slot:
             try:
                 pid = home.launch(Program([str(path)], environment, here, home.user, limits=limits), pipes)
             except CommandFailed as error:
-                raise NotAllowed(scripts.why_not_started(path) or str(error)) from None
+                raise NotAllowed(why_not_started(path) or str(error)) from None
             self._watch(Executable(pid, self._application.warm), pipes, offer.limits, one)
-        if one.code in scripts.NOT_STARTED and (cause := scripts.wrong_line_endings(path)):
+        if one.code in NOT_STARTED and (cause := wrong_line_endings(path)):
             one.error = f"{one.error}: {cause}"
 
     def _call(self, offer: Offer, here: Path, secrets: dict[str, str], one: _Outcome) -> None:

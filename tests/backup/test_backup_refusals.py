@@ -11,7 +11,7 @@ from rmqcluster.broker.definitions.export import omits_internal_exchanges
 from rmqcluster.broker.definitions.support import Target
 from rmqcluster.operate.backup import archive, brokers, restoring
 from rmqcluster.operate.backup.database import DatabaseFacts
-from rmqcluster.operate.backup.refusals import foreseen
+from rmqcluster.operate.backup.differences import foreseen
 
 FILE = Path("b.zip")
 BACKUP, RESTORE = ("backup", "b.zip"), ("restore", "b.zip")

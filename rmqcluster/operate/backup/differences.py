@@ -4,7 +4,7 @@ Nothing is ever deleted, and what identifies the running cluster stays its own.
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any
@@ -16,7 +16,6 @@ from rmqcluster.broker.definitions.reading import identity
 from rmqcluster.broker.definitions.support import Target
 from rmqcluster.operate.backup.contents import SECTIONS, Inventory, Row
 from rmqcluster.operate.backup.references import Reference, all_defined, defined, is_built_in, needed
-from rmqcluster.operate.backup.refusals import foreseen
 
 _OF_THE_CLUSTER = ("cluster_name", "cluster_tags", "internal_cluster_id", "imported_definition_hash")
 _IMMUTABLE = ("queues", "exchanges")
@@ -29,6 +28,7 @@ _COMPARED = {  # the other fields identify a row, or differ between versions of 
     "parameters": ("value",),
     "bindings": (),
 }
+_FEATURE = {"parameters": "component", "exchanges": "type"}
 
 
 class Effect(StrEnum):
@@ -209,3 +209,48 @@ def _essence(section: str, row: Row, of: Inventory) -> list[Any]:
 def _tags(row: Row) -> set[str]:
     tags = row.get("tags") or ""
     return {str(tag) for tag in (tags if isinstance(tags, list) else str(tags).split(",")) if tag}
+
+
+@dataclass(frozen=True, slots=True)
+class RowRefusal:
+    reason: str
+    rest: Row | None = None  # a policy that mirrors may also dead-letter, so it loses only the refused keys
+    plugin: str | None = None  # whose absence is the cause
+
+
+def foreseen(section: str, row: Row, target: Target) -> RowRefusal | None:
+    if section in _FEATURE and (plugin := target.lacks(row.get(_FEATURE[section]))):
+        return RowRefusal(_needs(row[_FEATURE[section]], plugin), plugin=plugin)
+    if section == "queues" and (keys := target.refused_arguments(row.get("arguments") or {})):
+        return RowRefusal(_refuses(target, keys), {**row, "arguments": _without(row["arguments"], keys)})
+    if section == "policies":
+        return _of_policy(row, target)
+    if row.get("component") == "operator_policy" and isinstance(row.get("value"), dict):
+        refusal = _of_policy(row["value"], target)
+        return refusal and RowRefusal(refusal.reason, refusal.rest and {**row, "value": refusal.rest})
+    return None
+
+
+def _of_policy(policy: Row, target: Target) -> RowRefusal | None:
+    definition = policy.get("definition")
+    if not isinstance(definition, dict) or not (keys := target.refused_keys(definition)):
+        return None
+    plugins = {key: plugin for key in keys if (plugin := target.lacks(key))}
+    reasons = [_needs(key, plugin) for key, plugin in plugins.items()]
+    if of_version := [key for key in keys if key not in plugins]:
+        reasons.append(_refuses(target, of_version))
+    kept = _without(definition, keys)
+    rest = {**policy, "definition": kept} if kept else None
+    return RowRefusal("; ".join(reasons), rest, next(iter(plugins.values()), None))
+
+
+def _needs(feature: str, plugin: str) -> str:
+    return f"{feature} needs {plugin} in enabled_plugins on all members"
+
+
+def _refuses(target: Target, keys: list[str]) -> str:
+    return f"RabbitMQ {target.version} refuses {', '.join(sorted(keys))}"
+
+
+def _without(given: Mapping[str, Any], keys: list[str]) -> Row:
+    return {key: value for key, value in given.items() if key not in keys}

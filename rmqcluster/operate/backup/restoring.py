@@ -3,7 +3,8 @@
 What is left to do follows from comparing again, so a restore that was killed is simply run again.
 """
 
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC
 from functools import partial
@@ -12,10 +13,18 @@ from pathlib import Path
 from rmqcluster.broker.definitions.reading import identity
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused, RmqclusterError
 from rmqcluster.operate.backup.archive import Archive, Dumped
-from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory
+from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory, Row
 from rmqcluster.operate.backup.database import DatabaseFacts, TaskDatabase
-from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect, NewReplica, deviations, missing_replicas
-from rmqcluster.operate.backup.importing import import_rows
+from rmqcluster.operate.backup.differences import (
+    WRITTEN,
+    Deviation,
+    Effect,
+    NewReplica,
+    deviations,
+    missing_replicas,
+    needs_refused,
+)
+from rmqcluster.operate.backup.references import Reference, defined, needed
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.taking import record
 from rmqcluster.retry import Retry
@@ -27,6 +36,7 @@ SETTLE_SECONDS, POLL_SECONDS = 60.0, 1.0
 AGAIN = "What was restored stays; to continue, run the same command again"
 WITHOUT_TASKS = " with --only definitions, as the tasks are restored"
 SKIP = "To go on without what is refused, add: --skip-refused"
+_ADDRESS = re.compile(r"://\S*")  # RabbitMQ quotes the URI of a shovel that it refuses, password included
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,3 +214,45 @@ def _check_database(file: Path, dumped: Dumped, facts: DatabaseFacts) -> None:
 
 def _refusal(words: str) -> OperationRefused:
     return OperationRefused(f"refused, nothing was changed: {words}")
+
+
+def import_rows(rows: Sequence[Deviation], declare: Callable[[dict[str, list[Row]]], object]) -> list[Deviation]:
+    """Returns those that were refused, each with its reason. Passes on every error of `declare` but CommandFailed.
+
+    `declare` raises CommandFailed only for HTTP 400; any other failure says nothing about a row.
+    RabbitMQ ends an import at the first row that it refuses, so a refused part is tried again in halves.
+    """
+    refused: list[Deviation] = []
+    absent: set[Reference | None] = set()
+
+    def refuse(deviation: Deviation, reason: str) -> None:
+        refused.append(replace(deviation, effect=Effect.REFUSE, reason=reason))
+        if deviation.effect is Effect.ADD:
+            absent.add(defined(deviation.section, deviation.row))
+
+    def attempt(part: Sequence[Deviation]) -> None:
+        possible = []
+        for deviation in part:
+            if lacking := next((x for x in needed(deviation.section, deviation.row) if x in absent), None):
+                refuse(deviation, needs_refused(lacking))
+            else:
+                possible.append(deviation)
+        try:
+            if possible:
+                declare(_document(possible))
+        except CommandFailed as error:
+            if len(possible) == 1:
+                refuse(possible[0], _ADDRESS.sub("://…", str(error)))
+            else:
+                attempt(possible[: len(possible) // 2])
+                attempt(possible[len(possible) // 2 :])
+
+    attempt(rows)
+    return refused
+
+
+def _document(rows: Sequence[Deviation]) -> dict[str, list[Row]]:
+    document: dict[str, list[Row]] = {}
+    for deviation in rows:
+        document.setdefault(deviation.section, []).append(deviation.row)
+    return document

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import psycopg
+from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg.rows import namedtuple_row
 
@@ -191,3 +192,14 @@ def migrate(where: str) -> None:
         ) from error
     except DBAPIError as error:  # a connection that was lost in the meantime, or a lock that was not free
         raise DatabaseUnavailable(f"PostgreSQL: {error.orig}") from error
+
+
+def change_password(where: str, password: str) -> None:
+    """Safe to repeat. Only a hash goes to the server, which may log statements. Raises DatabaseUnavailable."""
+    try:
+        connection = connect(where, "rmqcluster-rotate")
+    except DatabaseUnavailable:
+        connection = connect(make_conninfo(where, password=password), "rmqcluster-rotate")
+    with translated(), connection:
+        stored = connection.pgconn.encrypt_password(password.encode(), connection.info.user.encode()).decode()
+        connection.execute(sql.SQL("alter role current_user password {}").format(stored))
