@@ -80,7 +80,7 @@ def install_redis(demo: DemoState, *, keep_old: bool) -> None:
 
 def install_postgres(demo: DemoState, owner: Owner) -> DemoState:
     """It is started for this if need be. Raises PlatformUnavailable."""
-    from rmqcluster.tasks.storage.password import change_password
+    from rmqcluster.tasks.storage.database import change_password
 
     demo = tasks.with_postgres(demo, owner)
     try:
