@@ -5,7 +5,7 @@ from pathlib import Path
 
 import click
 
-from rmqcluster.cli.session import Session, command_options, echo_result
+from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.config.secrets import read_secret_file
 from rmqcluster.config.settings import Secret
 from rmqcluster.config.table import ERLANG_COOKIE
@@ -18,7 +18,7 @@ from rmqcluster.operate.cookie_rotation import CookieRotation
 @click.option("--plan", is_flag=True, help="Only check that all members can switch; change nothing.")
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @command_options()
-def switch_cookie(session: Session, file: Path | None, plan: bool, yes: bool, as_json: bool) -> int:
+def switch_cookie(session: Session, file: Path | None, plan: bool, yes: bool, as_json: bool) -> None:
     """Switch all running members to the Erlang cookie in FILE, without a restart.
 
     Then configure the new cookie on each member and restart them one at a time; until then they accept both. It needs
@@ -33,8 +33,10 @@ def switch_cookie(session: Session, file: Path | None, plan: bool, yes: bool, as
             if not yes:
                 click.confirm("Each member has to be configured with the new cookie afterwards. Continue?", abort=True)
             nodes, words = rotation.run(), "switched. Now configure the new cookie, and restart one member at a time"
-    text = f"{', '.join(nodes)} {words}" if nodes else "the members use this cookie already"
-    return echo_result(as_json, {"members": nodes}, text)
+    if as_json:
+        echo_json({"members": nodes})
+    else:
+        click.echo(f"{', '.join(nodes)} {words}" if nodes else "the members use this cookie already")
 
 
 def _read(file: Path) -> Secret:
