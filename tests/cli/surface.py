@@ -161,7 +161,7 @@ def printed() -> Iterator[str]:
     """JSON keys as the source spells them, for the commands that need brokers or PostgreSQL to print any."""
     for module, path in PRINTS_JSON.items():
         for node in ast.walk(ast.parse((ROOT / f"rmqcluster/cli/{path}.py").read_text())):
-            is_call = isinstance(node, ast.Call) and ast.unparse(node.func) == "echo_json"
+            is_call = isinstance(node, ast.Call) and ast.unparse(node.func) in ("echo_json", "echo_result")
             if is_call or (isinstance(node, ast.FunctionDef) and node.name == "_document"):
                 keys = [key for one in ast.walk(node) if isinstance(one, ast.Dict) for key in one.keys]
                 yield from (f"json of cli/{module} {key.value}" for key in keys if isinstance(key, ast.Constant))
