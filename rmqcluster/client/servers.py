@@ -75,7 +75,7 @@ def _servers(reader: Reader, setting: table.Setting[str], account: tuple[str, st
         addresses = addresses.replace("amqp://", "amqps://")
     own = reader.value(table.CLIENT_USER), _password(reader)
     user, secret = own if account is None or reader.given(table.CLIENT_USER) else account
-    fallback = Server("", user=user, password=secret, vhost=reader.value(table.CLIENT_VHOST))
+    fallback = Server("", user=user, password=secret, vhost=reader.value(table.VHOST))
     silence_seconds, tls = reader.value(table.SILENCE), _tls(reader)
     heartbeat, connect = reader.value(table.CLIENT_HEARTBEAT), reader.value(table.CLIENT_CONNECT)
     if reader.problems:
