@@ -10,6 +10,7 @@ import tomllib
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, get_overloads
 
@@ -18,6 +19,7 @@ import click
 from rmqcluster.api import metrics
 from rmqcluster.api.routes import TABLE as ROUTES
 from rmqcluster.cli.main import JOBS, cli
+from rmqcluster.config import table as settings_table
 from rmqcluster.config.table import CLIENT_SETTINGS, SETTINGS, TASK_SETTINGS, Setting
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.rules.engine import Rule
@@ -34,12 +36,23 @@ CALLBACKS = {"hello", "joined", "left", "lost", "missed", "opened", "read", "ref
 PROTOCOLS = {"__enter__": "with", "__aenter__": "async with", "__iter__": "for", "__aiter__": "async for"}
 
 
-def settings(table: tuple[Setting[Any], ...] = SETTINGS) -> str:
-    lines = ["| name | default | meaning |", "|---|---|---|"]
+def _meanings() -> dict[str, str]:
+    """The docstring below each row of the table of settings, by variable."""
+    return {
+        row.value.args[0].value: " ".join(below.value.value.split())
+        for row, below in pairwise(ast.parse(inspect.getsource(settings_table)).body)
+        if isinstance(row, ast.Assign) and isinstance(below, ast.Expr)
+    }
+
+
+def settings(table: Iterable[Setting[Any]] = SETTINGS) -> str:
+    lines, meanings = ["| name | default | meaning |", "|---|---|---|"], _meanings()
     for one in table:
         name = f"`{one.name}`" + (" or `…_FILE`" if one.secret else "")
         default = f"`{one.default}`" if one.default is not None else "-"
-        lines.append(f"| {name} | {default} | {one.meaning} |")
+        meaning = one.meaning or meanings.get(one.name)
+        assert meaning, f"the row of {one.name} has no docstring below it"
+        lines.append(f"| {name} | {default} | {meaning} |")
     return "\n".join(lines)
 
 

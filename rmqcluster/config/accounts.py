@@ -24,8 +24,8 @@ class AccountSettings:
 
 def _account(stem: str, user: str, whose: str, rights: Rights, vhost: Setting[str] | None = None) -> AccountSettings:
     return AccountSettings(
-        Setting(f"{stem}_{user}", None, f"the account of {whose}", parse.user, member_only=True),
-        Setting(f"{stem}_PASS", None, f"password of {whose}", parse.password, secret=True, member_only=True),
+        Setting(f"{stem}_{user}", None, parse.user, f"the account of {whose}", member_only=True),
+        Setting(f"{stem}_PASS", None, parse.password, f"password of {whose}", secret=True, member_only=True),
         rights,
         vhost,
     )
@@ -34,8 +34,8 @@ def _account(stem: str, user: str, whose: str, rights: Rights, vhost: Setting[st
 _OWN_VHOST = Setting(
     "MQ_APP<n>_VHOST",
     None,
-    "a virtual host of its own, in which that application has full rights",
     parse.pattern(r"[A-Za-z0-9_/][A-Za-z0-9_./-]{0,127}", "up to 128 of A-Z a-z 0-9 _ / . -, not starting with . or -"),
+    "a virtual host of its own, in which that application has full rights",
     member_only=True,
 )
 ACCOUNTS = (

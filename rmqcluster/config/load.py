@@ -20,11 +20,10 @@ from rmqcluster.config.settings import (
     Rights,
     Secret,
     Settings,
-    TlsMode,
     TlsSettings,
 )
 from rmqcluster.config.sources import SHOWN_MAX, Reader
-from rmqcluster.core.model import JoinMode, Policy
+from rmqcluster.core.model import Policy
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.text import printable
 
@@ -67,34 +66,20 @@ def load(
     _check_names(reader)
     variables.check(reader)
     accounts, tls = _accounts(reader), _tls(reader)
-    settings = Settings(
+    settings = reader.filled(
+        Settings,
         node=_node(reader, hostname or socket.gethostname()),
         cookie=_cookie(reader),
         redis=_redis(reader, tls.ca),
         other_cookies=_other_cookies(reader) if role == "client" else (),
         policy=_policy(reader),
         paths=_paths(reader),
-        prefix=reader.value(table.PREFIX),
         accounts=accounts,
-        http_bind=reader.value(table.HTTP_BIND),
-        http_port=reader.value(table.HTTP_PORT),
-        scheduler=reader.optional(table.SCHEDULER_ADDRESS),
-        http_login_port=reader.optional(table.HTTP_LOGIN_PORT),
-        http_hosts=reader.optional(table.HTTP_HOSTS) or (),
-        http_token=_http_token(reader),
-        management_port=reader.value(table.MANAGEMENT_PORT),
-        amqp_port=reader.value(table.NODE_PORT),
-        epmd_port=reader.value(table.EPMD_PORT),
-        peer_timeout_seconds=reader.value(table.PEER_TIMEOUT),
-        rabbitmq_dir=reader.optional(table.RABBITMQ_DIR),
-        host_id=reader.optional(table.HOST_ID),
-        log=reader.value(table.LOG),
         variables=variables.passed_on(reader),
-        vhost=_shared_vhost(reader, accounts),
-        tasks=reader.value(table.TASKS),
-        advertised_host=reader.optional(table.ADVERTISED_HOST),
-        advertised_stream_port=reader.optional(table.ADVERTISED_STREAM_PORT),
         tls=tls,
+    )
+    settings = replace(
+        settings, http_token=_http_token(reader, settings.http_token), vhost=_shared_vhost(reader, settings)
     )
     _check_ports(reader, settings)
     if reader.problems:
@@ -163,8 +148,7 @@ def _other_cookies(reader: Reader) -> tuple[Secret, ...]:
     return tuple(found)
 
 
-def _http_token(reader: Reader) -> Secret | None:
-    token = reader.secret(table.HTTP_TOKEN)
+def _http_token(reader: Reader, token: Secret | None) -> Secret | None:
     if token and len(token.value) < TOKEN_CHARACTERS_MIN:
         reader.warnings.append(
             f"{table.HTTP_TOKEN.name}: not used, it is short enough to be guessed; operations over HTTP and the "
@@ -175,14 +159,7 @@ def _http_token(reader: Reader) -> Secret | None:
 
 
 def _tls(reader: Reader) -> TlsSettings:
-    tls = TlsSettings(
-        mode=TlsMode(reader.value(table.TLS)),
-        ca=reader.optional(table.TLS_CA),
-        cert=reader.optional(table.TLS_CERT),
-        key=reader.optional(table.TLS_KEY),
-        amqp_port=reader.value(table.AMQPS_PORT),
-        management_port=reader.value(table.MANAGEMENT_TLS_PORT),
-    )
+    tls = reader.filled(TlsSettings)
     if tls.is_on and not reader.lenient:
         for setting in (table.TLS_CA, table.TLS_CERT, table.TLS_KEY):
             if not reader.given(setting):
@@ -191,16 +168,7 @@ def _tls(reader: Reader) -> TlsSettings:
 
 
 def _redis(reader: Reader, ca: Path | None) -> RedisSettings:
-    redis = RedisSettings(
-        host=reader.value(table.REDIS_HOST),
-        port=reader.value(table.REDIS_PORT),
-        user=reader.optional(table.REDIS_USER),
-        password=reader.secret(table.REDIS_PASS),
-        password_file=reader.file_of(table.REDIS_PASS),
-        url=reader.secret(table.REDIS_URL),
-        tls=reader.value(table.REDIS_TLS),
-        ca=ca,
-    )
+    redis = reader.filled(RedisSettings, password_file=reader.file_of(table.REDIS_PASS), ca=ca)
     if redis.url is None:
         return redis
     unused = [setting.name for setting in (table.REDIS_HOST, table.REDIS_PORT) if reader.given(setting)]
@@ -218,17 +186,7 @@ def _redis(reader: Reader, ca: Path | None) -> RedisSettings:
 
 
 def _policy(reader: Reader) -> Policy:
-    policy = Policy(
-        size=reader.value(table.SIZE),
-        heartbeat_seconds=reader.value(table.HEARTBEAT),
-        ttl_seconds=reader.value(table.TTL),
-        redis_wait_seconds=reader.value(table.REDIS_WAIT),
-        master_wait_seconds=reader.value(table.MASTER_WAIT),
-        stop_seconds=reader.value(table.STOP),
-        settle_seconds=reader.value(table.SETTLE),
-        frozen_seconds=reader.value(table.FROZEN),
-        join=JoinMode(reader.value(table.JOIN)),
-    )
+    policy = reader.filled(Policy)
     least = HEARTBEATS_PER_TTL * policy.heartbeat_seconds
     if not reader.given(table.TTL):
         policy = replace(policy, ttl_seconds=max(policy.ttl_seconds, round(least, 6)))
@@ -247,16 +205,8 @@ def _policy(reader: Reader) -> Policy:
 
 
 def _paths(reader: Reader) -> Paths:
-    base = reader.value(table.MNESIA_BASE)
-    return Paths(
-        mnesia_base=base,
-        home=base.parent,
-        config_file=reader.value(table.CONFIG_FILE),
-        config_files=reader.value(table.CONFIG_FILES),
-        advanced_config=reader.value(table.ADVANCED_CONFIG_FILE),
-        enabled_plugins=reader.value(table.ENABLED_PLUGINS),
-        definitions=reader.value(table.DEFINITIONS),
-    )
+    paths = reader.filled(Paths)
+    return replace(paths, home=paths.mnesia_base.parent)
 
 
 def _accounts(reader: Reader) -> tuple[Account, ...]:
@@ -300,13 +250,13 @@ def _own_vhost(reader: Reader, row: AccountSettings) -> str | None:
     return vhost
 
 
-def _shared_vhost(reader: Reader, accounts: Iterable[Account]) -> str:
+def _shared_vhost(reader: Reader, settings: Settings) -> str:
     """An application's own virtual host is a client's setting in the same `.env`, and must not become shared."""
-    name, vhost, default = table.VHOST.name, reader.value(table.VHOST), str(table.VHOST.default)
+    name, vhost, default = table.VHOST.name, settings.vhost, str(table.VHOST.default)
     if vhost != default and vhost in RESERVED_VHOSTS:
         reader.refuse(f'{name}: "{vhost}" {RESERVED_VHOSTS[vhost]}; give another name')
         return default
-    owner = next((one.name for one in accounts if one.vhost == vhost), None)
+    owner = next((one.name for one in settings.accounts if one.vhost == vhost), None)
     if owner and not reader.lenient:
         reader.warnings.append(
             f"{name}: not used by members, {vhost} belongs to the application {owner}; "

@@ -15,6 +15,7 @@ from typing import TypeVar
 from urllib.parse import urlsplit
 
 T = TypeVar("T")
+Word = TypeVar("Word", bound=str)
 Parser = Callable[[str], T]
 
 _LABEL = r"[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,62})"
@@ -103,11 +104,11 @@ def seconds(low: float, high: float, *, or_zero: bool = False) -> Parser[float]:
     return parse
 
 
-def choice(*words: str) -> Parser[str]:
-    def parse(text: str) -> str:
+def choice(*words: Word) -> Parser[Word]:
+    def parse(text: str) -> Word:
         if text not in words:
             raise ValueError(" or ".join(words))
-        return text
+        return next(word for word in words if word == text)
 
     return parse
 

@@ -1,9 +1,9 @@
-"""Every setting in one place: name, default, unit and meaning. Filled and checked by `load`."""
+"""What a row of `table` is, and the typed records that `load` fills from the rows."""
 
 from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
-from typing import Generic
+from typing import Any, Generic
 
 from rmqcluster.config.parse import Parser, T
 from rmqcluster.core.model import Policy
@@ -17,14 +17,36 @@ class Setting(Generic[T]):
 
     name: str
     default: str | None
-    meaning: str
     parse: Parser[T]
-    secret: bool = False
+    meaning: str = ""  # for the docs, of a row that is generated and so has no docstring
+    secret: bool = False  # may also be given as NAME_FILE, the path of a file that holds it
     member_only: bool = False  # not needed by commands that only read the cluster's state
+    shown: bool = False  # in /config and in bundles, where all others are masked
+    services: tuple[str, ...] = ()  # roles in the stack that get it, if `.env` has another value than the default
+    record: type | None = None  # which `load` fills with it
+    field: str = ""  # of that record; by default the name without its first word, in lower case
 
     @property
     def names(self) -> tuple[str, ...]:
         return (self.name, f"{self.name}_FILE") if self.secret else (self.name,)
+
+
+class Section:
+    """Adds rows to a table. `shared` are options of `Setting` for all of them; a row's own win."""
+
+    def __init__(self, rows: list[Setting[Any]], **shared: Any) -> None:
+        self._rows, self._shared = rows, shared
+
+    def masked(self, name: str, default: str | None, parser: Parser[T], **options: Any) -> Setting[T]:
+        options.setdefault("field", name.partition("_")[2].lower())
+        self._rows.append(row := Setting(name, default, parser, **self._shared | options))
+        return row
+
+    def shown(self, name: str, default: str | None, parser: Parser[T], **options: Any) -> Setting[T]:
+        return self.masked(name, default, parser, shown=True, **options)
+
+    def secret(self, name: str, default: str | None, parser: Parser[str], **options: Any) -> Setting[str]:
+        return self.masked(name, default, parser, secret=True, **options)
 
 
 @dataclass(frozen=True, slots=True)

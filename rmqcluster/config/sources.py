@@ -12,7 +12,7 @@ from rmqcluster.config import env_file, files
 from rmqcluster.config.parse import T
 from rmqcluster.config.secrets import read_secret_file
 from rmqcluster.config.settings import Secret
-from rmqcluster.config.table import Setting, is_known
+from rmqcluster.config.table import SETTINGS, Setting, is_known
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.text import printable
 
@@ -72,6 +72,12 @@ class Reader:
     def secret(self, setting: Setting[str]) -> Secret | None:
         text = self.optional(setting)
         return None if text is None else Secret(text)
+
+    def filled(self, record: type[T], **others: Any) -> T:
+        """The record with the values of the rows that name it; a field without a value keeps its default."""
+        rows = (row for row in SETTINGS if row.record is record)
+        values = {row.field: self.secret(row) if row.secret else self.optional(row) for row in rows}
+        return record(**{field: value for field, value in values.items() if value is not None}, **others)
 
     def problem(self, setting: Setting[Any], text: str) -> None:
         """Note a problem; for clients, problems with a member's settings are only warnings."""

@@ -1,387 +1,226 @@
-"""The one table of settings: name, default, meaning and shape of every variable that rmqcluster reads.
+"""The one table of settings: a row says how a variable is read, whether it is shown, and which services get it.
 
-`load` fills `Settings` from it; `docs/settings.md` and `.env.example` are checked against it. A secret setting may
-also be given as `NAME_FILE`, the path of a file that holds it.
+The docstring below a row is its meaning in `docs/settings.md`. `.env.example` is checked against the rows.
 """
 
-from pathlib import Path
 from typing import Any
 
 from rmqcluster.config import parse
 from rmqcluster.config.accounts import ACCOUNTS, general
-from rmqcluster.config.parse import Parser
+from rmqcluster.config.settings import Paths, RedisSettings, Section, Settings, TlsMode, TlsSettings
 from rmqcluster.config.settings import Setting as Setting
+from rmqcluster.core.model import JoinMode, Policy
 
-_VISIBLE = "up to 255 visible ASCII characters, no spaces"
+MEMBERS, SCHEDULERS, WORKERS = ("broker",), ("scheduler",), ("worker",)  # by their role in the stack
 
-REDIS_HOST = Setting("REDIS_HOST", "redis", "host name or address of Redis", parse.host)
-REDIS_PORT = Setting("REDIS_PORT", "6379", "port of Redis", parse.port)
-REDIS_TLS = Setting("REDIS_TLS", "false", "whether that port speaks TLS; RMQCLUSTER_TLS_CA verifies it", parse.boolean)
-REDIS_USER = Setting("REDIS_USER", None, "ACL user of Redis, if not the default one", parse.user)
-REDIS_PASS = Setting(
-    "REDIS_PASS", None, "password of Redis; from a file it is read again at every reconnect", parse.password, True
-)
-REDIS_URL = Setting(
-    "REDIS_URL",
-    None,
-    "the whole address instead of the parts: redis://, rediss:// (TLS) or redis+sentinel://",
-    parse.redis_url,
-    True,
-)
-NODENAME = Setting(
-    "RABBITMQ_NODENAME",
-    None,
-    "node name of this member; by default rabbit@ and this machine's short host name",
-    parse.node_name,
-    member_only=True,
-)
-USE_LONGNAME = Setting(
-    "RABBITMQ_USE_LONGNAME",
-    None,
-    "whether node names have the full host name; by default a dot in RABBITMQ_NODENAME decides",
-    parse.boolean,
-    member_only=True,
-)
-ERLANG_COOKIE = Setting(
-    "RABBITMQ_ERLANG_COOKIE",
-    None,
-    "required; the secret with which members authenticate to each other, the same on all",
-    parse.pattern(r"[\x21-\x7e]{1,255}", _VISIBLE),
-    secret=True,
-    member_only=True,
-)
+SETTINGS: list[Setting[Any]] = []
+CLIENT_SETTINGS: list[Setting[Any]] = []
+TASK_SETTINGS: list[Setting[Any]] = []
+_general = Section(SETTINGS, record=Settings)
+_node = Section(SETTINGS, record=Settings, member_only=True)
+_policy = Section(SETTINGS, record=Policy)
+_redis = Section(SETTINGS, record=RedisSettings)
+_tls = Section(SETTINGS, record=TlsSettings)
+_paths = Section(SETTINGS, record=Paths, member_only=True)
+_by_hand = Section(SETTINGS, member_only=True)  # `load` has a function for each
+_client, _task = Section(CLIENT_SETTINGS), Section(TASK_SETTINGS)  # read where they are used
 
+_visible = parse.pattern(r"[\x21-\x7e]{1,255}", "up to 255 visible ASCII characters, no spaces")
 
-def _path(name: str, default: str, meaning: str, parser: Parser[Path] = parse.absolute_path) -> Setting[Path]:
-    return Setting(name, default, meaning, parser, member_only=True)
+REDIS_HOST = _redis.shown("REDIS_HOST", "redis", parse.host)
+"""host name or address of Redis"""
+REDIS_PORT = _redis.shown("REDIS_PORT", "6379", parse.port)
+"""port of Redis"""
+REDIS_TLS = _redis.shown("REDIS_TLS", "false", parse.boolean)
+"""whether that port speaks TLS; RMQCLUSTER_TLS_CA verifies it"""
+REDIS_USER = _redis.masked("REDIS_USER", None, parse.user)
+"""ACL user of Redis, if not the default one"""
+REDIS_PASS = _redis.secret("REDIS_PASS", None, parse.password, field="password")
+"""password of Redis; from a file it is read again at every reconnect"""
+REDIS_URL = _redis.secret("REDIS_URL", None, parse.redis_url)
+"""the whole address instead of the parts: redis://, rediss:// (TLS) or redis+sentinel://"""
 
+NODENAME = _by_hand.shown("RABBITMQ_NODENAME", None, parse.node_name)
+"""node name of this member; by default rabbit@ and this machine's short host name"""
+USE_LONGNAME = _by_hand.shown("RABBITMQ_USE_LONGNAME", None, parse.boolean)
+"""whether node names have the full host name; by default a dot in RABBITMQ_NODENAME decides"""
+ERLANG_COOKIE = _by_hand.secret("RABBITMQ_ERLANG_COOKIE", None, _visible)
+"""required; the secret with which members authenticate to each other, the same on all"""
 
-SIZE = Setting(
-    "RMQCLUSTER_SIZE",
-    "3",
-    "expected members; a founding needs a majority of them, and surplus nodes do not join",
-    parse.whole_number(1, 99),
-)
-PREFIX = Setting(
+SETTINGS += [setting for account in ACCOUNTS for setting in account.settings]
+
+SIZE = _policy.shown("RMQCLUSTER_SIZE", "3", parse.whole_number(1, 99))
+"""expected members; a founding needs a majority of them, and surplus nodes do not join"""
+PREFIX = _general.shown(
     "RMQCLUSTER_PREFIX",
     "rabbitmq",
-    "prefix of all keys in Redis; one prefix is one cluster",
     parse.pattern(
         r"[A-Za-z0-9](?:[A-Za-z0-9_.:-]{0,62}[A-Za-z0-9])?",
         "up to 64 of A-Z a-z 0-9 _ . : -, starting and ending with a letter or digit",
     ),
+    services=MEMBERS,
 )
-HEARTBEAT = Setting(
-    "RMQCLUSTER_HEARTBEAT_SECONDS",
-    "1",
-    "time between two heartbeats, the same on all members",
-    parse.seconds(0.1, 3600),
+"""prefix of all keys in Redis; one prefix is one cluster"""
+HEARTBEAT = _policy.shown("RMQCLUSTER_HEARTBEAT_SECONDS", "1", parse.seconds(0.1, 3600), services=MEMBERS)
+"""time between two heartbeats, the same on all members"""
+TTL = _policy.shown("RMQCLUSTER_TTL_SECONDS", "3", parse.seconds(0.3, 86400), services=MEMBERS)
+"""life of a heartbeat in Redis, at least 3 heartbeats; the default rises to that"""
+REDIS_WAIT = _policy.shown("RMQCLUSTER_REDIS_WAIT_SECONDS", "120", parse.seconds(0, 86400), services=MEMBERS)
+"""how long a blank node waits for Redis before it exits with the reason"""
+MASTER_WAIT = _policy.shown("RMQCLUSTER_MASTER_WAIT_SECONDS", "180", parse.seconds(0, 86400), services=MEMBERS)
+"""how long a blank node waits for a master to join before it exits with the reason"""
+SETTLE = _policy.shown("RMQCLUSTER_SETTLE_SECONDS", "10", parse.seconds(0, 86400), services=MEMBERS)
+"""quiet time before leaders are rebalanced, and before accounts are made while a member is missing"""
+STOP = _policy.shown("RMQCLUSTER_STOP_SECONDS", "8", parse.seconds(0.5, 600), services=MEMBERS)
+"""budget of a clean stop, including moving leaders; below the container's stop grace period"""
+FROZEN = _policy.shown("RMQCLUSTER_FROZEN_SECONDS", "60", parse.seconds(0, 86400), services=MEMBERS)
+"""how long a broker may stay unresponsive after a serving majority has given it up, before it is restarted; 0: never"""
+PEER_TIMEOUT = _general.shown(
+    "RMQCLUSTER_PEER_TIMEOUT_SECONDS", "1.5", parse.seconds(0.5, 600, or_zero=True), services=MEMBERS
 )
-TTL = Setting(
-    "RMQCLUSTER_TTL_SECONDS",
-    "3",
-    "life of a heartbeat in Redis, at least 3 heartbeats; the default rises to that",
-    parse.seconds(0.3, 86400),
-)
-REDIS_WAIT = Setting(
-    "RMQCLUSTER_REDIS_WAIT_SECONDS",
-    "120",
-    "how long a blank node waits for Redis before it exits with the reason",
-    parse.seconds(0, 86400),
-)
-MASTER_WAIT = Setting(
-    "RMQCLUSTER_MASTER_WAIT_SECONDS",
-    "180",
-    "how long a blank node waits for a master to join before it exits with the reason",
-    parse.seconds(0, 86400),
-)
-SETTLE = Setting(
-    "RMQCLUSTER_SETTLE_SECONDS",
-    "10",
-    "quiet time before leaders are rebalanced, and before accounts are made while a member is missing",
-    parse.seconds(0, 86400),
-)
-STOP = Setting(
-    "RMQCLUSTER_STOP_SECONDS",
-    "8",
-    "budget of a clean stop, including moving leaders; below the container's stop grace period",
-    parse.seconds(0.5, 600),
-)
-FROZEN = Setting(
-    "RMQCLUSTER_FROZEN_SECONDS",
-    "60",
-    "how long a broker may stay unresponsive after a serving majority has given it up, before it is restarted; "
-    "0: never",
-    parse.seconds(0, 86400),
-)
-PEER_TIMEOUT = Setting(
-    "RMQCLUSTER_PEER_TIMEOUT_SECONDS",
-    "1.5",
-    "how long a host may acknowledge nothing before the other brokers drop it and elect new queue leaders; "
-    "0: only net_ticktime applies",
-    parse.seconds(0.5, 600, or_zero=True),
-)
-JOIN = Setting(
-    "RMQCLUSTER_JOIN",
-    "boot",
-    "how a blank node joins: boot (the broker's own discovery, given the master) or rabbitmqctl",
-    parse.choice("boot", "rabbitmqctl"),
-    member_only=True,
-)
-HTTP_BIND = Setting(
-    "RMQCLUSTER_HTTP_BIND",
-    "0.0.0.0",  # noqa: S104 - the cluster network must reach it; it is never published
-    "address that the supervisor's HTTP listens on",
-    parse.ip_address,
-)
-HTTP_PORT = Setting("RMQCLUSTER_HTTP_PORT", "15680", "port of the supervisor's HTTP", parse.port)
-HTTP_LOGIN_PORT = Setting(
-    "RMQCLUSTER_HTTP_LOGIN_PORT",
-    None,
-    "port of the same HTTP for browsers outside of the cluster's network, where each request takes a login: any name, "
-    "and the secret RMQCLUSTER_HTTP_TOKEN as the password; closed without that secret",
-    parse.port,
-)
-HTTP_HOSTS = Setting(
-    "RMQCLUSTER_HTTP_HOSTS",
-    None,
-    "further host names, with a dot, by which a proxy or Prometheus reaches the supervisor's HTTP; comma-separated",
-    parse.hosts,
-)
-HTTP_TOKEN = Setting(
-    "RMQCLUSTER_HTTP_TOKEN",
-    None,
-    "with this secret of 16 characters or more, the same on all members, operations can be requested over HTTP",
-    parse.pattern(r"[\x21-\x7e]{1,255}", _VISIBLE),
-    secret=True,
-    member_only=True,
-)
-SCHEDULER_ADDRESS = Setting(
-    "RMQCLUSTER_SCHEDULER_ADDRESS",
-    None,
-    "host:port of the schedulers' metrics, where the status page reads how many tasks and workers there are",
-    parse.address,
-)
-MANAGEMENT_PORT = Setting("RMQCLUSTER_MANAGEMENT_PORT", "15672", "port of the broker's management API", parse.port)
-TLS = Setting(
-    "RMQCLUSTER_TLS",
-    "off",
-    "off; both: TLS ports beside the plain ones; only: no plain ports, and mutual TLS between brokers",
-    parse.choice("off", "both", "only"),
-)
-AMQPS_PORT = Setting("RMQCLUSTER_AMQPS_PORT", "5671", "port of AMQP over TLS", parse.port)
-MANAGEMENT_TLS_PORT = Setting(
-    "RMQCLUSTER_MANAGEMENT_TLS_PORT", "15671", "port of the broker's management API over TLS", parse.port
-)
-DEFINITIONS = _path(
-    "RMQCLUSTER_DEFINITIONS",
-    "/etc/rabbitmq/definitions.json",
-    "topology that is provisioned into the committed cluster",
-)
-HOST_ID = Setting(
-    "RMQCLUSTER_HOST_ID",
-    None,
-    "identity of the machine; in a stack file {{.Node.Hostname}}:{{.Node.ID}}",
-    parse.pattern(r"[A-Za-z0-9_.:-]{1,128}", "up to 128 of A-Z a-z 0-9 _ . : -"),
-    member_only=True,
-)
-VHOST = Setting(
-    "RMQCLUSTER_VHOST",
-    "/fog",
-    "the virtual host of the shipped topology and of tasks; for clients, where an address has none",
-    parse.vhost,
-)
-CLIENT_VHOST = VHOST
-TASKS = Setting(
-    "RMQCLUSTER_TASKS",
-    "false",
-    "provision the exchanges and queues of tasks even if the definitions file lacks them",
-    parse.boolean,
-    member_only=True,
-)
-ADVERTISED_HOST = Setting(
-    "RMQCLUSTER_ADVERTISED_HOST",
-    None,
-    "the host at which stream clients reach this member; by default its own host name",
-    parse.host,
-    member_only=True,
-)
-ADVERTISED_STREAM_PORT = Setting(
-    "RMQCLUSTER_ADVERTISED_STREAM_PORT",
-    None,
-    "the port at which they do, if it is not the one that the broker listens on",
-    parse.port,
-    member_only=True,
-)
-RABBITMQ_DIR = Setting(
-    "RMQCLUSTER_RABBITMQ_DIR",
-    None,
-    "the RabbitMQ to run: its installation directory, or a conda environment; default: the one on PATH, else Debian's",
-    parse.absolute_path,
-    member_only=True,
-)
-LOG = Setting("RMQCLUSTER_LOG", "text", "form of the log: text or json", parse.choice("text", "json"))
-NODE_PORT = Setting("RABBITMQ_NODE_PORT", "5672", "AMQP port of the broker", parse.port, member_only=True)
-EPMD_PORT = Setting(
-    "ERL_EPMD_PORT", "4369", "port of epmd, where Erlang nodes find each other", parse.port, member_only=True
-)
-MNESIA_BASE = _path(
-    "RABBITMQ_MNESIA_BASE",
-    "/var/lib/rabbitmq/mnesia",
-    "where the broker keeps its data; the directory above it is the broker's home",
-)
-CONFIG_FILE = _path("RABBITMQ_CONFIG_FILE", "/etc/rabbitmq/rabbitmq.conf", "the broker's main configuration file")
-CONFIG_FILES = _path(
-    "RABBITMQ_CONFIG_FILES",
-    "/etc/rabbitmq/conf.d/*.conf",
-    "further configuration files of the broker: a directory or a pattern",
-    parse.path_pattern,
-)
-ADVANCED_CONFIG_FILE = _path(
-    "RABBITMQ_ADVANCED_CONFIG_FILE",
-    "/etc/rabbitmq/advanced.config",
-    "Erlang terms for what the broker's other files cannot express",
-)
-ENABLED_PLUGINS = _path(
-    "RABBITMQ_ENABLED_PLUGINS_FILE", "/etc/rabbitmq/enabled_plugins", "list of the broker's plugins"
-)
+"""how long a host may acknowledge nothing before the other brokers drop it and elect new queue leaders; 0: only
+net_ticktime applies"""
+JOIN = _policy.shown("RMQCLUSTER_JOIN", "boot", parse.choice(*JoinMode), member_only=True, services=MEMBERS)
+"""how a blank node joins: boot (the broker's own discovery, given the master) or rabbitmqctl"""
 
-SERVERS = Setting(
-    "RMQCLUSTER_SERVERS",
-    "dns+amqp://rabbitmq",
-    "the brokers, separated by commas, semicolons or line breaks: "
-    "amqp://user@host:port/vhost, amqps://…, dns+amqp://name for all its addresses, "
-    "or http://supervisor:15680 for the members that it lists",
-    str,
-    secret=True,
-)
-CLIENT_USER = Setting("RMQCLUSTER_USER", "guest", "the account, where an address has none", parse.user)
-CLIENT_PASSWORD = Setting("RMQCLUSTER_PASSWORD", None, "its password", parse.password, secret=True)
-SILENCE = Setting(
-    "RMQCLUSTER_SILENCE_SECONDS",
-    "2.5",
-    "a server that sends nothing for so long is given up; the client pings it every second",
-    parse.seconds(1.5, 600),
-)
-CLIENT_HEARTBEAT = Setting(
-    "RMQCLUSTER_AMQP_HEARTBEAT_SECONDS",
-    "10",
-    "the AMQP heartbeat timeout: a broker drops a client that is silent for two to three times as long",
-    parse.whole_number(1, 3600),
-)
-CLIENT_CONNECT = Setting(
-    "RMQCLUSTER_CONNECT_SECONDS",
-    "10",
-    "how long connecting and logging in may take when no other server is left to try",
-    parse.seconds(0.1, 600),
-)
-TLS_CA = Setting(
-    "RMQCLUSTER_TLS_CA",
-    None,
-    "PEM file of the CAs that verify brokers and Redis; clients default to the system's",
-    parse.absolute_path,
-)
-TLS_CERT = Setting("RMQCLUSTER_TLS_CERT", None, "PEM file of its own certificate or chain", parse.absolute_path)
-TLS_KEY = Setting("RMQCLUSTER_TLS_KEY", None, "PEM file of that certificate's key", parse.absolute_path)
+HTTP_BIND = _general.shown("RMQCLUSTER_HTTP_BIND", "0.0.0.0", parse.ip_address)  # noqa: S104 - it is never published
+"""address that the supervisor's HTTP listens on"""
+HTTP_PORT = _general.shown("RMQCLUSTER_HTTP_PORT", "15680", parse.port)
+"""port of the supervisor's HTTP"""
+HTTP_LOGIN_PORT = _general.shown("RMQCLUSTER_HTTP_LOGIN_PORT", None, parse.port)
+"""port of the same HTTP for browsers outside of the cluster's network, where each request takes a login: any name, and
+the secret RMQCLUSTER_HTTP_TOKEN as the password; closed without that secret"""
+HTTP_HOSTS = _general.shown("RMQCLUSTER_HTTP_HOSTS", None, parse.hosts, services=MEMBERS)
+"""further host names, with a dot, by which a proxy or Prometheus reaches the supervisor's HTTP; comma-separated"""
+HTTP_TOKEN = _node.secret("RMQCLUSTER_HTTP_TOKEN", None, _visible, services=MEMBERS)
+"""with this secret of 16 characters or more, the same on all members, operations can be requested over HTTP"""
+SCHEDULER_ADDRESS = _general.shown("RMQCLUSTER_SCHEDULER_ADDRESS", None, parse.address, field="scheduler")
+"""host:port of the schedulers' metrics, where the status page reads how many tasks and workers there are"""
 
-BUS_URL = Setting(
-    "RMQCLUSTER_BUS_URL",
-    None,
-    "where instances know each other, written as the brokers are; default: the brokers",
-    str,
-    secret=True,
-)
-BUS_EXCHANGE = Setting("RMQCLUSTER_BUS_EXCHANGE", "system.fanout", "the fanout exchange on which they do", str)
-BUS_INTERVAL = Setting(
-    "RMQCLUSTER_BUS_SECONDS",
-    "5",
-    "interval of the presence heartbeat; an instance is missed after three",
-    parse.seconds(0.2, 600),
-)
+MANAGEMENT_PORT = _general.shown("RMQCLUSTER_MANAGEMENT_PORT", "15672", parse.port)
+"""port of the broker's management API"""
+DEFINITIONS = _paths.shown("RMQCLUSTER_DEFINITIONS", "/etc/rabbitmq/definitions.json", parse.absolute_path)
+"""topology that is provisioned into the committed cluster"""
+VHOST = _general.shown("RMQCLUSTER_VHOST", "/fog", parse.vhost, services=MEMBERS + SCHEDULERS + WORKERS)
+"""the virtual host of the shipped topology and of tasks; for clients, where an address has none"""
+TASKS = _node.shown("RMQCLUSTER_TASKS", "false", parse.boolean, services=MEMBERS)
+"""provision the exchanges and queues of tasks even if the definitions file lacks them"""
+ADVERTISED_HOST = _node.shown("RMQCLUSTER_ADVERTISED_HOST", None, parse.host)
+"""the host at which stream clients reach this member; by default its own host name"""
+ADVERTISED_STREAM_PORT = _node.shown("RMQCLUSTER_ADVERTISED_STREAM_PORT", None, parse.port)
+"""the port at which they do, if it is not the one that the broker listens on"""
 
-DATABASE_URL = Setting(
-    "RMQCLUSTER_DATABASE_URL",
-    None,
-    "where the tasks are, instead of the parts: postgresql://user:password@host:port/name",
-    str,
-    secret=True,
-)
-POSTGRES_HOST = Setting("POSTGRES_HOST", "postgres", "host name or address of PostgreSQL", parse.host)
-POSTGRES_PORT = Setting("POSTGRES_PORT", "5432", "its port", parse.port)
-POSTGRES_DB = Setting("POSTGRES_DB", "schedulerdb", "the database", str)
-POSTGRES_USER = Setting("POSTGRES_USER", "scheduler", "its user", str)
-POSTGRES_PASSWORD = Setting("POSTGRES_PASSWORD", None, "the password of that user", parse.password, secret=True)
-POSTGRES_APP_USER = Setting("POSTGRES_APP_USER", "app", "a role that can only submit, read and cancel tasks", str)
-POSTGRES_APP_PASSWORD = Setting(
-    "POSTGRES_APP_PASSWORD", None, "its password; a scheduler that has it creates the role", parse.password, secret=True
-)
-RETENTION = Setting(
-    "RMQCLUSTER_TASKS_RETENTION_DAYS",
-    "30",
-    "how long tasks that have ended are kept, with their history",
-    parse.whole_number(1, 100_000),
-)
-METRICS_PORT = Setting(
-    "RMQCLUSTER_TASKS_METRICS_PORT",
-    None,
-    "where a scheduler answers GET /metrics; by default nowhere",
-    parse.port,
-)
-TASKS_DIRECTORY = Setting(
-    "RMQCLUSTER_TASKS_DIRECTORY",
-    "/etc/rmqcluster/tasks",
-    "the executables that a worker may run",
-    parse.absolute_path,
-)
-WORKER_TIER = Setting(
-    "RMQCLUSTER_WORKER_TIER",
-    "small",
-    "whose tasks a worker takes: small, medium (and small), or large (and all)",
-    parse.choice("small", "medium", "large"),
-)
-WORKER_SLOTS = Setting(
-    "RMQCLUSTER_WORKER_SLOTS",
-    None,
-    "how many tasks a worker runs at a time; by default one for each processor",
-    parse.whole_number(1, 1000),
-)
-WORKER_APP = Setting(
-    "RMQCLUSTER_WORKER_APP", None, "modules whose functions a worker runs, like `--app`", parse.modules
-)
-WORKER_SECRETS = Setting(
-    "RMQCLUSTER_WORKER_SECRETS", "/run/secrets/tasks", "a directory with one file for each secret", parse.absolute_path
-)
-WORKER_DRAIN = Setting(
-    "RMQCLUSTER_WORKER_DRAIN_SECONDS", "8", "how long a stopping worker lets tasks run", parse.seconds(0, 30 * 86400)
-)
-SCHEDULER_USER = Setting(
-    "RMQCLUSTER_SCHEDULER_USER", "scheduler", "the account whose direct offers a worker takes", str
-)
+TLS = _tls.shown("RMQCLUSTER_TLS", "off", parse.choice(*TlsMode), field="mode")
+"""off; both: TLS ports beside the plain ones; only: no plain ports, and mutual TLS between brokers"""
+TLS_CA = _tls.shown("RMQCLUSTER_TLS_CA", None, parse.absolute_path, field="ca")
+"""PEM file of the CAs that verify brokers and Redis; clients default to the system's"""
+TLS_CERT = _tls.shown("RMQCLUSTER_TLS_CERT", None, parse.absolute_path, field="cert")
+"""PEM file of its own certificate or chain"""
+TLS_KEY = _tls.shown("RMQCLUSTER_TLS_KEY", None, parse.absolute_path, field="key")
+"""PEM file of that certificate's key"""
+AMQPS_PORT = _tls.shown("RMQCLUSTER_AMQPS_PORT", "5671", parse.port, field="amqp_port")
+"""port of AMQP over TLS"""
+MANAGEMENT_TLS_PORT = _tls.shown("RMQCLUSTER_MANAGEMENT_TLS_PORT", "15671", parse.port, field="management_port")
+"""port of the broker's management API over TLS"""
 
-TASK_SETTINGS: tuple[Setting[Any], ...] = (
-    *(DATABASE_URL, POSTGRES_HOST, POSTGRES_PORT, POSTGRES_DB, POSTGRES_USER, POSTGRES_PASSWORD),
-    *(RETENTION, METRICS_PORT, TASKS_DIRECTORY, WORKER_TIER, WORKER_SLOTS),
-    *(WORKER_APP, WORKER_SECRETS, WORKER_DRAIN, SCHEDULER_USER, POSTGRES_APP_USER, POSTGRES_APP_PASSWORD),
+HOST_ID = _node.shown(
+    "RMQCLUSTER_HOST_ID", None, parse.pattern(r"[A-Za-z0-9_.:-]{1,128}", "up to 128 of A-Z a-z 0-9 _ . : -")
 )
-CLIENT_SETTINGS: tuple[Setting[Any], ...] = (
-    *(SERVERS, CLIENT_USER, CLIENT_PASSWORD, CLIENT_VHOST, SILENCE, CLIENT_HEARTBEAT, CLIENT_CONNECT),
-    *(TLS_CA, TLS_CERT, TLS_KEY),
-    *(BUS_URL, BUS_EXCHANGE, BUS_INTERVAL),
+"""identity of the machine; in a stack file {{.Node.Hostname}}:{{.Node.ID}}"""
+RABBITMQ_DIR = _node.shown("RMQCLUSTER_RABBITMQ_DIR", None, parse.absolute_path)
+"""the RabbitMQ to run: its installation directory, or a conda environment; default: the one on PATH, else Debian's"""
+LOG = _general.shown("RMQCLUSTER_LOG", "text", parse.choice("text", "json"), services=MEMBERS)
+"""form of the log: text or json"""
+
+NODE_PORT = _node.shown("RABBITMQ_NODE_PORT", "5672", parse.port, field="amqp_port")
+"""AMQP port of the broker"""
+EPMD_PORT = _node.shown("ERL_EPMD_PORT", "4369", parse.port)
+"""port of epmd, where Erlang nodes find each other"""
+MNESIA_BASE = _paths.shown("RABBITMQ_MNESIA_BASE", "/var/lib/rabbitmq/mnesia", parse.absolute_path)
+"""where the broker keeps its data; the directory above it is the broker's home"""
+CONFIG_FILE = _paths.shown("RABBITMQ_CONFIG_FILE", "/etc/rabbitmq/rabbitmq.conf", parse.absolute_path)
+"""the broker's main configuration file"""
+CONFIG_FILES = _paths.shown("RABBITMQ_CONFIG_FILES", "/etc/rabbitmq/conf.d/*.conf", parse.path_pattern)
+"""further configuration files of the broker: a directory or a pattern"""
+ADVANCED_CONFIG_FILE = _paths.shown(
+    "RABBITMQ_ADVANCED_CONFIG_FILE", "/etc/rabbitmq/advanced.config", parse.absolute_path, field="advanced_config"
 )
-SETTINGS: tuple[Setting[Any], ...] = (
-    *(REDIS_HOST, REDIS_PORT, REDIS_TLS, REDIS_USER, REDIS_PASS, REDIS_URL),
-    *(NODENAME, USE_LONGNAME, ERLANG_COOKIE),
-    *(setting for one in ACCOUNTS for setting in one.settings),
-    *(SIZE, PREFIX, HEARTBEAT, TTL, REDIS_WAIT, MASTER_WAIT, SETTLE, STOP, FROZEN, PEER_TIMEOUT, JOIN),
-    *(HTTP_BIND, HTTP_PORT, HTTP_LOGIN_PORT, HTTP_HOSTS, HTTP_TOKEN, SCHEDULER_ADDRESS),
-    *(MANAGEMENT_PORT, DEFINITIONS, VHOST, TASKS, ADVERTISED_HOST, ADVERTISED_STREAM_PORT),
-    *(TLS, TLS_CA, TLS_CERT, TLS_KEY, AMQPS_PORT, MANAGEMENT_TLS_PORT),
-    *(HOST_ID, RABBITMQ_DIR, LOG),
-    *(NODE_PORT, EPMD_PORT, MNESIA_BASE, CONFIG_FILE, CONFIG_FILES, ADVANCED_CONFIG_FILE, ENABLED_PLUGINS),
+"""Erlang terms for what the broker's other files cannot express"""
+ENABLED_PLUGINS = _paths.shown(
+    "RABBITMQ_ENABLED_PLUGINS_FILE", "/etc/rabbitmq/enabled_plugins", parse.absolute_path, field="enabled_plugins"
 )
-KNOWN_NAMES: frozenset[str] = frozenset(
-    name for setting in (*SETTINGS, *CLIENT_SETTINGS, *TASK_SETTINGS) for name in setting.names
+"""list of the broker's plugins"""
+
+SERVERS = _client.secret("RMQCLUSTER_SERVERS", "dns+amqp://rabbitmq", str)
+"""the brokers, separated by commas, semicolons or line breaks: amqp://user@host:port/vhost, amqps://…, dns+amqp://name
+for all its addresses, or http://supervisor:15680 for the members that it lists"""
+CLIENT_USER = _client.masked("RMQCLUSTER_USER", "guest", parse.user)
+"""the account, where an address has none"""
+CLIENT_PASSWORD = _client.secret("RMQCLUSTER_PASSWORD", None, parse.password)
+"""its password"""
+
+CLIENT_SETTINGS += [VHOST]
+
+SILENCE = _client.shown("RMQCLUSTER_SILENCE_SECONDS", "2.5", parse.seconds(1.5, 600), services=SCHEDULERS + WORKERS)
+"""a server that sends nothing for so long is given up; the client pings it every second"""
+CLIENT_HEARTBEAT = _client.shown(
+    "RMQCLUSTER_AMQP_HEARTBEAT_SECONDS", "10", parse.whole_number(1, 3600), services=SCHEDULERS + WORKERS
 )
+"""the AMQP heartbeat timeout: a broker drops a client that is silent for two to three times as long"""
+CLIENT_CONNECT = _client.shown(
+    "RMQCLUSTER_CONNECT_SECONDS", "10", parse.seconds(0.1, 600), services=SCHEDULERS + WORKERS
+)
+"""how long connecting and logging in may take when no other server is left to try"""
+
+CLIENT_SETTINGS += [TLS_CA, TLS_CERT, TLS_KEY]
+
+BUS_URL = _client.secret("RMQCLUSTER_BUS_URL", None, str)
+"""where instances know each other, written as the brokers are; default: the brokers"""
+BUS_EXCHANGE = _client.shown("RMQCLUSTER_BUS_EXCHANGE", "system.fanout", str)
+"""the fanout exchange on which they do"""
+BUS_INTERVAL = _client.shown("RMQCLUSTER_BUS_SECONDS", "5", parse.seconds(0.2, 600))
+"""interval of the presence heartbeat; an instance is missed after three"""
+
+DATABASE_URL = _task.secret("RMQCLUSTER_DATABASE_URL", None, str)
+"""where the tasks are, instead of the parts: postgresql://user:password@host:port/name"""
+POSTGRES_HOST = _task.shown("POSTGRES_HOST", "postgres", parse.host)
+"""host name or address of PostgreSQL"""
+POSTGRES_PORT = _task.shown("POSTGRES_PORT", "5432", parse.port)
+"""its port"""
+POSTGRES_DB = _task.shown("POSTGRES_DB", "schedulerdb", str)
+"""the database"""
+POSTGRES_USER = _task.masked("POSTGRES_USER", "scheduler", str)
+"""its user"""
+POSTGRES_PASSWORD = _task.secret("POSTGRES_PASSWORD", None, parse.password)
+"""the password of that user"""
+
+RETENTION = _task.shown("RMQCLUSTER_TASKS_RETENTION_DAYS", "30", parse.whole_number(1, 100_000), services=SCHEDULERS)
+"""how long tasks that have ended are kept, with their history"""
+METRICS_PORT = _task.shown("RMQCLUSTER_TASKS_METRICS_PORT", None, parse.port)
+"""where a scheduler answers GET /metrics; by default nowhere"""
+TASKS_DIRECTORY = _task.shown(
+    "RMQCLUSTER_TASKS_DIRECTORY", "/etc/rmqcluster/tasks", parse.absolute_path, services=WORKERS
+)
+"""the executables that a worker may run"""
+WORKER_TIER = _task.shown("RMQCLUSTER_WORKER_TIER", "small", parse.choice("small", "medium", "large"))
+"""whose tasks a worker takes: small, medium (and small), or large (and all)"""
+WORKER_SLOTS = _task.shown("RMQCLUSTER_WORKER_SLOTS", None, parse.whole_number(1, 1000))
+"""how many tasks a worker runs at a time; by default one for each processor"""
+WORKER_APP = _task.shown("RMQCLUSTER_WORKER_APP", None, parse.modules, services=WORKERS)
+"""modules whose functions a worker runs, like `--app`"""
+WORKER_SECRETS = _task.shown("RMQCLUSTER_WORKER_SECRETS", "/run/secrets/tasks", parse.absolute_path)
+"""a directory with one file for each secret"""
+WORKER_DRAIN = _task.shown("RMQCLUSTER_WORKER_DRAIN_SECONDS", "8", parse.seconds(0, 30 * 86400))
+"""how long a stopping worker lets tasks run"""
+SCHEDULER_USER = _task.masked("RMQCLUSTER_SCHEDULER_USER", "scheduler", str)
+"""the account whose direct offers a worker takes"""
+POSTGRES_APP_USER = _task.masked("POSTGRES_APP_USER", "app", str)
+"""a role that can only submit, read and cancel tasks"""
+POSTGRES_APP_PASSWORD = _task.secret("POSTGRES_APP_PASSWORD", None, parse.password)
+"""its password; a scheduler that has it creates the role"""
+
+ROWS = {setting.name: setting for setting in (*SETTINGS, *CLIENT_SETTINGS, *TASK_SETTINGS)}
+KNOWN_NAMES = frozenset(name for setting in ROWS.values() for name in setting.names)
 
 
 def is_known(name: str) -> bool:

@@ -11,7 +11,7 @@ from config_rig import CANARY, MINIMAL, accepted, refused
 
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import Paths, RedisSettings, Settings
-from rmqcluster.config.table import KNOWN_NAMES, SETTINGS
+from rmqcluster.config.table import KNOWN_NAMES, ROWS, SETTINGS
 from rmqcluster.core.model import JoinMode, Policy
 from rmqcluster.store.address import read_address
 
@@ -262,7 +262,7 @@ def test_env_example_shows_the_defaults():
     text = (TOP / ".env.example").read_text()
     shown = dict(re.findall(r"^#?([A-Z][A-Z0-9_]*)=(.*)$", text, re.MULTILINE))
 
-    for setting in SETTINGS:
+    for setting in ROWS.values():
         if setting.default is not None:
             assert (setting.name, shown[setting.name]) == (setting.name, setting.default)
 

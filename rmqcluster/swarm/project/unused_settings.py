@@ -10,7 +10,7 @@ from rmqcluster.config.load import ACCOUNTS_PREFIX, OWN_PREFIX
 from rmqcluster.swarm.compose.stack_file import Stack, brokers, role
 from rmqcluster.swarm.project.environment import ALIASES
 from rmqcluster.swarm.project.ports import AMQP_PORTS, CONSOLE_PORTS, REDIS_PORTS
-from rmqcluster.swarm.project.wiring import APP_PASS, PASSED_ON, vhost_owner
+from rmqcluster.swarm.project.wiring import APP_PASS, vhost_owner
 from rmqcluster.text import printable
 
 # The commands read these themselves.
@@ -36,7 +36,7 @@ def warnings(
 ) -> Iterator[str]:
     """`given` is what `.env` sets. A value that holds anyway needs no warning."""
     example = dict(re.findall(r"^#?([A-Z][A-Z0-9_]*)=(.*)$", (assets.ROOT / ".env.example").read_text(), re.MULTILINE))
-    settings = {one.name: one.default for one in (*table.SETTINGS, *table.CLIENT_SETTINGS, *table.TASK_SETTINGS)}
+    defaults = example | {name: row.default for name, row in table.ROWS.items()}
     of_brokers = variables.HARMLESS | variables.SERVER_ONLY | variables.NOT_USED.keys() | variables.REFUSED.keys()
     environments = [one["environment"] for one in stack["services"].values()]
     for name, value in given.items():
@@ -53,7 +53,7 @@ def warnings(
             yield f"{name}: not used, {owner} gives that virtual host to one application; give one of them another"
             continue
         there = {str(one[name]) for one in environments if one.get(name)}
-        if value not in (there or {settings.get(name, example.get(name)) or ""}):
+        if value not in (there or {defaults.get(name) or ""}):
             yield f"{name}: not used, {_why(name, stack, is_there=bool(there), is_published=is_published)}"
 
 
@@ -81,7 +81,7 @@ def _misspelt(name: str, known: Collection[str]) -> Iterator[str]:
 def _why(name: str, stack: Stack, *, is_there: bool, is_published: bool) -> str:
     member, size = _OF_MEMBER.fullmatch(name), len(brokers(stack))
     roles = {role(one) for one in stack["services"].values()}
-    of_tasks = {one.name for one in (*PASSED_ON["scheduler"], *PASSED_ON["worker"])}
+    of_tasks = {row.name for row in table.ROWS.values() if {"scheduler", "worker"} & set(row.services)}
     server = "redis" if "REDIS_" in name else "postgres" if re.search("POSTGRES_|DATABASE_", name) else ""
     reasons = (
         (name.endswith("_FILE") and table.is_known(name[:-5]), f"the stack takes the value itself, from {name[:-5]}"),

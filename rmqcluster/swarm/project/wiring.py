@@ -17,16 +17,6 @@ from rmqcluster.text import printable
 
 ADVERTISED_HOST, ADVERTISED_PORT = table.ADVERTISED_HOST.name, table.ADVERTISED_STREAM_PORT.name
 APP_PASS = "POSTGRES_APP_PASS"  # noqa: S105 - a variable
-_OF_MEMBERS = (
-    *(table.PREFIX, table.HEARTBEAT, table.TTL, table.REDIS_WAIT, table.MASTER_WAIT, table.SETTLE, table.STOP),
-    *(table.FROZEN, table.PEER_TIMEOUT, table.JOIN, table.HTTP_HOSTS, table.LOG, table.VHOST, table.TASKS),
-)
-_OF_CLIENTS = (table.VHOST, table.SILENCE, table.CLIENT_HEARTBEAT, table.CLIENT_CONNECT)
-PASSED_ON: dict[str, tuple[Setting[Any], ...]] = {
-    BROKER_ROLE: _OF_MEMBERS,
-    "scheduler": (*_OF_CLIENTS, table.RETENTION),
-    "worker": (*_OF_CLIENTS, table.TASKS_DIRECTORY, table.WORKER_APP),
-}
 _URL_HOST = re.compile(r"[\w+]+://(?:[^/]*@)?(\[[^]]*\]|[^:/?,]*)")
 
 
@@ -69,23 +59,17 @@ class Wiring:
             for service in self._of(BROKER_ROLE):
                 service["environment"] = beside | service["environment"]
                 self._mount(service, one.password.name)
-        if needs_token or table.HTTP_TOKEN.name in names:
+        if needs_token:
             for service in self._of(BROKER_ROLE):
                 self._mount(service, table.HTTP_TOKEN.name)
 
     def settings(self, size: int) -> None:
         """A value that the file itself has wins; that of the size does not, as it decides which services there are."""
         withheld = table.VHOST if vhost_owner(self.variables) else None
-        for whose, settings in PASSED_ON.items():
-            for service in self._of(whose):
-                for setting in (one for one in settings if self.variables.get(one.name) and one is not withheld):
-                    text, environment = self.variables[setting.name], service["environment"]
-                    if whose != BROKER_ROLE:  # the members' are checked together
-                        given(self.variables, setting.name, setting.parse)
-                    if not environment.get(setting.name) and text != setting.default:
-                        environment[setting.name] = text
-                    if str(environment.get(setting.name) or text) == text:
-                        self.used.add(setting.name)
+        settings = [row for row in table.ROWS.values() if self.variables.get(row.name) and row is not withheld]
+        for service in self.stack["services"].values():
+            for setting in (row for row in settings if role(service) in row.services):
+                self._pass_on(service, setting)
         for service in self._of("worker"):
             slots = service["environment"].get(table.WORKER_SLOTS.name)
             for name in slots.variables if isinstance(slots, Filled) else ():
@@ -94,6 +78,19 @@ class Wiring:
             if str(service["environment"].get(table.SIZE.name) or size) != str(size):
                 self.warnings.append(f"compose.yml: {table.SIZE.name} is not used there; set it in .env (now {size})")
             service["environment"][table.SIZE.name] = str(size)
+
+    def _pass_on(self, service: dict[str, Any], setting: Setting[Any]) -> None:
+        """A default is left out: it would restart the service, and an older image refuses a name that is new."""
+        if setting.secret:
+            self._mount(service, setting.name)
+            return
+        text, environment = self.variables[setting.name], service["environment"]
+        if role(service) != BROKER_ROLE:  # the members' are checked together
+            given(self.variables, setting.name, setting.parse)
+        if not environment.get(setting.name) and text != setting.default:
+            environment[setting.name] = text
+        if str(environment.get(setting.name) or text) == text:
+            self.used.add(setting.name)
 
     def redis(self) -> None:
         """With the address of another Redis the members use that, and the stack's own is left out."""
