@@ -9,7 +9,7 @@ import shutil
 from collections.abc import Collection
 from pathlib import Path
 
-from rmqcluster.broker.atomic import write_file
+from rmqcluster.atomic import write_file
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import Secret, TlsMode
 from rmqcluster.demo import layout, services, state, tasks

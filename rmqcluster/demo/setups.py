@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from rmqcluster.broker.atomic import write_file
+from rmqcluster.atomic import write_file
 from rmqcluster.demo import layout, state
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoState, NodeState, Setup

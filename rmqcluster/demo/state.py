@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any, TypeVar
 
-from rmqcluster.broker.atomic import write_file
+from rmqcluster.atomic import write_file
 from rmqcluster.config.load import OTHER_COOKIES_VARIABLE
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.table import SCHEDULER_ADDRESS

@@ -8,7 +8,7 @@ import shutil
 from dataclasses import replace
 from pathlib import Path
 
-from rmqcluster.broker.atomic import write_file
+from rmqcluster.atomic import write_file
 from rmqcluster.config import parse
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import TlsMode

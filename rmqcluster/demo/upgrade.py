@@ -5,6 +5,7 @@ import secrets
 from dataclasses import replace
 from typing import Any
 
+from rmqcluster.atomic import write_file
 from rmqcluster.config.table import SCHEDULER_ADDRESS
 from rmqcluster.demo import layout, state
 from rmqcluster.demo.layout import Owner
@@ -38,7 +39,7 @@ def _add_accounts_and_tasks(demo: DemoState, owner: Owner) -> DemoState:
         merged = _merged(parse_json(file.read_bytes()), parse_json(layout.shipped(file.name)))
     except (OSError, ValueError, TypeError, AttributeError) as error:
         raise ConfigurationError(f"{file} cannot be read as definitions ({error}). Correct it.") from error
-    layout.write(file.with_suffix(".new"), json.dumps(merged, indent=1) + "\n", owner).replace(file)
+    write_file(file, f"{json.dumps(merged, indent=1)}\n".encode(), 0o644, (owner.uid, owner.gid))
     [port] = free_ports(1, demo.ports())
     demo = replace(demo, settings={SCHEDULER_ADDRESS.name: f"{state.HOST}:{port}", **demo.settings})
     state.save(demo)

@@ -13,8 +13,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from rmqcluster.broker.atomic import sync_directory, write_file
-from rmqcluster.broker.directory_lock import locked
+from rmqcluster.atomic import locked, sync_directory, write_file
 from rmqcluster.errors import Busy, ConfigurationError
 from rmqcluster.pki import issuing, pem
 from rmqcluster.pki.issuing import KeyPair

@@ -7,7 +7,7 @@ RabbitMQ 4.3 garbles such flags when it looks for its peers.
 import re
 from pathlib import Path
 
-from rmqcluster.broker.atomic import write_file
+from rmqcluster.atomic import write_file
 from rmqcluster.broker.conf.operator_conf import read_text
 from rmqcluster.broker.erlang import quoted
 from rmqcluster.config import table

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from rmqcluster.atomic import write_file
 from rmqcluster.broker.account import MONITOR_TAGS, MONITOR_USER
-from rmqcluster.broker.atomic import write_file
 from rmqcluster.broker.conf import limits, listeners, overrides, plugins
 from rmqcluster.broker.conf.decided_keys import sift
 from rmqcluster.broker.conf.endpoints import is_tls_alone

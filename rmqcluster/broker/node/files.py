@@ -29,7 +29,7 @@ from datetime import UTC, datetime
 from itertools import count
 from pathlib import Path
 
-from rmqcluster.broker.atomic import sync_directory, write_file
+from rmqcluster.atomic import sync_directory, write_file
 from rmqcluster.broker.node.feature_flags import read_flags
 from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core.model import Disk, DiskKind, Marker, Stage

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import IO, Any
 from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile, ZipFile
 
-from rmqcluster.broker.atomic import sync_directory
+from rmqcluster.atomic import committing, sync_directory
 from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX, count_values
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused
 from rmqcluster.operate.backup.contents import Inventory, parse_contents
@@ -150,18 +150,10 @@ def replacing(path: Path) -> Iterator[IO[bytes]]:
     try:
         with os.fdopen(os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600), "r+b") as file:
             _claim(file, temporary, path)
-            is_renamed = False
-            try:
+            with committing(file, temporary, lambda: path):
                 os.fchmod(file.fileno(), 0o600)
                 file.truncate()
                 yield file
-                file.flush()
-                os.fsync(file.fileno())
-                temporary.replace(path)
-                is_renamed = True
-            finally:
-                if not is_renamed:
-                    temporary.unlink(missing_ok=True)
         sync_directory(path.parent)
     except OSError as error:
         raise CommandFailed(f"{path} cannot be written: {error.strerror or error}") from error

@@ -4,7 +4,7 @@ import secrets
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
-from rmqcluster.broker.atomic import write_file
+from rmqcluster.atomic import write_file
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.pki.model import AuthorityStage
 from rmqcluster.rollout.model import COOKIE

@@ -4,12 +4,11 @@ import os
 import re
 import secrets
 import stat
-import tempfile
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from rmqcluster.broker.directory_lock import locked
+from rmqcluster.atomic import locked, replace_file, sync_directory
 from rmqcluster.config import env_file, files
 from rmqcluster.config.load import ACCOUNTS_PREFIX, misspelt
 from rmqcluster.config.sources import Reader
@@ -75,34 +74,19 @@ def set_values(path: Path, values: Mapping[str, str]) -> None:
 def _edit(path: Path, changes: Callable[[Mapping[str, str]], Mapping[str, str]], mode: int | None) -> list[str]:
     real = path.resolve()
     try:
-        with locked(real.parent, ConfigurationError) as directory:  # of two editors, neither loses its change
+        with locked(real.parent, ConfigurationError):  # of two editors, neither loses its change
             content = files.read_bytes(path, env_file.BYTES_MAX)
             wanted = changes(env_file.parse(content, str(path)).values)
-            _replace(real, env_file.with_values(content, str(path), wanted), mode)
+            edited, before = env_file.with_values(content, str(path), wanted), real.stat()
+            owner = before.st_uid, before.st_gid
+            replace_file(real, edited, mode or stat.S_IMODE(before.st_mode), owner, ".env")  # a name that git ignores
             with suppress(OSError):  # not every file system can, and the file has been replaced
-                os.fsync(directory)
+                sync_directory(real.parent)
     except OSError as error:
         raise ConfigurationError(
             f"{path} was not changed: {error.strerror}; it takes space and the right to write in {real.parent}"
         ) from error
     return list(wanted)
-
-
-def _replace(path: Path, content: bytes, mode: int | None) -> None:
-    before = path.stat()
-    descriptor, name = tempfile.mkstemp(".env", ".", path.parent)  # a name that git ignores
-    try:
-        with os.fdopen(descriptor, "wb") as out:
-            out.write(content)
-            out.flush()
-            for owner in ((-1, before.st_gid), (before.st_uid, -1)):
-                with suppress(PermissionError):  # only root may give a file away
-                    os.fchown(descriptor, *owner)
-            os.fchmod(descriptor, stat.S_IMODE(before.st_mode) if mode is None else mode)
-            os.fsync(descriptor)
-        Path(name).replace(path)
-    finally:
-        Path(name).unlink(missing_ok=True)
 
 
 def read(path: Path, environment: Mapping[str, str]) -> dict[str, str]:
