@@ -122,6 +122,25 @@ def test_a_backup_reports_what_stays_undefined_but_not_what_was_just_deleted(bro
     assert json.loads(run(*BACKUP, "--json")[1])["lacking"] == []
 
 
+def test_an_incomplete_backup_replaces_no_file(broker, run):
+    assert run(*BACKUP)[0] == 0
+    whole, recorded = FILE.read_bytes(), list(broker.imports)
+    broker.declare(queues=[queue("orders")], bindings=[binding("gone", "orders")])
+    first, second = (FILE.resolve().with_name(f"b.incomplete-{number}.zip") for number in (1, 2))
+
+    code, said = run(*BACKUP)
+    assert (code, FILE.read_bytes() == whole) == (1, True)
+    assert f"{first} is written" in said
+    assert f"{FILE} is unchanged" in said
+    kept = first.read_bytes()
+
+    assert f'"file": "{second}"' in run(*BACKUP, "--json")[1]
+    assert (FILE.read_bytes(), first.read_bytes(), second.stat().st_mode & 0o777) == (whole, kept, 0o600)
+    assert broker.imports == recorded  # the metric goes on showing the age of FILE
+    with archive.opened(second) as saved:
+        assert [row["name"] for row in saved.contents.rows("queues")] == ["orders"]
+
+
 @pytest.fixture
 def mirrored(broker, run):
     """A backup of 3.13, and a blank 4.3."""

@@ -57,7 +57,7 @@ def run_backup(site: BackupSite, file: Path, only: str | None, *, as_json: bool)
         taken = taking.take(site, file, with_tasks=only is None)
     echo_json(reports.taken_json(file, taken)) if as_json else click.echo(hint(reports.taken_text(file, taken)))
     if not taken.is_complete:
-        warn(hint(f"rmqcluster: {reports.incomplete_text(taken)}"))
+        warn(hint(f"rmqcluster: {reports.incomplete_text(file, taken)}"))
     if taken.unrecorded:
         state = "whole" if taken.is_complete else "kept"
         warn(f"rmqcluster: the backup is {state}, but the metric of its age was not updated: {taken.unrecorded}")

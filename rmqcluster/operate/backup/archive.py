@@ -141,16 +141,17 @@ def write(file: IO[bytes], manifest: Manifest, contents: Inventory, dump: Callab
 
 
 @contextmanager
-def replacing(path: Path) -> Iterator[IO[bytes]]:
+def replacing(path: Path, destination: Callable[[], Path] | None = None) -> Iterator[IO[bytes]]:
     """A file of mode 0600 that becomes `path` if the block succeeds. Raises Busy and CommandFailed.
 
-    Its name is fixed: it is the lock between two runs, and the next run uses up what a killed one has left.
+    `destination` is asked after the block, and may name another file of that directory instead.
+    The temporary name is fixed: it is the lock between two runs, and the next run uses up what a killed one has left.
     """
     temporary = path.with_name(f".{path.name}.new")
     try:
         with os.fdopen(os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600), "r+b") as file:
             _claim(file, temporary, path)
-            with committing(file, temporary, lambda: path):
+            with committing(file, temporary, destination or (lambda: path)):
                 os.fchmod(file.fileno(), 0o600)
                 file.truncate()
                 yield file

@@ -22,21 +22,22 @@ _WHY = {
 
 
 def taken_json(file: Path, taken: Taken) -> dict[str, object]:
-    about = {"file": str(file), "bytes": taken.size_bytes, **taken.manifest.as_json()}
+    about = {"file": str(taken.set_aside or file), "bytes": taken.size_bytes, **taken.manifest.as_json()}
     return about | {"definitions": _counts(taken), "lacking": [str(reference) for reference in taken.lacking]}
 
 
-def incomplete_text(taken: Taken) -> str:
+def incomplete_text(file: Path, taken: Taken) -> str:
     """Of a backup that is not complete."""
     names = ", ".join(printable(str(reference), 80) for reference in taken.lacking[:NAMED_MAX])
-    words = f"the backup is written, but lacks {names or 'internal exchanges, if there are any'}"
+    place = f" to {taken.set_aside} ({file} is unchanged)" if taken.set_aside else ""
+    words = f"the backup is written{place}, but lacks {names or 'internal exchanges, if there are any'}"
     if taken.contents.omits_internal_exchanges:
         return f"{words}: the stack runs an earlier rmqcluster. Type:  make build up"
     return f"{words}, which RabbitMQ refers to and does not list. A restore skips the definitions that need them"
 
 
 def taken_text(file: Path, taken: Taken) -> str:
-    dumped = taken.manifest.database
+    dumped, file = taken.manifest.database, taken.set_aside or file
     counts = ", ".join(f"{section} {count}" for section, count in _counts(taken).items())
     return "\n".join(
         [

@@ -1,7 +1,9 @@
 """Takes a backup. The previous file is replaced only by a whole one, and never by that of a blank cluster."""
 
+import os
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from itertools import count
 from pathlib import Path
 
 from rmqcluster import __version__
@@ -19,6 +21,7 @@ WITHOUT = "For the brokers alone, add: --only definitions"
 
 @dataclass(frozen=True, slots=True)
 class Taken:
+    set_aside: Path | None  # where it is, if it is incomplete and its own name was taken
     manifest: Manifest
     contents: Inventory
     size_bytes: int
@@ -34,7 +37,8 @@ class Taken:
 def take(site: BackupSite, file: Path, *, with_tasks: bool) -> Taken:
     path = file.resolve()  # a link stays a link
     before = archive.previous(path)
-    with archive.replacing(path) as stream:
+    set_aside: Path | None = None
+    with archive.replacing(path, lambda: set_aside or path) as stream:
         at = datetime.now(UTC)
         contents, lacking = _read_brokers(site)
         _check_cluster(file, before, contents)
@@ -45,12 +49,17 @@ def take(site: BackupSite, file: Path, *, with_tasks: bool) -> Taken:
         archive.write(stream, manifest, contents, database.dump if database else None)
         size_bytes = stream.tell()
         archive.read_back(stream, file)
+        if (lacking or not included) and path.exists():
+            names = (path.with_name(f"{path.stem}.incomplete-{number}{path.suffix}") for number in count(1))
+            set_aside = next(name for name in names if not os.path.lexists(name))
+    unrecorded = ""
     try:
-        record(site, {**contents.parameter(BACKUP_PARAMETER), "at": int(at.timestamp())})
-        unrecorded = ""
+        if set_aside is None:  # otherwise `file` goes on ageing, and the alert has to show that
+            record(site, {**contents.parameter(BACKUP_PARAMETER), "at": int(at.timestamp())})
     except RmqclusterError as error:
         unrecorded = str(error)
-    return Taken(manifest, contents, size_bytes, found if isinstance(found, str) else "", unrecorded, lacking)
+    no_database = found if isinstance(found, str) else ""
+    return Taken(set_aside, manifest, contents, size_bytes, no_database, unrecorded, lacking)
 
 
 def _read_brokers(site: BackupSite) -> tuple[Inventory, list[Reference]]:
