@@ -28,6 +28,11 @@ def parse_json(text: str | bytes, *, unique_keys: bool = False, values_max: int 
     return value
 
 
+def count_values(text: bytes) -> int:
+    """No fewer than this JSON holds below its top level; without parsing it, and piece by piece if need be."""
+    return sum(map(text.count, b",[{"))
+
+
 def _has_too_many_values(text: str, most: int) -> bool:
     """Each but the outermost follows a comma or an opening bracket that stands outside of strings."""
     if len(text) < most:
@@ -35,8 +40,7 @@ def _has_too_many_values(text: str, most: int) -> bool:
     unescaped = text.replace("\\\\", "").replace('\\"', "")
     if unescaped.count('"') > 4 * most:  # a key and a string for each
         return True
-    structure = "".join(unescaped.split('"')[::2])
-    return sum(map(structure.count, ",[{")) >= most
+    return count_values("".join(unescaped.split('"')[::2]).encode()) >= most
 
 
 def _is_too_deep(value: Any) -> bool:

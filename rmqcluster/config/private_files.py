@@ -9,6 +9,7 @@ from pathlib import Path
 from rmqcluster.config import files
 
 HEAD_BYTES, TAIL_BYTES = files.MIB, 64 * 1024  # what is read of a large file
+BACKUP_TRAILER = re.compile(rb"rmqcluster backup format ([0-9]{1,6}) sha256 ([0-9a-f]{64})\Z")
 
 
 class Private(StrEnum):
@@ -41,7 +42,6 @@ _OTHER_KEY = re.compile(
 )
 _WEB_KEY = re.compile(r'"d"\s*:\s*"[\w-]{40}')
 _PUBLIC = re.compile(r"-----BEGIN [A-Z ]*(?:PUBLIC KEY|CERTIFICATE)|\A(?:ssh|ecdsa)-\S+ AAAA")
-_BACKUP_END = re.compile(rb"rmqcluster backup format [0-9]+ sha256 [0-9a-f]{64}\Z")
 _DUMP = re.compile(r"--\s+-- PostgreSQL database (cluster )?dump")
 _COOKIE = re.compile(r"""^(?:export )?RABBITMQ_ERLANG_COOKIE=["']?[\w+/-]{16}""", re.MULTILINE)
 _PASSWORD_IN_URL = re.compile(r"://[^\s/:@]*:(?!\$\{)[^\s/@]+@")
@@ -54,7 +54,7 @@ def kind(path: Path) -> Private | None:
         file.seek(max(len(head), os.fstat(file.fileno()).st_size - TAIL_BYTES))
         content = head + file.read(TAIL_BYTES)
     text, names = files.decode(content), {path.name.lower(), path.resolve().name.lower()}
-    if _BACKUP_END.search(content[-200:]) or _is_dump(text, names):
+    if BACKUP_TRAILER.search(content[-200:]) or _is_dump(text, names):
         return Private.BACKUP
     if _OTHER_KEY.match(content) or _has_key(text):
         return Private.KEY

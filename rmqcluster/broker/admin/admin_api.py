@@ -9,12 +9,12 @@ from typing import Any
 from urllib.parse import quote
 
 from rmqcluster.broker.conf.endpoints import management_endpoint
-from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX, completed, count_values
+from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX, completed
 from rmqcluster.broker.http import open_connection
 from rmqcluster.config import parse
 from rmqcluster.config.settings import Rights, Settings
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed, ConfigurationError
-from rmqcluster.strict_json import parse_json
+from rmqcluster.strict_json import count_values, parse_json
 from rmqcluster.text import printable
 from rmqcluster.timed_http import login
 

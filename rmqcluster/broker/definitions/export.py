@@ -11,11 +11,6 @@ VALUES_MAX = 10_000_000  # over a million rows. Parsed, a value takes some 80 by
 Rows = Sequence[Mapping[str, Any]]
 
 
-def count_values(text: bytes) -> int:
-    """No fewer than this JSON holds below its top level; without parsing it, and piece by piece if need be."""
-    return text.count(b",") + text.count(b"[") + text.count(b"{")
-
-
 def omits_internal_exchanges(version: str) -> bool:
     """Does GET /api/definitions of this release? It keeps their bindings."""
     release = series(version)

@@ -8,7 +8,6 @@ import hashlib
 import io
 import json
 import os
-import re
 import stat
 import zlib
 from collections.abc import Callable, Iterator
@@ -20,10 +19,11 @@ from typing import IO, Any
 from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile, ZipFile
 
 from rmqcluster.atomic import committing, sync_directory
-from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX, count_values
+from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX
+from rmqcluster.config.private_files import BACKUP_TRAILER
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused
 from rmqcluster.operate.backup.contents import Inventory, parse_contents
-from rmqcluster.strict_json import parse_json
+from rmqcluster.strict_json import count_values, parse_json
 from rmqcluster.text import printable
 
 FORMAT = 1
@@ -34,7 +34,6 @@ MANIFEST_BYTES_MAX = 64 * 1024
 _FREE_BYTES, _BYTES_PER_BYTE = 4 * 1024 * 1024, 300
 _FREE_VALUES, _VALUES_PER_BYTE = 500_000, 10
 _DIGITS = 64
-_TRAILER = re.compile(rb"rmqcluster backup format ([0-9]{1,6}) sha256 ([0-9a-f]{64})\Z")
 _UNREADABLE = (BadZipFile, KeyError, TypeError, ValueError, EOFError, OverflowError, RuntimeError, zlib.error)
 
 Sink = Callable[[bytes], object]
@@ -185,7 +184,7 @@ def _open(path: Path) -> IO[bytes]:
 def _format(path: Path, file: IO[bytes]) -> tuple[int, bytes]:
     """The format and the checksum that the file claims."""
     file.seek(max(0, file.seek(0, os.SEEK_END) - 2 * _DIGITS))
-    found = _TRAILER.search(file.read())
+    found = BACKUP_TRAILER.search(file.read())
     if found is None:
         raise _refusal(path, "is truncated, or not a backup of rmqcluster: it does not end with a checksum")
     if int(found[1]) > FORMAT:
