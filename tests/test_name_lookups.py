@@ -10,7 +10,7 @@ import pytest
 from support import wait_until
 
 from rmqcluster.broker.admin import life
-from rmqcluster.broker.http import get_json
+from rmqcluster.broker.http import ManagementClient
 from rmqcluster.client.server import Server, look_up
 from rmqcluster.config.settings import RedisSettings, Secret, Settings
 from rmqcluster.errors import BrokerUnavailable, StoreUnavailable
@@ -68,7 +68,7 @@ def port():
 
 def ask_broker(port):
     with pytest.raises(BrokerUnavailable, match=TOO_SLOW):
-        get_json(f"slow.test:{port}", "/", "monitor", None, deadline_seconds=SECONDS)
+        ManagementClient(f"slow.test:{port}", seconds=SECONDS).get("/")
 
 
 def ask_supervisor(port):

@@ -4,10 +4,12 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from rmqcluster.broker.http import get_json
+from rmqcluster.broker.http import ManagementClient
 from rmqcluster.config.settings import Secret
 from rmqcluster.demo import watch
 from rmqcluster.errors import BrokerUnavailable
@@ -43,7 +45,7 @@ def port(request: pytest.FixtureRequest) -> Iterator[int]:
 
 def ask_broker(port: int) -> None:
     with pytest.raises(BrokerUnavailable, match="did not answer in time"):
-        get_json(f"127.0.0.1:{port}", "/", "monitor", Secret("s"), deadline_seconds=SECONDS)
+        ManagementClient(f"127.0.0.1:{port}", "monitor", Secret("s"), seconds=SECONDS).get("/")
 
 
 def ask_supervisor(port: int) -> None:
@@ -52,20 +54,25 @@ def ask_supervisor(port: int) -> None:
 
 
 def ask_demo(port: int) -> None:
-    assert watch._get(port, "/status", {}) is None
+    assert watch.read_report(SimpleNamespace(http_port=port)) is None
 
 
 def purge_queues(port: int) -> None:
-    with pytest.raises(TimeoutError):
-        purge.ask("127.0.0.1", "GET", "/", {})
+    assert purge.main() == 69
 
 
 @pytest.mark.parametrize("ask", [ask_broker, ask_supervisor, ask_demo, purge_queues])
-def test_a_dripping_server_holds_nobody(ask: Callable[[int], None], port: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_dripping_server_holds_nobody(
+    ask: Callable[[int], None], port: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     """One deadline covers status line, headers and body."""
     for module in (status_sources, watch, purge):
         monkeypatch.setattr(module, "ANSWER_SECONDS", SECONDS)
     monkeypatch.setenv("RMQCLUSTER_MANAGEMENT_PORT", str(port))
+    (tmp_path / "password").write_text("secret")
+    monkeypatch.setenv("MQ_ADMIN_USER", "admin")
+    monkeypatch.setenv("MQ_ADMIN_PASS_FILE", str(tmp_path / "password"))
+    monkeypatch.setattr(purge, "MEMBERS", ("127.0.0.1",))
     began = time.monotonic()
     ask(port)
 

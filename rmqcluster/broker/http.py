@@ -1,21 +1,45 @@
-"""One bounded HTTP request to a management API: a deadline for the whole answer, a limit to its size."""
+"""The client of RabbitMQ's management API: a deadline for each whole answer, and a limit to its size."""
 
 import http.client
+import json
 import ssl
 from collections.abc import Mapping
 from contextlib import closing, suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+from urllib.parse import quote
 
 from rmqcluster.config import parse
+from rmqcluster.config.files import MIB
 from rmqcluster.config.settings import Secret
 from rmqcluster.config.tls_context import ReloadingContext
-from rmqcluster.errors import BrokerRefused, BrokerUnavailable
-from rmqcluster.strict_json import parse_json
-from rmqcluster.timed_http import Timed, TimedSocket, ask, connect, login, secured
+from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed
+from rmqcluster.strict_json import count_values, parse_json
+from rmqcluster.text import printable
+from rmqcluster.timed_http import Timed, TimedSocket, connect, login, secured
 
-REPLY_BYTES_MAX = 4 * 1024 * 1024
 LOOPBACK = "127.0.0.1"
 CONNECT_SECONDS_MAX = 15.0
+DENIED = (401, 403)
+_REASON_CHARACTERS = 400
 _CUT = (ssl.SSLEOFError, ssl.SSLZeroReturnError)  # by a broker that stops
+
+
+class ReplyLost(BrokerUnavailable):
+    """The connection was open, so the request may have taken effect."""
+
+
+class StatusError(BrokerUnavailable):
+    """The broker answered with this HTTP `status`. `reason` is RabbitMQ's own, made printable; "" if it gave none."""
+
+    def __init__(self, message: str, status: int, reason: str) -> None:
+        super().__init__(message)
+        self.status, self.reason = status, reason
+
+
+class _RefusedStatusError(StatusError, BrokerRefused):
+    pass
 
 
 class Https:
@@ -26,7 +50,7 @@ class Https:
 
     def __init__(self, peers: ReloadingContext, own: ReloadingContext, own_name: str) -> None:
         self._peers, self._own, self._own_name = peers, own, own_name
-        self._idle: dict[int, Timed] = {}  # by port; a thread takes it out while it asks
+        self.idle: dict[tuple[str, int], Timed] = {}  # a thread takes it out while it asks
 
     def open(self, host: str, port: int, seconds: float) -> Timed:
         """Raises OSError."""
@@ -34,85 +58,120 @@ class Https:
         with connect(host, port, seconds) as connected:
             return secured(connected, context, name, seconds)
 
-    def get(self, host: str, port: int, path: str, headers: Mapping[str, str], seconds: float) -> tuple[int, bytes]:
-        """Raises OSError or HTTPException."""
-        if host == LOOPBACK and (idle := self._idle.pop(port, None)):
-            idle.allow(seconds)
-            with suppress(ConnectionError, ssl.SSLError):  # the broker closes idle connections
-                return self._get(idle, host, port, path, headers)
-        return self._get(self.open(host, port, seconds), host, port, path, headers)
-
-    def _get(self, opened: Timed, host: str, port: int, path: str, headers: Mapping[str, str]) -> tuple[int, bytes]:
-        with closing(http.client.HTTPConnection(host, port)) as connection:
-            connection.sock = opened
-            connection.request("GET", path, headers=headers)
-            answer = connection.getresponse()
-            body = answer.read(REPLY_BYTES_MAX + 1)
-            is_reusable = host == LOOPBACK and answer.isclosed() and not answer.will_close
-            if is_reusable and self._idle.setdefault(port, opened) is opened:
-                connection.sock = None
-            return answer.status, body
-
     def __del__(self) -> None:
-        for idle in self._idle.values():
+        for idle in self.idle.values():
             idle.close()
 
 
-def open_connection(host: str, port: int, tls: Https | None, seconds: float) -> http.client.HTTPConnection:
-    """For one `ask`, whose answer may take so many seconds. Raises OSError."""
-    connection, soon = http.client.HTTPConnection(host, port), min(seconds, CONNECT_SECONDS_MAX)
-    opened = tls.open(host, port, soon) if tls else TimedSocket(connect(host, port, soon), soon)
-    opened.allow(seconds)
-    connection.sock = opened
-    return connection
+def api_path(*parts: str) -> str:
+    """`/api/…` with each part quoted. Raises CommandFailed for a name that would address another resource."""
+    if dots := {".", ".."}.intersection(parts):  # RabbitMQ resolves them even if they are quoted
+        raise CommandFailed(f'the management API cannot address the name "{min(dots)}"; use rabbitmqctl')
+    return "/".join(["/api", *(quote(part, "") for part in parts)])
 
 
-def get_json(
-    address: str,
-    path: str,
-    user: str,
-    password: Secret | None,
-    *,
-    deadline_seconds: float,
-    also_accept: int = 200,
-    tls: Https | None = None,
-) -> object:
-    """GET `path` at `address` ("host:port"), anonymously without a `password`. `tls` is the `ManagementEndpoint`'s.
+@dataclass(frozen=True, slots=True)
+class ManagementClient:
+    """For the API at `address` ("host:port"); anonymous without a `password`. The limits apply to each request.
 
-    Raises BrokerRefused (401, 403, 404, no TLS handshake) or BrokerUnavailable.
+    Every error is a BrokerUnavailable: a StatusError, a ReplyLost, or a plain one. After HTTP 401, 403 or 404 and
+    after a failed TLS handshake it is a BrokerRefused.
     """
-    try:
-        host, port = parse.address(address)
-    except ValueError as allowed:
-        raise BrokerUnavailable(f"{address!r} is not a management address; it must be {allowed}") from None
-    headers = login(user, password.value) if password is not None else {}
-    try:
-        if tls is not None:
-            status, body = tls.get(host, port, path, headers, deadline_seconds)
-        else:
-            connection = open_connection(host, port, None, deadline_seconds)
-            status, body = ask(connection, "GET", path, headers, REPLY_BYTES_MAX + 1)
-    except (OSError, http.client.HTTPException) as error:
-        if (
-            isinstance(error, FileNotFoundError | PermissionError | ssl.SSLError)
-            and tls
-            and not isinstance(error, _CUT)
-        ):
-            raise BrokerRefused(
-                f"TLS with the management API at {host}:{port} failed: {error}; check its certificate, and "
-                "RMQCLUSTER_TLS and RMQCLUSTER_TLS_CA here"
-            ) from error
-        words = str(error) or type(error).__name__
-        raise BrokerUnavailable(f"the management API at {host}:{port} did not answer in time: {words}") from error
-    if len(body) > REPLY_BYTES_MAX:
-        raise BrokerUnavailable(f"the answer of the management API at {address} is larger than 4 MiB")
-    if status in (401, 403):
-        raise BrokerRefused(f"the broker at {address} does not accept the account {user} (HTTP {status})")
-    if status == 404:
-        raise BrokerRefused(f"the broker at {address} has no {path} (HTTP 404): management.path_prefix has moved it")
-    if status not in (200, also_accept):
-        raise BrokerUnavailable(f"the broker at {address} answered {path} with HTTP {status}")
-    try:
+
+    address: str
+    user: str = ""
+    password: Secret | None = None
+    tls: Https | None = None
+    seconds: float = 20.0
+    bytes_max: int = 4 * MIB
+    values_max: int | None = None
+
+    def get(self, path: str, also_accept: int = 200) -> Any:
+        status, body = self._request("GET", path, None)
+        if status not in (200, also_accept):
+            raise self._status_error(path, status, body)
+        try:
+            return parse_json(body)
+        except ValueError as error:
+            words = f"the broker at {self.address} answered {path} with something that is not JSON"
+            raise BrokerUnavailable(words) from error
+
+    def rows(self, path: str) -> list[dict[str, Any]]:
+        """GET a listing."""
+        rows = self.get(path)
+        if not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):
+            raise BrokerUnavailable(f"the broker at {self.address} answered {path} with something else than a list")
+        return rows
+
+    def send(self, method: str, path: str, document: object = None) -> Any:
+        """PUT, POST or DELETE, never repeated here. The status decides; the answer is None unless it is JSON."""
+        status, body = self._request(method, path, None if document is None else json.dumps(document).encode())
+        if status >= http.client.MULTIPLE_CHOICES:
+            raise self._status_error(path, status, body)
+        return _json_or_none(body)
+
+    def _request(self, method: str, path: str, body: bytes | None) -> tuple[int, bytes]:
+        try:
+            host, port = parse.address(self.address)
+        except ValueError as allowed:
+            raise BrokerUnavailable(f"{self.address!r} is not a management address; it must be {allowed}") from None
+        exchange, opened = partial(self._exchange, (host, port), method, path, body), None
+        try:
+            if self.tls and method == "GET" and (idle := self.tls.idle.pop((host, port), None)):
+                with suppress(ConnectionError, ssl.SSLError):  # the broker closes idle connections
+                    return exchange(idle)
+            soon = min(self.seconds, CONNECT_SECONDS_MAX)
+            opened = self.tls.open(host, port, soon) if self.tls else TimedSocket(connect(host, port, soon), soon)
+            return exchange(opened)
+        except (OSError, http.client.HTTPException) as error:
+            is_tls_fault = isinstance(error, FileNotFoundError | PermissionError | ssl.SSLError)
+            if self.tls and is_tls_fault and not isinstance(error, _CUT) and (method == "GET" or opened is None):
+                raise BrokerRefused(
+                    f"TLS with the management API at {host}:{port} failed: {error}; check its certificate, and "
+                    "RMQCLUSTER_TLS and RMQCLUSTER_TLS_CA here"
+                ) from error
+            words = f"the management API at {host}:{port} did not answer in time: {str(error) or type(error).__name__}"
+            raise (BrokerUnavailable if opened is None else ReplyLost)(words) from error
+
+    def _exchange(
+        self, peer: tuple[str, int], method: str, path: str, body: bytes | None, opened: Timed
+    ) -> tuple[int, bytes]:
+        headers = {} if method == "GET" else {"Content-Type": "application/json"}
+        headers |= {} if self.password is None else login(self.user, self.password.value)
+        with closing(http.client.HTTPConnection(*peer)) as connection:
+            connection.sock = opened
+            opened.allow(self.seconds)
+            connection.request(method, path, body, headers)
+            with connection.getresponse() as answer:
+                content = self._read(answer, path)
+            is_reusable = peer[0] == LOOPBACK and not answer.will_close
+            if self.tls and is_reusable and self.tls.idle.setdefault(peer, opened) is opened:
+                connection.sock = None
+            return answer.status, content
+
+    def _read(self, answer: http.client.HTTPResponse, path: str) -> bytes:
+        parts, size, values = [], 0, 0
+        for part in iter(partial(answer.read, MIB), b""):  # one large read would reserve its whole limit
+            size, values = size + len(part), values + count_values(part)
+            if size > self.bytes_max or (self.values_max and values > self.values_max):
+                limit = f"{self.bytes_max // MIB} MiB" + (f" or {self.values_max:,} values" if self.values_max else "")
+                words = f"the answer of the broker at {self.address} to {path} is past the limit of {limit}"
+                raise BrokerUnavailable(words)
+            parts.append(part)
+        return b"".join(parts)
+
+    def _status_error(self, path: str, status: int, body: bytes) -> StatusError:
+        answer = _json_or_none(body)
+        reason = printable(str(answer.get("reason") or ""), _REASON_CHARACTERS) if isinstance(answer, Mapping) else ""
+        kind, words = StatusError, f"answered {path} with HTTP {status}"
+        if status in DENIED:
+            kind, words = _RefusedStatusError, f"does not accept the account {self.user} (HTTP {status})"
+        elif status == http.client.NOT_FOUND:
+            kind, words = _RefusedStatusError, f"has no {path} (HTTP 404): management.path_prefix has moved it"
+        return kind(f"the broker at {self.address} {words}", status, reason)
+
+
+def _json_or_none(body: bytes) -> Any:
+    with suppress(ValueError):
         return parse_json(body)
-    except ValueError as error:
-        raise BrokerUnavailable(f"the broker at {address} answered {path} with something that is not JSON") from error
+    return None

@@ -4,7 +4,6 @@ A member counts as back when it reports that it is running, confirmed and regist
 when the administrator can log in to its broker, which is possible once accounts and topology are provisioned.
 """
 
-import http.client
 import time
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
@@ -13,17 +12,14 @@ from typing import Any
 
 from rmqcluster.broker.conf.endpoints import https
 from rmqcluster.broker.definitions.desired import PARAMETER
-from rmqcluster.broker.http import Https, open_connection
-from rmqcluster.config.settings import TlsMode, TlsSettings
+from rmqcluster.broker.http import ManagementClient
+from rmqcluster.config.settings import Secret, TlsMode, TlsSettings
 from rmqcluster.demo import layout
 from rmqcluster.demo.state import ADMIN_USER, HOST, DemoState, NodeState
-from rmqcluster.errors import NotRunning
+from rmqcluster.errors import BrokerUnavailable, NotRunning
 from rmqcluster.retry import Retry
-from rmqcluster.strict_json import parse_json
-from rmqcluster.timed_http import ask, login
 
 ANSWER_SECONDS = 2.0
-MOST_BYTES = 4 * 1024 * 1024
 POLL_SECONDS = 0.15
 LOGIN_POLL_SECONDS = 0.5  # each refusal is a line in the brokers' logs
 LOG_LINES = 15
@@ -57,22 +53,20 @@ class MemberReport:
 
 def read_report(node: NodeState) -> MemberReport | None:
     """None while the supervisor gives no usable answer."""
-    answer = _get(node.http_port, "/status", {})
-    if answer is None or not isinstance(answer[1], dict):
+    document = _get(ManagementClient(f"{HOST}:{node.http_port}", seconds=ANSWER_SECONDS), "/status", also_accept=503)
+    if not isinstance(document, dict):
         return None
-    document = answer[1]
     rows = [row for row in document.get("members", []) if row.get("node") == node.name]
     return MemberReport(document, rows[0] if rows else {})
 
 
 def lets_admin_in(state: DemoState, node: NodeState) -> bool:
     """Can the administrator log in and see the provisioning stamp, which is written last?"""
-    password = state.secret_file("admin").read_text().strip()
+    password = Secret(state.secret_file("admin").read_text().strip())
     port, tls = node.management_port, None
     if node.tls.mode is TlsMode.ONLY:
         port, tls = node.management_tls_port, https(TlsSettings(ca=state.tls_file("ca")), HOST)
-    answer = _get(port, "/api/global-parameters", login(ADMIN_USER, password), tls)
-    rows = answer[1] if answer is not None and answer[0] == 200 else []
+    rows = _get(ManagementClient(f"{HOST}:{port}", ADMIN_USER, password, tls, ANSWER_SECONDS), "/api/global-parameters")
     return isinstance(rows, list) and any(isinstance(row, dict) and row.get("name") == PARAMETER for row in rows)
 
 
@@ -169,9 +163,8 @@ def telling_lines(log: Path, count: int, start: int = 0) -> list[str]:
     return lines[-count:]
 
 
-def _get(port: int, path: str, headers: Mapping[str, str], tls: Https | None = None) -> tuple[int, Any] | None:
+def _get(client: ManagementClient, path: str, also_accept: int = 200) -> Any:
     try:
-        status, body = ask(open_connection(HOST, port, tls, ANSWER_SECONDS), "GET", path, headers, MOST_BYTES)
-        return status, parse_json(body)
-    except (OSError, http.client.HTTPException, ValueError):
+        return client.get(path, also_accept)
+    except BrokerUnavailable:
         return None

@@ -2,7 +2,7 @@
 
 from rmqcluster.broker.account import MONITOR_USER, monitor_passwords
 from rmqcluster.broker.conf.endpoints import management_endpoint
-from rmqcluster.broker.http import get_json
+from rmqcluster.broker.http import ManagementClient
 from rmqcluster.control import members
 from rmqcluster.core.model import StoreView
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable
@@ -28,7 +28,7 @@ def ask_a_broker(
     for node in order[: len(order) if view is None else ASKED_MAX]:
         for password in monitor_passwords(session.settings):
             try:
-                return get_json(known[node], path, MONITOR_USER, password, deadline_seconds=seconds, tls=tls)
+                return ManagementClient(known[node], MONITOR_USER, password, tls, seconds).get(path)
             except BrokerUnavailable as error:
                 trouble = str(error)
                 if not isinstance(error, BrokerRefused):

@@ -6,9 +6,9 @@ The command line runs it by this name in containers of other versions, too.
 import sys
 from typing import Any
 
+from rmqcluster.broker.http import ManagementClient
 from rmqcluster.status.format import aligned
-from rmqcluster.strict_json import parse_json
-from rmqcluster.swarm.purge import ask, by_a_broker
+from rmqcluster.swarm.purge import by_a_broker
 
 QUEUES = ("QUEUE", "READY", "UNACKED", "LIMIT", "CONSUMERS", "REPLICAS")
 RIGHTS = ("USER", "VHOST", "CONFIGURE", "WRITE", "READ")
@@ -18,8 +18,8 @@ def main() -> int:
     return by_a_broker(_show, "queues and users are unknown")
 
 
-def _show(host: str, header: dict[str, str]) -> int:
-    queues, rights = (parse_json(ask(host, "GET", f"/api/{what}", header)) for what in ("queues", "permissions"))
+def _show(client: ManagementClient) -> int:
+    queues, rights = client.rows("/api/queues"), client.rows("/api/permissions")
     users = [tuple(str(one[name.lower()]) or "-" for name in RIGHTS) for one in rights]
     for title, rows in ((QUEUES, map(_queue, queues)), (RIGHTS, users)):
         sys.stdout.write("\n".join(["", *aligned([title, *sorted(rows)]), ""]))

@@ -3,12 +3,14 @@
 import socket
 import threading
 import time
+from dataclasses import replace
 
 import pytest
+from backup_rig import memory_broker
 
 from rmqcluster.broker import http
 from rmqcluster.config.settings import Secret
-from rmqcluster.errors import BrokerUnavailable
+from rmqcluster.errors import BrokerRefused, BrokerUnavailable
 
 
 def test_a_name_server_that_is_gone_does_not_outlast_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -23,7 +25,7 @@ def test_a_name_server_that_is_gone_does_not_outlast_the_deadline(monkeypatch: p
     started_at = time.monotonic()
     try:
         with pytest.raises(BrokerUnavailable, match=r"rabbitmq2:15672.*could not be resolved in time"):
-            http.get_json("rabbitmq2:15672", "/api/nodes", "someone", Secret("x"), deadline_seconds=0.2)
+            http.ManagementClient("rabbitmq2:15672", "someone", Secret("x"), seconds=0.2).get("/api/nodes")
     finally:
         end.set()
 
@@ -36,4 +38,36 @@ def test_a_name_server_that_is_gone_does_not_outlast_the_deadline(monkeypatch: p
 def test_an_address_that_is_none_is_a_broker_that_does_not_answer(address: str) -> None:
     """Addresses come from Redis: whatever stands there ends in the one error that callers expect."""
     with pytest.raises(BrokerUnavailable, match="not a management address; it must be"):
-        http.get_json(address, "/api/nodes", "someone", Secret("x"), deadline_seconds=0.2)
+        http.ManagementClient(address, "someone", Secret("x"), seconds=0.2).get("/api/nodes")
+
+
+def test_a_refusal_carries_its_status_and_reason() -> None:
+    with memory_broker() as broker:
+        broker.refuses = "queues"
+        client = http.ManagementClient(f"127.0.0.1:{broker.port}", "admin", Secret("canary-of-admin"))
+        client.send("POST", "/api/definitions", {"vhosts": [{"name": "shop"}]})
+        with pytest.raises(http.StatusError) as refused:
+            client.send("POST", "/api/definitions", {"queues": []})
+        with pytest.raises(BrokerRefused) as denied:
+            replace(client, user="other").get("/api/nodes")
+
+    assert broker.imports == [{"vhosts": [{"name": "shop"}]}]
+    assert (refused.value.status, refused.value.reason) == (400, "not today")
+    assert (denied.value.status, denied.value.reason) == (401, "")
+
+
+def test_a_request_that_may_have_arrived_differs_from_one_that_was_never_sent() -> None:
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        client = http.ManagementClient(f"127.0.0.1:{server.getsockname()[1]}", seconds=0.2)
+        with pytest.raises(BrokerUnavailable) as unsent:
+            client.send("PUT", "/")
+        server.listen()
+        with pytest.raises(http.ReplyLost):
+            client.send("PUT", "/")
+
+    assert not isinstance(unsent.value, http.ReplyLost)
+
+
+def test_a_name_stays_one_part_of_the_path() -> None:
+    assert http.api_path("queues", "/", "a/b c?#%é") == "/api/queues/%2F/a%2Fb%20c%3F%23%25%C3%A9"

@@ -124,6 +124,18 @@ def test_a_queue_that_refuses_does_not_save_the_others(
     assert "/fog b: not purged (HTTP 405)" in capsys.readouterr().out
 
 
+@pytest.mark.parametrize("name", [".", ".."])
+def test_a_queue_named_like_a_directory_is_not_addressed(
+    management: Management, capsys: pytest.CaptureFixture[str], name: str
+) -> None:
+    """RabbitMQ reads DELETE /api/queues/VHOST/./contents as: delete the queue `contents`."""
+    management.queues = [queue(name), queue("contents")]
+
+    assert purge.main() == 1
+    assert management.purged == ["/fog contents"]
+    assert f"/fog {name}: not purged" in capsys.readouterr().out
+
+
 def test_no_queue_is_fine(management: Management, capsys: pytest.CaptureFixture[str]) -> None:
     """Nothing to do is success, and is said."""
     assert purge.main() == 0

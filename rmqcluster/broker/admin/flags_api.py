@@ -1,25 +1,19 @@
 """A broker's version, feature flags and deprecated features, by its management API: this needs no local broker."""
 
-import http.client
 from collections.abc import Mapping
-from contextlib import suppress
-from dataclasses import dataclass
-from urllib.parse import quote
+from dataclasses import dataclass, replace
 
 from rmqcluster.broker.account import MONITOR_USER, monitor_passwords
+from rmqcluster.broker.admin.admin_api import as_administrator, explained
 from rmqcluster.broker.conf.endpoints import management_endpoint
-from rmqcluster.broker.http import get_json, open_connection
-from rmqcluster.config import parse
+from rmqcluster.broker.http import ManagementClient, ReplyLost, api_path
 from rmqcluster.config.settings import Rights, Settings
 from rmqcluster.core.versions import series
-from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed, ConfigurationError
-from rmqcluster.strict_json import parse_json
+from rmqcluster.errors import BrokerRefused, BrokerUnavailable
 from rmqcluster.text import printable
-from rmqcluster.timed_http import ask, login
 
 READ_SECONDS = 15.0
 REPLY_SECONDS = 45.0  # RabbitMQ closes a connection that is idle for 60 s
-_REASON_BYTES = 4096
 _DEPRECATIONS_SINCE = (3, 13)
 
 
@@ -41,10 +35,11 @@ class FlagsApi:
     """Addresses are "host:port". Reads prefer the monitoring account; only an administrator may enable a flag."""
 
     def __init__(self, settings: Settings) -> None:
-        self._admin = next((one for one in settings.accounts if one.rights is Rights.ADMINISTRATOR), None)
-        self._tls = management_endpoint(settings).tls
+        self._settings, self._tls = settings, management_endpoint(settings).tls
         self._logins = [(MONITOR_USER, password) for password in monitor_passwords(settings)]
-        self._logins += [(self._admin.name, self._admin.password)] if self._admin else []
+        self._logins += [(one.name, one.password) for one in settings.accounts if one.rights is Rights.ADMINISTRATOR][
+            :1
+        ]
 
     def features(self, address: str) -> Features:
         """Raises BrokerUnavailable if not even the version can be read."""
@@ -60,33 +55,17 @@ class FlagsApi:
             pending = frozenset(name for name, row in flags.items() if row.get("stability") == "stable") - enabled
         return Features(printable(version, 60), enabled, pending, None if used is None else frozenset(used))
 
-    def administrator(self) -> dict[str, str]:
-        """The header of a request that changes something. Raises ConfigurationError."""
-        if self._admin is None:
-            raise ConfigurationError(
-                "only an administrator may enable feature flags: set MQ_ADMIN_USER and MQ_ADMIN_PASS_FILE "
-                "(or MQ_ADMIN_PASS) for this command"
-            )
-        return login(self._admin.name, self._admin.password.value)
+    def administrator(self, address: str = "") -> ManagementClient:
+        """For a request that changes something. Raises ConfigurationError."""
+        return replace(as_administrator(self._settings, address, "enable feature flags"), seconds=REPLY_SECONDS)
 
     def enable(self, address: str, flag: str) -> None:
         """For the whole cluster; may be repeated. Raises CommandFailed, StillEnabling or BrokerUnavailable."""
-        headers = {**self.administrator(), "Content-Type": "application/json"}
-        host, port = parse.address(address)
         try:
-            connection = open_connection(host, port, self._tls, REPLY_SECONDS)
-        except OSError as error:
-            raise BrokerUnavailable(f"the management API at {address} does not answer: {error}") from error
-        try:
-            status, body = ask(
-                connection, "PUT", f"/api/feature-flags/{quote(flag, '')}/enable", headers, _REASON_BYTES
-            )
-        except (OSError, http.client.HTTPException) as error:
+            with explained(address, f"RabbitMQ did not enable {flag}"):
+                self.administrator(address).send("PUT", api_path("feature-flags", flag, "enable"))
+        except ReplyLost as error:
             raise StillEnabling(f"the broker at {address} has not finished enabling {flag}") from error
-        if status in (401, 403):
-            raise BrokerRefused(f"the broker at {address} does not accept MQ_ADMIN_USER as an administrator")
-        if status >= 300:
-            raise CommandFailed(f"RabbitMQ did not enable {flag} (HTTP {status}): {_reason(body)}")
 
     def _rows(self, address: str, path: str) -> dict[str, Mapping[str, object]] | None:
         try:
@@ -102,14 +81,7 @@ class FlagsApi:
         refusal = BrokerRefused("neither RABBITMQ_ERLANG_COOKIE nor MQ_ADMIN_USER is configured here")
         for user, password in self._logins:
             try:
-                return get_json(address, path, user, password, deadline_seconds=READ_SECONDS, tls=self._tls)
+                return ManagementClient(address, user, password, self._tls, READ_SECONDS).get(path)
             except BrokerRefused as error:
                 refusal = error
         raise refusal
-
-
-def _reason(body: bytes) -> str:
-    with suppress(ValueError):
-        if isinstance(answer := parse_json(body), Mapping) and answer.get("reason"):
-            return printable(str(answer["reason"]), 400)
-    return "its log has the reason"

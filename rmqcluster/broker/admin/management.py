@@ -8,13 +8,12 @@ until that peer is given up. Alarms need no peer and are asked first, so a broke
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from functools import partial
 
 from rmqcluster.broker.account import MONITOR_USER, monitor_password, monitor_passwords
 from rmqcluster.broker.admin.life import signs_of_life
 from rmqcluster.broker.conf.endpoints import management_endpoint
-from rmqcluster.broker.http import LOOPBACK, get_json
-from rmqcluster.config.settings import Settings
+from rmqcluster.broker.http import LOOPBACK, ManagementClient
+from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core.model import DiskReport, View
 from rmqcluster.core.node_address import own_address
 from rmqcluster.core.records import BrokerFacts
@@ -42,7 +41,7 @@ class ManagementApi:
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
         endpoint = management_endpoint(settings)
-        self._own, self._get_json = f"{LOOPBACK}:{endpoint.port}", partial(get_json, tls=endpoint.tls)
+        self._own, self._tls = f"{LOOPBACK}:{endpoint.port}", endpoint.tls
         self._settings, self._password = settings, monitor_password(settings.cookie)
         self._by_command, self._node = by_command, settings.node
         self._monotonic, self._epmd_port = monotonic, settings.epmd_port
@@ -87,7 +86,7 @@ class ManagementApi:
 
     def peer_disk(self, address: str) -> DiskReport:
         """What another member's supervisor reports of its disk; `address` is "host:port" of its HTTP."""
-        return parse_disk(get_json(address, "/disk", "", None, deadline_seconds=READ_SECONDS))
+        return parse_disk(ManagementClient(address, seconds=READ_SECONDS).get("/disk"))
 
     def ask_own(self, path: str, seconds: float) -> object:
         """What this member's own broker answers to `path`, within so many seconds."""
@@ -103,7 +102,9 @@ class ManagementApi:
         return parse_view(nodes, alarms)
 
     def _get(self, address: str, path: str, seconds: float, also_accept: int = 200) -> object:
-        ask = partial(self._get_json, address, path, MONITOR_USER, deadline_seconds=seconds, also_accept=also_accept)
+        def ask(password: Secret) -> object:
+            return ManagementClient(address, MONITOR_USER, password, self._tls, seconds).get(path, also_accept)
+
         try:
             return ask(self._password)
         except BrokerRefused:

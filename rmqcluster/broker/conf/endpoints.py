@@ -17,7 +17,7 @@ from rmqcluster.errors import ConfigurationError
 
 @dataclass(frozen=True, slots=True)
 class ManagementEndpoint:
-    """The port of this member's management API, and what `get_json` needs for any member's."""
+    """The port of this member's management API, and what a client needs for any member's."""
 
     port: int
     tls: Https | None = None

@@ -21,7 +21,7 @@ from rmqcluster.broker.conf.generated import FOUNDING_VHOST
 from rmqcluster.broker.definitions import desired
 from rmqcluster.broker.definitions.desired import wanted_stamp
 from rmqcluster.broker.definitions.reading import load
-from rmqcluster.broker.http import get_json
+from rmqcluster.broker.http import ManagementClient
 from rmqcluster.config.settings import Account, Rights, Secret
 from rmqcluster.core.model import BrokerPhase, Purpose
 from rmqcluster.core.queues.facts import missing_count
@@ -37,7 +37,7 @@ DEFINITIONS = load(REPOSITORY / "definitions.json")
 
 def ask(rig: Rig, account: Account, path: str) -> object:
     address = f"127.0.0.1:{rig.settings.management_port}"
-    return get_json(address, path, account.name, account.password, deadline_seconds=PATIENCE_SECONDS)
+    return ManagementClient(address, account.name, account.password, seconds=PATIENCE_SECONDS).get(path)
 
 
 def port_is_open(port: int) -> bool:

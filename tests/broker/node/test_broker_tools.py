@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from rmqcluster.broker.admin.management import ManagementApi, parse_view
-from rmqcluster.broker.http import get_json
+from rmqcluster.broker.http import ManagementClient
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config.settings import Secret, Settings
@@ -202,7 +202,7 @@ class Api:
         self.server.server_close()
 
     def get(self, seconds: float = 5.0) -> object:
-        return get_json(f"127.0.0.1:{self.port}", "/x", "u", Secret("canary"), deadline_seconds=seconds)
+        return ManagementClient(f"127.0.0.1:{self.port}", "u", Secret("canary"), seconds=seconds).get("/x")
 
 
 @pytest.fixture
