@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from rmqcluster.broker.conf.endpoints import management_endpoint
-from rmqcluster.broker.http import get_json
+from rmqcluster.broker.http import ManagementClient
 from rmqcluster.config.settings import Rights
 from rmqcluster.control import members
 from rmqcluster.core.model import StoreView
@@ -81,7 +81,7 @@ def _ask_as_administrator(session: Session, view: StoreView, path: str) -> objec
     trouble = BrokerUnavailable("no broker is known to this machine; ask again on a host of a member")
     for node in sorted(known.keys() & running or known):  # after a flush Redis names none
         try:
-            return get_json(known[node], path, admin.name, admin.password, deadline_seconds=READ_SECONDS, tls=tls)
+            return ManagementClient(known[node], admin.name, admin.password, tls, READ_SECONDS).get(path)
         except BrokerUnavailable as error:
             trouble = error
     raise trouble

@@ -1,6 +1,6 @@
 """Asks a scheduler whether PostgreSQL has started empty: a member has no password for it."""
 
-from rmqcluster.broker.http import get_json
+from rmqcluster.broker.http import ManagementClient
 from rmqcluster.errors import BrokerUnavailable
 
 ANSWER_SECONDS = 1.0
@@ -13,7 +13,7 @@ def tasks_lost_at(scheduler: tuple[str, int] | None) -> str:
     host, port = scheduler
     address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     try:
-        answer = get_json(address, "/database", "", None, deadline_seconds=ANSWER_SECONDS)
+        answer = ManagementClient(address, seconds=ANSWER_SECONDS).get("/database")
     except BrokerUnavailable:
         return ""
     at = answer.get("lost_at") if isinstance(answer, dict) else None

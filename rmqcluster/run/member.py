@@ -41,7 +41,7 @@ from rmqcluster.broker.conf.decided_keys import sift
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.conf.env import tool_environment
 from rmqcluster.broker.definitions.desired import wanted_stamp, with_policies
-from rmqcluster.broker.http import get_json
+from rmqcluster.broker.http import ManagementClient
 from rmqcluster.broker.node.boot import RabbitProcess
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.files import DataVolume
@@ -253,7 +253,7 @@ def _scheduler(address: tuple[str, int] | None) -> Ask | None:
     if address is None:
         return None
     host, port = address
-    return lambda path, seconds: get_json(f"{host}:{port}", path, "", None, deadline_seconds=seconds)
+    return lambda path, seconds: ManagementClient(f"{host}:{port}", seconds=seconds).get(path)
 
 
 def _identity(site: Site, wanted_stamp: str | None) -> Identity:
