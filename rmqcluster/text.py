@@ -15,6 +15,12 @@ def printable(text: str, limit: int = TEXT_LIMIT) -> str:
     return "".join(c if c.isprintable() else c.encode("unicode_escape").decode("ascii") for c in cut)
 
 
+def quoted(output: str, lines: int) -> str:
+    """The last lines of a program's output, without colours."""
+    plain = re.sub(r"\x1b\[[0-9;]*m", "", output)
+    return "\n".join([f"  | {line}" for line in plain.splitlines() if line.strip()][-lines:])
+
+
 def is_node_name(text: object) -> bool:
     """May it become part of a key, a command's argument or a line of output?"""
     return isinstance(text, str) and len(text) <= NAME_LIMIT and NODE_NAME.fullmatch(text) is not None

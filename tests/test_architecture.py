@@ -118,6 +118,23 @@ def test_banned_calls(path: Path) -> None:
             assert caught not in ("", "BaseException"), f"{path}:{node.lineno}: name what is expected"
 
 
+MAY_USE_SUBPROCESS = {
+    "process/programs.py",
+    *("process/children.py", "process/launch.py", "demo/services.py"),  # programs that keep running
+    *("operate/backup/streams.py", "worker/slots.py"),  # conversations over pipes
+}
+
+
+def test_programs_are_run_in_one_way() -> None:
+    """`process.programs` runs a program and returns its result."""
+    sources = {str(path.relative_to(PACKAGE)): path for path in MODULES}
+    users = {name for name, path in sources.items() if any(module == "subprocess" for module, _ in imports(path))}
+    waiting = re.compile(r"subprocess\.(run|call|check_\w+|get\w*output)\b|from subprocess import")
+
+    assert users == MAY_USE_SUBPROCESS
+    assert [name for name in users if waiting.search(sources[name].read_text())] == ["process/programs.py"]
+
+
 @pytest.mark.parametrize("path", MODULES, ids=lambda p: str(p.relative_to(PACKAGE)))
 def test_sizes_stay_readable(path: Path) -> None:
     """No module above 400 lines, no function above 70."""

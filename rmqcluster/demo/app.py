@@ -2,7 +2,6 @@
 
 import os
 import shutil
-import subprocess
 import sys
 import sysconfig
 from collections.abc import Sequence
@@ -18,8 +17,9 @@ from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoApp, DemoState
 from rmqcluster.demo.watch import Say
 from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused
+from rmqcluster.process import programs
 from rmqcluster.retry import Retry
-from rmqcluster.text import printable
+from rmqcluster.text import printable, quoted
 from rmqcluster.worker.users import USERS, unreadable
 
 if TYPE_CHECKING:
@@ -110,29 +110,24 @@ def _definitions(demo: DemoState, app: DemoApp) -> list["Definition"]:
     """By another process, which finds modules as a worker will."""
     from rmqcluster.tasks.definition import read
 
-    argv = [sys.executable, "-m", "rmqcluster", "task", "definitions", "print"]
-    what = ", ".join(app.modules)
-    try:
-        done = subprocess.run(
-            [*argv, *(f"--app={one}" for one in app.modules)],
-            env=tasks.environment(demo, app),
-            cwd=tasks.code(demo, app),
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            encoding="utf-8",
-            errors="replace",
-            timeout=IMPORT_SECONDS,
-            umask=0o022,
-            check=False,
-        )
-    except subprocess.TimeoutExpired:
-        raise ConfigurationError(f"importing {what} took more than {IMPORT_SECONDS:g} s. Nothing was changed") from None
-    if done.returncode:
-        said = done.stderr.replace(str(tasks.code(demo, app)), app.source)
-        lines = "\n".join(f"  | {line}" for line in said.splitlines()[-SHOWN_LINES:])
+    argv = [
+        sys.executable,
+        "-m",
+        "rmqcluster",
+        "task",
+        "definitions",
+        "print",
+        *(f"--app={one}" for one in app.modules),
+    ]
+    what, code = ", ".join(app.modules), tasks.code(demo, app)
+    done = programs.run(argv, IMPORT_SECONDS, env=tasks.environment(demo, app), cwd=code, umask=0o022)
+    if done.timed_out:
+        raise ConfigurationError(f"importing {what} took more than {IMPORT_SECONDS:g} s. Nothing was changed")
+    if done.code:
+        lines = quoted(done.err.replace(str(code), app.source), SHOWN_LINES)
         advice = "Nothing was changed. Workers get the directory of --from, and the packages of its requirements.txt"
         raise ConfigurationError(f"{what} cannot be loaded:\n{lines}\n{advice}")
-    found = read(done.stdout, what)
+    found = read(done.out, what)
     for one in found:
         for name in one.secrets:
             if not (tasks.secrets_of(demo, app) / name).exists():

@@ -3,12 +3,13 @@
 import fcntl
 import os
 import shutil
-import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
 from rmqcluster.errors import NotRunning
+from rmqcluster.process import programs
 from rmqcluster.retry import Retry
+from rmqcluster.text import quoted
 
 PROGRAMS = ("micromamba", "mamba", "conda")
 ROOT_CACHE = Path("/var/cache/rmqcluster")  # root's brokers run as a user who cannot enter root's home
@@ -46,10 +47,7 @@ def install(series: str, say: Callable[[str], None]) -> Path:
             )
             if not (prefix / _COMPLETE).exists():
                 _create(program, series, prefix)
-    except subprocess.CalledProcessError as error:
-        output = "\n".join(f"  | {line}" for line in error.output.strip().splitlines()[-10:])
-        raise NotRunning(f"{program} could not install RabbitMQ {series}:\n{output}") from error
-    except (OSError, subprocess.TimeoutExpired) as error:
+    except OSError as error:
         raise NotRunning(f"RabbitMQ {series} could not be installed into {prefix}: {error}") from error
     return prefix
 
@@ -57,17 +55,11 @@ def install(series: str, say: Callable[[str], None]) -> Path:
 def _create(program: str, series: str, prefix: Path) -> None:
     if prefix.exists():  # an interrupted attempt; environments cannot be built elsewhere and renamed
         shutil.rmtree(prefix)
-    channel = ["--override-channels", "--channel", "conda-forge"]
-    subprocess.run(
-        [program, "create", "--yes", "--quiet", "--prefix", str(prefix), *channel, f"rabbitmq-server={series}"],
-        # Files are links into the package cache, and the user's own may be closed to the broker's user.
-        env={**os.environ, "CONDA_PKGS_DIRS": str(prefix.parent / "packages")},
-        umask=0o022,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        errors="replace",
-        timeout=INSTALL_SECONDS,
-        check=True,
-    )
+    argv = [program, "create", "--yes", "--quiet", "--prefix", str(prefix), "--override-channels"]
+    argv += ["--channel", "conda-forge", f"rabbitmq-server={series}"]
+    # Files are links into the package cache, and the user's own may be closed to the broker's user.
+    environment = {**os.environ, "CONDA_PKGS_DIRS": str(prefix.parent / "packages")}
+    done = programs.run(argv, INSTALL_SECONDS, env=environment, umask=0o022, stderr=programs.MERGED)
+    if done.code:
+        raise NotRunning(f"{program} could not install RabbitMQ {series}:\n{quoted(done.out or done.err, 10)}")
     (prefix / _COMPLETE).touch()

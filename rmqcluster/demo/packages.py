@@ -3,7 +3,6 @@
 import hashlib
 import re
 import shutil
-import subprocess
 import sys
 from collections.abc import Sequence
 from importlib.util import find_spec
@@ -12,6 +11,8 @@ from tempfile import TemporaryDirectory
 
 from rmqcluster.demo.watch import Say
 from rmqcluster.errors import CommandFailed, NotRunning
+from rmqcluster.process import programs
+from rmqcluster.text import quoted
 
 INSTALL_SECONDS = 1800.0
 SHOWN_LINES = 15
@@ -53,20 +54,9 @@ def _installer() -> list[str]:
 
 
 def _run(argv: Sequence[str], source: Path) -> None:
-    try:
-        done = subprocess.run(
-            argv,
-            cwd=source,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            encoding="utf-8",
-            errors="replace",
-            timeout=INSTALL_SECONDS,
-            umask=0o022,
-            check=False,
-        )
-    except subprocess.TimeoutExpired:
-        raise CommandFailed(f"the requirements were not installed within {INSTALL_SECONDS:g} s") from None
-    if done.returncode:
-        lines = "\n".join(f"  | {line}" for line in done.stderr.splitlines()[-SHOWN_LINES:])
+    done = programs.run(argv, INSTALL_SECONDS, cwd=source, umask=0o022)
+    if done.timed_out:
+        raise CommandFailed(f"the requirements were not installed within {INSTALL_SECONDS:g} s")
+    if done.code:
+        lines = quoted(done.err, SHOWN_LINES)
         raise CommandFailed(f"{source / 'requirements.txt'} cannot be installed. Nothing was changed\n{lines}")

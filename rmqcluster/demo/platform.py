@@ -2,7 +2,6 @@
 
 import secrets
 import signal
-import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -21,6 +20,7 @@ from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import SECRET_SUFFIX, DemoState, NodeState, Setup, TlsUse
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.errors import NotRunning, PlatformUnavailable, RmqclusterError
+from rmqcluster.process import programs
 from rmqcluster.rollout.files import file_differences, permitted_features
 from rmqcluster.rollout.model import COOKIE, SIZES, Companion, Credential, Deployment, Intent, Seat
 from rmqcluster.rollout.platform import CommandOutput
@@ -321,18 +321,9 @@ def disk_of(demo: DemoState, one: NodeState) -> Disk | None:
 def run(arguments: Sequence[str], environment: Mapping[str, str], directory: Path, seconds: float) -> CommandOutput:
     """A command of this rmqcluster, with none of the machine's settings. Raises PlatformUnavailable."""
     own = {"PATH": services.SYSTEM_PATH, "LANG": "C.UTF-8", "PYTHONPATH": str(Path(rmqcluster.__file__).parent.parent)}
-    try:
-        done = subprocess.run(
-            [sys.executable, "-m", "rmqcluster", *arguments],
-            env=own | dict(environment),
-            cwd=directory,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            encoding="utf-8",
-            errors="replace",
-            timeout=seconds,
-            check=False,
-        )
-    except subprocess.TimeoutExpired:
-        raise PlatformUnavailable(f"rmqcluster {' '.join(arguments)} did not end within {seconds:g} s") from None
-    return CommandOutput(done.returncode, done.stdout, done.stderr)
+    done = programs.run(
+        [sys.executable, "-m", "rmqcluster", *arguments], seconds, env={**own, **environment}, cwd=directory
+    )
+    if done.timed_out:
+        raise PlatformUnavailable(f"rmqcluster {' '.join(arguments)} did not end within {seconds:g} s")
+    return CommandOutput(done.code, done.out, done.err)

@@ -4,7 +4,6 @@ import os
 import secrets
 import shutil
 import signal
-import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -22,6 +21,7 @@ from rmqcluster.demo.state import APP_ROLE, HOST, MARKER, DemoApp, DemoState, Se
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.demo.watch import Say
 from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused
+from rmqcluster.process import programs
 from rmqcluster.process.procfs import ProcessId
 from rmqcluster.retry import Retry
 
@@ -207,10 +207,10 @@ def _program(name: str) -> str:
 def _create_database(demo: DemoState, owner: Owner) -> None:
     place = layout.make_directory(demo.directory / "postgres", owner, 0o700)
     argv = [_program("initdb"), *INITDB, f"--pwfile={demo.secret_file('scheduler')}", f"--pgdata={place / 'data'}"]
-    who = {"user": owner.uid, "group": owner.gid} if owner.name else {}
-    done = subprocess.run(argv, cwd=place, capture_output=True, text=True, timeout=SECONDS, check=False, **who)  # type: ignore[call-overload]
-    if done.returncode:
-        raise NotRunning(f"initdb failed: {done.stderr.strip()[-500:]}")
+    user, group = (owner.uid, owner.gid) if owner.name else (None, None)
+    done = programs.run(argv, SECONDS, cwd=place, user=user, group=group)
+    if done.code:
+        raise NotRunning(f"initdb failed: {done.err.strip()[-500:]}")
 
 
 def _start_postgres(demo: DemoState, owner: Owner) -> DemoState:

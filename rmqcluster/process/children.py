@@ -18,6 +18,7 @@ from signal import SIGKILL, SIGTERM, Signals
 from rmqcluster.process import prctl
 from rmqcluster.process.launch import Program, launch
 from rmqcluster.process.pipes import Pipes
+from rmqcluster.process.programs import Completed
 
 OUTPUT_BYTES_MAX = 4 * 1024 * 1024
 TERM_GRACE_SECONDS = 2.0
@@ -54,16 +55,6 @@ class Ended:
     pid: int
     exit_status: int
     child: Child | None
-
-
-@dataclass(frozen=True, slots=True)
-class Completed:
-    """How a command ended. `status` is None if it did not end in time (then `timed_out`)."""
-
-    status: int | None
-    stdout: bytes
-    stderr: bytes
-    timed_out: bool = False
 
 
 class Children:
@@ -157,7 +148,8 @@ class Children:
             if timed_out:
                 self.end(child)
             pipes.drain()
-            return Completed(child.exit_status, pipes.stdout, pipes.stderr, timed_out)
+            code = -SIGKILL if child.exit_status is None else child.exit_status  # it has outlived even that
+            return Completed(code, pipes.stdout, pipes.stderr, timed_out)
 
     def _start(self, program: Program, stdin: int, stdout: int | None, stderr: int | None) -> Child:
         with self._lock:

@@ -7,7 +7,6 @@ import hashlib
 import os
 import re
 import shutil
-import subprocess
 import sys
 from collections.abc import Mapping
 from contextlib import closing, suppress
@@ -16,6 +15,7 @@ from tempfile import TemporaryDirectory
 
 from rmqcluster import assets
 from rmqcluster.errors import CommandFailed, ConfigurationError, RmqclusterError
+from rmqcluster.process import programs
 from rmqcluster.swarm.deploy import app_definitions
 from rmqcluster.swarm.engine.client import Engine, docker_errors
 from rmqcluster.swarm.engine.service_progress import Say
@@ -26,7 +26,7 @@ from rmqcluster.swarm.images.app_context import Context
 from rmqcluster.swarm.project import preflight
 from rmqcluster.swarm.project.wanted import Project, variables_here
 from rmqcluster.swarm.project.worker_wiring import APP, IMAGE, app_image
-from rmqcluster.text import printable
+from rmqcluster.text import printable, quoted
 
 INPUTS_LABEL = "rmqcluster.app-inputs"
 BUILD_SECONDS = 3600.0
@@ -164,23 +164,13 @@ def _write(top: Path, context: Context) -> None:
 
 
 def _docker(engine: Engine, arguments: list[str], advice: str) -> None:
-    try:
-        done = subprocess.run(
-            [engine.program(), *arguments],
-            env={**engine.program_environment(), "BUILDX_NO_DEFAULT_ATTESTATIONS": "1"},
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            encoding="utf-8",
-            errors="replace",
-            timeout=BUILD_SECONDS,
-            check=False,
-        )
-    except subprocess.TimeoutExpired:
+    environment = {**engine.program_environment(), "BUILDX_NO_DEFAULT_ATTESTATIONS": "1"}
+    done = programs.run([engine.program(), *arguments], BUILD_SECONDS, env=environment, stderr=programs.MERGED)
+    if done.timed_out:
         words = f"docker {arguments[0]} did not end within {BUILD_SECONDS:g} s. The stack is unchanged"
-        raise CommandFailed(words, timed_out=True) from None
-    if done.returncode:
-        lines = app_definitions.quoted(_STEPS.sub("", done.stdout.replace("\x1b[0m", "")), SHOWN_LINES)
+        raise CommandFailed(words, timed_out=True)
+    if done.code:
+        lines = quoted(_STEPS.sub("", "\n".join(done.out.replace("\x1b[0m", "").splitlines())), SHOWN_LINES)
         raise CommandFailed(f"docker {arguments[0]} failed, and the stack is unchanged:\n{lines}\n{advice}")
 
 

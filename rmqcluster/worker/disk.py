@@ -2,9 +2,10 @@
 
 import os
 import shutil
-import subprocess
 from contextlib import suppress
 from pathlib import Path
+
+from rmqcluster.process import programs
 
 FREE_BYTES_MIN, FREE_FILES_MIN = 8 * 1024 * 1024, 100
 REMOVE_SECONDS = 60.0
@@ -25,12 +26,14 @@ def remove(directory: Path) -> None:
     with suppress(OSError, RecursionError):
         shutil.rmtree(directory)
         return
-    with suppress(OSError, subprocess.TimeoutExpired):
+    with suppress(OSError):
         # As the task's user: in a container root may not change the modes of others, and a link can mislead nobody.
         owner = directory.lstat().st_uid
         for command in (["chmod", "-Rf", "u+rwx"], ["rm", "-rf"]):
-            argv = [*command, str(directory)]
-            subprocess.run(argv, user=owner, stderr=subprocess.DEVNULL, timeout=REMOVE_SECONDS, check=False)
+            if programs.run(
+                [*command, str(directory)], REMOVE_SECONDS, user=owner, stderr=programs.DISCARDED
+            ).timed_out:
+                return
         directory.rmdir()
 
 

@@ -173,7 +173,7 @@ def test_run_feeds_input_and_returns_both_outputs(children: Children):
     data = os.urandom(1_000_000)
     done = children.run(["sh", "-c", "tee /dev/stderr"], env=ENV, input_bytes=data, deadline_seconds=20)
 
-    assert (done.status, done.stdout, done.stderr) == (0, data, data)
+    assert (done.code, done.stdout, done.stderr) == (0, data, data)
     assert not done.timed_out
 
 
@@ -183,13 +183,13 @@ def test_run_keeps_a_limited_output(children: Children):
         ["sh", "-c", "yes | head -c 3000000; echo end >&2"], env=ENV, deadline_seconds=20, output_bytes_max=1000
     )
 
-    assert (done.status, len(done.stdout), done.stderr) == (0, 1000, b"end\n")
+    assert (done.code, len(done.stdout), done.stderr) == (0, 1000, b"end\n")
 
 
 def test_run_survives_a_program_that_reads_nothing(children: Children):
     """A program that ends without reading its input is judged by its exit status."""
     done = children.run(["false"], env=ENV, input_bytes=b"x" * 1_000_000, deadline_seconds=10)
-    assert (done.status, done.timed_out) == (1, False)
+    assert (done.code, done.timed_out) == (1, False)
 
 
 def test_run_ends_the_whole_group_at_the_deadline(children: Children):
@@ -199,7 +199,7 @@ def test_run_ends_the_whole_group_at_the_deadline(children: Children):
     done = children.run(["sh", "-c", code], env=ENV, deadline_seconds=0.5)
 
     assert done.timed_out
-    assert done.status == -signal.SIGKILL
+    assert done.code == -signal.SIGKILL
     assert time.monotonic() - began < 10
     grandchild = int(done.stdout)
     wait_until(lambda: identify(grandchild) is None, 5, "the grandchild to be gone")
@@ -210,7 +210,7 @@ def test_run_lets_a_program_end_by_sigterm_first(children: Children):
     code = "trap 'echo bye; exit 3' TERM; echo on; while :; do sleep 0.05; done"
     done = children.run(["sh", "-c", code], env=ENV, deadline_seconds=0.5)
 
-    assert (done.timed_out, done.status, done.stdout) == (True, 3, b"on\nbye\n")
+    assert (done.timed_out, done.code, done.stdout) == (True, 3, b"on\nbye\n")
 
 
 def test_run_does_not_wait_for_a_daemon_that_keeps_the_pipe(children: Children):
@@ -220,7 +220,7 @@ def test_run_does_not_wait_for_a_daemon_that_keeps_the_pipe(children: Children):
     daemon = int(done.stdout)
     os.kill(daemon, signal.SIGKILL)
 
-    assert done.status == 0
+    assert done.code == 0
     assert time.monotonic() - began < 10
 
 
@@ -230,7 +230,7 @@ def test_many_runs_beside_a_reaper_leave_no_zombie(children: Children):
 
     def work() -> None:
         for code in range(8):
-            results.append(children.run(["sh", "-c", f"exit {code}"], env=ENV, deadline_seconds=30).status)
+            results.append(children.run(["sh", "-c", f"exit {code}"], env=ENV, deadline_seconds=30).code)
 
     workers = [threading.Thread(target=work) for _ in range(4)]
     for worker in workers:

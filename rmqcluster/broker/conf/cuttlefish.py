@@ -66,7 +66,7 @@ def problems(
     done = Children().run(argv, env={**environment, "ERL_LIBS": libraries}, cwd=directory, deadline_seconds=_SECONDS)
     rows = [line.split("\t", 2) for line in done.stdout.decode("latin-1").split("\n") if line.count("\t") >= 2]
     if not rows or rows[-1][0] != "done":  # its output may quote a password
-        how = f"did not end within {_SECONDS:g} s" if done.timed_out else f"ended with status {done.status}"
+        how = f"did not end within {_SECONDS:g} s" if done.timed_out else f"ended with status {done.code}"
         raise CommandFailed(f"RabbitMQ's parser {how}", timed_out=done.timed_out)
     found = [one for kind, key, why in rows[:-1] for one in _explained(kind, key, why, operators, installed)]
     ordered = sorted(found, key=lambda one: operators.index(one[0]) if one[0] else -1)

@@ -85,9 +85,9 @@ def _consult(file: Path, runner: Children, environment: Mapping[str, str], secon
             read.write_bytes(read_text(file).encode(ENCODING))
         argv = ["erl", "-noinput", "-boot", "no_dot_erlang", "-eval", " ".join(_CONSULT.split()), "-extra", str(read)]
         done = runner.run(argv, env=environment, deadline_seconds=seconds)
-    if done.status != 0:
+    if done.code != 0:
         raise CommandFailed(f"Erlang did not read {file}", timed_out=done.timed_out)
-    found = re.match(r"(\d+): (.+)", done.stdout.decode("utf-8", "replace"), re.DOTALL)
+    found = re.match(r"(\d+): (.+)", done.out, re.DOTALL)
     if found:
         reason = _STRING.sub("a string", " ".join(found[2].split()))  # it may be a password
         raise ConfigurationError(f"{file} line {found[1]}: {reason}. Correct it.")

@@ -35,7 +35,8 @@ from rmqcluster.config.settings import Settings
 from rmqcluster.core.model import View
 from rmqcluster.core.records import BrokerFacts
 from rmqcluster.errors import BrokerUnavailable, CommandFailed
-from rmqcluster.process.children import Children, Completed
+from rmqcluster.process.children import Children
+from rmqcluster.process.programs import Completed
 from rmqcluster.strict_json import parse_json
 from rmqcluster.text import is_node_name
 
@@ -127,14 +128,14 @@ class Ctl:
             deadline_seconds=deadline_seconds,
             input_bytes=input_bytes,
         )
-        if done.timed_out or done.status is None:
+        if done.timed_out:
             raise CommandFailed(
                 f"{what} on {self._node} did not end within {deadline_seconds:.0f} s",
                 timed_out=True,
             )
-        if done.status != 0:
-            raise CommandFailed(f"{what} on {self._node} failed (exit {done.status}): {_own_words(done)}")
-        return done.stdout.decode("utf-8", errors="replace")
+        if done.code != 0:
+            raise CommandFailed(f"{what} on {self._node} failed (exit {done.code}): {_own_words(done)}")
+        return done.out
 
     def eval_json(self, expression: str, *, deadline_seconds: float = EVAL_SECONDS, node: str = "") -> Any:
         """The JSON result of an Erlang expression, encoded in base64 so that no other output is mistaken for it."""
@@ -241,6 +242,6 @@ def _names(value: object) -> frozenset[str]:
 
 def _own_words(done: Completed) -> str:
     """The tool's error without its advice; it never contains the input from stdin."""
-    text = done.stderr.decode("utf-8", errors="replace").strip() or done.stdout.decode("utf-8", "replace").strip()
+    text = done.err.strip() or done.out.strip()
     lines = [line.strip() for line in text.splitlines() if line.strip() and line.strip() != "Error:"]
     return " ".join(lines[:6])[:500] or "it gave no reason"

@@ -1,7 +1,6 @@
 """`bundle`: an archive with what helps others to find a fault. It holds only what is collected here, and no secret."""
 
 import io
-import subprocess
 import sys
 import tarfile
 from collections.abc import Mapping
@@ -14,6 +13,7 @@ import click
 from rmqcluster import __version__
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.errors import RmqclusterError, WrongArgument
+from rmqcluster.process import programs
 
 PARTS: Mapping[str, tuple[str, ...]] = {
     "status.txt": ("status",),
@@ -75,9 +75,8 @@ def _settings(session: Session) -> str:
 def _said(arguments: tuple[str, ...], is_demo: bool) -> str:
     """What a command prints, in a process of its own: one that hangs keeps nothing from the archive."""
     argv = [sys.executable, "-m", "rmqcluster", *(["--demo"] if is_demo else []), *arguments]
-    try:
-        done = subprocess.run(argv, capture_output=True, timeout=PART_SECONDS, check=False)
-    except subprocess.TimeoutExpired:
+    done = programs.run(argv, PART_SECONDS)
+    if done.timed_out:
         return f"no answer within {PART_SECONDS:g} s\n"
-    text = (done.stdout + done.stderr).decode("utf-8", "replace")
-    return text if arguments[-1] == "--json" else f"{text}exit code {done.returncode}\n"
+    text = done.out + done.err
+    return text if arguments[-1] == "--json" else f"{text}exit code {done.code}\n"

@@ -1,22 +1,23 @@
 """The definitions of the user's functions: read in the workers' image, applied where the schedulers are."""
 
 import re
-import subprocess
 import tomllib
 import uuid
 from collections.abc import Sequence
 from contextlib import suppress
 
 from rmqcluster.errors import CommandFailed, ConfigurationError
+from rmqcluster.process import programs
+from rmqcluster.process.programs import Completed
 from rmqcluster.retry import Retry
 from rmqcluster.swarm.deploy.inside import SCHEDULER, Inside
 from rmqcluster.swarm.deploy.up import Prepared
 from rmqcluster.swarm.engine.client import Engine, docker_errors
-from rmqcluster.swarm.engine.containers import Said
 from rmqcluster.swarm.engine.service_progress import Say
 from rmqcluster.swarm.facts import EngineUnavailable
 from rmqcluster.swarm.project import worker_wiring
 from rmqcluster.swarm.project.worker_wiring import APP, IMAGE
+from rmqcluster.text import quoted
 
 RUN_SECONDS = 300.0  # large libraries take long to import
 APPLY_SECONDS, POLL_SECONDS = 60.0, 2.0  # schedulers may be restarting, or migrating
@@ -93,13 +94,7 @@ def apply(inside: Inside, text: str, say: Say) -> None:
     say("\n".join(["task definitions:", *(f"  {line}" for line in done.splitlines())]))
 
 
-def quoted(output: str, lines: int) -> str:
-    """The last lines of a program's output, without colours."""
-    plain = re.sub(r"\x1b\[[0-9;]*m", "", output)
-    return "\n".join([f"  | {line}" for line in plain.splitlines() if line.strip()][-lines:])
-
-
-def in_image(engine: Engine, image: str, argv: Sequence[str], text: str = "") -> Said:
+def in_image(engine: Engine, image: str, argv: Sequence[str], text: str = "") -> Completed:
     name = f"rmqcluster-check-{uuid.uuid4().hex[:8]}"
     options = ["-i", f"--name={name}", "--log-driver=none", "--no-healthcheck", *_CONFINED, f"--entrypoint={argv[0]}"]
     try:
@@ -109,18 +104,5 @@ def in_image(engine: Engine, image: str, argv: Sequence[str], text: str = "") ->
             engine.api.remove_container(name, v=True, force=True)
 
 
-def _docker(engine: Engine, arguments: Sequence[str], text: str) -> Said:
-    try:
-        done = subprocess.run(
-            [engine.program(), *arguments],
-            env=engine.program_environment(),
-            input=text,
-            capture_output=True,
-            encoding="utf-8",
-            errors="replace",
-            timeout=RUN_SECONDS,
-            check=False,
-        )
-    except subprocess.TimeoutExpired:
-        return Said(1, "", f"it did not end within {RUN_SECONDS:g} s")
-    return Said(done.returncode, done.stdout, done.stderr)
+def _docker(engine: Engine, arguments: Sequence[str], text: str) -> Completed:
+    return programs.run([engine.program(), *arguments], RUN_SECONDS, env=engine.program_environment(), text=text)

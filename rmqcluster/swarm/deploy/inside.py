@@ -1,15 +1,15 @@
 """Queries inside the stack: in the containers of this host, else in one-shot containers in their place."""
 
-import subprocess
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from typing import Any
 
 from rmqcluster.core.node_address import MEMBERS_VARIABLE
+from rmqcluster.process import programs
+from rmqcluster.process.programs import Completed
 from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm.engine import containers
 from rmqcluster.swarm.engine.client import Engine
-from rmqcluster.swarm.engine.containers import Said
 from rmqcluster.swarm.facts import BROKERS as BROKERS
 from rmqcluster.swarm.facts import MEMBERS, EngineUnavailable, Missing
 from rmqcluster.swarm.project.ports import REDIS_PORTS
@@ -74,14 +74,14 @@ class Inside(ExitStack):
             self._visits[chosen] = self.enter_context(visit)
         return self._visits[chosen]
 
-    def run(self, service: str, argv: Sequence[str]) -> Said:
+    def run(self, service: str, argv: Sequence[str]) -> Completed:
         return containers.run(self.engine, self.container(service), argv)
 
-    def member(self, *argv: str) -> Said:
+    def member(self, *argv: str) -> Completed:
         """Run a command in the place of a member."""
         return containers.run(self.engine, self.container(*MEMBERS), argv)
 
-    def rmqcluster(self, *arguments: str) -> Said:
+    def rmqcluster(self, *arguments: str) -> Completed:
         return self.member("rmqcluster", *arguments)
 
     def status(self) -> Mapping[str, Any] | None:
@@ -96,4 +96,4 @@ class Inside(ExitStack):
         """A command with this process' own input and output; its exit code."""
         flags = ["-i", "-t"] if terminal else ["-i"]
         command = [self.engine.program(), "exec", *flags, self.container(*services), *argv]
-        return subprocess.run(command, env=self.engine.program_environment(), check=False).returncode
+        return programs.attach(command, self.engine.program_environment())

@@ -6,7 +6,6 @@ if it fails, never parsed.
 
 import json
 import shutil
-import subprocess
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -20,6 +19,7 @@ from urllib3.exceptions import HTTPError
 
 from rmqcluster.config.table import WORKER_DRAIN
 from rmqcluster.errors import CommandFailed, ConfigurationError
+from rmqcluster.process import programs
 from rmqcluster.swarm.engine import endpoint
 from rmqcluster.swarm.engine.endpoint import USUAL_HOST
 from rmqcluster.swarm.facts import (
@@ -255,23 +255,12 @@ class Engine:
         The other hosts pull with the login that this one has at the registry, if it has any.
         """
         argv = [self.program(), "stack", "deploy", "--resolve-image", "never", "--with-registry-auth", "-c", "-", stack]
-        try:
-            done = subprocess.run(
-                argv,
-                input=text,
-                text=True,
-                capture_output=True,
-                cwd=directory,
-                env=self.program_environment(),
-                timeout=DEPLOY_SECONDS,
-                check=False,
-            )
-        except subprocess.TimeoutExpired as error:
+        done = programs.run(argv, DEPLOY_SECONDS, env=self.program_environment(), cwd=directory, text=text)
+        if done.timed_out:
             words = f"docker stack deploy did not finish within {DEPLOY_SECONDS:g} s; its outcome is unknown. Try again"
-            raise CommandFailed(words, timed_out=True) from error
-        if done.returncode:
-            said = (done.stderr or done.stdout).strip()
-            raise CommandFailed(f"docker stack deploy failed: {said}")
+            raise CommandFailed(words, timed_out=True)
+        if done.code:
+            raise CommandFailed(f"docker stack deploy failed: {(done.err or done.out).strip()}")
 
     def force(self, service: Service) -> None:
         """Restart the service's task, by its own update rules."""

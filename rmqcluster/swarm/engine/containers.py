@@ -16,6 +16,7 @@ from typing import Any
 import docker
 
 from rmqcluster.config.load import OTHER_COOKIES_VARIABLE
+from rmqcluster.process.programs import Completed
 from rmqcluster.retry import Retry
 from rmqcluster.swarm.engine.client import Engine, docker_errors
 from rmqcluster.swarm.facts import (
@@ -41,15 +42,6 @@ READABLE_LOG = {"type": "json-file"}  # whatever this engine sends its logs to
 
 
 @dataclass(frozen=True, slots=True)
-class Said:
-    """How a command ended."""
-
-    code: int
-    out: str
-    err: str
-
-
-@dataclass(frozen=True, slots=True)
 class Overrides:
     """Where a one-shot container differs from the service that it replaces."""
 
@@ -71,14 +63,13 @@ def local(engine: Engine, stack: str, service: str) -> str | None:
     return str(found[0]["Id"]) if found else None
 
 
-def run(engine: Engine, container: str, argv: Sequence[str], seconds: float | None = None) -> Said:
+def run(engine: Engine, container: str, argv: Sequence[str], seconds: float | None = None) -> Completed:
     """Run a command and return its output. Raises EngineUnavailable on timeout or an unknown outcome."""
     with docker_errors():
         made = str(engine.api.exec_create(container, list(argv))["Id"])
         with _stream(engine, made) as stream:
             said = _read(stream, f"`{argv[0]}` in container {container[:12]}", seconds or COMMAND_SECONDS)
-    out, err = (text.decode("utf-8", "replace") for text in _apart(said))
-    return Said(_exit_code(engine, made, argv[0]), out, err)
+    return Completed(_exit_code(engine, made, argv[0]), *_apart(said))
 
 
 @contextmanager
@@ -207,7 +198,7 @@ def _service(
 
 def on_hosts(
     engine: Engine, stack: str, image: str, argv: Sequence[str], seconds: float, only: Collection[str] = ()
-) -> dict[str, Said]:
+) -> dict[str, Completed]:
     """Run a command in that image on every host, or on `only` one (node ids), with the engine's socket, as root.
 
     Node id -> how it ended. A host that is not ready, or whose task has not ended in time, is missing in the result.
@@ -263,12 +254,12 @@ def _started(engine: Engine, service_id: str, stands_for: str) -> SwarmTask:
     return task
 
 
-def _ended(engine: Engine, service_id: str, nodes: set[str], seconds: float) -> dict[str, Said]:
+def _ended(engine: Engine, service_id: str, nodes: set[str], seconds: float) -> dict[str, Completed]:
     def over() -> dict[str, SwarmTask]:
         return {task.node_id: task for task in engine.tasks(service_id) if task.is_over and task.node_id in nodes}
 
     Retry(seconds, POLL_SECONDS).until_gone(lambda: nodes - over().keys())
-    return {node: Said(int(task.state != "complete"), "", task.words) for node, task in over().items()}
+    return {node: Completed(int(task.state != "complete"), stderr=task.words.encode()) for node, task in over().items()}
 
 
 def _clear_leftovers(engine: Engine, stack: str) -> None:

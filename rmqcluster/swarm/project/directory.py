@@ -3,13 +3,13 @@
 import os
 import re
 import shutil
-import subprocess
 import sys
 from collections.abc import Iterable
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from rmqcluster import assets
+from rmqcluster.process import programs
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.facts import MEMBERS
 from rmqcluster.swarm.project.ports import AMQP_PORTS
@@ -63,4 +63,4 @@ def build(dotenv: Path) -> int:
         shutil.copytree(assets.ROOT.parent, context / "rmqcluster", ignore=shutil.ignore_patterns("__pycache__"))
         environment = {**os.environ, "ENV_FILE": str(dotenv.absolute()), "BUILD_PYTHON": sys.executable}
         environment["BUILD_DIRECTORY"] = str(Path.cwd())
-        return subprocess.run([context / BUILD], env=environment, check=False).returncode
+        return programs.attach([str(context / BUILD)], environment)

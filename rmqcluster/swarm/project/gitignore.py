@@ -2,7 +2,6 @@
 
 import os
 import re
-import subprocess
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from fnmatch import fnmatchcase
@@ -12,6 +11,7 @@ from rmqcluster import assets
 from rmqcluster.config import files, private_files
 from rmqcluster.config.private_files import Private
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.process import programs
 from rmqcluster.swarm.project import wanted as project
 from rmqcluster.swarm.project.worker_wiring import SECRETS
 from rmqcluster.text import printable
@@ -95,8 +95,7 @@ def _taken_by_git(top: Path, private: Iterable[Path]) -> list[str]:
     """An ignore file does nothing for what git tracks already. Empty without git, or outside a repository."""
     names = [*map(str, private)]
     argv = ["git", "--literal-pathspecs", "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", *names]
-    with suppress(OSError, subprocess.SubprocessError):
-        if names:
-            done = subprocess.run(argv, cwd=top, capture_output=True, timeout=GIT_SECONDS, check=True)
+    with suppress(OSError):
+        if names and (done := programs.run(argv, GIT_SECONDS, cwd=top)).code == 0:
             return [name for name in os.fsdecode(done.stdout).split("\0")[:-1] if Path(name).name != NAME]
     return []
