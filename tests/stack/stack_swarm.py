@@ -7,9 +7,9 @@ from dataclasses import asdict, dataclass, field, replace
 from ruamel.yaml import YAML
 from stack_fakes import FakeEngine, service, task
 
+from rmqcluster.process.programs import Completed
 from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.survey import Survey, SurveyedMember
-from rmqcluster.swarm.engine.containers import Said
 from rmqcluster.swarm.facts import MEMBERS, STACK_LABEL, Missing
 from rmqcluster.swarm.project.preflight import fulfils
 
@@ -24,7 +24,7 @@ class FakeSwarm(FakeEngine):
     volumes: dict = field(default_factory=dict)  # of this host: name -> directory
     previous: dict = field(default_factory=dict)
     rejects: str = ""  # a task whose description has these words
-    logged_in: Said = field(default_factory=lambda: Said(0, "1", ""))
+    logged_in: Completed = field(default_factory=lambda: Completed(0, b"1", b""))
 
     @property
     def engine(self):

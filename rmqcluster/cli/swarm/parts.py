@@ -23,9 +23,9 @@ from rmqcluster.cli.swarm.group import (
 )
 from rmqcluster.cli.terminal import echo
 from rmqcluster.errors import ExitCode, OperationRefused
+from rmqcluster.process.programs import Completed
 from rmqcluster.swarm.deploy import inside, report
 from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS, SCHEDULER, Inside
-from rmqcluster.swarm.engine.containers import Said
 from rmqcluster.swarm.facts import MEMBERS, EngineUnavailable, Service
 
 PARTS = ("rabbitmq", REDIS, POSTGRES)
@@ -99,7 +99,7 @@ def _show_redis(here: Inside) -> int:
     return 0
 
 
-def _print_result(said: Said) -> int:
+def _print_result(said: Completed) -> int:
     for text, to_stderr in ((said.out, False), (said.err, True)):
         if text.strip():
             click.echo(text.rstrip(), err=to_stderr)

@@ -6,6 +6,7 @@ It reaches them as a secret of a one-shot container in their place, and so is in
 from collections.abc import Mapping
 
 from rmqcluster.errors import OperationRefused, PlatformUnavailable
+from rmqcluster.process.programs import Completed
 from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS, postgres_tool, redis_cli
 from rmqcluster.swarm.engine import containers
 from rmqcluster.swarm.engine.client import Engine
@@ -42,7 +43,7 @@ def set_in_postgres(engine: Engine, stack: str, secret: str) -> None:
         raise PlatformUnavailable(f"PostgreSQL did not take the new password: {last}")
 
 
-def _run(engine: Engine, stack: str, service: str, secret: str, script: str, argv: list[str]) -> containers.Said:
+def _run(engine: Engine, stack: str, service: str, secret: str, script: str, argv: list[str]) -> Completed:
     versions = containers.versions(secret, engine.secrets(stack))
     files = containers.mounted(secret), " ".join(map(containers.mounted, versions))
     with containers.one_shot(engine, stack, service, overrides=containers.Overrides(secrets=versions)) as visitor:

@@ -12,6 +12,7 @@ from stack_places import GIVEN, add, edit, made
 from stack_swarm import FakeSwarm
 
 from rmqcluster.errors import CommandFailed, ConfigurationError, NotRunning, OperationRefused
+from rmqcluster.process.programs import Completed
 from rmqcluster.rollout import text
 from rmqcluster.rollout.loop import Rollout, Timer, request_restart
 from rmqcluster.rollout.model import Intent, Underway
@@ -21,7 +22,6 @@ from rmqcluster.swarm.deploy.platform import SwarmPlatform
 from rmqcluster.swarm.deploy.probe import Probe
 from rmqcluster.swarm.deploy.replacements import replaced
 from rmqcluster.swarm.engine import service_progress, specs
-from rmqcluster.swarm.engine.containers import Said
 from rmqcluster.swarm.images import image_facts
 from rmqcluster.swarm.images.image_facts import ImageFacts
 from rmqcluster.swarm.project.wanted import Project
@@ -30,7 +30,11 @@ BROKERS = ["rabbitmq1", "rabbitmq2", "rabbitmq3"]
 MASTER_LAST = ["rabbitmq2", "rabbitmq3", "rabbitmq1"]
 ROLLED = [one for name in MASTER_LAST for one in (f"drain rabbit@{name}", f"deploy {name}")]
 VERSION = "4.2.5"
-LOGIN, NO_LOGIN, NOBODY = Said(0, "1", ""), Said(2, "", "FATAL:  no"), Said(2, "", "connection refused")
+LOGIN, NO_LOGIN, NOBODY = (
+    Completed(0, b"1", b""),
+    Completed(2, b"", b"FATAL:  no"),
+    Completed(2, b"", b"connection refused"),
+)
 
 
 class Operator:
@@ -327,7 +331,7 @@ def test_many_differences_are_cut(operator: Operator) -> None:
     ],
 )
 def test_what_postgres_would_not_open_with_is_refused(
-    operator: Operator, changed: str, answer: Said, refused: bool
+    operator: Operator, changed: str, answer: Completed, refused: bool
 ) -> None:
     """Its volume keeps the first password, user and database: others are refused until they have been changed there."""
     answers = [answer] if changed != "POSTGRES_IMAGE" else []
@@ -340,7 +344,7 @@ def test_what_postgres_would_not_open_with_is_refused(
 
 def test_up_says_when_postgres_has_another_password(swarm: FakeSwarm, tmp_path: Path) -> None:
     """A volume keeps what its first start was given; clients with the new password would be refused."""
-    swarm.logged_in = Said(2, "", "psql: password authentication failed\n")
+    swarm.logged_in = Completed(2, b"", b"psql: password authentication failed\n")
 
     with pytest.raises(CommandFailed, match="password authentication failed"):
         Operator(swarm, made(tmp_path)).up()

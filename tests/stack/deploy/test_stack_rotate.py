@@ -14,12 +14,12 @@ from test_stack_up import running, swarm  # noqa: F401 - fixtures
 from rmqcluster.cli.swarm import changes as swarm_changes
 from rmqcluster.cli.swarm import rotate as swarm_rotate
 from rmqcluster.cli.swarm.changes import _say_addresses
+from rmqcluster.process.programs import Completed
 from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.survey import Survey
 from rmqcluster.swarm.deploy import credentials, deployment
 from rmqcluster.swarm.deploy.platform import SwarmPlatform
 from rmqcluster.swarm.deploy.probe import Probe
-from rmqcluster.swarm.engine.containers import Said
 from rmqcluster.swarm.project import environment
 
 COMPOSE, COOKIE = Path("compose.yml"), "RABBITMQ_ERLANG_COOKIE"
@@ -150,7 +150,7 @@ def test_the_old_secrets_are_kept_while_postgres_refuses_the_new_ones(stack, run
     killed(credentials, "set_in_postgres", "rotate", "postgres")
     for removed_by_down in (stack.there, stack.running, stack.known_secrets, stack.stored):
         removed_by_down.clear()
-    stack.logged_in = Said(2, "", "password authentication failed")
+    stack.logged_in = Completed(2, b"", b"password authentication failed")
 
     for _ in range(2):
         assert f"before the last rotation are in {PREVIOUS.absolute()}" in run("up")[2]

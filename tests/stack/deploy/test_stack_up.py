@@ -15,6 +15,7 @@ from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.cli.swarm import changes as swarm_changes
 from rmqcluster.config.load import load
 from rmqcluster.core.model import Marker, Stage
+from rmqcluster.process.programs import Completed
 from rmqcluster.rollout import loop
 from rmqcluster.swarm.compose import loader
 from rmqcluster.swarm.deploy import validation
@@ -212,7 +213,7 @@ def test_a_member_starts_on_an_external_volume_only_if_it_is_confirmed_free(swar
 
     def on_hosts(engine, stack, image, argv, seconds, only):
         asked.append(argv[-1])
-        return {} if answer is None else {only[0]: containers.Said(answer, "", "")}
+        return {} if answer is None else {only[0]: Completed(answer, b"", b"")}
 
     monkeypatch.setattr(containers, "on_hosts", on_hosts)
     edit(Path("compose.yml"), "  rabbitmq2_data:\n", "  rabbitmq2_data: {external: true, name: old}\n")

@@ -11,9 +11,9 @@ from stack_fakes import node, task
 from test_stack_containers import node_of, service_of, task_of
 
 from rmqcluster.errors import CommandFailed
+from rmqcluster.process.programs import Completed
 from rmqcluster.swarm.deploy import drain
 from rmqcluster.swarm.engine import containers
-from rmqcluster.swarm.engine.containers import Said
 from rmqcluster.swarm.facts import EngineUnavailable
 
 OLD = task("old", wanted="shutdown", drain_seconds=3600.0, changed="2026-01-01T00:00:00.123456789Z")
@@ -39,7 +39,7 @@ def wait(looks, answer, monkeypatch, step=1):
 
 def test_it_waits_longer_than_a_rollout_would_and_says_for_what(monkeypatch):
     looks = [*[[OLD]] * 10, EngineUnavailable("electing"), *[[OLD]] * 10, []]
-    said = wait(looks, Said(0, json.dumps([RUNNING]), ""), monkeypatch, step=20)
+    said = wait(looks, Completed(0, json.dumps([RUNNING]).encode()), monkeypatch, step=20)
 
     assert looks == [[]]
     assert "resize  0a1b  worker-small.manager1  has run 1m15s" in said
@@ -48,7 +48,7 @@ def test_it_waits_longer_than_a_rollout_would_and_says_for_what(monkeypatch):
 
 
 def test_an_old_scheduler_does_not_end_the_wait(monkeypatch):
-    said = wait([*[[OLD]] * 10, []], Said(1, "", "No module named draining_tasks"), monkeypatch)
+    said = wait([*[[OLD]] * 10, []], Completed(1, b"", b"No module named draining_tasks"), monkeypatch)
 
     assert said.count("which tasks is unknown") == 1
 
@@ -60,7 +60,7 @@ def test_nothing_else_is_waited_for(monkeypatch, changes):
 
 def test_the_wait_has_a_deadline(monkeypatch):
     with pytest.raises(CommandFailed, match="still runs after 1h01m"):
-        wait([[OLD]], Said(0, "[]", ""), monkeypatch, step=200)
+        wait([[OLD]], Completed(0, b"[]", b""), monkeypatch, step=200)
 
 
 @pytest.mark.parametrize(("minute", "words"), [(1, "may run 8m45s more"), (58, "may run 2m00s more")])
