@@ -1,8 +1,9 @@
-"""The directory of a user's functions: what it requires, and its secrets."""
+"""The directory of a user's functions: what it requires, and its secrets. The demo and Swarm check the same."""
 
 import os
 import re
-from collections.abc import Iterator, Sequence
+import tomllib
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 
 from rmqcluster.config import files
@@ -54,6 +55,24 @@ def secrets(directory: Path) -> dict[str, bytes]:
         advice = "give --secrets a directory with one file for each secret"
         raise ConfigurationError(f"{_shown(directory)} cannot be read ({error.strerror}); {advice}") from None
     return {path.name: files.read_bytes(path) for path in found}
+
+
+def check_apart(source: Path, secrets: Path) -> None:
+    """Raises ConfigurationError if the code would be taken for secrets."""
+    if source.resolve().is_relative_to(secrets.resolve()):
+        raise ConfigurationError(f"{_shown(secrets)} holds the code; give --secrets a directory with secrets alone")
+
+
+def print_command(modules: Iterable[str]) -> list[str]:
+    """Imports the modules as a worker will, and prints their definitions as TOML."""
+    return ["rmqcluster", "task", "definitions", "print", *(f"--app={module}" for module in modules)]
+
+
+def missing_secrets(definitions: str, available: Collection[str]) -> Iterator[tuple[str, list[str]]]:
+    """Each task in the output of `print_command` that needs secrets which are not available, and those."""
+    for task, table in tomllib.loads(definitions).items():
+        if missing := sorted({*table.get("secrets", ())}.difference(available)):
+            yield task, missing
 
 
 def _shown(path: object) -> str:

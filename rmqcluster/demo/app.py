@@ -79,8 +79,8 @@ def _check_readable(demo: DemoState) -> None:
 def _copied(demo: DemoState, app: DemoApp, say: Say) -> DemoApp:
     """Into a new revision, beside the one that runs."""
     source, me = Path(app.source), Owner(None, os.geteuid(), os.getegid())
-    if app.secrets and source.is_relative_to(app.secrets):
-        raise ConfigurationError(f"{app.secrets} holds the code; give --secrets a directory with secrets alone")
+    if app.secrets:
+        app_files.check_apart(source, Path(app.secrets))
     excluded = [demo.directory, source / "rmqcluster", *([Path(app.secrets)] if app.secrets else [])]
     selected, lines = app_code.select(source, app.modules, excluded), app_files.requirements(source)
     code = selected.files
@@ -110,15 +110,7 @@ def _definitions(demo: DemoState, app: DemoApp) -> list["Definition"]:
     """By another process, which finds modules as a worker will."""
     from rmqcluster.tasks.definition import read
 
-    argv = [
-        sys.executable,
-        "-m",
-        "rmqcluster",
-        "task",
-        "definitions",
-        "print",
-        *(f"--app={one}" for one in app.modules),
-    ]
+    argv = [sys.executable, "-m", *app_files.print_command(app.modules)]
     what, code = ", ".join(app.modules), tasks.code(demo, app)
     done = programs.run(argv, IMPORT_SECONDS, env=tasks.environment(demo, app), cwd=code, umask=0o022)
     if done.timed_out:
@@ -127,13 +119,11 @@ def _definitions(demo: DemoState, app: DemoApp) -> list["Definition"]:
         lines = quoted(done.err.replace(str(code), app.source), SHOWN_LINES)
         advice = "Nothing was changed. Workers get the directory of --from, and the packages of its requirements.txt"
         raise ConfigurationError(f"{what} cannot be loaded:\n{lines}\n{advice}")
-    found = read(done.out, what)
-    for one in found:
-        for name in one.secrets:
-            if not (tasks.secrets_of(demo, app) / name).exists():
-                file = f"{app.secrets}/{name}" if app.secrets else f"DIRECTORY/{name}, and give --secrets DIRECTORY"
-                raise ConfigurationError(f"{one.name} needs the secret {name}: write it to {file}. Nothing was changed")
-    return found
+    definitions, available = read(done.out, what), [path.name for path in tasks.secrets_of(demo, app).iterdir()]
+    for task, (name, *_) in app_files.missing_secrets(done.out, available):
+        file = f"{app.secrets}/{name}" if app.secrets else f"DIRECTORY/{name}, and give --secrets DIRECTORY"
+        raise ConfigurationError(f"{task} needs the secret {name}: write it to {file}. Nothing was changed")
+    return definitions
 
 
 def _switch(

@@ -21,8 +21,8 @@ from rmqcluster.demo.state import APP_ROLE, HOST, MARKER, DemoApp, DemoState, Se
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.demo.watch import Say
 from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused
-from rmqcluster.process import programs
 from rmqcluster.process.procfs import ProcessId
+from rmqcluster.process.programs import run
 from rmqcluster.retry import Retry
 
 WORKERS = ("worker1", "worker2")
@@ -208,7 +208,7 @@ def _create_database(demo: DemoState, owner: Owner) -> None:
     place = layout.make_directory(demo.directory / "postgres", owner, 0o700)
     argv = [_program("initdb"), *INITDB, f"--pwfile={demo.secret_file('scheduler')}", f"--pgdata={place / 'data'}"]
     user, group = (owner.uid, owner.gid) if owner.name else (None, None)
-    done = programs.run(argv, SECONDS, cwd=place, user=user, group=group)
+    done = run(argv, SECONDS, cwd=place, user=user, group=group)
     if done.code:
         raise NotRunning(f"initdb failed: {done.err.strip()[-500:]}")
 

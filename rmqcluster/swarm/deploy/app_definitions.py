@@ -1,11 +1,10 @@
 """The definitions of the user's functions: read in the workers' image, applied where the schedulers are."""
 
-import re
-import tomllib
 import uuid
 from collections.abc import Sequence
 from contextlib import suppress
 
+from rmqcluster.config import app_files
 from rmqcluster.errors import CommandFailed, ConfigurationError
 from rmqcluster.process import programs
 from rmqcluster.process.programs import Completed
@@ -24,6 +23,15 @@ APPLY_SECONDS, POLL_SECONDS = 60.0, 2.0  # schedulers may be restarting, or migr
 SHOWN_LINES = 20
 # As a slot has it: no privileges, and no place to write but one.
 _CONFINED = ("--network=none", "--read-only", "--tmpfs=/tmp", "--env=HOME=/tmp", "--user=65534", "--cap-drop=ALL")
+_NO_FUNCTION_TASKS = 3
+_PROBE = f"""
+import sys, rmqcluster
+try:
+    import cronsim, psycopg, psycopg_pool
+    from rmqcluster.tasks.definition import FUNCTION
+except ImportError:
+    sys.exit({_NO_FUNCTION_TASKS})
+"""
 _VALIDATE = """
 import sys
 from rmqcluster.errors import ConfigurationError
@@ -43,21 +51,18 @@ def of_stack(prepared: Prepared, engine: Engine) -> str:
     if not (prepared.project.has_tasks and variables.get(APP)):
         return ""
     text = read(engine, variables[APP], variables[IMAGE], variables["SCHEDULER_IMAGE"])
-    there = worker_wiring.mounted_secrets(prepared.stack)
-    for name, table in tomllib.loads(text).items():
-        if missing := sorted(set(table.get("secrets", ())) - there):
-            raise ConfigurationError(
-                f"the task {name} needs the secret {', '.join(missing)}, and the stack is unchanged. Put a file of "
-                f"that name into a directory, and type:  rmqcluster swarm app {variables[APP]} --secrets DIR"
-            )
+    for task, missing in app_files.missing_secrets(text, worker_wiring.mounted_secrets(prepared.stack)):
+        raise ConfigurationError(
+            f"the task {task} needs the secret {', '.join(missing)}, and the stack is unchanged. Put a file of "
+            f"that name into a directory, and type:  rmqcluster swarm app {variables[APP]} --secrets DIR"
+        )
     return text
 
 
 def read(engine: Engine, modules: str, image: str, scheduler_image: str) -> str:
     """As TOML. Raises ConfigurationError if the modules do not import, or a scheduler would refuse them."""
-    apps = [f"--app={one}" for one in modules.replace(",", " ").split()]
-    said = in_image(engine, image, ["rmqcluster", "task", "definitions", "print", *apps])
-    if said.code and re.search(r"No such command|tasks need rmqcluster\[tasks\]", said.err.partition("Traceback")[0]):
+    said = in_image(engine, image, app_files.print_command(modules.replace(",", " ").split()))
+    if said.code and in_image(engine, image, ["python3", "-c", _PROBE]).code == _NO_FUNCTION_TASKS:
         raise ConfigurationError(
             "the workers' image has an rmqcluster without function tasks. Type:  make build  (and build an image of "
             f"your own in {IMAGE} again from that)"

@@ -28,9 +28,8 @@ def source(project: Project) -> Path:
     if not found.is_dir():
         advice = "Copy the code there, or name its directory:  rmqcluster swarm app MODULE --from DIR"
         raise ConfigurationError(f"{APP_FROM}: there is no directory {printable(str(found), 400)}. {advice}")
-    secrets = project.variables.get(SECRETS)
-    if secrets and found.is_relative_to((project.directory / secrets).resolve()):
-        raise ConfigurationError("the code is in the directory of the secrets; give --secrets a directory of their own")
+    if secrets := project.variables.get(SECRETS):
+        app_files.check_apart(found, project.directory / secrets)
     return found
 
 

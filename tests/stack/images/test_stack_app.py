@@ -1,12 +1,14 @@
 """What goes into the image of `swarm app`, and what the command refuses. tests/swarm builds and runs one."""
 
+import sys
 import tomllib
 from pathlib import Path
 
 import pytest
 from stack_places import GIVEN, add, made
 
-from rmqcluster.swarm.deploy import up
+from rmqcluster.process import programs
+from rmqcluster.swarm.deploy import app_definitions, up
 from rmqcluster.swarm.images import app_context
 from rmqcluster.swarm.project.wanted import Project
 
@@ -19,6 +21,7 @@ for last; do :; done
 case "$*" in
   build*) cp -rp "$last" "$here/context"; test ! -e "$here/build-fails" ;;
   *alpine-release) test -e "$here/is-alpine" ;;
+  *"import cronsim"*) test ! -e "$here/without-tasks" || exit 3 ;;
   *" print "*) cat "$here/out"; cat "$here/err" >&2; test ! -s "$here/err" ;;
 esac
 """
@@ -112,20 +115,26 @@ def calls(tools):
 
 
 @pytest.mark.parametrize(
-    ("said", "words"),
-    [
-        ("ModuleNotFoundError: No module named 'PIL'", "  | ModuleNotFoundError: No module named 'PIL'"),
-        ("rmqcluster: the module psycopg is not here: tasks need rmqcluster[tasks]", "without function tasks"),
-    ],
+    ("image", "words"),
+    [("with-tasks", "  | ModuleNotFoundError: No module named 'PIL'"), ("without-tasks", "without function tasks")],
 )
-def test_code_that_does_not_import_gets_no_name(tools, run, said, words):
-    (tools / "err").write_text(said)
+def test_code_that_does_not_import_gets_no_name(tools, run, image, words):
+    write(tools, {image: "", "err": "ModuleNotFoundError: No module named 'PIL'"})
     before = Path(".env").read_text()
     code, _, err = run("app", "jobs", "--from", "../shop")
 
-    assert (code, calls(tools), Path(".env").read_text()) == (78, ["build", "run"], before)
+    assert (code, calls(tools), Path(".env").read_text()) == (78, ["build", "run", "run"], before)
     assert words in err
     assert (tools / "context/code/jobs.py").stat().st_mode & 0o777 == 0o644
+
+
+@pytest.mark.parametrize(
+    ("absent", "code"), [("nothing", 0), ("psycopg", 3), ("rmqcluster.tasks.definition", 3), ("rmqcluster", 1)]
+)
+def test_an_image_says_by_an_exit_code_that_it_lacks_function_tasks(absent, code):
+    script = f"import sys; sys.modules[{absent!r}] = None\n{app_definitions._PROBE}"
+
+    assert programs.run([sys.executable, "-c", script], 60, cwd=TOP).code == code
 
 
 def test_the_image_gets_nothing_private(tools, run):
@@ -168,7 +177,7 @@ def test_it_is_pushed_and_a_missing_secret_stops_the_deployment(tools, run):
     [
         (["jobs.py"], {}, "give the name of its module, jobs"),
         (["shop/jobs"], {}, "MODULE: give names of Python modules"),
-        (["jobs", "--secrets", "../shop"], {}, "the code is in the directory of the secrets"),
+        (["jobs", "--secrets", "../shop"], {}, "shop holds the code"),
         (["jobs"], {"WORKER_APP": "other"}, "WORKER_APP is set in the environment"),
         (["jobs"], {"TASKS": "no"}, "Set TASKS=1"),
         (["jobs"], {"WORKER_IMAGE": "mine:1"}, "this host has no image mine:1"),
