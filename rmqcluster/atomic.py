@@ -48,7 +48,7 @@ def committing(file: IO[bytes], temporary: Path, destination: Callable[[], Path]
 
 
 def sync_directory(directory: Path) -> None:
-    with _opened(directory) as descriptor:
+    with opened(directory) as descriptor:
         os.fsync(descriptor)
 
 
@@ -66,14 +66,15 @@ def locked(directory: Path, busy: type[RmqclusterError]) -> Iterator[None]:
             return not isinstance(error, BlockingIOError)
         return True
 
-    with _opened(directory) as descriptor:
+    with opened(directory) as descriptor:
         if not Retry(LOCK_SECONDS, POLL_SECONDS).until(take):
             raise busy(f"another process holds a lock on {directory}; try again when it has ended")
         yield
 
 
 @contextmanager
-def _opened(directory: Path) -> Iterator[int]:
+def opened(directory: Path) -> Iterator[int]:
+    """Yields its descriptor, for a lock or a sync."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         yield descriptor

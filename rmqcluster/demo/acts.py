@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
+from rmqcluster import atomic
 from rmqcluster.broker.version import Scripts, find_scripts
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.table import SCHEDULER_ADDRESS, WORKER_DRAIN
@@ -32,14 +33,12 @@ def exclusive(link: Path) -> Iterator[None]:
     """Held while the demo of this directory is changed. Raises Busy when another command does."""
     parent = link.absolute().parent
     parent.mkdir(parents=True, exist_ok=True)
-    descriptor = os.open(parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        yield
+        with atomic.opened(parent) as descriptor:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            yield
     except BlockingIOError:
         raise Busy(f"another demo command is running in {parent}: try again when it has finished") from None
-    finally:
-        os.close(descriptor)
 
 
 def node_number(text: str) -> int:

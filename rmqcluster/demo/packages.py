@@ -35,7 +35,13 @@ def provide(place: Path, lines: Sequence[str], source: Path, revision: str, say:
             file, installed = Path(scratch, "requirements.txt"), Path(scratch, "packages")
             file.write_text(text, "utf-8")
             installed.mkdir()
-            _run([*_installer(), "--quiet", "--target", str(installed), "--requirement", str(file)], source)
+            argv = [*_installer(), "--quiet", "--target", str(installed), "--requirement", str(file)]
+            done = programs.run(argv, INSTALL_SECONDS, cwd=source, umask=0o022)
+            if done.timed_out:
+                raise CommandFailed(f"the requirements were not installed within {INSTALL_SECONDS:g} s")
+            if done.code:
+                output = quoted(done.err, SHOWN_LINES)
+                raise CommandFailed(f"{source / 'requirements.txt'} cannot be installed. Nothing was changed\n{output}")
             for ours in (installed / "rmqcluster", *installed.glob("rmqcluster-*")):  # required by another package
                 shutil.rmtree(ours, ignore_errors=True)
             installed.chmod(0o755)
@@ -51,12 +57,3 @@ def _installer() -> list[str]:
     if uv := shutil.which("uv"):
         return [uv, "pip", "install", "--python", sys.executable, "--link-mode", "copy"]
     raise NotRunning(f"requirements.txt needs pip or uv. Install uv, or type: {sys.executable} -m ensurepip")
-
-
-def _run(argv: Sequence[str], source: Path) -> None:
-    done = programs.run(argv, INSTALL_SECONDS, cwd=source, umask=0o022)
-    if done.timed_out:
-        raise CommandFailed(f"the requirements were not installed within {INSTALL_SECONDS:g} s")
-    if done.code:
-        lines = quoted(done.err, SHOWN_LINES)
-        raise CommandFailed(f"{source / 'requirements.txt'} cannot be installed. Nothing was changed\n{lines}")

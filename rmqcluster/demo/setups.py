@@ -74,8 +74,7 @@ def copied(demo: DemoState, node: NodeState, files: Mapping[str, bytes | None], 
         layout.make_directory(path, owner)
     for name, content in files.items():
         if content is not None:
-            write_file(directory / name, content)
-            shutil.chown(directory / name, owner.uid, owner.gid)
+            write_file(directory / name, content, owner=(owner.uid, owner.gid))
     return node
 
 

@@ -1,6 +1,7 @@
 """A broker's version, feature flags and deprecated features, by its management API: this needs no local broker."""
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from rmqcluster.broker.account import MONITOR_USER, monitor_passwords
@@ -37,9 +38,8 @@ class FlagsApi:
     def __init__(self, settings: Settings) -> None:
         self._settings, self._tls = settings, management_endpoint(settings).tls
         self._logins = [(MONITOR_USER, password) for password in monitor_passwords(settings)]
-        self._logins += [(one.name, one.password) for one in settings.accounts if one.rights is Rights.ADMINISTRATOR][
-            :1
-        ]
+        admins = [account for account in settings.accounts if account.rights is Rights.ADMINISTRATOR]
+        self._logins += [(admin.name, admin.password) for admin in admins[:1]]
 
     def features(self, address: str) -> Features:
         """Raises BrokerUnavailable if not even the version can be read."""
@@ -68,13 +68,11 @@ class FlagsApi:
             raise StillEnabling(f"the broker at {address} has not finished enabling {flag}") from error
 
     def _rows(self, address: str, path: str) -> dict[str, Mapping[str, object]] | None:
-        try:
+        with suppress(BrokerUnavailable):
             rows = self._get(address, path)
-        except BrokerUnavailable:
-            return None
-        if not isinstance(rows, list) or not all(isinstance(row, Mapping) and "name" in row for row in rows):
-            return None
-        return {printable(str(row["name"]), 100): row for row in rows}
+            if isinstance(rows, list) and all(isinstance(row, Mapping) and "name" in row for row in rows):
+                return {printable(str(row["name"]), 100): row for row in rows}
+        return None
 
     def _get(self, address: str, path: str) -> object:
         """3.10 shows its flags to administrators only."""

@@ -5,25 +5,33 @@ the cookie over accounts, passwords and definitions. It is written last, so an i
 again; every step can be repeated.
 """
 
+import base64
 import json
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from rmqcluster.broker.admin.stored_passwords import with_stored_passwords
+from rmqcluster.broker.account import password_hash
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST, default_vhost
 from rmqcluster.broker.definitions import leftovers
 from rmqcluster.broker.definitions.desired import PARAMETER, document, wanted_stamp
 from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.broker.node.ctl import Ctl
-from rmqcluster.config.settings import Settings
+from rmqcluster.config.secrets import verbatim
+from rmqcluster.config.settings import Account, Secret, Settings
 from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.errors import CommandFailed
 from rmqcluster.retry import Retry
 
 SETTLE_SECONDS = 30.0  # an import on 3.10 continues after its command has ended
 _POLL_SECONDS = 0.25
+_HASHES = """
+base64:encode(iolist_to_binary(rabbit_json:encode(maps:from_list([
+    {Name, base64:encode(internal_user:get_password_hash(User))}
+    || Row <- rabbit_auth_backend_internal:list_users(), Name <- [proplists:get_value(user, Row)],
+    {ok, User} <- [rabbit_auth_backend_internal:lookup_user(Name)],
+    is_binary(internal_user:get_password_hash(User))]))))."""
 
 
 class Provisioner:
@@ -78,7 +86,7 @@ class Provisioner:
         ours = before["ours"] if isinstance(before["ours"], Mapping) else {}
         if (ours.get("cluster_id"), ours.get("stamp")) != (cluster_id, self._stamp) or self.queues().absent:
             content = json.dumps(
-                document(with_stored_passwords(self._settings, self._acts), self._definitions)
+                document(_with_stored_passwords(self._settings, self._acts), self._definitions)
             ).encode()
             self._acts.import_definitions(content)
             if "guest" in before["users"]:
@@ -113,3 +121,20 @@ class Provisioner:
             words = f"missing queues: {len(left)}, {left[0]} first"
             raise CommandFailed(f"the import of definitions has not finished: {words}")
         return report
+
+
+def _with_stored_passwords(settings: Settings, ctl: Ctl) -> Settings:
+    """Keeps a password that the cluster stores with the byte order mark or carriage return of its file.
+
+    An account has one password, and applications that read the file as it is would be locked out by the shorter one.
+    """
+    if all(one.password.value == verbatim(one.password.value) for one in settings.accounts):
+        return settings
+    hashes = ctl.read_json(_HASHES)
+    return replace(settings, accounts=tuple(_as_stored(one, hashes.get(one.name, "")) for one in settings.accounts))
+
+
+def _as_stored(account: Account, stored: str) -> Account:
+    longer = Secret(verbatim(account.password.value))
+    is_stored = password_hash(longer, base64.b64decode(stored)[:4]) == stored
+    return replace(account, password=longer) if is_stored else account

@@ -129,10 +129,7 @@ class Ctl:
             input_bytes=input_bytes,
         )
         if done.timed_out:
-            raise CommandFailed(
-                f"{what} on {self._node} did not end within {deadline_seconds:.0f} s",
-                timed_out=True,
-            )
+            raise CommandFailed(f"{what} on {self._node} did not end within {deadline_seconds:.0f} s", timed_out=True)
         if done.code != 0:
             raise CommandFailed(f"{what} on {self._node} failed (exit {done.code}): {_own_words(done)}")
         return done.out

@@ -26,11 +26,11 @@ import re
 import shutil
 from dataclasses import asdict, replace
 from datetime import UTC, datetime
+from functools import lru_cache
 from itertools import count
 from pathlib import Path
 
 from rmqcluster.atomic import sync_directory, write_file
-from rmqcluster.broker.node.feature_flags import read_flags
 from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core.model import Disk, DiskKind, Marker, Stage
 from rmqcluster.errors import ConfigurationError, IdentityRefused
@@ -38,6 +38,9 @@ from rmqcluster.strict_json import parse_json
 
 FORMAT = 1
 _MAX_MARKER_BYTES = 64 * 1024
+_FLAGS_BYTES_MAX = 16 * 1024
+_FLAGS_MAX = 200  # they are announced; 4.3 has about 35
+_ATOM = re.compile(r"'?([\w.@-]{1,100})'?", re.ASCII)
 _BEFORE_DISCOVERY = frozenset(
     {"cluster_nodes.config", "nodes_running_at_shutdown", "quorum", "coordination", "rabbitmq_metadata", "stream"}
 )
@@ -331,3 +334,21 @@ def _unusable(path: Path, error: OSError) -> ConfigurationError:
     full = error.errno in (errno.ENOSPC, errno.EDQUOT)
     fix = "Free space on its volume" if full else "It must belong to the user that runs the broker"
     return ConfigurationError(f"{path} cannot be used: {error.strerror or error}. {fix}.")
+
+
+def read_flags(path: Path) -> frozenset[str] | None:
+    """The enabled feature flags; None if their file is missing or incomplete: RabbitMQ does not write it atomically."""
+    try:
+        with path.open("rb") as file:
+            return _parse_flags(file.read(_FLAGS_BYTES_MAX))
+    except OSError:
+        return None
+
+
+@lru_cache(maxsize=1)
+def _parse_flags(content: bytes) -> frozenset[str] | None:
+    text = "".join(re.sub(r"%.*", "", content.decode(errors="replace").removeprefix("\ufeff")).split())
+    if not (text.startswith("[") and text.endswith("].")):
+        return None
+    atoms = [_ATOM.fullmatch(atom) for atom in text[1:-2].split(",") if atom]
+    return frozenset(atom[1] for atom in atoms if atom) if all(atoms) and len(atoms) <= _FLAGS_MAX else None

@@ -2,7 +2,7 @@
 
 import pytest
 
-from rmqcluster.broker.node.feature_flags import read_flags
+from rmqcluster.broker.node.files import read_flags
 
 
 @pytest.mark.parametrize(
