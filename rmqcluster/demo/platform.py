@@ -321,9 +321,8 @@ def disk_of(demo: DemoState, one: NodeState) -> Disk | None:
 def run(arguments: Sequence[str], environment: Mapping[str, str], directory: Path, seconds: float) -> CommandOutput:
     """A command of this rmqcluster, with none of the machine's settings. Raises PlatformUnavailable."""
     own = {"PATH": services.SYSTEM_PATH, "LANG": "C.UTF-8", "PYTHONPATH": str(Path(rmqcluster.__file__).parent.parent)}
-    done = programs.run(
-        [sys.executable, "-m", "rmqcluster", *arguments], seconds, env={**own, **environment}, cwd=directory
-    )
+    argv = [sys.executable, "-m", "rmqcluster", *arguments]
+    done = programs.run(argv, seconds, env=own | dict(environment), cwd=directory)
     if done.timed_out:
         raise PlatformUnavailable(f"rmqcluster {' '.join(arguments)} did not end within {seconds:g} s")
     return CommandOutput(done.code, done.out, done.err)

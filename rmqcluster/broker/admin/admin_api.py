@@ -33,7 +33,7 @@ def as_administrator(settings: Settings, address: str, purpose: str) -> Manageme
 
 @contextmanager
 def explained(address: str, refusal: str = "") -> Iterator[None]:
-    """Words an administrator's StatusError for the operator; with a `refusal`, as CommandFailed."""
+    """Turns a denied login into advice on MQ_ADMIN_USER and, given a `refusal`, any other status into CommandFailed."""
     try:
         yield
     except StatusError as error:
@@ -89,11 +89,9 @@ class AdminApi:
     def declare(self, definitions: Mapping[str, Sequence[Mapping[str, Any]]]) -> None:
         """Import them in the given order of sections. May be repeated."""
         for section, rows in definitions.items():
-            step = _ROWS_AT_ONCE.get(section, _OTHER_ROWS_AT_ONCE)
+            step, what = _ROWS_AT_ONCE.get(section, _OTHER_ROWS_AT_ONCE), f"the {section.replace('_', ' ')}"
             for start in range(0, len(rows), step):
-                self._post(
-                    "/api/definitions", {section: rows[start : start + step]}, f"the {section.replace('_', ' ')}"
-                )
+                self._post("/api/definitions", {section: rows[start : start + step]}, what)
 
     def add_replica(self, vhost: str, queue: str, node: str) -> None:
         """Of a quorum queue; from RabbitMQ 3.13 on."""
