@@ -152,7 +152,7 @@ def test_an_entrypoint_that_is_stopped_while_loading_exits_0(tmp_path: Path) -> 
         [sys.executable, "-c", program], env={"PYTHONPATH": os.pathsep.join(sys.path)}, deadline_seconds=20
     )
 
-    assert (done.status, done.stderr) == (0, b"")
+    assert (done.code, done.stderr) == (0, b"")
     assert b"stopped on request before anything was started" in done.stdout
 
 

@@ -19,23 +19,16 @@ from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core.model import View
 from rmqcluster.core.records import BrokerFacts
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed
+from rmqcluster.process.programs import Completed
 
 ME = "rabbit@one"
-
-
-@dataclass
-class Done:
-    status: int | None = 0
-    stdout: bytes = b""
-    stderr: bytes = b""
-    timed_out: bool = False
 
 
 @dataclass
 class Tools:
     """Answers commands by their name and remembers them."""
 
-    answers: dict[str, Done] = field(default_factory=dict)
+    answers: dict[str, Completed] = field(default_factory=dict)
     ran: list[list[str]] = field(default_factory=list)
     inputs: list[bytes] = field(default_factory=list)
 
@@ -47,11 +40,11 @@ class Tools:
         deadline_seconds: float,
         input_bytes: bytes = b"",
         cwd: Path | None = None,
-    ) -> Done:
+    ) -> Completed:
         command = ["eval"] if argv[0] == "erl" else list(argv[1:])
         self.ran.append(command)
         self.inputs.append(input_bytes)
-        return self.answers.get(command[0], Done())
+        return self.answers.get(command[0], Completed(0))
 
 
 def ctl(tools: Tools) -> Ctl:
@@ -62,13 +55,15 @@ def term(value: object) -> bytes:
     return b'<<"' + base64.b64encode(json.dumps(value).encode()) + b'">>\n'
 
 
-def listing(*members: str) -> Done:
-    return Done(stdout=term({"members": members, "running": members, "alarms": [], "ours": None, "users": []}))
+def listing(*members: str) -> Completed:
+    return Completed(0, stdout=term({"members": members, "running": members, "alarms": [], "ours": None, "users": []}))
 
 
 def test_the_answer_is_the_last_term() -> None:
     """4.x prints the server's log lines on the tools' stdout."""
-    tools = Tools({"eval": Done(stdout=b"2026 [info] hello\n" + term(1) + b"2026 [info] more\n" + term({"a": 2}))})
+    tools = Tools(
+        {"eval": Completed(0, stdout=b"2026 [info] hello\n" + term(1) + b"2026 [info] more\n" + term({"a": 2}))}
+    )
 
     assert ctl(tools).eval_json("x") == {"a": 2}
     assert (tools.ran, tools.inputs) == ([["eval"]], [b"x"]), "names that clients choose are never arguments"
@@ -78,20 +73,20 @@ def test_the_answer_is_the_last_term() -> None:
 def test_an_unusable_answer_is_a_failure(stdout: bytes) -> None:
     """Also with exit code 0."""
     with pytest.raises(CommandFailed, match="no usable answer"):
-        ctl(Tools({"eval": Done(stdout=stdout)})).eval_json("x")
+        ctl(Tools({"eval": Completed(0, stdout=stdout)})).eval_json("x")
 
 
 def test_a_timeout_is_unknown_not_failed() -> None:
     """A command that was still running at its deadline may have taken effect."""
     with pytest.raises(CommandFailed, match="did not end within 1 s") as failed:
-        ctl(Tools({"stop_app": Done(None, timed_out=True)})).run("rabbitmqctl", "stop_app", deadline_seconds=1)
+        ctl(Tools({"stop_app": Completed(-9, timed_out=True)})).run("rabbitmqctl", "stop_app", deadline_seconds=1)
     assert failed.value.timed_out
 
 
 def test_what_only_reads_leaves_no_doubt() -> None:
     """An inspection that times out has changed nothing, so nothing has to wait for its end."""
     with pytest.raises(CommandFailed, match="did not end within") as failed:
-        ctl(Tools({"eval": Done(None, timed_out=True)})).replicas.queues()
+        ctl(Tools({"eval": Completed(-9, timed_out=True)})).replicas.queues()
     assert not failed.value.timed_out
 
 
@@ -111,7 +106,7 @@ def test_nothing_is_begun_that_may_outlive_its_operation() -> None:
 
 def test_definitions_go_in_by_stdin_alone() -> None:
     """A bare `eval` (with more words 4.x has no stdin); nothing of the content in arguments or errors."""
-    tools = Tools({"eval": Done(stdout=term("{error,no_vhost}"))})
+    tools = Tools({"eval": Completed(0, stdout=term("{error,no_vhost}"))})
     with pytest.raises(CommandFailed, match=r"refused the definitions: \{error,no_vhost\}") as failed:
         ctl(tools).import_definitions(b'{"users": "canary"}')
 
@@ -123,7 +118,7 @@ def test_definitions_go_in_by_stdin_alone() -> None:
 
 def test_an_import_that_was_taken_says_nothing() -> None:
     """The broker's `ok` is empty; anything else is its reason."""
-    tools = Tools({"eval": Done(stdout=term(""))})
+    tools = Tools({"eval": Completed(0, stdout=term(""))})
     ctl(tools).import_definitions(b"{}")
     assert tools.ran == [["eval"]]
 
@@ -148,7 +143,7 @@ def test_join_needs_another_members_name(target: str) -> None:
 
 def test_a_failed_join_starts_the_application_again() -> None:
     """Whatever join_cluster says, the broker does not stand still afterwards."""
-    tools = Tools({"eval": listing(ME), "join_cluster": Done(69, stderr=b"Error:\nnodedown")})
+    tools = Tools({"eval": listing(ME), "join_cluster": Completed(69, stderr=b"Error:\nnodedown")})
     with pytest.raises(CommandFailed, match="nodedown"):
         ctl(tools).join("rabbit@two")
 
