@@ -3,7 +3,6 @@
 import hashlib
 import re
 import shutil
-import subprocess
 import sys
 from collections.abc import Sequence
 from importlib.util import find_spec
@@ -12,6 +11,8 @@ from tempfile import TemporaryDirectory
 
 from rmqcluster.demo.watch import Say
 from rmqcluster.errors import CommandFailed, NotRunning
+from rmqcluster.process import programs
+from rmqcluster.text import quoted
 
 INSTALL_SECONDS = 1800.0
 SHOWN_LINES = 15
@@ -34,7 +35,13 @@ def provide(place: Path, lines: Sequence[str], source: Path, revision: str, say:
             file, installed = Path(scratch, "requirements.txt"), Path(scratch, "packages")
             file.write_text(text, "utf-8")
             installed.mkdir()
-            _run([*_installer(), "--quiet", "--target", str(installed), "--requirement", str(file)], source)
+            argv = [*_installer(), "--quiet", "--target", str(installed), "--requirement", str(file)]
+            done = programs.run(argv, INSTALL_SECONDS, cwd=source, umask=0o022)
+            if done.timed_out:
+                raise CommandFailed(f"the requirements were not installed within {INSTALL_SECONDS:g} s")
+            if done.code:
+                output = quoted(done.err, SHOWN_LINES)
+                raise CommandFailed(f"{source / 'requirements.txt'} cannot be installed. Nothing was changed\n{output}")
             for ours in (installed / "rmqcluster", *installed.glob("rmqcluster-*")):  # required by another package
                 shutil.rmtree(ours, ignore_errors=True)
             installed.chmod(0o755)
@@ -50,23 +57,3 @@ def _installer() -> list[str]:
     if uv := shutil.which("uv"):
         return [uv, "pip", "install", "--python", sys.executable, "--link-mode", "copy"]
     raise NotRunning(f"requirements.txt needs pip or uv. Install uv, or type: {sys.executable} -m ensurepip")
-
-
-def _run(argv: Sequence[str], source: Path) -> None:
-    try:
-        done = subprocess.run(
-            argv,
-            cwd=source,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            encoding="utf-8",
-            errors="replace",
-            timeout=INSTALL_SECONDS,
-            umask=0o022,
-            check=False,
-        )
-    except subprocess.TimeoutExpired:
-        raise CommandFailed(f"the requirements were not installed within {INSTALL_SECONDS:g} s") from None
-    if done.returncode:
-        lines = "\n".join(f"  | {line}" for line in done.stderr.splitlines()[-SHOWN_LINES:])
-        raise CommandFailed(f"{source / 'requirements.txt'} cannot be installed. Nothing was changed\n{lines}")

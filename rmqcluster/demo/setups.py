@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from rmqcluster.broker.atomic import write_file
+from rmqcluster.atomic import write_file
 from rmqcluster.demo import layout, state
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoState, NodeState, Setup
@@ -74,8 +74,7 @@ def copied(demo: DemoState, node: NodeState, files: Mapping[str, bytes | None], 
         layout.make_directory(path, owner)
     for name, content in files.items():
         if content is not None:
-            write_file(directory / name, content)
-            shutil.chown(directory / name, owner.uid, owner.gid)
+            write_file(directory / name, content, owner=(owner.uid, owner.gid))
     return node
 
 

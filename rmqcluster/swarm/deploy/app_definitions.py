@@ -1,28 +1,37 @@
 """The definitions of the user's functions: read in the workers' image, applied where the schedulers are."""
 
-import re
-import subprocess
-import tomllib
 import uuid
 from collections.abc import Sequence
 from contextlib import suppress
 
+from rmqcluster.config import app_files
 from rmqcluster.errors import CommandFailed, ConfigurationError
+from rmqcluster.process import programs
+from rmqcluster.process.programs import Completed
 from rmqcluster.retry import Retry
 from rmqcluster.swarm.deploy.inside import SCHEDULER, Inside
 from rmqcluster.swarm.deploy.up import Prepared
 from rmqcluster.swarm.engine.client import Engine, docker_errors
-from rmqcluster.swarm.engine.containers import Said
 from rmqcluster.swarm.engine.service_progress import Say
 from rmqcluster.swarm.facts import EngineUnavailable
 from rmqcluster.swarm.project import worker_wiring
 from rmqcluster.swarm.project.worker_wiring import APP, IMAGE
+from rmqcluster.text import quoted
 
 RUN_SECONDS = 300.0  # large libraries take long to import
 APPLY_SECONDS, POLL_SECONDS = 60.0, 2.0  # schedulers may be restarting, or migrating
 SHOWN_LINES = 20
 # As a slot has it: no privileges, and no place to write but one.
 _CONFINED = ("--network=none", "--read-only", "--tmpfs=/tmp", "--env=HOME=/tmp", "--user=65534", "--cap-drop=ALL")
+_NO_FUNCTION_TASKS = 3
+_PROBE = f"""
+import sys, rmqcluster
+try:
+    import cronsim, psycopg, psycopg_pool
+    from rmqcluster.tasks.definition import FUNCTION
+except ImportError:
+    sys.exit({_NO_FUNCTION_TASKS})
+"""
 _VALIDATE = """
 import sys
 from rmqcluster.errors import ConfigurationError
@@ -42,21 +51,18 @@ def of_stack(prepared: Prepared, engine: Engine) -> str:
     if not (prepared.project.has_tasks and variables.get(APP)):
         return ""
     text = read(engine, variables[APP], variables[IMAGE], variables["SCHEDULER_IMAGE"])
-    there = worker_wiring.mounted_secrets(prepared.stack)
-    for name, table in tomllib.loads(text).items():
-        if missing := sorted(set(table.get("secrets", ())) - there):
-            raise ConfigurationError(
-                f"the task {name} needs the secret {', '.join(missing)}, and the stack is unchanged. Put a file of "
-                f"that name into a directory, and type:  rmqcluster swarm app {variables[APP]} --secrets DIR"
-            )
+    for task, missing in app_files.missing_secrets(text, worker_wiring.mounted_secrets(prepared.stack)):
+        raise ConfigurationError(
+            f"the task {task} needs the secret {', '.join(missing)}, and the stack is unchanged. Put a file of "
+            f"that name into a directory, and type:  rmqcluster swarm app {variables[APP]} --secrets DIR"
+        )
     return text
 
 
 def read(engine: Engine, modules: str, image: str, scheduler_image: str) -> str:
     """As TOML. Raises ConfigurationError if the modules do not import, or a scheduler would refuse them."""
-    apps = [f"--app={one}" for one in modules.replace(",", " ").split()]
-    said = in_image(engine, image, ["rmqcluster", "task", "definitions", "print", *apps])
-    if said.code and re.search(r"No such command|tasks need rmqcluster\[tasks\]", said.err.partition("Traceback")[0]):
+    said = in_image(engine, image, app_files.print_command(modules.replace(",", " ").split()))
+    if said.code and in_image(engine, image, ["python3", "-c", _PROBE]).code == _NO_FUNCTION_TASKS:
         raise ConfigurationError(
             "the workers' image has an rmqcluster without function tasks. Type:  make build  (and build an image of "
             f"your own in {IMAGE} again from that)"
@@ -93,13 +99,7 @@ def apply(inside: Inside, text: str, say: Say) -> None:
     say("\n".join(["task definitions:", *(f"  {line}" for line in done.splitlines())]))
 
 
-def quoted(output: str, lines: int) -> str:
-    """The last lines of a program's output, without colours."""
-    plain = re.sub(r"\x1b\[[0-9;]*m", "", output)
-    return "\n".join([f"  | {line}" for line in plain.splitlines() if line.strip()][-lines:])
-
-
-def in_image(engine: Engine, image: str, argv: Sequence[str], text: str = "") -> Said:
+def in_image(engine: Engine, image: str, argv: Sequence[str], text: str = "") -> Completed:
     name = f"rmqcluster-check-{uuid.uuid4().hex[:8]}"
     options = ["-i", f"--name={name}", "--log-driver=none", "--no-healthcheck", *_CONFINED, f"--entrypoint={argv[0]}"]
     try:
@@ -109,18 +109,5 @@ def in_image(engine: Engine, image: str, argv: Sequence[str], text: str = "") ->
             engine.api.remove_container(name, v=True, force=True)
 
 
-def _docker(engine: Engine, arguments: Sequence[str], text: str) -> Said:
-    try:
-        done = subprocess.run(
-            [engine.program(), *arguments],
-            env=engine.program_environment(),
-            input=text,
-            capture_output=True,
-            encoding="utf-8",
-            errors="replace",
-            timeout=RUN_SECONDS,
-            check=False,
-        )
-    except subprocess.TimeoutExpired:
-        return Said(1, "", f"it did not end within {RUN_SECONDS:g} s")
-    return Said(done.returncode, done.stdout, done.stderr)
+def _docker(engine: Engine, arguments: Sequence[str], text: str) -> Completed:
+    return programs.run([engine.program(), *arguments], RUN_SECONDS, env=engine.program_environment(), text=text)
