@@ -36,6 +36,7 @@ class StoreUnavailable(RmqclusterError):
     """Redis did not give a timely, usable reply."""
 
     exit_code = ExitCode.UNREACHABLE
+    fix = ""  # the advice that ends its message, if any
 
 
 class StoreRefused(StoreUnavailable):

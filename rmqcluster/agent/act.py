@@ -20,6 +20,7 @@ from rmqcluster.core.generations import at_boot
 from rmqcluster.core.model import Decision, Marker, Observation, Purpose, Stage
 from rmqcluster.core.operations import KINDS, step
 from rmqcluster.core.records import Boot, Counted, Event, Identity, counted, event_for
+from rmqcluster.core.remarks import Code
 from rmqcluster.errors import CommandFailed, RmqclusterError
 
 STORE_ACTIONS = get_args(a.StoreAction)
@@ -103,9 +104,9 @@ class Executor:
             leaving = act if isinstance(act, a.ExitProcess) else leaving
         return leaving
 
-    def _record(self, kind: str, text: str, rule: int = 0, epoch: int = 0) -> None:
+    def _record(self, kind: str, text: str, rule: int = 0, epoch: int = 0, code: Code | None = None) -> None:
         """Write to the history only: the decision that led here is already in the log."""
-        self._worker.submit(Event(self._identity.me, kind, text, rule, epoch))
+        self._worker.submit(Event(self._identity.me, kind, text, rule, epoch, code=code or ""))
 
     def event(self, kind: str, text: str, rule: int = 0, epoch: int = 0, operation: str = "") -> None:
         """Write to the log and the history."""
@@ -148,7 +149,7 @@ class Executor:
         self._memory.count(Counted.STARTS)
         adopting = act.purpose is Purpose.DATA and o.disk.adopting
         self._broker.start(Boot(act.purpose, act.cluster_id, act.target, e.committed_id(o) is not None, adopting))
-        self._record("boot", d.reason, d.rule, act.epoch)
+        self._record("boot", d.reason, d.rule, act.epoch, d.code)
 
     def _count_boot(self, o: Observation, new_disk: bool) -> None:
         """A counter that cannot be written does not keep a broker from booting."""
@@ -164,7 +165,7 @@ class Executor:
     def _stop(self, act: a.StopBroker, o: Observation, d: Decision) -> None:
         self._memory.stop_signalled = o.stop_asked_at is not None
         self._broker.terminate()
-        self._record("stop", act.reason, d.rule)
+        self._record("stop", act.reason, d.rule, code=d.code)
 
     def _kill(self, act: a.KillBroker, o: Observation, d: Decision) -> None:
         self._memory.stop_killed = o.stop_asked_at is not None
@@ -283,13 +284,19 @@ class Executor:
             a.RestoreRecord: "the cluster record was rebuilt from the disks",
         }
         text = getattr(act, "reason", "") or said.get(type(act), "")
+        event = Event(self._identity.me, type(act).__name__, text, epoch=getattr(act, "epoch", 0))
         if isinstance(act, a.RemoveMember):
-            text = f"LOST {act.node}: {act.reason}"
+            event = replace(event, text=f"LOST {act.node}: {act.reason}", code=Code.LOST, values=(act.node,))
+        elif isinstance(act, a.SetMaster) and act.replaces:
+            event = replace(event, code=Code.MOVED, values=(act.node, act.replaces))
+        elif isinstance(act, a.ReleaseLease) and act.minority:
+            event = replace(event, code=Code.MINORITY)
         if done and (what := counted(act)):
             self._memory.count(*what)
         if isinstance(act, a.EndOperation | a.StartOperation | a.StartOver):
             if done:  # the same step has written it to the history
                 event = event_for(act, self._identity.me)
                 self._journal.say(event.text, kind=event.kind, epoch=event.epoch)
-        elif done and text:
-            self.event(type(act).__name__, text, epoch=getattr(act, "epoch", 0))
+        elif done and event.text:
+            self._journal.say(event.text, kind=event.kind, epoch=event.epoch)
+            self._worker.submit(event)

@@ -26,6 +26,7 @@ from rmqcluster.core.model import (
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues import notes as queue_notes
 from rmqcluster.core.records import Identity, Snapshot
+from rmqcluster.core.remarks import QueueNote
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.rules import announcement as say
 from rmqcluster.rules.engine import Rule, decide
@@ -44,7 +45,7 @@ class Agent:
         self._disk: Disk | None = None
         self._trouble: tuple[str, ...] = ()  # from the last completed tick and since
         self._new_trouble: tuple[str, ...] = ()
-        self._found: tuple[str, ...] = ()  # by the last queue inspection
+        self._found: tuple[QueueNote, ...] = ()  # by the last queue inspection
         self._found_in: tuple[float, tuple[str, ...]] = (0.0, ())  # time of that inspection, and the alarms since
         self._full: frozenset[str] = frozenset()
         self.snapshot: Snapshot | None = None
@@ -79,8 +80,9 @@ class Agent:
         else:
             now, reading = self._parts.clock.monotonic(), self._parts.worker.reading()
             bugs = self._parts.journal.bugs.total()
-            o = replace(self.snapshot.observation, now=now, store=reading.view, store_trouble=reading.trouble)
-            said = replace(self.snapshot.said, trouble=self.trouble)
+            o = replace(self.snapshot.observation, now=now, store=reading.view)
+            o = replace(o, store_trouble=reading.trouble, store_fix=reading.fix)
+            said = replace(self.snapshot.said, trouble=self.trouble, crash_loop=False)
             self.snapshot = replace(self.snapshot, tick_at=now, observation=o, said=said, bugs=bugs)
             self.on_snapshot(self.snapshot)
 
@@ -172,7 +174,7 @@ class Agent:
         parts.prober.settled = quiet
         return said
 
-    def _notes(self, o: Observation) -> tuple[str, ...]:
+    def _notes(self, o: Observation) -> tuple[QueueNote, ...]:
         """The result of the last queue inspection, also while the next one is due."""
         alarms = o.view.alarms if o.view is not None else ()
         if o.queues is not None and self._found_in != (o.queues_at, alarms):
@@ -214,11 +216,12 @@ class Agent:
 
     def _say_change(self, who: str, decision: Decision) -> None:
         """Log a decision only when its text changes, not when another rule gives the same one."""
-        before, said = self._said.get(who), (decision.rule, decision.held or decision.state, decision.reason)
+        before, said = self._said.get(who), (decision.rule, str(decision.held or decision.state), decision.reason)
         self._said[who] = said
         is_news = before is None or (before[:2] != said[:2] and before[1:] != said[1:])
         if is_news and (who == "member" or decision.actions or decision.state):
-            self._parts.journal.say(decision.held or decision.reason, kind=decision.state or who, rule=decision.rule)
+            text = str(decision.held or decision.reason)
+            self._parts.journal.say(text, kind=decision.state or who, rule=decision.rule)
 
     def _publish(self, o: Observation, decision: Decision, monitor: Decision | None, said: Announcement) -> None:
         registered = o.store is not None and o.me in o.store.members and o.me in o.store.heartbeats

@@ -234,6 +234,7 @@ def observe(
         store_since=reading.since,
         steady_since=reading.steady_since,
         store_trouble=reading.trouble,
+        store_fix=reading.fix,
         store_refused=reading.refused,
         view=facts.view if facts else None,
         probe_failed=bool(answers.trouble),

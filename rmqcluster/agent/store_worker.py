@@ -33,6 +33,7 @@ class Reading:
 
     view: StoreView | None = None
     trouble: str = ""
+    fix: str = ""
     refused: bool = False
     since: float = 0.0  # since when `view` is present, or absent
     steady_since: float | None = None
@@ -111,7 +112,7 @@ class StoreWorker:
         if heartbeat is None:
             return
         phase = heartbeat.announcement.broker if runs else BrokerPhase.DOWN
-        said = replace(heartbeat.announcement, trouble=trouble, broker=phase)
+        said = replace(heartbeat.announcement, trouble=trouble, crash_loop=False, broker=phase)
         self.announce(replace(heartbeat, announcement=said, registered=heartbeat.registered and runs))
 
     def reading(self) -> Reading:
@@ -223,6 +224,7 @@ class StoreWorker:
                 since=at if stale else old.since,
                 steady_since=None,
                 trouble=str(error),
+                fix=error.fix,
                 refused=isinstance(error, StoreRefused),
             )
             # The action is decided again on the next reading; it must not wait here and be carried out late.

@@ -30,6 +30,7 @@ def status_of(snapshot: Snapshot, now: float, settings: Settings) -> Status:
             store_age_seconds=max(0.0, now - store.at) if store else 0.0,
             store_address=settings.redis.address,
             store_trouble=seen.store_trouble,
+            store_fix=seen.store_fix,
             store_lost_seconds=None if store else max(0.0, now - seen.store_since),
             last_contact_seconds=_last_contact(seen, now),
             views=peer_views,

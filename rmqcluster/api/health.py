@@ -53,7 +53,7 @@ def _not_ready(context: Context) -> str:
         return "the loop is stuck" if snapshot else _starting_words(context)
     seen, decision = snapshot.observation, snapshot.decision
     if decision.held is not None:
-        return f"held: {shown(decision.held)}"
+        return f"held: {shown(str(decision.held))}"
     if seen.broker.phase is not BrokerPhase.READY:
         return f"the broker is {seen.broker.phase}: {shown(decision.reason)}"
     if snapshot.said.mutual is not True:

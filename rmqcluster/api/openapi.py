@@ -54,8 +54,8 @@ def schema(shape: Any) -> dict[str, object]:
     origin, inner = get_origin(shape), get_args(shape)
     if isinstance(shape, dict):
         return {"type": "object", "properties": {n: schema(s) for n, s in shape.items()}, "required": list(shape)}
-    if isinstance(shape, list):
-        return {"type": "array", "items": schema(shape[0])}
+    if isinstance(shape, list) or origin is tuple:
+        return {"type": "array", "items": schema((inner or shape)[0])}
     if is_dataclass(shape):
         return schema(shape.__annotations__)
     if isinstance(shape, UnionType):

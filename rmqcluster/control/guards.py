@@ -11,12 +11,11 @@ from rmqcluster.core.adoption import is_pending
 from rmqcluster.core.evidence import majority_of
 from rmqcluster.core.model import BrokerPhase, DiskKind, StoreView
 from rmqcluster.core.operations import OperationKind, in_words
-from rmqcluster.core.records import FORGOTTEN
+from rmqcluster.core.remarks import HoldKind
+from rmqcluster.core.retirement import is_outside
 from rmqcluster.core.versions import join_refusal
 from rmqcluster.status.format import duration, shown, utc
 from rmqcluster.status.model import Verdict
-
-ACCEPT = "rmqcluster accept"  # what a member held for an old copy of its disk suggests
 
 
 def busy(view: StoreView) -> str | None:
@@ -128,7 +127,7 @@ def rejoin(view: StoreView, node: str) -> str | None:
         return refusal
     if said.disk is DiskKind.RENAMED:
         return f"{node} is listed: mount its own volume" if node in m.listed(view) else None
-    if said.held is None or not said.held.startswith(FORGOTTEN):
+    if not is_outside(said):
         held = f"it is held for another reason: {said.held}" if said.held else "it is not held"
         return f"{node} was not forgotten by its peers ({held})"
     return None if said.disk is DiskKind.DATA else f"{node} announces no data ({said.disk}): there is nothing to keep"
@@ -139,7 +138,7 @@ def accept(view: StoreView, node: str) -> str | None:
     said = view.announcements.get(node)
     if said is None:
         return f"the supervisor of {node} is not heard: it could not carry this out"
-    if said.held is None or ACCEPT not in said.held:
+    if said.held is None or said.held.kind not in (HoldKind.OLD_COPY, HoldKind.ROLLBACK):
         return f"{node} is not held for an old disk ({said.held or 'it is not held'})"
     return None
 

@@ -4,6 +4,7 @@ from datetime import UTC, datetime
 
 from rmqcluster.control.request import OperatorStore
 from rmqcluster.core.records import Event
+from rmqcluster.core.remarks import Code
 from rmqcluster.status.format import shown, utc
 
 SECONDS_MAX = 7 * 24 * 3600
@@ -15,7 +16,7 @@ def pause(store: OperatorStore, seconds: float, why: str, by: str) -> dict[str, 
     until = datetime.now(UTC).timestamp() + seconds
     words = f"until {utc(until)} by {by}" + (f": {shown(why, WHY_CHARACTERS)}" if why else "")
     store.pause(words, seconds)
-    store.record_event(Event(by, "pause", words))
+    store.record_event(Event(by, "pause", words, code=Code.PAUSED, values=(utc(until),)))
     return {"paused": words, "until": until, "seconds": seconds}
 
 

@@ -70,6 +70,7 @@ class StartOver:
 @dataclass(frozen=True, slots=True)
 class ReleaseLease:
     reason: str
+    minority: bool = False
 
 
 @dataclass(frozen=True, slots=True)

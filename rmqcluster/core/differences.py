@@ -14,6 +14,7 @@ from rmqcluster.core.retirement import is_outside
 class Difference(NamedTuple):
     what: str
     fix: str
+    of_versions: bool = False
 
 
 VERSIONS_DIFFER = "the RabbitMQ versions differ"
@@ -37,7 +38,7 @@ def differences(announcements: Iterable[Announcement]) -> list[Difference]:
     versions = {one.node: one.version for one in members if one.version}
     if len(set(map(_series, versions.values()))) > 1:
         fix = "finish the upgrade, so that all members run the same RabbitMQ"
-        found.append(Difference(f"{VERSIONS_DIFFER} ({by_node(versions)})", fix))
+        found.append(Difference(f"{VERSIONS_DIFFER} ({by_node(versions)})", fix, of_versions=True))
     wanted = {(one.size, _series(one.version), one.wanted) for one in members}
     if not found or len(wanted) > len({row[:2] for row in wanted}):
         found.append(ACCOUNTS)

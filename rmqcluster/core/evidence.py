@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from rmqcluster.core.generations import is_current
 from rmqcluster.core.model import Announcement, BrokerPhase, Claim, DiskKind, Observation, Stage, View, once
 from rmqcluster.core.operations import Operation, OperationKind
+from rmqcluster.core.remarks import Blocker, BlockerKind
 from rmqcluster.core.retirement import is_outside, retired
 from rmqcluster.core.versions import series
 
@@ -273,10 +274,10 @@ def operation_on_me(o: Observation, *kinds: OperationKind) -> Operation | None:
     return found if found is not None and found.subject == o.me and found.kind in kinds else None
 
 
-def blocker(o: Observation) -> str:
+def blocker(o: Observation) -> Blocker | None:
     """Why the lease holder does not replace this member yet."""
-    said = [text for a in others(o).values() for text in a.findings if text.startswith(f"{o.me} ")]
-    return said[0].removeprefix(f"{o.me} ") if said else ""
+    said = [finding for a in others(o).values() for finding in a.findings if finding.node == o.me]
+    return said[0] if said and said[0].kind is not BlockerKind.NOTHING else None
 
 
 def peers_are_stopping(o: Observation) -> bool:

@@ -21,6 +21,7 @@ from rmqcluster.core.disk import Stage as Stage
 from rmqcluster.core.founding_facts import Founding
 from rmqcluster.core.operations import Operation
 from rmqcluster.core.queues.facts import QueueReport
+from rmqcluster.core.remarks import Blocker, Code, Hold, QueueNote
 
 T = TypeVar("T")
 
@@ -105,15 +106,16 @@ class Announcement:
     management: str | None = None  # "host:port" of the broker's management API
     http: str | None = None  # "host:port" of the supervisor
     state: str = ""  # one word for people
-    held: str | None = None
+    held: Hold | None = None
     missed: frozenset[str] | None = None  # of its marker: whom its data may have outlived; None unknown
     wanted: str | None = None  # stamp of what this member is configured to provision
     stamp: str | None = None  # stamp of what its broker carries; "" when there is none; None unknown
     drained: bool = False  # in maintenance: no client, no leader
-    notes: tuple[str, ...] = ()  # of the lease holder: the results of its last queue inspection
-    findings: tuple[str, ...] = ()  # of the lease holder: "node reason", why a wiped member is not replaced yet
+    notes: tuple[QueueNote, ...] = ()  # of the lease holder: the results of its last queue inspection
+    findings: tuple[Blocker, ...] = ()  # of the lease holder: why each wiped member is not replaced yet
     whole: frozenset[str] = frozenset()  # of the lease holder: the instances when all queues were last fully replicated
     trouble: str = ""  # what keeps this supervisor from working, as text
+    crash_loop: bool = False  # its trouble is that its broker exits again and again
     size: int = 0  # the RMQCLUSTER_SIZE that it is configured with; 0 unknown
     hosts: tuple[str, ...] = ()  # "node host": where each member's good disk was last seen
     inspected_seconds: int | None = None  # of the lease holder: since its last queue inspection, rounded up
@@ -273,6 +275,7 @@ class Observation(_Answered):
     store_since: float = 0.0  # since when the store has been continuously in its state (readable, or None)
     steady_since: float | None = None  # start of the present run of timely replies without a gap
     store_trouble: str = ""
+    store_fix: str = ""
     store_refused: bool = False  # Redis answers, but not to us: a wrong password or missing permission
     view: View | None = None  # whom my own broker lists; None unknown
     probe_failed: bool = False  # the last request to my own broker got no answer
@@ -346,4 +349,5 @@ class Decision:
     reason: str
     actions: tuple[object, ...] = ()
     state: str = ""  # one word for status
-    held: str | None = None  # the reason and one command, when the operator must decide
+    held: Hold | None = None  # when the operator must decide
+    code: Code | None = None

@@ -1,4 +1,4 @@
-"""Records that packages pass to each other, and the texts in them that other packages recognise."""
+"""Records that packages pass to each other."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -14,9 +14,6 @@ NO_MAJORITY = "without majority"  # state of a member whose broker paused (pause
 FROZEN = "frozen"  # state of a member whose broker does not answer, and was given up by a serving majority
 UNRESPONSIVE = "unresponsive"  # shown for any other member whose broker does not answer its supervisor
 OLD_DISK = "old disk"  # state of a member that waits to be replaced, as its data is an old copy
-STOP_REQUESTED = "stop requested"  # why a broker is stopped that may be started again at any time
-FORGOTTEN = "FORGOTTEN"  # begins the reason of a held member that its peers no longer list
-RESTORED = "this volume was restored from an older copy"
 LoggedAction = a.StartOperation | a.EndOperation | a.SetMaster | a.StartOver
 
 
@@ -62,6 +59,8 @@ class Event:
     operation: str = ""  # id of the operation that this is about
     at: float = 0.0  # Unix time, given by the store when read
     id: str = ""
+    code: str = ""  # a `Code`, possibly of a later release
+    values: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,8 +9,6 @@ from dataclasses import dataclass
 from rmqcluster.core.evidence import majority_of
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView
 
-KEEP_NEWER = "to keep the newer data"  # begins the advice of a hold that offers the choice
-
 
 @dataclass(frozen=True, slots=True)
 class Rollback:

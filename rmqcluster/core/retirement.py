@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from rmqcluster.core.model import Announcement, Marker, Observation, Stage
-from rmqcluster.core.records import FORGOTTEN
+from rmqcluster.core.remarks import HoldKind
 
 
 def retiring(marker: Marker, node: str, members: frozenset[str]) -> Marker:
@@ -19,4 +19,4 @@ def retired(o: Observation) -> bool:
 
 def is_outside(announced: Announcement) -> bool:
     """Is it held because it retired or was forgotten? It is no member then, and what its disk lists is out of date."""
-    return announced.held is not None and announced.held.startswith(FORGOTTEN)
+    return announced.held is not None and announced.held.kind is HoldKind.FORGOTTEN

@@ -6,9 +6,9 @@ from rmqcluster.core.host_ids import host_name, is_same_host
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, StoreView
 from rmqcluster.core.operations import KINDS, Operation
 from rmqcluster.core.queues import facts as q
+from rmqcluster.core.remarks import Blocker, BlockerKind
 from rmqcluster.core.versions import join_refusal
 
-WAITS = "waits for"  # how a blocker begins that resolves without the operator
 MISSING_MOUNT = "the empty directory may be a missing mount"
 # `status` calls no cluster healthy whose last inspection is a minute old.
 INSPECT_SECONDS_MIN, INSPECT_SECONDS_MAX = 2.0, 30.0
@@ -143,24 +143,20 @@ def wiped(o: Observation) -> list[str]:
     return sorted(found)
 
 
-def replacement_blocker(o: Observation, node: str) -> str:
-    """Why a wiped member is not replaced now; "" when nothing blocks it.
-
-    What begins with `WAITS` resolves by itself; everything else is for the operator.
-    """
+def replacement_blocker(o: Observation, node: str) -> Blocker | None:
+    """Why a wiped member is not replaced now."""
     if o.queues is None or not is_current(o):
-        return f"{WAITS} the monitor to inspect its queues"
+        return _waits(node, "the monitor to inspect its queues")
     if o.view is not None and node not in o.view.members:
         return _stray(o.queues, node)
     if refusal := join_refusal(node, o.store.announcements.values() if o.store is not None else ()):
-        return refusal
-    may_return = disk_may_return(o, node, e.others(o).get(node))
-    if may_return:
-        return may_return
+        return Blocker(node, refusal)
+    if may_return := disk_may_return(o, node, e.others(o).get(node)):
+        return Blocker(node, may_return)
     dying = q.dies_with(o.queues, node)
     if dying:
         lost = "the newest copy may be on another volume" if g.is_current(o, node) is False else MISSING_MOUNT
-        return f"{lost}, and only its old disk holds {listed(dying)}"
+        return Blocker(node, f"{lost}, and only its old disk holds {listed(dying)}")
     return _endangered(o, o.queues, node)
 
 
@@ -177,10 +173,14 @@ def disk_may_return(o: Observation, node: str, announced: Announcement | None) -
     return f"its disk was last on {before} and may return; this is {here}"
 
 
-def _stray(report: q.QueueReport, node: str) -> str:
+def _waits(node: str, awaited: str) -> Blocker:
+    return Blocker(node, f"waits for {awaited}", BlockerKind.WAITS)
+
+
+def _stray(report: q.QueueReport, node: str) -> Blocker:
     """What keeps replicas of a forgotten node listed: they are removed where the queue has a leader."""
     if node in report.members:  # the inspection is older than the forget
-        return f"{WAITS} the monitor to inspect its queues"
+        return _waits(node, "the monitor to inspect its queues")
     waiting = [queue for queue in q.leaderless(report) if node in queue.members]
     hopeless = (
         queue.label
@@ -188,14 +188,15 @@ def _stray(report: q.QueueReport, node: str) -> str:
         if queue.stays_leaderless or len(queue.members & report.members) <= len(queue.members) // 2
     )
     if stuck := listed(tuple(sorted(hopeless))):
-        return f"it was forgotten, but {stuck} still list it and have no leader: restore other replicas, or delete them"
+        do = "restore other replicas, or delete them"
+        return Blocker(node, f"it was forgotten, but {stuck} still list it and have no leader: {do}")
     if waiting:
-        return f"{WAITS} {listed(tuple(sorted(queue.label for queue in waiting)))} to elect a leader"
-    return f"{WAITS} its old replicas to be removed"
+        return _waits(node, f"{listed(tuple(sorted(queue.label for queue in waiting)))} to elect a leader")
+    return _waits(node, "its old replicas to be removed")
 
 
-def _endangered(o: Observation, report: q.QueueReport, node: str) -> str:
-    """Why `node` cannot be forgotten: queues that would lose their majority or lack replicas; "" when it can."""
+def _endangered(o: Observation, report: q.QueueReport, node: str) -> Blocker | None:
+    """Why `node` cannot be forgotten: queues that would lose their majority or lack replicas."""
     hopeless = tuple(
         queue.label
         for queue in report.queues
@@ -205,12 +206,13 @@ def _endangered(o: Observation, report: q.QueueReport, node: str) -> str:
         and queue.members - {node} <= report.running
     )
     if hopeless:
-        return f"its old disk is needed for a majority of {listed(hopeless)}; mount it, or delete them first"
+        queues = listed(hopeless)
+        return Blocker(node, f"its old disk is needed for a majority of {queues}; mount it, or delete them first")
     critical = q.critical_without(report, node)
     if critical:
-        return f"{WAITS} other replicas of {listed(critical)} to be present and caught up"
+        return _waits(node, f"other replicas of {listed(critical)} to be present and caught up")
     missing = missing_replicas(o)
-    return f"{WAITS} {missing} replicas of other members to be grown" if missing else ""
+    return _waits(node, f"{missing} replicas of other members to be grown") if missing else None
 
 
 def listed(names: tuple[str, ...], limit: int = 4) -> str:

@@ -115,4 +115,4 @@ def _notes(view: StoreView, gone: frozenset[str]) -> list[str]:
     holder = view.announcements.get(view.lease.node) if view.lease is not None else None
     if holder is None:
         return []
-    return [*holder.notes, *(text for text in holder.findings if text.partition(" ")[0] in gone)]
+    return [*map(str, holder.notes), *(str(blocker) for blocker in holder.findings if blocker.node in gone)]

@@ -18,6 +18,7 @@ from rmqcluster.api.document import FROM_MONITOR
 from rmqcluster.broker.admin.management import ManagementApi
 from rmqcluster.config import parse
 from rmqcluster.config.settings import Settings
+from rmqcluster.core import older_releases
 from rmqcluster.core.certificates import TlsState
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.core.records import FROZEN, UNRESPONSIVE, Past
@@ -34,8 +35,8 @@ from rmqcluster.timed_http import TimedConnection, ask
 ANSWER_SECONDS = 2.0
 ANSWER_BYTES_MAX = 1024 * 1024
 ADDRESSES_MAX = 16  # how many are asked directly
-UNHEARD = "Redis at "  # begins a supervisor's reason for trouble with Redis
 T = TypeVar("T")
+Trouble = tuple[str, str]  # why Redis is not heard, and the fix
 
 
 class NoAnswer(RmqclusterError):
@@ -62,7 +63,7 @@ def read_status_again(session: Session, seen: Mapping[str, str | None]) -> Statu
     These addresses came from Redis, so no broker is asked: that would send a password there.
     """
 
-    def directly(store: StoreView | None, trouble: str) -> Sources:
+    def directly(store: StoreView | None, trouble: Trouble) -> Sources:
         known = {address: node for node, address in seen.items() if address} or session.supervisors
         sources = _directly(session, known, {}, store, trouble)
         return replace(sources, named=sources.named.union(seen))
@@ -70,13 +71,13 @@ def read_status_again(session: Session, seen: Mapping[str, str | None]) -> Statu
     return summarise(_read(session, directly))
 
 
-def _read(session: Session, directly: Callable[[StoreView | None, str], Sources]) -> Sources:
+def _read(session: Session, directly: Callable[[StoreView | None, Trouble], Sources]) -> Sources:
     started_at = time.monotonic()
     try:
         store: StoreView | None = session.store.snapshot()
-        trouble = ""
+        trouble = ("", "")
     except StoreUnavailable as error:
-        store, trouble = None, str(error)
+        store, trouble = None, (str(error), error.fix)
     if store is not None and any(said.view for said in store.announcements.values()):
         return _from_store(session, store, started_at)
     return directly(store, trouble)
@@ -103,7 +104,7 @@ def _past(session: Session) -> Past:
 
 
 def _directly(
-    session: Session, known: dict[str, str], brokers: Mapping[str, str], store: StoreView | None, trouble: str
+    session: Session, known: dict[str, str], brokers: Mapping[str, str], store: StoreView | None, trouble: Trouble
 ) -> Sources:
     """Redis is silent, or holds no broker's view: ask all that can be found.
 
@@ -113,9 +114,8 @@ def _directly(
     if store is not None and not session.demo:
         known = {f"{node.partition('@')[2]}:{settings.http_port}": node for node in store.members} | known
     documents = ask_supervisors(known)
-    reasons = [[str(one) for one in _part(document, "reasons", list) or ()] for document in documents.values()]
-    refusals = [next((one for one in some if one.startswith(UNHEARD)), "") for some in reasons]
-    if refusals and all(refusals):
+    refusals = [_redis_trouble(document) for document in documents.values()]
+    if refusals and all(why for why, _ in refusals):
         store, trouble = None, refusals[0]
     rows = [row for document in documents.values() for row in _rows(document)]
     redis = [_part(document, "redis", dict) for document in documents.values()]
@@ -125,7 +125,8 @@ def _directly(
         policy=settings.policy,
         store=store,
         store_address=settings.redis.address,
-        store_trouble=trouble,
+        store_trouble=trouble[0],
+        store_fix=trouble[1],
         last_contact_seconds=min(contacts, default=None),
         views=ask_brokers(settings, brokers),
         reports={node: report for node, document in documents.items() if (report := _report(node, document))},
@@ -134,6 +135,11 @@ def _directly(
         cluster_id=ids.pop() if len(ids) == 1 else None,
         past=_past(session) if store is not None else Past(),
     )
+
+
+def _redis_trouble(document: Mapping[str, Any]) -> Trouble:
+    why, fix = (_part(document.get("redis"), name, str) for name in ("trouble", "fix"))
+    return older_releases.redis_trouble(_part(document, "reasons", list) or ()) if why is None else (why, fix or "")
 
 
 def ask_supervisors(known: Mapping[str, str]) -> dict[str, dict[str, Any]]:
@@ -205,6 +211,7 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
         return None
     mode, days = _part(row, "tls", str), (_part(row, name, int) for name in ("certificate_days", "ca_days"))
     runs, is_silent = _part(row, "running", bool), row.get("state") in (UNRESPONSIVE, FROZEN)
+    held = _part(row, "held", str)
     return Announcement(
         node=node,
         instance="",
@@ -216,7 +223,7 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
         management=_part(row, "management", str),
         http=_part(row, "http", str),
         state=_part(row, "state", str) or "",
-        held=_part(row, "held", str) or None,
+        held=older_releases.hold(held, _part(row, "held_kind", str)) if held else None,
         tls=TlsState(mode, *days) if mode else None,
     )
 

@@ -1,20 +1,18 @@
 """The cluster's own view of its members, reduced to what a rollout decides by. Pure."""
 
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from rmqcluster.core import older_releases
 from rmqcluster.core.adoption import is_pending
 from rmqcluster.core.operations import in_words
-from rmqcluster.core.records import FORGOTTEN
+from rmqcluster.core.remarks import HoldKind
 from rmqcluster.status.format import in_full
 from rmqcluster.status.members import known_views
 from rmqcluster.status.model import MemberStatus, Sources, Status
 from rmqcluster.status.picture import Picture, picture_of
 from rmqcluster.status.summary import summarise
-
-_CRASH_LOOP = re.compile(r"its broker exited \d+ times")  # a supervisor never gives up, unless the files are invalid
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,10 +24,7 @@ class SurveyedMember:
     instance: str = ""  # unique to one run of its supervisor
     state: str = ""
     failure: str = ""  # why it will not come up by itself
-
-    @property
-    def is_forgotten(self) -> bool:
-        return self.failure.startswith(FORGOTTEN)
+    is_forgotten: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +89,8 @@ def _member(one: MemberStatus, picture: Picture) -> SurveyedMember:
     # While no broker answers, all may merely be overloaded: that is no reason to restart them together.
     is_unknown = one.node in picture.unresponsive and not known_views(picture.sources)
     failure, trouble = picture.failure(one.node), in_full(said.trouble) if said else ""
-    why = in_full(failure[1]) if failure else trouble if _CRASH_LOOP.search(trouble) else ""
+    # A supervisor never gives up, unless the files are invalid.
+    why = in_full(failure[1]) if failure else trouble if said and said.crash_loop else ""
     return SurveyedMember(
         serves=None if is_unknown else False if is_down else one.running,
         ready=one.proven,
@@ -103,6 +99,7 @@ def _member(one: MemberStatus, picture: Picture) -> SurveyedMember:
         instance=said.instance if said else "",
         state=": ".join(filter(None, (one.state, trouble))),
         failure=one.held or ("" if one.running else why),
+        is_forgotten=one.held_kind == HoldKind.FORGOTTEN,
     )
 
 
@@ -115,10 +112,8 @@ def _exited(picture: Picture) -> dict[str, SurveyedMember]:
 
 def from_json(document: Mapping[str, Any]) -> Survey:
     """The output of `rmqcluster survey`, which may be of a later release. Raises KeyError or TypeError."""
-    members = {
-        node: SurveyedMember(**{name: one[name] for name in SurveyedMember.__slots__})
-        for node, one in document["members"].items()
-    }
+    rows = {node: {"is_forgotten": _is_forgotten(row["failure"]), **row} for node, row in document["members"].items()}
+    members = {node: SurveyedMember(*(row[name] for name in SurveyedMember.__slots__)) for node, row in rows.items()}
     listed = None if document["listed"] is None else tuple(document["listed"])
     words = (document[name] for name in ("master", "operation", "lacking", "unsettled"))
     later = {name: document[name] for name in ("provisioned", "adopting") if name in document}
@@ -135,12 +130,17 @@ def from_status(document: Mapping[str, Any], lacking: str) -> Survey:
             version=row["version"],
             state=row["state"] or "",
             failure=row["held"] or "",
+            is_forgotten=_is_forgotten(row["held"] or ""),
         )
         for row in document["members"]
     }
     operation = document["operation"]["kind"] if document["operation"] else ""
     listed = tuple(sorted(members)) or None
     return _of_older_image(Survey(members, listed, document["master"], operation, lacking, lacking))
+
+
+def _is_forgotten(failure: str) -> bool:
+    return older_releases.hold(failure).kind is HoldKind.FORGOTTEN
 
 
 def _of_older_image(found: Survey) -> Survey:

@@ -7,7 +7,6 @@ from dataclasses import replace
 from rmqcluster.core import evidence as e
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.adoption import consent_heard
-from rmqcluster.core.causes import fix_of
 from rmqcluster.core.generations import memory
 from rmqcluster.core.mnesia import has_blank_disk, missed_by, missed_now
 from rmqcluster.core.model import (
@@ -24,6 +23,7 @@ from rmqcluster.core.model import (
 from rmqcluster.core.node_address import own_address
 from rmqcluster.core.operations import JOINS, Operation, OperationKind
 from rmqcluster.core.records import FROZEN, Heartbeat, Identity
+from rmqcluster.core.remarks import Blocker, BlockerKind, Code, QueueNote
 from rmqcluster.rules.frozen import seconds_until_restart
 from rmqcluster.rules.lost_disks import founded_under_known_name
 from rmqcluster.rules.monitor_operations import cannot_act
@@ -37,10 +37,11 @@ Held = tuple[Operation, float]  # an operation, and when it is overdue
 
 
 def announcement(
-    o: Observation, decision: Decision, identity: Identity, notes: tuple[str, ...], trouble: str
+    o: Observation, decision: Decision, identity: Identity, notes: tuple[QueueNote, ...], trouble: str
 ) -> Announcement:
     """`notes` are the results of the last queue inspection, which only the lease holder announces."""
     marker, coordinator = o.disk.marker, u.holds_lease(o)
+    wiped = u.wiped(o) if coordinator else ()
     return Announcement(
         node=o.me,
         instance=o.instance,
@@ -65,7 +66,8 @@ def announcement(
         inspected_seconds=inspected_seconds(o),
         hosts=tuple(f"{node} {host}" for node, host in marker.hosts) if marker else (),
         trouble=trouble,
-        findings=tuple(f"{n} {u.replacement_blocker(o, n)}" for n in u.wiped(o)) if coordinator else (),
+        crash_loop=_is_crash_loop(o, decision),
+        findings=tuple(u.replacement_blocker(o, n) or Blocker(n, kind=BlockerKind.NOTHING) for n in wiped),
         whole=fully_replicated_with(o),
         generation=o.disk.generation,
         generations=marker.generations if marker else (),
@@ -111,15 +113,18 @@ def fully_replicated_with(o: Observation) -> frozenset[str]:
     return frozenset(instance for _, instance in u.serving(o.store))
 
 
+def _is_crash_loop(o: Observation, decision: Decision) -> bool:
+    return decision.state != FROZEN and len(o.broker.exits) > 1
+
+
 def troubles(o: Observation, decision: Decision, known: Iterable[str]) -> str:
     """What keeps this member from working, including repeated failures and waits that have a known fix."""
     found, ends = [*known], o.broker.exits
-    waits = decision.held is None and decision.state in ("waiting", "unproven") and o.store is not None
     if decision.state == FROZEN:
         found.append(decision.reason)
-    elif len(ends) > 1:
+    elif _is_crash_loop(o, decision):
         found.append(f"its broker exited {len(ends)} times, last: {ends[-1].reason}")
-    elif waits and fix_of(decision.reason):
+    elif decision.code is Code.FIXABLE and o.store is not None:
         found.append(decision.reason)
     else:
         found.append(stall(o, decision))

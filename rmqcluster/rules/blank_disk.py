@@ -4,6 +4,7 @@ from rmqcluster.core import evidence as e
 from rmqcluster.core.actions import AbandonClaim, ClaimFounding, ExitProcess, StartBroker
 from rmqcluster.core.evidence import claim_is_mine
 from rmqcluster.core.model import Observation, Purpose
+from rmqcluster.core.remarks import Code
 from rmqcluster.errors import ExitCode
 from rmqcluster.rules.engine import Outcome, Rule, section
 from rmqcluster.rules.founding import hold_spoiled, spoiled_again
@@ -163,7 +164,8 @@ def claim(o: Observation) -> Outcome:
 
 
 def wait_for_blank_majority(o: Observation) -> Outcome:
-    return Outcome(text=missing_for_founding(o), state="waiting")
+    seen_before = o.seen_cluster_id is not None and not e.open_claim(o)
+    return Outcome(text=missing_for_founding(o), state="waiting", code=Code.FIXABLE if seen_before else None)
 
 
 # fmt: off

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 
 from rmqcluster.core.model import Decision, Observation
+from rmqcluster.core.remarks import Code, Hold
 
 Condition = Callable[[Observation], bool]
 
@@ -16,7 +17,8 @@ class Outcome:
     actions: tuple[object, ...] = ()
     text: str = ""
     state: str = ""
-    held: str | None = None
+    held: Hold | None = None
+    code: Code | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +45,8 @@ def decide(rules: Sequence[Rule], o: Observation) -> Decision:
                 break
         else:
             outcome = rule.then(o)
-            return Decision(rule.number, outcome.text or rule.why, outcome.actions, outcome.state, outcome.held)
+            reason = outcome.text or rule.why
+            return Decision(rule.number, reason, outcome.actions, outcome.state, outcome.held, outcome.code)
     raise AssertionError("a rule table must end in a row that always holds")
 
 

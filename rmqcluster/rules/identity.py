@@ -4,7 +4,7 @@ from rmqcluster.core import evidence as e
 from rmqcluster.core.actions import ExitProcess, SetAside
 from rmqcluster.core.model import DiskKind, Observation
 from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.records import FORGOTTEN
+from rmqcluster.core.remarks import HoldKind
 from rmqcluster.core.retirement import retired
 from rmqcluster.errors import ExitCode
 from rmqcluster.rules.engine import Outcome, Rule, section
@@ -49,8 +49,9 @@ def announcements_may_be_old(o: Observation) -> bool:
 
 def hold_retired(o: Observation) -> Outcome:
     return holding(
-        f"{FORGOTTEN}: {o.me} has retired from its cluster. Its disk is kept, client ports stay closed.",
+        f"FORGOTTEN: {o.me} has retired from its cluster. Its disk is kept, client ports stay closed.",
         f"stop it, or rmqcluster rejoin {o.me} (it joins as a new member; the old directory is kept beside it)",
+        HoldKind.FORGOTTEN,
     )
 
 

@@ -4,7 +4,7 @@ from rmqcluster.core import evidence as e
 from rmqcluster.core.actions import ExitProcess, KillBroker, Leave, StopBroker
 from rmqcluster.core.model import BrokerPhase, Observation
 from rmqcluster.core.operations import STOPPING_TAKES_SECONDS, OperationKind, in_words
-from rmqcluster.core.records import STOP_REQUESTED
+from rmqcluster.core.remarks import Code
 from rmqcluster.errors import ExitCode
 from rmqcluster.rules.engine import Outcome, Rule, section
 from rmqcluster.rules.shared import AGAIN_SECONDS, ask, broker_down, broker_ready, no_operation, perform
@@ -69,7 +69,7 @@ def unregister_and_exit(o: Observation) -> Outcome:
 
 
 def unregister_and_stop(o: Observation) -> Outcome:
-    return Outcome((Leave(final=False), StopBroker(STOP_REQUESTED)), state="stopping")
+    return Outcome((Leave(final=False), StopBroker("stop requested")), state="stopping", code=Code.STOP_REQUESTED)
 
 
 def kill_overdue(o: Observation) -> Outcome:

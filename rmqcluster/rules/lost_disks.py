@@ -7,9 +7,9 @@ from rmqcluster.core import generations as g
 from rmqcluster.core.actions import EndOperation, StopBroker
 from rmqcluster.core.model import BrokerPhase, DiskKind, Observation, Stage
 from rmqcluster.core.operations import JOINS, OperationKind
-from rmqcluster.core.records import OLD_DISK, RESTORED
-from rmqcluster.core.restores import KEEP_NEWER, rollback
-from rmqcluster.core.upkeep import WAITS
+from rmqcluster.core.records import OLD_DISK
+from rmqcluster.core.remarks import BlockerKind, Code, HoldKind
+from rmqcluster.core.restores import rollback
 from rmqcluster.rules.engine import Outcome, Rule, section
 from rmqcluster.rules.shared import (
     boot_with_data,
@@ -85,23 +85,24 @@ def hold_lost_disk(o: Observation) -> Outcome:
     if o.disk.went_back:
         what = _old_disk(o)
         if o.store is None:
-            return Outcome(text=f"{what}{WAITS} Redis, to be replaced", state=OLD_DISK)
+            return Outcome(text=f"{what}waits for Redis, to be replaced", state=OLD_DISK)
         if not serves and _majority_boots(o):
-            return Outcome(text=f"{what}{WAITS} the other members to serve, to be replaced", state=OLD_DISK)
+            return Outcome(text=f"{what}waits for the other members to serve, to be replaced", state=OLD_DISK)
         if not serves:
             return hold_old_disk(o)
     if not serves:
         do = "mount the right volume, or start the members that have theirs; none of them serves now"
         return holding(what + "Nothing was done.", do)
     found = e.blocker(o)
-    if not found or found.startswith(WAITS):
+    if found is None or found.kind is BlockerKind.WAITS:
         state = OLD_DISK if o.disk.went_back else "waiting"
-        return Outcome(text=what + (found or f"{WAITS} the monitor to inspect its queues"), state=state)
+        awaited = found.what if found else "waits for the monitor to inspect its queues"
+        return Outcome(text=what + awaited, state=state)
     if not listing:
         what = "BLANK DISK under a name that queues still list; client ports CLOSED. "
-        return holding(f"{what}Nothing was done: {found}", "remove that blocker; then it joins by itself")
+        return holding(f"{what}Nothing was done: {found.what}", "remove that blocker; then it joins by itself")
     do = f"mount its good disk again; only if that is gone for good: rmqcluster replace {o.me}"
-    return holding(f"{what}Nothing was done: {found}", do)
+    return holding(f"{what}Nothing was done: {found.what}", do)
 
 
 def _majority_boots(o: Observation) -> bool:
@@ -123,14 +124,14 @@ def hold_old_disk(o: Observation) -> Outcome:
     back = rollback(o.store, o.me) if o.store is not None else None
     if back is None:
         do = "mount the newest volume, or start the other members; only if what is newer is gone for good: "
-        return holding(f"{_old_disk(o)}Nothing was done.", f"{do}rmqcluster accept {o.me}")
+        return holding(f"{_old_disk(o)}Nothing was done.", f"{do}rmqcluster accept {o.me}", HoldKind.OLD_COPY)
     lost = sorted(back.given_up)
     keep = f"start {', '.join(lost)} with the newest volume"
     if back.newer:
         keep = f"rmqcluster recover --from {min(back.newer)} --accept-data-loss"
     accept = f"rmqcluster accept {min(back.old)} --lost {' --lost '.join(lost)}"
-    do = f"{KEEP_NEWER}: {keep}; to go back to the copy and lose all that came after it: {accept}"
-    return holding(f"{_old_disk(o)}Nothing was done.", do)
+    do = f"to keep the newer data: {keep}; to go back to the copy and lose all that came after it: {accept}"
+    return holding(f"{_old_disk(o)}Nothing was done.", do, HoldKind.ROLLBACK)
 
 
 def stop_old_disk(o: Observation) -> Outcome:
@@ -139,7 +140,8 @@ def stop_old_disk(o: Observation) -> Outcome:
 
 
 def boot_restored(o: Observation) -> Outcome:
-    return replace(boot_with_data(o), text=f"{RESTORED}, as were all other disks; later data is gone")
+    text = "this volume was restored from an older copy, as were all other disks; later data is gone"
+    return replace(boot_with_data(o), text=text, code=Code.RESTORED)
 
 
 def wait_for_forget(o: Observation) -> Outcome:

@@ -164,7 +164,7 @@ def epoch_not_on_disk(o: Observation) -> bool:
 def release(o: Observation) -> Outcome:
     stopping = o.stop_asked_at is not None
     why = "this member stops" if stopping else "my broker does not see a majority, or I am not a proven member"
-    return Outcome((ReleaseLease(why),), why)
+    return Outcome((ReleaseLease(why, minority=not stopping),), why)
 
 
 def wait_while_paused(o: Observation) -> Outcome:

@@ -6,6 +6,7 @@ from rmqcluster.core.mnesia import APART, STANDING, have_waited, missed_by, pati
 from rmqcluster.core.model import Observation, Purpose, Stage
 from rmqcluster.core.operations import LATE, ON_A_SERVING_BROKER, OperationKind
 from rmqcluster.core.records import NO_MAJORITY
+from rmqcluster.core.remarks import Code
 from rmqcluster.rules.engine import Outcome, Rule, section
 from rmqcluster.rules.shared import (
     STANDING_SECONDS,
@@ -152,13 +153,14 @@ def adopt(o: Observation) -> Outcome:
 
 def report_unmarked(o: Observation) -> Outcome:
     listed = sorted(o.view.members) if o.view is not None else []
-    do = "start the other members, with the same Erlang cookie"
+    do, code = "start the other members, with the same Erlang cookie", None
     if 0 < len(listed) < o.policy.majority:
-        do = f"set RMQCLUSTER_SIZE={len(listed)}, if these are all"
+        do, code = f"set RMQCLUSTER_SIZE={len(listed)}, if these are all", Code.FIXABLE
     return Outcome(
         text=f"data that rmqcluster did not create: its broker lists {', '.join(listed) or 'unknown'}. It is ready "
         f"once a majority of {max(o.policy.size, len(listed))} list each other: {do}",
         state="unproven",
+        code=code,
     )
 
 

@@ -5,7 +5,7 @@ from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import Inspect, Leave, Perform, StartBroker, StartOperation, TakeOwnership
 from rmqcluster.core.model import BrokerPhase, DiskKind, Observation, Purpose, StoreView
 from rmqcluster.core.operations import JOINS, Operation, OperationKind, deadline_seconds, executor_of, in_words
-from rmqcluster.core.records import FORGOTTEN
+from rmqcluster.core.remarks import Hold, HoldKind
 from rmqcluster.rules.engine import Outcome
 
 STANDING_SECONDS = 15.0  # how long a broker that stopped its application is left to itself
@@ -118,9 +118,9 @@ def cluster_name(cluster_id: str | None) -> str:
     return cluster_id[:8] if cluster_id else "unknown"
 
 
-def holding(what: str, do: str) -> Outcome:
+def holding(what: str, do: str, kind: HoldKind = HoldKind.OTHER) -> Outcome:
     """Hold the node for the operator: what happened, and one thing to do."""
-    return Outcome((), what, "held", f"{what} DO: {do}")
+    return Outcome((), what, "held", Hold(what, do, kind))
 
 
 def ask(o: Observation, kind: OperationKind) -> StartOperation:
@@ -174,9 +174,10 @@ def hold_foreign(o: Observation) -> Outcome:
 
 def hold_forgotten(o: Observation) -> Outcome:
     return holding(
-        f"{FORGOTTEN}: {', '.join(e.unlisted_by(o))} no longer list {o.me}, but its disk has data. "
+        f"FORGOTTEN: {', '.join(e.unlisted_by(o))} no longer list {o.me}, but its disk has data. "
         "Nothing was reset, client ports stay closed.",
         f"rmqcluster rejoin {o.me} (it joins as a new member; the old directory is kept beside the new one)",
+        HoldKind.FORGOTTEN,
     )
 
 

@@ -2,13 +2,14 @@
 
 from collections.abc import Iterator
 
-from rmqcluster.core.causes import fix_of
-from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind
-from rmqcluster.core.records import FORGOTTEN, FROZEN, NO_MAJORITY, STOPPING
-from rmqcluster.core.restores import KEEP_NEWER
+from rmqcluster.core.model import BrokerPhase, DiskKind
+from rmqcluster.core.older_releases import seems_silent
+from rmqcluster.core.records import FROZEN, NO_MAJORITY, STOPPING
+from rmqcluster.core.remarks import Hold, HoldKind
+from rmqcluster.status.causes import fix_of
 from rmqcluster.status.format import duration, in_full, name, names
 from rmqcluster.status.members import known_views
-from rmqcluster.status.model import DONT, MemberStatus
+from rmqcluster.status.model import MemberStatus
 from rmqcluster.status.picture import Note, Picture
 
 TWIN = "twin"
@@ -17,18 +18,22 @@ STRANGER_SECONDS = 600.0  # how long the failed start of a node that is not a me
 
 def held(picture: Picture) -> Iterator[Note]:
     """Advice that several members share is given once."""
-    holds = {member.node: member.held.partition(" DO: ") for member in picture.members if member.held is not None}
-    for node, (words, _, command) in holds.items():
-        if picture.change is not None and node not in picture.listed and words.startswith(FORGOTTEN):
+    holds = _holds(picture)
+    for node, hold in holds.items():
+        if picture.change is not None and node not in picture.listed and hold.kind is HoldKind.FORGOTTEN:
             yield Note(f"{node} is no member: expected while a change removes or adds it", harmless=True)
             continue
-        alike = [other for other, hold in holds.items() if hold[2] == command]
+        alike = [other for other in holds if holds[other].do == hold.do]
         yield Note(
-            f"{node} HELD: {words}",
+            f"{node} HELD: {hold.what}",
             f"{node} stays held until an operator decides; its data is not touched",
-            f"{', '.join(alike)}: {command or 'decide as its HELD line says'}" if node == alike[0] else "",
+            f"{', '.join(alike)}: {hold.do or 'decide as its HELD line says'}" if node == alike[0] else "",
             essential=True,
         )
+
+
+def _holds(picture: Picture) -> dict[str, Hold]:
+    return {row.node: said.held for row in picture.members if (said := picture.said(row.node)) and said.held}
 
 
 def failed(picture: Picture) -> Iterator[Note]:
@@ -70,17 +75,12 @@ def unresponsive(picture: Picture) -> Iterator[Note]:
                 f"restart {node}" if due is None else f"check the load and the disk of {node}, or restart it now",
                 essential=True,
             )
-        elif said.answers is False or (_seems_silent(said) and member.heartbeat_age_seconds is not None):
+        elif said.answers is False or (seems_silent(said) and member.heartbeat_age_seconds is not None):
             yield Note(
                 f"{node} UNRESPONSIVE{picture.place(node)}: its broker runs, but does not answer its supervisor",
                 do=f"check the load and the disk of {node}; restart it if this lasts",
                 essential=True,
             )
-
-
-def _seems_silent(said: Announcement) -> bool:
-    """Earlier releases do not announce whether their broker answers."""
-    return said.broker is BrokerPhase.READY and said.view is None and said.answers is None
 
 
 def startable(picture: Picture) -> Iterator[Note]:
@@ -108,9 +108,8 @@ def majority(picture: Picture) -> Iterator[Note]:
     asked = f"rmqcluster recover --from {survivor or 'NODE'}"
     lasts = picture.sources.store is not None and all(picture.may_be_gone(node) for node in useful)
     recover = f". All these disks gone for good: {asked}" if lasts else ""
-    dont = f"{DONT}docker volume rm, swarm clean, forget"
     places = [name(node) + picture.place(node) for node in useful]
-    choosing = {member.node for member in picture.members if KEEP_NEWER in (member.held or "")}
+    choosing = {node for node, hold in _holds(picture).items() if hold.kind is HoldKind.ROLLBACK}
     if len(useful) < wanted and choosing >= set(gone):  # their holds name both ways out
         yield Note(f"{len(gone)} of {len(picture.listed)} volumes are old copies ({names(gone)})")
     elif len(useful) < wanted:
@@ -136,7 +135,7 @@ def majority(picture: Picture) -> Iterator[Note]:
             f"it serves within {soon} of {returning} returning. Running brokers are kept running",
             power if off else "",  # a member that announces itself is powered on: its own line says what it needs
         )
-    yield Note("", "", dont)
+    yield Note("", dont="docker volume rm, swarm clean, forget")
 
 
 def _some(wanted: int, places: list[str]) -> str:

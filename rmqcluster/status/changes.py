@@ -22,7 +22,7 @@ def change(picture: Picture) -> Iterator[Note]:
 def versions(picture: Picture) -> Iterator[Note]:
     store = picture.sources.store
     reported = differences(store.announcements.values() if store else ())
-    if len(set(picture.versions.values())) > 1 and not any(one.what.startswith(VERSIONS_DIFFER) for one in reported):
+    if len(set(picture.versions.values())) > 1 and not any(one.of_versions for one in reported):
         do = "" if picture.change else "finish the upgrade, so that all members run the same RabbitMQ"
         yield Note(shown(f"{VERSIONS_DIFFER} ({by_node(picture.versions)})"), do=do, harmless=True)
     if pending := picture.pending_flags:

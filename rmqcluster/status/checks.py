@@ -5,10 +5,10 @@ Each check covers one kind of trouble and yields notes: fact, what happens by it
 
 from collections.abc import Iterator
 
-from rmqcluster.core.causes import SEE_LOG, fix_of
 from rmqcluster.core.differences import differences
 from rmqcluster.core.model import DiskKind
 from rmqcluster.core.records import FROZEN
+from rmqcluster.status.causes import SEE_LOG, fix_of
 from rmqcluster.status.format import in_full, name, shown
 from rmqcluster.status.members import known_views
 from rmqcluster.status.picture import Note, Picture
@@ -17,13 +17,12 @@ from rmqcluster.status.picture import Note, Picture
 def redis(picture: Picture) -> Iterator[Note]:
     if picture.sources.store is not None:
         return
-    address, trouble = shown(picture.sources.store_address, 120), store_trouble(picture)
-    _, known, fix = trouble.rpartition("; ")
+    address, fix = shown(picture.sources.store_address, 120), shown(picture.sources.store_fix)
     yield Note(
-        trouble,
+        store_trouble(picture),
         "when Redis answers, all members register again; none is removed before it was steady for a TTL",
         f"Redis: {fix}"
-        if known
+        if fix
         else f"bring Redis back at {address} (an empty Redis is fine, keys are rebuilt from the brokers)",
     )
     if picture.serving >= picture.needed:
@@ -171,7 +170,7 @@ def identity(picture: Picture) -> Iterator[Note]:
             )
     if differing := differences(said):
         then = "provisioning continues when all live members are configured alike"
-        for what, fix in differing:
+        for what, fix, _ in differing:
             if picture.change is not None:
                 yield Note(f"{what}: expected during the change", harmless=True)
             else:

@@ -3,15 +3,13 @@
 The times are those of Redis and of this machine: good enough for people, never for a decision.
 """
 
-import re
 from collections.abc import Iterable, Sequence
 
-from rmqcluster.core.records import RESTORED, STOP_REQUESTED, Event, Moved, Past
+from rmqcluster.core.records import Event, Moved, Past
+from rmqcluster.core.remarks import Code
 
 EVENTS_READ = 200  # how far back to look
-LOST = re.compile(r"LOST ([^\s:]+):")
 REMOVED_SECONDS = 60.0  # a member that is removed later than this has outlived the failure
-MOVED = re.compile(r"master (\S+) \(was (\S+)\)")
 
 
 def read_past(events: Iterable[Event], unix_seconds: float) -> Past:
@@ -26,31 +24,36 @@ def read_past(events: Iterable[Event], unix_seconds: float) -> Past:
         age = max(0.0, unix_seconds - event.at)
         if event.actor in lost:
             lost[event.actor] = age  # it has been back since
-        if event.kind == "RemoveMember" and (found := LOST.match(event.text)):
-            lost[found[1]] = age
-        elif event.kind == "SetMaster" and (found := MOVED.match(event.text)):
-            moved = Moved(found[2], found[1], event.at, event.epoch)
-        elif event.kind == "stop" and event.text == STOP_REQUESTED:
+        if node := lost_by(event):
+            lost[node] = age
+        elif event.code == Code.MOVED and len(event.values) > 1:
+            moved = Moved(event.values[1], event.values[0], event.at, event.epoch)
+        elif event.code == Code.STOP_REQUESTED:
             stopped[event.actor] = age
         elif event.kind == "stopped":  # the only trace of a stop while the broker was down
             stopped.setdefault(event.actor, age)
         elif event.kind in ("start", "boot"):
             stopped.pop(event.actor, None)
-            if event.text.startswith(RESTORED):
+            if event.code == Code.RESTORED:
                 restored[event.actor] = age
-        elif event.kind == "ReleaseLease" and "majority" in event.text:
+        elif event.code == Code.MINORITY:
             minority = age
         elif event.kind == "TakeLease":
             minority = None
     return Past(lost, stopped, restored, minority, moved, *_failures(events, unix_seconds))
 
 
+def lost_by(event: Event) -> str:
+    """The member whose loss it reports, if any."""
+    return event.values[0] if event.code == Code.LOST and event.values else ""
+
+
 def _failures(events: Sequence[Event], unix_seconds: float) -> tuple[dict[str, tuple[float, str]], frozenset[str]]:
     """Why supervisors exited, and which were started again. A failure counts until the next attempt is over."""
     failed: dict[str, tuple[Event, set[str]]] = {}  # with the steps of the next attempt
     for event in events:
-        removed = LOST.match(event.text) if event.kind == "RemoveMember" else None
-        node = removed[1] if removed else event.actor
+        removed = lost_by(event)
+        node = removed or event.actor
         if event.kind == "exit":
             failed[node] = (event, set())
         elif node in failed:

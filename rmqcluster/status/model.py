@@ -9,10 +9,12 @@ Unknown is `None` and counts as neither good nor bad.
 from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, field, replace
 from enum import StrEnum
+from typing import Any
 
 from rmqcluster.core.model import Announcement, Policy, StoreView, View
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.records import STOPPING, Moved, Past
+from rmqcluster.core.remarks import QueueNote
 from rmqcluster.errors import ExitCode
 
 DONT = "DON'T "  # begins an item of `do` that must not be typed
@@ -41,6 +43,7 @@ class Sources:
     store_age_seconds: float = 0.0  # of `store`
     store_address: str = "redis"
     store_trouble: str = ""  # why `store` is None
+    store_fix: str = ""  # what to do about that, if it is known
     store_lost_seconds: float | None = None  # how long it has been None
     last_contact_seconds: float | None = None  # since the last timely reply of Redis
     views: Mapping[str, View] = field(default_factory=dict)  # brokers asked directly: newer than Redis' copies
@@ -69,6 +72,7 @@ class MemberStatus:
     http: str | None = None
     management: str | None = None
     held: str | None = None
+    held_kind: str | None = None
     drained: bool | None = None  # shown as its state, and not in the JSON
     tls: str | None = None  # `both` or `only`
     certificate_days: int | None = None  # whole days left
@@ -139,6 +143,10 @@ class Status:
     pending_flags: frozenset[str] | None = None  # feature flags that `finalize` would enable
     essential: frozenset[str] = frozenset()  # reasons and commands that the text never leaves out
     unconverted: frozenset[str] = frozenset()  # members that serve without a supervisor while adoption is pending
+    dont: tuple[str, ...] = ()  # what must not be typed; `do` has these too, behind DONT
+    queue_notes: tuple[QueueNote, ...] = ()
+    redis_trouble: str = ""  # why Redis is not reachable
+    redis_fix: str = ""
 
     @property
     def exit_code(self) -> ExitCode:
@@ -152,15 +160,15 @@ class Status:
     @property
     def to_do(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """`do` in two parts: what to type, and what not to."""
-        wanted = tuple(item for item in self.do if not item.startswith(DONT))
-        return wanted, tuple(item.removeprefix(DONT) for item in self.do if item.startswith(DONT))
+        forbidden = {DONT + item for item in self.dont}
+        return tuple(item for item in self.do if item not in forbidden), self.dont
 
     def reworded(self, reword: Callable[[str], str]) -> "Status":
         """With `reword` applied to the texts that may name a command."""
         members = tuple(replace(member, held=member.held and reword(member.held)) for member in self.members)
-        reasons, then, do, notes = (tuple(map(reword, part)) for part in (self.reasons, self.next, self.do, self.notes))
-        essential = frozenset(map(reword, self.essential))
-        return replace(self, reasons=reasons, next=then, do=do, notes=notes, essential=essential, members=members)
+        parts = ("reasons", "next", "do", "dont", "notes")
+        texts: dict[str, Any] = {name: tuple(map(reword, getattr(self, name))) for name in parts}
+        return replace(self, **texts, essential=frozenset(map(reword, self.essential)), members=members)
 
     def as_json(self) -> dict[str, object]:
         """The contract's JSON: these keys, this order, unknown as null."""
@@ -179,6 +187,8 @@ class Status:
                 "reachable": self.redis_reachable,
                 "last_contact_seconds": self.redis_last_contact_seconds,
                 "warnings": list(self.redis_warnings),
+                "trouble": self.redis_trouble,
+                "fix": self.redis_fix,
             },
             "operation": asdict(self.operation) if self.operation else None,
             "change": self.change,

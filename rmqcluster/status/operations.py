@@ -4,18 +4,15 @@ from collections.abc import Iterator
 
 from rmqcluster.core.model import Announcement, BrokerPhase
 from rmqcluster.core.operations import KINDS, in_words
-from rmqcluster.core.queues.notes import is_disruptive, is_trouble, what_follows
 from rmqcluster.core.records import OLD_DISK
-from rmqcluster.core.upkeep import WAITS
+from rmqcluster.core.remarks import BlockerKind
 from rmqcluster.status.format import clock, duration, names, shown
 from rmqcluster.status.members import known_views
-from rmqcluster.status.model import DONT, MemberStatus
+from rmqcluster.status.model import MemberStatus
 from rmqcluster.status.picture import Note, Picture
 
 REPLACING_STEPS = 5
 RESTORED_SHOWN_SECONDS = 86400.0
-NOT_INSPECTED, FREE = "its queues have not been inspected yet", "nothing blocks its replacement"
-PASSES = (WAITS, NOT_INSPECTED, FREE)
 INSPECTED_SECONDS = 60.0  # how long an inspection of the queues counts
 
 
@@ -66,12 +63,12 @@ def blank(picture: Picture) -> Iterator[Note]:
                 yield Note(f"{member.node} {kind} DISK under a known name{picture.place(member.node)}")
                 continue
             disk = f"{kind} DISK under a known name{picture.place(member.node)}; client ports CLOSED"
-            why_not = _blocker(picture, member.node)
+            why_not, passes = _blocker(picture, member.node)
             then = f"{member.node} is replaced automatically as soon as every queue keeps its majority without it"
             yield Note(
                 f"{member.node} {disk}: {why_not}",
-                then if why_not.startswith(PASSES) else "",
-                f"{DONT}restart the other members: queues may have their only other replicas there",
+                then if passes else "",
+                dont="restart the other members: queues may have their only other replicas there",
                 by_monitor=True,
             )
 
@@ -96,17 +93,16 @@ def _progress(picture: Picture, member: MemberStatus, said: Announcement | None)
     return Note(
         f"{node} REPLACING {step}/{REPLACING_STEPS}: majority ok, {now}",
         "its replicas grow to each queue's target, then the operation ends",
-        f"{DONT}restart {names(others, ' or ')}: queues may have their only replicas there" if others else "",
+        dont=f"restart {names(others, ' or ')}: queues may have their only replicas there" if others else "",
     )
 
 
-def _blocker(picture: Picture, node: str) -> str:
-    """Why it is not replaced yet, as the lease holder announces it."""
-    coordinator = picture.coordinator
-    found = [text for text in (coordinator.findings if coordinator else ()) if text.startswith(f"{node} ")]
-    if not found:
-        return NOT_INSPECTED
-    return shown(found[0].removeprefix(f"{node} ")) or FREE
+def _blocker(picture: Picture, node: str) -> tuple[str, bool]:
+    """Why it is not replaced yet, as the lease holder announces it, and whether that passes by itself."""
+    for blocker in picture.coordinator.findings if picture.coordinator else ():
+        if blocker.node == node:
+            return shown(blocker.what) or "nothing blocks its replacement", blocker.kind is not BlockerKind.OPERATOR
+    return "its queues have not been inspected yet", True
 
 
 def maintenance(picture: Picture) -> Iterator[Note]:
@@ -137,8 +133,8 @@ def queues(picture: Picture) -> Iterator[Note]:
     age = picture.inspected_seconds
     is_fresh = age is not None and age <= INSPECTED_SECONDS
     for note in notes:
-        words, _, command = note.partition(" DO: ")
-        if is_disruptive(note) and not (everybody and is_fresh):
+        command = note.do
+        if note.kind.disruptive and not (everybody and is_fresh):
             command = "check these queues again once all members are back" if is_fresh else ""
-        then = what_follows(note) if by_itself and not any(map(is_disruptive, notes)) else ""
-        yield Note(shown(words), then, shown(command), harmless=not is_trouble(note), by_monitor=True)
+        then = note.kind.follows if by_itself and not any(other.kind.disruptive for other in notes) else ""
+        yield Note(shown(note.what), then, shown(command), harmless=note.kind.harmless, by_monitor=True)

@@ -29,6 +29,7 @@ class Note:
     restarts_fix: bool = False
     by_monitor: bool = False
     essential: bool = False
+    dont: str = ""  # in place of `do`
 
 
 @dataclass(frozen=True, slots=True)

@@ -62,7 +62,8 @@ def summarise(sources: Sources) -> Status:
         headline=_headline(picture, verdict),
         reasons=_unique(note.reason for note in bad),
         next=_unique(note.next for note in (*found, *bad)),
-        do=_unique(note.do for note in (*found, *bad, *_unexplained(found, bad))),
+        do=_unique(_advice(note) for note in (*found, *bad, *_unexplained(found, bad))),
+        dont=_unique(note.dont for note in found),
         cluster_id=_cluster_id(sources, record.cluster_id if record else None),
         size=sources.policy.size,
         epoch=store.epoch if store else None,
@@ -72,10 +73,13 @@ def summarise(sources: Sources) -> Status:
         redis_reachable=store is not None,
         redis_last_contact_seconds=_last_contact(sources),
         redis_warnings=_unique(store.warnings if store else ()),
+        redis_trouble="" if store else checks.store_trouble(picture),
+        redis_fix="" if store else shown(sources.store_fix),
+        queue_notes=picture.coordinator.notes if picture.coordinator else (),
         operation=_operation(picture),
         moved=_moved(sources),
         notes=_unique(note.reason for note in found if note.harmless),
-        findings=tuple((in_full(note.reason), in_full(note.do)) for note in bad if note.reason),
+        findings=tuple((in_full(note.reason), in_full(_advice(note))) for note in bad if note.reason),
         inspected_seconds=picture.inspected_seconds,
         alarms=picture.alarms,
         lacking=safety.lacking(picture),
@@ -88,9 +92,13 @@ def summarise(sources: Sources) -> Status:
     )
 
 
+def _advice(note: Note) -> str:
+    return DONT + note.dont if note.dont else note.do
+
+
 def _unexplained(found: list[Note], bad: list[Note]) -> Iterator[Note]:
     """There is never nothing to do while something is wrong and nothing is under way."""
-    advised = any(note.do and not note.do.startswith(DONT) for note in bad)
+    advised = any(note.do for note in bad)
     if bad and not advised and not any(note.next for note in (*found, *bad)):
         yield Note("", do="see what each member waits for: rmqcluster explain")
 

@@ -4,13 +4,13 @@ Times are Unix seconds by the clock of Redis: good enough for people, never for 
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from enum import StrEnum
 
 from rmqcluster.core.records import Event
 from rmqcluster.status.format import shown
-from rmqcluster.status.history import LOST
+from rmqcluster.status.history import lost_by
 
 CLUSTER = ""  # its row, beside those of the members
 PAUSE = "pause"
@@ -31,6 +31,7 @@ class Span:
     begin: float
     end: float | None
     words: str
+    values: tuple[str, ...] = field(default=(), compare=False)  # of the event that began it
 
 
 def timeline(events: Iterable[Event], running: Mapping[str, bool | None], now: float) -> dict[str, list[Span]]:
@@ -46,7 +47,7 @@ def timeline(events: Iterable[Event], running: Mapping[str, bool | None], now: f
             rows.setdefault(row, []).append(_by_itself(replace(span, end=event.at), None, event.at))
         if (begun := _begun_by(event)) is not None:
             until, row, mark = begun
-            lasting.setdefault(until, (row, Span(mark, event.at, None, shown(event.text))))
+            lasting.setdefault(until, (row, Span(mark, event.at, None, shown(event.text), event.values)))
         if event.kind in ("SetMaster", "TakeLease"):
             words = f"{shown(event.text)} ({shown(event.actor)})"
             rows[CLUSTER].append(Span(Mark.ELECTION, event.at, event.at, words))
@@ -59,8 +60,8 @@ def timeline(events: Iterable[Event], running: Mapping[str, bool | None], now: f
 
 def _begun_by(event: Event) -> tuple[str, str, Mark] | None:
     """What will end it, its row, and its mark."""
-    if event.kind == "RemoveMember" and (lost := LOST.match(event.text)):
-        return lost[1], lost[1], Mark.AWAY
+    if lost := lost_by(event):
+        return lost, lost, Mark.AWAY
     if event.kind in ("crash", "kill", "stop"):
         return event.actor, event.actor, Mark.AWAY
     if event.kind == "operation" and event.operation:
@@ -83,8 +84,8 @@ def _by_itself(span: Span, runs: bool | None, now: float) -> Span:
         return replace(span, end=span.begin)
     if span.mark is Mark.PAUSE:
         try:
-            ends_at = datetime.fromisoformat(span.words.removeprefix("until ")[:20]).timestamp()
-        except ValueError:
+            ends_at = datetime.fromisoformat(span.values[0]).timestamp()
+        except (IndexError, ValueError):
             return span
         return replace(span, end=ends_at) if ends_at < now else span
     return span

@@ -44,11 +44,9 @@ class Opened:
 
 def sign(key: str, value: Signed, until: float | None, cookie: Secret) -> str:
     """Compact JSON for `key`; `None` and sets are kept as null and sorted lists."""
-    if isinstance(value, Announcement) and (value.notes or value.findings):
-        value = replace(value, notes=_remarks(value.notes), findings=_remarks(value.findings))
-        if len(_dump(value, until)) > VALUE_LIMIT_BYTES - 200:
-            value = replace(value, notes=(), findings=())  # drop the remarks rather than exceed the size limit
     body = _dump(value, until)
+    if isinstance(value, Announcement) and len(body) > VALUE_LIMIT_BYTES - 200:
+        body = _dump(replace(value, notes=(), findings=()), until)  # rather than exceed the size limit
     return f'{body[:-1]}{MAC}{_mac(key, body, cookie)}"}}'
 
 
@@ -86,12 +84,18 @@ def _mac(key: str, body: str, cookie: Secret) -> str:
     return keyed_hash(cookie, "redis", f"{key}\0{body}".encode(errors="surrogatepass"))
 
 
-def _remarks(texts: tuple[str, ...]) -> tuple[str, ...]:
-    return tuple(printable(text, REMARK_LIMIT) for text in texts[:REMARKS_LIMIT])
+def _remarks(said: Announcement) -> dict[str, object]:
+    """Each as the text that every release reads, and its kind beside it."""
+    fields: dict[str, object] = {"held": said.held and str(said.held), "held_kind": said.held and said.held.kind}
+    for name, remarks in (("notes", said.notes[:REMARKS_LIMIT]), ("findings", said.findings[:REMARKS_LIMIT])):
+        fields[name] = [printable(str(remark), REMARK_LIMIT) for remark in remarks]
+        fields[f"{name}_kinds"] = [remark.kind for remark in remarks]
+    return fields
 
 
 def _dump(value: Signed, until: float | None) -> str:
     content = {"value": value} if isinstance(value, int | float | str) else _plain(value)
+    content |= _remarks(value) if isinstance(value, Announcement) else {}
     ends = {} if until is None else {"until": round(until, 3)}
     return json.dumps({"v": VERSION, **content, **ends}, separators=(",", ":"), default=_plain)
 

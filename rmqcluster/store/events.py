@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 
 from rmqcluster.config.derived import keyed_hash
 from rmqcluster.config.settings import Secret
+from rmqcluster.core import older_releases
 from rmqcluster.core.records import Event
 from rmqcluster.store.fields import NUMBER_LIMIT
 from rmqcluster.text import printable
@@ -25,6 +26,7 @@ def to_fields(event: Event, key: str, cookie: Secret) -> list[str]:
         "rule": str(event.rule),
         "epoch": str(event.epoch),
         "operation": printable(event.operation, WORD_LIMIT),
+        "code": printable(",".join((event.code, *event.values)), TEXT_LIMIT),
     }
     return [text for pair in {**fields, "mac": _mac(fields, key, cookie)}.items() for text in pair]
 
@@ -52,7 +54,8 @@ def from_row(row: Row, key: str, cookie: Secret | None, others: Collection[Secre
     """
     row_id, fields = row[0], dict(row[1] or {})
     signed = cookie is None or _is_signed(fields, key, (cookie, *others))
-    return Event(
+    code, *values = printable(fields.get("code", "") if signed else "", TEXT_LIMIT).split(",")
+    event = Event(
         actor=printable(fields.get("actor", "?"), WORD_LIMIT),
         kind=printable(fields.get("kind", "?"), WORD_LIMIT) if signed else UNSIGNED,
         text=printable(fields.get("text", ""), TEXT_LIMIT),
@@ -61,7 +64,10 @@ def from_row(row: Row, key: str, cookie: Secret | None, others: Collection[Secre
         operation=printable(fields.get("operation", ""), WORD_LIMIT) if signed else "",
         at=_number(row_id.partition("-")[0]) / 1000,
         id=row_id,
+        code=code,
+        values=tuple(values),
     )
+    return event if "code" in fields else older_releases.with_code(event)
 
 
 def _number(text: str) -> int:

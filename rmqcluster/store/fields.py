@@ -6,6 +6,7 @@ from enum import StrEnum
 from functools import partial
 from typing import Any, TypeVar
 
+from rmqcluster.core import older_releases
 from rmqcluster.core.certificates import TlsState
 from rmqcluster.core.model import Announcement, BrokerPhase, ChangeNote, Claim, DiskKind, Lease, NameOwner, Record, View
 from rmqcluster.core.node_address import own_address
@@ -111,10 +112,19 @@ def _checked(value: Any, fits: bool, what: str) -> Any:
     return value
 
 
+def _announced(held: str | None, held_kind: str | None = None, **fields: Any) -> Announcement:
+    for name, read in (("notes", older_releases.note), ("findings", older_releases.blocker)):
+        texts = fields.get(name, ())
+        kinds = fields.pop(f"{name}_kinds", [None] * len(texts))
+        fields[name] = tuple(map(read, texts, _checked(kinds, len(kinds) == len(texts), "one kind a remark")))
+    fields.setdefault("crash_loop", older_releases.is_crash_loop(fields.get("trouble", "")))
+    return Announcement(held=None if held is None else older_releases.hold(held, held_kind), **fields)
+
+
 _short = each(partial(text, characters=200))
 _remarks = each(partial(text, characters=REMARK_LIMIT), REMARKS_LIMIT)
 _ANNOUNCEMENT = record(
-    Announcement,
+    _announced,
     {
         node: "node",
         word: "instance",
@@ -130,12 +140,12 @@ _ANNOUNCEMENT = record(
         maybe(record(View, {nodes: "members running", _short: "alarms"})): "view",
     },
     {
-        flag: "drained adopting answers",
-        text: "trouble",
+        flag: "drained adopting answers crash_loop",
+        text: "trouble held_kind",
         number: "size inspected_seconds generation restart_seconds",
         each(counted): "generations",
         _remarks: "notes findings",
-        _short: "hosts",
+        _short: "hosts notes_kinds findings_kinds",
         record(TlsState, {word: "mode", maybe(number): "certificate_days ca_days"}): "tls",
         lambda value: frozenset(_short(value)): "whole flags operations",
     },

@@ -48,27 +48,28 @@ def translated(address: str) -> Iterator[None]:
     try:
         yield
     except redis.RedisError as error:
-        raise _translate(error, address) from None
+        kind, what, fix = _translate(error)
+        trouble = kind(f"Redis at {address} {what}" + (f"; {fix}" if fix else ""))
+        trouble.fix = fix
+        raise trouble from None
     except UnicodeError:
         raise StoreUnavailable(f"Redis at {address} cannot be looked up: the host name is malformed") from None
 
 
-def _translate(error: redis.RedisError, address: str) -> StoreUnavailable:
-    place = f"Redis at {address}"
+def _translate(error: redis.RedisError) -> tuple[type[StoreUnavailable], str, str]:
     if isinstance(error, PasswordUnreadable):
-        return StoreRefused(f"{place} was not asked: {printable(str(error), REASON_LIMIT)}")
+        return StoreRefused, f"was not asked: {printable(str(error), REASON_LIMIT)}", ""
     if isinstance(error, redis.TimeoutError):
-        return StoreUnavailable(f"{place} did not answer in time; check that it runs and is not overloaded")
+        return StoreUnavailable, "did not answer in time", "check that it runs and is not overloaded"
     text = str(error)
     for signs, refused, what, fix in _REPLIES:
         if any(sign.lower() in text.lower() for sign in signs):
-            kind = StoreRefused if refused else StoreUnavailable
-            return kind(f"{place} {what}: {_reason(text)}; {fix}")
+            return StoreRefused if refused else StoreUnavailable, f"{what}: {_reason(text)}", fix
     if isinstance(error, redis.AuthenticationError | redis.exceptions.AuthorizationError):
-        return StoreRefused(f"{place} refuses the login; {CREDENTIALS_FIX}")
+        return StoreRefused, "refuses the login", CREDENTIALS_FIX
     if isinstance(error, redis.ConnectionError):
-        return StoreUnavailable(f"{place} is not reachable: {_reason(text)}; check that it runs, its name and port")
-    return StoreUnavailable(f"{place} answered with an error: {_reason(text)}; see its log")
+        return StoreUnavailable, f"is not reachable: {_reason(text)}", "check that it runs, its name and port"
+    return StoreUnavailable, f"answered with an error: {_reason(text)}", "see its log"
 
 
 def _reason(text: str) -> str:

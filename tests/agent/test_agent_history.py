@@ -1,9 +1,10 @@
 """What a status takes from the history."""
 
 import pytest
+from remark_builder import older_event
 
 from rmqcluster.core.model import Policy, StoreView
-from rmqcluster.core.records import RESTORED, Event, Moved
+from rmqcluster.core.records import Event, Moved
 from rmqcluster.status.history import read_past
 from rmqcluster.status.model import Sources
 from rmqcluster.status.summary import summarise
@@ -13,7 +14,7 @@ NOW = 1_700_000_000.0
 
 
 def event(age: float, kind: str, text: str, actor: str = A, epoch: int = 0) -> Event:
-    return Event(actor, kind, text, epoch=epoch, at=NOW - age)
+    return older_event(actor, kind, text, epoch=epoch, at=NOW - age)
 
 
 def test_last_word_on_each_member_counts() -> None:
@@ -64,7 +65,7 @@ def test_words_that_nobody_wrote_are_left_out(kind: str, text: str) -> None:
 
 def test_a_restore_on_purpose_is_shown_for_a_day() -> None:
     """Who started from an older copy of its volume, because most of them did, is named with what that cost."""
-    text = f"{RESTORED}, as was a majority of the disks"
+    text = "this volume was restored from an older copy, as was a majority of the disks"
     past = read_past(
         [event(90000, "boot", text, B), event(60, "boot", text), event(50, "boot", "RabbitMQ rejoins")], NOW
     )

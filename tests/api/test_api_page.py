@@ -12,6 +12,7 @@ from rmqcluster.api.page.words import sentences
 from rmqcluster.api.routes import answer
 from rmqcluster.core.model import ChangeNote, View
 from rmqcluster.core.records import Event, Snapshot
+from rmqcluster.core.remarks import Hold
 
 EVIL = "<script>alert(1)</script>\"'&"
 BYTES_MAX = 60_000
@@ -35,7 +36,7 @@ def test_it_keeps_apart_what_must_not_be_typed() -> None:
 def test_it_escapes_what_comes_from_outside() -> None:
     """Markup in a value from Redis is text on the page, wherever it is shown."""
     events = tuple(Event(EVIL, kind, f"{EVIL} LOST {EVIL}", operation="o", at=1.0) for kind in ("crash", EVIL))
-    said = {**store().announcements, EVIL: replace(store().announcements[ME], node=EVIL, held=EVIL, version=EVIL)}
+    said = {**store().announcements, EVIL: replace(store().announcements[ME], node=EVIL, held=Hold(EVIL), version=EVIL)}
     found = page(snapshot(store=replace(store(), paused=EVIL, master=EVIL, announcements=said), events=events))
 
     assert "<script>alert" not in found.body

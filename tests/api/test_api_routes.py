@@ -18,9 +18,10 @@ from rmqcluster.core.model import BrokerPhase, Decision, DiskReport, Lease, Mark
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.records import Counted, Event, Past, Snapshot
+from rmqcluster.core.remarks import Hold
 from rmqcluster.errors import BrokerUnavailable
 
-HELD = Decision(110, "held", state="held", held="foreign volume DO: mount the right one")
+HELD = Decision(110, "held", state="held", held=Hold("foreign volume", "mount the right one"))
 METHODS = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE", "CONNECT", "BREW")
 
 
@@ -79,7 +80,7 @@ def test_status_is_the_contract_document() -> None:
     found = json.loads(get("/status", snapshot()).body)
 
     assert found["verdict"] == "healthy"
-    assert found["redis"] == {"reachable": True, "last_contact_seconds": 0.1, "warnings": []}
+    assert found["redis"] == {"reachable": True, "last_contact_seconds": 0.1, "warnings": [], "trouble": "", "fix": ""}
     assert [row["node"] for row in found["members"]] == [ME, "rabbit@b", "rabbit@c"]
 
 

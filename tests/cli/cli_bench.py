@@ -8,6 +8,8 @@ from dataclasses import replace
 from types import TracebackType
 from typing import Any
 
+from remark_builder import as_read
+
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import Secret
 from rmqcluster.core.actions import EndOperation, TakeLease
@@ -60,7 +62,7 @@ class Bench:
             state="running",
             inspected_seconds=10,
         )
-        self.store(node).write_heartbeat(Heartbeat(replace(said, **changes), registered, False, False))
+        self.store(node).write_heartbeat(Heartbeat(replace(said, **as_read(changes)), registered, False, False))
         self.raw.set("rabbitmq:cluster:roll_call", time.time() - 60)  # Redis was emptied long ago, if ever
 
     def form(self) -> None:

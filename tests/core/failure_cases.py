@@ -9,6 +9,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from remark_builder import as_read
+
 from rmqcluster.core.founding_facts import Founding
 from rmqcluster.core.model import (
     Announcement,
@@ -29,6 +31,7 @@ from rmqcluster.core.operations import Operation, OperationKind, deadline_second
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.queues.notes import in_words
 from rmqcluster.core.records import NO_MAJORITY, Moved, Past
+from rmqcluster.core.remarks import QueueNote
 from rmqcluster.rules.founding import hold_spoiled
 from rmqcluster.rules.identity import hold_renamed
 from rmqcluster.rules.lost_disks import hold_lost_disk
@@ -47,7 +50,7 @@ ALL = frozenset({M1, M2, M3})
 POLICY = Policy()
 
 
-def queues(online: frozenset[str] = ALL, count: int = 412, classic: str | None = None) -> tuple[str, ...]:
+def queues(online: frozenset[str] = ALL, count: int = 412, classic: str | None = None) -> tuple[QueueNote, ...]:
     """What the lease holder's look at the queues says, with this many quorum queues online on these members."""
     leader = min(online)
     found = [QueueFacts("/fog", f"tasks{n}", QueueKind.QUORUM, True, leader, ALL, online, online) for n in range(count)]
@@ -73,7 +76,7 @@ def said(node: str, running: frozenset[str] = ALL, listed: frozenset[str] = ALL,
         state="member",
         inspected_seconds=10,
     )
-    return replace(known, **changes)
+    return replace(known, **as_read(changes))
 
 
 def reading(*announced: Announcement, beating: frozenset[str] | None = None, **changes: Any) -> StoreView:
@@ -89,7 +92,7 @@ def reading(*announced: Announcement, beating: frozenset[str] | None = None, **c
         heartbeats=dict.fromkeys(beating, 12.0),
         epoch=14,
     )
-    return replace(known, **changes)
+    return replace(known, **as_read(changes))
 
 
 def status(store: StoreView | None, policy: Policy = POLICY, **more: Any) -> Status:
@@ -107,7 +110,7 @@ def blank(node: str, finding: str, host: str | None = None) -> StoreView:
     known = {"disk": DiskKind.AMNESIC, "broker": BrokerPhase.DOWN, "mutual": None, "view": None, "state": "waiting"}
     mine = said(node, **known, host=host or f"manager{node[-1]}")
     others = [said(one, pair) for one in sorted(pair)]
-    others[0] = replace(others[0], findings=(f"{node} {finding}",))
+    others[0] = replace(others[0], **as_read({"findings": (f"{node} {finding}",)}))
     store = reading(*others, mine, beating=pair)
     held = hold_lost_disk(observed(node, Disk(False, Marker(ID, Stage.MEMBER, 1)), store)).held
     return replace(store, announcements={**store.announcements, node: replace(mine, held=held)})
@@ -302,7 +305,7 @@ def full_disk() -> Status:
     """The broker of M2 does not boot; the words are those of `rules/announcement.py` and `broker/node/reason.py`."""
     pair = ALL - {M2}
     trouble = "its broker exited 4 times, last: no space left on the volume: /var/lib/rabbitmq/mnesia"
-    down = said(M2, broker=BrokerPhase.DOWN, view=None, mutual=None, state="crashed", trouble=trouble)
+    down = said(M2, broker=BrokerPhase.DOWN, view=None, mutual=None, state="crashed", trouble=trouble, crash_loop=True)
     return status(reading(said(M1, pair), said(M3, pair), down, beating=pair))
 
 
@@ -311,7 +314,8 @@ def redis_takes_no_writes() -> Status:
     trouble = "Redis at redis:6379 is a read-only replica: You can't write against a read only replica"
     fix = "wait for the failover, or point REDIS_HOST at the master"
     views = {node: View(ALL, ALL) for node in ALL}
-    return status(None, store_trouble=f"{trouble}; {fix}", store_lost_seconds=31.0, views=views, cluster_id=ID)
+    unheard = {"store_trouble": f"{trouble}; {fix}", "store_fix": fix, "store_lost_seconds": 31.0}
+    return status(None, **unheard, views=views, cluster_id=ID)
 
 
 def paused_by_rabbitmq() -> Status:

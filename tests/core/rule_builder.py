@@ -4,6 +4,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
+from remark_builder import as_read
+
 from rmqcluster.core.founding_facts import BrokerContents, Founding
 from rmqcluster.core.model import (
     Announcement,
@@ -54,7 +56,9 @@ POLICY = Policy(heartbeat_seconds=5.0, ttl_seconds=15.0)
 
 def says(node: str, **changes: Any) -> Announcement:
     """A blank member that waits."""
-    return replace(Announcement(node, f"instance of {node}", DiskKind.BLANK, BrokerPhase.DOWN, host=node), **changes)
+    return replace(
+        Announcement(node, f"instance of {node}", DiskKind.BLANK, BrokerPhase.DOWN, host=node), **as_read(changes)
+    )
 
 
 def member(node: str, listed: Iterable[str] = ALL, **changes: Any) -> Announcement:

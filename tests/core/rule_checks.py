@@ -5,12 +5,16 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from remark_builder import garbled, without_words
 from unknowns import ignorance
 
+from rmqcluster.core import older_releases
 from rmqcluster.core.actions import Leave
 from rmqcluster.core.model import Decision, Observation
+from rmqcluster.core.remarks import Code
 from rmqcluster.rules.engine import Rule, decide
 from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
+from rmqcluster.status.causes import fix_of
 
 MAY_LAST = {  # rows that only wait, without a limit, and why
     240: "the lease holder replaces it as soon as that loses nothing, and announces what it waits for",
@@ -43,6 +47,9 @@ def fires(number: int, o: Observation, *actions: type) -> Decision:
     found = ignorance(rules, o)
     assert found == [], f"destroyed on an unknown answer: {found}"
     assert decision.reason
+    assert decision.code is not Code.FIXABLE or fix_of(decision.reason), "the status has no advice for it"
+    assert without_words(decide(rules, garbled(o))) == without_words(decision), "it goes by wording"
+    assert decision.held is None or older_releases.hold(str(decision.held)) == decision.held, "misread by older ones"
     assert number in MAY_LAST or has_an_end(rules, o), "a wait without an end"
     return decision
 

@@ -4,6 +4,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
+from remark_builder import as_read
+
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Lease, Policy, Record, StoreView, View
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.status.model import Sources, Status
@@ -33,7 +35,7 @@ def said(node: str, seen: View | None = None, **changes: Any) -> Announcement:
         state="running",
         inspected_seconds=10,
     )
-    return replace(known, **changes)
+    return replace(known, **as_read(changes))
 
 
 def store(announcements: Mapping[str, Announcement] | None = None, **changes: Any) -> StoreView:
@@ -95,7 +97,7 @@ def wiped(*notes: str, finding: str = "", seen: View | None = None, **of_c: Any)
     known = {
         A: said(A, seen, notes=notes, findings=(finding,) if finding else ()),
         B: said(B, seen),
-        C: replace(said(C), **{**WIPED, **of_c}),
+        C: said(C, **{**WIPED, **of_c}),
     }
     pair = frozenset({A, B})
     return store(known, lease=Lease(A, f"i-{A}", 14), members=pair, heartbeats=dict.fromkeys(pair, 12.0))

@@ -23,6 +23,7 @@ from rmqcluster.core.model import (
 )
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.remarks import Code
 from rmqcluster.rules.announcement import (
     brokers_to_ask,
     fully_replicated_with,
@@ -111,10 +112,11 @@ TWICE = f"its broker exited 2 times, last: {EXIT.reason}"
         ),
         (
             (),
-            Decision(495, SEEN, state="waiting"),
+            Decision(495, SEEN, state="waiting", code=Code.FIXABLE),
             SEEN,
         ),
         ((), Decision(480, "cluster 4f1c exists: waiting for a proven master", state="waiting"), ""),
+        ((), Decision(240, "waits for /fog memory to elect a leader", state="waiting"), ""),
         ((), Decision(640, "confirmed member", state="member"), ""),
     ],
 )

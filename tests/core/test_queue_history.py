@@ -3,11 +3,11 @@
 from dataclasses import replace
 
 import pytest
+from remark_builder import notes_as_sent
 from status_builder import ALL, A, B, C
 
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport, critical_without
 from rmqcluster.core.queues.history import QueueHistory
-from rmqcluster.core.queues.notes import in_words
 from rmqcluster.store.fields import REMARK_LIMIT
 
 WELL = QueueFacts("/", "q", QueueKind.QUORUM, True, A, ALL, ALL, ALL)
@@ -36,14 +36,14 @@ def judged(*queues, every=30.0, running=ALL):
 )
 def test_advice_needs_the_same_symptom_for_long_enough(queue, words):
     """Not one inspection, nor quick ones, nor with a recovery or a long gap between them."""
-    assert any(words in note for note in in_words(judged(queue, queue, queue)))
+    assert any(words in note for note in notes_as_sent(judged(queue, queue, queue)))
     brief = judged(queue), judged(queue, queue, every=2), judged(queue, WELL, queue), judged(queue, queue, every=900)
-    assert not [note for report in brief for note in in_words(report) if " DO: " in note]
+    assert not [note for report in brief for note in notes_as_sent(report) if " DO: " in note]
 
 
 def test_a_replica_that_lags_and_advances_is_not_stuck():
     """Under load some always lag."""
-    assert in_words(judged(behind(B, C), behind(B, C, index=8), behind(B, C, index=9))) == ()
+    assert notes_as_sent(judged(behind(B, C), behind(B, C, index=8), behind(B, C, index=9))) == ()
 
 
 def test_a_leader_without_its_members_is_not_to_blame():
@@ -59,7 +59,7 @@ def test_a_stuck_replica_does_not_count_towards_a_majority():
 def test_long_names_do_not_cut_off_the_command():
     """An announced note has a limited length."""
     queues = tuple(replace(WELL, name=str(n) * 150, stuck=frozenset({C})) for n in range(5))
-    [note] = in_words(QueueReport(queues, ALL, ALL))
+    [note] = notes_as_sent(QueueReport(queues, ALL, ALL))
     assert note[:REMARK_LIMIT].endswith(f"and 4 more DO: restart {C}")
 
 

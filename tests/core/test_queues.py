@@ -3,10 +3,11 @@
 from dataclasses import replace
 
 import pytest
+from remark_builder import notes_as_sent
 
 from rmqcluster.core.queues import facts as q
 from rmqcluster.core.queues.facts import Growth, QueueFacts, QueueKind, QueueReport
-from rmqcluster.core.queues.notes import full, in_words
+from rmqcluster.core.queues.notes import full
 
 A, B, C, D = "rabbit@a", "rabbit@b", "rabbit@c", "rabbit@d"
 ALL = frozenset({A, B, C})
@@ -214,7 +215,7 @@ def test_what_dies_with_a_disk() -> None:
 )
 def test_facts_in_words(seen: QueueReport, words: tuple[str, ...]) -> None:
     """An operator reads numbers and names, and nothing where nothing is wrong."""
-    assert in_words(seen) == words
+    assert notes_as_sent(seen) == words
 
 
 def test_a_full_queue_refuses_until_a_fifth_of_it_is_free() -> None:
@@ -225,7 +226,7 @@ def test_a_full_queue_refuses_until_a_fifth_of_it_is_free() -> None:
 
     assert [found(9), found(10)] == [frozenset(), {"/ 1"}]
     assert [found(9, found(10)), found(8, found(10))] == [{"/ 1"}, frozenset()]
-    assert in_words(report(quorum("1", messages=10, limit=10)), refusing=found(10)) == (
+    assert notes_as_sent(report(quorum("1", messages=10, limit=10)), refusing=found(10)) == (
         "FULL, publishers are refused: / 1 (10 of 10 messages) DO: start the consumers of / 1",
     )
 
@@ -235,8 +236,8 @@ def test_an_alarm_is_told_with_what_is_left_and_what_is_large() -> None:
     room = {f"disk {A}": (1.8 * 2**30, 2.0 * 2**30), f"memory {A}": (5.0, 10.0), f"memory {B}": (2048.0, 1024.0)}
     seen = replace(report(quorum("1", messages=3, size_bytes=2**20), quorum("2")), room=room)
 
-    assert in_words(seen) == ()
-    assert in_words(seen, alarms=(f"disk {A}", f"memory {B}")) == (
+    assert notes_as_sent(seen) == ()
+    assert notes_as_sent(seen, alarms=(f"disk {A}", f"memory {B}")) == (
         "rabbit@a: 1.8 GiB free, limit 2.0 GiB",
         "rabbit@b: 2.0 KiB of memory used, limit 1.0 KiB",
         "biggest: / 1 1.0 MiB, 3 messages",

@@ -8,12 +8,13 @@ from rule_builder import KNOWS_ALL, NOW, PAIR, STARTING, A, B, C, broker, observ
 
 from rmqcluster.agent.name_check import NameCheck
 from rmqcluster.broker.node.reason import explain
-from rmqcluster.core.causes import fix_of
 from rmqcluster.core.model import Purpose
-from rmqcluster.core.upkeep import WAITS, replacement_blocker
+from rmqcluster.core.remarks import BlockerKind
+from rmqcluster.core.upkeep import replacement_blocker
 from rmqcluster.rules.announcement import troubles
 from rmqcluster.rules.engine import decide
 from rmqcluster.rules.tables import MEMBER_RULES
+from rmqcluster.status.causes import fix_of
 
 
 @pytest.mark.parametrize(("seconds", "announced"), [(20, False), (61, True)])
@@ -79,4 +80,4 @@ def test_an_unknown_exception_during_startup_is_passed_on():
 def test_a_replacement_advises_deleting_only_hopeless_queues(found, deletes):
     """C has just been forgotten."""
     blocker = replacement_blocker(c_wiped(view=PAIR, queues=found), C)
-    assert ("delete" in blocker, blocker.startswith(WAITS)) == (deletes, not deletes)
+    assert ("delete" in blocker.what, blocker.kind is BlockerKind.WAITS) == (deletes, not deletes)

@@ -12,6 +12,7 @@ from playwright.sync_api import Browser, Page, sync_playwright
 sys.path.insert(0, str(Path(__file__).parents[1] / "integration"))
 
 from cluster import Cluster
+from remark_builder import older_event
 from shared import pytest_runtest_makereport, shared  # noqa: F401 - the first is a hook
 
 from rmqcluster.config.settings import Secret
@@ -48,17 +49,17 @@ def past(a: str, b: str, c: str) -> list[tuple[float, Event]]:
     """Minutes ago, oldest first: a crash, a pause, a lost member and its return."""
     pause = f"until {utc(time.time() - 60 * 22)} by operator on manager1: new switch"
     return [
-        (50, Event(a, "TakeLease", "the monitor lease is mine", epoch=2)),
-        (47, Event(c, "crash", "the broker exited: killed by SIGKILL")),
-        (46, Event(c, "boot", "its broker has exited: it boots again with its data")),
-        (45, Event(f"monitor {a}", "operation", "rebalance", operation="one")),
-        (44, Event(a, "done", "4 queue leaders were moved", operation="one")),
-        (33, Event("operator on manager1", "pause", pause)),
-        (15, Event(a, "RemoveMember", f"LOST {b}: no heartbeat, and the brokers do not see it")),
-        (14.9, Event(a, "SetMaster", f"master {a} (was {b})", epoch=2)),
-        (9, Event(b, "boot", "it boots with its data")),
-        (8, Event(f"monitor {a}", "operation", "rebalance", operation="two")),
-        (7.5, Event(a, "done", "5 queue leaders were moved", operation="two")),
+        (50, older_event(a, "TakeLease", "the monitor lease is mine", epoch=2)),
+        (47, older_event(c, "crash", "the broker exited: killed by SIGKILL")),
+        (46, older_event(c, "boot", "its broker has exited: it boots again with its data")),
+        (45, older_event(f"monitor {a}", "operation", "rebalance", operation="one")),
+        (44, older_event(a, "done", "4 queue leaders were moved", operation="one")),
+        (33, older_event("operator on manager1", "pause", pause)),
+        (15, older_event(a, "RemoveMember", f"LOST {b}: no heartbeat, and the brokers do not see it")),
+        (14.9, older_event(a, "SetMaster", f"master {a} (was {b})", epoch=2)),
+        (9, older_event(b, "boot", "it boots with its data")),
+        (8, older_event(f"monitor {a}", "operation", "rebalance", operation="two")),
+        (7.5, older_event(a, "done", "5 queue leaders were moved", operation="two")),
     ]
 
 

@@ -17,8 +17,8 @@ def surveyed(announcements):
 @pytest.mark.parametrize(("trouble", "failure"), [(LOOP, LOOP), ("the boot takes long", ""), ("", "")])
 def test_a_broker_that_exits_again_and_again_has_failed(trouble, failure):
     others = {node: said(node, view(A, B)) for node in (A, B)}
-    assert surveyed({**others, C: said(C, **BOOTING, trouble=trouble)}).failure == failure
+    assert surveyed({**others, C: said(C, **BOOTING, trouble=trouble, crash_loop=trouble == LOOP)}).failure == failure
 
 
 def test_earlier_exits_of_a_broker_that_runs_are_no_failure():
-    assert surveyed({A: said(A), B: said(B), C: said(C, trouble=LOOP)}).failure == ""
+    assert surveyed({A: said(A), B: said(B), C: said(C, trouble=LOOP, crash_loop=True)}).failure == ""

@@ -40,7 +40,7 @@ AWAITING = committed(converted(B), converted(C))
 
 @pytest.mark.parametrize("disk", [BLANK, AMNESIC, HALF_JOINED])
 def test_234_holds_a_node_without_data(disk):
-    assert "mount its volume" in fires(234, observe(disk, store=AWAITING)).held
+    assert "mount its volume" in str(fires(234, observe(disk, store=AWAITING)).held)
 
 
 @pytest.mark.parametrize(

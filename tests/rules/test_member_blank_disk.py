@@ -55,7 +55,7 @@ def test_420_waits_for_redis(disk: Any) -> None:
 def test_430_names_a_differing_cookie() -> None:
     """430: whose record or whose majority is signed with another cookie is no cluster of mine: held beside it."""
     others = frozenset({B, C})
-    assert B in (fires(430, observe(store=stored(strangers=others))).held or "")
+    assert B in str(fires(430, observe(store=stored(strangers=others))).held)
     assert fires(430, observe(store=stored(record_is_foreign=True))).held
     fires(490, observe(store=stored(member(B, {B}, disk=DiskKind.BLANK), strangers=frozenset({C}))), act.ClaimFounding)
 
@@ -70,7 +70,7 @@ FULL = committed(member(B, {B, C, "rabbit@d"}), member(C, {B, C, "rabbit@d"}), m
 
 def test_443_holds_one_member_too_many() -> None:
     """443: the expected size is reached without this name: who it may replace is reported, and how to grow."""
-    held = fires(443, observe(store=FULL)).held or ""
+    held = str(fires(443, observe(store=FULL)).held)
 
     assert "rmqcluster forget rabbit@d" in held
     assert "RMQCLUSTER_SIZE=5" in held
@@ -163,7 +163,7 @@ def test_482_holds_after_two_spoiled_foundings() -> None:
     store = stored(says(B), claim=MY_CLAIM)
     decision = fires(482, observe(store=store, founding=Founding(spoiled=(("1", "account eve"), ("2", "account eve")))))
 
-    assert "account eve" in (decision.held or "")
+    assert "account eve" in str(decision.held)
     fires(485, observe(store=store, founding=Founding(spoiled=(("1", "account eve"),))), act.StartBroker)
 
 

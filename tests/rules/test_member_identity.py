@@ -94,7 +94,7 @@ def test_272_puts_the_old_name_aside_for_the_operator() -> None:
 @pytest.mark.parametrize("store", [None, stored(), stored(says(B), says(C)), joinable(), joinable(None), committed()])
 def test_274_holds_the_volume_of_another_name(store: Any) -> None:
     """274: whatever Redis says, the volume of another node name boots nothing, and both names are reported."""
-    held = fires(274, observe(RENAMED, store=store)).held or ""
+    held = str(fires(274, observe(RENAMED, store=store)).held)
 
     assert "belongs to rabbit@old, not to rabbit@a" in held
     assert "RABBITMQ_NODENAME" in held
@@ -102,5 +102,5 @@ def test_274_holds_the_volume_of_another_name(store: Any) -> None:
 
 def test_274_offers_a_new_member_only_to_a_new_name() -> None:
     """274: who gives the old name up types one command; a name that is listed has its own volume elsewhere."""
-    assert "rmqcluster rejoin rabbit@a" in (fires(274, observe(RENAMED, store=joinable(None))).held or "")
-    assert "rejoin" not in (fires(274, observe(RENAMED, store=committed())).held or "")
+    assert "rmqcluster rejoin rabbit@a" in str(fires(274, observe(RENAMED, store=joinable(None))).held)
+    assert "rejoin" not in str(fires(274, observe(RENAMED, store=committed())).held)

@@ -57,8 +57,8 @@ def test_233_replaces_an_old_copy_like_a_lost_disk() -> None:
     fires(233, replaced(OLD), act.StartBroker)
     for_the_operator = committed(member(B, findings=(f"{A} its disk was last on h",)), member(C), lease=LEASE_OF_B)
     assert fires(240, observe(OLD, store=committed())).held is None
-    assert "replace rabbit@a" in (fires(240, observe(OLD, store=for_the_operator)).held or "")
-    assert "accept rabbit@a" in (fires(240, observe(OLD, store=stored(member(B, mutual=None)))).held or "")
+    assert "replace rabbit@a" in str(fires(240, observe(OLD, store=for_the_operator)).held)
+    assert "accept rabbit@a" in str(fires(240, observe(OLD, store=stored(member(B, mutual=None)))).held)
     assert fires(240, observe(OLD, store=None)).held is None
 
 
@@ -95,7 +95,7 @@ def test_236_holds_when_another_one_took_its_place() -> None:
     others = {B, C, "rabbit@d"}
     full = committed(*(member(n, others) for n in others), members=frozenset(others))
 
-    assert "NO PLACE" in (fires(236, observe(AMNESIC, store=full)).held or "")
+    assert "NO PLACE" in str(fires(236, observe(AMNESIC, store=full)).held)
 
 
 def test_237_joins_when_it_was_forgotten_before() -> None:
@@ -129,7 +129,7 @@ def test_240_says_what_the_monitor_found() -> None:
     for_a_person = committed(member(B, findings=(f"{A} its disk was last on h",)), member(C), lease=LEASE_OF_B)
     by_itself = committed(member(B, findings=(f"{A} waits for replicas",)), member(C), lease=LEASE_OF_B)
 
-    assert "replace rabbit@a" in (fires(240, observe(AMNESIC, store=for_a_person)).held or "")
+    assert "replace rabbit@a" in str(fires(240, observe(AMNESIC, store=for_a_person)).held)
     assert fires(240, observe(AMNESIC, store=by_itself)).held is None
 
 
@@ -181,7 +181,7 @@ def test_280_holds_a_disk_that_redis_alone_remembers_newer() -> None:
     disk, hint = replace(KNOWS_ALL, generation=5), {"generations": {A: 6}}
     knows = {"mutual": None, "generations": ((A, 5),)}
 
-    assert "accept rabbit@a" in (fires(280, observe(disk, store=stored(**hint))).held or "")
+    assert "accept rabbit@a" in str(fires(280, observe(disk, store=stored(**hint))).held)
     fires(280, observe(disk, store=stored(member(B, **knows), **hint)))
     fires(340, observe(disk, store=stored(member(B, **knows), member(C, **knows), **hint)), act.StartBroker)
     fires(340, observe(replace(disk, generation=6), store=stored(**hint)), act.StartBroker)

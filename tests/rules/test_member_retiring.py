@@ -33,6 +33,7 @@ from rmqcluster.core import actions as act
 from rmqcluster.core import evidence as e
 from rmqcluster.core.model import DiskKind, Purpose
 from rmqcluster.core.operations import OperationKind
+from rmqcluster.core.remarks import HoldKind
 from rmqcluster.core.retirement import retired, retiring
 from rmqcluster.rules.announcement import marker_due
 
@@ -51,8 +52,8 @@ HELD_D = says(D, disk=DiskKind.DATA, cluster_id=ID, listed=ALL, held="FORGOTTEN:
 def test_269_a_retired_member_never_boots(store, size):
     o = observe(RETIRED, store=store, policy=replace(POLICY, size=size), **LONG_DOWN)
 
-    assert f"rmqcluster rejoin {A}" in fires(269, o).held
-    assert fires(269, o).held.startswith("FORGOTTEN")
+    assert f"rmqcluster rejoin {A}" in str(fires(269, o).held)
+    assert fires(269, o).held.kind is HoldKind.FORGOTTEN
 
 
 def test_271_a_retirement_that_failed_halfway_boots_again():

@@ -112,7 +112,7 @@ def test_exhaustive_small_space() -> None:
         starts = [a for a in decision.actions if isinstance(a, act.StartBroker)]
 
         assert decision.reason, o
-        assert all("DO: " in held for held in [decision.held] if held is not None), o
+        assert decision.held is None or decision.held.do, o
         if act.ClaimFounding in kinds:
             assert o.store is not None, o
             assert o.store.record is None, o

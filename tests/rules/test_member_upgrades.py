@@ -43,7 +43,7 @@ CLUSTER = committed(member(B, **ON_41), member(C, **ON_41))
 
 @pytest.mark.parametrize("disk", [BLANK, AMNESIC])
 def test_231_holds_a_wiped_member_that_could_not_join(disk):
-    assert "4.1 -> 4.2 -> 4.3" in fires(231, observe(disk, broker=V43, store=CLUSTER)).held
+    assert "4.1 -> 4.2 -> 4.3" in str(fires(231, observe(disk, broker=V43, store=CLUSTER)).held)
     assert fires(250 if disk is BLANK else 240, observe(disk, broker=V42, store=CLUSTER)).held is None
 
 
@@ -53,9 +53,9 @@ def test_231_neither_monitor_nor_operator_forgets_it():
         store = committed(member(A, **up), member(B, **up), says(C, version=version))
         return serving(disk=replace(DATA, marker=replace(DATA.marker, hosts=((C, C),))), store=store, view=up["view"])
 
-    assert u.replacement_blocker(seen("4.2.5"), C) == ""
+    assert u.replacement_blocker(seen("4.2.5"), C) is None
     assert guards.replace(seen("4.2.5").store, C) is None
-    assert "skips a series" in u.replacement_blocker(seen("4.3.6"), C)
+    assert "skips a series" in u.replacement_blocker(seen("4.3.6"), C).what
     assert "skips a series" in guards.replace(seen("4.3.6").store, C)
     assert "skips a series" in guards.rejoin(seen("4.3.6").store, C)
 
@@ -64,13 +64,13 @@ def test_231_neither_monitor_nor_operator_forgets_it():
 def test_315_holds_for_its_own_disk_without_redis(disk):
     o = observe(replace(disk, flags=FLAGS["4.1"]), broker=V43, store=None)
 
-    assert "UNSUPPORTED VERSION" in fires(315, o).held
+    assert "UNSUPPORTED VERSION" in str(fires(315, o).held)
     fires(340 if disk is DATA else 350, replace(o, broker=V42), act.StartBroker)
 
 
 @pytest.mark.parametrize("disk", [DATA, JOINING])
 def test_315_holds_for_its_peers(disk):
-    assert "4.1.3 on rabbit@b" in fires(315, observe(disk, broker=V43, store=CLUSTER)).held
+    assert "4.1.3 on rabbit@b" in str(fires(315, observe(disk, broker=V43, store=CLUSTER)).held)
 
 
 def test_315_is_not_held_by_a_peer_that_is_held_itself():
@@ -86,11 +86,11 @@ def test_315_allows_the_way_back_until_the_newer_version_has_booted():
         return observe(replace(disk, marker=marker_due(observe(disk, broker=replace(V42, phase=phase)))), broker=V41)
 
     fires(340, after(STARTING), act.StartBroker)
-    assert "no downgrade" in fires(315, after(READY)).held
+    assert "no downgrade" in str(fires(315, after(READY)).held)
 
 
 def test_440_holds_a_joiner_of_the_same_major_version_too():
-    assert "4.1 -> 4.2 -> 4.3" in fires(440, observe(broker=V43, store=joinable(**ON_41))).held
+    assert "4.1 -> 4.2 -> 4.3" in str(fires(440, observe(broker=V43, store=joinable(**ON_41))).held)
     fires(450, observe(broker=V42, store=joinable(**ON_41)), act.StartBroker)
 
 

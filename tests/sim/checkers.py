@@ -218,7 +218,7 @@ class Checker:
         decision = snapshot.decision
         if not decision.reason or not decision.state:
             raise Violation("S10", f"{process.instance}: rule {decision.rule} gives no reason or state")
-        if decision.held is not None and "DO: " not in decision.held:
+        if decision.held is not None and not decision.held.do:
             raise Violation("S10", f"{process.instance}: held without one thing to do: {decision.held}")
         self._starts_in_time(process, snapshot)
         self.status.shows(process, snapshot)

@@ -68,10 +68,14 @@ class Operator:
         for node in self._world.names if self.helps else ():
             there = self._world.processes.get(node)
             said = there.agent.snapshot if there is not None and not there.dead else None
-            words = said.decision.held if said is not None else None
+            advice = self.reads(said.decision.held.do) if said is not None and said.decision.held else ""
             for command in (OperationKind.REPLACE, OperationKind.REJOIN):
-                if words is not None and f"rmqcluster {command} {node}" in words and self.ask(command, node):
+                if f"rmqcluster {command} {node}" in advice and self.ask(command, node):
                     return
+
+    def reads(self, advice: str) -> str:
+        """A person goes by the words, so a test that garbles them has to translate here."""
+        return advice
 
     def _guard(self, view: StoreView, kind: OperationKind, subject: str, target: str | None) -> str | None:
         if kind is OperationKind.FAILOVER:

@@ -173,7 +173,7 @@ def test_two_restored_volumes_stay_down_before_and_after_the_newer_disk_returns(
         run(world, 40.0)
         for node in restored:
             assert world.processes[node].broker.phase is BrokerPhase.DOWN
-            assert advice in world.processes[node].agent.snapshot.decision.held
+            assert advice in str(world.processes[node].agent.snapshot.decision.held)
         world.start(newer)
 
 

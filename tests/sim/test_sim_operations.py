@@ -73,7 +73,7 @@ def follower(world: World) -> str:
 def held(world: World, node: str) -> str:
     """The words of a held member; empty while it is not held."""
     said = world.processes[node].agent.snapshot
-    return (said.decision.held or "") if said is not None else ""
+    return str(said.decision.held or "") if said is not None else ""
 
 
 def is_back(world: World, node: str) -> bool:

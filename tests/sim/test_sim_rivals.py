@@ -87,7 +87,7 @@ def test_the_duplicate_that_holds_half_of_a_pair_is_kept_though_it_died() -> Non
     run_for(world, 30.0)
     said = world.processes[name].agent.snapshot
     assert said is not None
-    assert "mount the right volume" in (said.decision.held or "")
+    assert "mount the right volume" in str(said.decision.held)
     converge(world)
 
     assert world.disks[name] is twin.disk

@@ -297,7 +297,7 @@ def test_one_blank_node_too_many_is_held(since: float) -> None:
     world.kernel.run_until(since)
     world.twins.append(SimProcess(world, "rabbit@a1", SimDisk("rabbit@a1"), "a1#1"))
     world.kernel.run_until(since + COLD_START_SECONDS)
-    words = [p.agent.snapshot.decision.held or "" for p in world.running() if p.agent.snapshot]
+    words = [str(p.agent.snapshot.decision.held or "") for p in world.running() if p.agent.snapshot]
 
     assert [len(c.members) for c in world.clusters] == [3]
     assert [one.startswith("NO PLACE") for one in sorted(words)] == [False, False, False, True]

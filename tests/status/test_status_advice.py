@@ -3,22 +3,23 @@
 from dataclasses import replace
 
 import pytest
+from remark_builder import older_event
 from status_builder import ALL, BOOTING, A, B, C, coordinator, said, status, store, view, without_c
 
 from rmqcluster.core.model import BrokerPhase, DiskKind
-from rmqcluster.core.records import Event, Past
+from rmqcluster.core.records import Past
 from rmqcluster.status.history import read_past
 from rmqcluster.status.queue_problems import queues_of
 from rmqcluster.status.text import status_text
 
 NOW = 10_000.0
 CAUSE = "broker configuration: there is no setting named vm_memory_high"
-FIRST_LOSS = Event(A, "RemoveMember", f"LOST {C}: no heartbeat", at=NOW - 892)
+FIRST_LOSS = older_event(A, "RemoveMember", f"LOST {C}: no heartbeat", at=NOW - 892)
 
 
 def past(*steps, before=()):
     """Events of C, each a kind and an age."""
-    return read_past([*before, *(Event(C, kind, CAUSE, at=NOW - age) for kind, age in steps)], NOW)
+    return read_past([*before, *(older_event(C, kind, CAUSE, at=NOW - age) for kind, age in steps)], NOW)
 
 
 def with_c(registered=False, **changes):

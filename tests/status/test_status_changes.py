@@ -9,7 +9,7 @@ from status_builder import ALL, BLANKS, BOOTING, REPLACE, A, B, C, said, status,
 from rmqcluster.api.metrics import metrics_text
 from rmqcluster.core.differences import differences
 from rmqcluster.core.model import BrokerPhase, ChangeNote, Policy
-from rmqcluster.core.records import FORGOTTEN, Past
+from rmqcluster.core.records import Past
 from rmqcluster.status.model import Sources, Verdict
 from rmqcluster.status.summary import summarise
 from rmqcluster.status.text import status_text
@@ -42,7 +42,7 @@ EXPECTED = {
     "fewer members": (cluster(), 5),
     "far fewer members": (cluster(), 7),
     "more members": (cluster(FIVE), 3),
-    "a retired node runs": (beside(cluster(), said(D, **BOOTING, held=f"{FORGOTTEN} DO: rmqcluster rejoin")), 3),
+    "a retired node runs": (beside(cluster(), said(D, **BOOTING, held="FORGOTTEN DO: rmqcluster rejoin")), 3),
     "a new node waits": (beside(cluster(), replace(BLANKS[A], node=D, instance="i-d")), 5),
 }
 
@@ -58,7 +58,7 @@ def test_an_expected_difference_is_a_fault_only_without_a_change_and_never_forbi
 
 
 def test_the_configuration_of_a_retired_node_differs_from_nobody():
-    retired = said(D, **BOOTING, held=FORGOTTEN, wanted="other", size=5)
+    retired = said(D, **BOOTING, held="FORGOTTEN", wanted="other", size=5)
 
     assert differences(beside(cluster(), retired).announcements.values()) == []
 

@@ -18,7 +18,7 @@ from rmqcluster.status.text import health_text, status_text
 KEYS = ["verdict", "reasons", "next", "do", "cluster_id", "size", "epoch", "master", "paused", "members", "redis"]
 MEMBER_KEYS = [
     *("node", "role", "registered", "heartbeat_age_seconds", "running", "mutual", "state", "version", "http"),
-    *("management", "held", "tls", "certificate_days", "ca_days"),
+    *("management", "held", "held_kind", "tls", "certificate_days", "ca_days"),
 ]
 
 
@@ -28,7 +28,7 @@ def test_json_has_exactly_the_contract_keys(name: str) -> None:
     document = json.loads(json.dumps(SITUATIONS[name][0].as_json()))
 
     assert list(document) == [*KEYS, "operation", "change", "lacking"]
-    assert list(document["redis"]) == ["reachable", "last_contact_seconds", "warnings"]
+    assert list(document["redis"]) == ["reachable", "last_contact_seconds", "warnings", "trouble", "fix"]
     assert all(list(row) == MEMBER_KEYS for row in document["members"])
 
 
@@ -47,7 +47,7 @@ def test_healthy_document() -> None:
         "epoch": 14,
         "master": A,
         "paused": None,
-        "redis": {"reachable": True, "last_contact_seconds": 0.5, "warnings": []},
+        "redis": {"reachable": True, "last_contact_seconds": 0.5, "warnings": [], "trouble": "", "fix": ""},
         "operation": None,
         "change": None,
         "lacking": NOT_SEEN,
@@ -65,6 +65,7 @@ def test_healthy_document() -> None:
         "http": "a:15680",
         "management": "a:15672",
         "held": None,
+        "held_kind": None,
         "tls": None,
         "certificate_days": None,
         "ca_days": None,

@@ -166,7 +166,9 @@ STATES: dict[str, tuple[Status, Verdict, str, str, str]] = {
     ),
     "Redis is a read-only replica": (
         status(
-            None, store_trouble=f"{REDIS}is a read-only replica: READONLY; wait for the failover, or point REDIS_HOST"
+            None,
+            store_trouble=f"{REDIS}is a read-only replica: READONLY; wait for the failover, or point REDIS_HOST",
+            store_fix="wait for the failover, or point REDIS_HOST",
         ),
         Verdict.UNKNOWN,
         "is a read-only replica",
@@ -174,7 +176,11 @@ STATES: dict[str, tuple[Status, Verdict, str, str, str]] = {
         "wait for the failover, or point REDIS_HOST",
     ),
     "Redis cannot save": (
-        status(None, store_trouble=f"{REDIS}cannot save to its disk and takes no writes: MISCONF; free its disk"),
+        status(
+            None,
+            store_trouble=f"{REDIS}cannot save to its disk and takes no writes: MISCONF; free its disk",
+            store_fix="free its disk",
+        ),
         Verdict.UNKNOWN,
         "cannot save to its disk",
         "when Redis answers",

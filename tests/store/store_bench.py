@@ -6,6 +6,7 @@ from typing import Any
 
 import fakeredis
 from fakes.memory_store import MemoryState, MemoryStore, Saved
+from remark_builder import as_read
 
 from rmqcluster.config.settings import RedisSettings, Secret, Settings
 from rmqcluster.core.actions import StartOperation
@@ -22,7 +23,7 @@ AnyStore = MemoryStore | RedisStore
 
 
 def announcement(node: str, instance: str, disk: DiskKind = DiskKind.BLANK, **more: Any) -> Announcement:
-    return Announcement(node, instance, disk, BrokerPhase.DOWN, **more)
+    return Announcement(node, instance, disk, BrokerPhase.DOWN, **as_read(more))
 
 
 class MemoryBench:

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from dataclasses import asdict, replace
 
 import pytest
+from remark_builder import as_read
 from store_bench import Member, RedisBench, announcement, fake_bench
 
 from rmqcluster.config.derived import keyed_hash
@@ -29,6 +30,7 @@ COOKIE = Secret("c")  # of the bench
 GOOD = announcement("rabbit@a", "i", listed=frozenset({"rabbit@a"}), view=View(frozenset({"rabbit@a"}), frozenset()))
 LATER_FIELDS = (
     "adopting",
+    "crash_loop",
     "operations",
     "drained",
     "notes",
@@ -193,10 +195,10 @@ def test_fields_that_came_later_may_be_missing():
 def test_remarks_are_bounded():
     """At most 20 notes of 400 characters are written, control characters escaped, and never so much that nobody
     reads the announcement."""
-    long = read_announcement(**fields_of(replace(GOOD, notes=("x" * 5000, "a\x1b[2J") + ("n",) * 50)))
-    assert [len(note) for note in long.notes] == [400, 8] + [1] * 18
-    assert long.notes[1] == "a\\x1b[2J"
-    huge = fields_of(replace(GOOD, notes=("語" * 400,) * 20, findings=("語" * 400,) * 20))
+    long = read_announcement(**fields_of(replace(GOOD, **as_read({"notes": ("x" * 5000, "a\x1b[2J") + ("n",) * 50}))))
+    assert [len(note.what) for note in long.notes] == [400, 8] + [1] * 18
+    assert long.notes[1].what == "a\\x1b[2J"
+    huge = fields_of(replace(GOOD, **as_read(dict.fromkeys(("notes", "findings"), ("語" * 400,) * 20))))
     assert read_announcement(**huge) == GOOD
 
 
@@ -257,7 +259,7 @@ def test_a_signature_holds_for_one_key_one_value_and_one_cookie():
 def test_control_characters_are_escaped_while_reading():
     """CR, LF, ANSI and NUL in free text reach nobody as they are, and long text is cut."""
     found = read_announcement(**{**fields_of(GOOD), "held": "a\r\n\x1b[31m\0b\u2028", "state": "x" * 5000})
-    assert found.held == "a\\r\\n\\x1b[31m\\x00b\\u2028"
+    assert found.held.what == "a\\r\\n\\x1b[31m\\x00b\\u2028"
     assert len(found.state) == 2000
 
 

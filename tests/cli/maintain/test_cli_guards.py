@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from cli_bench import CLUSTER_ID
+from remark_builder import as_read
 
 from rmqcluster.control import guards
 from rmqcluster.control.names import resolve
@@ -33,7 +34,7 @@ def said(node: str, members: tuple[str, ...], **changes: Any) -> Announcement:
         listed=everybody,
         state="running",
     )
-    return replace(healthy, **changes)
+    return replace(healthy, **as_read(changes))
 
 
 def cluster(count: int = 3, **changes: dict[str, Any]) -> StoreView:

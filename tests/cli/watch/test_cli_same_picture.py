@@ -25,7 +25,8 @@ from rmqcluster.core.model import (
     Stage,
     View,
 )
-from rmqcluster.core.records import NO_MAJORITY, STOP_REQUESTED, Event, Snapshot
+from rmqcluster.core.records import NO_MAJORITY, Event, Snapshot
+from rmqcluster.core.remarks import Code
 from rmqcluster.status.history import EVENTS_READ, read_past
 
 pytestmark = pytest.mark.redis
@@ -49,7 +50,7 @@ def without_c(bench: Bench, **changes: Any) -> None:
 
 def stopped(bench: Bench) -> None:
     without_c(bench)
-    bench.store(C).record_event(Event(C, "stop", STOP_REQUESTED))
+    bench.store(C).record_event(Event(C, "stop", "stop requested", code=Code.STOP_REQUESTED))
 
 
 def uninspected(bench: Bench) -> None:

@@ -1,0 +1,93 @@
+"""What supervisors tell each other and the operator: a kind to decide by, and words that only people read.
+
+The values of the kinds are announced and stored, so none is ever renamed.
+"""
+
+from dataclasses import dataclass
+from enum import StrEnum, auto
+
+DO = " DO: "  # between a fact and its advice, where both travel as one text
+
+
+class HoldKind(StrEnum):
+    """Why a member is held, as far as that permits or forbids something."""
+
+    OTHER = auto()  # also that of a later release: it permits nothing
+    FORGOTTEN = auto()  # it retired, or its peers no longer list it: it may rejoin
+    OLD_COPY = auto()  # of its disk, which may be accepted
+    ROLLBACK = auto()  # the same, and the old copies would outvote a newer disk
+
+
+class BlockerKind(StrEnum):
+    """Why the lease holder has not replaced a wiped member."""
+
+    NOTHING = auto()
+    WAITS = auto()  # it resolves by itself
+    OPERATOR = auto()  # also that of a later release
+
+
+class NoteKind(StrEnum):
+    """What an inspection found. `harmless` degrades nothing; `disruptive` advises a restart or a deletion;
+    `follows` is what the monitor does about it as soon as it can."""
+
+    harmless: bool
+    disruptive: bool
+    follows: str
+
+    def __new__(cls, code: str, trait: str = "", follows: str = "") -> "NoteKind":
+        kind = str.__new__(cls, code)
+        kind._value_, kind.follows = code, follows
+        kind.harmless, kind.disruptive = trait == "harmless", trait == "disruptive"
+        return kind
+
+    TROUBLE = "trouble"
+    UNKNOWN = "unknown", "disruptive"  # of a later release
+    STUCK = "stuck", "disruptive"
+    LEADERLESS = "leaderless", "disruptive"
+    SHORT = "short", "", "missing replicas are grown to each queue's target automatically"
+    STRAYS = "strays", "", "replicas on other nodes are removed automatically"
+    DELETED = "deleted", "", "deleted queues are declared again, empty"
+    SINGLE_REPLICA = "single_replica", "harmless"
+    LEFTOVERS = "leftovers", "harmless"
+    DEAD_LETTERS = "dead_letters", "harmless"
+
+
+class Code(StrEnum):
+    """What others have to know of a decision or an event. An event's `values` are named here."""
+
+    LOST = auto()  # the member
+    MOVED = auto()  # the master now, and before
+    PAUSED = auto()  # until when, as `utc` writes it
+    MINORITY = auto()
+    STOP_REQUESTED = auto()
+    RESTORED = auto()
+    FIXABLE = auto()  # a wait that the operator can end, so it is announced as a trouble at once
+
+
+@dataclass(frozen=True, slots=True)
+class Remark:
+    what: str
+    do: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.what}{DO}{self.do}" if self.do else self.what
+
+
+@dataclass(frozen=True, slots=True)
+class Hold(Remark):
+    kind: HoldKind = HoldKind.OTHER
+
+
+@dataclass(frozen=True, slots=True)
+class QueueNote(Remark):
+    kind: NoteKind = NoteKind.TROUBLE
+
+
+@dataclass(frozen=True, slots=True)
+class Blocker:
+    node: str
+    what: str = ""
+    kind: BlockerKind = BlockerKind.OPERATOR
+
+    def __str__(self) -> str:
+        return f"{self.node} {self.what}"

@@ -1,0 +1,103 @@
+"""With nonsense for every hold, blocker, note, reason and event, a simulated cluster has the same history."""
+
+from dataclasses import replace
+
+import pytest
+from remark_builder import NONSENSE, TEXTS, without_words
+from wording_checks import judgement
+
+from rmqcluster.agent import agent
+from rmqcluster.core import older_releases
+from rmqcluster.core.model import Decision
+from rmqcluster.core.remarks import BlockerKind, Code, HoldKind
+from rmqcluster.status.history import read_past
+from rmqcluster.status.model import Sources
+
+from . import test_sim_disks as disks
+from . import test_sim_operations as operations
+from .operator import Operator
+from .run import run_seed
+from .world import World
+
+SEEDS = (43, 93, 122)
+JUDGED_SECONDS = 5.0
+
+
+def history(scenario, garble: bool):
+    """Every decision of every supervisor, and every few seconds what status, guards and survey make of its reading."""
+    worlds, decisions, judged, kinds = [], [], {}, set()
+    real_decide, real_init = agent.decide, World.__init__
+
+    def init(world, *arguments, **named):
+        worlds.append(world)
+        real_init(world, *arguments, **named)
+
+    def decide(rules, o):
+        decision = real_decide(rules, o)
+        decisions.append((o.me, o.now, without_words(decision)))
+        kinds.add(decision.held and decision.held.kind)
+        moment = len(worlds), worlds[-1].kernel.now // JUDGED_SECONDS
+        if o.store is not None and moment not in judged:
+            events = worlds[-1].state.events
+            past = read_past(events, events[-1].at if events else 0.0)
+            judged[moment] = judgement(Sources(o.policy, o.store, past=past)), replace(past, failed={})
+            kinds.update(event.code for event in events)
+            kinds.update(blocker.kind for said in o.store.announcements.values() for blocker in said.findings)
+        return decision
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(World, "__init__", init)
+        patch.setattr(agent, "decide", decide)
+        if garble:
+            translate_for_people(patch)
+            for record, names in (TEXTS | {Decision: ("reason",)}).items():
+                patch.setattr(record, "__init__", garbling(record.__init__, names))
+        scenario()
+    if not garble:  # older releases go by the words, and conclude the same
+        for event in (event for world in worlds for event in world.state.events):
+            assert older_releases.with_code(replace(event, code="", values=())) == event
+    return decisions, judged, kinds
+
+
+def translate_for_people(patch):
+    """The simulated operator and the scenarios' own assertions do read the words."""
+    held, events = operations.held, disks.events
+    patch.setattr(Operator, "reads", lambda _, advice: advice.translate(NONSENSE))
+    patch.setattr(operations, "held", lambda world, node: held(world, node).translate(NONSENSE))
+    patch.setattr(disks, "events", lambda world, kind, words: events(world, kind, words.translate(NONSENSE)))
+
+
+def garbling(init, names):
+    def garbled_init(record, *arguments, **named):
+        init(record, *arguments, **named)
+        for name in names:
+            text = getattr(record, name)
+            if not isinstance(text, Nonsense):  # a copy of a record is not translated back
+                object.__setattr__(record, name, Nonsense(text.translate(NONSENSE)))
+
+    return garbled_init
+
+
+class Nonsense(str):
+    __slots__ = ()
+
+
+def seeds():
+    assert [result.failure for result in map(run_seed, SEEDS)] == [None] * len(SEEDS)
+
+
+@pytest.mark.parametrize(
+    ("scenario", "met"),
+    [
+        (seeds, {BlockerKind.WAITS, BlockerKind.OPERATOR, Code.LOST, Code.MOVED, Code.MINORITY, Code.STOP_REQUESTED}),
+        (disks.test_an_old_copy_that_redis_alone_knows_waits_for_the_operator, {HoldKind.OLD_COPY}),
+        (disks.test_restoring_the_last_volume_too_releases_the_held_ones, {HoldKind.ROLLBACK, Code.RESTORED}),
+        (operations.test_forgotten_while_down_waits_for_a_rejoin, {HoldKind.FORGOTTEN}),
+    ],
+    ids=["seeds", "an old copy", "a restore", "a forgotten member"],
+)
+def test_the_same_happens_whatever_is_said(scenario, met):
+    decisions, judged, kinds = history(scenario, garble=False)
+
+    assert kinds >= met
+    assert history(scenario, garble=True) == (decisions, judged, kinds)

@@ -1,0 +1,182 @@
+"""Nothing is decided by wording, and yet older releases find the phrases that they look for."""
+
+import json
+import runpy
+from dataclasses import asdict, replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import failure_cases
+import pytest
+import status_builder
+from remark_builder import garbled, notes_as_sent
+from rule_builder import DATA, DOWN, broker, observe, queue, report
+from status_builder import BOOTING, A, B, C, coordinator, said, status, store, wiped
+from wording_checks import judgement
+
+from rmqcluster.config.settings import Secret
+from rmqcluster.control import guards, pauses
+from rmqcluster.core import older_releases
+from rmqcluster.core.model import ChangeNote, Exit, Policy
+from rmqcluster.core.queues.notes import in_words
+from rmqcluster.core.records import Event, Identity
+from rmqcluster.core.remarks import Blocker, BlockerKind, Code, Hold, HoldKind, NoteKind, QueueNote
+from rmqcluster.rollout.survey import from_json, survey_of
+from rmqcluster.rules.announcement import announcement as announce
+from rmqcluster.rules.announcement import troubles
+from rmqcluster.rules.engine import decide
+from rmqcluster.rules.tables import MEMBER_RULES
+from rmqcluster.status.model import Sources, Verdict
+from rmqcluster.status.summary import summarise
+from rmqcluster.store import codec, events, fields
+
+COOKIE, CODES = Secret("c"), ("held_kind", "notes_kinds", "findings_kinds", "crash_loop")
+EXIT = Exit(1, "no space left on the volume: /data")
+LOOP = "its broker exited 2 times, last: killed"
+HOLDS = [
+    Hold("FORGOTTEN: it has retired", "stop it", HoldKind.FORGOTTEN),
+    Hold("OLD DISK", "rmqcluster accept", HoldKind.OLD_COPY),
+    Hold("OLD DISK", "to keep the newer data: start it; else rmqcluster accept", HoldKind.ROLLBACK),
+    Hold("FOREIGN VOLUME", "mount another"),
+]
+BLOCKERS = [Blocker(C, "", BlockerKind.NOTHING), Blocker(C, "waits for it", BlockerKind.WAITS), Blocker(C, "it moved")]
+TROUBLED = replace(
+    report(
+        queue("stuck", stuck=frozenset({B})),
+        queue("leaderless", leader=None, stays_leaderless=True),
+        queue("short", members={A, B}),
+        queue("stray", members={A, B, C, "rabbit@d"}),
+        queue("dead", dead_letters=True, messages=1),
+        queue("full", limit=1, messages=1),
+        queue("single", members={A}, declared_target=1),
+    ),
+    absent=("/fog gone",),
+    leftovers=("account old",),
+)
+NOTES = in_words(TROUBLED, refusing=frozenset({"/fog full"}))
+
+
+def with_c(**changes):
+    return store({A: said(A), B: said(B), C: said(C, **BOOTING, **changes)})
+
+
+@pytest.fixture(scope="module")
+def situations():
+    """What the tables of situations read, and a reading for each kind."""
+    seen = []
+
+    def recording(sources):
+        seen.append(sources)
+        return summarise(sources)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(status_builder, "summarise", recording)
+        patch.setattr(failure_cases, "summarise", recording)
+        runpy.run_path(str(Path(__file__).with_name("test_status_situations.py")))
+        for case in failure_cases.CASES.values():
+            case()
+        for hold in HOLDS:
+            status(with_c(held=hold))
+            retired = {**store().announcements, "rabbit@d": said("rabbit@d", **BOOTING, held=hold, wanted="other")}
+            status(store(retired, change=ChangeNote("scale", "")))
+            copies = {node: said(node, **status_builder.WIPED, held=hold) for node in (B, C)}
+            status(store({A: said(A, status_builder.view(A)), **copies}))
+        for note in NOTES:
+            status(coordinator(note))
+            status(wiped(note))
+        for blocker in BLOCKERS:
+            status(wiped(finding=blocker))
+        status(with_c(trouble=LOOP, crash_loop=True))
+    return seen
+
+
+def test_status_guards_and_survey_decide_the_same_on_nonsense(situations):
+    assert sum(garbled(sources) != sources for sources in situations) > 50
+    for sources in situations:
+        assert judgement(garbled(sources)) == judgement(sources), summarise(sources).reasons
+
+
+def sent(announcement):
+    return json.loads(codec.sign("key", announcement, None, COOKIE))
+
+
+def test_every_kind_is_read_alike_with_its_code_and_without(situations):
+    """Without the codes it is what older members send, and what they make of ours."""
+    announced = [one for sources in situations if sources.store for one in sources.store.announcements.values()]
+    for announcement in announced:
+        document = sent(announcement)
+        with_codes = fields.announcement(document)
+        assert (with_codes.held, with_codes.findings) == (announcement.held, announcement.findings)
+        assert fields.announcement({name: part for name, part in document.items() if name not in CODES}) == with_codes
+
+    assert {one.held.kind for one in announced if one.held} == set(HoldKind)
+    assert {blocker.kind for one in announced for blocker in one.findings} == set(BlockerKind)
+    assert {note.kind for note in NOTES} == set(NoteKind) - {NoteKind.UNKNOWN}
+    assert notes_as_sent(TROUBLED, refusing=frozenset({"/fog full"}))
+
+
+def test_the_code_outranks_the_text():
+    announcement = garbled(said(A, held=HOLDS[0], notes=NOTES, findings=BLOCKERS, trouble=LOOP, crash_loop=True))
+    assert fields.announcement(sent(announcement)) == announcement
+    assert not fields.announcement(sent(said(A, trouble=LOOP))).crash_loop
+
+
+def test_kinds_of_a_later_release_permit_nothing():
+    hold = Hold("FORGOTTEN", "rmqcluster accept", "later")
+    note, blocker = QueueNote("1 dead letter", "delete it", "later"), Blocker(C, "waits for it", "later")
+    read = fields.announcement(sent(said(C, held=hold, notes=(note,), findings=(blocker,))))
+    reading = with_c(held=read.held)
+
+    assert "is not held for an old disk" in guards.accept(reading, C)
+    assert "was not forgotten" in guards.rejoin(reading, C)
+    assert read.findings[0].kind is BlockerKind.OPERATOR
+    assert status(coordinator(*read.notes)).verdict is Verdict.DEGRADED
+    assert "delete it" not in status(wiped(*read.notes)).do
+
+
+def test_kinds_that_do_not_fit_their_remarks_are_refused():
+    with pytest.raises(fields.Malformed, match="one kind a remark"):
+        fields.announcement(sent(said(A, notes=NOTES)) | {"notes_kinds": []})
+
+
+def test_an_event_keeps_its_code_and_an_older_one_gets_it():
+    event = Event(A, "SetMaster", f"master {B} (was {A})", id="0-0", code=Code.MOVED, values=(B, A))
+
+    def read(event, cookie, *dropped):
+        texts = events.to_fields(event, "key", COOKIE)
+        row = {name: text for name, text in zip(texts[::2], texts[1::2], strict=True) if name not in dropped}
+        return events.from_row(("0-0", row), "key", cookie)
+
+    assert read(garbled(event), COOKIE) == garbled(event)
+    assert read(event, None, "code") == event
+    assert read(event, Secret("another")).code == read(event, Secret("another"), "code").code == ""
+
+
+@pytest.mark.parametrize("hold", HOLDS)
+def test_the_survey_of_an_older_image_tells_who_is_forgotten(hold):
+    survey = survey_of(Sources(Policy(), with_c(held=hold)))
+    document = asdict(survey)
+    assert from_json(document) == survey
+    for row in document["members"].values():
+        del row["is_forgotten"]
+    assert from_json(document) == survey
+    assert survey.member(C).is_forgotten == (hold.kind is HoldKind.FORGOTTEN)
+
+
+def test_older_command_lines_find_the_trouble_with_redis():
+    shown = status(None, store_trouble="Redis at redis:6379 is out of memory; raise it", store_fix="raise it")
+    assert older_releases.redis_trouble(shown.reasons) == (shown.redis_trouble, "raise it")
+
+
+def test_older_releases_find_the_end_of_a_pause():
+    told = []
+    pauses.pause(SimpleNamespace(pause=lambda *_: None, record_event=told.append), 60, "a reason", "ann")
+    assert older_releases.with_code(replace(told[0], code="", values=())) == told[0]
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_older_releases_find_a_crash_loop(count):
+    o = observe(DATA, broker=broker(DOWN, exits=(EXIT,) * count))
+    decision = decide(MEMBER_RULES, o)
+    told = announce(o, decision, Identity(A, "i"), (), troubles(o, decision, ()))
+    assert older_releases.is_crash_loop(told.trouble) == told.crash_loop == (count > 1)
