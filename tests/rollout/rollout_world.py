@@ -9,7 +9,6 @@ from dataclasses import dataclass, replace
 
 from flags_by_series import FLAGS
 
-from rmqcluster.core.records import FORGOTTEN
 from rmqcluster.core.versions import series
 from rmqcluster.errors import OperationRefused, PlatformUnavailable
 from rmqcluster.rollout.loop import Rollout, Timer
@@ -231,11 +230,11 @@ class World:
     def _survey(self):
         if self.now < self.silent_until or all(one.state == "failed" for one in self.members.values()):
             return unanswered("nobody answers")
-        failures = {"failed": "broker configuration: no", "forgotten": f"{FORGOTTEN}: by its peers"}
+        failures = {"failed": "broker configuration: no", "forgotten": "FORGOTTEN: by its peers"}
         members = {
             node(name): SurveyedMember(
                 *(one.state == "up", one.state == "up", one.drained, one.spec.version, f"s{one.instance}"),
-                *(one.state, failures.get(one.state, "")),
+                *(one.state, failures.get(one.state, ""), one.state == "forgotten"),
             )
             for name, one in self.members.items()
         }

@@ -7,7 +7,7 @@ from rmqcluster.cli.maintain.operation_commands import Mode, carry_out, nothing_
 from rmqcluster.cli.session import Session, echo_json
 from rmqcluster.control.request import OperationRequest
 from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.queues.notes import is_leftover
+from rmqcluster.core.remarks import NoteKind
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.status_sources import read_status
 
@@ -21,7 +21,7 @@ def provision(session: Session, mode: Mode, prune: bool) -> int:
     Configured items are provisioned automatically. What an operator created by hand is never listed.
     """
     view = session.store.snapshot()
-    found = [note for note in read_status(session).notes if is_leftover(note)]
+    found = [note.what for note in read_status(session).queue_notes if note.kind is NoteKind.LEFTOVERS]
     if not found:
         return nothing_to_do(mode, "there are no leftovers of an earlier configuration")
     if prune:

@@ -87,8 +87,8 @@ def _monitor(view: StoreView | None) -> dict[str, object] | None:
     return {
         "node": view.lease.node,
         "epoch": view.lease.epoch,
-        "notes": [shown(note) for note in said.notes] if said else [],
-        "findings": [shown(blocker) for blocker in said.findings] if said else [],
+        "notes": [shown(str(note)) for note in said.notes] if said else [],
+        "findings": [shown(str(blocker)) for blocker in said.findings] if said else [],
     }
 
 
@@ -99,7 +99,7 @@ def _member(said: Announcement) -> dict[str, object]:
         "disk": said.disk.value,
         "mutual": said.mutual,
         "drained": said.drained,
-        "held": shown(said.held) if said.held is not None else None,
+        "held": shown(str(said.held)) if said.held is not None else None,
     }
 
 

@@ -6,10 +6,11 @@ from base64 import b64encode
 
 import pytest
 from broker_rig import Rig, rigs
+from remark_builder import notes_as_sent
 from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.broker.account import MONITOR_USER
-from rmqcluster.core.queues.notes import full, in_words
+from rmqcluster.core.queues.notes import full
 
 pytestmark = pytest.mark.broker
 USER, PASSWORD = "admin", "admin-password"
@@ -65,7 +66,7 @@ def test_g1_full_queues_dead_letters_and_what_stands_behind_an_alarm() -> None:
         def told() -> tuple[str, ...]:
             report = rig.ctl.replicas.queues()
             assert full(report, frozenset()) <= {"/fog tasks"}
-            found = in_words(report, 1, full(report, frozenset()), (f"disk {rig.settings.node}",))
+            found = notes_as_sent(report, 1, full(report, frozenset()), (f"disk {rig.settings.node}",))
             return found if len(found) == 5 else ()
 
         room, largest, _, refusing, dead = wait_until(told, PATIENCE_SECONDS, "the counters, which move every 5 s")
