@@ -6,7 +6,8 @@ import json
 import re
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
-from typing import Any
+from enum import Enum
+from typing import Any, NamedTuple
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.strict_json import parse_json
@@ -16,12 +17,35 @@ from rmqcluster.swarm.facts import BROKER_ROLE, DEFAULT_SIZE, ROLE_LABEL
 
 RENDERED_LABEL = "rmqcluster.rendered"
 HASH_DIGITS = 12
-NOT_SET, HIDDEN = "not set", "(secret)"
 # The key of the stack's network in compose.yml, and in the label where the network itself has another name.
 _NETWORK_KEY, _NEUTRAL_KEY = "fog-network", "(stack)"
 _MASK = re.compile(r"\(secret [0-9a-f]+\)")
 _NAMED_VALUES = ("environment", "labels", "options")
 _PORT_DEFAULTS = (("protocol", "tcp"), ("mode", "ingress"))
+
+
+class NoValue(Enum):
+    NOT_SET = "not set"
+    HIDDEN = "(secret)"
+
+
+NOT_SET = NoValue.NOT_SET
+
+
+class Difference(NamedTuple):
+    """Of two lists it has the items that are in only one of them; all items if only their order differs."""
+
+    key: str  # a path such as `environment.REDIS_HOST`
+    before: Any
+    after: Any
+
+    def __str__(self) -> str:
+        return f"{self.key}: {shown(self.before)} -> {shown(self.after)}"
+
+
+def shown(value: Any) -> str:
+    """One side of a difference as text."""
+    return value.value if isinstance(value, NoValue) else value if isinstance(value, str) else _as_json(value)
 
 
 @functools.lru_cache(maxsize=256)
@@ -63,8 +87,10 @@ def signs_nothing(found: str | None) -> bool:
     return found is not None and not any(f'"{name}":' in found for name in later)
 
 
-def differences(service: Mapping[str, Any], label: str | None, secrets: Collection[str] = ()) -> tuple[str, ...] | None:
-    """What would change in a running service, one line each; () for nothing, None if unknown.
+def differences(
+    service: Mapping[str, Any], label: str | None, secrets: Collection[str] = ()
+) -> list[Difference] | None:
+    """What would change in a running service; [] for nothing, None if unknown.
 
     Labels of earlier releases hold secrets as they are: no value is shown that has one of `secrets` in it.
     """
@@ -77,16 +103,19 @@ def differences(service: Mapping[str, Any], label: str | None, secrets: Collecti
     now = _comparable(dict(service))
     old, old_masked = dict(_flat(before)), dict(_flat(_masked(before)))
     new, new_masked = dict(_flat(now)), dict(_flat(_masked(now)))
-    lines = []
+    changed = []
     for key in sorted(old.keys() | new.keys()):
         was, will = old_masked.get(key, NOT_SET), new_masked.get(key, NOT_SET)
         if was == will or old.get(key, NOT_SET) == new.get(key, NOT_SET):
             continue
-        sides = [_as_json(one) for one in (was, will)]
+        sides = [_as_json(side) for side in (was, will) if side is not NOT_SET]
         if any(_MASK.search(side) or any(one and _as_json(one)[1:-1] in side for one in secrets) for side in sides):
-            was, will = (one if one == NOT_SET else HIDDEN for one in (was, will))
-        lines.append(f"{key}: {_change(was, will)}")
-    return tuple(lines)
+            was, will = (side if side is NOT_SET else NoValue.HIDDEN for side in (was, will))
+        elif isinstance(was, list) and isinstance(will, list):
+            gone, added = [item for item in was if item not in will], [item for item in will if item not in was]
+            was, will = (gone, added) if gone or added else (was, will)
+        changed.append(Difference(key, was, will))
+    return changed
 
 
 def with_login_in_health_check(service: dict[str, Any]) -> dict[str, Any]:
@@ -136,14 +165,6 @@ def _masked(value: Any, name: str = "", *, is_named: bool = False) -> Any:
 
 def _as_json(value: Any) -> str:
     return json.dumps(value, sort_keys=True, separators=(",", ":"), default=str)
-
-
-def _change(before: Any, now: Any) -> str:
-    """For two lists the items in only one of them; the complete lists if only their order differs."""
-    if isinstance(before, list) and isinstance(now, list):
-        gone, new = [one for one in before if one not in now], [one for one in now if one not in before]
-        before, now = (gone, new) if gone or new else (before, now)
-    return " -> ".join(one if isinstance(one, str) else _as_json(one) for one in (before, now))
 
 
 def _flat(value: Any, path: str = "") -> Iterator[tuple[str, Any]]:

@@ -1,6 +1,7 @@
 """How a running service differs from its description, in the operator's terms."""
 
-from collections.abc import Callable, Iterator, Mapping
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -8,12 +9,20 @@ from rmqcluster.rollout.files import file_differences
 from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES
 from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm.compose import stack_file
+from rmqcluster.swarm.compose.stack_label import NOT_SET, Difference, shown
 from rmqcluster.swarm.deploy.up import Prepared
 from rmqcluster.swarm.facts import Service
-from rmqcluster.swarm.project import tls_stages
+from rmqcluster.swarm.project.tls_stages import STAGE_LABEL, TlsStage
 from rmqcluster.swarm.project.worker_wiring import KEY_PREFIX
 
 SIZE = "environment.RMQCLUSTER_SIZE"
+TLS_STAGE = f"deploy.labels.{STAGE_LABEL}"
+# What TLS sets in a service: some keys as a whole, and in others the items that match.
+_TLS_KEYS = re.compile(
+    r"deploy\.labels\.rmqcluster\.tls|names\.tls_"
+    r"|environment\.(RMQCLUSTER_TLS|RMQCLUSTER_SERVERS|REDIS_TLS|REDIS_PORT|PGSSL|RABBITMQ_CTL_ERL_ARGS)"
+)
+_TLS_LISTS, _TLS_ITEMS = ("command", "entrypoint", "secrets", "healthcheck.test"), re.compile("tls|_file=|--port")
 _OF_TLS = {"tls_ca": AUTHORITY, "tls_broker_cert": CERTIFICATES, "tls_broker_key": CERTIFICATES}
 UNKNOWN = "was deployed by other means, so what differs is unknown"
 
@@ -22,9 +31,9 @@ def differences(prepared: Prepared, service: Service, content: Callable[[str], b
     """The size apart, which the planner compares itself. `content` reads a config of Swarm by its name."""
     stack, directory = prepared.largest, prepared.project.directory
     label = service.labels.get(stack_file.RENDERED_LABEL)
-    lines = stack_file.differences(stack_file.described(stack, service.name), label, prepared.secret_values)
-    lines = lines and tls_stages.without_wiring(lines)
-    found = [UNKNOWN] if lines is None else [one for line in lines for one in _words(line, stack, directory, content)]
+    changed = stack_file.differences(stack_file.described(stack, service.name), label, prepared.secret_values)
+    lines = (line for change in _without_wiring(changed or ()) for line in _words(change, stack, directory, content))
+    found = [UNKNOWN] if changed is None else lines
     is_stopped = service.replicas == 0 and stack_file.expected_tasks(stack["services"][service.name])
     return tuple(dict.fromkeys([*(["was scaled to zero"] if is_stopped else []), *found]))
 
@@ -44,53 +53,67 @@ def changed_secrets(prepared: Prepared, service: Service) -> tuple[str, ...]:
     return tuple(sorted({_OF_TLS.get(key, key.upper()) for key in changed}))
 
 
+def _without_wiring(changed: Sequence[Difference]) -> Sequence[Difference]:
+    """Without those that only repeat what TLS changes in a service."""
+    if stage := [change for change in changed if change.key == TLS_STAGE]:
+        return [*stage, *(change for change in changed if not _is_wiring(change))]
+    return [change for change in changed if not change.key.startswith(f"{TLS_STAGE}-")] or changed
+
+
+def _is_wiring(change: Difference) -> bool:
+    key, *sides = change
+    return bool(_TLS_KEYS.match(key)) or (key in _TLS_LISTS and any(_TLS_ITEMS.search(shown(side)) for side in sides))
+
+
 def _words(
-    line: str, stack: Mapping[str, Any], directory: Path, content: Callable[[str], bytes | None]
+    change: Difference, stack: Mapping[str, Any], directory: Path, content: Callable[[str], bytes | None]
 ) -> Iterator[str]:
-    key, _, change = line.partition(": ")
-    before, _, after = change.partition(" -> ")
+    key, before, after = change
     named = key.removeprefix("names.")
-    if key == SIZE:
+    if key == SIZE or (key == "secrets" and _only_of_tasks(before) and _only_of_tasks(after)):
         return
-    if key == "image":
-        yield f"image: {_short(before)} -> {_short(after)}"
+    if key == TLS_STAGE:
+        yield str(Difference("TLS", *(TlsStage.OFF if side is NOT_SET else side for side in (before, after))))
+    elif key == "image":
+        yield str(Difference(key, _short(before), _short(after)))
     elif key == "ports" and (ports := _ports(before, after)):
         yield from ports
     elif key == "deploy.placement.constraints":
-        yield f"placement: {change}"
+        yield str(Difference("placement", before, after))
     elif named != key and named.startswith(KEY_PREFIX):
-        what = "added" if before == "not set" else "removed" if after == "not set" else "changed"
+        what = "added" if before is NOT_SET else "removed" if after is NOT_SET else "changed"
         yield f"task secret {named.removeprefix(KEY_PREFIX)}: {what}"
-    elif key == "secrets" and _only_of_tasks(before) and _only_of_tasks(after):
-        return
     elif named != key and named in stack.get("secrets", ()):
-        yield f"secret {named.upper()}: {'added' if before == 'not set' else 'changed'}"
+        yield f"secret {named.upper()}: {'added' if before is NOT_SET else 'changed'}"
     elif named != key and (file := (stack.get("configs", {}).get(named) or {}).get("file")):
-        yield from file_differences(Path(file).name, content(before), (directory / file).read_bytes())
-    elif key.startswith("environment.") and (before or "not set") != (after or "not set"):
-        yield f"{key.removeprefix('environment.')}: {before or 'not set'} -> {after or 'not set'}"
+        old = content(before) if isinstance(before, str) else None
+        yield from file_differences(Path(file).name, old, (directory / file).read_bytes())
+    elif key.startswith("environment.") and not (before in ("", NOT_SET) and after in ("", NOT_SET)):
+        yield str(
+            Difference(key.removeprefix("environment."), *(NOT_SET if side == "" else side for side in (before, after)))
+        )
     else:
-        yield line
+        yield str(change)
 
 
-def _only_of_tasks(mounts: str) -> bool:
-    """Of a list in JSON: each task secret has a line of its own."""
+def _only_of_tasks(mounts: Any) -> bool:
+    """Each task secret has a line of its own."""
     try:
-        return all(one["source"].startswith(KEY_PREFIX) for one in parse_json(mounts))
-    except (ValueError, KeyError, TypeError):
+        return all(mount["source"].startswith(KEY_PREFIX) for mount in mounts)
+    except (KeyError, TypeError):
         return False
 
 
-def _ports(before: str, after: str) -> list[str]:
-    """Of two lists in JSON; nothing if more than the ports' numbers differs."""
+def _ports(before: Any, after: Any) -> list[str]:
+    """Nothing if more than the ports' numbers differs."""
     try:
-        old, new = ({f"{one['published']} for {one['target']}" for one in parse_json(side)} for side in (before, after))
-    except (ValueError, KeyError, TypeError):
+        old, new = ({f"{port['published']} for {port['target']}" for port in side} for side in (before, after))
+    except (KeyError, TypeError):
         return []
     closed = [f"port {one}: no longer published" for one in sorted(old - new)]
     return [] if old & new else [*closed, *(f"port {one}: published" for one in sorted(new - old))]
 
 
-def _short(image: str) -> str:
-    name, marker, digest = image.partition("sha256:")
+def _short(image: Any) -> str:
+    name, marker, digest = shown(image).partition("sha256:")
     return f"{name}{marker}{digest[:12]}"

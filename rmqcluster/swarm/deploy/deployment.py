@@ -1,21 +1,20 @@
 """What comes before and after a rollout on Swarm: the refusals that only Swarm has, and the tidying up."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
-from rmqcluster.errors import CommandFailed, OperationRefused
+from rmqcluster.errors import CommandFailed
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.rotation import end_rotation
-from rmqcluster.swarm.deploy import drain, external_volumes, refusals, rotation, tls, validation
+from rmqcluster.swarm.deploy import drain, refusals, tls, validation
 from rmqcluster.swarm.deploy.inside import POSTGRES, Inside, postgres_tool
 from rmqcluster.swarm.deploy.platform import EARLY, SwarmPlatform
 from rmqcluster.swarm.deploy.up import Prepared
 from rmqcluster.swarm.engine.client import Engine
 from rmqcluster.swarm.facts import MEMBERS, ROLE_LABEL, Service
-from rmqcluster.swarm.images import image_changes, image_facts
+from rmqcluster.swarm.images import image_changes
 from rmqcluster.swarm.project import preflight, tls_stages
 
 
@@ -23,7 +22,7 @@ def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside) -> Rollout
     """Changes nothing. The files are validated if a member would be started with them."""
     engine, project = inside.engine, prepared.project
     services = engine.services(project.stack)
-    refused = tuple(_refusals(prepared, services, inside))
+    refused = tuple(refusals.refusals(prepared, services, inside))
     found = Observer(platform).plan()
     checked = validation.Validated()
     if any(name in MEMBERS for step in found.steps for name in step.names):
@@ -35,24 +34,6 @@ def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside) -> Rollout
         afterwards=(*found.afterwards, *(tls_stages.notes(project.tls, services) if found.steps else ())),
         warnings=(*unbuilt, *checked.warnings, *found.warnings, *_strays(prepared, services), *tls.warnings(project)),
     )
-
-
-def _refusals(prepared: Prepared, services: Mapping[str, Service], inside: Inside) -> Iterator[str]:
-    engine = inside.engine
-    checks: list[Callable[[], None]] = [
-        partial(refusals.two_halves, prepared.stack, services),
-        partial(refusals.tls_with_rotation, prepared.stack, services),
-        partial(refusals.lost_task_secrets, prepared.project, prepared.stack, services),
-        partial(refusals.first_start, prepared.stack, services, inside),
-    ]
-    for check in checks if services else ():
-        try:
-            check()
-        except OperationRefused as error:
-            yield str(error)
-    yield from rotation.refusals(prepared, services)
-    yield from image_facts.refusals(engine, prepared.given, prepared.stack, services)
-    yield from external_volumes.refusals(engine, prepared.project.stack, prepared.stack, services)
 
 
 def _strays(prepared: Prepared, services: Mapping[str, Service]) -> Iterator[str]:

@@ -4,30 +4,22 @@ A port opens before any service uses it, and closes when none does. So each dire
 off -> both -> only, and only -> unused -> off.
 """
 
-import re
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import StrEnum
-from itertools import permutations
 
 from rmqcluster.config import parse
 from rmqcluster.pki.model import PemFiles, Trust
-from rmqcluster.swarm.compose.stack_label import NOT_SET
 from rmqcluster.swarm.facts import BROKER_ROLE, POSTGRES_ROLE, REDIS_ROLE, ROLE_LABEL, Service
-from rmqcluster.swarm.project.ports import REDIS_PORTS
 
 STAGE_LABEL = "rmqcluster.tls"
 TRUSTS, NEEDS, EXPIRES, ORIGIN = (f"{STAGE_LABEL}-{what}" for what in ("trusts", "needs", "expires", "origin"))
 TLS_CA_FILE = "/run/secrets/tls_ca"  # in each container that has TLS
 GENERATED, GIVEN = "generated", "given"
 SERVERS, CLIENTS = (BROKER_ROLE, REDIS_ROLE, POSTGRES_ROLE), ("scheduler", "worker")
-_WIRING = re.compile(
-    r"deploy\.labels\.rmqcluster\.tls|names\.tls_|(command|entrypoint|secrets|healthcheck\.test): .*(tls|_file=|--port)"
-    r"|environment\.(RMQCLUSTER_TLS|RMQCLUSTER_SERVERS|REDIS_TLS|REDIS_PORT|PGSSL|RABBITMQ_CTL_ERL_ARGS)"
-)
 
 
 class TlsStage(StrEnum):
@@ -69,25 +61,6 @@ def setting(text: str) -> TlsStage:
         return TlsStage.ONLY if parse.boolean(text) else TlsStage.OFF
     except ValueError:
         raise ValueError("1, both or 0") from None
-
-
-def without_wiring(lines: Sequence[str]) -> tuple[str, ...]:
-    """A service's differences without those that only repeat what TLS changes in it."""
-    stage = f"deploy.labels.{STAGE_LABEL}: "
-    changed = [
-        f"TLS: {one.removeprefix(stage).replace(NOT_SET, TlsStage.OFF)}" for one in lines if one.startswith(stage)
-    ]
-    if changed:
-        return (*changed, *(one for one in lines if not _WIRING.match(one)))
-    others = [one for one in lines if not one.startswith(f"deploy.labels.{STAGE_LABEL}-")]
-    return tuple(others or lines)
-
-
-def is_redis_port(line: str) -> bool:
-    """Is this difference of a member only the move between the two ports of the stack's Redis? It has both by then."""
-    return line in (
-        f"environment.REDIS_PORT: {one} -> {other}" for one, other in permutations((NOT_SET, REDIS_PORTS.tls))
-    )
 
 
 def stage_of(service: Service) -> str:

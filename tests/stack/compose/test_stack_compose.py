@@ -166,12 +166,13 @@ def test_a_secret_is_in_no_label_and_no_difference(place, use):
     assert "canary-2" in stack_file.text(now)
     assert "canary" not in label(before, "app") + str(differences)
     assert list(map(len, differences)) == [1, 1]
-    assert changes(before, before) == stack_file.differences(stack_file.described(before, "app"), plain) == ()
+    assert changes(before, before) == stack_file.differences(stack_file.described(before, "app"), plain) == []
 
 
 def test_a_secret_that_only_an_old_label_has_is_not_shown():
     old = json.dumps({"image": "x", "environment": {"DB": SECRETS["POSTGRES_PASS"]}})
-    assert stack_file.differences({"image": "x"}, old, SECRETS.values()) == ("environment.DB: (secret) -> not set",)
+    (change,) = stack_file.differences({"image": "x"}, old, SECRETS.values())
+    assert str(change) == "environment.DB: (secret) -> not set"
 
 
 def test_what_an_earlier_release_deployed_does_not_differ(tmp_path):
@@ -185,11 +186,11 @@ def test_what_an_earlier_release_deployed_does_not_differ(tmp_path):
 
     assert labels.keys() == stack["services"].keys()
     for name, old in labels.items():
-        assert stack_file.differences(stack_file.described(stack, name), old) == (), name
+        assert stack_file.differences(stack_file.described(stack, name), old) == [], name
     assert not stack_label.signs_nothing(labels["rabbitmq1"])
     assert stack["services"]["postgres"]["healthcheck"]["test"][-4:] == ["-U", "scheduler", "-d", "schedulerdb"]
     larger = stack_file.described(mine.having({"RMQCLUSTER_SIZE": "5"}).render(), "rabbitmq1")
-    assert "environment.RMQCLUSTER_SIZE: 3 -> 5" in stack_file.differences(larger, labels["rabbitmq1"])
+    assert ("environment.RMQCLUSTER_SIZE", "3", "5") in stack_file.differences(larger, labels["rabbitmq1"])
 
 
 @pytest.mark.parametrize(

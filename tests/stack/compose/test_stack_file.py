@@ -160,7 +160,7 @@ def test_what_was_deployed_does_not_differ() -> None:
     """A service compared with its own mark differs in nothing, and marking leaves its own labels alone."""
     marked = stack_file.marked({"services": {"one": SERVICE}})["services"]["one"]
 
-    assert stack_file.differences(described(SERVICE), label_of(SERVICE)) == ()
+    assert stack_file.differences(described(SERVICE), label_of(SERVICE)) == []
     assert marked["deploy"]["labels"]["x"] == "y"
     assert stack_file.RENDERED_LABEL not in SERVICE["deploy"]["labels"]  # type: ignore[index]
 
@@ -169,7 +169,7 @@ def test_every_difference_is_one_line() -> None:
     """Changed, new and missing values are reported with both sides, in order."""
     now = {**SERVICE, "image": "a:2", "environment": {"B": "2"}, "ports": [{"target": 2}]}
 
-    assert stack_file.differences(described(now), label_of(SERVICE)) == (
+    assert tuple(map(str, stack_file.differences(described(now), label_of(SERVICE)))) == (
         "environment.A: 1 -> not set",
         "environment.B: not set -> 2",
         "image: a:1 -> a:2",
@@ -181,8 +181,9 @@ def test_of_a_list_only_what_changes_is_told() -> None:
     """A port that is published beside the others is not hidden behind them; another order is reported as a whole."""
     one, two = {"published": 15672}, {"published": 5672}
 
-    def told(before: list[object], now: list[object]) -> tuple[str, ...] | None:
-        return stack_file.differences(described({**SERVICE, "ports": now}), label_of({**SERVICE, "ports": before}))
+    def told(before: list[object], now: list[object]) -> tuple[str, ...]:
+        changed = stack_file.differences(described({**SERVICE, "ports": now}), label_of({**SERVICE, "ports": before}))
+        return tuple(map(str, changed))
 
     assert told([one], [one, two]) == ('ports: [] -> [{"published":5672}]',)
     assert told([1, 2], [2, 1]) == ('ports: [{"target":1},{"target":2}] -> [{"target":2},{"target":1}]',)

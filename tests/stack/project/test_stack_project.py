@@ -281,7 +281,7 @@ def differing(now: stack_file.Stack, marked: stack_file.Stack) -> dict[str, tupl
         label = marked["services"][name]["deploy"]["labels"][stack_file.RENDERED_LABEL]
         lines = stack_file.differences(stack_file.described(now, name), label)
         assert lines is not None
-        found[name] = lines
+        found[name] = tuple(map(str, lines))
     return {name: lines for name, lines in found.items() if lines}
 
 

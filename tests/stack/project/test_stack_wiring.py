@@ -58,7 +58,7 @@ def test_no_fog_anywhere(place):
     assert project.amqp_url(mine, place / ".env", "h:1").endswith("@h:1/a%2Fb")
     for name, one in marked["services"].items():
         label = one["deploy"]["labels"][stack_file.RENDERED_LABEL]
-        assert stack_file.differences(stack_file.described(stack, name), label) == ()
+        assert stack_file.differences(stack_file.described(stack, name), label) == []
 
 
 PASSWORD, URL = {"REDIS_PASS_FILE": "/run/secrets/redis_pass"}, {"REDIS_URL_FILE": "/run/secrets/redis_url"}
