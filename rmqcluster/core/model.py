@@ -175,6 +175,7 @@ class ChangeNote:
 
     text: str
     node: str = ""  # the member that is being restarted now
+    command: str = ""  # set by one that may run within another change, to recognise its own note
 
 
 @dataclass(frozen=True, slots=True)

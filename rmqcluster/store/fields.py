@@ -156,7 +156,7 @@ claim = record(Claim, {word: "cluster_id instance", node: "node", number: "epoch
 founded = record(Record, {word: "cluster_id", number: "epoch", node_or_nobody: "founder"})  # rebuilt: no founder
 lease = record(Lease, {node: "node", word: "instance", number: "epoch"})
 owner = record(NameOwner, {word: "instance", number: "sequence"})
-change = record(ChangeNote, {text: "text node"})
+change = record(ChangeNote, {text: "text node"}, later={text: "command"})
 operation = record(
     Operation,
     {

@@ -166,9 +166,9 @@ class RedisStore:
     def resume(self) -> None:
         self._act(lambda contents: contents.drop(self._keys.paused))
 
-    def note_change(self, text: str, seconds: float, node: str = "") -> None:
+    def note_change(self, text: str, seconds: float, node: str = "", command: str = "") -> None:
         """Name the running change in the status for so long; `node` is the member that is being restarted now."""
-        note = ChangeNote(printable(text), printable(node))
+        note = ChangeNote(printable(text), printable(node), command)
         self._act(lambda contents: contents.put(self._keys.change, note, seconds))
 
     def end_change(self) -> None:
