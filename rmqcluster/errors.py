@@ -67,7 +67,11 @@ class CommandFailed(RmqclusterError):
 
 
 class OperationRefused(RmqclusterError):
-    """An operation was refused by a guard. Nothing was changed."""
+    """An operation was refused by a guard. Nothing was changed. `code` tells programs why."""
+
+    def __init__(self, *args: object, code: str = "refused") -> None:
+        super().__init__(*args)
+        self.code = code
 
 
 class WrongArgument(RmqclusterError):

@@ -114,7 +114,7 @@ class OperationRunner:
             self._memory.act_failed_at = self._clock.monotonic()  # retried soon, as nothing failed
             self._tell("waiting", f"{operation.kind} was not begun yet: {reason}", operation.id)
         except OperationRefused as refusal:
-            self._end(EndOperation(operation, "refused", str(refusal), rule), failed=True)
+            self._end(EndOperation(operation, "refused", str(refusal), rule, refusal.code), failed=True)
         except (StoreUnavailable, NotSeen) as error:
             self._memory.undone(step(operation, act.part))  # nothing was begun: it is retried
             self._fail("failed", f"{operation.kind} was not begun: {error}", operation)
@@ -202,10 +202,11 @@ class OperationRunner:
         critical = q.critical_without(report, self._me)
         if critical:
             small = all(len(one.members) == 2 for one in report.queues if one.label in critical)
-            lasting = small and q.METADATA_STORE not in critical
-            do = f"{TOO_FEW_REPLICAS} to serve without it; add one, or stop it without a drain"
-            do = do if lasting else "try again when they are caught up"
-            raise OperationRefused(f"{self._me} is needed by {u.listed(critical)}: {do}")
+            needed = f"{self._me} is needed by {u.listed(critical)}"
+            if small and q.METADATA_STORE not in critical:
+                do = "too few replicas to serve without it; add one, or stop it without a drain"
+                raise OperationRefused(f"{needed}: {do}", code=TOO_FEW_REPLICAS)
+            raise OperationRefused(f"{needed}: try again when they are caught up")
         self._memory.drained = True  # even if the outcome is unknown: no leader or replica is moved there
         try:
             self._commands.drain()

@@ -149,6 +149,7 @@ class EndOperation:
     outcome: str
     text: str
     rule: int = 0  # by which it ended or was carried out
+    code: str = ""  # of a refusal
 
 
 @dataclass(frozen=True, slots=True)

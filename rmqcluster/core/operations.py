@@ -18,7 +18,8 @@ GROW_SECONDS = 600.0
 COMMAND_SECONDS = 300.0
 RELOCATE_SECONDS = 300.0  # how long one operation moves replicas; the next one continues
 UNFINISHED = "more replicas have to move than one operation has time for"
-TOO_FEW_REPLICAS = "too few replicas"  # in the refusal of a drain that no waiting helps
+# Codes of refusals that no waiting helps: of a drain, and of a switch of the cookie.
+TOO_FEW_REPLICAS, NO_KEYRING = "too-few-replicas", "no-keyring"
 LATE = "it was requested long before it was read here and may have been carried out: repeat it if it is still wanted"
 
 

@@ -62,6 +62,7 @@ class Event:
     operation: str = ""  # id of the operation that this is about
     at: float = 0.0  # Unix time, given by the store when read
     id: str = ""
+    code: str = ""  # of a refusal; members up to 3e90991c send none
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +96,7 @@ def event_for(action: LoggedAction, node: str) -> Event:
         return Event(action.by, "operation", text, epoch=action.epoch, operation=action.id)
     if isinstance(action, a.EndOperation):
         ended = action.operation
-        return Event(node, action.outcome, action.text, action.rule, ended.epoch, ended.id)
+        return Event(node, action.outcome, action.text, action.rule, ended.epoch, ended.id, code=action.code)
     operation = action.operation.id if action.operation is not None else ""
     return Event(node, "done", action.reason, epoch=action.epoch, operation=operation)
 

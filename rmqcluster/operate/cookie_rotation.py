@@ -9,9 +9,9 @@ from rmqcluster.broker.node.cookie_switch import CookieSwitch
 from rmqcluster.config.keyring import keyring
 from rmqcluster.config.settings import Secret
 from rmqcluster.control import members
+from rmqcluster.core.operations import NO_KEYRING
 from rmqcluster.errors import Busy, CommandFailed, ConfigurationError, OperationRefused
 from rmqcluster.operate.session import Session
-from rmqcluster.rollout.rotation import CANNOT_FOLLOW
 from rmqcluster.store.redis_store import RedisStore
 
 
@@ -70,7 +70,8 @@ class CookieRotation:
                 if self._brokers.has_keyring(node, cookie):
                     return cookie
                 raise OperationRefused(
-                    f"{node} does not run under this release of rmqcluster, so it {CANNOT_FOLLOW}. "
-                    "Update or restart the members first, with the cookie that they have"
+                    f"{node} does not run under this release of rmqcluster, so it cannot follow a change of the "
+                    "cookie. Update or restart the members first, with the cookie that they have",
+                    code=NO_KEYRING,
                 )
         return None

@@ -8,7 +8,7 @@ import os
 import socket
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from rmqcluster.control.request import OperationRequest, executor_in_words, submit
@@ -40,9 +40,11 @@ class OperationOutcome:
     text: str
     exit_code: ExitCode
     interrupted: bool = False  # the operator stopped waiting
+    code: str = ""  # of a refusal
 
     def as_json(self) -> dict[str, object]:
-        return self.wanted.as_json(self.operation, self.by, self.word, self.text)
+        document = self.wanted.as_json(self.operation, self.by, self.word, self.text)
+        return {**document, "code": self.code} if self.code else document
 
 
 def operator() -> str:
@@ -143,7 +145,7 @@ class _Following:
             self._gone_at = self._end = None
             return self._overdue() if self._elapsed > self._seconds + self._patience else None
         if self._end is not None and self._end.kind in ENDS:
-            return self._outcome(self._end.kind, self._end.text, ExitCode.DEGRADED)
+            return replace(self._outcome(self._end.kind, self._end.text, ExitCode.DEGRADED), code=self._end.code)
         if self._elapsed >= self._seconds - SOON_SECONDS:
             return self._overdue()
         self._gone_at = time.monotonic() if self._gone_at is None else self._gone_at

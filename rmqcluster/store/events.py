@@ -25,6 +25,7 @@ def to_fields(event: Event, key: str, cookie: Secret) -> list[str]:
         "rule": str(event.rule),
         "epoch": str(event.epoch),
         "operation": printable(event.operation, WORD_LIMIT),
+        **({"code": printable(event.code, WORD_LIMIT)} if event.code else {}),
     }
     return [text for pair in {**fields, "mac": _mac(fields, key, cookie)}.items() for text in pair]
 
@@ -61,6 +62,7 @@ def from_row(row: Row, key: str, cookie: Secret | None, others: Collection[Secre
         operation=printable(fields.get("operation", ""), WORD_LIMIT) if signed else "",
         at=_number(row_id.partition("-")[0]) / 1000,
         id=row_id,
+        code=printable(fields.get("code", ""), WORD_LIMIT) if signed else "",
     )
 
 

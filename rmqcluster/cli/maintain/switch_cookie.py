@@ -9,7 +9,7 @@ from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.config.secrets import read_secret_file
 from rmqcluster.config.settings import Secret
 from rmqcluster.config.table import ERLANG_COOKIE
-from rmqcluster.errors import WrongArgument
+from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.operate.cookie_rotation import CookieRotation
 
 
@@ -27,12 +27,16 @@ def switch_cookie(session: Session, file: Path | None, plan: bool, yes: bool, as
     if file is None and not plan:
         raise click.UsageError("name the FILE with the new cookie")
     with closing(CookieRotation(session, _read(file) if file else None)) as rotation:
-        if plan:
-            nodes, words = list(rotation.check()), "can switch to another cookie"
-        else:
-            if not yes:
-                click.confirm("Each member has to be configured with the new cookie afterwards. Continue?", abort=True)
-            nodes, words = rotation.run(), "switched. Now configure the new cookie, and restart one member at a time"
+        if not (plan or yes):
+            click.confirm("Each member has to be configured with the new cookie afterwards. Continue?", abort=True)
+        try:
+            nodes = list(rotation.check()) if plan else rotation.run()
+        except OperationRefused as refusal:
+            if as_json:
+                echo_json({"code": refusal.code})
+            raise
+    switched = "switched. Now configure the new cookie, and restart one member at a time"
+    words = "can switch to another cookie" if plan else switched
     if as_json:
         echo_json({"members": nodes})
     else:
