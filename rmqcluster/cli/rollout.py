@@ -12,7 +12,7 @@ from rmqcluster.cli.session import echo_json
 from rmqcluster.cli.terminal import waiting_for
 from rmqcluster.errors import ExitCode, OperationRefused, WrongArgument
 from rmqcluster.rollout.loop import Rollout
-from rmqcluster.rollout.model import SIZES, RolloutPlan
+from rmqcluster.rollout.model import SIZES, Consent, RolloutPlan
 from rmqcluster.rollout.platform import Platform
 from rmqcluster.rollout.text import plan_text, refusal_text
 
@@ -24,7 +24,7 @@ class PlanOptions:
     only_plan: bool = False
     as_json: bool = False
     yes: bool = False
-    agreed: tuple[str, ...] = ()  # consent that typing the command gives
+    agreed: tuple[Consent, ...] = ()  # consent that typing the command gives
 
 
 def plan_options(function: F) -> F:
@@ -69,7 +69,7 @@ def show(plan: RolloutPlan, options: PlanOptions, *, unchanged: str, where: str 
 
 def agree(plan: RolloutPlan, options: PlanOptions) -> None:
     """Ask if a step needs consent. Raises click.Abort for anything but yes."""
-    reasons = dict.fromkeys(step.consent for step in plan.steps if step.consent not in ("", *options.agreed))
+    reasons = dict.fromkeys(str(step.consent) for step in plan.steps if step.consent not in (None, *options.agreed))
     if reasons and not options.yes:
         click.confirm(f"This needs your consent ({'; '.join(reasons)}; --yes or YES=1 gives it). Continue?", abort=True)
 

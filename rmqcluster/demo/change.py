@@ -12,9 +12,8 @@ from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.platform import WantedDemo
 from rmqcluster.demo.state import MARKER, DemoState, NodeState, tls_environment
 from rmqcluster.errors import NotRunning
-from rmqcluster.rollout.model import SIZES, RolloutPlan
-from rmqcluster.rollout.planner import IRREVERSIBLE
-from rmqcluster.rollout.questions import last_words
+from rmqcluster.rollout.model import SIZES, Consent, RolloutPlan
+from rmqcluster.rollout.results import last_words
 from rmqcluster.strict_json import parse_json
 
 VALIDATE_SECONDS = 120.0
@@ -56,7 +55,7 @@ def with_consent(plan: RolloutPlan, demo: DemoState, wanted: WantedDemo) -> Roll
     if _target(wanted) <= (versions.series(rabbitmq.of_demo(demo).version) or (0, 0)):
         return plan
     steps = (
-        replace(one, consent=one.consent or IRREVERSIBLE) if platform.NUMBERS.keys() & one.names else one
+        replace(one, consent=one.consent or Consent.IRREVERSIBLE) if platform.NUMBERS.keys() & one.names else one
         for one in plan.steps
     )
     return replace(plan, steps=tuple(steps))

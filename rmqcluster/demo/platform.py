@@ -24,14 +24,8 @@ from rmqcluster.errors import NotRunning, PlatformUnavailable, RmqclusterError
 from rmqcluster.rollout.files import file_differences, permitted_features
 from rmqcluster.rollout.model import COOKIE, SIZES, Companion, Credential, Deployment, Intent, Seat
 from rmqcluster.rollout.platform import CommandOutput
-from rmqcluster.rollout.rotation import (
-    CERTIFICATES,
-    CREDENTIALS,
-    POSTGRES_PASS,
-    REDIS_PASS,
-    check_switched,
-    end_rotation,
-)
+from rmqcluster.rollout.results import check_switched
+from rmqcluster.rollout.rotation import CERTIFICATES, CREDENTIALS, POSTGRES_PASS, REDIS_PASS, end_rotation
 
 NUMBERS = {f"rmq{number}": number for number in range(1, max(SIZES) + 1)}
 SERVICES, TASKS, SECRETS = ("redis", "epmd"), "tasks", "secrets"
@@ -144,7 +138,7 @@ class DemoPlatform:
     def install(self, credential: str) -> None:
         if credential == COOKIE:
             file = self.demo.next_secret_file("cookie")
-            check_switched(self.invoke(("switch-cookie", str(file), "--yes"), SWITCH_SECONDS))
+            check_switched(self.invoke(("switch-cookie", str(file), "--yes", "--json"), SWITCH_SECONDS))
         elif credential == REDIS_PASS:
             rotation.install_redis(self.demo, keep_old=True)
         else:

@@ -15,7 +15,8 @@ from rmqcluster.rollout.background import repeating
 from rmqcluster.rollout.model import Observed, RolloutPlan, Step, StepKind
 from rmqcluster.rollout.moves import Await, Deploy, Failing, Install, Invoke, NextMove, Remember, Undeploy
 from rmqcluster.rollout.platform import Platform
-from rmqcluster.rollout.questions import Observer, last_words
+from rmqcluster.rollout.questions import Observer
+from rmqcluster.rollout.results import last_words, refusal_code
 
 WAIT_SECONDS = 600.0  # for one move; long enough for replicas with a backlog to catch up
 COMMAND_SECONDS = 3600.0  # moving replicas copies their data
@@ -112,7 +113,7 @@ class Rollout:
         # The plan that was agreed to may have been made while the cluster could not be asked.
         if step.kind in (StepKind.FLAGS, StepKind.RESTART, StepKind.ADD) and (refusals := upgrade.refusals(found)):
             raise OperationRefused(f"{refusals[0]}. Nothing further was changed")
-        if not self._yes and step.consent not in ("", *(one.consent for one in self._plan.steps)):
+        if not self._yes and step.consent not in (None, *(one.consent for one in self._plan.steps)):
             raise OperationRefused(
                 f"the next step ({step.words}: {step.consent}) was not in the plan. Type again: {self._command}"
             )
@@ -167,8 +168,10 @@ class Rollout:
         if said.code == ExitCode.OK:
             return ""
         if said.code == ExitCode.TRY_AGAIN:
-            return f"{command} has to wait: {words.partition(' since ')[0]}"
-        if command == "drain" and TOO_FEW_REPLICAS in words:
+            # Its own words count the seconds, and would be told anew at each attempt.
+            operation = self._observer.survey(*self._note).operation
+            return f"{command} has to wait: {f'busy: {operation}' if operation else words}"
+        if command == "drain" and refusal_code(said) == TOO_FEW_REPLICAS:
             self._tell(f"not drained, and these queues pause until it is back: {words}")
             return ""
         if command == "retire" and (refusals := self._observer.retire_refusals(arguments[1:-1], unknown=False)):

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
-from enum import StrEnum
+from enum import Enum, StrEnum, auto
 
 from rmqcluster.rollout.survey import Survey
 from rmqcluster.strict_json import parse_json
@@ -139,12 +139,34 @@ class StepKind(StrEnum):
     SPREAD = "spread"
 
 
+class Consent(Enum):
+    """Why the operator has to agree to a step."""
+
+    IRREVERSIBLE = auto()
+    OUTAGE = auto()
+    SHRINKS = auto()
+    DOWNGRADE = auto()
+    NEW_SECRET = auto()
+
+    def __str__(self) -> str:
+        return CONSENT_WORDS[self]
+
+
+CONSENT_WORDS = {
+    Consent.IRREVERSIBLE: "cannot be undone",
+    Consent.OUTAGE: "an outage",
+    Consent.SHRINKS: "shrinks the cluster",
+    Consent.DOWNGRADE: "a downgrade",
+    Consent.NEW_SECRET: "replaces a secret",
+}
+
+
 @dataclass(frozen=True, slots=True)
 class Step:
     kind: StepKind
     names: tuple[str, ...]
     words: str
-    consent: str = ""  # why the operator has to agree
+    consent: Consent | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,4 +181,5 @@ class RolloutPlan:
     warnings: tuple[str, ...] = ()
 
     def as_json(self) -> dict[str, object]:
-        return asdict(replace(self, steps=(), effects=(), afterwards=()) if self.refusals else self)
+        plan = replace(self, steps=(), effects=(), afterwards=()) if self.refusals else self
+        return asdict(plan) | {"steps": [asdict(step) | {"consent": str(step.consent or "")} for step in plan.steps]}

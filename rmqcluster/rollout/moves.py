@@ -6,8 +6,8 @@ Each move either changes what is observed or can be repeated, so a rollout may b
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from rmqcluster.rollout import planner, rotation
-from rmqcluster.rollout.model import COOKIE, Intent, Observed, Seat, Step, StepKind, Underway
+from rmqcluster.rollout import rotation
+from rmqcluster.rollout.model import COOKIE, Consent, Intent, Observed, Seat, Step, StepKind, Underway
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +77,7 @@ def last_move(o: Observed) -> NextMove | None:
 
 
 def drain(seat: Seat) -> Invoke:
-    return Invoke(("drain", seat.node, "--yes"))
+    return Invoke(("drain", seat.node, "--yes", "--json"))
 
 
 def _deploy(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
@@ -111,7 +111,7 @@ def _restart(o: Observed, step: Step, done: list[NextMove]) -> NextMove:
         away = [node for node in o.survey.listed or () if not o.survey.member(node).ready and node != seat.node]
         blocked = (_failing(o) or Await(f"{away[0]} does not serve")) if away else None
         return blocked or _begin(o, [seat]) or Deploy(step.names)
-    is_drainable = step.consent != planner.OUTAGE and drain(seat) not in done
+    is_drainable = step.consent is not Consent.OUTAGE and drain(seat) not in done
     return _not_whole(o) or _begin(o, [seat]) or (drain(seat) if is_drainable else Deploy(step.names))
 
 

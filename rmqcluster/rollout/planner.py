@@ -9,9 +9,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 
 from rmqcluster.rollout import rotation, upgrade
-from rmqcluster.rollout.model import Companion, Observed, RolloutPlan, Seat, Step, StepKind
+from rmqcluster.rollout.model import Companion, Consent, Observed, RolloutPlan, Seat, Step, StepKind
 
-IRREVERSIBLE, OUTAGE, SHRINKS = "cannot be undone", "an outage", "shrinks the cluster"
 REDUNDANT = 3  # members, so that a majority serves without one of them
 
 
@@ -52,7 +51,7 @@ def steps(o: Observed) -> tuple[Step, ...]:
         *(_restart(o, one, members) for one in first),
         *(_step(StepKind.ADD, [one], "add {}") for one in added),
         *(_restart(o, one, members + len(added)) for one in rolled if one not in first),
-        _step(StepKind.RETIRE, leaving, "move all replicas off {}, which leave the cluster", SHRINKS),
+        _step(StepKind.RETIRE, leaving, "move all replicas off {}, which leave the cluster", Consent.SHRINKS),
         _step(StepKind.REMOVE, [*leaving, *surplus], "remove {}; volumes stay"),
         _spread(o, added),
         *_installs(o, early=False),
@@ -119,13 +118,17 @@ def _restart_order(o: Observed, seat: Seat) -> tuple[bool, bool, bool]:
 def _restart(o: Observed, seat: Seat, members: int) -> Step:
     name = f"{seat.name} (the master)" if seat.node == o.survey.master and members > 1 else seat.name
     if members < REDUNDANT:
-        return Step(StepKind.RESTART, (seat.name,), f"restart {name}", OUTAGE)
+        return Step(StepKind.RESTART, (seat.name,), f"restart {name}", Consent.OUTAGE)
     return Step(StepKind.RESTART, (seat.name,), f"drain, restart and catch up {name}")
 
 
 def _full_stop(seats: Sequence[Seat]) -> Step | None:
     names, why = tuple(one.name for one in seats), next((one.together for one in seats if one.together), "")
-    return Step(StepKind.FULL_STOP, names, f"restart {', '.join(names)} together: {why}", OUTAGE) if seats else None
+    return (
+        Step(StepKind.FULL_STOP, names, f"restart {', '.join(names)} together: {why}", Consent.OUTAGE)
+        if seats
+        else None
+    )
 
 
 def _installs(o: Observed, *, early: bool) -> list[Step]:
@@ -134,14 +137,14 @@ def _installs(o: Observed, *, early: bool) -> list[Step]:
     new = {name for name, begun in found.intent.rotating.items() if found.fingerprints.get(name, "") == begun}
     due = [one for one in found.credentials if one.early == early]
     return [
-        Step(StepKind.INSTALL, (one.name,), one.words, "" if one.name in new else rotation.NEW_SECRET) for one in due
+        Step(StepKind.INSTALL, (one.name,), one.words, None if one.name in new else Consent.NEW_SECRET) for one in due
     ]
 
 
 def _flags(o: Observed) -> Step | None:
     flags = upgrade.flags_to_enable(o)
     words = f"enable the feature flags of the running RabbitMQ: {', '.join(flags)}"
-    return Step(StepKind.FLAGS, (), words, IRREVERSIBLE) if flags else None
+    return Step(StepKind.FLAGS, (), words, Consent.IRREVERSIBLE) if flags else None
 
 
 def _spread(o: Observed, added: Sequence[Seat]) -> Step | None:
@@ -149,7 +152,9 @@ def _spread(o: Observed, added: Sequence[Seat]) -> Step | None:
     return Step(StepKind.SPREAD, (), "spread replicas and leaders over all members") if is_due else None
 
 
-def _step(kind: StepKind, things: Iterable[Seat | Companion], words: str, consent: str = "") -> Step | None:
+def _step(
+    kind: StepKind, things: Iterable[Seat | Companion], words: str, consent: Consent | None = None
+) -> Step | None:
     names = tuple(one.name for one in things)
     return Step(kind, names, words.format(", ".join(names)), consent) if names else None
 
@@ -176,7 +181,7 @@ def _effects(found: Sequence[Step]) -> Iterator[str]:
     kinds = {step.kind for step in found}
     if StepKind.FULL_STOP in kinds:
         yield "No client is served until the members are back. Confirmed messages stay."
-    elif any(step.consent == OUTAGE for step in found):
+    elif any(step.consent is Consent.OUTAGE for step in found):
         yield "No client is served while a member restarts: the cluster has too few members for a majority without it."
     elif StepKind.RESTART in kinds:
         yield "Clients of each restarted member reconnect. One member is away at a time, and so are its classic queues."

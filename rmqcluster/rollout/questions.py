@@ -1,15 +1,14 @@
 """Asks the cluster, by commands that the platform runs inside it. Changes nothing."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any
 
 from rmqcluster.errors import ExitCode, PlatformUnavailable
 from rmqcluster.rollout import planner, survey, upgrade
 from rmqcluster.rollout.model import COOKIE, FeatureFacts, Observed, RolloutPlan, StepKind
-from rmqcluster.rollout.platform import CommandOutput, Platform
+from rmqcluster.rollout.platform import Platform
+from rmqcluster.rollout.results import document, last_words
 from rmqcluster.rollout.survey import Survey
-from rmqcluster.strict_json import parse_json
 
 ANSWER_SECONDS = 90.0
 OLD_IMAGE = "the image has an older rmqcluster, which cannot {}. Type:  make build"
@@ -59,7 +58,7 @@ class Observer:
     def retire_refusals(self, nodes: Sequence[str], *, unknown: bool = True) -> list[str]:
         """What no waiting cures. With `unknown`, a question that is not answered refuses as well."""
         said = self._platform.invoke(("retire", "--plan", "--json", *nodes), ANSWER_SECONDS)
-        found = _document(said).get("refusals")
+        found = document(said).get("refusals")
         if isinstance(found, list):
             return [str(one) for one in found]
         return [f"the queues on {', '.join(nodes)} cannot be read: {last_words(said)}"] if unknown else []
@@ -74,27 +73,14 @@ class Observer:
                 whole = self._platform.invoke(("wait", "--whole", "--timeout", "0"), ANSWER_SECONDS)
                 lacking = "" if whole.code == ExitCode.OK else whole.err.partition("\n")[0] or last_words(whole)
                 said = self._platform.invoke(("status", "--json"), ANSWER_SECONDS)
-                return survey.from_status(_document(said), lacking)
-            return survey.from_json(_document(said))
+                return survey.from_status(document(said), lacking)
+            return survey.from_json(document(said))
         except PlatformUnavailable as error:
             return survey.unanswered(str(error))
         except (KeyError, TypeError, AttributeError):
             return survey.unanswered(f"the cluster cannot be asked: {last_words(said)}")
 
     def _read_features(self) -> FeatureFacts:
-        found = _document(self._platform.invoke(("finalize", "--plan", "--json"), ANSWER_SECONDS))
+        found = document(self._platform.invoke(("finalize", "--plan", "--json"), ANSWER_SECONDS))
         lists = (found.get(name) for name in ("enabled", "pending", "deprecated"))
         return FeatureFacts(*(frozenset(one) if isinstance(one, list) else None for one in lists))
-
-
-def last_words(said: CommandOutput) -> str:
-    lines = (said.err.strip() or said.out.strip()).splitlines()
-    return lines[-1].removeprefix("rmqcluster: ") if lines else f"the command exited with {said.code}"
-
-
-def _document(said: CommandOutput) -> Mapping[str, Any]:
-    try:
-        found = parse_json(said.out)
-    except ValueError:
-        return {}
-    return found if isinstance(found, dict) else {}

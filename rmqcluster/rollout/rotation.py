@@ -7,15 +7,13 @@ import re
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from rmqcluster.errors import ExitCode, OperationRefused, PlatformUnavailable, WrongArgument
+from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.rollout.model import COOKIE, Credential, Deployment, Observed
-from rmqcluster.rollout.platform import CommandOutput, Platform
+from rmqcluster.rollout.platform import Platform
 from rmqcluster.text import printable
 
 REDIS_PASS, REDIS_ADMIN_PASS, POSTGRES_PASS = "REDIS_PASS", "REDIS_ADMIN_PASS", "POSTGRES_PASS"
 CERTIFICATES, AUTHORITY = "certificates", "ca"  # files, not variables
-NEW_SECRET = "replaces a secret"  # noqa: S105 - why a step needs consent
-CANNOT_FOLLOW = "cannot follow a change of the cookie"  # has the exit code of failures that pass
 UNRECORDED = {REDIS_ADMIN_PASS, "POSTGRES_APP_PASS"}  # no member has them, so they may be missing from the intent
 GROUPS = {
     "cookie": COOKIE,
@@ -60,15 +58,6 @@ def refusals(o: Observed) -> tuple[str, ...]:
     if early and any(one.together for one in found.seats):
         return (f"{' and '.join(early)} cannot change while all members restart together. Make one change at a time",)
     return blocked(o) if set(early) - set(found.intent.rotating) else ()
-
-
-def check_switched(said: CommandOutput) -> None:
-    """Of `switch-cookie`. Raises OperationRefused, or PlatformUnavailable if it is to be tried again."""
-    words = (said.err.strip().splitlines() or [f"it exited with {said.code}"])[-1].removeprefix("rmqcluster: ")
-    if said.code in (ExitCode.USAGE, ExitCode.CONFIGURATION) or CANNOT_FOLLOW in words:
-        raise OperationRefused(f"the cookie was not changed: {words}")
-    if said.code != ExitCode.OK:
-        raise PlatformUnavailable(f"switch-cookie: {words}")
 
 
 def group_of(variable: str) -> str | None:

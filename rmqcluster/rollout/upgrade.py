@@ -4,9 +4,8 @@ from collections.abc import Iterable, Iterator
 
 from rmqcluster.core import versions
 from rmqcluster.core.versions import KHEPRI
-from rmqcluster.rollout.model import Observed, Seat
+from rmqcluster.rollout.model import Consent, Observed, Seat
 
-DOWNGRADE = "a downgrade"
 STORE_CHOICE = (4, 2)  # the series whose `finalize` migrates to Khepri
 
 
@@ -53,9 +52,9 @@ def refusals(o: Observed) -> tuple[str, ...]:
     return tuple(f"{one.why}. To do: {one.fix}" for one in found)
 
 
-def consent(o: Observed, seats: Iterable[Seat]) -> str:
+def consent(o: Observed, seats: Iterable[Seat]) -> Consent | None:
     """Why starting these members, which do not serve, needs consent. It is not refused: it may be their repair."""
-    return DOWNGRADE if _on_later_patch(o, seats) else ""
+    return Consent.DOWNGRADE if _on_later_patch(o, seats) else None
 
 
 def _on_later_patch(o: Observed, seats: Iterable[Seat]) -> list[Seat]:

@@ -11,7 +11,7 @@ from rmqcluster.errors import ExitCode, NotRunning, OperationRefused
 from rmqcluster.rollout import planner
 from rmqcluster.rollout.files import file_differences
 from rmqcluster.rollout.loop import NotReplicated, Rollout, Timer
-from rmqcluster.rollout.model import Intent, RolloutPlan, Underway
+from rmqcluster.rollout.model import Consent, Intent, RolloutPlan, Underway
 from rmqcluster.rollout.moves import Await, next_move
 from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.questions import Observer
@@ -133,7 +133,7 @@ def test_the_restart_of_a_single_member_is_announced_as_an_outage():
     world.edit(config="b")
     plan = world.plan()
 
-    assert [step.consent for step in plan.steps] == ["an outage"]
+    assert [step.consent for step in plan.steps] == [Consent.OUTAGE]
     assert "No client is served" in plan.effects[0]
 
 

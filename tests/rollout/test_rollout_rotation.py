@@ -8,8 +8,7 @@ from rollout_world import BROKEN, OK, CommandOutput, Killed, World
 
 from rmqcluster.errors import NotRunning, OperationRefused, WrongArgument
 from rmqcluster.rollout import moves, rotation, survey
-from rmqcluster.rollout.model import COOKIE, Companion, Intent, Step, StepKind
-from rmqcluster.rollout.planner import OUTAGE
+from rmqcluster.rollout.model import COOKIE, Companion, Consent, Intent, Step, StepKind
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS_PASS
 
@@ -169,7 +168,7 @@ def test_members_that_cannot_talk_to_the_old_ones_restart_together_with_consent(
     world = Parting()
     world.edit(config="b")
     (step,) = world.plan().steps
-    assert (step.kind, step.consent) == (StepKind.FULL_STOP, OUTAGE)
+    assert (step.kind, step.consent) == (StepKind.FULL_STOP, Consent.OUTAGE)
 
     world.up()
 

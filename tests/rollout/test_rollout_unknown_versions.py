@@ -6,6 +6,7 @@ import pytest
 from rollout_world import Spec, World
 
 from rmqcluster.rollout import planner
+from rmqcluster.rollout.model import Consent
 from rmqcluster.rollout.questions import Observer
 
 
@@ -22,7 +23,7 @@ def test_members_that_are_down_get_an_older_patch_release_only_with_consent():
     world = all_down("4.2.5", "4.2.4")
     plan = world.plan()
 
-    assert (plan.refusals, [step.consent for step in plan.steps]) == ((), ["a downgrade"])
+    assert (plan.refusals, [step.consent for step in plan.steps]) == ((), [Consent.DOWNGRADE])
     world.up()
     world.assert_arrived()
 
@@ -30,7 +31,7 @@ def test_members_that_are_down_get_an_older_patch_release_only_with_consent():
 def test_a_series_that_never_booted_is_withdrawn_with_a_warning_alone():
     plan = all_down("4.3.6", "4.1.3").plan()
 
-    assert (plan.refusals, [step.consent for step in plan.steps]) == ((), [""])
+    assert (plan.refusals, [step.consent for step in plan.steps]) == ((), [None])
     assert "no member tells its version" in plan.warnings[0]
 
 

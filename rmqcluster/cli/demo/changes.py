@@ -18,10 +18,10 @@ from rmqcluster.demo.platform import DemoPlatform, WantedDemo
 from rmqcluster.demo.state import DemoState
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
 from rmqcluster.rollout.loop import Rollout, request_restart
-from rmqcluster.rollout.model import Intent, RolloutPlan, Step, StepKind
+from rmqcluster.rollout.model import Consent, Intent, RolloutPlan, Step, StepKind
 from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.questions import Observer
-from rmqcluster.rollout.rotation import CERTIFICATES, NEW_SECRET, chosen, is_continued
+from rmqcluster.rollout.rotation import CERTIFICATES, chosen, is_continued
 
 UP, RESTART = "make demo", "make restart TARGET=demo"
 
@@ -79,7 +79,7 @@ def rotate(link: Path, names: Sequence[str], options: PlanOptions, *, everything
     demo = state.load(link)
     variables = chosen(names, rotation.variables(demo), everything=everything)
     found = Observer(DemoPlatform(demo, None, layout.find_owner(), say, _survey)).observe()
-    options = replace(options, agreed=(NEW_SECRET,))
+    options = replace(options, agreed=(Consent.NEW_SECRET,))
     if is_continued(variables, found, UP, {}):
         say("continuing the rotation that was interrupted", err=options.as_json)
         return up(link, DemoRequest(), options)

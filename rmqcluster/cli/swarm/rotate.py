@@ -11,8 +11,9 @@ from rmqcluster.cli.swarm.changes import UP, deployed_members, roll_out, stack_p
 from rmqcluster.cli.swarm.group import place, project_to_deploy, swarm
 from rmqcluster.cli.terminal import waiting_for
 from rmqcluster.errors import OperationRefused
+from rmqcluster.rollout.model import Consent
 from rmqcluster.rollout.questions import Observer
-from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES, NEW_SECRET, chosen, is_continued
+from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES, chosen, is_continued
 from rmqcluster.rollout.text import refusal_text
 from rmqcluster.swarm.deploy import deployment, rotation, tls, up
 from rmqcluster.swarm.deploy.inside import Inside
@@ -48,7 +49,7 @@ def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> in
     if everything and (left := rotation.left_out(found)):
         say(f"not rotated, since you provide them: {', '.join(left)}", err=True)
     code = roll_out(
-        replace(options, agreed=(NEW_SECRET,)), edits, lambda: rotation.store(path, edits) if edits else None
+        replace(options, agreed=(Consent.NEW_SECRET,)), edits, lambda: rotation.store(path, edits) if edits else None
     )
     if AUTHORITY in variables and not options.only_plan:
         say(rotation.after_authority_stage(found))

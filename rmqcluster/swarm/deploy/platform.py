@@ -11,7 +11,8 @@ from rmqcluster.core.node_address import MEMBERS_VARIABLE
 from rmqcluster.errors import OperationRefused
 from rmqcluster.rollout.model import COOKIE, Companion, Credential, Deployment, Intent, Seat
 from rmqcluster.rollout.platform import CommandOutput
-from rmqcluster.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS_PASS, check_switched
+from rmqcluster.rollout.results import check_switched
+from rmqcluster.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS_PASS
 from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.deploy import changes, credentials, refusals, rotation
@@ -130,13 +131,10 @@ class SwarmPlatform:
         assert self._prepared is not None
         self.guard()
         self._make_secrets(self._prepared)
-        services, secret = (
-            self._engine.services(self._stack),
-            self._fingerprints[credential],
-        )
-        server = self._redis_task(services) if credential == REDIS_PASS else ""
+        secret = self._fingerprints[credential]
+        server = self._redis_task(self._engine.services(self._stack)) if credential == REDIS_PASS else ""
         if credential == COOKIE:
-            check_switched(self.invoke(("switch-cookie", containers.mounted(secret), "--yes"), RUN_SECONDS))
+            check_switched(self.invoke(("switch-cookie", containers.mounted(secret), "--yes", "--json"), RUN_SECONDS))
         elif credential == REDIS_PASS:
             credentials.add_to_redis(self._engine, self._stack, secret, self._wanted[MEMBERS[0]]["environment"])
         else:
