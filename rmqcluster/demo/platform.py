@@ -26,6 +26,7 @@ from rmqcluster.rollout.model import COOKIE, SIZES, Companion, Credential, Deplo
 from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.results import check_switched
 from rmqcluster.rollout.rotation import CERTIFICATES, CREDENTIALS, POSTGRES_PASS, REDIS_PASS, end_rotation
+from rmqcluster.rollout.tls import together
 
 NUMBERS = {f"rmq{number}": number for number in range(1, max(SIZES) + 1)}
 SERVICES, TASKS, SECRETS = ("redis", "epmd"), "tasks", "secrets"
@@ -166,9 +167,7 @@ class DemoPlatform:
             node.stop(self.demo, one.number)
 
     def _together(self, one: NodeState) -> str:
-        return (
-            tls.TOGETHER if self._wanted and (one.tls.mode is TlsMode.ONLY) != (self._tls.mode is TlsMode.ONLY) else ""
-        )
+        return together(one.tls.mode, self._tls.mode) if self._wanted else ""
 
     def _redis_tls(self) -> TlsUse:
         """What it has to serve now."""

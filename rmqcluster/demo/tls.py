@@ -1,7 +1,4 @@
-"""The demo's certificates, and the way between its TLS modes.
-
-A port opens before anything uses it, and closes when nothing does, so `off` and `only` are two changes apart.
-"""
+"""The demo's certificates, and the TLS modes of its servers."""
 
 import hashlib
 import shutil
@@ -9,7 +6,6 @@ from dataclasses import replace
 from pathlib import Path
 
 from rmqcluster.broker.atomic import write_file
-from rmqcluster.config import parse
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import layout, services, state
@@ -18,29 +14,29 @@ from rmqcluster.demo.state import HOST, DemoState, NodeState, TlsUse
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.errors import PlatformUnavailable, StoreUnavailable, WrongArgument
 from rmqcluster.pki.model import Leaf, PemFiles
+from rmqcluster.rollout.tls import TlsStage, next_stage, parse_stage
 from rmqcluster.store.configuration import configure
 
 _NAMES = ("localhost", HOST)
 LEAVES = (Leaf("member", _NAMES, is_client=True), Leaf("redis", _NAMES), Leaf("postgres", _NAMES))
 NEW = "new"  # stands for certificates that are not issued yet
-TOGETHER = "members with and without TLS between them cannot talk to each other"
 
 
 def mode_of(text: str) -> TlsMode:
     """Of TLS or --tls. Raises WrongArgument."""
     try:
-        word = text.strip().lower()
-        return TlsMode(word) if word in tuple(TlsMode) else TlsMode.ONLY if parse.boolean(word) else TlsMode.OFF
-    except ValueError:
-        raise WrongArgument("TLS has to be 1, both or 0") from None
+        return TlsMode(parse_stage(text))
+    except ValueError as error:
+        raise WrongArgument(f"TLS has to be {error}") from None
 
 
 def next_mode(demo: DemoState, goal: TlsMode | None) -> TlsMode:
     """What this change rolls out. Without a `goal`, what the last one began."""
     if goal is None:
         return demo.tls
-    opposite = {TlsMode.ONLY: TlsMode.OFF, TlsMode.OFF: TlsMode.ONLY}.get(goal)
-    return TlsMode.BOTH if any(one.tls.mode is opposite for one in demo.nodes) else goal
+    # The demo's own clients leave the TLS ports within the change that closes them, so `both` also serves as `unused`.
+    stages = {node.tls.mode for node in demo.nodes} - {TlsMode.BOTH}
+    return goal if next_stage(TlsStage(goal), stages) == goal else TlsMode.BOTH
 
 
 def remaining(goal: TlsMode | None, mode: TlsMode) -> tuple[str, ...]:

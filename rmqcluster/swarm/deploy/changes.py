@@ -7,12 +7,13 @@ from typing import Any
 
 from rmqcluster.rollout.files import file_differences
 from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES
+from rmqcluster.rollout.tls import TlsStage
 from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.compose.stack_label import NOT_SET, Difference, shown
 from rmqcluster.swarm.deploy.up import Prepared
 from rmqcluster.swarm.facts import Service
-from rmqcluster.swarm.project.tls_stages import STAGE_LABEL, TlsStage
+from rmqcluster.swarm.project.tls_stages import STAGE_LABEL
 from rmqcluster.swarm.project.worker_wiring import KEY_PREFIX
 
 SIZE = "environment.RMQCLUSTER_SIZE"

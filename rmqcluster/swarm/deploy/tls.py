@@ -12,10 +12,11 @@ from pathlib import Path
 from rmqcluster.config import parse
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.pki.model import AuthorityStage, Leaf, PemFiles
+from rmqcluster.rollout.tls import TlsStage
 from rmqcluster.swarm.engine.client import Engine
 from rmqcluster.swarm.facts import BROKER_ROLE, MEMBERS, POSTGRES_ROLE, REDIS_ROLE, Node, Service
 from rmqcluster.swarm.project import tls_stages
-from rmqcluster.swarm.project.tls_stages import GENERATED, GIVEN, ORIGIN, TlsSetup, TlsStage
+from rmqcluster.swarm.project.tls_stages import GENERATED, GIVEN, ORIGIN, TlsSetup
 from rmqcluster.swarm.project.wanted import Project
 from rmqcluster.swarm.project.wiring import given
 

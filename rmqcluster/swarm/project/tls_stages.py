@@ -1,18 +1,14 @@
-"""How far TLS is switched on in a stack, and which change is safe next. Pure; services' labels are the only record.
-
-A port opens before any service uses it, and closes when none does. So each direction takes two changes:
-off -> both -> only, and only -> unused -> off.
-"""
+"""How far TLS is switched on in a stack, and what the next change deploys. Pure; the only record is in labels."""
 
 import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from enum import StrEnum
 
-from rmqcluster.config import parse
 from rmqcluster.pki.model import PemFiles, Trust
+from rmqcluster.rollout import tls
+from rmqcluster.rollout.tls import TlsStage
 from rmqcluster.swarm.facts import BROKER_ROLE, POSTGRES_ROLE, REDIS_ROLE, ROLE_LABEL, Service
 
 STAGE_LABEL = "rmqcluster.tls"
@@ -20,13 +16,6 @@ TRUSTS, NEEDS, EXPIRES, ORIGIN = (f"{STAGE_LABEL}-{what}" for what in ("trusts",
 TLS_CA_FILE = "/run/secrets/tls_ca"  # in each container that has TLS
 GENERATED, GIVEN = "generated", "given"
 SERVERS, CLIENTS = (BROKER_ROLE, REDIS_ROLE, POSTGRES_ROLE), ("scheduler", "worker")
-
-
-class TlsStage(StrEnum):
-    OFF = "off"
-    UNUSED = "unused"  # the TLS ports are open, and the stack itself uses the plain ones
-    BOTH = "both"  # the plain ports are open, and the stack itself uses TLS, distribution apart
-    ONLY = "only"
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,16 +42,6 @@ class TlsSetup:
         return found
 
 
-def setting(text: str) -> TlsStage:
-    """Parses TLS."""
-    if text.lower() in (TlsStage.BOTH, TlsStage.ONLY):
-        return TlsStage(text.lower())
-    try:
-        return TlsStage.ONLY if parse.boolean(text) else TlsStage.OFF
-    except ValueError:
-        raise ValueError("1, both or 0") from None
-
-
 def stage_of(service: Service) -> str:
     return service.labels.get(STAGE_LABEL, TlsStage.OFF)
 
@@ -72,23 +51,15 @@ def having_role(services: Mapping[str, Service], *roles: str) -> list[Service]:
 
 
 def next_stage(wanted: TlsStage, services: Mapping[str, Service]) -> TlsStage:
-    """A change that was interrupted has left some service behind, and so is chosen again."""
-    encrypted = {TlsStage.BOTH, TlsStage.ONLY}
-    members, everything, clients = (
-        set(map(stage_of, having_role(services, *roles)))
-        for roles in ((BROKER_ROLE,), (*SERVERS, *CLIENTS), (BROKER_ROLE, *CLIENTS))
-    )
-    if wanted is TlsStage.ONLY:
-        return wanted if everything <= encrypted or members == {TlsStage.ONLY} else TlsStage.BOTH
-    return TlsStage.UNUSED if wanted is TlsStage.OFF and clients & encrypted else wanted
+    roles = (BROKER_ROLE,), CLIENTS, (REDIS_ROLE, POSTGRES_ROLE)
+    return tls.next_stage(wanted, *(set(map(stage_of, having_role(services, *group))) for group in roles))
 
 
 def together(service: Service, setup: TlsSetup | None, now: datetime) -> str:
     """Why this member could not talk to one that has been restarted; "" if it could."""
-    was, will = stage_of(service) == TlsStage.ONLY, setup is not None and setup.stage is TlsStage.ONLY
-    if was != will:
-        return "members with and without TLS between them cannot talk to each other"
-    return "their certificate has expired" if was and (expiry(service) or now) < now else ""
+    has_expired = stage_of(service) == TlsStage.ONLY and (expiry(service) or now) < now
+    why = tls.together(stage_of(service), setup.stage if setup else TlsStage.OFF)
+    return why or ("their certificate has expired" if has_expired else "")
 
 
 def expiry(service: Service) -> datetime | None:

@@ -9,10 +9,11 @@ from rmqcluster.broker.conf.distribution import TOOL_ARGUMENTS, tool_arguments
 from rmqcluster.config import parse, table
 from rmqcluster.config.settings import TlsMode, TlsSettings
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.rollout.tls import TlsStage
 from rmqcluster.swarm.compose.stack_file import role
 from rmqcluster.swarm.facts import BROKER_ROLE, POSTGRES_ROLE, REDIS_ROLE, STREAM_PORT, member_number
 from rmqcluster.swarm.project.ports import AMQP_PORTS, CONSOLE_PORTS, REDIS_PORTS, STREAM_TLS_PORT
-from rmqcluster.swarm.project.tls_stages import CLIENTS, SERVERS, TLS_CA_FILE, TlsSetup, TlsStage
+from rmqcluster.swarm.project.tls_stages import CLIENTS, SERVERS, TLS_CA_FILE, TlsSetup
 from rmqcluster.swarm.project.wiring import Wiring, given
 
 _SCRATCH = "/tmp"  # noqa: S108 - a tmpfs of PostgreSQL's container alone
