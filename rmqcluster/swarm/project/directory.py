@@ -10,10 +10,10 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from rmqcluster import assets
+from rmqcluster.rollout.tls import TlsStage
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.facts import MEMBERS
 from rmqcluster.swarm.project.ports import AMQP_PORTS
-from rmqcluster.swarm.project.tls_stages import TlsStage
 from rmqcluster.swarm.project.wanted import COMPOSE, EXAMPLE, PUBLISH, TASKS
 
 BUILD, MONITORING = "scripts/build.sh", "compose.monitoring.yml"

@@ -17,14 +17,15 @@ from rmqcluster.config.derived import keyed_hash
 from rmqcluster.config.files import read_bytes
 from rmqcluster.config.settings import Rights, Secret, Setting
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.rollout.tls import TlsStage, parse_stage
 from rmqcluster.swarm.compose import members, normal_form, stack_contents, stack_file, stack_rules
 from rmqcluster.swarm.compose.interpolation import filled_from, is_secret
 from rmqcluster.swarm.compose.stack_file import Stack
 from rmqcluster.swarm.compose.stack_file import brokers as brokers
 from rmqcluster.swarm.compose.stack_label import slow_hash
 from rmqcluster.swarm.facts import BROKER_ROLE, DEFAULT_SIZE, MEMBERS, POSTGRES_ROLE, REDIS_ROLE, ROLE_LABEL, SIZES
-from rmqcluster.swarm.project import environment, tls_stages, tls_wiring, unused_settings, worker_wiring
-from rmqcluster.swarm.project.tls_stages import TlsSetup, TlsStage
+from rmqcluster.swarm.project import environment, tls_wiring, unused_settings, worker_wiring
+from rmqcluster.swarm.project.tls_stages import TlsSetup
 from rmqcluster.swarm.project.wiring import APP_PASS, Wiring, given, vhost_owner
 
 COMPOSE, PUBLISH, TASKS, EXAMPLE = "compose.yml", "compose.publish.yml", "compose.tasks.yml", ".env.example"
@@ -94,7 +95,7 @@ class Project:
 
     @property
     def wanted_tls(self) -> TlsStage:
-        found: TlsStage = given(self.variables, "TLS", tls_stages.setting, TlsStage.OFF)
+        found: TlsStage = given(self.variables, "TLS", parse_stage, TlsStage.OFF)
         return found
 
     @property
@@ -171,7 +172,7 @@ class Project:
                 f"Take their lines from {EXAMPLE}, then type make env; or set TASKS=no"
             )
         worker_wiring.mount_secrets(wired, self.directory)
-        given(self.variables, "TLS", tls_stages.setting)
+        given(self.variables, "TLS", parse_stage)
         if self.tls:
             tls_wiring.wire(wired, self.tls)
         if problems := list(stack_rules.problems(stack, self.stack)):
