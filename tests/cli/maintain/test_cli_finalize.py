@@ -8,10 +8,10 @@ import threading
 import pytest
 from cli_bench import NODES
 
-from rmqcluster.cli.maintain import finalize
 from rmqcluster.core.actions import StartOperation
 from rmqcluster.core.model import BrokerPhase, View
 from rmqcluster.core.operations import OperationKind
+from rmqcluster.operate import feature_flags
 from rmqcluster.timed_http import login
 
 A, B, C = NODES
@@ -61,7 +61,7 @@ def broker(bench, monkeypatch):
     monkeypatch.setenv("RABBITMQ_NODENAME", A)
     monkeypatch.setenv("MQ_ADMIN_USER", "admin")
     monkeypatch.setenv("MQ_ADMIN_PASS", "a-long-password")
-    monkeypatch.setattr(finalize, "SETTLE_SECONDS", 0.0)
+    monkeypatch.setattr(feature_flags, "SETTLE_SECONDS", 0.0)
     bench.form()
     for node in NODES:
         bench.write_heartbeat(node, version="4.2.5")
@@ -85,11 +85,17 @@ def test_it_enables_khepri_last_shows_its_progress_and_then_has_nothing_to_do(br
 
 def test_under_another_change_it_keeps_mnesia_and_that_note(broker, bench, run):
     bench.write_heartbeat(C, version="4.2.4")
-    bench.store(A).note_change("up: step 1", 60)
+    bench.store(A).note_change("finalize: step 1", 60)
     code, out, _ = run("finalize", "--yes", "--keep-mnesia", "--json")
 
     assert (code, json.loads(out)["changed"], broker.asked) == (0, NEW[:1], NEW[:1])
-    assert bench.store(A).snapshot().change.text == "up: step 1"
+    assert bench.store(A).snapshot().change.text == "finalize: step 1"
+
+
+def test_it_takes_over_the_note_of_a_run_that_was_killed(broker, bench, run):
+    bench.store(A).note_change("xyzzy", 60, command="finalize")
+
+    assert (run("finalize", "--yes")[0], bench.store(A).snapshot().change) == (0, None)
 
 
 def test_without_consent_nothing_is_enabled(broker, run, monkeypatch):
