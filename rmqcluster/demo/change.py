@@ -1,26 +1,88 @@
-"""What is wanted of an existing demo, and what is known to fail before the cluster is asked."""
+"""What is wanted of a demo, the plan for it, and what is known to fail before the cluster is asked."""
 
 import tempfile
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from rmqcluster.broker.version import Scripts
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.core import versions
-from rmqcluster.demo import acts, layout, node, platform, rabbitmq, setups, tls, upgrade, watch
+from rmqcluster.demo import acts, layout, node, platform, rabbitmq, rotation, setups, tasks, tls, upgrade, watch
 from rmqcluster.demo.layout import Owner
-from rmqcluster.demo.platform import WantedDemo
+from rmqcluster.demo.platform import NUMBERS, SERVICES, TASKS, DemoPlatform, WantedDemo
 from rmqcluster.demo.state import MARKER, DemoState, NodeState, tls_environment
-from rmqcluster.errors import NotRunning
-from rmqcluster.rollout.model import SIZES, Consent, RolloutPlan
+from rmqcluster.errors import NotRunning, OperationRefused
+from rmqcluster.rollout.loop import request_restart
+from rmqcluster.rollout.model import SIZES, Consent, Intent, RolloutPlan, Step, StepKind
+from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.results import last_words
 from rmqcluster.strict_json import parse_json
 
+UP = "make demo"
 VALIDATE_SECONDS = 120.0
 TOO_OLD = (
     "this demo is older than tasks, and gets their accounts when all members start together. "
     "Type make demo-kill NODE=1 for each member, then try again; the data stays"
 )
+
+
+@dataclass(frozen=True, slots=True)
+class DemoRequest:
+    """None keeps what the demo has."""
+
+    size: int | None = None
+    rabbitmq: str | None = None
+    tasks: bool | None = None
+    secrets: Mapping[str, bytes] = field(default_factory=dict, repr=False)
+    tls: TlsMode | None = None  # the goal, which may be two changes away
+    renew: bool = False
+
+
+def first_plan(request: DemoRequest) -> RolloutPlan:
+    """For a demo that does not exist yet. Downloads nothing."""
+    size, choice = request.size or acts.DEFAULT_SIZE, request.rabbitmq or rabbitmq.SYSTEM
+    rabbitmq.check_choice(choice)
+    parts = [(*SERVICES, *list(NUMBERS)[:size]), *([(TASKS,)] if request.tasks else [])]
+    steps = tuple(Step(StepKind.DEPLOY, names, f"deploy {', '.join(names)}") for names in parts)
+    with_tls = "" if request.tls in (None, TlsMode.OFF) else f" and TLS {request.tls}"
+    return RolloutPlan((f"a new demo of {size} nodes, with RABBITMQ={choice}{with_tls}",), steps)
+
+
+def planned(
+    demo: DemoState,
+    request: DemoRequest,
+    scripts: Scripts,
+    platform_for: Callable[[DemoState, WantedDemo], DemoPlatform],
+    say: watch.Say | None,
+) -> tuple[DemoPlatform, RolloutPlan]:
+    """With `say`, it first starts what the plan depends on; without, it changes nothing."""
+    with_tasks = tasks.are_wanted(demo) if request.tasks is None else request.tasks
+    new_secrets = rotation.pending(demo) | dict(request.secrets)
+    files, mode = setups.wanted_files(demo), tls.next_mode(demo, request.tls)
+    wanted = WantedDemo(request.size or demo.size, scripts, files, with_tasks, new_secrets, mode, request.renew)
+    checks = checked(demo, wanted)
+    if say and not checks.refusals:
+        demo = made_whole(demo, wanted, layout.find_owner(), say)
+    target = platform_for(demo, wanted)
+    plan = with_consent(Observer(target).plan(), demo, wanted)
+    plan = replace(plan, refusals=checks.refusals + plan.refusals, warnings=checks.warnings + plan.warnings)
+    return target, replace(plan, afterwards=(*plan.afterwards, *tls.remaining(request.tls, mode)))
+
+
+def ordered_restart(target: DemoPlatform) -> RolloutPlan:
+    """The plan of a restart, which is stored with `commit`. Raises OperationRefused."""
+    demo = target.demo
+    continues = bool(Intent.from_text(demo.intent).restart) and demo.redis.is_up and demo.epmd.is_up
+    if not (acts.is_running(demo) or continues):
+        raise OperationRefused(f"not all parts of the demo run. Type: {UP}, which starts what is missing")
+    request_restart(target)
+    plan = Observer(target).plan()
+    edited = sorted({name for one in demo.nodes for name in setups.edited(demo, one)})
+    return (
+        replace(plan, warnings=(f"the edits of {', '.join(edited)} take effect only with: {UP}",)) if edited else plan
+    )
 
 
 def checked(demo: DemoState, wanted: WantedDemo) -> RolloutPlan:
@@ -55,7 +117,7 @@ def with_consent(plan: RolloutPlan, demo: DemoState, wanted: WantedDemo) -> Roll
     if _target(wanted) <= (versions.series(rabbitmq.of_demo(demo).version) or (0, 0)):
         return plan
     steps = (
-        replace(one, consent=one.consent or Consent.IRREVERSIBLE) if platform.NUMBERS.keys() & one.names else one
+        replace(one, consent=one.consent or Consent.IRREVERSIBLE) if NUMBERS.keys() & one.names else one
         for one in plan.steps
     )
     return replace(plan, steps=tuple(steps))
@@ -69,7 +131,7 @@ def way_back(demo: DemoState) -> str:
     words = [f"NODES={nearest}"] if count != demo.size else []
     if used and demo.rabbitmq_series and demo.rabbitmq_series not in used:
         words.append(f"RABBITMQ={used[0]}")
-    return " ".join(["make demo", *words]) if words else ""
+    return " ".join([UP, *words]) if words else ""
 
 
 def _has(demo: DemoState, one: NodeState, wanted: WantedDemo) -> bool:

@@ -8,7 +8,6 @@ import click
 
 from rmqcluster.cli.demo import app as demo_app
 from rmqcluster.cli.demo import changes as demo_rollout
-from rmqcluster.cli.demo.changes import DemoRequest
 from rmqcluster.cli.hints import FOR_DEMO, say
 from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options, size_of
 from rmqcluster.cli.terminal import waiting_for
@@ -16,6 +15,7 @@ from rmqcluster.cli.watch.status import status as cluster_status
 from rmqcluster.config import parse
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import acts, layout, state, tasks, tls, upgrade, watch
+from rmqcluster.demo.change import DemoRequest
 from rmqcluster.demo.state import ADMIN_USER, HOST, DemoState, NodeState
 from rmqcluster.errors import WrongArgument
 

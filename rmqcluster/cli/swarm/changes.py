@@ -1,8 +1,7 @@
 """`rmqcluster swarm check`, `up`, `app`, `scale`, `restart` and `finalize`: what changes a stack while it serves."""
 
 import os
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
@@ -24,15 +23,14 @@ from rmqcluster.cli.swarm.group import (
 )
 from rmqcluster.cli.terminal import waiting_for
 from rmqcluster.config.table import SIZE
-from rmqcluster.errors import ConfigurationError, OperationRefused
+from rmqcluster.errors import ConfigurationError
 from rmqcluster.rollout.loop import request_restart
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.swarm import app_image
 from rmqcluster.swarm.deploy import app_definitions, deployment, drain, report, rotation, up, validation
+from rmqcluster.swarm.deploy.deployment import deployed_members, stack_platform
 from rmqcluster.swarm.deploy.inside import Inside
-from rmqcluster.swarm.deploy.platform import SwarmPlatform
-from rmqcluster.swarm.engine.stack_lock import alone
 from rmqcluster.swarm.facts import MEMBERS
 from rmqcluster.swarm.images import image_changes
 from rmqcluster.swarm.project import app_settings, environment, tls_stages
@@ -122,7 +120,7 @@ def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[]
             if not options.as_json:
                 raise
             return rollout.show(RolloutPlan(refusals=(str(error),)), options, unchanged="", where=_where(here))
-        with stack_platform(here, prepared, "" if options.only_plan else UP) as platform:
+        with stack_platform(here, prepared, "" if options.only_plan else UP, say) as platform:
             with waiting_for("the plan", say):
                 plan = deployment.plan(prepared, platform, here)
             if plan.steps and not options.as_json:
@@ -153,7 +151,7 @@ def restart(yes: bool) -> int:
         deployed = deployed_members(here)
         how = ", one after the other" if len(deployed) > 1 else ": an outage"
         ask(f"This restarts {', '.join(deployed)}{how}. Continue?", yes=yes)
-        with stack_platform(here, None, RESTART) as platform:
+        with stack_platform(here, None, RESTART, say) as platform:
             request_restart(platform)
             rollout.follow(platform, Observer(platform).plan(), RESTART, "the brokers", yes=True)
         return say_health(here)
@@ -175,27 +173,6 @@ def adopt(arguments: tuple[str, ...]) -> int:
     with place() as here:
         deployed_members(here)
         return here.attach(MEMBERS, ["rmqcluster", "adopt", *arguments])
-
-
-def deployed_members(here: Inside) -> list[str]:
-    services = here.engine.services(here.stack)
-    deployed = [name for name in MEMBERS if name in services]
-    if not deployed:
-        raise OperationRefused(f"stack {here.stack} is not deployed. Type:  make up")
-    return deployed
-
-
-@contextmanager
-def stack_platform(here: Inside, prepared: up.Prepared | None, command: str) -> Iterator[SwarmPlatform]:
-    """With the stack's lock for a `command`; without one, it may only be observed."""
-    platform = SwarmPlatform(here.engine, here.stack, prepared, say)
-    if not command:
-        with platform.probe:
-            yield platform
-        return
-    with alone(here.engine, here.stack, command, say) as platform.guard, platform.probe:
-        platform.probe.take_over()
-        yield platform
 
 
 def _where(here: Inside) -> str:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from rmqcluster.cli.hints import say
 from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options
-from rmqcluster.cli.swarm.changes import UP, deployed_members, roll_out, stack_platform
+from rmqcluster.cli.swarm.changes import UP, roll_out
 from rmqcluster.cli.swarm.group import place, project_to_deploy, swarm
 from rmqcluster.cli.terminal import waiting_for
 from rmqcluster.errors import OperationRefused
@@ -16,6 +16,7 @@ from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES, chosen, is_continued
 from rmqcluster.rollout.text import refusal_text
 from rmqcluster.swarm.deploy import deployment, rotation, tls, up
+from rmqcluster.swarm.deploy.deployment import deployed_members, stack_platform
 from rmqcluster.swarm.deploy.inside import Inside
 from rmqcluster.swarm.project import wanted as project
 
@@ -36,7 +37,7 @@ def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> in
         if CERTIFICATES in names or AUTHORITY in names:
             tls.refuse_unless_generated(found)
         variables = chosen(names, rotation.variables(found), everything=everything)
-        with stack_platform(here, None, "" if options.only_plan else UP) as platform:
+        with stack_platform(here, None, "" if options.only_plan else UP, say) as platform:
             with waiting_for("the members", say):
                 observed = Observer(platform).observe()
             # The second of a CA's three changes replaces only certificates.
@@ -66,7 +67,7 @@ def _renew_certificates(
         words = "New certificate files are made when this runs, and each service that has them restarts. Besides that:"
         return say(words, err=options.as_json)
     prepared = up.prepare(found.having(edits), here.engine)
-    with stack_platform(here, prepared, "") as platform, waiting_for("the checks", say):
+    with stack_platform(here, prepared, "", say) as platform, waiting_for("the checks", say):
         plan = deployment.plan(prepared, platform, here)
     if plan.refusals:
         raise OperationRefused(refusal_text(plan))

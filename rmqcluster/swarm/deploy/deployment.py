@@ -1,10 +1,11 @@
-"""What comes before and after a rollout on Swarm: the refusals that only Swarm has, and the tidying up."""
+"""What comes before and after a rollout on Swarm: the lock, the plan with what only Swarm knows, and the tidying up."""
 
 from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from rmqcluster.errors import CommandFailed
+from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.rotation import end_rotation
@@ -13,9 +14,32 @@ from rmqcluster.swarm.deploy.inside import POSTGRES, Inside, postgres_tool
 from rmqcluster.swarm.deploy.platform import EARLY, SwarmPlatform
 from rmqcluster.swarm.deploy.up import Prepared
 from rmqcluster.swarm.engine.client import Engine
+from rmqcluster.swarm.engine.service_progress import Say
+from rmqcluster.swarm.engine.stack_lock import alone
 from rmqcluster.swarm.facts import MEMBERS, ROLE_LABEL, Service
 from rmqcluster.swarm.images import image_changes
 from rmqcluster.swarm.project import preflight, tls_stages
+
+
+def deployed_members(here: Inside) -> list[str]:
+    services = here.engine.services(here.stack)
+    deployed = [name for name in MEMBERS if name in services]
+    if not deployed:
+        raise OperationRefused(f"stack {here.stack} is not deployed. Type:  make up")
+    return deployed
+
+
+@contextmanager
+def stack_platform(here: Inside, prepared: Prepared | None, command: str, say: Say) -> Iterator[SwarmPlatform]:
+    """With the stack's lock for a `command`; without one, it may only be observed."""
+    platform = SwarmPlatform(here.engine, here.stack, prepared, say)
+    if not command:
+        with platform.probe:
+            yield platform
+        return
+    with alone(here.engine, here.stack, command, say) as platform.guard, platform.probe:
+        platform.probe.take_over()
+        yield platform
 
 
 def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside) -> RolloutPlan:

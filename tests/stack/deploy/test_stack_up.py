@@ -17,7 +17,7 @@ from rmqcluster.config.load import load
 from rmqcluster.core.model import Marker, Stage
 from rmqcluster.rollout import loop
 from rmqcluster.swarm.compose import loader
-from rmqcluster.swarm.deploy import validation
+from rmqcluster.swarm.deploy import deployment, validation
 from rmqcluster.swarm.deploy.probe import Probe
 from rmqcluster.swarm.engine import containers, service_progress, specs
 from rmqcluster.swarm.facts import Image
@@ -70,7 +70,7 @@ def swarm(run, monkeypatch):
         monkeypatch.setenv(name, value)
     for where, name, value in (
         (swarm_changes, "place", lambda: nullcontext(found)),
-        (swarm_changes, "alone", lambda *_: nullcontext(lambda: None)),
+        (deployment, "alone", lambda *_: nullcontext(lambda: None)),
         (swarm_changes, "say_health", lambda _: 0),
         (swarm_changes, "_say_addresses", lambda *_: None),
         (Probe, "invoke", found.invoke),
