@@ -28,11 +28,6 @@ def read(path: Path) -> Stack:
     return {key: one for key, one in document.items() if not str(key).startswith("x-")}
 
 
-def load(path: Path, variables: Mapping[str, str]) -> Stack:
-    """The file, as `filled` returns it. Raises ConfigurationError with the file and what to do."""
-    return filled(read(path), variables, str(path))
-
-
 def filled(stack: Stack, variables: Mapping[str, str], where: str, warnings: list[str] | None = None) -> Stack:
     """The stack with its variables filled in, in the normal form. Raises ConfigurationError.
 

@@ -1,7 +1,7 @@
 """Swarm as the platform of a rollout: members are services, and the intent is a label."""
 
 import hashlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import cache, partial
@@ -18,7 +18,6 @@ from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.deploy import changes, credentials, refusals, rotation
 from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS
 from rmqcluster.swarm.deploy.probe import Probe
-from rmqcluster.swarm.deploy.replacements import replaced
 from rmqcluster.swarm.deploy.up import Prepared
 from rmqcluster.swarm.engine import containers, specs
 from rmqcluster.swarm.engine.client import Engine, docker_errors
@@ -35,6 +34,7 @@ from rmqcluster.swarm.facts import (
 )
 from rmqcluster.swarm.images import image_facts
 from rmqcluster.swarm.project import tls_stages
+from rmqcluster.swarm.project.preflight import fulfils
 from rmqcluster.swarm.project.wanted import brokers
 
 INTENT_LABEL = "rmqcluster.intent"
@@ -255,6 +255,27 @@ class SwarmPlatform:
             if name not in self._wanted and service.labels.get(ROLE_LABEL) not in (None, BROKER_ROLE):
                 found.append(Companion(name, ("no longer wanted",), wanted=False))
         return tuple(sorted(found, key=lambda one: one.name))
+
+
+def replaced(engine: Engine, stack: str, names: Collection[str], act: Callable[[], None]) -> dict[str, str]:
+    """Apply the change; returns service -> replaced task. Swarm replaces one only if its description changes.
+
+    Labels and update rules need no new task, and neither does a placement that the task's host still fulfils.
+    """
+    before = {name: one for name, one in engine.services(stack).items() if name in names}
+    tasks = {name: found[0] for name, one in before.items() if (found := engine.tasks(one.id))}
+    act()
+    after = engine.services(stack)
+    hosts = {node.id: node for node in engine.nodes()}
+    gone = {}
+    for name, task in tasks.items():
+        if name not in after:
+            continue
+        host = hosts.get(task.node_id)
+        stays = host is not None and fulfils(host, after[name].constraints)
+        if after[name].template != before[name].template or not stays:
+            gone[name] = task.id
+    return gone
 
 
 def _progress(tasks: Sequence[SwarmTask], hosts: Mapping[str, str]) -> str:

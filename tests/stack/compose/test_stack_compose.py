@@ -58,7 +58,7 @@ def changes(before, now, name="app"):
 def test_the_normal_form_means_to_docker_what_the_file_means(tmp_path):
     (tmp_path / "app.env").write_text("D=1\n")
     (tmp_path / "c.yml").write_text(MANY_FORMS)
-    stack = stack_file.load(tmp_path / "c.yml", {})
+    stack = stack_file.filled(stack_file.read(tmp_path / "c.yml"), {}, "c.yml")
     stack["services"]["app"]["env_file"] = ["app.env"]
     assert_docker_takes(stack, tmp_path)
 

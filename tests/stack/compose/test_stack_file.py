@@ -21,6 +21,10 @@ def parsed(text: str, version: str = "1.2") -> Any:
     return reader.load(text)
 
 
+def load(path: Path, variables: dict[str, str]) -> stack_file.Stack:
+    return stack_file.filled(stack_file.read(path), variables, str(path))
+
+
 def written(path: Path, text: str) -> Path:
     path.write_text(text)
     return path
@@ -80,7 +84,7 @@ def test_a_dollar_that_means_nothing_is_refused(text: str) -> None:
 def test_keys_are_never_filled_in(tmp_path: Path) -> None:
     """A variable in a key stays as it stands; in values at any depth it is filled in."""
     path = written(tmp_path / "c.yml", "services: {a: {environment: {$SET: $SET}, command: [$SET]}}")
-    found = stack_file.load(path, GIVEN)["services"]["a"]
+    found = load(path, GIVEN)["services"]["a"]
 
     assert (found["environment"], found["command"]) == ({"$SET": "value"}, ["value"])
 
@@ -89,7 +93,7 @@ def test_ports_and_limits_are_numbers(tmp_path: Path) -> None:
     """What `docker stack deploy` wants as a number is one, and no other text of digits becomes one."""
     keys = 'ports: [{target: 1, published: $P}], ulimits: {nofile: $P}, environment: {soft: "$P"}'
     text = "services: {a: {image: x, " + keys + "}}"
-    found = stack_file.load(written(tmp_path / "c.yml", text), {"P": "15672"})["services"]["a"]
+    found = load(written(tmp_path / "c.yml", text), {"P": "15672"})["services"]["a"]
 
     assert found["ports"] == [{"target": 1, "published": 15672, "protocol": "tcp", "mode": "ingress"}]
     assert found["ulimits"]["nofile"] == {"soft": 15672, "hard": 15672}
@@ -99,7 +103,7 @@ def test_ports_and_limits_are_numbers(tmp_path: Path) -> None:
 def test_digits_of_other_alphabets_are_no_numbers(tmp_path: Path) -> None:
     """A value that only looks like a number is refused."""
     with pytest.raises(ConfigurationError, match=r'services\.a\.ports\.published: "²" is not allowed'):
-        stack_file.load(written(tmp_path / "c.yml", 'services: {a: {ports: [{target: 1, published: "²"}]}}'), {})
+        load(written(tmp_path / "c.yml", 'services: {a: {ports: [{target: 1, published: "²"}]}}'), {})
 
 
 @pytest.mark.parametrize(("text", "words"), [("a: [", "is not YAML"), ("a: 1", "names no services"), (None, "read")])
@@ -110,7 +114,7 @@ def test_a_file_that_is_no_stack_is_told(tmp_path: Path, text: str | None, words
         path.write_text(text)
 
     with pytest.raises(ConfigurationError, match=words) as trouble:
-        stack_file.load(path, {})
+        load(path, {})
     assert str(path) in str(trouble.value)
 
 

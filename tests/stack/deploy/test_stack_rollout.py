@@ -17,9 +17,8 @@ from rmqcluster.rollout.loop import Rollout, Timer, request_restart
 from rmqcluster.rollout.model import Intent, Underway
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.swarm.deploy import credentials, deployment, report, up, validation
-from rmqcluster.swarm.deploy.platform import SwarmPlatform
+from rmqcluster.swarm.deploy.platform import SwarmPlatform, replaced
 from rmqcluster.swarm.deploy.probe import Probe
-from rmqcluster.swarm.deploy.replacements import replaced
 from rmqcluster.swarm.engine import service_progress, specs
 from rmqcluster.swarm.engine.containers import Said
 from rmqcluster.swarm.images import image_facts
