@@ -567,4 +567,5 @@ def test_a_refused_drain_says_whether_waiting_helps(members: frozenset[str], las
     r = rig(OperationKind.DRAIN, report=replace(WHOLE, queues=(queue(members, frozenset({A, B})),)))
     r.run()
     assert r.ends[0][0] == "refused"
-    assert ("too few replicas" in r.ends[0][1]) is lasting
+    assert ("too few replicas" in r.ends[0][1]) is lasting  # what a rollout of 444c79a or 3e90991c reads
+    assert r.submitted[-1].code == ("too-few-replicas" if lasting else "refused")

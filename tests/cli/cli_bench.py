@@ -129,7 +129,8 @@ class Executor:
             self._tell("failed", "not yet", found)
             answer = "done"
         if answer in ("done", "failed", "refused"):
-            self._insist(lambda: self._store.apply(EndOperation(found, answer, "so it ended")))
+            code = "some-code" if answer == "refused" else ""
+            self._insist(lambda: self._store.apply(EndOperation(found, answer, "so it ended", code=code)))
         if answer != "begin":
             self._tell(answer, "so it ended", found)
 

@@ -196,6 +196,7 @@ class World:
         self.restarted.append(name)
 
     undrainable = False
+    drain_refusal = CommandOutput(1, json.dumps({"outcome": "refused", "text": "needed by q: too few replicas"}), "")
 
     def roll_back(self, name):
         self._point()
@@ -249,7 +250,7 @@ class World:
 
     def _drain(self, name):
         if self.undrainable:
-            return CommandOutput(1, "", "refused: needed by q: too few replicas")
+            return self.drain_refusal
         assert self._is_whole(but=name), f"{name} is drained while another member is away"
         self.members[name].drained, self.members[name].caught_up = True, False
         return None

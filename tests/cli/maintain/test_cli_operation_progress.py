@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,7 +18,7 @@ from rmqcluster.core.actions import StartOperation
 from rmqcluster.core.model import View
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.errors import StoreUnavailable
-from rmqcluster.operate import operation_progress
+from rmqcluster.operate import cookie_rotation, operation_progress
 from rmqcluster.store.redis_store import RedisStore
 
 pytestmark = pytest.mark.redis
@@ -164,6 +165,24 @@ def test_a_record_that_an_older_copy_of_redis_dropped(bench: Bench, run: Run, qu
         code, _, said = run("rebalance", "--yes")
 
     assert (code, said.splitlines()[-1]) == (1, "refused: so it ended")
+
+
+def test_the_code_of_a_refusal_reaches_the_json(bench: Bench, run: Run) -> None:
+    healthy(bench)
+    with Executor(bench.store(A), "refused"):
+        code, document, _ = run("drain", "b", "--yes", "--json")
+
+    assert (code, json.loads(document)["code"]) == (1, "some-code")
+
+
+def test_a_switch_of_the_cookie_gives_the_code_of_its_refusal(bench: Bench, run: Run, monkeypatch: Any) -> None:
+    healthy(bench)
+    brokers = SimpleNamespace(has_keyring=lambda *_: False)
+    monkeypatch.setattr(cookie_rotation, "CookieSwitch", lambda *_: brokers)
+    code, document, said = run("switch-cookie", "--plan", "--json")
+
+    assert (code, json.loads(document)) == (1, {"code": "no-keyring"})
+    assert "cannot follow a change of the cookie" in said  # what a rollout of 444c79a or 3e90991c reads
 
 
 def test_a_silent_redis_is_borne(bench: Bench, run: Run, quick: None) -> None:
