@@ -36,7 +36,7 @@ def next_mode(demo: DemoState, goal: TlsMode | None) -> TlsMode:
         return demo.tls
     # The demo's own clients leave the TLS ports within the change that closes them, so `both` also serves as `unused`.
     stages = {node.tls.mode for node in demo.nodes} - {TlsMode.BOTH}
-    return goal if next_stage(TlsStage(goal), stages) == goal else TlsMode.BOTH
+    return goal if next_stage(TlsStage(goal), stages) is TlsStage(goal) else TlsMode.BOTH
 
 
 def remaining(goal: TlsMode | None, mode: TlsMode) -> tuple[str, ...]:
