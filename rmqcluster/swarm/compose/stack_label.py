@@ -32,7 +32,7 @@ class NoValue(Enum):
 NOT_SET = NoValue.NOT_SET
 
 
-class Difference(NamedTuple):
+class ServiceChange(NamedTuple):
     """Of two lists it has the items that are in only one of them; all items if only their order differs."""
 
     key: str  # a path such as `environment.REDIS_HOST`
@@ -89,7 +89,7 @@ def signs_nothing(found: str | None) -> bool:
 
 def differences(
     service: Mapping[str, Any], label: str | None, secrets: Collection[str] = ()
-) -> list[Difference] | None:
+) -> list[ServiceChange] | None:
     """What would change in a running service; [] for nothing, None if unknown.
 
     Labels of earlier releases hold secrets as they are: no value is shown that has one of `secrets` in it.
@@ -114,7 +114,7 @@ def differences(
         elif isinstance(was, list) and isinstance(will, list):
             gone, added = [item for item in was if item not in will], [item for item in will if item not in was]
             was, will = (gone, added) if gone or added else (was, will)
-        changed.append(Difference(key, was, will))
+        changed.append(ServiceChange(key, was, will))
     return changed
 
 

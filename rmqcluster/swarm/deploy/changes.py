@@ -10,7 +10,7 @@ from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES
 from rmqcluster.rollout.tls import TlsStage
 from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm.compose import stack_file
-from rmqcluster.swarm.compose.stack_label import NOT_SET, Difference, shown
+from rmqcluster.swarm.compose.stack_label import NOT_SET, ServiceChange, shown
 from rmqcluster.swarm.deploy.up import Prepared
 from rmqcluster.swarm.facts import Service
 from rmqcluster.swarm.project.tls_stages import STAGE_LABEL
@@ -54,33 +54,33 @@ def changed_secrets(prepared: Prepared, service: Service) -> tuple[str, ...]:
     return tuple(sorted({_OF_TLS.get(key, key.upper()) for key in changed}))
 
 
-def _without_wiring(changed: Sequence[Difference]) -> Sequence[Difference]:
+def _without_wiring(changed: Sequence[ServiceChange]) -> Sequence[ServiceChange]:
     """Without those that only repeat what TLS changes in a service."""
     if stage := [change for change in changed if change.key == TLS_STAGE]:
         return [*stage, *(change for change in changed if not _is_wiring(change))]
     return [change for change in changed if not change.key.startswith(f"{TLS_STAGE}-")] or changed
 
 
-def _is_wiring(change: Difference) -> bool:
+def _is_wiring(change: ServiceChange) -> bool:
     key, *sides = change
     return bool(_TLS_KEYS.match(key)) or (key in _TLS_LISTS and any(_TLS_ITEMS.search(shown(side)) for side in sides))
 
 
 def _words(
-    change: Difference, stack: Mapping[str, Any], directory: Path, content: Callable[[str], bytes | None]
+    change: ServiceChange, stack: Mapping[str, Any], directory: Path, content: Callable[[str], bytes | None]
 ) -> Iterator[str]:
     key, before, after = change
     named = key.removeprefix("names.")
     if key == SIZE or (key == "secrets" and _only_of_tasks(before) and _only_of_tasks(after)):
         return
     if key == TLS_STAGE:
-        yield str(Difference("TLS", *(TlsStage.OFF if side is NOT_SET else side for side in (before, after))))
+        yield str(ServiceChange("TLS", *(TlsStage.OFF if side is NOT_SET else side for side in (before, after))))
     elif key == "image":
-        yield str(Difference(key, _short(before), _short(after)))
+        yield str(ServiceChange(key, _short(before), _short(after)))
     elif key == "ports" and (ports := _ports(before, after)):
         yield from ports
     elif key == "deploy.placement.constraints":
-        yield str(Difference("placement", before, after))
+        yield str(ServiceChange("placement", before, after))
     elif named != key and named.startswith(KEY_PREFIX):
         what = "added" if before is NOT_SET else "removed" if after is NOT_SET else "changed"
         yield f"task secret {named.removeprefix(KEY_PREFIX)}: {what}"
@@ -91,7 +91,9 @@ def _words(
         yield from file_differences(Path(file).name, old, (directory / file).read_bytes())
     elif key.startswith("environment.") and not (before in ("", NOT_SET) and after in ("", NOT_SET)):
         yield str(
-            Difference(key.removeprefix("environment."), *(NOT_SET if side == "" else side for side in (before, after)))
+            ServiceChange(
+                key.removeprefix("environment."), *(NOT_SET if side == "" else side for side in (before, after))
+            )
         )
     else:
         yield str(change)

@@ -5,7 +5,7 @@ from itertools import permutations
 
 from rmqcluster.swarm import volumes
 from rmqcluster.swarm.compose import stack_file
-from rmqcluster.swarm.compose.stack_label import NOT_SET, Difference
+from rmqcluster.swarm.compose.stack_label import NOT_SET, ServiceChange
 from rmqcluster.swarm.deploy import rotation
 from rmqcluster.swarm.deploy.changes import TLS_STAGE
 from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS, Inside, postgres_tool
@@ -23,7 +23,7 @@ ANSWER_SECONDS = 90.0
 _REDIS_PORT = "environment.REDIS_PORT"
 _MEETING_PLACE = ("environment.RMQCLUSTER_PREFIX", "environment.REDIS_HOST", _REDIS_PORT, "names.redis_url")
 # A member may move between the two ports of the stack's Redis, which has both by then.
-_PORT_MOVES = [Difference(_REDIS_PORT, *sides) for sides in permutations((NOT_SET, str(REDIS_PORTS.tls)))]
+_PORT_MOVES = [ServiceChange(_REDIS_PORT, *sides) for sides in permutations((NOT_SET, str(REDIS_PORTS.tls)))]
 # What PostgreSQL's volume keeps, and where the description of its service has it.
 _OF_FIRST_START = {
     "POSTGRES_PASS": "names.postgres_pass",
@@ -46,7 +46,7 @@ def refusals(prepared: Prepared, services: Mapping[str, Service], inside: Inside
     yield from _external_volumes(engine, project.stack, stack, services)
 
 
-def _differences(stack: stack_file.Stack, services: Mapping[str, Service], name: str) -> list[Difference]:
+def _differences(stack: stack_file.Stack, services: Mapping[str, Service], name: str) -> list[ServiceChange]:
     """Nothing for a service that is new or no longer wanted, or was deployed by other means."""
     if name not in services or name not in stack["services"]:
         return []

@@ -6,14 +6,14 @@ from test_stack_rollout import Operator, swarm  # noqa: F401
 from test_stack_workers import with_secrets
 
 from rmqcluster.errors import OperationRefused
-from rmqcluster.swarm.compose.stack_label import Difference
+from rmqcluster.swarm.compose.stack_label import ServiceChange
 
 TASKS = {"TASKS": "1", "WORKER_SECRETS": "keys"}
 
 
 @pytest.fixture
 def operator(swarm, tmp_path, monkeypatch):  # noqa: F811
-    monkeypatch.setattr(Difference, "__str__", lambda _: "xyzzy")
+    monkeypatch.setattr(ServiceChange, "__str__", lambda _: "xyzzy")
     running = Operator(swarm, with_secrets(made(tmp_path), api_key="canary"))
     running.up(**TASKS)
     return running
