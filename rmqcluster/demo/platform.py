@@ -24,14 +24,9 @@ from rmqcluster.process import programs
 from rmqcluster.rollout.files import file_differences, permitted_features
 from rmqcluster.rollout.model import COOKIE, SIZES, Companion, Credential, Deployment, Intent, Seat
 from rmqcluster.rollout.platform import CommandOutput
-from rmqcluster.rollout.rotation import (
-    CERTIFICATES,
-    CREDENTIALS,
-    POSTGRES_PASS,
-    REDIS_PASS,
-    check_switched,
-    end_rotation,
-)
+from rmqcluster.rollout.results import check_switched
+from rmqcluster.rollout.rotation import CERTIFICATES, CREDENTIALS, POSTGRES_PASS, REDIS_PASS, end_rotation
+from rmqcluster.rollout.tls import together
 
 NUMBERS = {f"rmq{number}": number for number in range(1, max(SIZES) + 1)}
 SERVICES, TASKS, SECRETS = ("redis", "epmd"), "tasks", "secrets"
@@ -144,7 +139,7 @@ class DemoPlatform:
     def install(self, credential: str) -> None:
         if credential == COOKIE:
             file = self.demo.next_secret_file("cookie")
-            check_switched(self.invoke(("switch-cookie", str(file), "--yes"), SWITCH_SECONDS))
+            check_switched(self.invoke(("switch-cookie", str(file), "--yes", "--json"), SWITCH_SECONDS))
         elif credential == REDIS_PASS:
             rotation.install_redis(self.demo, keep_old=True)
         else:
@@ -172,9 +167,7 @@ class DemoPlatform:
             node.stop(self.demo, one.number)
 
     def _together(self, one: NodeState) -> str:
-        return (
-            tls.TOGETHER if self._wanted and (one.tls.mode is TlsMode.ONLY) != (self._tls.mode is TlsMode.ONLY) else ""
-        )
+        return together(one.tls.mode, self._tls.mode) if self._wanted else ""
 
     def _redis_tls(self) -> TlsUse:
         """What it has to serve now."""

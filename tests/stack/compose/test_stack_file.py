@@ -21,6 +21,10 @@ def parsed(text: str, version: str = "1.2") -> Any:
     return reader.load(text)
 
 
+def load(path: Path, variables: dict[str, str]) -> stack_file.Stack:
+    return stack_file.filled(stack_file.read(path), variables, str(path))
+
+
 def written(path: Path, text: str) -> Path:
     path.write_text(text)
     return path
@@ -80,7 +84,7 @@ def test_a_dollar_that_means_nothing_is_refused(text: str) -> None:
 def test_keys_are_never_filled_in(tmp_path: Path) -> None:
     """A variable in a key stays as it stands; in values at any depth it is filled in."""
     path = written(tmp_path / "c.yml", "services: {a: {environment: {$SET: $SET}, command: [$SET]}}")
-    found = stack_file.load(path, GIVEN)["services"]["a"]
+    found = load(path, GIVEN)["services"]["a"]
 
     assert (found["environment"], found["command"]) == ({"$SET": "value"}, ["value"])
 
@@ -89,7 +93,7 @@ def test_ports_and_limits_are_numbers(tmp_path: Path) -> None:
     """What `docker stack deploy` wants as a number is one, and no other text of digits becomes one."""
     keys = 'ports: [{target: 1, published: $P}], ulimits: {nofile: $P}, environment: {soft: "$P"}'
     text = "services: {a: {image: x, " + keys + "}}"
-    found = stack_file.load(written(tmp_path / "c.yml", text), {"P": "15672"})["services"]["a"]
+    found = load(written(tmp_path / "c.yml", text), {"P": "15672"})["services"]["a"]
 
     assert found["ports"] == [{"target": 1, "published": 15672, "protocol": "tcp", "mode": "ingress"}]
     assert found["ulimits"]["nofile"] == {"soft": 15672, "hard": 15672}
@@ -99,7 +103,7 @@ def test_ports_and_limits_are_numbers(tmp_path: Path) -> None:
 def test_digits_of_other_alphabets_are_no_numbers(tmp_path: Path) -> None:
     """A value that only looks like a number is refused."""
     with pytest.raises(ConfigurationError, match=r'services\.a\.ports\.published: "²" is not allowed'):
-        stack_file.load(written(tmp_path / "c.yml", 'services: {a: {ports: [{target: 1, published: "²"}]}}'), {})
+        load(written(tmp_path / "c.yml", 'services: {a: {ports: [{target: 1, published: "²"}]}}'), {})
 
 
 @pytest.mark.parametrize(("text", "words"), [("a: [", "is not YAML"), ("a: 1", "names no services"), (None, "read")])
@@ -110,7 +114,7 @@ def test_a_file_that_is_no_stack_is_told(tmp_path: Path, text: str | None, words
         path.write_text(text)
 
     with pytest.raises(ConfigurationError, match=words) as trouble:
-        stack_file.load(path, {})
+        load(path, {})
     assert str(path) in str(trouble.value)
 
 
@@ -160,7 +164,7 @@ def test_what_was_deployed_does_not_differ() -> None:
     """A service compared with its own mark differs in nothing, and marking leaves its own labels alone."""
     marked = stack_file.marked({"services": {"one": SERVICE}})["services"]["one"]
 
-    assert stack_file.differences(described(SERVICE), label_of(SERVICE)) == ()
+    assert stack_file.differences(described(SERVICE), label_of(SERVICE)) == []
     assert marked["deploy"]["labels"]["x"] == "y"
     assert stack_file.RENDERED_LABEL not in SERVICE["deploy"]["labels"]  # type: ignore[index]
 
@@ -169,7 +173,7 @@ def test_every_difference_is_one_line() -> None:
     """Changed, new and missing values are reported with both sides, in order."""
     now = {**SERVICE, "image": "a:2", "environment": {"B": "2"}, "ports": [{"target": 2}]}
 
-    assert stack_file.differences(described(now), label_of(SERVICE)) == (
+    assert tuple(map(str, stack_file.differences(described(now), label_of(SERVICE)))) == (
         "environment.A: 1 -> not set",
         "environment.B: not set -> 2",
         "image: a:1 -> a:2",
@@ -181,8 +185,9 @@ def test_of_a_list_only_what_changes_is_told() -> None:
     """A port that is published beside the others is not hidden behind them; another order is reported as a whole."""
     one, two = {"published": 15672}, {"published": 5672}
 
-    def told(before: list[object], now: list[object]) -> tuple[str, ...] | None:
-        return stack_file.differences(described({**SERVICE, "ports": now}), label_of({**SERVICE, "ports": before}))
+    def told(before: list[object], now: list[object]) -> tuple[str, ...]:
+        changed = stack_file.differences(described({**SERVICE, "ports": now}), label_of({**SERVICE, "ports": before}))
+        return tuple(map(str, changed))
 
     assert told([one], [one, two]) == ('ports: [] -> [{"published":5672}]',)
     assert told([1, 2], [2, 1]) == ('ports: [{"target":1},{"target":2}] -> [{"target":2},{"target":1}]',)
