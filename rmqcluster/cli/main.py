@@ -3,15 +3,16 @@
 import os
 import sys
 from collections.abc import Sequence
-from contextvars import copy_context
 from importlib import import_module
 
 import click
 
 from rmqcluster import __version__
 from rmqcluster.cli.healthcheck import check
-from rmqcluster.cli.hints import say
 from rmqcluster.cli.session import DEMO_KEY
+from rmqcluster.cli.shell import choose_shell
+from rmqcluster.cli.terminal import say
+from rmqcluster.commands import Here, Shell
 from rmqcluster.errors import ConfigurationError, ExitCode, RmqclusterError
 
 TASKS_EXTRA = ("alembic", "cronsim", "psycopg", "psycopg_pool")
@@ -151,7 +152,11 @@ def healthcheck() -> int:
 
 def run(arguments: Sequence[str]) -> int:
     """Run one command; returns its exit code. An expected error is one message on stderr, never a traceback."""
-    return copy_context().run(_run, arguments)  # which cluster it speaks to must not outlast it
+    choose_shell(for_demo=False)
+    try:
+        return _run(arguments)
+    finally:
+        Here.shell = Shell()  # which cluster it speaks to must not outlast it
 
 
 def _run(arguments: Sequence[str]) -> int:

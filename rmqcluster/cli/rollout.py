@@ -7,9 +7,8 @@ from typing import Any, TypeVar
 
 import click
 
-from rmqcluster.cli.hints import say
 from rmqcluster.cli.session import echo_json
-from rmqcluster.cli.terminal import waiting_for
+from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.errors import ExitCode, OperationRefused, WrongArgument
 from rmqcluster.rollout.loop import Rollout
 from rmqcluster.rollout.model import SIZES, Consent, RolloutPlan

@@ -6,7 +6,8 @@ from typing import Any, TypeVar
 
 import click
 
-from rmqcluster.cli.hints import FOR_DEMO, say
+from rmqcluster.cli.shell import choose_shell
+from rmqcluster.cli.terminal import say
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.session import Session as Session
 
@@ -21,7 +22,7 @@ def command_options() -> Callable[[F], F]:
         def with_session(*args: Any, demo: bool, **options: Any) -> Any:
             root = click.get_current_context().find_root()
             session = Session(demo or bool((root.obj or {}).get(DEMO_KEY)))
-            FOR_DEMO.set(session.demo)
+            choose_shell(for_demo=session.demo)
             return function(session, *args, **options)
 
         with_session.__name__, with_session.__doc__ = function.__name__, function.__doc__

@@ -31,6 +31,13 @@ def echo(*parts: "Part") -> None:
         _echo_plain(parts)
 
 
+def say(text: str, *, err: bool = False) -> None:
+    if err:
+        click.echo(text, err=True)
+    else:
+        echo(text)
+
+
 def _echo_plain(parts: Sequence["Part"]) -> None:
     click.echo("\n".join(part if isinstance(part, str) else "\n".join(aligned(part)) for part in parts))
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Iterable, Mapping
 
+from rmqcluster.commands import STATUS, from_member
 from rmqcluster.control import members as m
 from rmqcluster.core.adoption import NOT_ADOPTED, is_pending
 from rmqcluster.core.differences import VERSIONS_DIFFER, by_node
@@ -31,10 +32,10 @@ def mixed(versions: Mapping[str, str | None], *, patches_count: bool) -> str | N
 def unready(view: StoreView, flags: Collection[str]) -> str | None:
     """A member that misses the enabling of a flag may be unable to return."""
     if is_pending(view.announcements.values()):
-        return NOT_ADOPTED
+        return from_member(NOT_ADOPTED)
     listed = m.listed(view)
     if not listed:
-        return "no member reports a running broker to Redis. See: rmqcluster status"
+        return f"no member reports a running broker to Redis. See: {STATUS}"
     away = [f"{node} {why}" for node in sorted(listed.union(m.on_the_way(view))) if (why := m.not_serving(view, node))]
     away = away or [
         f"{node} does not see {other}"
@@ -42,7 +43,7 @@ def unready(view: StoreView, flags: Collection[str]) -> str | None:
         for other in sorted(listed - seen.running)
     ]
     if away:
-        return f"all members have to serve, but {'; '.join(away)}. See: rmqcluster status"
+        return f"all members have to serve, but {'; '.join(away)}. See: {STATUS}"
     if view.change is not None and view.change.node:
         return f"a change is restarting members ({shown(view.change.text)}): wait for its end"
     if KHEPRI in flags and (alarms := m.alarms(view)):

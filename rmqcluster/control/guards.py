@@ -6,6 +6,7 @@ checks again right before it acts, with the brokers themselves and every queue.
 
 from collections.abc import Iterable
 
+from rmqcluster.commands import STATUS, Command, from_member
 from rmqcluster.control import members as m
 from rmqcluster.core.adoption import is_pending
 from rmqcluster.core.evidence import majority_of
@@ -27,7 +28,7 @@ def busy(view: StoreView) -> str | None:
     ago = duration(found.seconds - left)
     return (
         f"busy: {shown(in_words(found), 300)} since {utc(found.since)} ({ago} ago); its deadline is in {left:.0f} s. "
-        "Nothing was requested. Try again then, or see: rmqcluster status"
+        f"Nothing was requested. Try again then, or see: {STATUS}"
     )
 
 
@@ -68,7 +69,7 @@ def drain(view: StoreView, node: str) -> str | None:
     others = m.known(view) - {node}
     away = sorted(n for n in others if m.is_drained(view, n))
     if away:
-        return f"{', '.join(away)} is already in maintenance, one member at a time: rmqcluster revive {away[0]}"
+        return f"{', '.join(away)} is already in maintenance, one member at a time: {Command('revive')} {away[0]}"
     stopping = sorted(n for n in others if m.is_stopping(view, n))
     if stopping:
         return f"{', '.join(stopping)} is stopping, one member at a time: wait until it is back"
@@ -128,7 +129,7 @@ def rejoin(view: StoreView, node: str) -> str | None:
     if said.disk is DiskKind.RENAMED:
         return f"{node} is listed: mount its own volume" if node in m.listed(view) else None
     if not is_outside(said):
-        held = f"it is held for another reason: {said.held}" if said.held else "it is not held"
+        held = f"it is held for another reason: {from_member(str(said.held))}" if said.held else "it is not held"
         return f"{node} was not forgotten by its peers ({held})"
     return None if said.disk is DiskKind.DATA else f"{node} announces no data ({said.disk}): there is nothing to keep"
 
@@ -166,7 +167,7 @@ def adopt(view: StoreView) -> str | None:
     """All members have to be converted and to serve: provisioning and repairs count on a supervisor beside each."""
     listed = m.listed(view)
     if not listed or not is_pending(view.announcements.values()):
-        return "no converted member reports a running broker to Redis. See: rmqcluster status"
+        return f"no converted member reports a running broker to Redis. See: {STATUS}"
     if left := sorted(listed - view.announcements.keys()):
         return f"no supervisor runs for {', '.join(left)}: convert or start all members first"
     if older := m.unaware_of(view, OperationKind.ADOPT):

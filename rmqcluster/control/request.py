@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Protocol
 
+from rmqcluster.commands import STATUS
 from rmqcluster.control import guards
 from rmqcluster.core.actions import StartOperation, StoreAction
 from rmqcluster.core.model import StoreView
@@ -108,9 +109,7 @@ def _write(store: OperatorStore, start: StartOperation, wanted: OperationRequest
         has_arrived = any(event.operation == start.id for event in store.recent_events(EVENTS_SEARCHED))
         return has_arrived or store.apply(start)
     except StoreUnavailable as error:
-        words = (
-            f"{error}. {wanted.words} may have been requested all the same: see rmqcluster status before you try again"
-        )
+        words = f"{error}. {wanted.words} may have been requested all the same: see {STATUS} before you try again"
         raise StoreUnavailable(words) from error
 
 

@@ -5,6 +5,7 @@ Both take several operations, so each answer is one of three: refused, not yet, 
 
 from dataclasses import dataclass
 
+from rmqcluster.commands import Command
 from rmqcluster.control import guards
 from rmqcluster.control import members as m
 from rmqcluster.control.request import OperationRequest
@@ -78,7 +79,7 @@ def _down(view: StoreView, leaving: frozenset[str]) -> str | None:
         said = view.announcements.get(node)
         is_busy = said is not None and (is_outside(said) or (said.held is None and said.disk in m.DATA))
         if not is_busy and not m.seen_running_by(view, node):
-            return f"{node} is down: start it, or if it is gone for good: rmqcluster forget {node}"
+            return f"{node} is down: start it, or if it is gone for good: {Command('forget')} {node}"
     return None
 
 

@@ -11,8 +11,7 @@ from rmqcluster.core.model import Announcement, DiskKind, Observation
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues.facts import QueueReport
 
-ADOPT = "rmqcluster adopt"
-NOT_ADOPTED = f"the cluster is not adopted yet; until `{ADOPT}`, use RabbitMQ's own tools for this"
+NOT_ADOPTED = "the cluster is not adopted yet; until `rmqcluster adopt`, use RabbitMQ's own tools for this"
 # They change no account, replica or membership, or are the last resort after the loss of a majority.
 BEFORE_CONSENT = frozenset(
     OperationKind(kind) for kind in ("stop", "drain", "revive", "failover", "recover", "accept", "adopt")

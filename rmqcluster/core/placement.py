@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from rmqcluster.commands import Command
 from rmqcluster.core.queues.facts import Move, QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.upkeep import listed
 
@@ -89,8 +90,8 @@ def why_not_retire(report: QueueReport, node: str, leaving: frozenset[str]) -> s
 def why_not_move(report: QueueReport, drained: frozenset[str]) -> str:
     """Why no replica may move now; "" if they may."""
     if down := ", ".join(sorted(report.members - report.running)):
-        return f"replicas move only while all members run: start {down}, or rmqcluster forget what is gone for good"
-    return f"{', '.join(sorted(drained))} is in maintenance: rmqcluster revive it first" if drained else ""
+        return f"replicas move only while all members run: start {down}, or {Command('forget')} what is gone for good"
+    return f"{', '.join(sorted(drained))} is in maintenance: {Command('revive')} it first" if drained else ""
 
 
 def classic_queues_on(report: QueueReport, nodes: frozenset[str]) -> dict[str, tuple[str, ...]]:

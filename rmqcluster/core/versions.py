@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
+from rmqcluster.commands import FINALIZE
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind
 
 Series = tuple[int, int]
@@ -52,7 +53,6 @@ _DENIED_SINCE: dict[str, tuple[Series, str]] = {
     ),
 }
 KHEPRI = "khepri_db"
-FINALIZE = "rmqcluster finalize"
 
 
 @dataclass(frozen=True, slots=True)

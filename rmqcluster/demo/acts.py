@@ -11,6 +11,7 @@ from pathlib import Path
 
 from rmqcluster import atomic
 from rmqcluster.broker.version import Scripts, find_scripts
+from rmqcluster.commands import DEMO, Make
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.table import SCHEDULER_ADDRESS, WORKER_DRAIN
 from rmqcluster.demo import layout, node, proc, rabbitmq, services, setups, state, tasks, tls, watch
@@ -47,7 +48,7 @@ def node_number(text: str) -> int:
     if plain.isascii() and plain.isdigit() and len(plain) < 4:
         return int(plain)
     given = f'"{text}" is not a node number' if text.strip() else "no node was named"
-    raise WrongArgument(f"{given}: give 1, 2, … for instance  make demo-kill NODE=2")
+    raise WrongArgument(f"{given}: give 1, 2, … for instance  {Make('demo-kill', NODE=2)}")
 
 
 def is_there(link: Path) -> bool:
@@ -171,9 +172,9 @@ def start(link: Path, number: int, say: Say) -> DemoState:
             f"{one.name} is already running (supervisor pid {one.supervisor and one.supervisor.pid})"
         )
     if not demo.redis.is_up or not demo.epmd.is_up:
-        raise OperationRefused("the demo's Redis or epmd does not run. Type: make demo, which starts what is missing")
+        raise OperationRefused(f"the demo's Redis or epmd does not run. Type: {DEMO}, which starts what is missing")
     if edited := setups.edited(demo, one):
-        say(f"{one.name} starts as it was. To roll out the edits of {', '.join(edited)}, type: make demo")
+        say(f"{one.name} starts as it was. To roll out the edits of {', '.join(edited)}, type: {DEMO}")
     demo = start_supervisor(demo, number, layout.find_owner())
     watch.await_members(demo, [number], say, READY_SECONDS, held_seconds=HELD_SECONDS)
     return demo
@@ -187,7 +188,7 @@ def kill(link: Path, number: int, say: Say) -> DemoState:
     demo = state.load(link)
     one = demo.node(number)
     if not node.processes(demo, number):
-        raise OperationRefused(f"{one.name} does not run: nothing to kill. Type: make demo-start NODE={number}")
+        raise OperationRefused(f"{one.name} does not run: nothing to kill. Type: {Make('demo-start', NODE=number)}")
     left = node.kill(demo, number)
     if left:
         raise CommandFailed(f"{one.name}: still there after SIGKILL: pids {', '.join(str(p.pid) for p in left)}")
@@ -198,7 +199,7 @@ def kill(link: Path, number: int, say: Say) -> DemoState:
     if others:
         say("waiting until the others have noticed (its heartbeat has to expire first)")
         if not watch.await_loss(demo, number, LOSS_SECONDS):
-            say(f"the others have not reported it lost within {LOSS_SECONDS:.0f} s; see: make demo-status")
+            say(f"the others have not reported it lost within {LOSS_SECONDS:.0f} s; see: {Make('demo-status')}")
     return demo
 
 

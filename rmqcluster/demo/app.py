@@ -11,6 +11,7 @@ from secrets import token_hex
 from typing import TYPE_CHECKING
 
 import rmqcluster
+from rmqcluster.commands import DEMO, Command
 from rmqcluster.config import app_code, app_files
 from rmqcluster.demo import change, layout, packages, state, tasks, tls, upgrade
 from rmqcluster.demo.layout import Owner
@@ -51,7 +52,7 @@ def deploy(
     Raises ConfigurationError, CommandFailed or OperationRefused before anything is changed, and NotRunning.
     """
     if not any(one.is_up for one in demo.nodes):
-        raise OperationRefused("the demo does not run. Type: make demo")
+        raise OperationRefused(f"the demo does not run. Type: {DEMO}")
     if upgrade.lacks_accounts(demo):
         raise OperationRefused(change.TOO_OLD)
     _check_readable(demo)
@@ -149,7 +150,7 @@ def _switch(
         demo = tasks.start(demo, owner, say, names)
         _await_workers(demo, client, [name for name in names if name in tasks.WORKERS], functions, earlier)
         for name in (row["name"] for row in client.rows(_OTHERS, (functions,))):
-            advice = f"To stop its schedule:  rmqcluster --demo task definitions disable {name}"
+            advice = f"To stop its schedule:  {Command('task definitions disable')} {name}"
             say(f"{name} is in none of these modules: its tasks wait, until you add it again or cancel them. {advice}")
     say(f"the workers run {', '.join(one.name for one in definitions)}")
     return demo

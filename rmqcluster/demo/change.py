@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from rmqcluster.broker.version import Scripts
+from rmqcluster.commands import DEMO, Make
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.core import versions
 from rmqcluster.demo import acts, layout, node, platform, rabbitmq, rotation, setups, tasks, tls, upgrade, watch
@@ -20,11 +21,10 @@ from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.results import last_words
 from rmqcluster.strict_json import parse_json
 
-UP = "make demo"
 VALIDATE_SECONDS = 120.0
 TOO_OLD = (
     "this demo is older than tasks, and gets their accounts when all members start together. "
-    "Type make demo-kill NODE=1 for each member, then try again; the data stays"
+    "Type {} for each member, then try again; the data stays"
 )
 
 
@@ -76,12 +76,12 @@ def ordered_restart(target: DemoPlatform) -> RolloutPlan:
     demo = target.demo
     continues = bool(Intent.from_text(demo.intent).restart) and demo.redis.is_up and demo.epmd.is_up
     if not (acts.is_running(demo) or continues):
-        raise OperationRefused(f"not all parts of the demo run. Type: {UP}, which starts what is missing")
+        raise OperationRefused(f"not all parts of the demo run. Type: {DEMO}, which starts what is missing")
     request_restart(target)
     plan = Observer(target).plan()
     edited = sorted({name for one in demo.nodes for name in setups.edited(demo, one)})
     return (
-        replace(plan, warnings=(f"the edits of {', '.join(edited)} take effect only with: {UP}",)) if edited else plan
+        replace(plan, warnings=(f"the edits of {', '.join(edited)} take effect only with: {DEMO}",)) if edited else plan
     )
 
 
@@ -90,7 +90,7 @@ def checked(demo: DemoState, wanted: WantedDemo) -> RolloutPlan:
     is_new = not all(_has(demo, one, wanted) for one in demo.nodes)
     problems, warnings = _validated(demo, wanted) if is_new else ([], [])
     if wanted.tasks and upgrade.lacks_accounts(demo) and any(one.is_up for one in demo.nodes):
-        problems.append(TOO_OLD)
+        problems.append(TOO_OLD.format(Make("demo-kill", NODE=1)))
     problems += filter(None, (_disk_refusal(demo, one, wanted) for one in demo.nodes if not one.is_up))
     return RolloutPlan(refusals=tuple(problems), warnings=tuple(warnings))
 
@@ -128,10 +128,10 @@ def way_back(demo: DemoState) -> str:
     used = [rabbitmq.of_demo(setups.of_node(demo, one)).series for one in demo.nodes if one.is_up]
     count = len(demo.nodes)
     nearest = min((size for size in SIZES if size != demo.size), key=lambda size: abs(size - count))
-    words = [f"NODES={nearest}"] if count != demo.size else []
+    variables: dict[str, object] = {"NODES": nearest} if count != demo.size else {}
     if used and demo.rabbitmq_series and demo.rabbitmq_series not in used:
-        words.append(f"RABBITMQ={used[0]}")
-    return " ".join([UP, *words]) if words else ""
+        variables["RABBITMQ"] = used[0]
+    return str(Make("demo", **variables)) if variables else ""
 
 
 def _has(demo: DemoState, one: NodeState, wanted: WantedDemo) -> bool:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from rmqcluster.atomic import write_file
+from rmqcluster.commands import DEMO
 from rmqcluster.config.load import OTHER_COOKIES_VARIABLE
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.table import SCHEDULER_ADDRESS
@@ -210,7 +211,7 @@ def load(directory: Path) -> DemoState:
         record: Any = parse_json(path.read_bytes())
         return _parse(record)
     except FileNotFoundError:
-        raise OperationRefused(f"there is no demo in {directory.absolute()}. Type: make demo") from None
+        raise OperationRefused(f"there is no demo in {directory.absolute()}. Type: {DEMO}") from None
     except (ValueError, KeyError, TypeError) as error:
         raise OperationRefused(
             f"{path.absolute()} is invalid ({error!r}): stop its processes, then remove the directory"

@@ -12,6 +12,7 @@ from typing import Any
 from urllib.parse import quote
 
 import rmqcluster
+from rmqcluster.commands import Make
 from rmqcluster.config import table
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.sources import Reader
@@ -39,9 +40,9 @@ def database(directory: Path | None = None) -> str:
     """Where the tasks of this demo are. Raises OperationRefused when it has none."""
     demo = state.load(directory or layout.default_directory())
     if "postgres" not in demo.tasks:
-        raise OperationRefused("this demo has no tasks. Type: make demo TASKS=1")
+        raise OperationRefused(f"this demo has no tasks. Type: {Make('demo', TASKS=1)}")
     if demo.tasks_stopped:
-        raise OperationRefused("this demo's tasks are stopped. Type: make demo TASKS=1")
+        raise OperationRefused(f"this demo's tasks are stopped. Type: {Make('demo', TASKS=1)}")
     return url(demo)
 
 

@@ -6,6 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from rmqcluster.atomic import write_file
+from rmqcluster.commands import Make
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import layout, services, state
@@ -44,8 +45,10 @@ def remaining(goal: TlsMode | None, mode: TlsMode) -> tuple[str, ...]:
     if goal in (None, mode):
         return ()
     if goal is TlsMode.ONLY:
-        return ("move your clients to the TLS ports; then close the plain ones, with a full stop: make demo TLS=1",)
-    return ("move your clients to the plain ports; then close the TLS ones: make demo TLS=0",)
+        return (
+            f"move your clients to the TLS ports; then close the plain ones, with a full stop: {Make('demo', TLS=1)}",
+        )
+    return (f"move your clients to the plain ports; then close the TLS ones: {Make('demo', TLS=0)}",)
 
 
 def use(demo: DemoState, mode: TlsMode, *, renew: bool = False) -> TlsUse:

@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from rmqcluster.broker.node.cookie_switch import CookieSwitch
+from rmqcluster.commands import STATUS
 from rmqcluster.config.keyring import keyring
 from rmqcluster.config.settings import Secret
 from rmqcluster.control import members
@@ -40,7 +41,7 @@ class CookieRotation:
         """The cookie of each member that answers."""
         listed = members.listed(self._store.snapshot())
         if not listed:
-            raise Busy("no member with this cookie reports to Redis. See: rmqcluster status")
+            raise Busy(f"no member with this cookie reports to Redis. See: {STATUS}")
         found = {node: self._cookie_of(node) for node in sorted(listed)}
         if down := unreachable(found, self._new):
             raise Busy(

@@ -10,11 +10,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from rmqcluster.broker.admin.flags_api import REPLY_SECONDS, Features, FlagsApi, StillEnabling
+from rmqcluster.commands import FINALIZE, STATUS
 from rmqcluster.control import finalizing, guards
 from rmqcluster.control.request import check_free
 from rmqcluster.core.model import StoreView
 from rmqcluster.core.records import Event
-from rmqcluster.core.versions import FINALIZE, KHEPRI
+from rmqcluster.core.versions import KHEPRI
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused, StoreUnavailable
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
@@ -24,7 +25,7 @@ ENABLE_SECONDS = 1800.0  # for one flag: the migration to Khepri copies every qu
 SETTLE_SECONDS = 60.0
 POLL_SECONDS = 1.0
 COMMAND = "finalize"
-AGAIN = f"Flags that were enabled stay so; to continue, run again: {FINALIZE}"
+AGAIN = "Flags that were enabled stay so; to continue, run again:"
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +78,7 @@ class FeatureFlags:
                 self._enable(address, flag, step)
             self._verify(flags)
         except (BrokerUnavailable, CommandFailed, OperationRefused, StoreUnavailable) as error:
-            raise type(error)(f"{error}. {AGAIN}") from error
+            raise type(error)(f"{error}. {AGAIN} {FINALIZE}") from error
         finally:
             self._note(None)
         with suppress(StoreUnavailable):
@@ -100,9 +101,7 @@ class FeatureFlags:
         with ThreadPoolExecutor(max(1, len(asked))) as pool:
             answers = {node: one for node, one in zip(asked, pool.map(ask, asked.values()), strict=True) if one}
         if not answers:
-            raise BrokerUnavailable(
-                f"no broker answers: {min(troubles, default='none is known')}. See: rmqcluster status"
-            )
+            raise BrokerUnavailable(f"no broker answers: {min(troubles, default='none is known')}. See: {STATUS}")
         versions = (announced or dict.fromkeys(asked)) | {node: one.version for node, one in answers.items()}
         enabled, pending = _flags(answers.values())
         used = [one.deprecated for one in answers.values() if one.deprecated is not None]

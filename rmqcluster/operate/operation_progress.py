@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 
+from rmqcluster.commands import STATUS
 from rmqcluster.control.request import OperationRequest, executor_in_words, submit
 from rmqcluster.core.actions import StartOver
 from rmqcluster.core.operations import Operation, deadline_seconds, executor_of
@@ -67,7 +68,7 @@ def ask(session: Session, wanted: OperationRequest, *, follow: bool, say: Callab
     try:
         drawn = submit(store, wanted, by, seconds)
     except KeyboardInterrupt:
-        text = f"no longer waiting for Redis, but {wanted.words} may have been requested. See: rmqcluster status"
+        text = f"no longer waiting for Redis, but {wanted.words} may have been requested. See: {STATUS}"
         return OperationOutcome(None, wanted, by, "unknown", text, ExitCode.UNAVAILABLE, interrupted=True)
     try:
         if not follow:
@@ -75,7 +76,7 @@ def ask(session: Session, wanted: OperationRequest, *, follow: bool, say: Callab
         say(f"requested {wanted.words}{_carried_out_by(store, wanted)}, within {seconds:.0f} s")
         return _Following(session, wanted, by, drawn, seconds, say).to_the_end(last[-1].id if last else "0-0")
     except KeyboardInterrupt:
-        text = f"no longer waiting, but {wanted.words} continues. See: rmqcluster status"
+        text = f"no longer waiting, but {wanted.words} continues. See: {STATUS}"
         return OperationOutcome(drawn, wanted, by, "unknown", text, ExitCode.UNAVAILABLE, interrupted=True)
 
 
@@ -153,12 +154,12 @@ class _Following:
             return None
         if self._end is not None:
             return self._outcome("refused", self._end.text, ExitCode.DEGRADED)
-        text = "its record is gone from Redis and no outcome was reported. See: rmqcluster status"
+        text = f"its record is gone from Redis and no outcome was reported. See: {STATUS}"
         return self._outcome("unknown", text, ExitCode.UNAVAILABLE)
 
     def _overdue(self) -> OperationOutcome:
         if self._begun_by:
-            text = f"{self._begun_by} began it but did not end it in time. See: rmqcluster status"
+            text = f"{self._begun_by} began it but did not end it in time. See: {STATUS}"
             return self._outcome("unknown", text, ExitCode.UNAVAILABLE)
         view = self._store.snapshot()
         executor = executor_of(self._wanted.kind, self._wanted.subject)

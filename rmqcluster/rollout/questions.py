@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
+from rmqcluster.commands import BUILD, BUILD_UP
 from rmqcluster.errors import ExitCode, PlatformUnavailable
 from rmqcluster.rollout import planner, survey, upgrade
 from rmqcluster.rollout.model import COOKIE, FeatureFacts, Observed, RolloutPlan, StepKind
@@ -11,7 +12,7 @@ from rmqcluster.rollout.results import document, last_words
 from rmqcluster.rollout.survey import Survey
 
 ANSWER_SECONDS = 90.0
-OLD_IMAGE = "the image has an older rmqcluster, which cannot {}. Type:  make build"
+OLD_IMAGE = "the image has an older rmqcluster, which cannot {}. Type:  {}"
 
 
 class Observer:
@@ -41,7 +42,7 @@ class Observer:
         plan = planner.plan(found)
         kinds = {step.kind for step in plan.steps}
         if self._is_old and (upgrade.begins(found) or kinds & {StepKind.ADD, StepKind.RETIRE}):
-            return replace(plan, refusals=(OLD_IMAGE.format("upgrade or scale the cluster"),))
+            return replace(plan, refusals=(OLD_IMAGE.format("upgrade or scale the cluster", BUILD),))
         if not plan.refusals and any(one.name == COOKIE for one in found.deployment.credentials):
             plan = replace(plan, refusals=self._cookie_refusals(found))
         leaving = [one.node for one in planner.leavers(found) if one.deployed]
@@ -52,7 +53,7 @@ class Observer:
             return ()
         said = self._platform.invoke(("switch-cookie", "--plan"), ANSWER_SECONDS)
         if said.code == ExitCode.USAGE:
-            return (OLD_IMAGE.format("change the cookie") + " up, with the old cookie in .env",)
+            return (OLD_IMAGE.format("change the cookie", BUILD_UP) + ", with the old cookie in .env",)
         return () if said.code == ExitCode.OK else (last_words(said),)
 
     def retire_refusals(self, nodes: Sequence[str], *, unknown: bool = True) -> list[str]:

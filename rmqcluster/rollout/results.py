@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
+from rmqcluster.commands import from_member
 from rmqcluster.core.operations import NO_KEYRING, TOO_FEW_REPLICAS
 from rmqcluster.errors import ExitCode, OperationRefused, PlatformUnavailable
 from rmqcluster.rollout.platform import CommandOutput
@@ -23,9 +24,9 @@ def document(said: CommandOutput) -> Mapping[str, Any]:
 
 def last_words(said: CommandOutput) -> str:
     if (answer := document(said)).keys() >= {"outcome", "text"}:
-        return f"{answer['outcome']}: {answer['text']}"
+        return from_member(f"{answer['outcome']}: {answer['text']}")
     lines = (said.err.strip() or said.out.strip()).splitlines()
-    return lines[-1].removeprefix("rmqcluster: ") if lines else f"the command exited with {said.code}"
+    return from_member(lines[-1].removeprefix("rmqcluster: ")) if lines else f"the command exited with {said.code}"
 
 
 def refusal_code(said: CommandOutput) -> str | None:

@@ -7,6 +7,7 @@ import re
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
+from rmqcluster.commands import ADOPT
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.rollout.model import COOKIE, Credential, Deployment, Observed
 from rmqcluster.rollout.platform import Platform
@@ -87,7 +88,7 @@ def is_continued(variables: Collection[str], o: Observed, command: str, fingerpr
     """Is this the rotation that was interrupted? Raises OperationRefused if it is not, and a new one may not begin."""
     rotating = o.deployment.intent.rotating
     if o.survey.adopting:
-        raise OperationRefused("the brokers take no new password before `rmqcluster adopt`. Nothing was changed")
+        raise OperationRefused(f"the brokers take no new password before `{ADOPT}`. Nothing was changed")
     if not rotating and (refused := blocked(o)):
         raise OperationRefused(f"{refused[0]}. Nothing was changed")
     if other := sorted(name for name, begun in rotating.items() if fingerprints.get(name, "") != begun):

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from rmqcluster.commands import from_member
 from rmqcluster.core import older_releases
 from rmqcluster.core.adoption import is_pending
 from rmqcluster.core.operations import in_words
@@ -98,7 +99,7 @@ def _member(one: MemberStatus, picture: Picture) -> SurveyedMember:
         version=one.version,
         instance=said.instance if said else "",
         state=": ".join(filter(None, (one.state, trouble))),
-        failure=one.held or ("" if one.running else why),
+        failure=from_member(one.held or ("" if one.running else why)),
         is_forgotten=one.held_kind == HoldKind.FORGOTTEN,
     )
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
+from rmqcluster.commands import FINALIZE, Make
 from rmqcluster.core import versions
 from rmqcluster.core.versions import KHEPRI
 from rmqcluster.rollout.model import Consent, Observed, Seat
@@ -48,7 +49,9 @@ def refusals(o: Observed) -> tuple[str, ...]:
     deprecated = features.deprecated and features.deprecated - o.deployment.permitted
     found = versions.upgrade_refusals(target, running(o), features.enabled, features.pending or frozenset(), deprecated)
     if not found and begins(o) and features.pending is None:
-        return (f"the feature flags could not be read, so the upgrade to {target} cannot be checked. See: make status",)
+        return (
+            f"the feature flags could not be read, so the upgrade to {target} cannot be checked. See: {Make('status')}",
+        )
     return tuple(f"{one.why}. To do: {one.fix}" for one in found)
 
 
@@ -104,5 +107,5 @@ def afterwards(o: Observed) -> tuple[str, ...]:
     more = " and migrates to Khepri, which 4.3 requires" if migrates else ""
     return (
         f"A member that has run RabbitMQ {o.deployment.version} cannot go back.",
-        f"Afterwards: `rmqcluster finalize` enables the new feature flags{more}.",
+        f"Afterwards: `{FINALIZE}` enables the new feature flags{more}.",
     )

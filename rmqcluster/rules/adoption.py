@@ -1,8 +1,9 @@
 """While the adoption of a cluster is pending: its queues are inspected, and nothing else is done to it."""
 
+from rmqcluster.commands import ADOPT
 from rmqcluster.core import evidence as e
 from rmqcluster.core.actions import EndOperation, WriteMarker
-from rmqcluster.core.adoption import ADOPT, BEFORE_CONSENT, NOT_ADOPTED, is_pending, unconverted
+from rmqcluster.core.adoption import BEFORE_CONSENT, NOT_ADOPTED, is_pending, unconverted
 from rmqcluster.core.model import DiskKind, Observation, Stage
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.rules.engine import Outcome, Rule, section

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from rmqcluster.core.adoption import ADOPT
+from rmqcluster.commands import ADOPT
 from rmqcluster.status.format import names
 from rmqcluster.status.picture import Note, Picture
 

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
+from rmqcluster.commands import FINALIZE
 from rmqcluster.core.differences import VERSIONS_DIFFER, by_node, differences
-from rmqcluster.core.versions import FINALIZE
 from rmqcluster.status.format import shown
 from rmqcluster.status.picture import Note, Picture
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from rmqcluster import assets
+from rmqcluster.commands import BUILD
 from rmqcluster.errors import CommandFailed, ConfigurationError, RmqclusterError
 from rmqcluster.process import programs
 from rmqcluster.swarm.deploy import app_definitions
@@ -100,7 +101,7 @@ def _way_to_glibc(variables: Mapping[str, str]) -> str:
     if variables.get(images.BASE):
         setting = f"remove {images.BASE} and {setting}"
     return (
-        f"Ubuntu takes the usual wheels: {setting} in .env, type  make build  and repeat this command. The members "
+        f"Ubuntu takes the usual wheels: {setting} in .env, type  {BUILD}  and repeat this command. The members "
         "change too; if they have data, that takes an outage, and `up` prints the steps"
     )
 

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from rmqcluster.commands import Command
 from rmqcluster.protocol.queues import TIERS
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State
@@ -34,7 +35,7 @@ def explain(task: str) -> Steps[str]:
     slots, lack = _slots_for(definition, workers, f"worker of tier {', '.join(tiers)}")
     for is_so, words in (
         (found.leader_silent, "no scheduler works: start one"),
-        (not found.enabled, f"its definition is disabled: rmqcluster task definitions enable {row.definition}"),
+        (not found.enabled, f"its definition is disabled: {Command('task definitions enable')} {row.definition}"),
         (found.is_early, f"not before {row.ready_at:%Y-%m-%d %H:%M:%S}: {last.reason}"),
         (lack, lack),
         (most and found.active >= most, f"{most} of its definition run already"),
@@ -49,7 +50,7 @@ def _slots_for(definition: Definition, workers: Sequence[Any], worker: str) -> t
     demands: list[tuple[Callable[[Any], Any], str]] = [
         (lambda _: True, f"no {worker} was heard of within ten seconds"),
         (lambda one: not one.draining, f"every {worker} is draining: start another"),
-        (lambda one: one.slots, f"no {worker} has a slot: see rmqcluster task workers"),
+        (lambda one: one.slots, f"no {worker} has a slot: see {Command('task workers')}"),
     ]
     if definition.needs is not None:
         old = f"it needs a newer release than the leading scheduler or every {worker} has: update them"

@@ -9,8 +9,8 @@ from pathlib import Path
 import click
 import pytest
 
-from rmqcluster.cli import hints
 from rmqcluster.cli.main import _swarm, cli
+from rmqcluster.commands import ON_DEMO, ON_STACK, Here, Make, Shell
 
 TOP = Path(__file__).parent.parent.parent
 MAKEFILE = (TOP / "Makefile").read_text()
@@ -74,23 +74,25 @@ def test_targets_of_the_stack_call_commands_that_exist(target: str, swarm: click
     command.make_context(name, arguments, parent=click.Context(swarm))
 
 
-WITH_VALUES = ("demo-kill NODE=2", "demo-start NODE=2", "scale N=5", "scale N=5 TARGET=demo")
+WITH_VALUES = ("demo-kill", "demo-start")
 
 
 @pytest.mark.parametrize(
     "typed",
     [
-        *sorted(hints.BEHIND.keys() - {"build", *(one.split()[0] for one in WITH_VALUES)}),
-        *(f"{target} TARGET=demo" for target in sorted(hints.BEHIND_ON_DEMO.keys() - {"scale"})),
-        *(*WITH_VALUES, "demo NODES=5 TASKS=1", "up TARGET=demo NODES=5"),
+        *(Make(target) for target in sorted(ON_STACK.keys() - {"build", *WITH_VALUES})),
+        *(Make(target, TARGET="demo") for target in ON_DEMO),
+        *(Make(target, NODE=2) for target in WITH_VALUES),
+        Make("demo", NODES=5, TASKS=1),
     ],
+    ids=str,
 )
-def test_without_a_makefile_messages_name_what_it_runs(typed: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_a_makefile_messages_name_what_it_runs(typed: Make, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each command that takes the place of a target in a message is the one that the target runs."""
-    monkeypatch.setattr(hints, "is_checkout", lambda: False)
-    (run,) = re.findall(r"-m (rmqcluster .*)", recipe(*typed.split()))
+    (run,) = re.findall(r"-m (rmqcluster .*)", recipe(*str(typed).split()[1:]))
+    monkeypatch.setattr(Here, "shell", Shell(has_make=False))
 
-    assert hints.hint(f"Type: make {typed}, then") == f"Type: {' '.join(run.split())}, then".replace("'", "")
+    assert str(typed) == " ".join(run.split()).replace("'", "")
 
 
 @pytest.mark.parametrize(("word", "is_on"), [("1", True), ("Yes", True), ("ON", True), ("no", False), ("0", False)])
@@ -100,13 +102,12 @@ def test_switches_mean_what_they_mean_in_dotenv(word: str, is_on: bool) -> None:
 
 
 def test_a_message_may_name_several_targets(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One command for each, with the variables that it gets; other words stay."""
-    monkeypatch.setattr(hints, "is_checkout", lambda: False)
+    """One command for each, with the variables that it gets."""
+    monkeypatch.setattr(Here, "shell", Shell(has_make=False))
 
-    assert hints.hint("make down up") == "rmqcluster swarm down && rmqcluster swarm up"
-    assert hints.hint("(make up SINGLE_HOST=1)") == "(SINGLE_HOST=1 rmqcluster swarm up)"
-    assert hints.hint("make demo TASKS=no") == "TASKS=no rmqcluster demo up"
-    assert hints.hint("make uppercase; make its volume writable") == "make uppercase; make its volume writable"
+    assert str(Make("down", "up")) == "rmqcluster swarm down && rmqcluster swarm up"
+    assert str(Make("up", SINGLE_HOST=1)) == "SINGLE_HOST=1 rmqcluster swarm up"
+    assert str(Make("demo", TASKS="no")) == "TASKS=no rmqcluster demo up"
 
 
 @pytest.mark.parametrize("target", DESTROYING)

@@ -13,6 +13,7 @@ import click
 from rmqcluster.cli.applications.brokers import bus_of, servers_of
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.commands import STATUS
 from rmqcluster.errors import BrokerUnavailable, ExitCode
 from rmqcluster.strict_json import parse_json
 from rmqcluster.text import printable
@@ -30,7 +31,7 @@ def _answered() -> Iterator[None]:
     try:
         yield
     except TimeoutError as error:
-        raise BrokerUnavailable(f"{error}. See RMQCLUSTER_SERVERS, and `rmqcluster status`") from error
+        raise BrokerUnavailable(f"{error}. See RMQCLUSTER_SERVERS, and `{STATUS}`") from error
 
 
 @contextmanager

@@ -10,6 +10,7 @@ import click
 from rmqcluster.cli.applications.brokers import servers_of
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.commands import STATUS
 from rmqcluster.errors import BrokerUnavailable, ExitCode
 
 if TYPE_CHECKING:
@@ -40,7 +41,7 @@ def drill(session: Session, seconds: float, queues: int, publishers: int, as_jso
         finally:
             ledger.delete()
     except TimeoutError as error:
-        raise BrokerUnavailable(f"{error}. See `rmqcluster status`") from error
+        raise BrokerUnavailable(f"{error}. See `{STATUS}`") from error
     if as_json:
         echo_json(_document(summary))
     else:

@@ -5,8 +5,8 @@ from shlex import quote
 
 import click
 
-from rmqcluster.cli.hints import say
-from rmqcluster.cli.terminal import ended_in_order, waiting_for
+from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
+from rmqcluster.commands import Command, Make
 from rmqcluster.config import parse
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import acts, change, layout, state, tasks, upgrade
@@ -39,8 +39,7 @@ def app(modules: tuple[str, ...], source: Path, secrets: Path | None) -> None:
     with acts.exclusive(link), ended_in_order(), waiting_for("the workers", say) as tell:
         found = deploy(state.load(link), layout.find_owner(), tell, names, source, secrets)
     tasks.await_app_role(found)
-    place = "" if link == Path(layout.DEFAULT_DIRECTORY) else f" --dir {quote(str(link))}"
-    say(f'to submit tasks, your application needs RMQCLUSTER_DATABASE_URL:  eval "$(rmqcluster demo{place} env)"')
+    say(f'to submit tasks, your application needs RMQCLUSTER_DATABASE_URL:  eval "$({Command("demo env")})"')
 
 
 @click.command()
@@ -61,7 +60,7 @@ def env() -> None:
     if tasks.are_wanted(demo) and demo.secret_file(APP_ROLE).exists():
         click.echo(f"export RMQCLUSTER_DATABASE_URL={_database(demo)}")
     else:
-        say("RMQCLUSTER_DATABASE_URL is left out. For tasks, first type: make demo TASKS=1", err=True)
+        say(f"RMQCLUSTER_DATABASE_URL is left out. For tasks, first type: {Make('demo', TASKS=1)}", err=True)
 
 
 def _database(demo: DemoState) -> str:

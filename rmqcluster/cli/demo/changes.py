@@ -7,13 +7,13 @@ from dataclasses import replace
 from pathlib import Path
 
 from rmqcluster.cli import rollout
-from rmqcluster.cli.hints import hint, say
 from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.session import Session
-from rmqcluster.cli.terminal import ended_in_order, waiting_for
+from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
 from rmqcluster.cli.watch.survey import survey, surveyed
+from rmqcluster.commands import DEMO, Make
 from rmqcluster.demo import change, layout, rabbitmq, rotation, state, upgrade
-from rmqcluster.demo.change import UP, DemoRequest
+from rmqcluster.demo.change import DemoRequest
 from rmqcluster.demo.platform import DemoPlatform, WantedDemo
 from rmqcluster.demo.state import DemoState
 from rmqcluster.errors import ExitCode, RmqclusterError
@@ -22,8 +22,6 @@ from rmqcluster.rollout.model import Consent, RolloutPlan
 from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.rotation import CERTIFICATES, chosen, is_continued
-
-RESTART = "make restart TARGET=demo"
 
 
 def new(link: Path, request: DemoRequest, options: PlanOptions) -> int:
@@ -40,7 +38,7 @@ def up(link: Path, request: DemoRequest, options: PlanOptions) -> int:
         demo = upgrade.apply(demo, owner)
     with waiting_for("the plan", say) as tell:
         platform, plan = change.planned(demo, request, scripts, _platform, None if options.only_plan else tell)
-    return _carry_out(platform, plan, options, UP)
+    return _carry_out(platform, plan, options, str(DEMO))
 
 
 def rotate(link: Path, names: Sequence[str], options: PlanOptions, *, everything: bool) -> int:
@@ -49,7 +47,7 @@ def rotate(link: Path, names: Sequence[str], options: PlanOptions, *, everything
     variables = chosen(names, rotation.variables(demo), everything=everything)
     found = Observer(_platform(demo)).observe()
     options = replace(options, agreed=(Consent.NEW_SECRET,))
-    if is_continued(variables, found, UP, {}):
+    if is_continued(variables, found, str(DEMO), {}):
         say("continuing the rotation that was interrupted", err=options.as_json)
         return up(link, DemoRequest(), options)
     return up(link, DemoRequest(secrets=rotation.fresh(variables), renew=CERTIFICATES in variables), options)
@@ -58,11 +56,10 @@ def rotate(link: Path, names: Sequence[str], options: PlanOptions, *, everything
 def restart(link: Path, options: PlanOptions) -> int:
     """Like `up`, for members that keep their files, size and RabbitMQ."""
     platform = _platform(state.load(link))
-    return _carry_out(platform, change.ordered_restart(platform), options, RESTART)
+    return _carry_out(platform, change.ordered_restart(platform), options, str(Make("restart")))
 
 
 def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, command: str) -> int:
-    plan = replace(plan, afterwards=tuple(map(hint, plan.afterwards)), refusals=tuple(map(hint, plan.refusals)))
     try:
         where = f"demo in {platform.demo.directory}, with {rabbitmq.of_demo(platform.demo, say)}"
         code = rollout.show(plan, options, unchanged="the demo is already running", where=where)

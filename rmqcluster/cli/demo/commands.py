@@ -8,10 +8,11 @@ import click
 
 from rmqcluster.cli.demo import app as demo_app
 from rmqcluster.cli.demo import changes as demo_rollout
-from rmqcluster.cli.hints import FOR_DEMO, say
 from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options, size_of
-from rmqcluster.cli.terminal import waiting_for
+from rmqcluster.cli.shell import choose_shell
+from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.watch.status import status as cluster_status
+from rmqcluster.commands import DEMO, Command, Make
 from rmqcluster.config import parse
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import acts, layout, state, tasks, tls, upgrade, watch
@@ -33,7 +34,7 @@ def demo(directory: Path | None) -> None:
     """A real cluster and Redis on this machine, without containers."""
     if directory is not None:
         os.environ[layout.DIRECTORY_VARIABLE] = str(directory)
-    FOR_DEMO.set(True)
+    choose_shell(for_demo=True)
 
 
 demo.add_command(demo_app.app)
@@ -157,7 +158,7 @@ def kill(node: str) -> None:
     link = layout.default_directory()
     with acts.exclusive(link), waiting_for("the other members", say) as tell:
         acts.kill(link, acts.node_number(node), tell)
-    say(f"See it: make demo-status.  Bring it back: make demo-start NODE={acts.node_number(node)}")
+    say(f"See it: {Make('demo-status')}.  Bring it back: {Make('demo-start', NODE=acts.node_number(node))}")
 
 
 @demo.command()
@@ -215,15 +216,16 @@ def _addresses(found: DemoState) -> list[str]:
         return [*members, f"accounts {ADMIN_USER} and worker1 to worker3; their passwords are in {secrets}"]
     celery = [";".join(f"{url}/{vhost}" for url in urls) for vhost in own]
     some = min(2, found.size)
+    kill, start = Make("demo-kill", NODE=some), Make("demo-start", NODE=some)
     return [
         *members,
         f"accounts {ADMIN_USER}, scheduler, worker1 to worker3 and app1; their passwords are in {secrets}",
         f'connect:  export AMQP_URL="{urls[0]}/%2Ffog"{trust}',
         *(f'own virtual host, for Celery:  export CELERY_BROKER_URL="{brokers}"' for brokers in celery),
         f"client library:  export RMQCLUSTER_SERVERS={servers} {account}",
-        *(["run your functions:  rmqcluster demo app MODULE"] if tasks.are_wanted(found) else []),
+        *([f"run your functions:  {Command('demo app')} MODULE"] if tasks.are_wanted(found) else []),
         f"live page:  {page}/",
         f'request:  curl -X POST -H "Authorization: Bearer $(cat {token})" {page}/rebalance',
-        f"change it:  edit rabbitmq.conf, definitions.json or enabled_plugins in {found.directory}, then make demo",
-        f"next: make demo-status, make demo-kill NODE={some}, make demo-start NODE={some}, make demo-down",
+        f"change it:  edit rabbitmq.conf, definitions.json or enabled_plugins in {found.directory}, then {DEMO}",
+        f"next: {Make('demo-status')}, {kill}, {start}, {Make('demo-down')}",
     ]

@@ -5,9 +5,9 @@ from collections.abc import Iterator, Sequence
 import click
 
 from rmqcluster.broker.admin.adoption_plan import CONSENT, CONVERSION, PlanItem
-from rmqcluster.cli.hints import hint
 from rmqcluster.cli.maintain.operation_commands import Mode, carry_out, nothing_to_do, operation_options
 from rmqcluster.cli.session import Session, echo_result
+from rmqcluster.commands import ADOPT
 from rmqcluster.control import guards
 from rmqcluster.control.request import OperationRequest, refuse
 from rmqcluster.core.adoption import is_pending
@@ -16,8 +16,6 @@ from rmqcluster.core.operations import OperationKind
 from rmqcluster.operate.adoption import plan_adoption
 from rmqcluster.status.format import in_full
 from rmqcluster.text import is_node_name
-
-HEADINGS = {CONVERSION: "When a member is converted:", CONSENT: "After `rmqcluster adopt`:"}
 
 
 @click.command()
@@ -37,7 +35,7 @@ def adopt(session: Session, mode: Mode, plan: bool, node: str | None) -> int:
         members = [f"{name}: RabbitMQ {version or 'unknown'}" for name, version in found.versions.items()]
         lines = [*members, *_in_words(found.items, CONVERSION), *_in_words(found.items, CONSENT)]
         lines += [f"warning: {line}" for line in found.warnings]
-        return echo_result(mode.as_json, found.as_json(), hint("\n".join(lines)))
+        return echo_result(mode.as_json, found.as_json(), "\n".join(lines))
     view = session.store.snapshot()
     members_said = [one for one in view.announcements.values() if one.disk is DiskKind.DATA]
     if members_said and not is_pending(view.announcements.values()):
@@ -53,7 +51,7 @@ def adopt(session: Session, mode: Mode, plan: bool, node: str | None) -> int:
 
 
 def _in_words(items: Sequence[PlanItem], when: str) -> Iterator[str]:
-    yield HEADINGS[when]
+    yield "When a member is converted:" if when == CONVERSION else f"After `{ADOPT}`:"
     section = None
     for one in items:
         if one.when != when:

@@ -4,7 +4,6 @@ from pathlib import Path
 
 import click
 
-from rmqcluster.cli.hints import hint
 from rmqcluster.cli.session import F, Session, command_options, echo_json, warn
 from rmqcluster.cli.terminal import ended_in_order, waiting_for
 from rmqcluster.errors import ExitCode
@@ -55,9 +54,9 @@ def restore(
 def run_backup(site: BackupSite, file: Path, only: str | None, *, as_json: bool) -> int:
     with ended_in_order(), waiting_for("the backup", warn):
         taken = taking.take(site, file, with_tasks=only is None)
-    echo_json(reports.taken_json(file, taken)) if as_json else click.echo(hint(reports.taken_text(file, taken)))
+    echo_json(reports.taken_json(file, taken)) if as_json else click.echo(reports.taken_text(file, taken))
     if not taken.is_complete:
-        warn(hint(f"rmqcluster: {reports.incomplete_text(file, taken)}"))
+        warn(f"rmqcluster: {reports.incomplete_text(file, taken)}")
     if taken.unrecorded:
         state = "whole" if taken.is_complete else "kept"
         warn(f"rmqcluster: the backup is {state}, but the metric of its age was not updated: {taken.unrecorded}")

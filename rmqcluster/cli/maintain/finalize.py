@@ -2,7 +2,6 @@
 
 import click
 
-from rmqcluster.cli.hints import hint
 from rmqcluster.cli.maintain.operation_commands import Mode, confirm, say
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import ended_in_order, waiting_for
@@ -24,7 +23,7 @@ def finalize(session: Session, yes: bool, keep_mnesia: bool, plan: bool, as_json
     flags = FeatureFlags(session)
     if plan:
         found = flags.survey(keep_mnesia=keep_mnesia)
-        echo_json(found.as_json()) if as_json else click.echo(hint(_in_words(found)))
+        echo_json(found.as_json()) if as_json else click.echo(_in_words(found))
         return int(ExitCode.OK)
     found = flags.checked(keep_mnesia=keep_mnesia)
     text = "nothing to do: all stable feature flags are enabled" + (", Khepri aside" if keep_mnesia else "")

@@ -2,9 +2,9 @@
 
 import click
 
-from rmqcluster.cli.hints import hint
 from rmqcluster.cli.maintain.operation_commands import Mode, carry_out, nothing_to_do, operation_options
 from rmqcluster.cli.session import Session, echo_json
+from rmqcluster.commands import Command
 from rmqcluster.control.request import OperationRequest
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.remarks import NoteKind
@@ -30,5 +30,5 @@ def provision(session: Session, mode: Mode, prune: bool) -> int:
     if mode.as_json:
         echo_json({"leftovers": found})
     else:
-        click.echo("\n".join([*found, hint("Remove them:  rmqcluster provision --prune")]))
+        click.echo("\n".join([*found, f"Remove them:  {Command('provision --prune')}"]))
     return int(ExitCode.OK)

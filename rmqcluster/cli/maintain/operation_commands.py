@@ -9,9 +9,9 @@ from typing import Any, TypeVar
 import click
 
 from rmqcluster.cli.durations import Seconds
-from rmqcluster.cli.hints import hint
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.terminal import waiting_for
+from rmqcluster.commands import from_member
 from rmqcluster.control import guards, members, plans
 from rmqcluster.control.names import resolve
 from rmqcluster.control.plans import Plan
@@ -170,7 +170,7 @@ def confirm(mode: Mode, follows: tuple[str, ...]) -> None:
     """Ask only if there are consequences. Raises click.Abort for a no."""
     if not follows:
         return
-    click.echo(hint("\n".join(follows)), err=True)
+    click.echo("\n".join(follows), err=True)
     if not mode.yes:
         click.confirm("Continue?", abort=True, err=True)
 
@@ -181,13 +181,13 @@ def show(outcome: OperationOutcome, mode: Mode) -> int:
         echo_json(outcome.as_json())
     else:
         words = f"{outcome.word}: {shown(outcome.text, SENTENCE_CHARACTERS)}"
-        click.echo(hint(words), err=outcome.exit_code is not ExitCode.OK)
+        click.echo(from_member(words), err=outcome.exit_code is not ExitCode.OK)
     return int(outcome.exit_code)
 
 
 def say(words: str) -> None:
     """Progress goes to stderr; it may quote what came from Redis."""
-    click.echo(hint(shown(words, SENTENCE_CHARACTERS)), err=True)
+    click.echo(from_member(shown(words, SENTENCE_CHARACTERS)), err=True)
 
 
 def nothing_to_do(mode: Mode, words: str) -> int:

@@ -4,8 +4,9 @@ from contextlib import suppress
 
 import click
 
-from rmqcluster.cli.hints import say
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
+from rmqcluster.cli.terminal import say
+from rmqcluster.commands import Command
 from rmqcluster.config import parse
 from rmqcluster.control import pauses
 from rmqcluster.operate.operation_progress import operator
@@ -32,7 +33,9 @@ def seconds_of(_context: click.Context, _option: click.Parameter, text: str | No
 def pause(session: Session, seconds: float, why: str, as_json: bool) -> int:
     """Stop automatic actions for a while: no label moves, nothing is replaced, grown or rebalanced."""
     found = pauses.pause(session.store, seconds, why, operator())
-    text = f"paused for {duration(seconds)}, {found['paused']}. It expires by itself; to end it now: rmqcluster resume"
+    text = (
+        f"paused for {duration(seconds)}, {found['paused']}. It expires by itself; to end it now: {Command('resume')}"
+    )
     echo_json(found) if as_json else say(text)
     return 0
 

@@ -5,7 +5,6 @@ from functools import partial
 import click
 
 from rmqcluster.cli.durations import Seconds
-from rmqcluster.cli.hints import hint
 from rmqcluster.cli.maintain.operation_commands import Mode, confirm, nothing_to_do, say, show
 from rmqcluster.cli.session import Session, command_options, echo_result
 from rmqcluster.cli.terminal import waiting_for
@@ -35,7 +34,7 @@ def retire(session: Session, nodes: tuple[str, ...], plan: bool, yes: bool, time
         refusals = retirement_refusals(session, view, leaving)
         lines = [f"would be refused: {words}" for words in refusals]
         text = "\n".join(lines) or f"No classic queue would be lost with {_named(leaving)}."
-        return echo_result(as_json, {"refusals": refusals}, hint(text))
+        return echo_result(as_json, {"refusals": refusals}, text)
     next_turn = partial(scaling.retirement, leaving=leaving)
     first = OperationSeries(session, next_turn, timeout, say).upcoming()
     if first is None:

@@ -8,7 +8,6 @@ from pathlib import Path
 import click
 
 from rmqcluster.cli import rollout
-from rmqcluster.cli.hints import say
 from rmqcluster.cli.rollout import PlanOptions, plan_options
 from rmqcluster.cli.swarm.group import (
     ask,
@@ -21,7 +20,8 @@ from rmqcluster.cli.swarm.group import (
     swarm,
     yes_option,
 )
-from rmqcluster.cli.terminal import waiting_for
+from rmqcluster.cli.terminal import say, waiting_for
+from rmqcluster.commands import UP, Make
 from rmqcluster.config.table import SIZE
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.rollout.loop import request_restart
@@ -37,7 +37,7 @@ from rmqcluster.swarm.project import app_settings, environment, tls_stages
 from rmqcluster.swarm.project import wanted as project
 from rmqcluster.swarm.project.ports import AMQP_PORTS
 
-UP, RESTART = "make up", "make restart"
+RESTART = Make("restart")
 DIRECTORY = click.Path(exists=True, file_okay=False)
 UP_TO_DATE = "the running stack is up to date"
 ADOPTION_PENDING = (
@@ -120,7 +120,7 @@ def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[]
             if not options.as_json:
                 raise
             return rollout.show(RolloutPlan(refusals=(str(error),)), options, unchanged="", where=_where(here))
-        with stack_platform(here, prepared, "" if options.only_plan else UP, say) as platform:
+        with stack_platform(here, prepared, "" if options.only_plan else str(UP), say) as platform:
             with waiting_for("the plan", say):
                 plan = deployment.plan(prepared, platform, here)
             if plan.steps and not options.as_json:
@@ -131,7 +131,7 @@ def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[]
             rollout.agree(plan, options)
             agreed()
             keep_from_git()
-            rollout.follow(platform, plan, UP, f"stack {here.stack}", yes=options.yes)
+            rollout.follow(platform, plan, str(UP), f"stack {here.stack}", yes=options.yes)
             is_adopting = Observer(platform).survey().adopting
             deployment.finish(prepared, platform, here, rotation.previous(project.dotenv(Path.cwd(), os.environ)))
             if definitions:
@@ -151,9 +151,9 @@ def restart(yes: bool) -> int:
         deployed = deployed_members(here)
         how = ", one after the other" if len(deployed) > 1 else ": an outage"
         ask(f"This restarts {', '.join(deployed)}{how}. Continue?", yes=yes)
-        with stack_platform(here, None, RESTART, say) as platform:
+        with stack_platform(here, None, str(RESTART), say) as platform:
             request_restart(platform)
-            rollout.follow(platform, Observer(platform).plan(), RESTART, "the brokers", yes=True)
+            rollout.follow(platform, Observer(platform).plan(), str(RESTART), "the brokers", yes=True)
         return say_health(here)
 
 

@@ -1,7 +1,6 @@
 """`rmqcluster swarm …`: the stack on Docker Swarm, from any of its managers. Behind the make targets."""
 
 import os
-import re
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime
@@ -10,8 +9,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from rmqcluster.cli.hints import hint, say
-from rmqcluster.cli.terminal import ended_in_order, watch
+from rmqcluster.cli.terminal import ended_in_order, say, watch
+from rmqcluster.commands import BUILD_UP, UP, Make, names_command
 from rmqcluster.errors import ExitCode, OperationRefused
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.deploy import acts, report, rotation, up
@@ -92,7 +91,7 @@ def write_env(directory: Path) -> None:
     names = environment.write(directory / project.EXAMPLE, path)
     say(f"{path} is written (mode 600), with random values for {', '.join(names)}")
     there = "" if directory == Path.cwd() else f"cd {directory} && "
-    then = "make build up" if (directory / "Makefile").exists() else "rmqcluster swarm build && rmqcluster swarm up"
+    then = BUILD_UP if (directory / "Makefile").exists() else "rmqcluster swarm build && rmqcluster swarm up"
     say(f"Check it, then: {there}{then}")
 
 
@@ -116,7 +115,7 @@ def down(yes: bool) -> None:
             say(f"warning: a rotation is unfinished, so the volumes may need the secrets in {kept}", err=True)
         ask(f"This stops stack {here.stack}; its data stays. Continue?", yes=yes)
         acts.down(here.engine, here.stack, say)
-        say(f"stack {here.stack} is down; its volumes are kept. Back: make up")
+        say(f"stack {here.stack} is down; its volumes are kept. Back: {UP}")
 
 
 @swarm.command("clean")
@@ -152,8 +151,8 @@ def say_status(here: Inside) -> int:
     """The cluster's own status; the commands in it do not exist on this host."""
     said = here.rmqcluster("status", "--stack")
     say((said.out or said.err).rstrip())
-    if re.search(r"^DO .*\brmqcluster ", said.out, re.M):
-        say("\nrmqcluster is a command in the shell that this opens:  make rabbitmq-cli")
+    if names_command(said.out):
+        say(f"\nrmqcluster is a command in the shell that this opens:  {Make('rabbitmq-cli')}")
     return said.code
 
 
@@ -167,7 +166,7 @@ def health(again: bool) -> int:
 
         def refresh() -> tuple[int, list["Part"]]:
             code, text = _report(here)
-            return code, [f"{datetime.now(UTC):%Y-%m-%d %H:%M:%SZ}", hint(text)]
+            return code, [f"{datetime.now(UTC):%Y-%m-%d %H:%M:%SZ}", text]
 
         return watch(refresh, REFRESH_SECONDS)
 

@@ -9,7 +9,6 @@ from operator import itemgetter
 
 import click
 
-from rmqcluster.cli.hints import say
 from rmqcluster.cli.swarm.group import (
     ask,
     credentials,
@@ -21,7 +20,8 @@ from rmqcluster.cli.swarm.group import (
     swarms_view,
     yes_option,
 )
-from rmqcluster.cli.terminal import echo
+from rmqcluster.cli.terminal import echo, say
+from rmqcluster.commands import UP, Make
 from rmqcluster.errors import ExitCode, OperationRefused
 from rmqcluster.process.programs import Completed
 from rmqcluster.swarm.deploy import inside, report
@@ -147,7 +147,7 @@ def logs(follow: bool, lines: int, names: tuple[str, ...]) -> int:
     with place() as here:
         services = here.engine.services(here.stack)
         if not services:
-            raise OperationRefused(f"stack {here.stack} is not deployed. Type:  make up")
+            raise OperationRefused(f"stack {here.stack} is not deployed. Type:  {UP}")
         unknown = [name for name in names if name not in services]
         if unknown:
             there = ", ".join(sorted(services))
@@ -230,7 +230,7 @@ def ui() -> int:
     """Print the addresses of the management consoles and the status page."""
     with place() as here:
         lines = report.consoles(here.engine, here.stack)
-        say("\n".join(lines) if lines else f"no broker of stack {here.stack} runs. Type:  make status")
+        say("\n".join(lines) if lines else f"no broker of stack {here.stack} runs. Type:  {Make('status')}")
         click.echo("\n".join([credentials(), *pages(here)]))
         if lines and os.environ.get("DISPLAY"):
             click.launch(lines[0].split()[1])

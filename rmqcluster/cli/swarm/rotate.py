@@ -5,11 +5,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from rmqcluster.cli.hints import say
 from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options
-from rmqcluster.cli.swarm.changes import UP, roll_out
+from rmqcluster.cli.swarm.changes import roll_out
 from rmqcluster.cli.swarm.group import place, project_to_deploy, swarm
-from rmqcluster.cli.terminal import waiting_for
+from rmqcluster.cli.terminal import say, waiting_for
+from rmqcluster.commands import UP
 from rmqcluster.errors import OperationRefused
 from rmqcluster.rollout.model import Consent
 from rmqcluster.rollout.questions import Observer
@@ -37,12 +37,12 @@ def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> in
         if CERTIFICATES in names or AUTHORITY in names:
             tls.refuse_unless_generated(found)
         variables = chosen(names, rotation.variables(found), everything=everything)
-        with stack_platform(here, None, "" if options.only_plan else UP, say) as platform:
+        with stack_platform(here, None, "" if options.only_plan else str(UP), say) as platform:
             with waiting_for("the members", say):
                 observed = Observer(platform).observe()
             # The second of a CA's three changes replaces only certificates.
             asked = [] if AUTHORITY in variables and rotation.is_replacing_authority(found) else variables
-            if is_continued(asked, observed, UP, rotation.fingerprints(found)):
+            if is_continued(asked, observed, str(UP), rotation.fingerprints(found)):
                 say("continuing the rotation that was interrupted", err=options.as_json)
             else:
                 edits = rotation.fresh(variables, path, os.environ)

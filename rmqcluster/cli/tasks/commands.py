@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 import click
 
 from rmqcluster.cli.durations import Seconds, point_in_time
-from rmqcluster.cli.hints import hint
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.tasks.definitions import dead, definitions
 from rmqcluster.cli.tasks.output import opened, plain, show_table, word
@@ -148,7 +147,7 @@ def explain(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
     """Say what a task waits for, or why it has ended."""
     with opened(session) as tasks:
         found = tasks.explain(id)
-    return echo_result(as_json, {"explanation": found}, hint(printable(found)))
+    return echo_result(as_json, {"explanation": found}, printable(found))
 
 
 @task.command()

@@ -5,8 +5,9 @@ from functools import cache
 
 import click
 
-from rmqcluster.cli.hints import hint, say
 from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.terminal import say
+from rmqcluster.commands import from_member
 from rmqcluster.core.model import StoreView
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode, StoreUnavailable
 from rmqcluster.operate import doctor_checks
@@ -38,9 +39,9 @@ def doctor(session: Session, connect: bool, account: str | None, at: str | None,
         found = [Finding("configuration", Level.WRONG, line, fix) for line in str(error).splitlines()]
         code = ExitCode.CONFIGURATION
     if as_json:
-        echo_json([{"about": f.about, "level": f.level, "found": f.found, "mend": hint(f.fix)} for f in found])
+        echo_json([{"about": f.about, "level": f.level, "found": f.found, "mend": from_member(f.fix)} for f in found])
     else:
-        say("\n".join(map(_line, found)))
+        say(from_member("\n".join(map(_line, found))))
     return int(code)
 
 

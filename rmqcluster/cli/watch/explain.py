@@ -6,8 +6,8 @@ from typing import Any
 
 import click
 
-from rmqcluster.cli.hints import hint
 from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.commands import from_member
 from rmqcluster.core.model import Announcement, StoreView
 from rmqcluster.core.node_address import own_address
 from rmqcluster.errors import StoreUnavailable
@@ -31,13 +31,13 @@ def explain(session: Session, as_json: bool) -> int:
         "monitor": _monitor(view),
         "members": {name: _member(said) for name, said in sorted(view.announcements.items())} if view else {},
         "next": list(status.next),
-        "do": list(map(hint, status.do)),
+        "do": list(map(from_member, status.do)),
     }
     if as_json:
         echo_json(found)
     else:
         click.echo(render_tables())
-        click.echo(hint("\n".join(_lines(found))))
+        click.echo(from_member("\n".join(_lines(found))))
     return 0
 
 

@@ -6,9 +6,9 @@ from functools import partial
 
 import click
 
-from rmqcluster.cli.hints import hint
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import echo
+from rmqcluster.commands import from_member
 from rmqcluster.core.records import Event
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.retry import Retry, changes
@@ -32,7 +32,7 @@ def history(session: Session, follow: bool, count: int, as_json: bool) -> int:
         if as_json:
             echo_json([asdict(event) for event in events])
         else:
-            echo(hint("\n".join(map(event_line, events))) or "no events yet")
+            echo(from_member("\n".join(map(event_line, events))) or "no events yet")
         return 0
     with suppress(KeyboardInterrupt):
         _print(events, as_json)
@@ -57,7 +57,7 @@ def _print(events: list[Event], as_json: bool) -> None:
         if as_json:
             echo_json(asdict(event), indent=None)
         else:
-            echo(hint(event_line(event)))
+            echo(from_member(event_line(event)))
 
 
 def event_line(event: Event) -> str:

@@ -8,6 +8,7 @@ import click
 from rmqcluster.cli.maintain.operation_commands import Mode, carry_out
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import echo
+from rmqcluster.commands import from_member
 from rmqcluster.control import guards
 from rmqcluster.control.request import OperationRequest, refuse
 from rmqcluster.core.adoption import NOT_ADOPTED, is_pending
@@ -40,7 +41,7 @@ def queues(session: Session, problems: bool, repair: bool, as_json: bool) -> int
     except StoreUnavailable:
         view = None  # the brokers can tell without it
     if view and is_pending(view.announcements.values()):
-        refuse(NOT_ADOPTED)
+        refuse(from_member(NOT_ADOPTED))
     found = queues_of(ask_a_broker(session, view, PATH, READ_SECONDS))
     chosen = [one for one in found if one.problem or not problems]
     if as_json:

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING
 import click
 
 from rmqcluster.cli import terminal
-from rmqcluster.cli.hints import hint, say
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
+from rmqcluster.cli.terminal import say
+from rmqcluster.commands import STATUS, from_member
 from rmqcluster.core import bus_peers
 from rmqcluster.errors import BrokerUnavailable, ExitCode
 from rmqcluster.operate.management import ask_a_broker
@@ -36,7 +37,7 @@ def status(session: Session, watch: bool, stack: bool, as_json: bool) -> int:
 
     def refresh() -> tuple[int, list["Part"]]:
         found = read_status(session, stack)
-        found = found.reworded(hint) if session.demo else found
+        found = found.reworded(from_member) if session.demo else found
         if as_json:
             return int(found.exit_code), [json.dumps(found.as_json(), indent=None if watch else 2)]
         table = ["", member_table(found)] if found.members else []
@@ -92,6 +93,6 @@ def wait(session: Session, nodes: int | None, whole: bool, timeout_seconds: floa
     with terminal.waiting_for("the members", partial(say, err=True)) as report:
         found = wait_for_members(session, nodes, whole, timeout_seconds, report)
     if found is None:
-        say(f"not within {timeout_seconds:g} s. See: rmqcluster status", err=True)
+        say(f"not within {timeout_seconds:g} s. See: {STATUS}", err=True)
         return int(ExitCode.UNREACHABLE)
     return echo_result(as_json, found.as_json(), f"{len(found.proven)} members: {' '.join(found.proven)}")

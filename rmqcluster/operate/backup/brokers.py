@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any
 
 from rmqcluster.broker.admin.admin_api import AdminApi
+from rmqcluster.commands import STATUS
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, RmqclusterError
 from rmqcluster.operate.session import Session
 from rmqcluster.retry import Retry
@@ -32,7 +33,7 @@ def answer(session: Session, request: str, argument: Any) -> Any:
         if sum(nodes.values()) > len(nodes) // 2:
             return REQUESTS[request](session, api, argument)
         trouble = f"the broker at {address} sees no majority of the members"
-    raise BrokerUnavailable(f"no broker can be asked: {trouble}. See: rmqcluster status")
+    raise BrokerUnavailable(f"no broker can be asked: {trouble}. See: {STATUS}")
 
 
 def _read(session: Session, api: AdminApi, _: None) -> dict[str, object]:

@@ -6,6 +6,7 @@ from datetime import UTC
 from pathlib import Path
 from shlex import quote
 
+from rmqcluster.commands import BUILD_UP
 from rmqcluster.operate.backup.archive import Archive
 from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect, NewReplica
 from rmqcluster.operate.backup.restoring import TASKS, RestorePlan
@@ -32,7 +33,7 @@ def incomplete_text(file: Path, taken: Taken) -> str:
     place = f" to {taken.set_aside} ({file} is unchanged)" if taken.set_aside else ""
     words = f"the backup is written{place}, but lacks {names or 'internal exchanges, if there are any'}"
     if taken.contents.omits_internal_exchanges:
-        return f"{words}: the stack runs an earlier rmqcluster. Type:  make build up"
+        return f"{words}: the stack runs an earlier rmqcluster. Type:  {BUILD_UP}"
     return f"{words}, which RabbitMQ refers to and does not list. A restore skips the definitions that need them"
 
 

@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from rmqcluster.commands import BUILD_UP, Make
 from rmqcluster.config import table
 from rmqcluster.config.sources import Reader
 from rmqcluster.demo import state, tasks
@@ -64,7 +65,7 @@ def of_stack(here: "Inside") -> BackupSite:
         except CommandFailed as error:
             if "No module named" not in str(error):
                 raise BrokerUnavailable(str(error)) from error  # CommandFailed is for what RabbitMQ refuses
-            raise ConfigurationError("the stack runs an rmqcluster without backups. Type:  make build up") from error
+            raise ConfigurationError(f"the stack runs an rmqcluster without backups. Type:  {BUILD_UP}") from error
         return brokers.unwrapped(reply)
 
     def database() -> TaskDatabase | str:
@@ -78,7 +79,7 @@ def of_stack(here: "Inside") -> BackupSite:
 
 def _local_database(session: Session) -> TaskDatabase | str:
     if session.demo and "postgres" not in state.load(default_directory()).tasks:
-        return "this demo has no tasks; they come with:  make demo TASKS=1"
+        return f"this demo has no tasks; they come with:  {Make('demo', TASKS=1)}"
     if not session.demo:
         reader = Reader(os.environ, Path(".env"), lenient=False)
         if not (reader.secret(table.DATABASE_URL) or reader.secret(table.POSTGRES_PASSWORD) or reader.problems):

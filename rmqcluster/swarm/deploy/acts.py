@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
+from rmqcluster.commands import DOWN
 from rmqcluster.errors import CommandFailed
 from rmqcluster.retry import Retry, changes
 from rmqcluster.swarm.deploy import drain
@@ -29,9 +30,7 @@ def down(engine: Engine, stack: str, say: Say) -> None:
     services = engine.services(stack)
     guests = sorted({name for network in engine.networks(stack) for name in engine.guests(network, stack)})
     if guests:
-        say(
-            f"the network stays: {', '.join(guests)} still attached. To remove it, stop them, then type make down again"
-        )
+        say(f"the network stays: {', '.join(guests)} still attached. To remove it, stop them, then type {DOWN} again")
     if services:
         say(f"stopping {', '.join(sorted(services))}")
     workers = [one.id for one in services.values() if one.labels.get(ROLE_LABEL) == WORKER_ROLE]

@@ -4,6 +4,7 @@ import uuid
 from collections.abc import Sequence
 from contextlib import suppress
 
+from rmqcluster.commands import BUILD, UP
 from rmqcluster.config import app_files
 from rmqcluster.errors import CommandFailed, ConfigurationError
 from rmqcluster.process import programs
@@ -37,7 +38,7 @@ import sys
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks import definition
 if not hasattr(definition, "FUNCTION"):
-    sys.exit("the schedulers' image has an rmqcluster without function tasks. Type:  make build")
+    sys.exit("the schedulers' image has an rmqcluster without function tasks. Type:  " + sys.argv[1])
 try:
     definition.read(sys.stdin.read())
 except ConfigurationError as error:
@@ -64,7 +65,7 @@ def read(engine: Engine, modules: str, image: str, scheduler_image: str) -> str:
     said = in_image(engine, image, app_files.print_command(modules.replace(",", " ").split()))
     if said.code and in_image(engine, image, ["python3", "-c", _PROBE]).code == _NO_FUNCTION_TASKS:
         raise ConfigurationError(
-            "the workers' image has an rmqcluster without function tasks. Type:  make build  (and build an image of "
+            f"the workers' image has an rmqcluster without function tasks. Type:  {BUILD}  (and build an image of "
             f"your own in {IMAGE} again from that)"
         )
     if said.code:
@@ -74,7 +75,7 @@ def read(engine: Engine, modules: str, image: str, scheduler_image: str) -> str:
             "Is --from the directory that you import from, and does its requirements.txt name every package? "
             "While it is imported, a module has neither secrets nor a network"
         )
-    checked = in_image(engine, scheduler_image, ["python3", "-c", _VALIDATE], said.out)
+    checked = in_image(engine, scheduler_image, ["python3", "-c", _VALIDATE, str(BUILD)], said.out)
     if checked.code:
         lines = quoted(checked.err, SHOWN_LINES)
         raise ConfigurationError(f"the tasks of {modules} were refused, and the stack is unchanged:\n{lines}")
@@ -94,7 +95,7 @@ def apply(inside: Inside, text: str, say: Say) -> None:
     try:
         done = Retry(APPLY_SECONDS, POLL_SECONDS, (CommandFailed, EngineUnavailable)).call(once)
     except (CommandFailed, EngineUnavailable) as error:
-        words = f"the workers have the code, but its definitions were not applied: {error}. Type:  make up"
+        words = f"the workers have the code, but its definitions were not applied: {error}. Type:  {UP}"
         raise CommandFailed(words) from error
     say("\n".join(["task definitions:", *(f"  {line}" for line in done.splitlines())]))
 

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
+from rmqcluster.commands import UP
 from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
@@ -25,7 +26,7 @@ def deployed_members(here: Inside) -> list[str]:
     services = here.engine.services(here.stack)
     deployed = [name for name in MEMBERS if name in services]
     if not deployed:
-        raise OperationRefused(f"stack {here.stack} is not deployed. Type:  make up")
+        raise OperationRefused(f"stack {here.stack} is not deployed. Type:  {UP}")
     return deployed
 
 
@@ -107,6 +108,6 @@ def _log_in_to_postgres(inside: Inside, previous: Path | None) -> None:
     if said.code != 0:
         raise CommandFailed(
             f"PostgreSQL runs, but the login in .env does not work: {said.err.strip()}. Its volume keeps the "
-            "POSTGRES_USER, POSTGRES_PASS and POSTGRES_DB of its first start: put those back and type make up"
+            f"POSTGRES_USER, POSTGRES_PASS and POSTGRES_DB of its first start: put those back and type {UP}"
             + (f". Those from before the last rotation are in {previous}" if previous else "")
         )

@@ -7,6 +7,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
+from rmqcluster.commands import UP
 from rmqcluster.errors import CommandFailed
 from rmqcluster.retry import Retry
 from rmqcluster.status.format import aligned, duration
@@ -52,7 +53,7 @@ def stop_replaced(engine: Engine, stack: str) -> None:
     for service_id in paused:
         specs.resume(engine, service_id)
     for left in Retry(END_SECONDS, POLL_SECONDS).until_gone(lambda: [one for one in doubled() if one.id in paused]):
-        raise CommandFailed(f"an old worker of {left.name} was not told to stop. Type:  make up", timed_out=True)
+        raise CommandFailed(f"an old worker of {left.name} was not told to stop. Type:  {UP}", timed_out=True)
 
 
 def await_drained(inside: Inside, say: Say, monotonic: Callable[[], float] = time.monotonic) -> None:
@@ -111,7 +112,7 @@ def cut_short(engine: Engine, stack: str, say: Say) -> None:
     left = Retry(BRIEF_SECONDS, POLL_SECONDS).until_gone(lambda: draining(engine, stack))
     if not left:
         return
-    say("stopping the tasks that still run; those that may run again do so after make up")
+    say(f"stopping the tasks that still run; those that may run again do so after {UP}")
     for node in sorted({one.node_id for one in left}):
         there = [one for one in left if one.node_id == node]
         argv = ["python3", "-m", "rmqcluster.swarm.end_drain", *(one.container for one in there)]

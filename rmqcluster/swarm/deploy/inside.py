@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from typing import Any
 
+from rmqcluster.commands import UP
 from rmqcluster.core.node_address import MEMBERS_VARIABLE
 from rmqcluster.process import programs
 from rmqcluster.process.programs import Completed
@@ -66,7 +67,7 @@ class Inside(ExitStack):
         chosen = next((service for service in services if service in deployed), None)
         if chosen is None:
             what = "rabbitmq" if services[0] in MEMBERS else " and ".join(services)
-            raise Missing(f"{what} of stack {self.stack} is not deployed. Type:  make up")
+            raise Missing(f"{what} of stack {self.stack} is not deployed. Type:  {UP}")
         if chosen not in self._visits or not containers.is_running(self.engine, self._visits[chosen]):
             nodes = ",".join(f"rabbit@{name}" for name in MEMBERS if name in deployed)
             own = containers.Overrides(environment={MEMBERS_VARIABLE: nodes} if chosen in MEMBERS else {})

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from functools import cache, partial
 from typing import Any
 
+from rmqcluster.commands import UP
 from rmqcluster.core.node_address import MEMBERS_VARIABLE
 from rmqcluster.errors import OperationRefused
 from rmqcluster.rollout.model import COOKIE, Companion, Credential, Deployment, Intent, Seat
@@ -69,7 +70,7 @@ class SwarmPlatform:
         services, prepared = self._engine.services(self._stack), self._prepared
         has_members = not services.keys().isdisjoint(MEMBERS)
         if self._had_members and not has_members:
-            raise OperationRefused(f"stack {self._stack} was removed in the meantime. Type:  make up")
+            raise OperationRefused(f"stack {self._stack} was removed in the meantime. Type:  {UP}")
         self._had_members = has_members
         hosts = {node.id: node.name for node in self._engine.nodes()}
         record = specs.find_config(self._engine, f"{self._stack}_change")
@@ -93,7 +94,7 @@ class SwarmPlatform:
         services = self._engine.services(self._stack)
         source = next((services[name] for name in MEMBERS if name in services), None)
         if source is None:
-            raise Missing(f"no member of stack {self._stack} is deployed. Type:  make up")
+            raise Missing(f"no member of stack {self._stack} is deployed. Type:  {UP}")
         cookies = sorted(name for name in self._engine.secrets(self._stack) if containers.COOKIE_KEY in name)
         borrowed = _container(source).get("Secrets"), cookies, tls_stages.stage_of(source)
         return self.probe.invoke((source.name, str(borrowed)), arguments, seconds)

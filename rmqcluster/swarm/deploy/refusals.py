@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping
 from itertools import permutations
 
+from rmqcluster.commands import DOWN_UP, UP, Make
 from rmqcluster.swarm import volumes
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.compose.stack_label import NOT_SET, ServiceChange
@@ -71,8 +72,8 @@ def _first_start(stack: stack_file.Stack, services: Mapping[str, Service], insid
     if said.code == 0 if "POSTGRES_PASS" in changed else "FATAL" in said.err:
         return (
             f"{' and '.join(changed)} in .env differs from PostgreSQL's volume, which keeps those of its first start. "
-            "Put the old one back; or change it there first (make postgres-cli, for the password: \\password), then "
-            "type make up"
+            f"Put the old one back; or change it there first ({Make('postgres-cli')}, for the password: \\password), "
+            f"then type {UP}"
         )
     return None
 
@@ -80,7 +81,7 @@ def _first_start(stack: stack_file.Stack, services: Mapping[str, Service], insid
 def _tls_with_rotation(stack: stack_file.Stack, services: Mapping[str, Service]) -> str | None:
     """Redis restarts before the members for new ports, and after them for a password."""
     if {change.key for change in _differences(stack, services, REDIS)} >= {"names.redis_pass", TLS_STAGE}:
-        return "TLS and REDIS_PASS cannot change at once. Finish one with make up, then begin the other"
+        return f"TLS and REDIS_PASS cannot change at once. Finish one with {UP}, then begin the other"
     return None
 
 
@@ -105,7 +106,7 @@ def _cluster_split(stack: stack_file.Stack, services: Mapping[str, Service]) -> 
             if (change.key in keys or change.key.startswith(networks)) and change not in _PORT_MOVES:
                 return (
                     f"{change}: members that differ in this do not find each other. Put the old one back, or accept an "
-                    "outage:  make down up"
+                    f"outage:  {DOWN_UP}"
                 )
     return None
 

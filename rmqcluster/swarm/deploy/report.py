@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 
+from rmqcluster.commands import BUILD_UP, UP
 from rmqcluster.swarm.compose.stack_label import RENDERED_LABEL
 from rmqcluster.swarm.engine.client import Engine
 from rmqcluster.swarm.facts import BROKER_ROLE, ROLE_LABEL, EngineUnavailable, Node, Service, SwarmTask
@@ -18,7 +19,7 @@ def services_text(engine: Engine, stack: str) -> str:
     nodes = engine.nodes()
     services = engine.services(stack)
     if not services:
-        return f"stack {stack} is not deployed. Type:  make up"
+        return f"stack {stack} is not deployed. Type:  {UP}"
     lines = []
     for name, service in sorted(services.items()):
         tasks = engine.tasks(service.id)
@@ -53,15 +54,15 @@ def why_absent(stack: str, part: str, services: Mapping[str, Service]) -> str:
     """For a running stack without its `redis`, `postgres` or `scheduler`: what it has instead, and what to do."""
     described = "".join(one.labels.get(RENDERED_LABEL, "") for one in services.values())
     if part == "scheduler":
-        return f"stack {stack} runs no schedulers. Set TASKS=1 in .env, then type:  make build up"
+        return f"stack {stack} runs no schedulers. Set TASKS=1 in .env, then type:  {BUILD_UP}"
     if part == "redis" and '"REDIS_HOST":"redis"' not in described:
         return f"stack {stack} uses an external Redis (REDIS_URL or REDIS_HOST in .env). Use redis-cli with that"
     if part == "redis" or '"POSTGRES_HOST":"postgres"' in described:
-        return f"{part} of stack {stack} is not deployed. Type:  make up"
+        return f"{part} of stack {stack} is not deployed. Type:  {UP}"
     if '"POSTGRES_HOST":' in described or '"RMQCLUSTER_DATABASE_URL_FILE":' in described:
         settings = "POSTGRES_HOST or RMQCLUSTER_DATABASE_URL in .env"
         return f"stack {stack} uses an external PostgreSQL ({settings}). Use psql with that"
-    return f"stack {stack} runs no PostgreSQL. For one, set POSTGRES=yes in .env, then type:  make up"
+    return f"stack {stack} runs no PostgreSQL. For one, set POSTGRES=yes in .env, then type:  {UP}"
 
 
 def history_text(engine: Engine, stack: str, name: str) -> str:

@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
 from rmqcluster.atomic import write_file
+from rmqcluster.commands import DOWN_UP, UP
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.pki.model import AuthorityStage
 from rmqcluster.rollout.model import COOKIE
@@ -51,8 +52,8 @@ def refusals(prepared: Prepared, services: Mapping[str, Service]) -> Iterator[st
     for name in sorted(own & first.keys()):
         yield (
             f"{name} is in a secret of your own, which cannot be replaced while the members run. Put the old one back; "
-            f"or set {name} in .env and declare its secret as `swarm init` does; or {first[name]}accept an outage:  "
-            "make down up"
+            f"or set {name} in .env and declare its secret as `swarm init` does; "
+            f"or {first[name]}accept an outage:  {DOWN_UP}"
         )
 
 
@@ -70,7 +71,7 @@ def fresh(names: Collection[str], dotenv: Path, environ: Mapping[str, str]) -> d
     if exported := sorted(found.keys() & environ.keys()):
         raise ConfigurationError(
             f"{', '.join(exported)} is set in the environment, where it wins over {dotenv}. Unset it, or give it a new "
-            "value there and type: make up"
+            f"value there and type: {UP}"
         )
     return found
 

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from rmqcluster.commands import DOWN_UP, UP
 from rmqcluster.config import parse
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.pki.model import AuthorityStage, Leaf, PemFiles
@@ -139,7 +140,7 @@ def _generated_files(
     if GENERATED in origins and not local.has_authority(place):
         raise ConfigurationError(
             f"stack {project.stack} runs with certificates from {place}, and this host does not have that CA. Copy the "
-            "directory from the manager that deployed. If it is lost, accept an outage and a new CA:  make down up"
+            f"directory from the manager that deployed. If it is lost, accept an outage and a new CA:  {DOWN_UP}"
         )
     if GIVEN in origins and not project.uses_tls:
         raise ConfigurationError(f"the TLS ports stay open for one more change. Until then keep {CA}, {CERT} and {KEY}")
@@ -153,7 +154,7 @@ def _refuse_other_certificates(project: Project, setup: TlsSetup, services: Mapp
     copy = f"{directory(project)} is not the one that the stack was last deployed with. Copy it from that manager"
     if why := tls_stages.distrust(setup, services):
         steps = (
-            f"Change the CA in three steps, each followed by make up: 1. {CA} names a file with the old and the new CA "
+            f"Change the CA in three steps, each followed by {UP}: 1. {CA} names a file with the old and the new CA "
             f"(the local one is {directory(project) / 'ca.pem'}); 2. the new {CERT} and {KEY}; "
             f"3. only the new CA in {CA}"
         )
@@ -170,4 +171,4 @@ def refuse_unless_generated(project: Project) -> None:
             "TLS is off, so there are no certificates to replace. To turn it on, set TLS=1 in .env"
         )
     if not is_generated(project):
-        raise ConfigurationError(f"the certificate is your own. Replace the files of {CERT} and {KEY}, then:  make up")
+        raise ConfigurationError(f"the certificate is your own. Replace the files of {CERT} and {KEY}, then:  {UP}")

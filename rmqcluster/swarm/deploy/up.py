@@ -5,6 +5,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 
+from rmqcluster.commands import BUILD, DOWN, UP
 from rmqcluster.config import table
 from rmqcluster.config.files import read_bytes
 from rmqcluster.errors import ConfigurationError
@@ -67,8 +68,8 @@ def prepare(project: Project, engine: Engine) -> Prepared:
     if any(map(_signs_nothing, engine.services(project.stack).values())):
         raise ConfigurationError(
             f"the members of stack {project.stack} run an older rmqcluster that does not sign what it writes to Redis. "
-            "Old and new ones do not trust each other, so they cannot be replaced one by one. Run `make down`, then "
-            "`make up`: the volumes stay, with all messages, and the cluster is unavailable for about a minute"
+            f"Old and new ones do not trust each other, so they cannot be replaced one by one. Run `{DOWN}`, then "
+            f"`{UP}`: the volumes stay, with all messages, and the cluster is unavailable for about a minute"
         )
     chosen, missing = images.of_project(project, engine.image)
     given, project = project, project.having({one.variable: one.reference for one in chosen})
@@ -137,6 +138,6 @@ def broker_image(project: Project, engine: Engine) -> str:
     found = [*deployed, *(one.reference for one in chosen if one.variable == "IMAGE")]
     if not found:
         raise ConfigurationError(
-            "this host does not have the members' image, which is needed for this. Type:  make build"
+            f"this host does not have the members' image, which is needed for this. Type:  {BUILD}"
         )
     return found[0]

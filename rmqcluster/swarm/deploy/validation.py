@@ -12,6 +12,7 @@ from pathlib import Path, PurePosixPath
 from typing import Any, NamedTuple
 
 from rmqcluster.broker.conf.validation import static_problems
+from rmqcluster.commands import BUILD
 from rmqcluster.config import table
 from rmqcluster.errors import ExitCode
 from rmqcluster.strict_json import parse_json
@@ -24,7 +25,7 @@ SECONDS = 180.0
 STAND_IN = b"stands-in-for-a-secret-while-validating"
 PLACES = {"configs": PurePosixPath("/"), "secrets": PurePosixPath("/run/secrets")}
 OWN_MOUNTS = ("/var/lib/rabbitmq", "/tmp")  # noqa: S108 - compared, not used
-OLD_IMAGE = "the image has an older rmqcluster, so RabbitMQ's own parser has not read the configuration: make build"
+OLD_IMAGE = "the image has an older rmqcluster, so RabbitMQ's own parser has not read the configuration"
 
 
 class Validated(NamedTuple):
@@ -58,7 +59,7 @@ def _of_member(engine: Engine, stack: Stack, name: str, directory: Path) -> Vali
     files = dict(_files(engine, stack, service, directory))
     code, out, err = _run(engine, service, name, files)
     if code == ExitCode.USAGE:
-        return Validated(warnings=(OLD_IMAGE,))
+        return Validated(warnings=(f"{OLD_IMAGE}: {BUILD}",))
     try:
         answer = parse_json(out)
         problems, warnings = list(answer["problems"]), list(answer["warnings"])

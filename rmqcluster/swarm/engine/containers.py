@@ -15,6 +15,7 @@ from typing import Any
 
 import docker
 
+from rmqcluster.commands import Make
 from rmqcluster.config.load import OTHER_COOKIES_VARIABLE
 from rmqcluster.process.programs import Completed
 from rmqcluster.retry import Retry
@@ -92,7 +93,7 @@ def _read(stream: Any, what: str, seconds: float) -> bytes:
         if not part:
             return b"".join(parts)
         parts.append(part)
-    words = f"{what} did not end within {seconds:g} s. It may hang: docker ps; make status"
+    words = f"{what} did not end within {seconds:g} s. It may hang: docker ps; {Make('status')}"
     raise EngineUnavailable(words)
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Collection, Mapping
 
+from rmqcluster.commands import UP
 from rmqcluster.errors import NotRunning
 from rmqcluster.retry import Retry
 from rmqcluster.swarm.engine.client import Engine
@@ -62,7 +63,7 @@ class _Watch:
     def trouble(self, name: str, seconds: float) -> str:
         service = self._engine.services(self._stack).get(name)
         if service is None:
-            return f"{name} is not deployed. Type:  make up"
+            return f"{name} is not deployed. Type:  {UP}"
         tasks = self._engine.tasks(service.id)
         words = explain(self._engine, self._stack, service, tasks[0] if tasks else None, self._hosts)
         return f"not within {seconds:g} s: {words}"

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 
+from rmqcluster.commands import BUILD, BUILD_UP, DOWN, UP, Make
 from rmqcluster.core.versions import series
 from rmqcluster.swarm.facts import BROKER_ROLE, POSTGRES_ROLE, REDIS_ROLE, SERVICE_LABEL
 from rmqcluster.swarm.images.names import ALPINE, BASE, SERIES, UBUNTU, UNNAMED_SERIES, VARIANT, variant
@@ -72,7 +73,7 @@ def other_series(version: str | None, variables: Mapping[str, str]) -> list[str]
     asked, found = variables.get(SERIES, "").strip(), series(version)
     if not asked or found is None or found == series(asked) or variables.get(BASE):
         return []
-    advice = "Type:  make build  (a stand-in, or an image that you built yourself, keeps its version)"
+    advice = f"Type:  {BUILD}  (a stand-in, or an image that you built yourself, keeps its version)"
     return [f"{SERIES} is {asked}, but the members' image has RabbitMQ {version}. {advice}"]
 
 
@@ -83,7 +84,7 @@ def _other_variant(image: ImageFacts, variables: Mapping[str, str]) -> list[str]
     built = ALPINE if official["alpine"] else UBUNTU
     if built == asked:
         return []
-    return [f".env asks for {asked}, but the members' image is on {built}. Set {VARIANT}={built}, or type:  make build"]
+    return [f".env asks for {asked}, but the members' image is on {built}. Set {VARIANT}={built}, or type:  {BUILD}"]
 
 
 def mount_of(image: ImageFacts, mounts: Mapping[str, str]) -> str | None:
@@ -138,7 +139,7 @@ def _unasked_kind(change: ImageChange, variables: Mapping[str, str]) -> str:
     return (
         f"{_subject(change)}: {kinds[new.is_standin]} would replace {kinds[old.is_standin]}, and .env names neither. "
         f"Set {variable}={old.name or 'THE-OLD-IMAGE'} to stay, or {variable}={new.name or 'THE-NEW-IMAGE'} to change. "
-        "Then type:  make build up"
+        f"Then type:  {BUILD_UP}"
     )
 
 
@@ -154,7 +155,7 @@ def _unasked_series(change: ImageChange, variables: Mapping[str, str]) -> str:
     )
     return (
         f"the members run RabbitMQ {change.old.rabbitmq_version}, the new image has {change.new.rabbitmq_version}, "
-        f"and .env {asked}. Set {SERIES} to the series that you want, or {BASE} to its image. Then type:  make build up"
+        f"and .env {asked}. Set {SERIES} to the series that you want, or {BASE} to its image. Then type:  {BUILD_UP}"
     )
 
 
@@ -164,14 +165,14 @@ def _other_owner(change: ImageChange, variables: Mapping[str, str]) -> str:
         return ""
     stay = f"Set {VARIABLES[change.role]} to an image of the same variant as before (Alpine, Debian or stand-in)."
     if change.role == BROKER_ROLE and owner in _VARIANT_BY_UID and not (variables.get(BASE) or change.new.is_standin):
-        stay = f"To stay, set {VARIANT}={_VARIANT_BY_UID[owner]} in .env and type make build."
+        stay = f"To stay, set {VARIANT}={_VARIANT_BY_UID[owner]} in .env and type {BUILD}."
     words = f"{_subject(change)}: the data belongs to uid {owner}, and the new image runs as uid {user}. {stay}"
     if change.role == POSTGRES_ROLE:  # the variants also sort text differently, which would corrupt indexes
         return f"{words} {_dump_and_restore(change)}"
     return (
-        f"{words} To change with an outage, type make down; then, for each of its volumes, on the host that has it:\n"
+        f"{words} To change with an outage, type {DOWN}; then, for each of its volumes, on the host that has it:\n"
         f"  docker run --rm -u 0 --entrypoint chown -v VOLUME:/data {change.reference} -R {user} /data\n"
-        "and then make up"
+        f"and then {UP}"
     )
 
 
@@ -194,9 +195,9 @@ def _dump_and_restore(change: ImageChange) -> str:
             f"  while docker ps -aqf volume={volume} | grep -q .; do sleep 1; done",
             f"  docker run --rm -u 0 --entrypoint tar -v {volume}:/old {change.reference} -cC /old . > postgres.tar",
             f"  docker volume rm {volume}    # postgres.tar is a copy of it",
-            "  make up TASKS=no    # with the new POSTGRES_IMAGE",
+            f"  {Make('up', TASKS='no')}    # with the new POSTGRES_IMAGE",
             f"""  {inside} 'psql -q -U "$POSTGRES_USER" postgres' < postgres.sql    # two "already exist" are fine""",
-            "  make up",
+            f"  {UP}",
             "Both files hold all data and the passwords' hashes. Remove them once you have checked the database.",
         ]
     )

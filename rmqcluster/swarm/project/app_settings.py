@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from urllib.parse import quote
 
+from rmqcluster.commands import Make
 from rmqcluster.config import parse, table
 from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.swarm.project.environment import SECRET_BYTES
@@ -21,7 +22,7 @@ def edits(
     Raises WrongArgument and ConfigurationError.
     """
     if not project.has_tasks:
-        raise ConfigurationError("the stack has no workers. Set TASKS=1 in .env, then type:  make env build")
+        raise ConfigurationError(f"the stack has no workers. Set TASKS=1 in .env, then type:  {Make('env', 'build')}")
     try:
         names = parse.modules(" ".join(modules))
     except ValueError as allowed:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from rmqcluster.commands import BUILD, UP, Make
 from rmqcluster.config import parse, table
 from rmqcluster.swarm.compose.stack_file import Stack, sources
 from rmqcluster.swarm.facts import Node
@@ -42,7 +43,7 @@ def placements(
             found[words] = _not_ready(there[0], words)
         elif len(nodes) == 1 and not single_host and _OUR_LABEL.search(words):
             what = "this Swarm has one host, and the stack is meant for several"
-            return [Prerequisite(what, "make up SINGLE_HOST=1")]
+            return [Prerequisite(what, str(Make("up", SINGLE_HOST=1)))]
         else:
             found[words] = Prerequisite(f"no node with {words}", _fix(constraints, free))
     return list(found.values())
@@ -64,7 +65,7 @@ def one_host(nodes: Sequence[Node]) -> list[Prerequisite]:
     if len(managers) < 2:
         return []
     what = f"SINGLE_HOST is for a Swarm with one manager, and this one has {', '.join(managers)}"
-    return [Prerequisite(what, "make up  (without it; or set each …_PLACEMENT in .env)")]
+    return [Prerequisite(what, f"{UP}  (without it; or set each …_PLACEMENT in .env)")]
 
 
 def names(stack: str, network: str, owners: Iterable[str]) -> list[Prerequisite]:
@@ -72,10 +73,10 @@ def names(stack: str, network: str, owners: Iterable[str]) -> list[Prerequisite]
     found = []
     if not _STACK.fullmatch(stack):
         what = f"{stack!r} cannot be the name of a stack: letters and digits, - and _ between them, 28 at the most"
-        found.append(Prerequisite(what, "make up STACK=fog  (and correct it in .env)"))
+        found.append(Prerequisite(what, f"{Make('up', STACK='fog')}  (and correct it in .env)"))
     for owner in set(owners) - {stack}:
         what = f"a network {network} already exists, {f'of stack {owner}' if owner else 'created by other means'}"
-        found.append(Prerequisite(what, f"make up FOG_NETWORK={stack}-network  (or set it in .env)"))
+        found.append(Prerequisite(what, f"{Make('up', FOG_NETWORK=f'{stack}-network')}  (or set it in .env)"))
     return found
 
 
@@ -148,7 +149,7 @@ def own_servers(
         number = (setting is host and variables.get(port.name)) or (place and place["port"]) or port.default
         if place and _short(place["host"]) in hosts and str(number) in map(str, leaving.get(name, ())):
             what = f"{setting.name} names the stack's own {name}, which would be removed in favour of itself"
-            found.append(Prerequisite(what, f"make up  (after removing {setting.name} from .env)"))
+            found.append(Prerequisite(what, f"{UP}  (after removing {setting.name} from .env)"))
     return found
 
 
@@ -195,13 +196,13 @@ def _fix(constraints: Sequence[str], free: list[str]) -> str:
 def secrets(names: Sequence[str]) -> list[Prerequisite]:
     if not names:
         return []
-    return [Prerequisite(f"no value for {', '.join(names)} in .env", "make env  (it adds random ones), or write them")]
+    return [
+        Prerequisite(f"no value for {', '.join(names)} in .env", f"{Make('env')}  (it adds random ones), or write them")
+    ]
 
 
 def images(missing: Sequence[str]) -> list[Prerequisite]:
-    return [
-        Prerequisite(f"this host has no image {one}", "make build  (or docker load, docker pull)") for one in missing
-    ]
+    return [Prerequisite(f"this host has no image {one}", f"{BUILD}  (or docker load, docker pull)") for one in missing]
 
 
 def to_load(names: Sequence[str], nodes: Sequence[Node], me: str) -> str:
@@ -211,4 +212,4 @@ def to_load(names: Sequence[str], nodes: Sequence[Node], me: str) -> str:
         return ""
     commands = [f"  docker save {' '.join(names)} | ssh {host} docker load" for host in others]
     commands += ["  (the hosts must use the same image store, classic or containerd, or image ids differ: docker info)"]
-    return "\n".join(["in no registry, so each host has to load them (or make build REGISTRY=…):", *commands])
+    return "\n".join([f"in no registry, so each host has to load them (or {Make('build', REGISTRY='…')}):", *commands])

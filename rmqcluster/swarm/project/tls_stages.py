@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
+from rmqcluster.commands import UP
 from rmqcluster.pki.model import PemFiles, Trust
 from rmqcluster.rollout import tls
 from rmqcluster.rollout.tls import TlsStage
@@ -119,9 +120,9 @@ def _remaining(setup: TlsSetup) -> str:
     if setup.wanted is TlsStage.ONLY:
         return (
             "TLS on, change 1 of 2: TLS ports beside the plain ones. Next, move your clients to them; then "
-            "`make up` closes the plain ports, with a full stop."
+            f"`{UP}` closes the plain ports, with a full stop."
         )
     return (
         "TLS off, change 1 of 2: plain ports beside the TLS ones. Next, move your clients to them; then "
-        "`make up` closes the TLS ports."
+        f"`{UP}` closes the TLS ports."
     )

@@ -6,6 +6,7 @@ from dataclasses import fields
 from datetime import UTC
 from typing import Any, NoReturn
 
+from rmqcluster.commands import Command
 from rmqcluster.errors import WrongArgument
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.storage import compatibility
@@ -37,7 +38,7 @@ def definition(name: str) -> Steps[Definition]:
 
 def refuse_unknown(name: str) -> Steps[NoReturn]:
     rows = yield Statement("select name from definition order by name limit 20")
-    known = ", ".join(row.name for row in rows) or "none yet: rmqcluster task definitions apply FILE"
+    known = ", ".join(row.name for row in rows) or f"none yet: {Command('task definitions apply')} FILE"
     raise WrongArgument(f"there is no task {name!r}; there are: {known}")
 
 

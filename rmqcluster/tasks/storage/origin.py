@@ -13,6 +13,7 @@ import psycopg
 from rmqcluster.client import landmark
 from rmqcluster.client.errors import Refused
 from rmqcluster.client.servers import Servers
+from rmqcluster.commands import Command
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.tasks.storage.database import Connection, connect, translated
 from rmqcluster.tasks.storage.schema import LANDMARK
@@ -33,8 +34,8 @@ def lost_at(connection: Connection) -> str:
 def loss_in_words(at: str) -> str:
     return (
         f"PostgreSQL started EMPTY at {at}, but this cluster had a task database: earlier tasks and definitions are "
-        "gone. Bring its volume back, or type `rmqcluster restore FILE --only tasks` (on Swarm: `rmqcluster swarm "
-        "restore …`). To go on without them: `rmqcluster task accept-empty`"
+        f"gone. Bring its volume back, or type `{Command('restore')} FILE --only tasks` (on Swarm: `rmqcluster swarm "
+        f"restore …`). To go on without them: `{Command('task accept-empty')}`"
     )
 
 

@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 from typing import Any
 from uuid import UUID
 
+from rmqcluster.commands import Command
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of
@@ -30,7 +31,7 @@ def digits_of(task: str) -> str:
     """An id or the beginning of one, as ids are printed. Raises WrongArgument."""
     wanted = str(task).replace("-", "").lower()
     if not _ID.fullmatch(wanted):
-        raise WrongArgument(f"{task!r} is no task's id; see rmqcluster task list")
+        raise WrongArgument(f"{task!r} is no task's id; see {Command('task list')}")
     return wanted
 
 

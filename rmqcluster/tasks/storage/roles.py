@@ -10,6 +10,7 @@ from threading import Event
 import psycopg
 from psycopg import sql
 
+from rmqcluster.commands import Command
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.tasks.errors import DatabaseUnavailable
 from rmqcluster.tasks.storage.compatibility import IS_EXTENDED
@@ -108,7 +109,7 @@ def _create(connection: Connection, role: ApplicationRole) -> None:
         if found is not None and found.is_me:
             raise OperationRefused("it is the scheduler's own user; choose another name")
         if found is not None and found.mark != mark:
-            advice = f"choose another name, or give it the rights with: rmqcluster task grant {role.name}"
+            advice = f"choose another name, or give it the rights with: {Command('task grant')} {role.name}"
             raise OperationRefused(f"it exists, and no scheduler of this database created it; {advice}")
         # Only a hash goes to the server, which may log statements.
         stored = connection.pgconn.encrypt_password(role.password.encode(), role.name.encode(), b"scram-sha-256")
@@ -117,7 +118,7 @@ def _create(connection: Connection, role: ApplicationRole) -> None:
         try:
             connection.execute(statement.format(sql.Identifier(role.name), stored.decode(), mark))
         except psycopg.errors.InsufficientPrivilege:
-            advice = "give it CREATEROLE, or create a role yourself and type: rmqcluster task grant ROLE"
+            advice = f"give it CREATEROLE, or create a role yourself and type: {Command('task grant')} ROLE"
             raise OperationRefused(f"the scheduler's user may not manage it; {advice}") from None
         _give_rights(connection, role.name)
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
+from rmqcluster.commands import Command
 from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument
 from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX
 from rmqcluster.protocol.queues import PRIORITIES
@@ -110,7 +111,7 @@ def submit_all(submission: Submission, payloads: Iterable[bytes]) -> Steps[list[
 
 
 def _misfit(submission: Submission, defined: Any) -> str:
-    name, command = submission.name, f"rmqcluster task definitions apply --app {submission.module}"
+    name, command = submission.name, f"{Command('task definitions apply')} --app {submission.module}"
     if defined is None:
         return f"the task {name} is not defined yet. Type: {command}"
     return (
