@@ -34,6 +34,7 @@ from rmqcluster.core.operations import (
 )
 from rmqcluster.core.queues import facts as q
 from rmqcluster.core.records import Identity
+from rmqcluster.core.remarks import Code
 from rmqcluster.core.retirement import retiring
 from rmqcluster.core.versions import join_refusal
 from rmqcluster.errors import CommandFailed, OperationRefused, RmqclusterError, StoreUnavailable
@@ -134,7 +135,10 @@ class OperationRunner:
         else:
             self._memory.succeeded(operation.kind)
             if text:
-                self._end(EndOperation(operation, "done", text, rule), failed=False)
+                self._end(
+                    EndOperation(operation, "done", text, rule, Code.UNFINISHED if text is UNFINISHED else ""),
+                    failed=False,
+                )
 
     def _seconds_left(self, act: Perform, o: Observation, claimed_at: float) -> float:
         """Until the record's deadline, after which another operation may begin; a stop has a budget of its own."""

@@ -7,6 +7,7 @@ import json
 import os
 from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import replace
 
 import click
 
@@ -29,7 +30,8 @@ def validate(as_json: bool) -> int:
     version, found = _examine(dict(os.environ))
     problems, warnings = [*map(printable, found.problems)], [*map(printable, dict.fromkeys(found.warnings))]
     if as_json:
-        click.echo(json.dumps({"rabbitmq": version, "problems": problems, "warnings": warnings}))
+        lines = {"problems": problems, "warnings": warnings, "of_plugins": [*map(printable, found.of_plugins)]}
+        click.echo(json.dumps({"rabbitmq": version, **lines}))
     else:
         for line in (*(f"problem: {one}" for one in problems), *(f"warning: {one}" for one in warnings)):
             click.echo(line)
@@ -53,5 +55,5 @@ def _examine(environment: Mapping[str, str]) -> tuple[str | None, Findings]:
     found = Findings()
     if settings is not None:
         found = validation.validate(settings, scripts, environment) if scripts else review.files(settings, None)
-    merged = Findings(before.refused + found.refused, found.mistakes, before.warnings + found.warnings)
+    merged = replace(found, refused=before.refused + found.refused, warnings=before.warnings + found.warnings)
     return scripts.version if scripts else None, merged

@@ -150,7 +150,7 @@ class EndOperation:
     outcome: str
     text: str
     rule: int = 0  # by which it ended or was carried out
-    code: str = ""  # of a refusal
+    code: str = ""  # for those who decide by it
 
 
 @dataclass(frozen=True, slots=True)

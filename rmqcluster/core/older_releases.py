@@ -39,6 +39,8 @@ EVENTS = {  # by the event's kind
     "pause": (r"until (.{20})", Code.PAUSED),
     "ReleaseLease": (".*majority", Code.MINORITY),
     "stop": ("stop requested$", Code.STOP_REQUESTED),
+    "refused": ("it was requested long before", Code.LATE),
+    "done": ("more replicas have to move", Code.UNFINISHED),
     "boot": ("this volume was restored from an older copy", Code.RESTORED),
 }
 

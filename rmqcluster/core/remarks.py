@@ -61,6 +61,8 @@ class Code(StrEnum):
     MINORITY = auto()
     STOP_REQUESTED = auto()
     RESTORED = auto()
+    LATE = auto()  # an operation was refused since it may have been carried out before
+    UNFINISHED = auto()  # another operation has to continue this one
     FIXABLE = auto()  # a wait that the operator can end, so it is announced as a trouble at once
 
 

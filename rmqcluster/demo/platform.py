@@ -21,9 +21,9 @@ from rmqcluster.demo.state import SECRET_SUFFIX, DemoState, NodeState, Setup, Tl
 from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.errors import NotRunning, PlatformUnavailable, RmqclusterError
 from rmqcluster.process import programs
+from rmqcluster.process.programs import Completed
 from rmqcluster.rollout.files import file_differences, permitted_features
 from rmqcluster.rollout.model import COOKIE, SIZES, Companion, Credential, Deployment, Intent, Seat
-from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.results import check_switched
 from rmqcluster.rollout.rotation import CERTIFICATES, CREDENTIALS, POSTGRES_PASS, REDIS_PASS, end_rotation
 from rmqcluster.rollout.tls import together
@@ -32,7 +32,7 @@ NUMBERS = {f"rmq{number}": number for number in range(1, max(SIZES) + 1)}
 SERVICES, TASKS, SECRETS = ("redis", "epmd"), "tasks", "secrets"
 REDIS_TLS = "redis-tls"
 SWITCH_SECONDS = 600.0
-Command = Callable[[Sequence[str]], CommandOutput]
+Command = Callable[[Sequence[str]], Completed]
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +104,7 @@ class DemoPlatform:
             permitted=permitted_features(conf),
         )
 
-    def invoke(self, arguments: Sequence[str], seconds: float) -> CommandOutput:
+    def invoke(self, arguments: Sequence[str], seconds: float) -> Completed:
         if self._survey and arguments[0] == "survey":
             return self._survey(arguments[1:])
         environment = {layout.DIRECTORY_VARIABLE: str(self.demo.directory)}
@@ -311,11 +311,11 @@ def disk_of(demo: DemoState, one: NodeState) -> Disk | None:
         return None
 
 
-def run(arguments: Sequence[str], environment: Mapping[str, str], directory: Path, seconds: float) -> CommandOutput:
+def run(arguments: Sequence[str], environment: Mapping[str, str], directory: Path, seconds: float) -> Completed:
     """A command of this rmqcluster, with none of the machine's settings. Raises PlatformUnavailable."""
     own = {"PATH": services.SYSTEM_PATH, "LANG": "C.UTF-8", "PYTHONPATH": str(Path(rmqcluster.__file__).parent.parent)}
     argv = [sys.executable, "-m", "rmqcluster", *arguments]
     done = programs.run(argv, seconds, env=own | dict(environment), cwd=directory)
     if done.timed_out:
         raise PlatformUnavailable(f"rmqcluster {' '.join(arguments)} did not end within {seconds:g} s")
-    return CommandOutput(done.code, done.out, done.err)
+    return done

@@ -41,7 +41,7 @@ class OperationOutcome:
     text: str
     exit_code: ExitCode
     interrupted: bool = False  # the operator stopped waiting
-    code: str = ""  # of a refusal
+    code: str = ""
 
     def as_json(self) -> dict[str, object]:
         document = self.wanted.as_json(self.operation, self.by, self.word, self.text)
@@ -125,7 +125,7 @@ class _Following:
             if event.operation != self._id or event.actor == self._by:
                 continue
             if event.kind == "done":
-                return self._outcome("done", event.text, ExitCode.OK)
+                return replace(self._outcome("done", event.text, ExitCode.OK), code=event.code)
             if event.kind == "unknown":
                 return self._outcome("unknown", event.text, ExitCode.UNAVAILABLE)
             self._begun_by = event.actor

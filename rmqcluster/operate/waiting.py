@@ -7,8 +7,8 @@ from rmqcluster.control import guards, members, scaling
 from rmqcluster.control.request import SENTENCE_CHARACTERS, OperationRequest, refuse
 from rmqcluster.control.scaling import Turn
 from rmqcluster.core.model import StoreView
-from rmqcluster.core.operations import LATE, UNFINISHED
 from rmqcluster.core.placement import NOBODY_STAYS, classic_refusal
+from rmqcluster.core.remarks import Code
 from rmqcluster.errors import Busy, ExitCode, OperationRefused, RmqclusterError, StoreUnavailable
 from rmqcluster.operate.losses import classic_queues
 from rmqcluster.operate.operation_progress import OperationOutcome, ask
@@ -73,7 +73,7 @@ class OperationSeries:
                 Retry(POLL_SECONDS, POLL_SECONDS).until(lambda: False)
                 continue
             failures = 0 if outcome.exit_code is ExitCode.OK else failures + 1
-            refused = outcome.word == "refused" and LATE not in outcome.text
+            refused = outcome.word == "refused" and outcome.code != Code.LATE
             if refused or outcome.interrupted or failures == ATTEMPTS or (not failures and is_last(outcome)):
                 return outcome
             self._say(f"{outcome.word}: {outcome.text}")
@@ -82,7 +82,9 @@ class OperationSeries:
 
 def spread_replicas(session: Session, seconds: float, say: Say) -> OperationOutcome:
     """Until an operation has moved all that was left, or goes wrong."""
-    outcome = OperationSeries(session, scaling.spreading, seconds, say).follow(lambda done: UNFINISHED not in done.text)
+    outcome = OperationSeries(session, scaling.spreading, seconds, say).follow(
+        lambda done: done.code != Code.UNFINISHED
+    )
     assert outcome is not None, "there is always a request"
     return outcome
 

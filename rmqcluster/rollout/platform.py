@@ -1,15 +1,10 @@
 """What a rollout needs from the place where the members run."""
 
 from collections.abc import Sequence
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
+from rmqcluster.process.programs import Completed
 from rmqcluster.rollout.model import Deployment, Intent
-
-
-class CommandOutput(NamedTuple):
-    code: int
-    out: str
-    err: str
 
 
 class Platform(Protocol):
@@ -17,7 +12,7 @@ class Platform(Protocol):
 
     def observe(self) -> Deployment: ...
 
-    def invoke(self, arguments: Sequence[str], seconds: float) -> CommandOutput:
+    def invoke(self, arguments: Sequence[str], seconds: float) -> Completed:
         """Run a command of rmqcluster with the cluster's settings and the wanted size."""
 
     def remember(self, intent: Intent) -> None:

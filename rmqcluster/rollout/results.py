@@ -6,14 +6,14 @@ from typing import Any
 from rmqcluster.commands import from_member
 from rmqcluster.core.operations import NO_KEYRING, TOO_FEW_REPLICAS
 from rmqcluster.errors import ExitCode, OperationRefused, PlatformUnavailable
-from rmqcluster.rollout.platform import CommandOutput
+from rmqcluster.process.programs import Completed
 from rmqcluster.strict_json import parse_json
 
 # Images and members of 444c79a and 3e90991c send no code. These are their words, whatever ours become.
 _OLDER_REFUSALS = {"too few replicas": TOO_FEW_REPLICAS, "cannot follow a change of the cookie": NO_KEYRING}
 
 
-def document(said: CommandOutput) -> Mapping[str, Any]:
+def document(said: Completed) -> Mapping[str, Any]:
     """Empty if it printed no JSON object."""
     try:
         parsed = parse_json(said.out)
@@ -22,20 +22,20 @@ def document(said: CommandOutput) -> Mapping[str, Any]:
     return parsed if isinstance(parsed, dict) else {}
 
 
-def last_words(said: CommandOutput) -> str:
+def last_words(said: Completed) -> str:
     if (answer := document(said)).keys() >= {"outcome", "text"}:
         return from_member(f"{answer['outcome']}: {answer['text']}")
     lines = (said.err.strip() or said.out.strip()).splitlines()
     return from_member(lines[-1].removeprefix("rmqcluster: ")) if lines else f"the command exited with {said.code}"
 
 
-def refusal_code(said: CommandOutput) -> str | None:
+def refusal_code(said: Completed) -> str | None:
     """Of a command that was given `--json`."""
     older = (code for phrase, code in _OLDER_REFUSALS.items() if phrase in last_words(said))
     return document(said).get("code") or next(older, None)
 
 
-def check_switched(said: CommandOutput) -> None:
+def check_switched(said: Completed) -> None:
     """Of `switch-cookie`. Raises OperationRefused, or PlatformUnavailable if it is to be tried again."""
     if said.code in (ExitCode.USAGE, ExitCode.CONFIGURATION) or refusal_code(said) == NO_KEYRING:
         raise OperationRefused(f"the cookie was not changed: {last_words(said)}")

@@ -8,6 +8,7 @@ from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import EndOperation, Perform, RaiseEpoch, ReleaseLease, SetMaster, TakeLease
 from rmqcluster.core.model import BrokerPhase, DiskKind, Observation
 from rmqcluster.core.operations import KINDS, LATE, By, OperationKind, in_words
+from rmqcluster.core.remarks import Code
 from rmqcluster.rules.engine import Outcome, Rule, section
 from rmqcluster.rules.shared import (
     candidates,
@@ -206,7 +207,7 @@ def end_abandoned(o: Observation) -> Outcome:
 
 
 def refuse_late(o: Observation) -> Outcome:
-    return Outcome((EndOperation(under_way(o), "refused", LATE),), LATE)
+    return Outcome((EndOperation(under_way(o), "refused", LATE, code=Code.LATE),), LATE)
 
 
 def end_for_gone_executor(o: Observation) -> Outcome:

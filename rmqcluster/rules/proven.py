@@ -94,7 +94,7 @@ def wait_to_be_forgotten(o: Observation) -> Outcome:
 
 
 def refuse_late(o: Observation) -> Outcome:
-    return Outcome((EndOperation(under_way(o), "refused", LATE),), LATE, "member")
+    return Outcome((EndOperation(under_way(o), "refused", LATE, code=Code.LATE),), LATE, "member")
 
 
 def restart_stopped(o: Observation) -> Outcome:

@@ -18,8 +18,8 @@ from rmqcluster.config.load import load
 from rmqcluster.core.model import Marker, Stage
 from rmqcluster.demo import change, node, platform, rabbitmq
 from rmqcluster.demo.platform import DemoPlatform
+from rmqcluster.process.programs import Completed
 from rmqcluster.rollout import loop
-from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.survey import Survey, SurveyedMember
 
 FEATURES = {"enabled": sorted(FLAGS["4.1"]), "pending": [], "deprecated": []}
@@ -33,11 +33,11 @@ def demo(rig, monkeypatch):  # noqa: F811
     def survey(arguments):
         rig.notes.append(tuple(arguments))
         members = {f"rmq{one.number}@localhost": SurveyedMember(one.is_up, one.is_up) for one in rig.demo.nodes}
-        return CommandOutput(0, json.dumps(asdict(Survey(members, tuple(members)))), "")
+        return Completed(0, json.dumps(asdict(Survey(members, tuple(members)))).encode())
 
     for where, name, value in (
         (demo_rollout, "_survey", survey),
-        (platform, "run", lambda *_: CommandOutput(0, json.dumps(FEATURES), "")),
+        (platform, "run", lambda *_: Completed(0, json.dumps(FEATURES).encode())),
         (change, "_validated", lambda *_: ([], [])),
         (change, "made_whole", lambda demo, *_: demo),
         (rabbitmq, "choose", lambda *_: rig.rabbitmq("4.2.5")),

@@ -11,15 +11,15 @@ from flags_by_series import FLAGS
 
 from rmqcluster.core.versions import series
 from rmqcluster.errors import OperationRefused, PlatformUnavailable
+from rmqcluster.process.programs import Completed
 from rmqcluster.rollout.loop import Rollout, Timer
 from rmqcluster.rollout.model import Companion, Deployment, Intent, Seat
-from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.survey import Survey, SurveyedMember, unanswered
 
 NAMES = [f"m{number}" for number in range(1, 8)]
 BROKEN = "broken"  # a configuration with which no broker boots
-OK = CommandOutput(0, "", "")
+OK = Completed(0)
 
 
 class Killed(BaseException):
@@ -195,7 +195,7 @@ class World:
         self.restarted.append(name)
 
     undrainable = False
-    drain_refusal = CommandOutput(1, json.dumps({"outcome": "refused", "text": "needed by q: too few replicas"}), "")
+    drain_refusal = Completed(1, json.dumps({"outcome": "refused", "text": "needed by q: too few replicas"}).encode())
 
     def roll_back(self, name):
         self._point()
@@ -217,12 +217,12 @@ class World:
         command, names = arguments[0], [one.partition("@")[2] for one in arguments if one.startswith("rabbit@")]
         if command == "survey":
             self.note = "" if "--end-note" in arguments else arguments[2] if "--note" in arguments else self.note
-            return CommandOutput(0, json.dumps(self._survey(), default=_fields), "")
+            return Completed(0, json.dumps(self._survey(), default=_fields).encode())
         if "--plan" in arguments:
-            return CommandOutput(0, json.dumps(getattr(self, f"_{command}_plan")(names)), "")
+            return Completed(0, json.dumps(getattr(self, f"_{command}_plan")(names)).encode())
         self._point()
         if self.now < self.silent_until:
-            return CommandOutput(69, "", "rmqcluster: Redis does not answer")
+            return Completed(69, b"", b"rmqcluster: Redis does not answer")
         self.actions.append((command, *names))
         found = getattr(self, f"_{command}")(*names)
         self._point()
@@ -271,7 +271,7 @@ class World:
 
     def _retire(self, *names):
         if self._retire_plan(names)["refusals"] or not all(self._serves(name) for name in self.listed):
-            return CommandOutput(1, "", "refused")
+            return Completed(1, b"", b"refused")
         for name in names:
             assert {self.members[other].spec.size for other in NAMES[: self.wanted.size]} == {self.wanted.size}
             self.listed.discard(name)

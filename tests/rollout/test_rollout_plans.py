@@ -8,12 +8,12 @@ import pytest
 from rollout_world import BROKEN, Killed, Spec, World
 
 from rmqcluster.errors import ExitCode, NotRunning, OperationRefused
+from rmqcluster.process.programs import Completed
 from rmqcluster.rollout import planner
 from rmqcluster.rollout.files import file_differences
 from rmqcluster.rollout.loop import NotReplicated, Rollout, Timer
 from rmqcluster.rollout.model import Consent, Intent, RolloutPlan, Underway
 from rmqcluster.rollout.moves import Await, next_move
-from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.text import LINE_MAX, LINES_MAX, plan_text
 
@@ -316,15 +316,15 @@ def test_an_image_without_survey_is_rolled_but_not_scaled():
     def invoke(arguments, seconds):
         found = world._survey()
         if arguments[0] == "wait":
-            return CommandOutput(69 if found.unsettled else 0, "", found.unsettled)
+            return Completed(69 if found.unsettled else 0, b"", found.unsettled.encode())
         if arguments[0] == "status":
             rows = [
                 {"node": node, "held": None, "version": one.version, "state": "drained" if one.drained else one.state}
                 | dict.fromkeys(("running", "mutual", "registered"), one.serves)
                 for node, one in found.members.items()
             ]
-            return CommandOutput(0, json.dumps({"members": rows, "master": found.master, "operation": None}), "")
-        return inside(arguments, seconds) if arguments[0] == "drain" else CommandOutput(64, "", "No such command")
+            return Completed(0, json.dumps({"members": rows, "master": found.master, "operation": None}).encode())
+        return inside(arguments, seconds) if arguments[0] == "drain" else Completed(64, b"", b"No such command")
 
     world.invoke = invoke
     world.edit(config="b")

@@ -8,18 +8,18 @@ from rollout_world import Spec, World
 
 from rmqcluster.core.operations import NO_KEYRING, TOO_FEW_REPLICAS
 from rmqcluster.errors import OperationRefused, PlatformUnavailable
+from rmqcluster.process.programs import Completed
 from rmqcluster.rollout import model
 from rmqcluster.rollout.loop import NotReplicated
 from rmqcluster.rollout.model import Consent, RolloutPlan, Step, StepKind
-from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.results import check_switched, last_words
 
 NONSENSE = "xyzzy"
-BUSY = CommandOutput(75, "", "rmqcluster: busy: rebalance since 03:11:20Z (4s ago)")
+BUSY = Completed(75, b"", b"rmqcluster: busy: rebalance since 03:11:20Z (4s ago)")
 
 
 def refusal(text, **code):
-    return CommandOutput(1, json.dumps({"outcome": "refused", "text": text, **code}), "requested drain")
+    return Completed(1, json.dumps({"outcome": "refused", "text": text, **code}).encode(), b"requested drain")
 
 
 class Scripted(World):
@@ -43,7 +43,7 @@ class Scripted(World):
         said = super().invoke(arguments, seconds)
         answer = json.loads(said.out or "{}")
         out = json.dumps({**answer, "text": self.says(answer["text"])}) if "text" in answer else said.out
-        return CommandOutput(said.code, out, self.says(said.err))
+        return Completed(said.code, out.encode(), self.says(said.err).encode())
 
 
 @pytest.fixture
@@ -113,7 +113,7 @@ def test_an_operation_that_is_waited_for_is_told_once():
             return super()._drain(name)
 
     world = Occupied()
-    world.is_busy, world.drains = False, [CommandOutput(75, "", f"busy for {seconds} s") for seconds in range(3)]
+    world.is_busy, world.drains = False, [Completed(75, b"", f"busy for {seconds} s".encode()) for seconds in range(3)]
     world.edit(config="b")
     world.up()
 
@@ -135,7 +135,7 @@ def test_an_operation_that_is_waited_for_is_told_once():
 )
 def test_a_switch_of_the_cookie_is_judged_by_its_code(out, err, error):
     with pytest.raises(error, match=err[-5:]):
-        check_switched(CommandOutput(1, json.dumps(out) if out else "", err))
+        check_switched(Completed(1, (json.dumps(out) if out else "").encode(), err.encode()))
 
 
 def test_people_read_words():

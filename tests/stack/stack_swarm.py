@@ -8,7 +8,6 @@ from ruamel.yaml import YAML
 from stack_fakes import FakeEngine, service, task
 
 from rmqcluster.process.programs import Completed
-from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.survey import Survey, SurveyedMember
 from rmqcluster.swarm.facts import MEMBERS, STACK_LABEL, Missing
 from rmqcluster.swarm.project.preflight import fulfils
@@ -87,7 +86,7 @@ class FakeSwarm(FakeEngine):
     def invoke(self, source, arguments, seconds):
         if arguments[0] != "survey":
             self.changes.append(" ".join(arguments[:2]))
-            return CommandOutput(0, "", "")
+            return Completed(0)
         tasks = {f"rabbit@{name}": self.running[name][:1] for name in MEMBERS if name in self.there}
         members = {
             node: SurveyedMember(one[0].runs, one[0].runs, instance=one[0].id) if one else SurveyedMember()
@@ -95,7 +94,7 @@ class FakeSwarm(FakeEngine):
         }
         lacking = next((f"{node} is missing" for node, one in members.items() if not one.ready), "")
         found = Survey(members, tuple(members), "rabbit@rabbitmq1", "", lacking, lacking, provisioned=True)
-        return CommandOutput(0, json.dumps(asdict(found)), "")
+        return Completed(0, json.dumps(asdict(found)).encode())
 
     def post(self, kind, found, spec, **options):
         """In place of `specs._update`."""

@@ -50,15 +50,16 @@ try cuttlefish_conf:files([Operators, Generated]) of
     Conf -> Check(Without(["log.dir", "tracing.dir"], Conf))
 catch throw:{unable_to_open, File, Why} -> Say(file, File, file:format_error(Why)) end,
 io:format("done\t\t~n"), halt()."""
+_INSTALL = "remove it, or install the plugin that reads it"
 _PROGRAM = " ".join(_PARSE.split())
 
 
 def problems(
     directory: Path, operators: Sequence[ConfSetting], installed: Installation, environment: Mapping[str, str]
-) -> list[str]:
+) -> dict[str, bool]:
     """What RabbitMQ refuses in the files that `conf.write` put into `directory`, by the places of `operators`.
 
-    Raises CommandFailed if the parser gave no verdict.
+    True where a plugin may know the setting. Raises CommandFailed if the parser gave no verdict.
     """
     files = [directory / conf.OPERATORS, directory / conf.GENERATED, *installed.schemas()]
     argv = ["erl", *_SMALL, "-noinput", "-boot", "no_dot_erlang", "-eval", _PROGRAM, "-extra", *map(str, files)]
@@ -68,9 +69,10 @@ def problems(
     if not rows or rows[-1][0] != "done":  # its output may quote a password
         how = f"did not end within {_SECONDS:g} s" if done.timed_out else f"ended with status {done.code}"
         raise CommandFailed(f"RabbitMQ's parser {how}", timed_out=done.timed_out)
-    found = [one for kind, key, why in rows[:-1] for one in _explained(kind, key, why, operators, installed)]
+    found = [(*one, kind) for kind, key, why in rows[:-1] for one in _explained(kind, key, why, operators, installed)]
     ordered = sorted(found, key=lambda one: operators.index(one[0]) if one[0] else -1)
-    return list(dict.fromkeys(f"{one.place}: {words}" if one else words for one, words in ordered))
+    foreign = [one for one, _, kind in found if one and kind == "unknown" and not _meant(one.key, installed)]
+    return {f"{one.place}: {words}" if one else words: one in foreign for one, words, _ in ordered}
 
 
 def _explained(
@@ -82,7 +84,7 @@ def _explained(
         yield None, f"rabbitmq.conf: {printable(key, 200) or 'a setting'} is refused by RabbitMQ: {why}; correct it"
     for one in culprits:
         if kind == "unknown":  # its value may be a password under a misspelt name
-            yield one, f"this RabbitMQ has no setting {one.key}; {_meant(one.key, installed)}"
+            yield one, f"this RabbitMQ has no setting {one.key}; {_meant(one.key, installed) or _INSTALL}"
         elif kind == "variable":
             yield one, f"{one.key}: its $(…) names no setting and no variable that the broker gets; write the value out"
         elif kind == "file":
@@ -111,4 +113,4 @@ def _culprits(kind: str, key: str, operators: Sequence[ConfSetting], installed: 
 def _meant(key: str, installed: Installation) -> str:
     known = sorted({one.key for one in installed.known()})
     near = difflib.get_close_matches(key[:200].lower(), known, 1, 0.8) or [x for x in known if x.startswith(f"{key}.")]
-    return f"did you mean {near[0]}?" if near else "remove it, or install the plugin that reads it"
+    return f"did you mean {near[0]}?" if near else ""

@@ -18,17 +18,19 @@ class Findings:
     refused: list[str] = field(default_factory=list)
     mistakes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    of_plugins: list[str] = field(default_factory=list)  # those of `refused` that another plugin may cure
 
     @property
     def problems(self) -> list[str]:
         return list(dict.fromkeys(self.refused + self.mistakes))
 
     @contextmanager
-    def collecting(self) -> Iterator[None]:
+    def collecting(self, *, of_plugins: bool = False) -> Iterator[None]:
         """Note a refusal and continue after the block, so that one run reports on every file."""
         try:
             yield
         except ConfigurationError as error:
             self.refused += [line for line in str(error).splitlines() if line not in self.refused]
+            self.of_plugins += str(error).splitlines() if of_plugins else ()
         except PermissionError as error:  # of a directory on the way to a file
             self.refused.append(f"{error.filename}: {error.strerror}; the broker's user must be able to read it")

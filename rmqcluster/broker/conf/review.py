@@ -81,7 +81,7 @@ def _definitions(settings: Settings, version: str | None, found: Findings, knows
         wrong += task_topology.conflicts(given, settings.vhost) if settings.tasks else ()
         found.mistakes += filter(None, [definitions.repeated_key(file), *(f"{file}: {one}" for one in wrong)])
         found.warnings += [f"{file}: {one}" for one in islice(definition_mistakes.unused(given), _SHOWN_MAX)]
-        with found.collecting():
+        with found.collecting(of_plugins=True):
             definitions.check_plugins(file, given, plugins.listed(settings.paths.enabled_plugins))
     if knows_accounts:
         definitions.check_users(file, given or {}, operator_files.account_names(settings))

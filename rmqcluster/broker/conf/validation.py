@@ -43,7 +43,7 @@ def static_problems(
 def validate(settings: Settings, scripts: Scripts, inherited: Mapping[str, str]) -> Findings:
     """Everything, with this RabbitMQ's own parser."""
     found = review.files(settings, scripts.version)
-    with found.collecting():
+    with found.collecting(of_plugins=True):
         plugin_list.check(settings, scripts)
     try:
         review.check_tls(settings, None)  # this may run under another name than the member's
@@ -70,5 +70,7 @@ def _ask_rabbitmq(
     environment = {name: value for name, value in environment.items() if name not in ARGUMENTS}
     with found.collecting():
         operator_files.check_advanced(settings, Children(), environment, _ERLANG_SECONDS)
-    found.refused += cuttlefish.problems(directory / "conf.d", kept, installed, environment)
+    problems = cuttlefish.problems(directory / "conf.d", kept, installed, environment)
+    found.refused += problems
+    found.of_plugins += filter(problems.get, problems)
     found.warnings += review.unread(settings, installed)

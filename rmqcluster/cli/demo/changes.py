@@ -17,9 +17,9 @@ from rmqcluster.demo.change import DemoRequest
 from rmqcluster.demo.platform import DemoPlatform, WantedDemo
 from rmqcluster.demo.state import DemoState
 from rmqcluster.errors import ExitCode, RmqclusterError
+from rmqcluster.process.programs import Completed
 from rmqcluster.rollout.loop import Rollout
 from rmqcluster.rollout.model import Consent, RolloutPlan
-from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.rotation import CERTIFICATES, chosen, is_continued
 
@@ -83,8 +83,8 @@ def _platform(demo: DemoState, wanted: WantedDemo | None = None) -> DemoPlatform
     return DemoPlatform(demo, wanted, layout.find_owner(), say, _survey)
 
 
-def _survey(arguments: Sequence[str]) -> CommandOutput:
+def _survey(arguments: Sequence[str]) -> Completed:
     """The `survey` command within this process."""
     given, session = survey.make_context("survey", list(arguments)).params, Session(demo=True)
     with closing(session.store):
-        return CommandOutput(0, json.dumps(surveyed(session, given["note"], given["node"], given["end_note"])), "")
+        return Completed(0, json.dumps(surveyed(session, given["note"], given["node"], given["end_note"])).encode())

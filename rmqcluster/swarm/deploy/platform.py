@@ -10,8 +10,8 @@ from typing import Any
 from rmqcluster.commands import UP
 from rmqcluster.core.node_address import MEMBERS_VARIABLE
 from rmqcluster.errors import OperationRefused
+from rmqcluster.process.programs import Completed
 from rmqcluster.rollout.model import COOKIE, Companion, Credential, Deployment, Intent, Seat
-from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.results import check_switched
 from rmqcluster.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS_PASS
 from rmqcluster.strict_json import parse_json
@@ -88,7 +88,7 @@ class SwarmPlatform:
             fingerprints=self._fingerprints,
         )
 
-    def invoke(self, arguments: Sequence[str], seconds: float) -> CommandOutput:
+    def invoke(self, arguments: Sequence[str], seconds: float) -> Completed:
         if "--yes" in arguments:
             self.guard()
         services = self._engine.services(self._stack)

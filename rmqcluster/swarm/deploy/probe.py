@@ -7,7 +7,7 @@ import threading
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 
-from rmqcluster.rollout.platform import CommandOutput
+from rmqcluster.process.programs import Completed
 from rmqcluster.swarm.engine import containers
 from rmqcluster.swarm.engine.client import Engine
 from rmqcluster.swarm.facts import Missing
@@ -35,10 +35,9 @@ class Probe(ExitStack):
                 with suppress(Missing):
                     self._engine.remove_service(service_id)
 
-    def invoke(self, source: tuple[str, str], arguments: Sequence[str], seconds: float) -> CommandOutput:
+    def invoke(self, source: tuple[str, str], arguments: Sequence[str], seconds: float) -> Completed:
         """`source`: the member whose settings it has, and the names of that member's secrets."""
-        said = containers.run(self._engine, self._running(source), ["rmqcluster", *arguments], seconds)
-        return CommandOutput(said.code, said.out, said.err)
+        return containers.run(self._engine, self._running(source), ["rmqcluster", *arguments], seconds)
 
     def _running(self, source: tuple[str, str]) -> str:
         with self._in_turn:

@@ -67,8 +67,9 @@ def _of_member(engine: Engine, stack: Stack, name: str, directory: Path) -> Vali
         return Validated((f"the image of {name} could not check the configuration (exit {code}): {err[-500:]}",))
     # What only the member's host has cannot be judged from here.
     mounts = [one["target"] for one in service.get("volumes") or () if one["target"] not in OWN_MOUNTS]
-    unseen = [*(path for path, content in files.items() if content is None), *mounts, *(["plugin"] if mounts else [])]
-    doubtful = [line for line in problems if any(part in line for part in unseen)]
+    unseen = [*(path for path, content in files.items() if content is None), *mounts]
+    of_plugins = answer.get("of_plugins", [line for line in problems if "plugin" in line])  # images up to 3e90991c
+    doubtful = [line for line in problems if any(path in line for path in unseen) or (mounts and line in of_plugins)]
     warnings += [f"{line} (perhaps only because the member's mounts are missing in this check)" for line in doubtful]
     certain = [line for line in problems if line not in doubtful]
     names = {path: one["file"] for _, path, one in _mounted(stack, service) if one.get("file")}

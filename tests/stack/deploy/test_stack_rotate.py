@@ -15,7 +15,6 @@ from rmqcluster.cli.swarm import changes as swarm_changes
 from rmqcluster.cli.swarm import rotate as swarm_rotate
 from rmqcluster.cli.swarm.changes import _say_addresses
 from rmqcluster.process.programs import Completed
-from rmqcluster.rollout.platform import CommandOutput
 from rmqcluster.rollout.survey import Survey
 from rmqcluster.swarm.deploy import credentials, deployment
 from rmqcluster.swarm.deploy.platform import SwarmPlatform
@@ -185,7 +184,7 @@ def test_a_refused_rotation_leaves_the_certificates(stack, run):
     ],
 )
 def test_a_switch_is_tried_again_unless_it_is_refused(stack, run, monkeypatch, code, words, is_retried):
-    failures = [CommandOutput(code, "", words)]
+    failures = [Completed(code, b"", words.encode())]
 
     def invoke(_, source, arguments, seconds):
         is_switch = arguments[0] == "switch-cookie" and "--yes" in arguments
