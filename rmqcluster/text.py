@@ -1,7 +1,9 @@
 """External text: checked or escaped before it reaches a terminal, a log, a command or a key."""
 
 import re
+from collections.abc import Callable
 
+Say = Callable[[str], None]
 TEXT_LIMIT = 2000  # characters
 NAME_LIMIT = 200  # characters of a node name
 NODE_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_-]*@[A-Za-z0-9_][A-Za-z0-9_.-]*", re.ASCII)

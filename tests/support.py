@@ -11,7 +11,7 @@ from typing import TypeVar
 import pytest
 
 from rmqcluster.broker.version import Scripts, as_numbers, find_scripts
-from rmqcluster.demo import conda, node, proc, rabbitmq
+from rmqcluster.demo import node, proc, rabbitmq
 from rmqcluster.demo.state import DemoState
 from rmqcluster.errors import NotRunning
 from rmqcluster.process.procfs import ProcessId
@@ -40,7 +40,7 @@ def rabbitmq_of(series: str) -> Scripts:
     try:
         return rabbitmq.choose(series, print)
     except NotRunning:
-        if conda.find_program() is None:
+        if rabbitmq.find_program() is None:
             pytest.skip(f"needs RabbitMQ {series}: install micromamba, mamba or conda")
         raise
 

@@ -84,7 +84,7 @@ def test_one_client_per_room(path: Path) -> None:
 
 def test_core_is_pure() -> None:
     """What decides imports nothing that could read a clock, a file, a network or chance."""
-    for path in (path for pure in ("core", "rules", "status") for path in (PACKAGE / pure).glob("*.py")):
+    for path in (path for pure in ("core", "rules", "status") for path in (PACKAGE / pure).rglob("*.py")):
         for module, line in imports(path):
             top = module.split(".")[0]
 
@@ -161,6 +161,12 @@ def test_a_supervisor_imports_nothing_late() -> None:
     assert loaded.isdisjoint(SUPERVISOR_MUST_NOT_LOAD)
     assert len(codecs) > 2
     assert (modules | codecs) - loaded == LOADED_BEFORE_THE_STEP
+
+
+def test_folders_stay_small() -> None:
+    sizes = Counter(path.parent.relative_to(PACKAGE) for path in MODULES)
+
+    assert [str(folder) for folder, size in sizes.items() if size > 25] == ["client"]
 
 
 def test_what_make_mutants_changes_is_there() -> None:

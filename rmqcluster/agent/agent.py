@@ -12,17 +12,7 @@ from rmqcluster.core import evidence as e
 from rmqcluster.core.actions import ExitProcess
 from rmqcluster.core.certificates import TlsState
 from rmqcluster.core.generations import while_running
-from rmqcluster.core.model import (
-    Announcement,
-    BrokerPhase,
-    Decision,
-    Disk,
-    Exit,
-    Marker,
-    Observation,
-    Policy,
-    Stage,
-)
+from rmqcluster.core.model import Announcement, BrokerPhase, Decision, Disk, Exit, Marker, Observation, Policy, Stage
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues import notes as queue_notes
 from rmqcluster.core.records import Identity, Snapshot

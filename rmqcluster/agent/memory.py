@@ -10,25 +10,15 @@ from dataclasses import dataclass, field, fields, replace
 from rmqcluster.agent.prober import GAP_SECONDS, ProbeAnswers
 from rmqcluster.agent.store_worker import Reading
 from rmqcluster.core import evidence as e
+from rmqcluster.core import model
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import EndOperation
 from rmqcluster.core.founding_facts import BrokerContents, Founding
 from rmqcluster.core.generations import went_back
-from rmqcluster.core.histogram import Histogram
-from rmqcluster.core.model import (
-    BrokerPhase,
-    BrokerState,
-    Disk,
-    Observation,
-    Policy,
-    Stage,
-    StoreView,
-    TablesCheck,
-    View,
-)
+from rmqcluster.core.model import BrokerPhase, BrokerState, Disk, Observation, Policy, StoreView, TablesCheck, View
 from rmqcluster.core.operations import Operation
 from rmqcluster.core.queues.facts import QueueReport
-from rmqcluster.core.records import BrokerFacts, Counted, Counts, Identity
+from rmqcluster.core.records import BrokerFacts, Counted, Counts, Histogram, Identity
 from rmqcluster.rules.founding import remembered
 from rmqcluster.rules.frozen import broker_frozen
 from rmqcluster.rules.lost_disks import was_never_committed
@@ -273,7 +263,7 @@ def _conclude(memory: Memory, o: Observation) -> Observation:
     memory.smaller_side_since = (memory.smaller_side_since or o.now) if side_looks_smaller(o) else None
     if e.strayed(o):
         memory.strayed = True
-    elif e.stage(o) is Stage.MEMBER:
+    elif e.stage(o) is model.Stage.MEMBER:
         memory.strayed = False
     is_old = went_back(o) and not was_never_committed(o)
     return replace(o, disk=replace(o.disk, went_back=True)) if is_old else o

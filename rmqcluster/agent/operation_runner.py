@@ -11,27 +11,11 @@ from dataclasses import replace
 
 from rmqcluster.agent.memory import Memory
 from rmqcluster.agent.ports import Clock, Commands, Store, Volume
-from rmqcluster.core import placement
+from rmqcluster.core import operations, placement
 from rmqcluster.core import upkeep as u
-from rmqcluster.core.actions import (
-    ClaimOperation,
-    EndOperation,
-    ForgetName,
-    Perform,
-    ReadyOperation,
-    StoreAction,
-)
+from rmqcluster.core.actions import ClaimOperation, EndOperation, ForgetName, Perform, ReadyOperation, StoreAction
 from rmqcluster.core.model import BrokerPhase, DiskKind, Marker, Observation, Silence, Stage, StoreView
-from rmqcluster.core.operations import (
-    CATCH_UP_SECONDS,
-    STOPPING_TAKES_SECONDS,
-    TOO_FEW_REPLICAS,
-    UNFINISHED,
-    Operation,
-    OperationKind,
-    recovered_id,
-    step,
-)
+from rmqcluster.core.operations import TOO_FEW_REPLICAS, UNFINISHED, Operation, OperationKind, recovered_id, step
 from rmqcluster.core.queues import facts as q
 from rmqcluster.core.records import Identity
 from rmqcluster.core.remarks import Code
@@ -58,7 +42,7 @@ class NotSeen(RmqclusterError):
 def _is_young(operation: Operation, o: Observation) -> bool:
     """Is there still time for a prerequisite that may resolve by itself?"""
     left = o.store.operation_left_seconds if o.store is not None else 0.0
-    return operation.seconds - left < CATCH_UP_SECONDS
+    return operation.seconds - left < operations.CATCH_UP_SECONDS
 
 
 class OperationRunner:
@@ -135,10 +119,8 @@ class OperationRunner:
         else:
             self._memory.succeeded(operation.kind)
             if text:
-                self._end(
-                    EndOperation(operation, "done", text, rule, Code.UNFINISHED if text is UNFINISHED else ""),
-                    failed=False,
-                )
+                code = Code.UNFINISHED if text is UNFINISHED else ""
+                self._end(EndOperation(operation, "done", text, rule, code), failed=False)
 
     def _seconds_left(self, act: Perform, o: Observation, claimed_at: float) -> float:
         """Until the record's deadline, after which another operation may begin; a stop has a budget of its own."""
@@ -190,7 +172,7 @@ class OperationRunner:
         """
         critical = q.critical_without(self._commands.queues(), self._me)
         asked_at = o.stop_asked_at if o.stop_asked_at is not None else o.now
-        left = asked_at + o.policy.stop_seconds - STOPPING_TAKES_SECONDS - self._clock.monotonic()
+        left = asked_at + o.policy.stop_seconds - operations.STOPPING_TAKES_SECONDS - self._clock.monotonic()
         if left > 0:
             self._commands.prepare_stop(left)
         if critical:

@@ -12,10 +12,9 @@ from dataclasses import dataclass, replace
 
 from rmqcluster.agent.ports import Clock, Store
 from rmqcluster.core.actions import EndOperation, Leave, StartOver, StoreAction
-from rmqcluster.core.histogram import Histogram
 from rmqcluster.core.model import BrokerPhase, Policy, StoreView
 from rmqcluster.core.operations import in_words
-from rmqcluster.core.records import Event, Heartbeat
+from rmqcluster.core.records import Event, Heartbeat, Histogram
 from rmqcluster.errors import StoreRefused, StoreUnavailable
 
 UNSETTLED_SECONDS = 0.25  # how often Redis is read while something is changing

@@ -7,7 +7,7 @@ from itertools import accumulate
 from prometheus_client import generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
-from rmqcluster.core.histogram import Histogram
+from rmqcluster.core.records import Histogram
 
 Value = float | bool | None
 

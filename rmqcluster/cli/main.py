@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from importlib import import_module
 
 import click
+from click.shell_completion import get_completion_class
 
 from rmqcluster import __version__
 from rmqcluster.cli.healthcheck import check
@@ -22,7 +23,7 @@ JOBS = {  # the sections of --help: each command with its module in this package
         "swarm": ("swarm.group", "Deploy and manage the stack on Docker Swarm."),
         "adopt": ("maintain.adopt", "Take over a cluster that was made by hand."),
         "systemd-unit": ("systemd_unit", "Print the systemd unit of a member on a plain host."),
-        "completion": ("completion", "Print the completion script for a shell."),
+        "completion": ("main", "Print the completion script for a shell."),
     },
     "Watch": {
         "status": ("watch.status", "Show the cluster's state, what happens next and what to do."),
@@ -77,6 +78,7 @@ JOBS = {  # the sections of --help: each command with its module in this package
     },
 }
 MODULES = {name: module for commands in JOBS.values() for name, (module, _) in commands.items()}
+SHELLS = ("bash", "zsh", "fish")
 
 
 class _Commands(click.Group):
@@ -110,7 +112,7 @@ def _summarise_subcommands(command: click.Command) -> None:
 def _swarm() -> click.Command:
     """Each module adds its commands to the group. They need Docker's SDK, which the image does not have."""
     try:
-        from rmqcluster.cli.swarm import backup, changes, directory, group, parts, rotate  # noqa: F401
+        from rmqcluster.cli.swarm import changes, directory, group, parts, rotate  # noqa: F401
     except ModuleNotFoundError as missing:
         words = f"the module {missing.name} is not here: the stack is deployed from outside of its containers"
 
@@ -190,3 +192,13 @@ def _run(arguments: Sequence[str]) -> int:
     except SystemExit as leaving:
         return leaving.code if isinstance(leaving.code, int) else int(ExitCode.OK)
     return result if isinstance(result, int) else int(ExitCode.OK)
+
+
+@click.command()
+@click.argument("shell", type=click.Choice(SHELLS))
+def completion(shell: str) -> None:
+    """Print the script for SHELL. In bash:  source <(rmqcluster completion bash)"""
+    found = get_completion_class(shell)
+    assert found is not None, "click knows these shells"
+    root = click.get_current_context().find_root().command
+    click.echo(found(root, {}, "rmqcluster", "_RMQCLUSTER_COMPLETE").source())

@@ -11,8 +11,7 @@ from rmqcluster.cli.session import echo_json
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.errors import ExitCode, OperationRefused, WrongArgument
 from rmqcluster.rollout.loop import Rollout
-from rmqcluster.rollout.model import SIZES, Consent, RolloutPlan
-from rmqcluster.rollout.platform import Platform
+from rmqcluster.rollout.model import SIZES, Consent, Platform, RolloutPlan
 from rmqcluster.rollout.text import plan_text, refusal_text
 
 F = TypeVar("F", bound=Callable[..., Any])

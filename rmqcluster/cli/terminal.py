@@ -14,11 +14,10 @@ from typing import TYPE_CHECKING, TextIO
 import click
 
 from rmqcluster.status.format import aligned
+from rmqcluster.text import Say
 
 if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part
-
-Say = Callable[[str], None]
 
 
 def echo(*parts: "Part") -> None:

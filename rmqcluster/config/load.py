@@ -10,7 +10,6 @@ from urllib.parse import unquote, urlsplit
 
 from rmqcluster.config import parse, table, variables
 from rmqcluster.config.accounts import AccountSettings, accounts_in, general
-from rmqcluster.config.masking import masked
 from rmqcluster.config.secrets import read_secret_file
 from rmqcluster.config.settings import (
     MONITOR_USER,
@@ -45,6 +44,8 @@ RESERVED_VHOSTS = {
 SHARED_PREFIXES = ("amq", "bus", "metrics", "results", "rmqcluster", "scheduler", "system", "tasks")
 HEARTBEATS_PER_TTL = 3
 TOKEN_CHARACTERS_MIN = 16
+MASK = "****"
+VALUE_CHARACTERS = 400
 
 
 def load(
@@ -281,3 +282,20 @@ def _check_ports(reader: Reader, settings: Settings) -> None:
         if port in seen:
             reader.problem(setting, f'"{port}" is also {seen[port]}; give each its own port')
         seen[port] = setting.name
+
+
+def masked(given: Mapping[str, str]) -> tuple[tuple[str, str | None], ...]:
+    """Each setting of a member with its value or default; None if it has neither, `MASK` for what is not shown.
+
+    `given` are the variables with their texts. Accounts are listed if they are given.
+    """
+    accounts = {name.removesuffix("_FILE") for name in given if general(name)[0] != name and table.is_known(name)}
+    names = (*(row.name for row in table.SETTINGS if "<n>" not in row.name), *sorted(accounts))
+    return tuple((name, _value(name, given)) for name in names)
+
+
+def _value(name: str, given: Mapping[str, str]) -> str | None:
+    row, text = table.ROWS[general(name)[0]], given.get(name)
+    if row.shown:
+        return row.default if text is None else printable(text, VALUE_CHARACTERS)
+    return MASK if text is not None or f"{name}_FILE" in given else None

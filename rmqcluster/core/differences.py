@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from rmqcluster.core.model import Announcement, DiskKind
 from rmqcluster.core.retirement import is_outside
+from rmqcluster.core.versions import series
 
 
 class Difference(NamedTuple):
@@ -36,17 +37,13 @@ def differences(announcements: Iterable[Announcement]) -> list[Difference]:
         fix = "give all members the same RMQCLUSTER_SIZE, and restart them one after another"
         found.append(Difference(f"RMQCLUSTER_SIZE differs ({by_node(sizes)})", fix))
     versions = {one.node: one.version for one in members if one.version}
-    if len(set(map(_series, versions.values()))) > 1:
+    if len(set(map(series, versions.values()))) > 1:
         fix = "finish the upgrade, so that all members run the same RabbitMQ"
         found.append(Difference(f"{VERSIONS_DIFFER} ({by_node(versions)})", fix, of_versions=True))
-    wanted = {(one.size, _series(one.version), one.wanted) for one in members}
+    wanted = {(one.size, series(one.version), one.wanted) for one in members}
     if not found or len(wanted) > len({row[:2] for row in wanted}):
         found.append(ACCOUNTS)
     return found
-
-
-def _series(version: str | None) -> tuple[str, ...]:
-    return tuple((version or "").split(".")[:2])
 
 
 def by_node(values: Mapping[str, str]) -> str:

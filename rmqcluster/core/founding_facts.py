@@ -18,6 +18,4 @@ class Founding:
     company: frozenset[tuple[str, str]] = frozenset()  # nodes that have announced themselves to it
     uninvited_since: float | None = None  # since when my founding broker lists any other node
     spoiled: tuple[tuple[str, str], ...] = ()  # why mine were ended before the commit
-    contents: BrokerContents | None = (
-        None  # what my broker was last seen to hold before the commit; None: not asked yet
-    )
+    contents: BrokerContents | None = None  # what my broker last held before the commit; None: not asked yet

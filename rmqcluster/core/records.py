@@ -1,11 +1,11 @@
 """Records that packages pass to each other."""
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
 from rmqcluster.core import actions as a
-from rmqcluster.core.histogram import Histogram
 from rmqcluster.core.model import Announcement, Decision, Observation, Purpose, View
 from rmqcluster.core.operations import Operation, OperationKind
 
@@ -15,6 +15,24 @@ FROZEN = "frozen"  # state of a member whose broker does not answer, and was giv
 UNRESPONSIVE = "unresponsive"  # shown for any other member whose broker does not answer its supervisor
 OLD_DISK = "old disk"  # state of a member that waits to be replaced, as its data is an old copy
 LoggedAction = a.StartOperation | a.EndOperation | a.SetMaster | a.StartOver
+
+
+@dataclass(frozen=True, slots=True)
+class Histogram:
+    """`counts` has, by each of the rising `bounds`, how many took no longer, but longer than the bound before it.
+
+    What exceeds all bounds is counted by infinity. All are seconds.
+    """
+
+    bounds: tuple[float, ...] = ()
+    counts: Mapping[float, int] = field(default_factory=dict)
+    sum_seconds: float = 0.0
+
+    def plus(self, seconds: float) -> "Histogram":
+        """With one more."""
+        bound = next((one for one in self.bounds if seconds <= one), math.inf)
+        counts = {**self.counts, bound: self.counts.get(bound, 0) + 1}
+        return Histogram(self.bounds, counts, self.sum_seconds + seconds)
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,7 @@
 
 from rmqcluster.core import evidence as e
 from rmqcluster.core import generations as g
-from rmqcluster.core.host_ids import host_name, is_same_host
+from rmqcluster.core.hosts import host_name, is_same_host
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, StoreView
 from rmqcluster.core.operations import KINDS, Operation
 from rmqcluster.core.queues import facts as q

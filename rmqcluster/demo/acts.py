@@ -18,9 +18,9 @@ from rmqcluster.demo import layout, node, proc, rabbitmq, services, setups, stat
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoState, NodeState, ServiceState
 from rmqcluster.demo.tcp_ports import free_ports
-from rmqcluster.demo.watch import Say
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused, WrongArgument
 from rmqcluster.retry import Retry, changes
+from rmqcluster.text import Say
 
 DEFAULT_SIZE = 3
 READY_SECONDS = 180.0

@@ -16,11 +16,10 @@ from rmqcluster.config import app_code, app_files
 from rmqcluster.demo import change, layout, packages, state, tasks, tls, upgrade
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoApp, DemoState
-from rmqcluster.demo.watch import Say
 from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused
 from rmqcluster.process import programs
 from rmqcluster.retry import Retry
-from rmqcluster.text import printable, quoted
+from rmqcluster.text import Say, printable, quoted
 from rmqcluster.worker.users import USERS, unreadable
 
 if TYPE_CHECKING:

@@ -20,6 +20,7 @@ from rmqcluster.rollout.model import SIZES, Consent, Intent, RolloutPlan, Step, 
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.results import last_words
 from rmqcluster.strict_json import parse_json
+from rmqcluster.text import Say
 
 VALIDATE_SECONDS = 120.0
 TOO_OLD = (
@@ -55,7 +56,7 @@ def planned(
     request: DemoRequest,
     scripts: Scripts,
     platform_for: Callable[[DemoState, WantedDemo], DemoPlatform],
-    say: watch.Say | None,
+    say: Say | None,
 ) -> tuple[DemoPlatform, RolloutPlan]:
     """With `say`, it first starts what the plan depends on; without, it changes nothing."""
     with_tasks = tasks.are_wanted(demo) if request.tasks is None else request.tasks
@@ -95,7 +96,7 @@ def checked(demo: DemoState, wanted: WantedDemo) -> RolloutPlan:
     return RolloutPlan(refusals=tuple(problems), warnings=tuple(warnings))
 
 
-def made_whole(demo: DemoState, wanted: WantedDemo, owner: Owner, say: watch.Say) -> DemoState:
+def made_whole(demo: DemoState, wanted: WantedDemo, owner: Owner, say: Say) -> DemoState:
     """Start what the plan depends on. Only a cluster that runs can tell whether it may be upgraded or resized,
     and take a new cookie.
 

@@ -9,10 +9,9 @@ from importlib.util import find_spec
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from rmqcluster.demo.watch import Say
 from rmqcluster.errors import CommandFailed, NotRunning
 from rmqcluster.process import programs
-from rmqcluster.text import quoted
+from rmqcluster.text import Say, quoted
 
 INSTALL_SECONDS = 1800.0
 SHOWN_LINES = 15

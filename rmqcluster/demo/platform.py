@@ -27,6 +27,7 @@ from rmqcluster.rollout.model import COOKIE, SIZES, Companion, Credential, Deplo
 from rmqcluster.rollout.results import check_switched
 from rmqcluster.rollout.rotation import CERTIFICATES, CREDENTIALS, POSTGRES_PASS, REDIS_PASS, end_rotation
 from rmqcluster.rollout.tls import together
+from rmqcluster.text import Say
 
 NUMBERS = {f"rmq{number}": number for number in range(1, max(SIZES) + 1)}
 SERVICES, TASKS, SECRETS = ("redis", "epmd"), "tasks", "secrets"
@@ -53,7 +54,7 @@ class DemoPlatform:
     """
 
     def __init__(
-        self, demo: DemoState, wanted: WantedDemo | None, owner: Owner, say: watch.Say, survey: Command | None = None
+        self, demo: DemoState, wanted: WantedDemo | None, owner: Owner, say: Say, survey: Command | None = None
     ) -> None:
         self.demo, self.say = demo, say
         self._wanted, self._owner, self._survey = wanted, owner, survey

@@ -15,11 +15,11 @@ from rmqcluster.config.settings import Secret, TlsMode
 from rmqcluster.demo import layout, services, state, tasks
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import APP_ROLE, DemoState, NodeState
-from rmqcluster.demo.watch import Say
 from rmqcluster.errors import PlatformUnavailable, StoreUnavailable
 from rmqcluster.rollout.model import COOKIE
 from rmqcluster.rollout.rotation import CERTIFICATES, POSTGRES_PASS, REDIS_PASS
-from rmqcluster.store.passwords import accept_only
+from rmqcluster.store.reconfigure import accept_only
+from rmqcluster.text import Say
 
 POSTGRES_APP_PASS = "POSTGRES_APP_PASS"  # noqa: S105 - a name
 OF_POSTGRES = (POSTGRES_PASS, POSTGRES_APP_PASS)  # no member has them

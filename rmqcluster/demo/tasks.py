@@ -20,11 +20,11 @@ from rmqcluster.demo import layout, proc, services, state
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import APP_ROLE, HOST, MARKER, DemoApp, DemoState, ServiceState
 from rmqcluster.demo.tcp_ports import free_ports
-from rmqcluster.demo.watch import Say
 from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused
 from rmqcluster.process.procfs import ProcessId
 from rmqcluster.process.programs import run
 from rmqcluster.retry import Retry
+from rmqcluster.text import Say
 
 WORKERS = ("worker1", "worker2")
 PREFIX = "tasks-"  # of what marks their processes

@@ -16,7 +16,7 @@ from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.errors import PlatformUnavailable, StoreUnavailable, WrongArgument
 from rmqcluster.pki.model import Leaf, PemFiles
 from rmqcluster.rollout.tls import TlsStage, next_stage, parse_stage
-from rmqcluster.store.configuration import configure
+from rmqcluster.store.reconfigure import configure
 
 _NAMES = ("localhost", HOST)
 LEAVES = (Leaf("member", _NAMES, is_client=True), Leaf("redis", _NAMES), Leaf("postgres", _NAMES))

@@ -5,7 +5,7 @@ when the administrator can log in to its broker, which is possible once accounts
 """
 
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -19,6 +19,7 @@ from rmqcluster.demo import layout
 from rmqcluster.demo.state import ADMIN_USER, HOST, DemoState, NodeState
 from rmqcluster.errors import BrokerUnavailable, NotRunning
 from rmqcluster.retry import Retry
+from rmqcluster.text import Say
 
 ANSWER_SECONDS = 2.0
 POLL_SECONDS = 0.15
@@ -26,8 +27,6 @@ LOGIN_POLL_SECONDS = 0.5  # each refusal is a line in the brokers' logs
 LOG_LINES = 15
 EXITED = "its supervisor exited"
 CHATTER = (" [info] ", " [notice] ", " [debug] ")
-
-Say = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.commands import DEMO, Make
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import Settings
-from rmqcluster.core.node_address import MEMBERS_VARIABLE, own_address
+from rmqcluster.core.hosts import MEMBERS_VARIABLE, own_address
 from rmqcluster.demo import state
 from rmqcluster.demo.layout import default_directory
 from rmqcluster.errors import RmqclusterError

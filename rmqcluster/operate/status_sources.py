@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 
 from rmqcluster.api.document import FROM_MONITOR
 from rmqcluster.broker.admin.management import ManagementApi
+from rmqcluster.broker.http import ManagementClient
 from rmqcluster.config import parse
 from rmqcluster.config.settings import Settings
 from rmqcluster.core import older_releases
@@ -25,7 +26,6 @@ from rmqcluster.core.records import FROZEN, UNRESPONSIVE, Past
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError, StoreUnavailable
 from rmqcluster.operate.postgres import WELL, postgres_word
 from rmqcluster.operate.session import Session
-from rmqcluster.operate.task_database import tasks_lost_at
 from rmqcluster.status.history import EVENTS_READ, read_past
 from rmqcluster.status.model import Sources, Status
 from rmqcluster.status.summary import summarise
@@ -37,6 +37,7 @@ ANSWER_BYTES_MAX = 1024 * 1024
 ADDRESSES_MAX = 16  # how many are asked directly
 T = TypeVar("T")
 Trouble = tuple[str, str]  # why Redis is not heard, and the fix
+SCHEDULER_SECONDS = 1.0
 
 
 class NoAnswer(RmqclusterError):
@@ -236,3 +237,17 @@ def _part(document: object, name: str, kind: type[T]) -> T | None:
     """What an answer has there, if it is of that kind; else it is unknown."""
     found = document.get(name) if isinstance(document, dict) else None
     return found if isinstance(found, kind) else None
+
+
+def tasks_lost_at(scheduler: tuple[str, int] | None) -> str:
+    """When PostgreSQL started empty, by a scheduler: a member has no password. "" claims nothing."""
+    if scheduler is None:
+        return ""
+    host, port = scheduler
+    address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    try:
+        answer = ManagementClient(address, seconds=SCHEDULER_SECONDS).get("/database")
+    except BrokerUnavailable:
+        return ""
+    at = answer.get("lost_at") if isinstance(answer, dict) else None
+    return at if isinstance(at, str) else ""

@@ -17,12 +17,12 @@ from rmqcluster.operate.status_sources import read_status
 from rmqcluster.retry import Retry, changes
 from rmqcluster.status.format import shown
 from rmqcluster.status.model import Status
+from rmqcluster.text import Say
 
 TIMEOUT_SECONDS = 3600.0
 PATIENCE_SECONDS = 120.0  # while no operation is under way and none may begin
 ATTEMPTS = 3  # in a row that fail; a member that restarts, or a flush of Redis, costs one
 POLL_SECONDS = 0.5
-Say = Callable[[str], None]
 
 
 class NotSafeInTime(RmqclusterError):

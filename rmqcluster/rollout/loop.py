@@ -13,9 +13,8 @@ from rmqcluster.errors import ExitCode, NotRunning, OperationRefused, PlatformUn
 from rmqcluster.retry import Retry, changes
 from rmqcluster.rollout import moves, planner, upgrade
 from rmqcluster.rollout.background import repeating
-from rmqcluster.rollout.model import Observed, RolloutPlan, Step, StepKind
+from rmqcluster.rollout.model import Observed, Platform, RolloutPlan, Step, StepKind
 from rmqcluster.rollout.moves import Await, Deploy, Failing, Install, Invoke, NextMove, Remember, Undeploy
-from rmqcluster.rollout.platform import Platform
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.results import last_words, refusal_code
 

@@ -1,10 +1,12 @@
-"""What a platform reports, and the plan that follows from it."""
+"""What a platform reports and does, and the plan that follows from it."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from enum import Enum, StrEnum, auto
+from typing import Protocol
 
+from rmqcluster.process.programs import Completed
 from rmqcluster.rollout.survey import Survey
 from rmqcluster.strict_json import parse_json
 
@@ -183,3 +185,30 @@ class RolloutPlan:
     def as_json(self) -> dict[str, object]:
         plan = replace(self, steps=(), effects=(), afterwards=()) if self.refusals else self
         return asdict(plan) | {"steps": [asdict(step) | {"consent": str(step.consent or "")} for step in plan.steps]}
+
+
+class Platform(Protocol):
+    """Knows what is deployed and what is wanted. Any method may raise PlatformUnavailable, and is then tried again."""
+
+    def observe(self) -> Deployment: ...
+
+    def invoke(self, arguments: Sequence[str], seconds: float) -> Completed:
+        """Run a command of rmqcluster with the cluster's settings and the wanted size."""
+
+    def remember(self, intent: Intent) -> None:
+        """Keep it, so that `observe` returns it from now on, on any machine."""
+
+    def deploy(self, names: Sequence[str]) -> None:
+        """Give these members and companions the wanted description. Members that run are restarted in any case.
+
+        When it returns, their `revision` has changed, and early companions run.
+        """
+
+    def install(self, credential: str) -> None:
+        """Let its server accept it. `observe` leaves it out from then on, unless the server may have lost it."""
+
+    def roll_back(self, name: str) -> None:
+        """Restart a member as it was before its last `deploy`."""
+
+    def remove(self, names: Sequence[str]) -> None:
+        """Stop them for good, and keep their data."""

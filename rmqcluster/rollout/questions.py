@@ -6,8 +6,7 @@ from dataclasses import replace
 from rmqcluster.commands import BUILD, BUILD_UP
 from rmqcluster.errors import ExitCode, PlatformUnavailable
 from rmqcluster.rollout import planner, survey, upgrade
-from rmqcluster.rollout.model import COOKIE, FeatureFacts, Observed, RolloutPlan, StepKind
-from rmqcluster.rollout.platform import Platform
+from rmqcluster.rollout.model import COOKIE, FeatureFacts, Observed, Platform, RolloutPlan, StepKind
 from rmqcluster.rollout.results import document, last_words
 from rmqcluster.rollout.survey import Survey
 

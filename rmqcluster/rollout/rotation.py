@@ -9,8 +9,7 @@ from dataclasses import replace
 
 from rmqcluster.commands import ADOPT
 from rmqcluster.errors import OperationRefused, WrongArgument
-from rmqcluster.rollout.model import COOKIE, Credential, Deployment, Observed
-from rmqcluster.rollout.platform import Platform
+from rmqcluster.rollout.model import COOKIE, Credential, Deployment, Observed, Platform
 from rmqcluster.text import printable
 
 REDIS_PASS, REDIS_ADMIN_PASS, POSTGRES_PASS = "REDIS_PASS", "REDIS_ADMIN_PASS", "POSTGRES_PASS"

@@ -8,6 +8,7 @@ from rmqcluster.core import evidence as e
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.adoption import consent_heard
 from rmqcluster.core.generations import memory
+from rmqcluster.core.hosts import own_address
 from rmqcluster.core.mnesia import has_blank_disk, missed_by, missed_now
 from rmqcluster.core.model import (
     Announcement,
@@ -20,20 +21,20 @@ from rmqcluster.core.model import (
     Stage,
     View,
 )
-from rmqcluster.core.node_address import own_address
 from rmqcluster.core.operations import JOINS, Operation, OperationKind
-from rmqcluster.core.records import FROZEN, Heartbeat, Identity
+from rmqcluster.core.records import FROZEN, NO_MAJORITY, STOPPING, Heartbeat, Identity
 from rmqcluster.core.remarks import Blocker, BlockerKind, Code, QueueNote
 from rmqcluster.rules.frozen import seconds_until_restart
 from rmqcluster.rules.lost_disks import founded_under_known_name
 from rmqcluster.rules.monitor_operations import cannot_act
 from rmqcluster.rules.recovery import lost, recovered_already, recovering
 from rmqcluster.rules.shared import broker_down, broker_starting, foreign, forgotten, has_member_data
-from rmqcluster.rules.stalls import stall
 
 AGE_STEP_SECONDS = 10
 Pairs = tuple[tuple[str, str], ...]
 Held = tuple[Operation, float]  # an operation, and when it is overdue
+STALLED_SECONDS = 60.0
+EXPLAINED = (STOPPING, NO_MAJORITY, "twin")  # states for which the status has its own advice
 
 
 def announcement(
@@ -239,3 +240,14 @@ def needs_provisioning_state(o: Observation) -> bool:
     """A member that provisions or adopts has to know what is provisioned; a founder asks early, since clients wait."""
     founds = o.broker.purpose is Purpose.FOUND and (o.store is None or o.store.lease is None)
     return o.broker.phase is BrokerPhase.READY and (founds or u.holds_lease(o) or o.disk.marker is None)
+
+
+def stall(o: Observation, decision: Decision) -> str:
+    """What this member has been waiting for since its broker last changed phase; "" while that is recent."""
+    if decision.held is not None or decision.state in EXPLAINED or e.registers(o):
+        return ""
+    if o.broker.phase is BrokerPhase.DOWN and e.operation(o) is not None:
+        return ""  # it waits for its turn, and an operation has a deadline
+    is_long = o.waited(max(o.started_at, o.broker.since), STALLED_SECONDS)
+    what = "not registered" if o.broker.phase is BrokerPhase.READY else "not ready after more than a minute"
+    return f"{what}: {decision.reason}" if is_long else ""

@@ -56,8 +56,7 @@ from rmqcluster.process.notify import NotifySocket, ServiceManager
 from rmqcluster.process.privileges import BROKER_USER, confine, step_down
 from rmqcluster.process.reserve import raise_limit
 from rmqcluster.process.signals import Wakeup
-from rmqcluster.run.cookie import settle_cookie
-from rmqcluster.run.failed_start import failure_recorded
+from rmqcluster.run.start import failure_recorded, settle_cookie
 from rmqcluster.store import client as store_client
 from rmqcluster.store.redis_store import RedisStore
 

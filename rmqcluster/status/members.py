@@ -2,8 +2,8 @@
 
 from collections.abc import Mapping
 
+from rmqcluster.core.hosts import own_address
 from rmqcluster.core.model import Announcement, BrokerPhase, Policy, View
-from rmqcluster.core.node_address import own_address
 from rmqcluster.core.records import FROZEN, STOPPING, UNRESPONSIVE
 from rmqcluster.status.format import in_full, name, shown
 from rmqcluster.status.model import MemberStatus, Sources

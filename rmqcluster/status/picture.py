@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from rmqcluster.core.adoption import is_pending
-from rmqcluster.core.host_ids import host_name
+from rmqcluster.core.hosts import host_name
 from rmqcluster.core.model import Announcement, BrokerPhase, ChangeNote, DiskKind
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.queues.facts import LASTING_SECONDS

@@ -6,19 +6,24 @@ The text follows the operator's view: facts first, then NEXT, then DO, with "not
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
+from rmqcluster.core.model import BrokerPhase
+from rmqcluster.core.operations import in_words
 from rmqcluster.core.records import Moved
 from rmqcluster.status import absence as absence
-from rmqcluster.status import adoption, certificates, changes, safety
 from rmqcluster.status import checks as checks
+from rmqcluster.status import notices
 from rmqcluster.status import operations as acts
+from rmqcluster.status.checks import store_trouble
 from rmqcluster.status.format import duration, in_full, name, names, short_name, shown
-from rmqcluster.status.model import DONT, OperationStatus, Sources, Status, Verdict
+from rmqcluster.status.members import known_views
+from rmqcluster.status.model import DONT, MemberStatus, OperationStatus, Sources, Status, Verdict
+from rmqcluster.status.operations import uninspected
 from rmqcluster.status.picture import Note, Picture, picture_of
 
 # In the order in which they are read.
 CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
-    changes.change,
-    adoption.pending,
+    notices.change,
+    notices.pending,
     acts.paused,
     checks.redis,
     checks.postgres,
@@ -42,9 +47,50 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     checks.identity,
     checks.labels,
     checks.count,
-    changes.versions,
-    certificates.expiring,
+    notices.versions,
+    notices.expiring,
 )
+NOT_CAUGHT_UP = "the monitor has not yet seen all replicas caught up"
+
+
+def lacking(picture: Picture) -> str:
+    """Why no member may be stopped; "" when all that the brokers list serve, and all replicas have caught up."""
+    return next(_obstacles(picture), "")
+
+
+def _obstacles(picture: Picture) -> Iterator[str]:
+    if picture.sources.store is None:
+        yield store_trouble(picture)
+    if not picture.listed:
+        yield "no broker lists any member"
+    for member in picture.members:
+        if member.node in picture.listed and (why := _not_serving(picture, member)):
+            yield shown(f"{member.node} {why}")
+    for node, view in sorted(known_views(picture.sources).items()):
+        for other in sorted(picture.listed - view.running):
+            yield f"{name(node)} does not see {name(other)}"
+    if picture.operation is not None:
+        yield f"an operation is under way: {shown(in_words(picture.operation), 200)}"
+    yield from (note.reason for note in uninspected(picture))
+    # The lease holder names the instances only after an inspection that began when all of them served.
+    inspected = picture.coordinator.whole if picture.coordinator is not None else frozenset()
+    if not all(
+        (said := picture.said(node)) and said.instance in inspected for node in picture.listed - picture.unconverted
+    ):
+        yield NOT_CAUGHT_UP
+
+
+def _not_serving(picture: Picture, member: MemberStatus) -> str:
+    said = picture.said(member.node)
+    if member.held is not None:
+        return f"is held: {member.held}"
+    if not (member.serves and member.takes_clients):
+        return f"does not serve: {member.state or 'its state is unknown'}"
+    if member.node in picture.unconverted:
+        return ""
+    if said is None or not member.proven:
+        return "is not confirmed and registered"
+    return "" if said.broker is BrokerPhase.READY and said.view is not None else "has a broker that does not answer"
 
 
 def summarise(sources: Sources) -> Status:
@@ -82,7 +128,7 @@ def summarise(sources: Sources) -> Status:
         findings=tuple((in_full(note.reason), in_full(_advice(note))) for note in bad if note.reason),
         inspected_seconds=picture.inspected_seconds,
         alarms=picture.alarms,
-        lacking=safety.lacking(picture),
+        lacking=lacking(picture),
         not_whole=_not_whole(picture, verdict, bad),
         change=shown(picture.change.text) if picture.change else None,
         versions=frozenset(picture.versions.values()),
@@ -115,7 +161,7 @@ def _not_whole(picture: Picture, verdict: Verdict, bad: Iterable[Note]) -> str:
     reasons = [shown(note.reason) for note in bad if not note.restarts_fix]
     if reasons or verdict in (Verdict.UNKNOWN, Verdict.UNAVAILABLE):
         return reasons[0] if reasons else _headline(picture, verdict)
-    return "" if picture.is_fully_replicated else safety.NOT_CAUGHT_UP
+    return "" if picture.is_fully_replicated else NOT_CAUGHT_UP
 
 
 def _headline(picture: Picture, verdict: Verdict) -> str:

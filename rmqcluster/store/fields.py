@@ -8,8 +8,8 @@ from typing import Any, TypeVar
 
 from rmqcluster.core import older_releases
 from rmqcluster.core.certificates import TlsState
+from rmqcluster.core.hosts import own_address
 from rmqcluster.core.model import Announcement, BrokerPhase, ChangeNote, Claim, DiskKind, Lease, NameOwner, Record, View
-from rmqcluster.core.node_address import own_address
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.text import TEXT_LIMIT, is_node_name, printable
 

@@ -28,7 +28,7 @@ from rmqcluster.store import client, events, facts, lua, resign
 from rmqcluster.store.actor import Actor
 from rmqcluster.store.acts import carry_out
 from rmqcluster.store.address import read_address
-from rmqcluster.store.contents import Contents, NewerFormat
+from rmqcluster.store.contents import Contents, NewerFormat, view_of
 from rmqcluster.store.expiry import Expiries
 from rmqcluster.store.facts import ServerFacts
 from rmqcluster.store.founding import clear_identity
@@ -37,7 +37,6 @@ from rmqcluster.store.keys import EVENTS_KEPT, Keys
 from rmqcluster.store.membership import clear
 from rmqcluster.store.reader import ReplyReader
 from rmqcluster.store.trouble import translated
-from rmqcluster.store.view import view_of
 from rmqcluster.store.write_arguments import arguments
 from rmqcluster.text import printable
 

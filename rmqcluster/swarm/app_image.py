@@ -19,7 +19,6 @@ from rmqcluster.errors import CommandFailed, ConfigurationError, RmqclusterError
 from rmqcluster.process import programs
 from rmqcluster.swarm.deploy import app_definitions
 from rmqcluster.swarm.engine.client import Engine, docker_errors
-from rmqcluster.swarm.engine.service_progress import Say
 from rmqcluster.swarm.facts import Missing
 from rmqcluster.swarm.images import app_context
 from rmqcluster.swarm.images import names as images
@@ -27,7 +26,7 @@ from rmqcluster.swarm.images.app_context import Context
 from rmqcluster.swarm.project import preflight
 from rmqcluster.swarm.project.wanted import Project, variables_here
 from rmqcluster.swarm.project.worker_wiring import APP, IMAGE, app_image
-from rmqcluster.text import printable, quoted
+from rmqcluster.text import Say, printable, quoted
 
 INPUTS_LABEL = "rmqcluster.app-inputs"
 BUILD_SECONDS = 3600.0

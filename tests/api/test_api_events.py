@@ -12,7 +12,7 @@ import pytest
 from scenes import ME, NOW, settings, snapshot, store
 from support import wait_until
 
-from rmqcluster.api import connections, feed, http_server
+from rmqcluster.api import feed, http_server
 from rmqcluster.api.feed import Feed
 from rmqcluster.api.server import ApiServer
 from rmqcluster.core.records import Event, Snapshot
@@ -132,14 +132,14 @@ def test_silence_is_filled_and_ends() -> None:
 def test_listeners_are_bounded_and_keep_nobody_out(running: Supervisor) -> None:
     """One too many is told so; all other routes answer as without listeners, and a place that is left is free."""
     with ExitStack() as ends:
-        listening = [Listener(running.http.port) for _ in range(connections.LISTENERS_MAX)]
+        listening = [Listener(running.http.port) for _ in range(http_server.LISTENERS_MAX)]
         for one in listening:
             ends.callback(one.close)
         refused = Listener(running.http.port)
         ends.callback(refused.close)
 
         assert b" 503 " in refused.head
-        for _ in range(2 * connections.CONNECTIONS_MAX):
+        for _ in range(2 * http_server.CONNECTIONS_MAX):
             other = Listener(running.http.port, b"GET /livez HTTP/1.0\r\n\r\n")
             other.close()
             assert b" 200 " in other.head
@@ -161,7 +161,7 @@ def is_let_in(running: Supervisor) -> bool:
 def test_who_takes_nothing_is_dropped_and_delays_nobody(running: Supervisor, monkeypatch: pytest.MonkeyPatch) -> None:
     """It loses its place with what it left unread; meanwhile others hear all, and the supervisor's loop never waits."""
     monkeypatch.setattr(http_server.Handler, "timeout", 2.0)
-    monkeypatch.setattr(connections, "LISTENERS_MAX", 2)
+    monkeypatch.setattr(http_server, "LISTENERS_MAX", 2)
     slow, good, longest = Listener(running.http.port), Listener(running.http.port), 0.0
     assert good.next()["event"] == "status"
     for number in range(2, 400):

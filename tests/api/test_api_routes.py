@@ -11,13 +11,11 @@ from scenes import ALL, COOKIE, ME, NOW, TOKEN, context, post, snapshot, store
 from rmqcluster.api.answers import Answer, Request
 from rmqcluster.api.routes import ROUTES, answer
 from rmqcluster.broker.admin.management import parse_disk
-from rmqcluster.config.load import load
-from rmqcluster.config.masking import MASK
-from rmqcluster.core.histogram import Histogram
+from rmqcluster.config.load import MASK, load
 from rmqcluster.core.model import BrokerPhase, Decision, DiskReport, Lease, Marker, Stage, View
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
-from rmqcluster.core.records import Counted, Event, Past, Snapshot
+from rmqcluster.core.records import Counted, Event, Histogram, Past, Snapshot
 from rmqcluster.core.remarks import Hold
 from rmqcluster.errors import BrokerUnavailable
 

@@ -12,7 +12,7 @@ import pytest
 from scenes import NOW, settings, snapshot
 from support import wait_until
 
-from rmqcluster.api import connections, http_server
+from rmqcluster.api import http_server
 from rmqcluster.api.server import ApiServer
 from rmqcluster.errors import ConfigurationError
 
@@ -123,8 +123,8 @@ def test_slow_senders_are_cut_off(server: ApiServer, monkeypatch: pytest.MonkeyP
 def test_slow_connections_keep_nobody_out(server: ApiServer, monkeypatch: pytest.MonkeyPatch, are_remote: bool) -> None:
     """Somebody who holds all connections open loses the oldest to each newcomer, who is answered at once."""
     if are_remote:
-        monkeypatch.setattr(connections, "LOCAL", ())
-    silent = [socket.create_connection(("127.0.0.1", server.port), 5) for _ in range(connections.CONNECTIONS_MAX)]
+        monkeypatch.setattr(http_server, "LOCAL", ())
+    silent = [socket.create_connection(("127.0.0.1", server.port), 5) for _ in range(http_server.CONNECTIONS_MAX)]
     try:
         for _ in range(20):
             assert status_of(talk(server.port, b"GET /livez HTTP/1.0\r\n\r\n")) == b"200"

@@ -19,7 +19,8 @@ PACKAGE = Path(rmqcluster.__file__).parent
 ADVICE = (Command("revive rmq2@localhost"), Make("status"), Make("demo-start", NODE=2), Make("demo", TLS=1))
 # What they write reaches the operator as text, through `from_member`.
 OF_MEMBERS = ("agent", "broker", "client", "core", "rules", "status", "store")
-NOT_ADVICE = {"cli/watch/logs.py", "swarm/deploy/inside.py"}  # they speak of another place than this shell
+# They speak of another place than this shell, or name a connection.
+NOT_ADVICE = {"cli/watch/logs.py", "swarm/deploy/inside.py", "tasks/storage/database.py"}
 
 
 def texts():

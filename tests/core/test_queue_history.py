@@ -6,8 +6,7 @@ import pytest
 from remark_builder import notes_as_sent
 from status_builder import ALL, A, B, C
 
-from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport, critical_without
-from rmqcluster.core.queues.history import QueueHistory
+from rmqcluster.core.queues.facts import QueueFacts, QueueHistory, QueueKind, QueueReport, critical_without
 from rmqcluster.store.fields import REMARK_LIMIT
 
 WELL = QueueFacts("/", "q", QueueKind.QUORUM, True, A, ALL, ALL, ALL)

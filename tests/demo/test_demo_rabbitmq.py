@@ -9,7 +9,7 @@ import pytest
 
 from rmqcluster.broker import version
 from rmqcluster.broker.version import DIRECTORY_VARIABLE, find_scripts
-from rmqcluster.demo import acts, conda, layout, node, rabbitmq, state
+from rmqcluster.demo import acts, layout, node, rabbitmq, state
 from rmqcluster.errors import ConfigurationError, NotRunning, WrongArgument
 
 ME = layout.Owner(None, os.geteuid(), os.getegid())
@@ -61,7 +61,7 @@ def root(tmp_path, monkeypatch):
     program(tmp_path / "tools/redis-server")
     for module in (version, rabbitmq):
         monkeypatch.setattr(module, "DEBIAN_SCRIPTS", tmp_path / "usr/lib/rabbitmq/bin")
-    monkeypatch.setattr(conda, "cache", lambda: tmp_path / "cache")
+    monkeypatch.setattr(rabbitmq, "cache", lambda: tmp_path / "cache")
     monkeypatch.setattr(layout, "find_owner", lambda: ME)
     monkeypatch.setenv("PATH", f"{tmp_path}/tools:{tmp_path}/usr/sbin")
     for name in ("MAMBA_EXE", "CONDA_EXE"):

@@ -17,12 +17,11 @@ from rmqcluster.core.records import Event, Heartbeat
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.store.actor import Actor
 from rmqcluster.store.acts import carry_out
-from rmqcluster.store.contents import Contents
+from rmqcluster.store.contents import Contents, view_of
 from rmqcluster.store.founding import clear_identity
 from rmqcluster.store.heartbeat import write_heartbeat
 from rmqcluster.store.keys import EVENTS_KEPT, Keys
 from rmqcluster.store.membership import clear
-from rmqcluster.store.view import view_of
 
 Saved = tuple[dict[str, tuple[Any, float | None]], list[Event]]
 

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.swarm.compose import loader, stack_file
-from rmqcluster.swarm.project import directory
+from rmqcluster.swarm.compose import stack_file
+from rmqcluster.swarm.project import directory, settings
 
 RELEASED = Path(__file__).with_name("released")  # the files of 8181eb3, and the labels that it wrote for them
 ACCOUNTS = {
@@ -44,7 +44,7 @@ def add(place, **sections):
 
 def assert_docker_takes(stack, place):
     """Skips the rest of the test where no client can tell."""
-    objection = loader.objection(stack_file.text(stack_file.marked(stack)), place)
+    objection = settings.objection(stack_file.text(stack_file.marked(stack)), place)
     if objection is None:
         pytest.skip("no client with docker stack config")
     assert objection == ""

@@ -13,7 +13,7 @@ from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Marker, S
 from rmqcluster.core.records import Event, Heartbeat
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.operate.cookie_rotation import unreachable
-from rmqcluster.run.cookie import settle_cookie
+from rmqcluster.run.start import settle_cookie
 from rmqcluster.store.redis_store import RedisStore
 
 pytestmark = pytest.mark.redis

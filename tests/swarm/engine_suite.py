@@ -10,7 +10,7 @@ import subprocess
 from functools import cache
 from pathlib import Path
 
-from rmqcluster.demo.conda import ROOT_CACHE
+from rmqcluster.demo.rabbitmq import ROOT_CACHE
 
 SHARED = ROOT_CACHE / "swarm-test"  # of all checkouts
 SUITE = os.environ.get("ENGINE", "")

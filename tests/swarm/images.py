@@ -20,7 +20,7 @@ import engine_suite
 from engine import Engine, end_leftover
 from engine_suite import SHARED
 
-from rmqcluster.demo import conda
+from rmqcluster.demo import rabbitmq
 
 PROJECT = Path(__file__).parents[2]
 CACHE = PROJECT / ".swarm-test"
@@ -101,7 +101,7 @@ def _build(engine: Engine, suite: str) -> dict[str, str]:
 def _build_older(engine: Engine, suite: str, series: str) -> None:
     base = f"rabbitmq:{series}-management"
     if suite != OFFICIAL:
-        base, prefix = f"rmqcluster/standin-rabbitmq:conda-{series}", conda.install(series, print)
+        base, prefix = f"rmqcluster/standin-rabbitmq:conda-{series}", rabbitmq.install(series, print)
         file, made_from = "tests/swarm/conda.Dockerfile", '{{index .Config.Labels "conda-dockerfile"}}'
         digest = hashlib.sha256((PROJECT / file).read_bytes()).hexdigest()
         if engine.run("docker", "image", "inspect", "--format", made_from, base).stdout.strip() != digest:

@@ -14,8 +14,8 @@ from rmqcluster.broker.admin.life import signs_of_life
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.http import LOOPBACK, ManagementClient
 from rmqcluster.config.settings import Secret, Settings
+from rmqcluster.core.hosts import own_address
 from rmqcluster.core.model import DiskReport, View
-from rmqcluster.core.node_address import own_address
 from rmqcluster.core.records import BrokerFacts
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable
 

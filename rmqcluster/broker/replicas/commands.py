@@ -15,8 +15,7 @@ from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.replicas import inspection
 from rmqcluster.core.placement import Replica, Steps
 from rmqcluster.core.queues import facts as q
-from rmqcluster.core.queues.facts import Growth, Move, QueueKind, QueueReport
-from rmqcluster.core.queues.history import QueueHistory
+from rmqcluster.core.queues.facts import Growth, Move, QueueHistory, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
 from rmqcluster.retry import Retry
 

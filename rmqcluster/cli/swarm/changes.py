@@ -9,17 +9,8 @@ import click
 
 from rmqcluster.cli import rollout
 from rmqcluster.cli.rollout import PlanOptions, plan_options
-from rmqcluster.cli.swarm.group import (
-    ask,
-    credentials,
-    keep_from_git,
-    pages,
-    place,
-    project_to_deploy,
-    say_health,
-    swarm,
-    yes_option,
-)
+from rmqcluster.cli.swarm import group
+from rmqcluster.cli.swarm.group import ask, credentials, pages, place, say_health, swarm, yes_option
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.commands import UP, Make
 from rmqcluster.config.table import SIZE
@@ -51,7 +42,7 @@ ADOPTION_PENDING = (
 def check(before_build: bool) -> None:
     """Report what is missing or invalid before `up`, with the command that fixes it."""
     with place() as here:
-        found = project_to_deploy()
+        found = group.project_to_deploy()
         if before_build:
             stack = up.check(found, here.engine)
             checked = validation.without_image(found, stack)
@@ -114,7 +105,7 @@ def app(modules: tuple[str, ...], source: str | None, secrets: str | None, yes: 
 def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[], None] = lambda: None) -> int:
     with place() as here:
         try:
-            prepared = up.prepare(project_to_deploy().having(edits), here.engine)
+            prepared = up.prepare(group.project_to_deploy().having(edits), here.engine)
             definitions = app_definitions.of_stack(prepared, here.engine)
         except ConfigurationError as error:
             if not options.as_json:
@@ -130,7 +121,7 @@ def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[]
                 return code
             rollout.agree(plan, options)
             agreed()
-            keep_from_git()
+            group.keep_from_git()
             rollout.follow(platform, plan, str(UP), f"stack {here.stack}", yes=options.yes)
             is_adopting = Observer(platform).survey().adopting
             deployment.finish(prepared, platform, here, rotation.previous(project.dotenv(Path.cwd(), os.environ)))

@@ -1,4 +1,4 @@
-"""`rmqcluster swarm …` for single parts of the stack: show them, open a shell, empty them."""
+"""`rmqcluster swarm …` for single parts of the stack: show them, open a shell, empty them, back them up."""
 
 import os
 import sys
@@ -6,27 +6,22 @@ import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from operator import itemgetter
+from pathlib import Path
 
 import click
 
-from rmqcluster.cli.swarm.group import (
-    ask,
-    credentials,
-    pages,
-    place,
-    project_here,
-    say_status,
-    swarm,
-    swarms_view,
-    yes_option,
-)
+from rmqcluster.cli.maintain.backup import backup_options, restore_options, run_backup, run_restore
+from rmqcluster.cli.swarm import group
+from rmqcluster.cli.swarm.group import ask, credentials, pages, place, say_status, swarm, yes_option
 from rmqcluster.cli.terminal import echo, say
 from rmqcluster.commands import UP, Make
 from rmqcluster.errors import ExitCode, OperationRefused
+from rmqcluster.operate.backup.site import of_stack
 from rmqcluster.process.programs import Completed
 from rmqcluster.swarm.deploy import inside, report
 from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS, SCHEDULER, Inside
 from rmqcluster.swarm.facts import MEMBERS, EngineUnavailable, Service
+from rmqcluster.swarm.project.wanted import COMPOSE
 
 PARTS = ("rabbitmq", REDIS, POSTGRES)
 LOG_LINES = 100
@@ -50,6 +45,7 @@ POSTGRES_FACTS = (
     "from pg_database d where not datistemplate order by datname"
 )
 DATABASE = click.option("--name", default="", help="Default is POSTGRES_DB.")
+JSON = click.option("--json", "as_json", is_flag=True, help="JSON instead of text.")
 
 
 @swarm.command("show")
@@ -193,7 +189,7 @@ def _follow(here: Inside, services: list[Service], lines: int) -> int:
 def debug() -> int:
     """Show everything that helps to find a fault: task errors, doctor, explain and each service's last lines."""
     with place() as here:
-        say(swarms_view(here))
+        say(group.swarms_view(here))
         services = _services(here)
         for text in _histories(here, sorted(services)):
             say("\n" + text)
@@ -295,4 +291,25 @@ def drop_database(name: str, yes: bool) -> int:
 
 def _database(here: Inside, name: str) -> str:
     _names(here, POSTGRES)
-    return name or project_here().variables.get("POSTGRES_DB") or "schedulerdb"
+    return name or group.project_here().variables.get("POSTGRES_DB") or "schedulerdb"
+
+
+@swarm.command("backup")
+@backup_options
+@JSON
+def backup(file: Path, only: str | None, as_json: bool) -> int:
+    """Write accounts, queue definitions and the task database to FILE. Queued messages are not included."""
+    with place() as here:
+        code = run_backup(of_stack(here), file, only, as_json=as_json)
+    if Path(COMPOSE).exists():
+        group.keep_from_git(file)
+    return code
+
+
+@swarm.command("restore")
+@restore_options
+@JSON
+def restore(file: Path, plan: bool, only: str | None, skip_refused: bool, yes: bool, as_json: bool) -> int:
+    """Restore a backup into the running stack. It asks before it overwrites anything."""
+    with place() as here:
+        return run_restore(of_stack(here), file, only, plan=plan, skip_refused=skip_refused, yes=yes, as_json=as_json)

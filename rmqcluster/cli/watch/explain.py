@@ -8,8 +8,8 @@ import click
 
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.commands import from_member
+from rmqcluster.core.hosts import own_address
 from rmqcluster.core.model import Announcement, StoreView
-from rmqcluster.core.node_address import own_address
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.operate.status_sources import ADDRESSES_MAX, NoAnswer, fetch, read_status
 from rmqcluster.rules.tables import render_tables

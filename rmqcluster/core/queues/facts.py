@@ -5,15 +5,37 @@ A *replica* is a voter of a quorum queue or a replica of a stream; a classic que
 RabbitMQ reconciles itself (its own target for continuous membership reconciliation) is never grown here.
 """
 
+import functools
 from collections import Counter
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
-
-from rmqcluster.core.queues.memo import cache_last
+from typing import ParamSpec, TypeVar
 
 METADATA_STORE = "the metadata store"
 LASTING_SECONDS = 60.0  # how long evidence must last before anything destructive is advised
+P = ParamSpec("P")
+T = TypeVar("T")
+STUCK_SECONDS = 10.0
+GAP_SECONDS = 90.0  # inspections further apart say nothing about the time between them
+
+
+def cache_last(function: Callable[P, T]) -> Callable[P, T]:
+    """Reuses the last result while the arguments stay the same: every tick asks about the same queue inspection.
+
+    `lru_cache` would hash every queue at each call, whereas tuples compare identical elements at no cost.
+    """
+    last: tuple[object, T] | None = None
+
+    @functools.wraps(function)
+    def cached(*args: P.args, **kwargs: P.kwargs) -> T:
+        nonlocal last
+        known, key = last, (args, kwargs)  # read once: other threads call it too
+        result = known[1] if known is not None and known[0] == key else function(*args, **kwargs)
+        last = (key, result)
+        return result
+
+    return cached
 
 
 class QueueKind(StrEnum):
@@ -221,3 +243,37 @@ def _needs(queue: QueueFacts, report: QueueReport, node: str, in_the_end: bool) 
 def wanted(queue: QueueFacts, report: QueueReport, default: int) -> int:
     """Its target, limited by the number of members; existing replicas are never too many."""
     return max(min(target(queue, default), len(report.members)), len(queue.members))
+
+
+class QueueHistory:
+    """Remembers since when each symptom has been seen in every inspection."""
+
+    def __init__(self) -> None:
+        self._since: dict[tuple[object, ...], float] = {}
+        self._last_at = 0.0
+
+    def judge(self, report: QueueReport, now: float) -> QueueReport:
+        """The report with `stuck` and `stays_leaderless` filled in."""
+        nodes = (report.members, report.running, report.drained)  # after a change, elections and starts take time
+        before = self._since if now - self._last_at <= GAP_SECONDS else {}
+        since: dict[tuple[object, ...], float] = {}
+        usable = report.running - report.drained
+
+        def lasts(seconds: float, *symptom: object) -> bool:
+            since[symptom] = before.get(symptom, now)
+            return now - since[symptom] >= seconds
+
+        def judged(queue: QueueFacts) -> QueueFacts:
+            name = (queue.vhost, queue.name)
+            if len(queue.members & usable) <= len(queue.members) // 2:
+                return queue  # it waits for an absent member, or is not replicated
+            if queue.leader is None:
+                return replace(queue, stays_leaderless=lasts(LASTING_SECONDS, name, nodes))
+            stuck = {node for node, index in queue.behind if lasts(STUCK_SECONDS, name, node, index)}
+            down = queue.members & usable - queue.online
+            stuck |= {node for node in down if lasts(LASTING_SECONDS, name, node, nodes)}
+            return replace(queue, stuck=frozenset(stuck), caught_up=queue.caught_up - stuck) if stuck else queue
+
+        queues = tuple(map(judged, report.queues))
+        self._since, self._last_at = since, now
+        return replace(report, queues=queues)

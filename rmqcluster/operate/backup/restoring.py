@@ -12,18 +12,11 @@ from pathlib import Path
 
 from rmqcluster.broker.definitions.reading import identity
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused, RmqclusterError
+from rmqcluster.operate.backup import differences
 from rmqcluster.operate.backup.archive import Archive, Dumped
 from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory, Row
 from rmqcluster.operate.backup.database import DatabaseFacts, TaskDatabase
-from rmqcluster.operate.backup.differences import (
-    WRITTEN,
-    Deviation,
-    Effect,
-    NewReplica,
-    deviations,
-    missing_replicas,
-    needs_refused,
-)
+from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect, NewReplica, deviations, missing_replicas
 from rmqcluster.operate.backup.references import Reference, defined, needed
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.taking import record
@@ -234,7 +227,7 @@ def import_rows(rows: Sequence[Deviation], declare: Callable[[dict[str, list[Row
         possible = []
         for deviation in part:
             if lacking := next((x for x in needed(deviation.section, deviation.row) if x in absent), None):
-                refuse(deviation, needs_refused(lacking))
+                refuse(deviation, differences.needs_refused(lacking))
             else:
                 possible.append(deviation)
         try:

@@ -9,8 +9,8 @@ from rmqcluster.retry import Retry, changes
 from rmqcluster.swarm.deploy import drain
 from rmqcluster.swarm.engine import containers
 from rmqcluster.swarm.engine.client import Engine
-from rmqcluster.swarm.engine.service_progress import Say
 from rmqcluster.swarm.facts import ROLE_LABEL, STACK_LABEL, WORKER_ROLE, InUse, Missing
+from rmqcluster.text import Say
 
 DOWN_SECONDS = 90.0  # a stop grace and a half
 VOLUMES_SECONDS = 120.0

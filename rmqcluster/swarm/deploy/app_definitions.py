@@ -13,11 +13,10 @@ from rmqcluster.retry import Retry
 from rmqcluster.swarm.deploy.inside import SCHEDULER, Inside
 from rmqcluster.swarm.deploy.up import Prepared
 from rmqcluster.swarm.engine.client import Engine, docker_errors
-from rmqcluster.swarm.engine.service_progress import Say
 from rmqcluster.swarm.facts import EngineUnavailable
 from rmqcluster.swarm.project import worker_wiring
 from rmqcluster.swarm.project.worker_wiring import APP, IMAGE
-from rmqcluster.text import quoted
+from rmqcluster.text import Say, quoted
 
 RUN_SECONDS = 300.0  # large libraries take long to import
 APPLY_SECONDS, POLL_SECONDS = 60.0, 2.0  # schedulers may be restarting, or migrating

@@ -15,11 +15,11 @@ from rmqcluster.swarm.deploy.inside import POSTGRES, Inside, postgres_tool
 from rmqcluster.swarm.deploy.platform import EARLY, SwarmPlatform
 from rmqcluster.swarm.deploy.up import Prepared
 from rmqcluster.swarm.engine.client import Engine
-from rmqcluster.swarm.engine.service_progress import Say
 from rmqcluster.swarm.engine.stack_lock import alone
 from rmqcluster.swarm.facts import MEMBERS, ROLE_LABEL, Service
 from rmqcluster.swarm.images import image_changes
 from rmqcluster.swarm.project import preflight, tls_stages
+from rmqcluster.text import Say
 
 
 def deployed_members(here: Inside) -> list[str]:

@@ -15,10 +15,9 @@ from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm.deploy.inside import SCHEDULER, Inside
 from rmqcluster.swarm.engine import containers, specs
 from rmqcluster.swarm.engine.client import Engine
-from rmqcluster.swarm.engine.service_progress import Say
 from rmqcluster.swarm.facts import ROLE_LABEL, WORKER_ROLE, EngineUnavailable, Service, SwarmTask
 from rmqcluster.swarm.project.worker_wiring import LAST_SECONDS
-from rmqcluster.text import printable
+from rmqcluster.text import Say, printable
 
 POLL_SECONDS = 1.0
 QUIET_SECONDS = 4.0  # an idle worker is gone by then, and a busy one has reported that it drains

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 from typing import Any
 
 from rmqcluster.commands import UP
-from rmqcluster.core.node_address import MEMBERS_VARIABLE
+from rmqcluster.core.hosts import MEMBERS_VARIABLE
 from rmqcluster.process import programs
 from rmqcluster.process.programs import Completed
 from rmqcluster.strict_json import parse_json

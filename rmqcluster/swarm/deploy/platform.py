@@ -1,14 +1,15 @@
 """Swarm as the platform of a rollout: members are services, and the intent is a label."""
 
 import hashlib
+import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from datetime import UTC, datetime
 from functools import cache, partial
 from typing import Any
 
 from rmqcluster.commands import UP
-from rmqcluster.core.node_address import MEMBERS_VARIABLE
+from rmqcluster.core.hosts import MEMBERS_VARIABLE
 from rmqcluster.errors import OperationRefused
 from rmqcluster.process.programs import Completed
 from rmqcluster.rollout.model import COOKIE, Companion, Credential, Deployment, Intent, Seat
@@ -18,11 +19,10 @@ from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.deploy import changes, credentials, refusals, rotation
 from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS
-from rmqcluster.swarm.deploy.probe import Probe
 from rmqcluster.swarm.deploy.up import Prepared
 from rmqcluster.swarm.engine import containers, specs
 from rmqcluster.swarm.engine.client import Engine, docker_errors
-from rmqcluster.swarm.engine.service_progress import FAILURES_MAX, Say, await_running, explain, in_words
+from rmqcluster.swarm.engine.service_progress import FAILURES_MAX, await_running, explain, in_words
 from rmqcluster.swarm.facts import (
     BROKER_ROLE,
     DEFAULT_SIZE,
@@ -37,10 +37,13 @@ from rmqcluster.swarm.images import image_facts
 from rmqcluster.swarm.project import tls_stages
 from rmqcluster.swarm.project.preflight import fulfils
 from rmqcluster.swarm.project.wanted import brokers
+from rmqcluster.text import Say
 
 INTENT_LABEL = "rmqcluster.intent"
 EARLY = (REDIS, POSTGRES)
 RUN_SECONDS = 300.0
+OF_ROLLOUT = "rollout"  # what the probe of a command that holds the lock stands for
+LIFE_SECONDS = 86400
 
 
 class SwarmPlatform:
@@ -294,3 +297,40 @@ def _node(name: str) -> str:
 def _container(service: Service) -> Mapping[str, Any]:
     found: Mapping[str, Any] = parse_json(service.template)[0]["ContainerSpec"]
     return found
+
+
+class Probe(ExitStack):
+    """Runs a rollout's commands in the wanted image: members are restarted, and may run an older rmqcluster.
+
+    Started on first use, and again when it has ended or the secrets that it borrowed have changed.
+    """
+
+    def __init__(self, engine: Engine, stack: str, image: str, environment: Mapping[str, str]) -> None:
+        super().__init__()
+        self._engine, self._stack, self._image, self._environment = engine, stack, image, environment
+        self._container = ""
+        self._source = ("", "")
+        self._label = ""
+        self._in_turn = threading.Lock()
+
+    def take_over(self) -> None:
+        """Remove the probe of a rollout that was killed, with the command that may still run in it."""
+        self._label = OF_ROLLOUT
+        for service_id, stands_for in containers.one_shots(self._engine, self._stack).items():
+            if stands_for == OF_ROLLOUT:
+                with suppress(Missing):
+                    self._engine.remove_service(service_id)
+
+    def invoke(self, source: tuple[str, str], arguments: Sequence[str], seconds: float) -> Completed:
+        """`source`: the member whose settings it has, and the names of that member's secrets."""
+        return containers.run(self._engine, self._running(source), ["rmqcluster", *arguments], seconds)
+
+    def _running(self, source: tuple[str, str]) -> str:
+        with self._in_turn:
+            if source != self._source or not containers.is_running(self._engine, self._container):
+                self.close()
+                argv = ("sleep", str(LIFE_SECONDS)) if self._label else ()
+                own = containers.Overrides(self._image, self._environment, self._label)
+                visit = containers.one_shot(self._engine, self._stack, source[0], argv, overrides=own)
+                self._container, self._source = self.enter_context(visit), source
+            return self._container

@@ -7,11 +7,11 @@ from rmqcluster.commands import BUILD_UP, UP
 from rmqcluster.swarm.compose.stack_label import RENDERED_LABEL
 from rmqcluster.swarm.engine.client import Engine
 from rmqcluster.swarm.facts import BROKER_ROLE, ROLE_LABEL, EngineUnavailable, Node, Service, SwarmTask
-from rmqcluster.swarm.project.ports import AMQP_PORTS, CONSOLE_PORTS
+from rmqcluster.swarm.project.ports import CONSOLE_PORTS
 from rmqcluster.swarm.project.tls_stages import STAGE_LABEL
 
 TASKS_SHOWN = 5
-CONSOLE, AMQP, PAGE = CONSOLE_PORTS.plain, AMQP_PORTS.plain, 15681
+CONSOLE, PAGE = CONSOLE_PORTS.plain, 15681
 
 
 def services_text(engine: Engine, stack: str) -> str:

@@ -20,19 +20,10 @@ from urllib3.exceptions import HTTPError
 from rmqcluster.config.table import WORKER_DRAIN
 from rmqcluster.errors import CommandFailed, ConfigurationError
 from rmqcluster.process import programs
+from rmqcluster.swarm import facts
 from rmqcluster.swarm.engine import endpoint
 from rmqcluster.swarm.engine.endpoint import USUAL_HOST
-from rmqcluster.swarm.facts import (
-    ONE_SHOT_LABEL,
-    STACK_LABEL,
-    EngineUnavailable,
-    Image,
-    InUse,
-    Missing,
-    Node,
-    Service,
-    SwarmTask,
-)
+from rmqcluster.swarm.facts import STACK_LABEL, EngineUnavailable, Image, InUse, Missing, Node, Service, SwarmTask
 
 ANSWER_SECONDS = 30
 LOG_SECONDS = 10.0
@@ -101,7 +92,7 @@ class Engine:
         with docker_errors():
             found = self.api.services(filters={"label": f"{STACK_LABEL}={stack}"})
         services = (_service(one, stack) for one in found)
-        return {one.name: one for one in services if ONE_SHOT_LABEL not in one.labels}
+        return {one.name: one for one in services if facts.ONE_SHOT_LABEL not in one.labels}
 
     def tasks(self, service_id: str) -> tuple[SwarmTask, ...]:
         """Newest first."""

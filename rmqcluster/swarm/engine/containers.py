@@ -19,16 +19,9 @@ from rmqcluster.commands import Make
 from rmqcluster.config.load import OTHER_COOKIES_VARIABLE
 from rmqcluster.process.programs import Completed
 from rmqcluster.retry import Retry
+from rmqcluster.swarm import facts
 from rmqcluster.swarm.engine.client import Engine, docker_errors
-from rmqcluster.swarm.facts import (
-    ONE_SHOT_LABEL,
-    SERVICE_LABEL,
-    SOCKET,
-    STACK_LABEL,
-    EngineUnavailable,
-    Missing,
-    SwarmTask,
-)
+from rmqcluster.swarm.facts import ONE_SHOT_LABEL, SOCKET, STACK_LABEL, EngineUnavailable, Missing, SwarmTask
 
 START_SECONDS = 90.0
 POLL_SECONDS = 0.5
@@ -60,7 +53,9 @@ def mounted(secret: str) -> str:
 def local(engine: Engine, stack: str, service: str) -> str | None:
     """The running container of a service on this host; it is found without Swarm's managers."""
     with docker_errors():
-        found = engine.api.containers(filters={"label": f"{SERVICE_LABEL}={stack}_{service}", "status": "running"})
+        found = engine.api.containers(
+            filters={"label": f"{facts.SERVICE_LABEL}={stack}_{service}", "status": "running"}
+        )
     return str(found[0]["Id"]) if found else None
 
 

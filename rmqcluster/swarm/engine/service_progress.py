@@ -1,17 +1,17 @@
 """Waits for services to run, and reports progress; if they do not, the task's error and the last lines of its log."""
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 
 from rmqcluster.commands import UP
 from rmqcluster.errors import NotRunning
 from rmqcluster.retry import Retry
 from rmqcluster.swarm.engine.client import Engine
 from rmqcluster.swarm.facts import ROLE_LABEL, SCHEDULER_ROLE, EngineUnavailable, Service, SwarmTask
+from rmqcluster.text import Say
 
 POLL_SECONDS = 1.0
 FAILURES_MAX = 3  # failed tasks of one service after which waiting ends
 LOG_LINES = 15
-Say = Callable[[str], None]
 
 
 FIXES = {

@@ -18,6 +18,7 @@ from rmqcluster.rollout.background import repeating
 from rmqcluster.swarm.engine import specs
 from rmqcluster.swarm.engine.client import Engine, docker_errors
 from rmqcluster.swarm.facts import EngineUnavailable, Missing
+from rmqcluster.text import Say
 
 LABEL = "rmqcluster.busy"
 BEAT_LABEL = "rmqcluster.beat"
@@ -26,7 +27,6 @@ ABANDONED_SECONDS = 20.0
 UNRENEWED_AGE = timedelta(hours=1)  # earlier releases do not renew it, and none of their changes takes this long
 GIVE_BACK_SECONDS = 20.0
 POLL_SECONDS = 1.0
-Say = Callable[[str], None]
 
 
 @contextmanager

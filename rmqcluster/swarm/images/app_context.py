@@ -8,11 +8,10 @@ from urllib.parse import unquote
 
 from rmqcluster.config import app_code, app_files
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm.engine.service_progress import Say
 from rmqcluster.swarm.project import directory
 from rmqcluster.swarm.project.wanted import Project, dotenv
 from rmqcluster.swarm.project.worker_wiring import APP, APP_FROM, SECRETS
-from rmqcluster.text import printable
+from rmqcluster.text import Say, printable
 
 Context = Mapping[str, Path | bytes]  # by path in the build context
 # What `Tasks` needs of the extra; migrations are the scheduler's.

@@ -1,21 +1,27 @@
 """Settings with which the members would refuse to start, found before anything is restarted."""
 
-from collections.abc import Mapping
-from pathlib import PurePosixPath
+import shutil
+from collections.abc import Collection, Mapping
+from functools import partial
+from pathlib import Path, PurePosixPath
+from tempfile import TemporaryDirectory
 from typing import Any
 
 from rmqcluster.config import table
 from rmqcluster.config.load import OWN_PREFIX, TOKEN_CHARACTERS_MIN, load, misspelt
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm.compose import loader, stack_file
+from rmqcluster.process import programs
+from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.compose.stack_file import Stack
 from rmqcluster.swarm.project.wanted import REDIS_ADMIN, Project, brokers
 from rmqcluster.swarm.project.wiring import APP_PASS
+from rmqcluster.text import printable
 
 SECRETS = PurePosixPath("/run/secrets")
 FILLED_IN_BY_SWARM = "{{"
 # In the place of a secret that is not made from .env: only the member can check that.
 UNREAD, UNREAD_URL = "the-value-of-a-secret", "redis://unread"
+ANSWER_SECONDS = 30.0
 
 
 def check(project: Project, stack: Stack) -> None:
@@ -39,8 +45,8 @@ def check(project: Project, stack: Stack) -> None:
                 "not ready: RMQCLUSTER_HTTP_TOKEN is the password of the published status page; "
                 f"give {TOKEN_CHARACTERS_MIN} characters or more"
             )
-    if objection := loader.objection(stack_file.text(stack), project.directory, project.secret_values()):
-        raise ConfigurationError(f"not ready: docker stack deploy would refuse the stack: {objection}")
+    if refusal := objection(stack_file.text(stack), project.directory, project.secret_values()):
+        raise ConfigurationError(f"not ready: docker stack deploy would refuse the stack: {refusal}")
 
 
 def _is_ours(variable: str) -> bool:
@@ -61,3 +67,26 @@ def _of_member(service: Mapping[str, Any], secrets: Mapping[str, str]) -> dict[s
         elif value is not None and FILLED_IN_BY_SWARM not in str(value):
             found[name] = str(value)
     return found
+
+
+def objection(text: str, directory: Path, secrets: Collection[str] = ()) -> str | None:
+    """Why `docker stack deploy` would refuse the file; "" if it would not, None if that is unknown."""
+    program = shutil.which("docker")
+    if program is None:
+        return None
+    with TemporaryDirectory(prefix="rmqcluster-loader-") as nowhere:
+        environment = {"DOCKER_HOST": f"unix://{nowhere}/none", "HOME": str(Path.home())}  # it would greet its engine
+        argv = [program, "stack", "config", "-c", "-"]
+        ask = partial(programs.run, argv, ANSWER_SECONDS, env=environment, cwd=directory)
+        try:
+            done = ask(text=text)
+            if done.code == 0:
+                return ""
+            if done.timed_out or ask(text='version: "3.9"\nservices: {}\n').code:  # no such command before Docker 23
+                return None
+        except OSError:
+            return None
+    said = " ".join(done.err.split())
+    if any(one and " ".join(one.split()) in said for one in secrets):
+        return "its reason is not shown, as it has a secret in it"
+    return printable(said) or f"it exited with {done.code}"

@@ -52,7 +52,12 @@ def validate(home, **changes):
 
 
 def test_the_shipped_files_are_valid(home):
-    assert validate(home) == {"rabbitmq": find_scripts(os.environ).version, "problems": [], "warnings": []}
+    assert validate(home) == {
+        "rabbitmq": find_scripts(os.environ).version,
+        "problems": [],
+        "warnings": [],
+        "of_plugins": [],
+    }
 
 
 def test_one_run_names_every_problem_with_its_place(home):

@@ -12,7 +12,7 @@ import pytest
 from stack_places import GIVEN, RELEASED, SECRETS, add, assert_docker_takes, edit, made
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm.compose import compose_yaml, loader, stack_file, stack_label
+from rmqcluster.swarm.compose import compose_yaml, stack_file, stack_label
 from rmqcluster.swarm.project import settings
 from rmqcluster.swarm.project import wanted as project
 from rmqcluster.swarm.project.wanted import Project
@@ -240,7 +240,7 @@ def test_dockers_own_objection_comes_before_any_change(place):
     mine = Project(place, GIVEN)
     stack = mine.render()
     stack["services"]["app"]["no_such_key"] = 1
-    if loader.objection("version: '3.9'\nservices: {a: 1}", place) is None:
+    if settings.objection("version: '3.9'\nservices: {a: 1}", place) is None:
         pytest.skip("no client with docker stack config")
     with pytest.raises(ConfigurationError, match=r"docker stack deploy would refuse the stack: .*no_such_key"):
         settings.check(mine, stack)

@@ -18,8 +18,7 @@ from rmqcluster.rollout.loop import Rollout, Timer, request_restart
 from rmqcluster.rollout.model import Intent, Underway
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.swarm.deploy import credentials, deployment, report, up, validation
-from rmqcluster.swarm.deploy.platform import SwarmPlatform, replaced
-from rmqcluster.swarm.deploy.probe import Probe
+from rmqcluster.swarm.deploy.platform import Probe, SwarmPlatform, replaced
 from rmqcluster.swarm.engine import service_progress, specs
 from rmqcluster.swarm.images import image_facts
 from rmqcluster.swarm.images.image_facts import ImageFacts

@@ -17,8 +17,7 @@ from rmqcluster.cli.swarm.changes import _say_addresses
 from rmqcluster.process.programs import Completed
 from rmqcluster.rollout.survey import Survey
 from rmqcluster.swarm.deploy import credentials, deployment
-from rmqcluster.swarm.deploy.platform import SwarmPlatform
-from rmqcluster.swarm.deploy.probe import Probe
+from rmqcluster.swarm.deploy.platform import Probe, SwarmPlatform
 from rmqcluster.swarm.project import environment
 
 COMPOSE, COOKIE = Path("compose.yml"), "RABBITMQ_ERLANG_COOKIE"

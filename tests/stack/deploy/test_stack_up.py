@@ -17,13 +17,13 @@ from rmqcluster.config.load import load
 from rmqcluster.core.model import Marker, Stage
 from rmqcluster.process.programs import Completed
 from rmqcluster.rollout import loop
-from rmqcluster.swarm.compose import loader
 from rmqcluster.swarm.deploy import deployment, validation
-from rmqcluster.swarm.deploy.probe import Probe
+from rmqcluster.swarm.deploy.platform import Probe
 from rmqcluster.swarm.engine import containers, service_progress, specs
 from rmqcluster.swarm.facts import Image
 from rmqcluster.swarm.images import image_facts
 from rmqcluster.swarm.images.image_facts import ImageFacts
+from rmqcluster.swarm.project import settings
 
 
 class ApiWithSecrets(Api):
@@ -80,7 +80,7 @@ def swarm(run, monkeypatch):
         (image_facts, "inspect", lambda _, image: ImageFacts(image.removeprefix("sha256:"))),
         (image_facts, "refusals", lambda *_: []),
         (validation, "validate", lambda *_: validation.Validated()),
-        (loader, "objection", lambda *_: ""),
+        (settings, "objection", lambda *_: ""),
         (loop, "POLL_SECONDS", 0.001),
         (service_progress, "POLL_SECONDS", 0.001),
     ):

@@ -1,11 +1,13 @@
-"""A planned change that is under way, and what an upgrade leaves to do."""
+"""What degrades nothing, but asks for attention: a planned change, an upgrade, an adoption, certificates."""
 
 from collections.abc import Iterator
 
-from rmqcluster.commands import FINALIZE
+from rmqcluster.commands import ADOPT, FINALIZE
 from rmqcluster.core.differences import VERSIONS_DIFFER, by_node, differences
-from rmqcluster.status.format import shown
+from rmqcluster.status.format import names, short_name, shown
 from rmqcluster.status.picture import Note, Picture
+
+WARNING_DAYS = 30
 
 
 def change(picture: Picture) -> Iterator[Note]:
@@ -29,3 +31,28 @@ def versions(picture: Picture) -> Iterator[Note]:
         ready = picture.change is None and all(member.proven and member.takes_clients for member in picture.members)
         do = f"{FINALIZE}, to end the upgrade" if ready and not picture.is_adopting else ""
         yield Note(f"feature flags not enabled yet: {', '.join(sorted(pending))}", do=do, harmless=True)
+
+
+def pending(picture: Picture) -> Iterator[Note]:
+    if not picture.is_adopting:
+        return
+    do = f"{ADOPT} (on Swarm: rmqcluster swarm adopt) shows what would change, and asks"
+    if left := sorted(picture.unconverted):
+        do = f"convert {names(left, ', then ')} (first: rmqcluster wait --whole); then {do}"
+        yield Note(f"not converted yet: {names(left)}", harmless=True, essential=True)
+    reason = "ADOPTION PENDING: rmqcluster did not found this cluster, and changes no account, queue or replica"
+    yield Note(reason, do=do, harmless=True, essential=True)
+
+
+def expiring(picture: Picture) -> Iterator[Note]:
+    own = {row.node: row.certificate_days for row in picture.members}
+    yield from _note("the certificate", own, "renew the certificates: see docs/tls.md")
+    yield from _note("the CA", {row.node: row.ca_days for row in picture.members}, "replace the CA: see docs/tls.md")
+
+
+def _note(what: str, days_left: dict[str, int | None], do: str) -> Iterator[Note]:
+    short = {node: days for node, days in days_left.items() if days is not None and days < WARNING_DAYS}
+    if short:
+        days = min(short.values())
+        when = f"expires in {days} day{'s' * (days > 1)}" if days else "has expired, or does within a day"
+        yield Note(f"WARN {what} of {' '.join(map(short_name, short))} {when}", do=do, harmless=True, essential=True)

@@ -1,13 +1,15 @@
-"""Decides at the start which cookie a volume gets."""
+"""A member's start: which cookie its volume gets, and a failure's cause in the history, where `status` finds it."""
 
-from contextlib import closing, suppress
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 
 from rmqcluster.agent.journal import Journal
 from rmqcluster.broker.node.files import write_cookie
 from rmqcluster.config.keyring import COOKIE_FILE, KEYRING_FILE, keyring, lines
 from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core.model import Marker
-from rmqcluster.errors import RmqclusterError
+from rmqcluster.core.records import Event
+from rmqcluster.errors import RmqclusterError, Stopped
 from rmqcluster.store.redis_store import RedisStore
 
 
@@ -33,3 +35,17 @@ def _is_in_use(settings: Settings, marker: Marker | None, cookie: Secret) -> boo
         others = [one for one in store.announced_with(cookie) if one.node != settings.node]
         return marker is not None and any(one.cluster_id == marker.cluster_id for one in others)
     return False
+
+
+@contextmanager
+def failure_recorded(settings: Settings) -> Iterator[None]:
+    """Makes one attempt, bounded by the Redis timeouts; the error is raised again either way."""
+    try:
+        yield
+    except Stopped:
+        raise
+    except Exception as error:
+        cause = str(error) if isinstance(error, RmqclusterError) else f"a bug ({type(error).__name__}); see its log"
+        with suppress(RmqclusterError), closing(RedisStore(settings, node=settings.node, instance="")) as store:
+            store.record_event(Event(settings.node, "exit", " ".join(cause.split())))
+        raise

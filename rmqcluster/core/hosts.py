@@ -1,0 +1,27 @@
+"""Hosts of members. The stack gives RMQCLUSTER_HOST_ID as `NAME:ID`, since a name may change or be reused."""
+
+import re
+
+_NAMED = re.compile(r"(?P<name>.+):(?P<id>[a-z0-9]{25})")  # the form of Swarm's node ids
+# Names the members in a one-shot container, which has no disk to learn them from. Without our prefix, since earlier
+# releases refuse settings that they do not know.
+MEMBERS_VARIABLE = "STACK_MEMBERS"
+
+
+def is_same_host(one: str, other: str) -> bool:
+    """Disks that an earlier release wrote have the id alone."""
+    return _part(one, "id") == _part(other, "id")
+
+
+def host_name(host_id: str) -> str:
+    return _part(host_id, "name")
+
+
+def _part(host_id: str, part: str) -> str:
+    return found[part] if (found := _NAMED.fullmatch(host_id)) else host_id
+
+
+def own_address(node: str, announced: str | None) -> str | None:
+    """The announced port, if any, always at the host in the node's name: no password may go elsewhere."""
+    port = (announced or "").rpartition(":")[2]
+    return f"{node.partition('@')[2]}:{port}" if port.isascii() and port.isdecimal() else None

@@ -1,0 +1,28 @@
+"""Which problems of the members' files are only doubts, since the check lacks their mounts."""
+
+import json
+
+import pytest
+
+from rmqcluster.swarm.deploy import validation
+
+CURABLE, CERTAIN = "enabled_plugins line 1: xyzzy", "rabbitmq.conf line 2: a plugin's name is no number"
+MOUNT = {"volumes": [{"target": "/opt/more"}]}
+
+
+@pytest.mark.parametrize(
+    ("service", "answer", "problems"),
+    [
+        (MOUNT, {"problems": [CURABLE, CERTAIN], "of_plugins": [CURABLE]}, (CERTAIN,)),
+        (MOUNT, {"problems": ["xyzzy", "frobnicate"], "of_plugins": ["xyzzy"]}, ("frobnicate",)),
+        ({}, {"problems": [CURABLE], "of_plugins": [CURABLE]}, (CURABLE,)),
+        (MOUNT, {"problems": ["there is no plugin x", "line 2: wrong"]}, ("line 2: wrong",)),
+    ],
+    ids=["by the code", "whatever the words", "no mounts", "an earlier image"],
+)
+def test_a_mount_may_bring_a_plugin(monkeypatch, tmp_path, service, answer, problems):
+    monkeypatch.setattr(validation, "_run", lambda *_: (78, json.dumps({"warnings": [], **answer}), ""))
+    validated = validation._of_member(None, {"services": {"a": service}}, "a", tmp_path)
+
+    assert validated.problems == problems
+    assert len(validated.warnings) == len(answer["problems"]) - len(problems)
