@@ -54,7 +54,10 @@ NOT_CAUGHT_UP = "the monitor has not yet seen all replicas caught up"
 
 
 def lacking(picture: Picture) -> str:
-    """Why no member may be stopped; "" when all that the brokers list serve, and all replicas have caught up."""
+    """Why no member may be stopped; "" when all that the brokers list serve, and all replicas have caught up.
+
+    Only redundancy counts. Sizes, versions, accounts and alarms do not, as a restart may be what fixes them.
+    """
     return next(_obstacles(picture), "")
 
 

@@ -25,9 +25,11 @@ from rmqcluster.core.model import (
     StoreView,
     View,
 )
-from rmqcluster.core.operations import Operation, OperationKind, executor_of
+from rmqcluster.core.older_releases import with_code
+from rmqcluster.core.operations import LATE, UNFINISHED, Operation, OperationKind, executor_of
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
-from rmqcluster.core.records import Identity
+from rmqcluster.core.records import Event, Identity
+from rmqcluster.core.remarks import Code
 from rmqcluster.errors import CommandFailed, StoreUnavailable
 
 A, B, C = "rabbit@a", "rabbit@b", "rabbit@c"
@@ -560,6 +562,13 @@ def test_leaders_are_spread_after_all_replicas(how: dict[str, Any], done: list[s
     r = relocating(OperationKind.SPREAD, **how)
     r.run()
     assert (r.broker.done, r.ends[0][0]) == (done, outcome)
+    assert (r.submitted[-1].code == Code.UNFINISHED) is (done == ["spread"])
+
+
+def test_older_members_say_only_in_words_that_an_operation_has_to_be_repeated() -> None:
+    assert with_code(Event(A, "done", UNFINISHED)).code == Code.UNFINISHED
+    assert with_code(Event(A, "refused", LATE)).code == Code.LATE
+    assert with_code(Event(A, "refused", "it is needed")).code == ""
 
 
 @pytest.mark.parametrize(("members", "lasting"), [(frozenset({A, B}), True), (ALL, False)])

@@ -89,6 +89,7 @@ def test_741_refuses_what_it_read_late(kind: OperationKind) -> None:
     decision = fires(741, under_way(kind, C, **LATE), act.EndOperation)
 
     assert decision.actions[0].outcome == "refused"  # type: ignore[attr-defined]
+    assert decision.actions[0].code == "late"
     assert decide(MONITOR_RULES, under_way(kind, C, operation_read_late_seconds=10.0)).rule != 741
 
 

@@ -246,7 +246,7 @@ def wanted(queue: QueueFacts, report: QueueReport, default: int) -> int:
 
 
 class QueueHistory:
-    """Remembers since when each symptom has been seen in every inspection."""
+    """Since when each symptom is in every inspection. A single one cannot tell it from load or an election."""
 
     def __init__(self) -> None:
         self._since: dict[tuple[object, ...], float] = {}

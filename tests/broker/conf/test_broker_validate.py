@@ -82,6 +82,7 @@ def test_one_run_names_every_problem_with_its_place(home):
         *(f"rabbitmq.conf line {number}: {said}" for number, said in enumerate(lines.values(), 1)),
     ]
     assert [one[: len(start)] for one, start in zip(found["problems"], expected, strict=True)] == expected
+    assert found["of_plugins"] == [found["problems"][2]]
     assert found["warnings"][-3:] == [
         "enabled_plugins: rabbitmq_management is missing, and rmqcluster reads the brokers through it; add it",
         "rabbitmq.conf line 6: mqtt.exchange is not used; add rabbitmq_mqtt to enabled_plugins, or remove the line",
