@@ -20,7 +20,7 @@ ADVICE = (Command("revive rmq2@localhost"), Make("status"), Make("demo-start", N
 # What they write reaches the operator as text, through `from_member`.
 OF_MEMBERS = ("agent", "broker", "client", "core", "rules", "status", "store")
 # They speak of another place than this shell, or name a connection.
-NOT_ADVICE = {"cli/watch/logs.py", "swarm/deploy/inside.py", "tasks/storage/database.py"}
+NOT_ADVICE = {"cli/watch/logs.py", "swarm/deploy/inside.py", "swarm/deploy/rotation.py", "tasks/storage/database.py"}
 
 
 def texts():

@@ -44,7 +44,7 @@ def explained(address: str, refusal: str = "", only: int | None = None) -> Itera
             raise
         reason = error.reason or "its log has the reason"
         if only not in (None, error.status):
-            raise BrokerUnavailable(f"{error}: {reason}") from error
+            raise BrokerUnavailable(f"the broker at {address} failed (HTTP {error.status}): {reason}") from error
         raise CommandFailed(f"{refusal} (HTTP {error.status}): {reason}") from error
 
 
