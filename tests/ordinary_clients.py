@@ -1,0 +1,519 @@
+"""Programs that know nothing of rmqcluster, in pika, aio-pika and py-amqp, and a ledger of their messages.
+
+with OrdinaryClients(addresses, vhost, user, password, api=home.api) as clients:  # all flows run when this returns
+    ...                       # convert, restart, kill
+    clients.wait_for_traffic()
+    result = clients.finish()
+result.assert_intact()        # and see result.duplicates and result.longest_pause
+
+Each program declares its durable queues without a type at every connect. It reconnects after what a rolling restart
+causes: a lost connection, one that the broker closed with 320 or 541, a refused TCP connection. Any other refusal ends
+it, and a cancelled consumer stays cancelled. aio-pika does whatever `connect_robust` does.
+"""
+
+import asyncio
+import itertools
+import re
+import threading
+import time
+from collections import Counter, defaultdict
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from datetime import datetime
+from decimal import Decimal
+from urllib.parse import quote
+
+import aio_pika
+import aiormq
+import amqp
+import pika
+from support import wait_until
+
+PUBLISH_SECONDS = 0.1  # each library has two flows
+RECONNECT_SECONDS, POLL_SECONDS, PATIENCE_SECONDS = 0.25, 0.2, 60.0
+PREFETCH, RETRY_EVERY, RETRY_MILLISECONDS = 10, 3, 500
+RESTART_CODES = (320, 541)
+BROKERS_HEADERS = re.compile(r"x-(delivery-count|acquired-count|death|(first|last)-death-\w+)$")
+PROPERTIES = (
+    *("content_type", "content_encoding", "delivery_mode", "priority", "correlation_id", "reply_to", "expiration"),
+    *("message_id", "timestamp", "type", "user_id", "app_id"),
+)
+
+
+@dataclass(frozen=True)
+class Flow:
+    """One publisher and one consumer, each with its own connection."""
+
+    name: str
+    library: str
+    exchange: str
+    key: str
+    queue: str  # that the consumer reads
+    queues: dict  # name: arguments
+    bindings: tuple = ()  # topic exchange, queue
+    retries: bool = False
+    shovelled: bool = False
+
+
+def _plain(library, route):
+    queue = f"ordinary.{library}.{route}"
+    if route == "default":
+        return Flow(queue, library, "", queue, queue, {queue: {}})
+    return Flow(queue, library, f"{queue}.in", "order.paid", queue, {queue: {}}, ((f"{queue}.in", queue),))
+
+
+def _retry(route):
+    work, delay = f"ordinary.retry.{route}", f"ordinary.retry.{route}.delay"
+    ttl = {"x-message-ttl": RETRY_MILLISECONDS}
+    if route == "default":
+        to = {name: {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": name} for name in (work, delay)}
+        return Flow(work, "pika", "", work, work, {work: to[delay], delay: to[work] | ttl}, retries=True)
+    to = {name: {"x-dead-letter-exchange": f"{name}.in"} for name in (work, delay)}
+    queues, bindings = {work: to[delay], delay: to[work] | ttl}, ((f"{work}.in", work), (f"{delay}.in", delay))
+    return Flow(work, "py-amqp", f"{work}.in", "job.run", work, queues, bindings, retries=True)
+
+
+ROUTES = ("exchange", "default")
+SHOVEL_IN, SHOVEL_OUT = "ordinary.shovel.in", "ordinary.shovel.out"
+FLOWS = (*(_plain(name, route) for name in ("pika", "aio-pika", "py-amqp") for route in ROUTES), *map(_retry, ROUTES))
+SHOVEL = Flow(SHOVEL_OUT, "pika", "", SHOVEL_IN, SHOVEL_OUT, {SHOVEL_IN: {}, SHOVEL_OUT: {}}, shovelled=True)
+BACKLOG = "ordinary.backlog"
+WAITING = Flow(BACKLOG, "py-amqp", f"{BACKLOG}.in", "kept", BACKLOG, {BACKLOG: {}}, ((f"{BACKLOG}.in", BACKLOG),))
+
+
+@dataclass(frozen=True)
+class Message:
+    key: str
+    body: bytes
+    properties: dict
+    headers: dict
+
+    def comparable(self):
+        """As text, which tells 1 from 1.0 and True. What the broker adds on delivery is left out."""
+        headers = {name: value for name, value in self.headers.items() if not BROKERS_HEADERS.match(name)}
+        properties = {name: value for name, value in self.properties.items() if value is not None}
+        return repr((self.key, self.body, _ordered(properties), _ordered(headers)))
+
+
+def _ordered(value):
+    return sorted((name, _ordered(part)) for name, part in value.items()) if isinstance(value, dict) else value
+
+
+def _message(flow, number):
+    properties = {"delivery_mode": 2, "priority": 0, "message_id": f"{flow.name} {number}", "content_type": "a/b"}
+    return Message(flow.key, b"\x00\xff%d" % number, properties, {"number": number, "from": flow.library})
+
+
+def _varied(number, user):
+    """4 is the priority that a quorum queue gives a message without one: another would change the order."""
+    properties = (
+        {},
+        {"content_type": "application/json", "content_encoding": "gzip", "type": "invoice", "app_id": "shop"},
+        {"correlation_id": f"c{number}", "reply_to": "answers", "timestamp": 1_700_000_000 + number, "priority": 4},
+        {"expiration": "86400000"},
+        {"user_id": user},
+    )[number % 5]
+    headers = (
+        {},
+        {"float": number + 0.1, "whole float": 2.0, "decimal": Decimal("1.25")},
+        {"text": "Grüße", "bytes": b"\xff\x00", "empty": "", "void": None, "flag": True},
+        {"small": -1, "large": 2**40, "time": datetime.fromisoformat("2024-05-06T07:08:09")},
+        {"table": {"list": [1, "two", 3.5, {"deep": False}]}},
+        {"x-own": "kept"},
+    )[number % 6]
+    body = b"" if number == 1 else bytes(range(256)) * (600 if number == 2 else 4)  # 600: more than one frame
+    identity = {"delivery_mode": 2, "message_id": f"{BACKLOG} {number}"}
+    return Message(f"kept.{number % 7}", body, properties | identity, headers)
+
+
+@dataclass
+class Result:
+    confirmed: int = 0
+    lost: list = field(default_factory=list)
+    changed: list = field(default_factory=list)
+    out_of_order: list = field(default_factory=list)
+    failures: list = field(default_factory=list)
+    duplicates: Counter = field(default_factory=Counter)  # by flow; an acknowledgement that was cut off causes one
+    pauses: dict = field(default_factory=dict)  # by flow: the most seconds between two confirmations
+
+    @property
+    def longest_pause(self):
+        return max(self.pauses.values(), default=0.0)
+
+    def assert_intact(self):
+        wrong = {name: getattr(self, name) for name in ("failures", "lost", "changed", "out_of_order")}
+        assert not any(wrong.values()), {name: (len(cases), cases[:8]) for name, cases in wrong.items() if cases}
+
+
+class Ledger:
+    """Each attempt to publish has its own number, so no duplicate is the publisher's."""
+
+    def __init__(self):
+        self.sent, self.confirmed, self.received = defaultdict(list), defaultdict(list), defaultdict(list)
+        self.failures = []
+
+    def next_message(self, flow):
+        message = _message(flow, len(self.sent[flow.name]))
+        self.sent[flow.name].append(message)
+        return message
+
+    def confirm(self, flow):
+        self.confirmed[flow.name].append((len(self.sent[flow.name]) - 1, time.monotonic()))
+
+    def accepts(self, flow, message):
+        """False if the consumer is to reject it, for another try after the delay."""
+        if _is_retried(flow, _number(flow, message)) and "x-death" not in message.headers:
+            return False
+        self.received[flow.name].append(message)
+        return True
+
+    def missing(self, flow):
+        arrived = {_number(flow, message) for message in self.received[flow.name][:]}
+        return [number for number, _ in self.confirmed[flow.name][:] if number not in arrived]
+
+    def result(self, flows, stopped_at):
+        result = Result(failures=self.failures[:])
+        for flow in flows:
+            sent, confirmed = self.sent[flow.name], dict(self.confirmed[flow.name])
+            result.confirmed += len(confirmed)
+            result.lost += [f"{flow.name} {number}" for number in self.missing(flow)]
+            arrivals = Counter()
+            for message in self.received[flow.name]:
+                number = _number(flow, message)
+                arrivals[number] += 1
+                expected = sent[number] if number is not None else None
+                if expected and flow.shovelled:
+                    expected = Message(flow.queue, expected.body, expected.properties, expected.headers)
+                if expected is None or expected.comparable() != message.comparable():
+                    result.changed.append(f"{flow.name}: sent {_brief(expected)}, received {_brief(message)}")
+            if duplicates := arrivals.total() - len(arrivals):
+                result.duplicates[flow.name] = duplicates
+            order = [number for number in arrivals if number in confirmed and not _is_retried(flow, number)]
+            result.out_of_order += [f"{flow.name} {b} after {a}" for a, b in itertools.pairwise(order) if b < a]
+            if flow is not WAITING:
+                times = [*confirmed.values(), stopped_at]
+                result.pauses[flow.name] = max((b - a for a, b in itertools.pairwise(times)), default=0.0)
+        return result
+
+
+def _number(flow, message):
+    """None for a message that this flow did not send."""
+    name, _, number = (message.properties.get("message_id") or "").partition(" ")
+    return int(number) if name == flow.name else None
+
+
+def _is_retried(flow, number):
+    return flow.retries and number is not None and number % RETRY_EVERY == 0
+
+
+def _brief(message):
+    return message and (message.key, len(message.body), message.body[:12], message.properties, message.headers)
+
+
+class Cancelled(Exception):
+    """The broker cancelled the consumer."""
+
+
+class Program:
+    """What the libraries share. `publish` and `consume` return once their event is set."""
+
+    def __init__(self, clients, flow):
+        self.clients, self.flow, self.ledger = clients, flow, clients.ledger
+        self.attempts = itertools.count(clients.flows.index(flow))
+
+    def address(self):
+        addresses = self.clients.addresses()
+        return addresses[next(self.attempts) % len(addresses)]
+
+    def run(self, role, stop):
+        while not stop.is_set():
+            try:
+                getattr(self, role)(stop)
+            except Exception as error:
+                if not (self.is_restart(error) or self.is_outage(error)):
+                    self.fail(f"gave up to {role}", error)
+                    return
+                stop.wait(RECONNECT_SECONDS)
+
+    def is_outage(self, error):
+        down = re.search("home node|stopped by supervisor|due to timeout", str(error))
+        return self.clients.outages and (isinstance(error, Cancelled) or down is not None)
+
+    def fail(self, what, error):
+        self.ledger.failures.append(f"{self.flow.name} ({self.flow.library}) {what}: {error!r}")
+
+
+class Pika(Program):
+    def is_restart(self, error):
+        """pika reports a refusal during the handshake only as text."""
+        code = re.search(r"\((\d{3})\)", repr(error))
+        lost = isinstance(error, pika.exceptions.AMQPConnectionError | OSError)
+        return lost and (code is None or int(code[1]) in RESTART_CODES)
+
+    @contextmanager
+    def channel(self):
+        account = pika.PlainCredentials(self.clients.user, self.clients.password)
+        connection = pika.BlockingConnection(pika.ConnectionParameters(*self.address(), self.clients.vhost, account))
+        try:
+            channel = connection.channel()
+            _declare(channel, self.flow)
+            yield channel
+        finally:
+            with suppress(pika.exceptions.AMQPError):
+                connection.close()
+
+    def publish(self, stop):
+        with self.channel() as channel:
+            channel.confirm_delivery()
+            while not stop.wait(PUBLISH_SECONDS):
+                message = self.ledger.next_message(self.flow)
+                properties = pika.BasicProperties(headers=message.headers, **message.properties)
+                with suppress(pika.exceptions.NackError):
+                    channel.basic_publish(self.flow.exchange, message.key, message.body, properties)
+                    self.ledger.confirm(self.flow)
+
+    def consume(self, stop):
+        with self.channel() as channel:
+            channel.basic_qos(prefetch_count=PREFETCH)
+            for method, properties, body in channel.consume(self.flow.queue, inactivity_timeout=POLL_SECONDS):
+                if stop.is_set():
+                    return
+                if method is not None:
+                    given = {name: getattr(properties, name) for name in PROPERTIES}
+                    message = Message(method.routing_key, body, given, properties.headers or {})
+                    self.settle(channel, method.delivery_tag, message)
+            raise Cancelled
+
+    def settle(self, channel, tag, message):
+        if self.ledger.accepts(self.flow, message):
+            channel.basic_ack(tag)
+        else:
+            channel.basic_reject(tag, requeue=False)
+
+
+class PyAmqp(Pika):
+    def is_restart(self, error):
+        lost = isinstance(error, OSError | amqp.exceptions.RecoverableConnectionError)
+        return lost or getattr(error, "reply_code", None) in RESTART_CODES
+
+    @contextmanager
+    def channel(self):
+        clients, (host, port) = self.clients, self.address()
+        connection = amqp.Connection(
+            f"{host}:{port}", clients.user, clients.password, virtual_host=clients.vhost, confirm_publish=True
+        )
+        try:
+            connection.connect()
+            channel = connection.channel()
+            _declare(channel, self.flow)
+            yield channel
+            connection.close()
+        finally:
+            connection.collect()
+
+    def send(self, channel, message):
+        sent = amqp.Message(message.body, application_headers=message.headers, **message.properties)
+        with suppress(amqp.exceptions.MessageNacked):
+            channel.basic_publish(sent, self.flow.exchange, message.key, confirm_timeout=PATIENCE_SECONDS)
+            self.ledger.confirm(self.flow)
+
+    def publish(self, stop):
+        with self.channel() as channel:
+            while not stop.wait(PUBLISH_SECONDS):
+                self.send(channel, self.ledger.next_message(self.flow))
+
+    def consume(self, stop):
+        def take(delivery):
+            given = {name: delivery.properties.get(name) for name in PROPERTIES}
+            message = Message(delivery.delivery_info["routing_key"], bytes(delivery.body or b""), given, {})
+            message.headers.update(delivery.headers or {})
+            self.settle(channel, delivery.delivery_tag, message)
+
+        def cancelled(_tag):
+            raise Cancelled
+
+        with self.channel() as channel:
+            channel.auto_decode = False
+            channel.basic_qos(0, PREFETCH, False)
+            channel.basic_consume(self.flow.queue, callback=take, on_cancel=cancelled)
+            while not stop.is_set():
+                with suppress(TimeoutError):
+                    channel.connection.drain_events(POLL_SECONDS)
+
+
+def _declare(channel, flow):
+    for queue, arguments in flow.queues.items():
+        channel.queue_declare(queue, durable=True, auto_delete=False, arguments=dict(arguments))
+    for exchange, queue in flow.bindings:
+        channel.exchange_declare(exchange, "topic", durable=True, auto_delete=False)
+        channel.queue_bind(queue, exchange, "#")
+
+
+class AioPika(Program):
+    INTERRUPTED = (aiormq.AMQPError, aiormq.ChannelInvalidStateError, OSError, asyncio.CancelledError)
+
+    def is_restart(self, error):
+        """Only the first connect is the program's to repeat."""
+        return isinstance(error, OSError) and "NOT_ALLOWED" not in repr(error)
+
+    def publish(self, stop):
+        asyncio.run(self.connected(self.publishing, stop))
+
+    def consume(self, stop):
+        asyncio.run(self.connected(self.consuming, stop))
+
+    async def connected(self, work, stop):
+        program, clients = self, self.clients
+
+        class Balanced(aio_pika.RobustConnection):
+            """`connect_robust` takes one address: that of a load balancer, which this stands in for."""
+
+            @property
+            def url(self):
+                host, port = program.address() if self.connection_attempt != self.chosen_at else self.chosen
+                self.chosen, self.chosen_at = (host, port), self.connection_attempt
+                return self.given.with_host(host).with_port(port)
+
+            @url.setter
+            def url(self, given):
+                self.given, self.chosen_at = given, None
+
+        account = f"{quote(clients.user, '')}:{quote(clients.password, '')}"
+        url = f"amqp://{account}@localhost/{quote(clients.vhost, '')}?reconnect_interval={RECONNECT_SECONDS}"
+        async with await aio_pika.connect_robust(url, connection_class=Balanced) as connection:
+            channel = await connection.channel()
+            channel.close_callbacks.add(self.closed)
+            queue = await channel.declare_queue(self.flow.queue, durable=True)
+            exchange = channel.default_exchange
+            if self.flow.exchange:
+                exchange = await channel.declare_exchange(self.flow.exchange, "topic", durable=True)
+                await queue.bind(exchange, "#")
+            working = asyncio.create_task(work(channel, exchange, queue, stop))
+            while not stop.is_set() and not working.done():
+                await asyncio.wait([working], timeout=POLL_SECONDS)
+            working.cancel()
+            with suppress(asyncio.CancelledError):
+                await working
+
+    def closed(self, _channel, error):
+        if isinstance(error, aiormq.AMQPChannelError) and any(error.args) and not self.is_outage(error):
+            self.fail("had its channel closed", error)
+
+    async def publishing(self, _channel, exchange, _queue, stop):
+        while not stop.is_set():
+            message = self.ledger.next_message(self.flow)
+            with suppress(*self.INTERRUPTED):
+                sent = aio_pika.Message(message.body, headers=dict(message.headers), **message.properties)
+                await exchange.publish(sent, message.key, timeout=PATIENCE_SECONDS)
+                self.ledger.confirm(self.flow)
+            await asyncio.sleep(PUBLISH_SECONDS)
+
+    async def consuming(self, channel, _exchange, queue, _stop):
+        async def take(delivery):
+            given = {name: getattr(delivery, name) for name in PROPERTIES}
+            given["delivery_mode"] = int(given["delivery_mode"])
+            self.ledger.accepts(self.flow, Message(delivery.routing_key, delivery.body, given, dict(delivery.headers)))
+            with suppress(*self.INTERRUPTED):
+                await delivery.ack()
+
+        await channel.set_qos(PREFETCH)
+        await queue.consume(take)
+        await asyncio.Future()
+
+
+PROGRAMS = {"pika": Pika, "py-amqp": PyAmqp, "aio-pika": AioPika}
+
+
+class OrdinaryClients:
+    def __init__(self, addresses, vhost, user, password, *, api=None, backlog=200, flows=FLOWS, outages=False):
+        """`addresses`: (host, port) pairs, or a function that gives them.
+
+        `api(method, path, document)` is an administrator's, as `LivedIn.api`: with it, a shovel is set up, which needs
+        the plugin. `outages`: the programs also start over while the member that holds a classic queue is down, after
+        its 404 or a cancelled consumer.
+        """
+        self.addresses = addresses if callable(addresses) else lambda: addresses
+        self.vhost, self.user, self.password, self.outages = vhost, user, password, outages
+        self._api, self._backlog = api, backlog
+        self._live = [*flows, *([SHOVEL] if api else [])]
+        self.flows = [*self._live, WAITING]
+        self.queues = [queue for flow in self.flows for queue in flow.queues]
+        self.ledger = Ledger()
+        self._stops = {"publish": threading.Event(), "consume": threading.Event()}
+        self._threads = defaultdict(list)
+
+    def __enter__(self):
+        filler = PyAmqp(self, WAITING)
+        with filler.channel() as channel:
+            for flow in self.flows:
+                _declare(channel, flow)
+            for number in range(self._backlog):
+                self.ledger.sent[BACKLOG].append(message := _varied(number, self.user))
+                filler.send(channel, message)
+        if self._api:
+            uri = f"amqp:///{quote(self.vhost, '')}"
+            shovel = {"src-uri": uri, "src-queue": SHOVEL_IN, "dest-uri": uri, "dest-queue": SHOVEL_OUT}
+            self._api("PUT", f"parameters/shovel/{quote(self.vhost, '')}/ordinary", {"value": shovel})
+        try:
+            for flow, role in itertools.product(self._live, self._stops):
+                self._start(flow, role)
+            self.wait_for_traffic()
+        except BaseException:
+            self.close()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        self.close()
+
+    def wait_for_traffic(self, seconds=PATIENCE_SECONDS):
+        """Until in every flow a message that is published from now on has arrived. Fails if a program did."""
+        marks = {flow.name: len(self.ledger.sent[flow.name]) for flow in self._live}
+
+        def silent():
+            newest = {flow.name: _number(flow, m) for flow in self._live for m in self.ledger.received[flow.name][-1:]}
+            return [name for name, mark in marks.items() if (newest.get(name) or -1) < mark]
+
+        with suppress(AssertionError):
+            wait_until(lambda: self.ledger.failures or not silent(), seconds, "traffic")
+        assert not self.ledger.failures, self.ledger.failures
+        assert not silent(), f"nothing new arrived within {seconds:g} s in {silent()}"
+
+    def finish(self, seconds=30.0):
+        """Stops publishing, and waits so long for every confirmed message, the backlog included."""
+        try:
+            self.wait_for_traffic(seconds)
+        except AssertionError as error:
+            if not self.ledger.failures:
+                self.ledger.failures.append(str(error))
+        stopped_at = time.monotonic()
+        self._stop("publish")
+        self._start(WAITING, "consume")
+        with suppress(AssertionError):
+            wait_until(lambda: not any(map(self.ledger.missing, self.flows)), seconds, "all messages")
+            wait_until(self._is_drained, seconds, "duplicates that wait behind the last message")
+        self.close()
+        return self.ledger.result(self.flows, stopped_at)
+
+    def close(self):
+        for role in self._stops:
+            self._stop(role)
+
+    def _is_drained(self):
+        with suppress(amqp.AMQPError, OSError), PyAmqp(self, WAITING).channel() as channel:
+            return not any(channel.queue_declare(queue, passive=True).message_count for queue in self.queues)
+        return False
+
+    def _start(self, flow, role):
+        program = PROGRAMS[flow.library](self, flow)
+        thread = threading.Thread(target=program.run, args=(role, self._stops[role]), name=flow.name, daemon=True)
+        self._threads[role].append(thread)
+        thread.start()
+
+    def _stop(self, role):
+        self._stops[role].set()
+        deadline = time.monotonic() + PATIENCE_SECONDS
+        for thread in self._threads.pop(role, ()):
+            thread.join(max(0.0, deadline - time.monotonic()))
+            if thread.is_alive():
+                self.ledger.failures.append(f"{thread.name} hangs, and did not cease to {role}")
