@@ -13,6 +13,7 @@ it, and a cancelled consumer stays cancelled. aio-pika does whatever `connect_ro
 
 import asyncio
 import itertools
+import random
 import re
 import threading
 import time
@@ -363,20 +364,19 @@ class AioPika(Program):
         asyncio.run(self.connected(self.consuming, stop))
 
     async def connected(self, work, stop):
-        program, clients = self, self.clients
+        clients = self.clients
 
         class Balanced(aio_pika.RobustConnection):
             """`connect_robust` takes one address: that of a load balancer, which this stands in for."""
 
             @property
             def url(self):
-                host, port = program.address() if self.connection_attempt != self.chosen_at else self.chosen
-                self.chosen, self.chosen_at = (host, port), self.connection_attempt
+                host, port = random.choice(clients.addresses())
                 return self.given.with_host(host).with_port(port)
 
             @url.setter
             def url(self, given):
-                self.given, self.chosen_at = given, None
+                self.given = given
 
         account = f"{quote(clients.user, '')}:{quote(clients.password, '')}"
         url = f"amqp://{account}@localhost/{quote(clients.vhost, '')}?reconnect_interval={RECONNECT_SECONDS}"
