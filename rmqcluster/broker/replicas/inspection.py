@@ -16,6 +16,7 @@ with the very same code.
 - Replicas of streams: the counters of `osiris`.
 - Messages: the counters of the queue's leader, up to 5 s old; `limit` only where publishers are refused beyond it.
 - Dead letters: a queue with a message TTL and a dead-letter exchange is taken for a delay queue, as Celery's are.
+- Mirrors: only synchronised ones hold all messages. RabbitMQ 4 has none, nor the function that lists them.
 - Queues: `list` and `list_down` together have those of nodes that are down as well, some of them twice (3.10 to
   4.3). Exclusive queues are left out.
 """
@@ -25,6 +26,7 @@ from typing import Any
 
 from rmqcluster.broker.definitions import leftovers
 from rmqcluster.broker.erlang import quoted
+from rmqcluster.core.queues import on_purpose
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
 
@@ -87,7 +89,7 @@ Number = fun(Get) -> case catch Get() of N when is_number(N) -> N; _ -> null end
 {[Replica(Row, At) || {Row, At} <- Positions],
  [{Role, Name, Offset(Role, C), maps:get(offset, C, -1)} || {{Role, Name}, C} <- maps:to_list(Streams),
      Role =:= osiris_writer orelse Role =:= osiris_replica],
- [{Name, {Ready, Bytes(Name)}} || {Name, Ready, _, All, _} <- Counts, All > 0],
+ [{Name, {Ready, Unacked, Bytes(Name)}} || {Name, Ready, Unacked, All, _} <- Counts, All > 0],
  [[disk, Number(fun rabbit_disk_monitor:get_disk_free/0), Number(fun rabbit_disk_monitor:get_disk_free_limit/0)],
   [memory, Number(fun vm_memory_monitor:get_process_memory/0), Number(fun vm_memory_monitor:get_memory_limit/0)]]}.
 """
@@ -154,8 +156,16 @@ Limit = fun(Q) -> case Text(Q, <<"overflow">>) of
     _ -> null end end,
 Messages = fun(Q, Node) ->
     Name = amqqueue:get_name(Q),
-    {Ready, Bytes} = maps:get({Node, Name}, Held, {0, 0}),
+    {Ready, _, Bytes} = maps:get({Node, Name}, Held, {0, 0, 0}),
     [Ready, Bytes, Limit(Q), lists:member(Name, Graves) andalso not Delays(Q)] end,
+IsMirrored = fun(Q) -> case catch amqqueue:get_sync_slave_pids(Q) of
+    Mirrors when is_list(Mirrors) -> lists:any(fun(Mirror) -> lists:member(node(Mirror), Running) end, Mirrors);
+    _ -> false end end,
+ByName = fun(Q, Node) -> #{unacknowledged => element(2, maps:get({Node, amqqueue:get_name(Q)}, Held, {0, 0, 0})),
+    auto_delete => amqqueue:is_auto_delete(Q), mirrored => IsMirrored(Q)} end,
+OnPurpose = maps:from_list([{VHost, [Name || Name <- Names, is_binary(Name)]}
+    || Mark <- [rabbit_runtime_parameters:value_global(%(on_purpose)s)], is_list(Mark),
+    {VHost, Names} <- Mark, is_binary(VHost), is_list(Names)]),
 Reconciles = application:get_env(rabbit, quorum_membership_reconciliation_enabled, false) =:= true,
 Facts = fun(Leading, Known, Name, Listed) ->
     {Leader, Reached} = case Leading of #{Name := {_, Node, Index}} -> {Node, Index}; _ -> {null, none} end,
@@ -185,12 +195,17 @@ base64:encode(iolist_to_binary(rabbit_json:encode(#{members => Members, running 
     drained => [N || N <- Running, rabbit_maintenance:is_being_drained_local_read(N)],
     backup_at => case catch proplists:get_value(<<"at">>, rabbit_runtime_parameters:value_global(rmqcluster_backup)) of
         BackupAt when is_integer(BackupAt), BackupAt >= 0, BackupAt < 1.0e11 -> BackupAt; _ -> null end,
+    on_purpose => OnPurpose,
     room => [[Node | One] || {Node, _, _, _, Room} <- Second, One <- Room],
-    queues => [Found ++ Messages(Q, lists:nth(5, Found)) ++ [Behind(Q)]
+    queues => [Found ++ Messages(Q, lists:nth(5, Found)) ++ [Behind(Q), ByName(Q, lists:nth(5, Found))]
         || Q <- Queues, amqqueue:get_exclusive_owner(Q) =:= none, Found <- Row(Q)]}))).
 """
 
-EXPRESSION = _EXPRESSION % {"on_node": quoted(_ON_NODE), "leftovers": leftovers.EXPRESSION}
+EXPRESSION = _EXPRESSION % {
+    "on_node": quoted(_ON_NODE),
+    "leftovers": leftovers.EXPRESSION,
+    "on_purpose": on_purpose.PARAMETER,
+}
 
 
 def parse(answer: object, node: str) -> QueueReport:
@@ -201,7 +216,8 @@ def parse(answer: object, node: str) -> QueueReport:
         rows = answer["queues"]
         if not isinstance(rows, Sequence):
             raise TypeError("no list of queues")
-        queues = {(facts.vhost, facts.name): facts for facts in map(_facts, rows)}
+        mark = answer.get("on_purpose")
+        queues = {(facts.vhost, facts.name): facts for facts in (_facts(row, mark) for row in rows)}
         rooms = {
             f"{kind} {node}": (now, limit) for node, kind, now, limit in answer["room"] if None not in (now, limit)
         }
@@ -220,13 +236,14 @@ def parse(answer: object, node: str) -> QueueReport:
         raise CommandFailed(f"the broker of {node} reported its queues in an unknown form: {error}") from error
 
 
-def _facts(row: Sequence[Any]) -> QueueFacts:
-    """The expression answers with the fields of `QueueFacts` in their order, and last the replicas that lag."""
-    vhost, name, kind, durable, leader, members, online, caught_up, *more, lagging = row
+def _facts(row: Sequence[Any], mark: object) -> QueueFacts:
+    """A row has the first fields of `QueueFacts` in their order, the replicas that lag, and more fields by name."""
+    vhost, name, kind, durable, leader, members, online, caught_up, *more, lagging, by_name = row
     replicas = _names(members), _names(online), _names(caught_up)
     more.append(frozenset((node, index) for node, index, _ in lagging if node in members))
     more.append(frozenset(node for node, _, live in lagging if node in members and not live))
-    return QueueFacts(vhost, name, QueueKind(kind), durable, leader, *replicas, *more)
+    named = {**by_name, "on_purpose": on_purpose.is_classic_on_purpose(mark, vhost, name)}
+    return QueueFacts(vhost, name, QueueKind(kind), durable, leader, *replicas, *more, **named)
 
 
 def _names(value: object) -> frozenset[str]:

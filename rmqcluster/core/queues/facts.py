@@ -66,6 +66,10 @@ class QueueFacts:
     unresponsive: frozenset[str] = frozenset()  # those of them that did not answer, or as leader committed nothing
     stuck: frozenset[str] = frozenset()  # replicas on running members that stood still over several inspections
     stays_leaderless: bool = False  # for LASTING_SECONDS, though a majority of its members runs
+    unacknowledged: int = 0
+    auto_delete: bool = False
+    mirrored: bool = False  # a classic queue of RabbitMQ 3 with a synchronised mirror
+    on_purpose: bool = False  # the operator has marked it as needing no second copy
 
     @property
     def label(self) -> str:

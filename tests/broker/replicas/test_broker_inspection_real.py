@@ -1,9 +1,17 @@
 """A real broker: what one inspection finds beyond the counters."""
 
+import json
+import os
+
 import pytest
 from broker_rig import rigs
 from support import PATIENCE_SECONDS, wait_until
 from test_broker_upkeep_real import USER, channel, declare
+
+from rmqcluster.broker.version import as_numbers, find_scripts
+from rmqcluster.core.model import Purpose
+from rmqcluster.core.queues import on_purpose, single_copies
+from rmqcluster.core.records import Boot
 
 pytestmark = pytest.mark.broker
 
@@ -39,3 +47,28 @@ def test_hanging_replicas_and_dead_letter_queues_are_found():
             evaluate(f"sys:suspend({process}), {then}")
             wait_until(lambda: "work" in having("unresponsive"), PATIENCE_SECONDS, f"{process} is found to hang")
             evaluate(f"sys:resume({process})")
+
+
+@pytest.mark.slow
+def test_a_synchronised_mirror_is_a_second_copy():
+    if as_numbers(find_scripts(os.environ).version) >= (4,):
+        pytest.skip("RabbitMQ 4 has no mirrored queues")
+    with rigs(2) as [first, second]:
+
+        def single():
+            return single_copies.count(first.ctl.replicas.queues()).largest
+
+        first.start_ready()
+        second.start_ready(Boot(Purpose.JOIN, "c1", first.settings.node))
+        first.ctl.run("rabbitmqctl", "eval", USER, deadline_seconds=PATIENCE_SECONDS)
+        with channel(first) as on:
+            for name in ("early", "late", "plain", "marked"):
+                declare(on, name, "classic")
+            on.queue_purge("early")
+            on.basic_publish("", "late", b"from before the mirror")
+        policy = {"vhost": "/fog", "name": "ha", "pattern": "early|late", "definition": {"ha-mode": "all"}}
+        mark = {"name": on_purpose.PARAMETER, "value": {"/fog": ["mark*"]}}
+        first.ctl.import_definitions(json.dumps({"policies": [policy], "global_parameters": [mark]}).encode())
+        wait_until(lambda: set(single()) == {"/fog late", "/fog plain"}, 60, "only the empty queue is synchronised")
+        second.stop()
+        wait_until(lambda: "/fog early" in single(), 60, "its mirror is missed")

@@ -41,7 +41,7 @@ class Tools:
 
     def eval_json(self, expression: str, *, deadline_seconds: float) -> object:
         if expression == inspection.EXPRESSION:
-            row = ["/", "q", "quorum", True, self.leader, *([sorted(self.replicas)] * 3), None, False, *HELD]
+            row = ["/", "q", "quorum", True, self.leader, *([sorted(self.replicas)] * 3), None, False, *HELD, {}]
             nodes = {"members": sorted(self.members), "running": sorted(self.running & self.members), "drained": []}
             nodes |= {"room": [], "provisioned": ["", []]}
             return {**nodes, "queues": [row]}
@@ -196,18 +196,19 @@ def test_only_mnesia_is_told_to_boot_alone(version: str | None, steps: Sequence[
 
 
 ROW = ["/fog", 'q"\\é', "quorum", True, A, [A, B], [A, B], [A], 1, False, 7, 70, 9, True, [[B, 4, False], [C, 4, True]]]
+ROW.append({"unacknowledged": 2, "auto_delete": False, "mirrored": False})
 NODES = {"members": [A, B], "running": [A], "drained": [B], "room": [[A, "disk", 5, 1.5], [A, "memory", None, 2]]}
 NODES["provisioned"] = ["s", [["queue", "/fog", "q"]]]
 
 
 def test_an_answer_is_read_once_per_queue() -> None:
     """A queue that is listed as there and as down is one queue."""
-    read = inspection.parse({**NODES, "queues": [ROW, ROW]}, A)
+    read = inspection.parse({**NODES, "queues": [ROW, ROW], "on_purpose": {"/fog": ["q*"]}}, A)
 
     both = frozenset({A, B})
     facts = QueueFacts("/fog", 'q"\\é', QueueKind.QUORUM, True, A, both, both, frozenset({A}), 1)
     made = frozenset({("queue", "/fog", "q")})
-    facts = replace(facts, messages=7, size_bytes=70, limit=9, dead_letters=True)
+    facts = replace(facts, messages=7, size_bytes=70, limit=9, dead_letters=True, unacknowledged=2, on_purpose=True)
     facts = replace(facts, behind=frozenset({(B, 4)}), unresponsive=frozenset({B}))
     assert read == QueueReport(
         (facts,), both, frozenset({A}), frozenset({B}), {f"disk {A}": (5, 1.5)}, provisioned=("s", made)

@@ -1,0 +1,46 @@
+"""The durable queues that are lost with one member's disk. Pure."""
+
+from dataclasses import dataclass
+
+from rmqcluster.core.queues.facts import QueueFacts, QueueReport
+from rmqcluster.text import printable
+
+HELPER_PREFIX = "rmqcluster."
+NAMED_MAX = 4
+LABEL_CHARACTERS = 80  # they travel in every announcement
+
+
+@dataclass(frozen=True, slots=True)
+class SingleCopies:
+    """Of all virtual hosts. Queues that are marked count in `on_purpose` alone."""
+
+    queues: int = 0
+    classic: int = 0  # the others are quorum queues and streams with one replica
+    messages: int = 0  # ready or unacknowledged
+    uncounted: int = 0  # queues that are down, whose messages are missing from that sum
+    on_purpose: int = 0
+    largest: tuple[str, ...] = ()  # "shop mail"
+
+
+def has_one_copy(queue: QueueFacts) -> bool:
+    """Queues that are not meant to last are left out: transient and auto-delete ones, and our own empty helpers."""
+    if not queue.durable or queue.auto_delete or (queue.name.startswith(HELPER_PREFIX) and not _held(queue)):
+        return False
+    return len(queue.members) == 1 if queue.is_replicated else not queue.mirrored
+
+
+def count(report: QueueReport) -> SingleCopies:
+    single = [queue for queue in report.queues if has_one_copy(queue)]
+    unmarked = sorted((queue for queue in single if not queue.on_purpose), key=lambda q: (-_held(q), q.label))
+    return SingleCopies(
+        queues=len(unmarked),
+        classic=sum(not queue.is_replicated for queue in unmarked),
+        messages=sum(map(_held, unmarked)),
+        uncounted=sum(queue.leader not in report.running for queue in unmarked),
+        on_purpose=len(single) - len(unmarked),
+        largest=tuple(printable(queue.label, LABEL_CHARACTERS) for queue in unmarked[:NAMED_MAX]),
+    )
+
+
+def _held(queue: QueueFacts) -> int:
+    return queue.messages + queue.unacknowledged
