@@ -21,6 +21,7 @@ from rmqcluster.core.disk import Stage as Stage
 from rmqcluster.core.founding_facts import Founding
 from rmqcluster.core.operations import Operation
 from rmqcluster.core.queues.facts import QueueReport
+from rmqcluster.core.queues.single_copies import SingleCopies
 from rmqcluster.core.remarks import Blocker, Code, Hold, QueueNote
 
 T = TypeVar("T")
@@ -128,6 +129,7 @@ class Announcement:
     adopting: bool = False  # its disk waits for the operator's consent to the adoption
     tls: TlsState | None = None  # None without TLS
     answers: bool | None = None  # does its ready broker answer its supervisor? None unknown
+    single_copies: SingleCopies | None = None  # of the lease holder. No note: older releases would be degraded by it
 
     @property
     def has_identity(self) -> bool:

@@ -11,6 +11,7 @@ from rmqcluster.core.certificates import TlsState
 from rmqcluster.core.hosts import own_address
 from rmqcluster.core.model import Announcement, BrokerPhase, ChangeNote, Claim, DiskKind, Lease, NameOwner, Record, View
 from rmqcluster.core.operations import Operation, OperationKind
+from rmqcluster.core.queues.single_copies import SingleCopies
 from rmqcluster.text import TEXT_LIMIT, is_node_name, printable
 
 NAMES_LIMIT = 256  # members of one cluster, with room for other nodes
@@ -123,6 +124,7 @@ def _announced(held: str | None, held_kind: str | None = None, **fields: Any) ->
 
 _short = each(partial(text, characters=200))
 _remarks = each(partial(text, characters=REMARK_LIMIT), REMARKS_LIMIT)
+_single_copies = record(SingleCopies, {number: "queues classic messages uncounted on_purpose", _short: "largest"})
 _ANNOUNCEMENT = record(
     _announced,
     {
@@ -147,6 +149,7 @@ _ANNOUNCEMENT = record(
         _remarks: "notes findings",
         _short: "hosts notes_kinds findings_kinds",
         record(TlsState, {word: "mode", maybe(number): "certificate_days ca_days"}): "tls",
+        _single_copies: "single_copies",
         lambda value: frozenset(_short(value)): "whole flags operations",
     },
 )
