@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from rmqcluster.broker.definitions.reading import Definitions, identity
 from rmqcluster.broker.definitions.support import MIRRORING
 from rmqcluster.broker.version import as_numbers
+from rmqcluster.core.queues import on_purpose
 from rmqcluster.text import printable
 
 _CLOSE = 0.8  # how alike two names are if one is a typo of the other
@@ -158,6 +159,8 @@ def _place(section: str, index: int, row: Row) -> str:
 def _of_fields(section: str, row: Row) -> Iterator[str]:
     yield from _of_values(row, _FIELDS[section])
     yield from (f'has no "{name}"; add it' for name in _REQUIRED.get(section, ()) if name not in row)
+    if section == "global_parameters" and row.get("name") == on_purpose.PARAMETER:
+        yield from _of_values(row, {"value": _Shape(on_purpose.FORM, on_purpose.is_well_formed)})
     if section == "queues":
         for name in row:
             if name in _ARGUMENTS[section]:
