@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
+from rmqcluster.core.queues.on_purpose import is_classic_on_purpose
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.status.format import short_name
@@ -11,7 +12,7 @@ from rmqcluster.status.format import short_name
 COLUMNS = (
     *("vhost", "name", "type", "leader", "node", "members", "online", "durable", "exclusive", "consumers"),
     *("messages_ready", "messages_unacknowledged", "messages_details.rate"),
-    *("arguments", "effective_policy_definition"),
+    *("arguments", "effective_policy_definition", "auto_delete", "synchronised_slave_nodes"),
 )
 PATH = f"/api/queues?columns={','.join(COLUMNS)}"
 NAMED_MAX = 5
@@ -43,6 +44,9 @@ class Queue:
     consumers: int | None
     growth_per_second: float | None
     ring_buffer: bool = False  # declared to keep only its newest messages, so it needs no consumer
+    auto_delete: bool = False
+    mirrors: tuple[str, ...] = ()  # of a classic queue of RabbitMQ 3: those that are synchronised
+    on_purpose: bool = False  # marked as needing no second copy
 
     @property
     def problem(self) -> str:
@@ -58,7 +62,7 @@ class Queue:
             yield Problem.LEADERLESS, "no leader: its replicas elect one"
         if away:
             yield Problem.UNDER_REPLICATED, f"no replica runs on {away}"
-        if self.durable and len(self.replicas) == 1:
+        if self.durable and len(self.replicas) == 1 and not (self.auto_delete or self.mirrors or self.on_purpose):
             where = short_name(self.replicas[0])
             yield Problem.SINGLE_REPLICA, f"one copy only: it stands still, or is lost, with {where}"
         if self.consumers == 0 and self.unacknowledged:
@@ -67,12 +71,12 @@ class Queue:
             yield Problem.GROWING, f"grows by {self.growth_per_second:.3g} messages/s, and has no consumer"
 
 
-def queues_of(answer: object) -> list[Queue]:
+def queues_of(answer: object, mark: object = None) -> list[Queue]:
     """In the order of their names. Exclusive ones end with their connection and are left out.
 
-    Raises BrokerUnavailable for what is not a list of queues.
+    `mark` is that of `is_classic_on_purpose`. Raises BrokerUnavailable for what is not a list of queues.
     """
-    found = [_queue(row) for row in queue_rows(answer) if row.get("exclusive") is not True]
+    found = [_queue(row, mark) for row in queue_rows(answer) if row.get("exclusive") is not True]
     return sorted(found, key=lambda queue: (queue.vhost, queue.name))
 
 
@@ -97,12 +101,12 @@ def queue_rows(answer: object) -> Iterable[Mapping[str, object]]:
         yield row
 
 
-def _queue(row: Mapping[str, object]) -> Queue:
+def _queue(row: Mapping[str, object], mark: object) -> Queue:
     """Whatever has another type than expected is unknown."""
     leader = row.get("leader", row.get("node"))
     nodes = (str(leader),) if isinstance(leader, str) else ()
     members, online = row.get("members"), row.get("online")
-    details = row.get("messages_details")
+    details, mirrors = row.get("messages_details"), row.get("synchronised_slave_nodes")
     rate = details.get("rate") if isinstance(details, Mapping) else None
     return Queue(
         vhost=str(row["vhost"]),
@@ -117,6 +121,9 @@ def _queue(row: Mapping[str, object]) -> Queue:
         consumers=_count(row.get("consumers")),
         growth_per_second=float(rate) if isinstance(rate, int | float) else None,
         ring_buffer=_is_ring_buffer(row),
+        auto_delete=row.get("auto_delete") is True,
+        mirrors=tuple(sorted(map(str, mirrors))) if isinstance(mirrors, list) else (),
+        on_purpose=is_classic_on_purpose(mark, str(row["vhost"]), str(row["name"])),
     )
 
 

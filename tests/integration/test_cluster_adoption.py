@@ -128,7 +128,7 @@ def test_a_hand_made_cluster_is_adopted_unharmed_and_leaves_with_its_messages(ma
         assert {"admin", USER} <= users - {"guest"} == users
         assert replicas(cluster)["short"] == 3
         assert not any(cluster.marker(number)["adopting"] for number in cluster.numbers)
-        assert "more are not shown" in cluster.asked(1, "queues").stderr
+        assert {"short", "targeted"} <= {row["name"] for row in json.loads(cluster.ask(1, "queues", "--json"))}
         assert "nothing to do" in cluster.ask(3, "adopt")
 
         for number in (2, 3):  # RabbitMQ's check waits for ever on a queue with one replica

@@ -1,6 +1,5 @@
 """`queues`: each queue with its replicas, messages and consumers, and what is wrong with it."""
 
-from contextlib import suppress
 from dataclasses import asdict
 
 import click
@@ -12,15 +11,12 @@ from rmqcluster.commands import from_member
 from rmqcluster.control import guards
 from rmqcluster.control.request import OperationRequest, refuse
 from rmqcluster.core.adoption import NOT_ADOPTED, is_pending
-from rmqcluster.core.model import StoreView
 from rmqcluster.core.operations import OperationKind
-from rmqcluster.errors import BrokerUnavailable, StoreUnavailable
-from rmqcluster.operate.management import ask_a_broker
+from rmqcluster.errors import StoreUnavailable
+from rmqcluster.operate.queue_listing import list_queues
 from rmqcluster.status.format import short_name, shown
-from rmqcluster.status.queue_problems import PATH, Queue, queues_of
+from rmqcluster.status.queue_problems import Queue
 
-READ_SECONDS = 10.0
-TOTAL_PATH = "/api/overview?disable_stats=true&columns=object_totals.queues"
 NAME_CHARACTERS = 80
 COLUMNS = ("QUEUE", "TYPE", "LEADER", "REPLICAS", "READY", "UNACKED", "CONSUMERS", "PROBLEM")
 
@@ -32,7 +28,8 @@ COLUMNS = ("QUEUE", "TYPE", "LEADER", "REPLICAS", "READY", "UNACKED", "CONSUMERS
 def queues(session: Session, problems: bool, repair: bool, as_json: bool) -> int:
     """Queues, streams included: where their replicas run, what waits in them, who consumes, what is wrong.
 
-    Counted by a broker in the last seconds; queues of virtual hosts that were not provisioned are not seen.
+    Counted by a broker in the last seconds, in every virtual host. Without MQ_ADMIN_USER and its password, only
+    the provisioned virtual hosts are seen.
     """
     if repair:
         return _repair(session, Mode(yes=True, follow=True, as_json=as_json))
@@ -42,7 +39,8 @@ def queues(session: Session, problems: bool, repair: bool, as_json: bool) -> int
         view = None  # the brokers can tell without it
     if view and is_pending(view.announcements.values()):
         refuse(from_member(NOT_ADOPTED))
-    found = queues_of(ask_a_broker(session, view, PATH, READ_SECONDS))
+    listing = list_queues(session, view)
+    found = listing.queues
     chosen = [one for one in found if one.problem or not problems]
     if as_json:
         echo_json([asdict(one) | {"problem": one.problem} for one in chosen])
@@ -50,19 +48,11 @@ def queues(session: Session, problems: bool, repair: bool, as_json: bool) -> int
         echo([COLUMNS, *map(_cells, chosen)])
     else:
         click.echo(f"none of {len(found)} queues has a problem" if problems else "there are no queues to show")
-    if (unseen := (_total(session, view) or 0) - len(found)) > 0:
+    if listing.unseen:
         words = "in virtual hosts that the definitions file does not name, or were declared just now"
-        click.echo(f"{unseen} more are not shown: they are {words}", err=True)
+        fix = "To see all, set MQ_ADMIN_USER and MQ_ADMIN_PASS_FILE to an account that the brokers accept"
+        click.echo(f"{listing.unseen} more are not shown: they are {words}. {fix}", err=True)
     return 0
-
-
-def _total(session: Session, view: StoreView | None) -> int | None:
-    """Of all virtual hosts, also those in which the supervisors' account has no rights."""
-    with suppress(BrokerUnavailable):
-        match ask_a_broker(session, view, TOTAL_PATH, READ_SECONDS):
-            case {"object_totals": {"queues": int(count)}}:
-                return count
-    return None
 
 
 def _repair(session: Session, mode: Mode) -> int:

@@ -1,0 +1,53 @@
+"""The queues of every virtual host, without a change to anybody's rights."""
+
+from contextlib import suppress
+from dataclasses import dataclass
+
+from rmqcluster.config.settings import Account, Rights
+from rmqcluster.core.model import StoreView
+from rmqcluster.core.queues import on_purpose
+from rmqcluster.errors import BrokerUnavailable
+from rmqcluster.operate.management import ask_a_broker
+from rmqcluster.operate.session import Session
+from rmqcluster.status.queue_problems import PATH, Queue, queue_rows, queues_of
+
+READ_SECONDS = 10.0
+TOTAL_PATH = "/api/overview?disable_stats=true&columns=object_totals.queues"
+PARAMETERS_PATH = "/api/global-parameters"
+
+
+@dataclass(frozen=True, slots=True)
+class QueueListing:
+    queues: list[Queue]
+    unseen: int  # in virtual hosts that only an administrator sees
+
+
+def list_queues(session: Session, view: StoreView | None) -> QueueListing:
+    """RabbitMQ shows an administrator every virtual host, and the monitoring account those in which it has rights.
+
+    Raises BrokerUnavailable.
+    """
+    admin = next((account for account in session.settings.accounts if account.rights is Rights.ADMINISTRATOR), None)
+    rows = list(queue_rows(ask_a_broker(session, view, PATH, READ_SECONDS, prefer=admin)))
+    parameters = _global_parameters(session, view, admin) if admin else None
+    if parameters is None:
+        return QueueListing(queues_of(rows), max(0, _total(session, view) - len(rows)))
+    return QueueListing(queues_of(rows, parameters.get(on_purpose.PARAMETER)), 0)
+
+
+def _global_parameters(session: Session, view: StoreView | None, admin: Account) -> dict[object, object] | None:
+    """None if the brokers do not accept the administrator."""
+    with suppress(BrokerUnavailable):
+        rows = ask_a_broker(session, view, PARAMETERS_PATH, READ_SECONDS, prefer=admin)
+        if isinstance(rows, list):
+            return {row.get("name"): row.get("value") for row in rows if isinstance(row, dict)}
+    return None
+
+
+def _total(session: Session, view: StoreView | None) -> int:
+    """Of all virtual hosts, exclusive queues included; 0 if no broker tells."""
+    with suppress(BrokerUnavailable):
+        match ask_a_broker(session, view, TOTAL_PATH, READ_SECONDS):
+            case {"object_totals": {"queues": int(count)}}:
+                return count
+    return 0
