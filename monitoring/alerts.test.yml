@@ -226,3 +226,31 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 8m
         exp_samples: [{labels: '{alertname="RabbitMQTaskDatabaseLost"}', value: 1}]
+
+  - name: Classic queues are converted after a while, and the lease moves meanwhile
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rmqcluster", instance="a"}', values: 1x90}
+      - {series: 'rmqcluster_size{instance="a"}', values: 3x90}
+      - {series: 'rmqcluster_queues_single_copy{instance="a"}', values: 2x29 stale 2x39 0x19}
+      - {series: 'rmqcluster_queues_single_copy_messages{instance="a"}', values: 2500000x70 0x19}
+    alert_rule_test:
+      - {alertname: RabbitMQQueuesWithOneCopy, eval_time: 55m, exp_alerts: []}
+      - alertname: RabbitMQQueuesWithOneCopy
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: 2 durable queues have one copy only, with 2500000 messages
+              description: "They are lost with one member's disk. Which ones: rmqcluster status. To replicate them: rmqcluster convert --all --plan"
+              runbook: docs/monitoring.md#queues-with-one-copy
+      - {alertname: RabbitMQQueuesWithOneCopy, eval_time: 80m, exp_alerts: []}
+
+  - name: A cluster of one member has one copy of everything
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rmqcluster", instance="a"}', values: 1x70}
+      - {series: 'rmqcluster_size{instance="a"}', values: 1x70}
+      - {series: 'rmqcluster_queues_single_copy{instance="a"}', values: 9x70}
+    alert_rule_test:
+      - {alertname: RabbitMQQueuesWithOneCopy, eval_time: 65m, exp_alerts: []}

@@ -78,6 +78,18 @@ groups:
           description: "A member is away, or a replica does not start. The cause: rmqcluster status"
           runbook: docs/failure-cases.md#a-host-or-container-is-lost
 
+      # With one member, no queue can have a second copy.
+      - alert: RabbitMQQueuesWithOneCopy
+        expr: max(max_over_time(rmqcluster_queues_single_copy[5m])) > 0 and max(rmqcluster_size) > 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $value }} durable queues have one copy only
+            {{- with query "max(rmqcluster_queues_single_copy_messages)" }}, with {{ . | first | value | printf "%.0f" }} messages{{ end }}
+          description: "They are lost with one member's disk. Which ones: rmqcluster status. To replicate them: rmqcluster convert --all --plan"
+          runbook: docs/monitoring.md#queues-with-one-copy
+
       - alert: RabbitMQMemberHeld
         expr: max by (node) (rmqcluster_member_held) == 1
         for: 1m

@@ -20,6 +20,11 @@ def _alarms(status: Status, mine: Snapshot | None) -> Value:
     return None if mine.observation.view is None else len(mine.observation.view.alarms)
 
 
+def _single_copy_messages(status: Status, _: Snapshot | None) -> Value:
+    counted = status.single_copies
+    return None if counted is None or counted.uncounted else counted.messages
+
+
 def _with_redis(read: Callable[[Status], Value]) -> ReadOfCluster:
     """Unknown without a reading of Redis."""
     return lambda status, _: read(status) if status.redis_reachable else None
@@ -96,6 +101,10 @@ OF_CLUSTER: tuple[tuple[str, str, ReadOfCluster], ...] = (
      lambda status, _: len(status.versions) or None),
     ("rmqcluster_feature_flags_pending", "Feature flags of the members' series that wait for `finalize`.",
      lambda status, _: None if status.pending_flags is None else len(status.pending_flags)),
+    ("rmqcluster_queues_single_copy", "Durable queues with one copy in all vhosts, unless marked as on purpose.",
+     lambda status, _: None if status.single_copies is None else status.single_copies.queues),
+    ("rmqcluster_queues_single_copy_messages", "Their messages, ready or unacknowledged; unknown while one is down.",
+     _single_copy_messages),
 )
 SINGLE: tuple[tuple[str, str, Read], ...] = (
     ("rmqcluster_broker_ready", "Is my own broker up?",

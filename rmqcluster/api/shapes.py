@@ -2,6 +2,7 @@
 
 from rmqcluster.core.bus_peers import BusPeer
 from rmqcluster.core.operations import OperationKind
+from rmqcluster.core.queues.single_copies import SingleCopies
 from rmqcluster.core.records import Event
 from rmqcluster.status.model import MemberStatus, OperationStatus, Verdict
 from rmqcluster.status.queue_problems import Problem
@@ -27,6 +28,7 @@ STATUS = {
     "operation": OperationStatus | None,
     "change": str | None,
     "lacking": str,
+    "single_copies": SingleCopies | None,
 }
 HISTORY = [Event]
 DISK = {"cluster_id": str | None, "generation": int | None, "generations": dict[str, int]}

@@ -13,6 +13,7 @@ from typing import Any
 
 from rmqcluster.core.model import Announcement, Policy, StoreView, View
 from rmqcluster.core.operations import OperationKind
+from rmqcluster.core.queues.single_copies import SingleCopies
 from rmqcluster.core.records import STOPPING, Moved, Past
 from rmqcluster.core.remarks import QueueNote
 from rmqcluster.errors import ExitCode
@@ -147,6 +148,7 @@ class Status:
     queue_notes: tuple[QueueNote, ...] = ()
     redis_trouble: str = ""  # why Redis is not reachable
     redis_fix: str = ""
+    single_copies: SingleCopies | None = None
 
     @property
     def exit_code(self) -> ExitCode:
@@ -172,6 +174,7 @@ class Status:
 
     def as_json(self) -> dict[str, object]:
         """The contract's JSON: these keys, this order, unknown as null."""
+        single = self.single_copies
         return {
             "verdict": self.verdict.value,
             "reasons": list(self.reasons),
@@ -193,4 +196,5 @@ class Status:
             "operation": asdict(self.operation) if self.operation else None,
             "change": self.change,
             "lacking": self.lacking,
+            "single_copies": single and asdict(single) | {"largest": list(single.largest)},
         }

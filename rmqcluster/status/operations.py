@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from rmqcluster.core.model import Announcement, BrokerPhase
 from rmqcluster.core.operations import KINDS, in_words
 from rmqcluster.core.records import OLD_DISK
-from rmqcluster.core.remarks import BlockerKind
+from rmqcluster.core.remarks import BlockerKind, NoteKind
 from rmqcluster.status.format import clock, duration, names, shown
 from rmqcluster.status.members import known_views
 from rmqcluster.status.model import MemberStatus
@@ -126,13 +126,15 @@ def uninspected(picture: Picture) -> Iterator[Note]:
 
 
 def queues(picture: Picture) -> Iterator[Note]:
-    """The result of the last queue inspection. A deliberate single replica is shown, and degrades nothing."""
+    """The result of the last queue inspection."""
     everybody = all(member.proven for member in picture.members)
     by_itself = picture.operation is None and everybody and not picture.alarms
     notes = picture.coordinator.notes if picture.coordinator is not None else ()
     age = picture.inspected_seconds
     is_fresh = age is not None and age <= INSPECTED_SECONDS
     for note in notes:
+        if note.kind is NoteKind.SINGLE_REPLICA and picture.single_copies is not None:
+            continue  # it is for older releases; `single_copies` says more
         command = note.do
         if note.kind.disruptive and not (everybody and is_fresh):
             command = "check these queues again once all members are back" if is_fresh else ""

@@ -7,6 +7,7 @@ from rmqcluster.core.hosts import host_name
 from rmqcluster.core.model import Announcement, BrokerPhase, ChangeNote, DiskKind
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.queues.facts import LASTING_SECONDS
+from rmqcluster.core.queues.single_copies import SingleCopies
 from rmqcluster.core.versions import pending_flags
 from rmqcluster.status.format import name, short_name, shown
 from rmqcluster.status.members import describe_members, known_views
@@ -187,6 +188,11 @@ class Picture:
         """The member whose inspection of the queues counts: the lease holder."""
         store = self.sources.store
         return store.announcements.get(store.lease.node) if store is not None and store.lease is not None else None
+
+    @property
+    def single_copies(self) -> SingleCopies | None:
+        """None before the first inspection, and while a member of an older release holds the lease."""
+        return self.coordinator.single_copies if self.coordinator is not None else None
 
     @property
     def inspected_seconds(self) -> float | None:

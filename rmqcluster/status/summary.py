@@ -11,7 +11,7 @@ from rmqcluster.core.operations import in_words
 from rmqcluster.core.records import Moved
 from rmqcluster.status import absence as absence
 from rmqcluster.status import checks as checks
-from rmqcluster.status import notices
+from rmqcluster.status import notices, single_copies
 from rmqcluster.status import operations as acts
 from rmqcluster.status.checks import store_trouble
 from rmqcluster.status.format import duration, in_full, name, names, short_name, shown
@@ -105,6 +105,7 @@ def summarise(sources: Sources) -> Status:
         found = [replace(note, next="") if note.by_monitor else note for note in found]
     bad = [note for note in found if not note.harmless] or list(acts.uninspected(picture))
     verdict = _verdict(picture, bool(bad))
+    found += single_copies.notes(picture, verdict is Verdict.HEALTHY)
     record = store.record if store else None
     return Status(
         verdict=verdict,
@@ -125,6 +126,7 @@ def summarise(sources: Sources) -> Status:
         redis_trouble="" if store else checks.store_trouble(picture),
         redis_fix="" if store else shown(sources.store_fix),
         queue_notes=picture.coordinator.notes if picture.coordinator else (),
+        single_copies=picture.single_copies,
         operation=_operation(picture),
         moved=_moved(sources),
         notes=_unique(note.reason for note in found if note.harmless),

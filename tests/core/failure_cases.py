@@ -28,6 +28,7 @@ from rmqcluster.core.model import (
     View,
 )
 from rmqcluster.core.operations import Operation, OperationKind, deadline_seconds
+from rmqcluster.core.queues import single_copies
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.queues.notes import in_words
 from rmqcluster.core.records import NO_MAJORITY, Moved, Past
@@ -281,8 +282,9 @@ def single_replicas() -> Status:
         QueueFacts("/fog", name, QueueKind.QUORUM, True, M1, frozenset({M1}), frozenset({M1}), frozenset({M1}), 1)
         for name in ("scratch", "spool")
     )
-    notes = in_words(QueueReport(lone, ALL, ALL), POLICY.replicas)
-    return status(reading(said(M1, notes=notes), said(M2), said(M3)))
+    report = QueueReport(lone, ALL, ALL)
+    holder = said(M1, notes=in_words(report, POLICY.replicas), single_copies=single_copies.count(report))
+    return status(reading(holder, said(M2), said(M3)))
 
 
 def leftovers() -> Status:

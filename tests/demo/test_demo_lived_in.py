@@ -55,6 +55,40 @@ def suspended_log(demo, number):
         evaluate("sys:resume(ra_log_wal).")
 
 
+def test_single_copies_are_shown_in_a_vhost_that_was_made_by_hand(demo):
+    def await_count(**wanted):
+        return await_status(demo, lambda status: wanted.items() <= (status["single_copies"] or {}).items(), str(wanted))
+
+    def problems():
+        return {row["name"]: row["problem"] for row in demo.json("--demo", "queues") if row["vhost"] == "shop"}
+
+    rights = demo.home.api("GET", "permissions")
+    with demo.home.channel() as channel:
+        channel.queue_declare("leaves", durable=True, auto_delete=True)
+        channel.queue_declare("mine", durable=True, exclusive=True)
+        channel.basic_get("mail")
+        wait_until(lambda: demo.home.api("GET", "queues/shop/mail").get("messages_unacknowledged"), 60, "it counts")
+        await_count(queues=2, classic=2, messages=350, largest=["shop mail", "shop invoices"])
+        await_healthy(demo)
+        said, listed = demo.run("--demo", "status"), demo.run("--demo", "queues")
+        channel.queue_delete("leaves")
+    assert "2 durable queues have one copy only (2 classic), with 350 messages" in said
+    assert "rmqcluster --demo convert --all --plan" in said
+    assert "shop backlog" in listed
+    assert "not shown" not in listed
+    assert {name for name, problem in problems().items() if problem} == {"mail", "invoices"}
+    for member in demo.state.nodes:
+        for path, words in (("/metrics", "\nrmqcluster_queues_single_copy 2"), ("/", "one copy only")):
+            assert words in ask(TimedConnection(HOST, member.http_port, timeout=30), "GET", path)[1].decode()
+
+    mark = {"name": "rmqcluster_classic", "value": {"shop": ["mail", "inv*"], "none": [], "odd": {"a": 1}}}
+    demo.home.api("POST", "definitions", {"global_parameters": [mark]})
+    assert await_count(queues=0, on_purpose=2)["do"] == []
+    assert not any(problems().values())
+    demo.home.api("DELETE", "global-parameters/rmqcluster_classic")
+    assert demo.home.api("GET", "permissions") == rights
+
+
 def test_three_rolling_restarts_in_a_row_end_healthy(demo):
     for _ in range(3):
         said = demo.run("demo", "restart")

@@ -27,7 +27,7 @@ def test_json_has_exactly_the_contract_keys(name: str) -> None:
     """Every status document has the contract's keys, in its order, and is valid JSON."""
     document = json.loads(json.dumps(SITUATIONS[name][0].as_json()))
 
-    assert list(document) == [*KEYS, "operation", "change", "lacking"]
+    assert list(document) == [*KEYS, "operation", "change", "lacking", "single_copies"]
     assert list(document["redis"]) == ["reachable", "last_contact_seconds", "warnings", "trouble", "fix"]
     assert all(list(row) == MEMBER_KEYS for row in document["members"])
 
@@ -51,6 +51,7 @@ def test_healthy_document() -> None:
         "operation": None,
         "change": None,
         "lacking": NOT_SEEN,
+        "single_copies": None,
     }
     assert isinstance(rows, list)
     assert rows[0] == {

@@ -1,0 +1,38 @@
+"""The line about durable queues with one copy. It never changes the verdict."""
+
+from collections.abc import Iterator
+
+from rmqcluster.core.queues.single_copies import SingleCopies
+from rmqcluster.status.format import shown
+from rmqcluster.status.picture import Note, Picture
+
+CONVERT = "make classic queues survive the loss of a disk: rmqcluster convert --all --plan"
+ADD_REPLICAS = "add replicas to single-replica queues with rabbitmq-queues add_member or rabbitmq-streams add_replica"
+
+
+def notes(picture: Picture, is_healthy: bool) -> Iterator[Note]:
+    """The advice waits until nothing else is wrong or under way. With one member, no command makes a second copy."""
+    counted = picture.single_copies
+    if counted is None or not counted.queues:
+        return
+    is_alone = picture.total == 1
+    yield Note(_in_words(counted, is_alone), harmless=True)
+    if is_healthy and not is_alone and picture.operation is None and picture.change is None:
+        if counted.classic:
+            yield Note("", do=CONVERT, harmless=True)
+        if counted.queues > counted.classic:
+            yield Note("", do=ADD_REPLICAS, harmless=True)
+
+
+def _in_words(counted: SingleCopies, is_alone: bool) -> str:
+    queues = "1 durable queue has" if counted.queues == 1 else f"{counted.queues} durable queues have"
+    messages = f"{'at least ' * bool(counted.uncounted)}{counted.messages} message{'s' * (counted.messages != 1)}"
+    why = "the cluster has one member" if is_alone else _kinds(counted)
+    unnamed = counted.queues - len(counted.largest)
+    names = ", ".join(map(shown, counted.largest)) + (f" and {unnamed} more" if unnamed else "")
+    return f"{queues} one copy only ({why}), with {messages}: {names}"
+
+
+def _kinds(counted: SingleCopies) -> str:
+    counts = {"classic": counted.classic, "single-replica": counted.queues - counted.classic}
+    return ", ".join(f"{count} {kind}" for kind, count in counts.items() if count)
