@@ -1,0 +1,1 @@
+"""Converting queues to quorum queues: the plan, and carrying it out."""
