@@ -1,0 +1,163 @@
+"""What a conversion is asked to do, and its plan: as records, as JSON and as text. Pure."""
+
+import json
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import asdict, dataclass, field
+from enum import StrEnum
+from typing import Any
+
+from rmqcluster.text import printable
+
+Row = Mapping[str, Any]  # as in a definitions file
+TYPE = "x-queue-type"
+CLASSIC, QUORUM = "classic", "quorum"
+
+
+class ConcernKind(StrEnum):
+    # Of a queue
+    MISSING = "missing"
+    TYPE = "type"
+    TEMPORARY = "temporary"
+    RESERVED = "reserved"
+    MARKED = "marked"
+    UNKNOWN = "unknown"
+    ARGUMENTS = "arguments"
+    REDECLARATION = "redeclaration"
+    PRIORITIES = "priorities"
+    LAZY = "lazy"
+    OVERFLOW = "overflow"
+    EXCLUSIVE_CONSUMER = "exclusive_consumer"
+    GLOBAL_QOS = "global_qos"
+    CONSUMER_TIMEOUT = "consumer_timeout"
+    LENGTH_LIMIT = "length_limit"
+    TTL = "ttl"
+    EXCHANGE_NAME = "exchange_name"
+    DELETED = "deleted"
+    # Of a vhost
+    POLICY = "policy"
+    MIRRORING = "mirroring"
+    LINK = "link"
+    NEW_DEFAULT = "new_default"
+    # Of the cluster
+    VERSION = "version"
+    MEMBER = "member"
+    OLDER_RELEASE = "older_release"
+    ALARM = "alarm"
+    DISK = "disk"
+
+
+@dataclass(frozen=True, slots=True)
+class Concern:
+    """A caveat, a refusal, or why a queue stays classic: of a queue, a vhost or the whole cluster."""
+
+    kind: ConcernKind
+    what: str
+    fix: str = ""
+    vhost: str = ""
+    queue: str = ""
+
+    @property
+    def advice(self) -> str:
+        return printable(f"{self.what}; {self.fix}" if self.fix else self.what)
+
+    def __str__(self) -> str:
+        subject = printable(f"{self.vhost} {self.queue}".strip())
+        return f"{subject}: {self.advice}" if subject else self.advice
+
+
+@dataclass(frozen=True, slots=True)
+class WantedQueue:
+    """Without `arguments`, its present ones as a quorum queue.
+
+    Arguments that name no type keep the queue's type, unless its whole vhost is converted.
+    """
+
+    vhost: str
+    name: str
+    arguments: Row | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class QueueConversion:
+    """`arguments` are all of the new queue, with its type: one more would fail its clients' declarations.
+
+    The type is classic only where a classic queue gets other arguments.
+    """
+
+    vhost: str
+    name: str
+    arguments: Row
+    messages: int = 0  # ready and unacknowledged
+    bytes: int = 0  # of their bodies
+    caveats: tuple[Concern, ...] = ()
+    old_type: str = CLASSIC
+    old_arguments: Row = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class ConversionPlan:
+    """Policies and `pinned_defaults` are written before a queue is converted, `make_default` after the last one."""
+
+    queues: tuple[QueueConversion, ...] = ()
+    # Both are new rows shaped like a file's "policies": vhost, name, pattern, apply-to, priority, definition.
+    policies: tuple[Row, ...] = ()
+    operator_policies: tuple[Row, ...] = ()
+    make_default: tuple[str, ...] = ()  # vhosts whose default queue type becomes quorum
+    # Vhost -> the default that it has in effect, to be stored in it. Relaxed checks need a declaration that says
+    # "classic", and before RabbitMQ 4.1 only a stored default adds that to one without a type.
+    pinned_defaults: Mapping[str, str] = field(default_factory=dict)
+    grants: tuple[str, ...] = ()  # vhosts in which the administrator lacks the rights to move messages
+    stays_classic: tuple[Concern, ...] = ()
+    caveats: tuple[Concern, ...] = ()  # besides those of `queues`
+    refusals: tuple[Concern, ...] = ()  # with any, nothing may be carried out
+    pause_seconds: float = 0.0  # estimated, for the vhost whose clients wait longest
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self.queues or self.policies or self.operator_policies or self.make_default)
+
+    def as_json(self) -> dict[str, Any]:
+        return asdict(self)
+
+    def lines(self) -> list[str]:
+        defaults = [f"{vhost}: quorum" for vhost in self.make_default]
+        defaults += [f"{vhost}: {kind}, as now, but stored" for vhost, kind in self.pinned_defaults.items()]
+        pause = f"Clients of {', '.join(sorted({queue.vhost for queue in self.queues}))} are disconnected"
+        return [
+            *_section("Convert", (line for queue in self.queues for line in _queue_lines(queue))),
+            *_section("Add policies", map(_policy_line, self.policies)),
+            *_section("Add operator policies", map(_policy_line, self.operator_policies)),
+            *_section("Set the default queue type", defaults),
+            *_section("Give the administrator rights in", self.grants),
+            *_section("Stay classic", map(str, self.stays_classic)),
+            *_section("Note", map(str, self.caveats)),
+            *([printable(f"{pause}, and kept out for about {self.pause_seconds:.0f} s.")] if self.queues else []),
+            *_section("Refused", map(str, self.refusals)),
+        ]
+
+    def __str__(self) -> str:
+        return "\n".join(self.lines())
+
+
+def _section(title: str, lines: Iterable[str]) -> list[str]:
+    indented = [f"  {printable(line)}" for line in lines]
+    return [f"{title}:", *indented] if indented else []
+
+
+def _queue_lines(queue: QueueConversion) -> Iterator[str]:
+    old, new = queue.old_arguments, queue.arguments
+    changes = [f"{queue.old_type} -> {new[TYPE]}" if new[TYPE] != queue.old_type else f"stays {queue.old_type}"]
+    changes += [f"set {key}={_shown(value)}" for key, value in new.items() if key != TYPE and old.get(key) != value]
+    changes += [f"remove {key}" for key in old if key not in new]
+    backlog = f"{queue.messages:,} message{'' if queue.messages == 1 else 's'}"
+    yield f"{queue.vhost} {queue.name}: {', '.join(changes)} ({backlog}, {queue.bytes / 2**20:,.1f} MiB)"
+    yield from (f"  {caveat.advice}" for caveat in queue.caveats)
+
+
+def _policy_line(row: Row) -> str:
+    scope = f"quorum queues that match {row['pattern']}, priority {row['priority']}"
+    return f"{row['vhost']} {row['name']}: {_shown(row['definition'])} for {scope}"
+
+
+def _shown(value: object) -> str:
+    return json.dumps(value, ensure_ascii=False)
