@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from rmqcluster.broker.definitions.support import MIRRORING
+from rmqcluster.broker.definitions.support import UNSUPPORTED
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.doctor_checks import Finding, Level
 from rmqcluster.operate.doctor_queues import EXCHANGES, OWN_QUEUE, OWN_QUEUE_FIX, QUEUES, Row, as_mapping, named
@@ -19,15 +19,6 @@ POLICIES = "/api/policies"
 BINDINGS = "/api/bindings?columns=vhost,source,destination,destination_type,routing_key"
 KEEP = "set a dead-letter-exchange in the policy and bind a queue to that exchange"
 UNCHECKED = "Not checked: limits in a queue's own arguments, exclusive queues, and unprovisioned virtual hosts"
-_STREAM_KEYS = ("max-age", "stream-max-segment-size-bytes", "initial-cluster-size")
-# RabbitMQ ignores a whole policy for a queue whose type does not support one of its keys.
-UNSUPPORTED = {
-    "quorum": {*_STREAM_KEYS, *MIRRORING, "max-priority", "queue-mode", "queue-master-locator"},
-    "classic": {
-        *_STREAM_KEYS,
-        *("delivery-limit", "dead-letter-strategy", "max-in-memory-length", "max-in-memory-bytes", "target-group-size"),
-    },
-}
 
 Name = tuple[object, object]  # virtual host and name
 Risk = tuple[str, str]  # what happens, and the fix

@@ -104,7 +104,7 @@ class ConversionPlan:
     operator_policies: tuple[Row, ...] = ()
     make_default: tuple[str, ...] = ()  # vhosts whose default queue type becomes quorum
     # Vhost -> the default that it has in effect, to be stored in it. Relaxed checks need a declaration that says
-    # "classic", and before RabbitMQ 4.1 only a stored default adds that to one without a type.
+    # "classic", and before RabbitMQ 4.0 only a stored default adds that to one without a type.
     pinned_defaults: Mapping[str, str] = field(default_factory=dict)
     grants: tuple[str, ...] = ()  # vhosts in which the administrator lacks the rights to move messages
     stays_classic: tuple[Concern, ...] = ()
@@ -115,6 +115,12 @@ class ConversionPlan:
     @property
     def is_empty(self) -> bool:
         return not (self.queues or self.policies or self.operator_policies or self.make_default)
+
+    @property
+    def changes(self) -> object:
+        """Equal for two plans that do the same, whatever the backlogs."""
+        queues = [(queue.vhost, queue.name, queue.arguments) for queue in self.queues]
+        return queues, self.policies, self.operator_policies, self.make_default, self.pinned_defaults, self.grants
 
     def as_json(self) -> dict[str, Any]:
         return asdict(self)

@@ -135,6 +135,11 @@ def mistakes(definitions: Definitions, version: str | None = None) -> Iterator[s
             yield from (f"{_place(section, index, row)}: {words}" for words in found)
 
 
+def argument_mistakes(arguments: Row) -> list[str]:
+    """Of one queue."""
+    return [*_of_values(arguments, _ARGUMENTS["queues"]), *_of_queue({"arguments": arguments})]
+
+
 def unused(definitions: Definitions) -> Iterator[str]:
     """Fields and policy keys that are unknown, and no typo of a known one."""
     for section, rows in definitions.items():

@@ -1,0 +1,258 @@
+"""Decides a conversion from the facts of a cluster. Pure."""
+
+import math
+import shlex
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from rmqcluster.broker.definitions import conversion_queues as queues
+from rmqcluster.broker.definitions.conversion import (
+    CLASSIC,
+    QUORUM,
+    TYPE,
+    Concern,
+    ConcernKind,
+    ConversionPlan,
+    QueueConversion,
+    Row,
+    WantedQueue,
+)
+from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, VhostFacts
+from rmqcluster.broker.definitions.support import MIRRORING
+from rmqcluster.broker.definitions.translation import OLDEST
+from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy, merged
+from rmqcluster.commands import STATUS, Command
+from rmqcluster.core.queues import on_purpose
+from rmqcluster.core.upkeep import listed
+from rmqcluster.core.versions import is_older, series
+
+# For the estimate of the pause. Every message is moved twice.
+_FENCE_SECONDS, _QUEUE_SECONDS = 1.5, 0.5
+_MESSAGES_PER_SECOND, _BYTES_PER_SECOND = 5000, 20 * 2**20
+_MARK = f"mark it as classic on purpose (the global parameter {on_purpose.PARAMETER})"
+
+
+def decide(
+    facts: ConversionFacts,
+    wanted: Iterable[WantedQueue] = (),
+    all_in: Collection[str] = (),
+    make_default: Collection[str] = (),
+) -> ConversionPlan:
+    """A `wanted` queue that cannot be converted is a refusal. In the vhosts of `all_in`, such a queue stays classic.
+
+    The vhosts of `make_default` are converted like those, and then get quorum as their default queue type.
+    """
+    asked: dict[str, dict[str, Row | None]] = {vhost: {} for vhost in (*all_in, *make_default)}
+    for queue in wanted:
+        asked.setdefault(queue.vhost, {})[queue.name] = queue.arguments
+    versions = [member.version for member in facts.members if member.version]
+    version = min(versions, key=lambda release: series(release) or (0, 0), default=OLDEST)
+    parts = [
+        _VhostPlanner(facts, vhost, version, vhost.name in make_default).plan(asked[vhost.name], vhost.name in all_in)
+        for vhost in facts.vhosts
+        if vhost.name in asked
+    ]
+    absent = sorted(asked.keys() - {vhost.name for vhost in facts.vhosts})
+    missing = tuple(Concern(ConcernKind.MISSING, "there is no such vhost", vhost=name) for name in absent)
+    plan = _joined([*parts, ConversionPlan(refusals=missing)])
+    if plan.is_empty:
+        return plan
+    caveats, refusals = tuple(_general_caveats(facts, plan, version)), tuple(_cluster_refusals(facts, plan, version))
+    return replace(plan, caveats=plan.caveats + caveats, refusals=refusals + plan.refusals)
+
+
+class _VhostPlanner:
+    def __init__(self, facts: ConversionFacts, vhost: VhostFacts, version: str, wants_default: bool) -> None:
+        self._vhost, self._version, self._mark, self._wants_default = vhost, version, facts.mark, wants_default
+        self._default_now = vhost.default or facts.default
+        self._default = QUORUM if wants_default else self._default_now
+        self._changes_default = wants_default and vhost.default != QUORUM
+        self._queues = {queue["name"]: queue for queue in vhost.queues}
+        self._policies, self._operator_policies = (
+            PolicyTranslation([QueuePolicy.of(row, self._queues) for row in rows], version, is_operator)
+            for rows, is_operator in ((vhost.policies, False), (vhost.operator_policies, True))
+        )
+        self._converted: list[QueueConversion] = []
+        self._stays: list[Concern] = []
+        self._caveats: list[Concern] = []
+        self._refusals: list[Concern] = []
+
+    def plan(self, asked: Mapping[str, Row | None], is_all: bool) -> ConversionPlan:
+        is_all, name = is_all or self._wants_default, self._vhost.name
+        for queue_name, arguments in asked.items():
+            self._named(queue_name, arguments, is_all)
+        for queue in self._queues.values():
+            if is_all and queue["name"] not in asked and queue["type"] == CLASSIC and not queue.get("exclusive"):
+                self._unnamed(queue)
+        new = [self._queues[queue.name] for queue in self._converted if queue.old_type != queue.arguments[TYPE]]
+        policies, operator_policies = (self._added(kind, new) for kind in (self._policies, self._operator_policies))
+        pause = _pause_seconds(self._converted)
+        if self._converted:
+            self._caveats += self._side_effects(pause)
+        if self._changes_default:
+            words = (
+                "new durable queues become quorum queues: declaring one with x-max-priority or x-queue-mode, or "
+                "without a name, gets 406, and consuming from one with global QoS gets 540"
+            )
+            self._caveats.append(
+                Concern(ConcernKind.NEW_DEFAULT, words, "such clients can ask for x-queue-type classic")
+            )
+        is_pinned = new and self._vhost.default is None and is_older(self._version, "4.0")
+        return ConversionPlan(
+            tuple(self._converted),
+            policies,
+            operator_policies,
+            (name,) if self._changes_default else (),
+            {name: self._default_now} if is_pinned else {},
+            (name,) if self._converted and not self._vhost.has_rights else (),
+            *(tuple(self._placed(concerns)) for concerns in (self._stays, self._caveats, self._refusals)),
+            pause_seconds=pause,
+        )
+
+    def _named(self, name: str, asked: Row | None, is_all: bool) -> None:
+        queue = self._queues.get(name)
+        if queue is not None and queue["type"] == QUORUM and asked is None:
+            return
+        if queue is None or (obstacle := queues.obstacle(queue)):
+            obstacle = Concern(ConcernKind.MISSING, "there is no such queue") if queue is None else obstacle
+            self._refusals += self._placed(filter(None, [obstacle]), name)
+            return
+        arguments = queues.new_arguments(queue, asked, is_all and not self._is_marked(name))
+        if arguments == {**queue["arguments"], TYPE: queue["type"]}:
+            return
+        refusals = [*queues.refusals(queue, arguments, self._effective(queue), self._version)]
+        if arguments[TYPE] == QUORUM and (asked is None or asked.get("x-overflow") != arguments.get("x-overflow")):
+            refusals += queues.locked_out(queue, self._default)
+        self._refusals += self._placed(refusals, name)
+        if not refusals:
+            self._convert(queue, arguments)
+
+    def _unnamed(self, queue: Row) -> None:
+        name = queue["name"]
+        if self._is_marked(name):
+            reasons = [Concern(ConcernKind.MARKED, "it is marked as classic on purpose")]
+        elif obstacle := queues.obstacle(queue):
+            reasons = [obstacle]
+        else:
+            arguments, policy = queues.new_arguments(queue, None, True), self._effective(queue)
+            reasons = [
+                *queues.refusals(queue, arguments, policy, self._version),
+                *queues.locked_out(queue, self._default),
+            ]
+            anyway = Command(f"convert --vhost {shlex.quote(self._vhost.name)} {shlex.quote(name)}")
+            losses = queues.losses(queue, policy, self._version)
+            reasons = reasons or [replace(loss, fix=f"to accept that: {anyway}") for loss in losses]
+            if not reasons:
+                self._convert(queue, arguments)
+                return
+        self._stays += self._placed(reasons, name)
+        if self._changes_default and queues.is_lasting(queue) and not name.startswith("amq."):
+            words = "once the default is quorum, a client that declares it without x-queue-type classic gets 406"
+            if self._is_marked(name) or "x-internal-purpose" in queue.get("arguments", {}):
+                self._caveats.append(Concern(ConcernKind.REDECLARATION, words, queue=name))
+            else:
+                fix = f"convert it, or change its clients and {_MARK}"
+                self._refusals.append(Concern(ConcernKind.REDECLARATION, words, fix, queue=name))
+
+    def _convert(self, queue: Row, arguments: Row) -> None:
+        name, backlog = queue["name"], (queue["messages"], queue["bytes"])
+        caveats = queues.caveats(queue, arguments, self._effective(queue), self._version, self._default)
+        old = queue["type"], queue["arguments"]
+        placed = tuple(self._placed(caveats, name))
+        self._converted.append(QueueConversion(self._vhost.name, name, arguments, *backlog, placed, *old))
+
+    def _added(self, translation: PolicyTranslation, new: Sequence[Row]) -> tuple[Row, ...]:
+        existing = {name for name, queue in self._queues.items() if queue["type"] == QUORUM}
+        added, concerns = translation.additions(new, existing, self._changes_default)
+        self._caveats += concerns
+        used = (translation.applied(queue, CLASSIC) for queue in new)
+        if mirroring := sorted({policy.name for policy in used if policy and policy.definition.keys() & MIRRORING}):
+            words = f"mirroring in the policy {listed(tuple(mirroring))} is not needed for converted queues"
+            self._caveats.append(Concern(ConcernKind.MIRRORING, words, "remove its ha-* keys before RabbitMQ 4"))
+        return tuple(policy.row(self._vhost.name) for policy in added)
+
+    def _side_effects(self, pause_seconds: float) -> Iterator[Concern]:
+        converted = {queue.name for queue in self._converted}
+        for name, queue in self._queues.items():
+            if name not in converted and (deleted := queues.deletion(queue, self._effective(queue), pause_seconds)):
+                yield deleted
+        for link in self._vhost.links:
+            yield Concern(ConcernKind.LINK, f"the {link} restarts, and may repeat messages that were not confirmed")
+
+    def _effective(self, queue: Row) -> Row:
+        if queue["type"] not in (CLASSIC, QUORUM):
+            return {}
+        return merged(*(kind.applied(queue, queue["type"]) for kind in (self._policies, self._operator_policies)))
+
+    def _is_marked(self, name: str) -> bool:
+        return on_purpose.is_classic_on_purpose(self._mark, self._vhost.name, name)
+
+    def _placed(self, concerns: Iterable[Concern], queue: str = "") -> list[Concern]:
+        return [replace(concern, vhost=self._vhost.name, queue=queue or concern.queue) for concern in concerns]
+
+
+def _pause_seconds(converted: Sequence[QueueConversion]) -> float:
+    moves = (2 * (queue.messages / _MESSAGES_PER_SECOND + queue.bytes / _BYTES_PER_SECOND) for queue in converted)
+    return round(_FENCE_SECONDS + _QUEUE_SECONDS * len(converted) + sum(moves), 1) if converted else 0.0
+
+
+def _joined(parts: Sequence[ConversionPlan]) -> ConversionPlan:
+    sections = ("queues", "policies", "operator_policies", "make_default", "grants")
+    sections += ("stays_classic", "caveats", "refusals")
+    return ConversionPlan(
+        **{section: tuple(entry for part in parts for entry in getattr(part, section)) for section in sections},
+        pinned_defaults={vhost: kind for part in parts for vhost, kind in part.pinned_defaults.items()},
+        pause_seconds=max(part.pause_seconds for part in parts),
+    )
+
+
+def _general_caveats(facts: ConversionFacts, plan: ConversionPlan, version: str) -> Iterator[Concern]:
+    if plan.policies or plan.operator_policies:
+        words = "no policy of yours is changed, and later edits of one do not reach an added policy that stands for it"
+        yield Concern(ConcernKind.POLICY, words)
+    if not plan.queues:
+        return
+    words = "messages that are moved keep their routing key, but not the name of the exchange that they came from"
+    yield Concern(ConcernKind.EXCHANGE_NAME, words)
+    yield Concern(ConcernKind.TTL, "a moved message's own expiration starts again")
+    if any(queue.old_type != queue.arguments[TYPE] for queue in plan.queues):
+        words = "clients that are not connected now were not checked for global QoS and exclusive consumers"
+        yield Concern(ConcernKind.GLOBAL_QOS, words)
+        if not is_older(version, "4.3.0"):
+            words = "unlike a classic queue, a quorum queue takes back a message that is unacknowledged for too long"
+            yield Concern(ConcernKind.CONSUMER_TIMEOUT, words, "the policy key consumer-timeout sets how long")
+    if unknown := [member.name for member in facts.members if member.version and member.disk_bytes is None]:
+        words = f"the free disk space of {listed(tuple(unknown))} is unknown"
+        yield Concern(ConcernKind.DISK, words, f"check that each has {_mib(_disk_bytes(plan))} to spare")
+
+
+def _cluster_refusals(facts: ConversionFacts, plan: ConversionPlan, version: str) -> Iterator[Concern]:
+    if is_older(version, OLDEST):
+        words = f"RabbitMQ {version} would refuse the declarations of a converted queue's clients"
+        yield Concern(ConcernKind.VERSION, words, "upgrade to RabbitMQ 3.13 first")
+    if len({series(member.version) for member in facts.members if member.version}) > 1:
+        yield Concern(ConcernKind.VERSION, "the members run different series of RabbitMQ", "finish the upgrade first")
+    if facts.older_members:
+        words = f"an earlier release of rmqcluster runs on {listed(tuple(facts.older_members))}"
+        yield Concern(ConcernKind.OLDER_RELEASE, words, "update all members first")
+    needed = _disk_bytes(plan)
+    for member in facts.members:
+        if member.version is None:
+            yield Concern(ConcernKind.MEMBER, f"{member.name} is down or does not answer", f"see: {STATUS}")
+        elif member.is_drained:
+            fix = f"run: {Command(f'revive {member.name}')}"
+            yield Concern(ConcernKind.MEMBER, f"{member.name} is in maintenance", fix)
+        elif member.disk_bytes is not None and needed > max(member.disk_bytes, 0):
+            words = f"{member.name} needs {_mib(needed)} of disk, and has {_mib(member.disk_bytes)} above its alarm"
+            yield Concern(ConcernKind.DISK, words, "free some, let consumers catch up, or convert fewer queues at once")
+    for alarm in facts.alarms:
+        yield Concern(ConcernKind.ALARM, f"an alarm blocks publishing ({alarm})", f"see: {STATUS}")
+
+
+def _disk_bytes(plan: ConversionPlan) -> int:
+    """Any member may get a replica of both the helper queue and the new one, and Raft frees a log late."""
+    return sum(2 * (queue.bytes + queue.messages * queues.PROPERTIES_BYTES) for queue in plan.queues)
+
+
+def _mib(size_bytes: int) -> str:
+    return f"{math.ceil(max(size_bytes, 0) / 2**20):,} MiB"

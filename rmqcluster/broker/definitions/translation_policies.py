@@ -1,0 +1,211 @@
+"""The policies that keep the effect of a vhost's policies for queues that become quorum queues. Pure.
+
+RabbitMQ applies one policy and one operator policy to a queue: that with the highest priority among those that match
+its name and type, and have no key that its type lacks. No given policy is changed here, since a file may import it
+again and other queues depend on it. One that stops applying gets a copy for quorum queues, which leaves out those
+that exist already. Queues that this does not help get a policy by their names.
+"""
+
+import hashlib
+import json
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, Concern, ConcernKind, Row
+from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
+from rmqcluster.broker.definitions.support import MIRRORING, unsupported_keys
+from rmqcluster.broker.definitions.translation import REJECT, REJECT_DLX
+from rmqcluster.core.upkeep import listed
+from rmqcluster.core.versions import is_older
+
+PREFIX = "rmqcluster-quorum"  # of the names of the policies that are made here
+_NAMES_MAX = 100  # in one pattern: RabbitMQ limits the size of a compiled one
+_LIMIT = "delivery-limit"
+_NO_LIMIT = {_LIMIT: DELIVERY_LIMIT}
+_OF_CLASSIC = frozenset({*MIRRORING, "max-priority", "queue-mode", "queue-version", "queue-master-locator"})
+# They drop no message, so a converted queue may gain them.
+_HARMLESS = frozenset(
+    {"target-group-size", "queue-leader-locator", "consumer-disconnected-timeout", "dead-letter-strategy"}
+    | {"max-in-memory-length", "max-in-memory-bytes"}
+)
+
+
+@dataclass(frozen=True, slots=True)
+class QueuePolicy:
+    """A policy or an operator policy, with the `names` of the queues that its pattern matches."""
+
+    name: str
+    pattern: str
+    apply_to: str
+    priority: int
+    definition: Row
+    names: frozenset[str]
+
+    @classmethod
+    def of(cls, row: Row, queues: Iterable[str]) -> "QueuePolicy":
+        """A broker's own matches are in the row as "names". Without them, raises re.error if Python cannot match."""
+        names = row["names"] if "names" in row else filter(re.compile(row["pattern"]).search, queues)
+        scope, priority = row.get("apply-to", "all"), row.get("priority", 0)
+        return cls(row["name"], row["pattern"], scope, priority, row["definition"], frozenset(names))
+
+    def fits(self, kind: str, version: str) -> bool:
+        is_meant = self.apply_to in ("all", "queues", f"{kind}_queues")
+        return is_meant and unsupported_keys(kind, version).isdisjoint(self.definition)
+
+    def row(self, vhost: str) -> Row:
+        scope = {"pattern": self.pattern, "apply-to": self.apply_to, "priority": self.priority}
+        return {"vhost": vhost, "name": self.name, **scope, "definition": dict(self.definition)}
+
+
+@dataclass(frozen=True, slots=True)
+class PolicyTranslation:
+    """For the policies of one vhost, or for its operator policies."""
+
+    given: Sequence[QueuePolicy]
+    version: str
+    is_operator: bool = False
+
+    def winners(self, name: str, kind: str, more: Iterable[QueuePolicy] = ()) -> list[QueuePolicy]:
+        """Several if their priorities are equal: RabbitMQ does not define which of them applies."""
+        fitting = [
+            policy for policy in (*self.given, *more) if name in policy.names and policy.fits(kind, self.version)
+        ]
+        highest = max((policy.priority for policy in fitting), default=0)
+        return [policy for policy in fitting if policy.priority == highest]
+
+    def applied(self, queue: Row, kind: str) -> QueuePolicy | None:
+        """A live queue's row says which of equal policies it has."""
+        winners, named = (
+            self.winners(queue["name"], kind),
+            queue.get("operator_policy" if self.is_operator else "policy"),
+        )
+        return next((policy for policy in winners if policy.name == named), winners[0] if winners else None)
+
+    def additions(
+        self, converted: Sequence[Row], existing: Collection[str], for_new_queues: bool
+    ) -> tuple[list[QueuePolicy], list[Concern]]:
+        """For the rows of classic queues that are `converted`, beside the `existing` quorum queues."""
+        everything = frozenset({*existing, *(queue["name"] for queue in converted)})
+        # What a queue without an operator policy needs is the copy of an empty one.
+        nothing = QueuePolicy("", ".*", "all", -1, {}, everything)
+        in_use = [self.applied(queue, CLASSIC) or nothing for queue in converted if not self._is_kept(queue, ())]
+        has_fallback = any(policy.pattern == ".*" and self._is_lifted(policy) for policy in self._fitting(QUORUM))
+        future = [*self._fitting(CLASSIC), *([] if has_fallback else [nothing])] if for_new_queues else []
+        added, concerns = [], []
+        for source in {policy.name: policy for policy in (*in_use, *future)}.values():
+            if not self._needs_copy(source):
+                continue
+            if copy := self._copy(source, existing):
+                added.append(copy)
+            elif for_new_queues:
+                lacking = f"the policy {source.name}" if source.name else "an unlimited delivery-limit"
+                words = f"new quorum queues do not get {lacking}, since a copy would change too many existing ones"
+                concerns.append(Concern(ConcernKind.POLICY, words, "give them a policy of their own"))
+        rest = [queue for queue in converted if not self._is_kept(queue, added)]
+        concerns += self._overridden(rest)
+        if for_new_queues:
+            concerns += self._limiting()
+        return [*added, *self._by_names(rest, added)], concerns
+
+    def _fitting(self, kind: str) -> list[QueuePolicy]:
+        return [policy for policy in self.given if policy.fits(kind, self.version)]
+
+    def _is_lifted(self, policy: QueuePolicy) -> bool:
+        value = policy.definition.get(_LIMIT)
+        return isinstance(value, int) and (value >= DELIVERY_LIMIT or (value < 0 and not is_older(self.version, "4.0")))
+
+    def _effect(self, policy: QueuePolicy) -> dict[str, Any]:
+        ignored = _OF_CLASSIC | _HARMLESS | ({_LIMIT} if self._is_lifted(policy) else set())
+        return {key: value for key, value in policy.definition.items() if key not in ignored}
+
+    def _wanted(self, source: QueuePolicy | None, arguments: Row) -> dict[str, Any]:
+        """In a quorum queue the policy's overflow, and on 3.13 its expires, wins where the argument did."""
+        wanted = self._effect(source) if source else {}
+        if wanted.get("overflow") == REJECT_DLX:
+            wanted["overflow"] = REJECT
+        if "overflow" in wanted and arguments.get("x-overflow", wanted["overflow"]) != wanted["overflow"]:
+            del wanted["overflow"]
+        if is_older(self.version, "4.0") and 0 < arguments.get("x-expires", 0) < wanted.get("expires", 0):
+            del wanted["expires"]
+        return wanted
+
+    def _is_kept(self, queue: Row, added: Iterable[QueuePolicy]) -> bool:
+        wanted = self._wanted(self.applied(queue, CLASSIC), queue.get("arguments", {}))
+        winners = self.winners(queue["name"], QUORUM, added)
+        return all(self._gives(policy, wanted) for policy in winners) if winners else not (wanted or self.is_operator)
+
+    def _gives(self, policy: QueuePolicy, wanted: Row) -> bool:
+        return self._effect(policy) == wanted and (self._is_lifted(policy) or not self.is_operator)
+
+    def _needs_copy(self, source: QueuePolicy) -> bool:
+        wanted = self._wanted(source, {})
+        if any(policy.name == _name(source) for policy in self.given) or not (wanted or self.is_operator):
+            return False
+        return not (source.fits(QUORUM, self.version) and self._gives(source, wanted))
+
+    def _copy(self, source: QueuePolicy, existing: Collection[str]) -> QueuePolicy | None:
+        priority = source.priority + (1 if source.name and source.fits(QUORUM, self.version) else 0)
+        spared = sorted(
+            name
+            for name in source.names.intersection(existing)
+            if all(policy.priority <= priority for policy in self.winners(name, QUORUM))
+        )
+        if len(spared) > _NAMES_MAX:
+            return None
+        pattern = rf"^(?!{_any_of(spared)})[\s\S]*?(?:{source.pattern})" if spared else source.pattern
+        definition = self._wanted(source, {}) | (_NO_LIMIT if self.is_operator else {})
+        return QueuePolicy(_name(source), pattern, "quorum_queues", priority, definition, source.names - set(spared))
+
+    def _by_names(self, queues: Sequence[Row], added: Sequence[QueuePolicy]) -> Iterator[QueuePolicy]:
+        groups: dict[tuple[str, int], list[str]] = {}
+        for queue in queues:
+            rivals = self.winners(queue["name"], QUORUM, added)
+            definition = self._wanted(self.applied(queue, CLASSIC), queue.get("arguments", {}))
+            definition |= {
+                key: value for rival in rivals for key, value in rival.definition.items() if key in _HARMLESS
+            }
+            if self.is_operator or not definition:  # a policy cannot be empty
+                definition |= _NO_LIMIT
+            priority = int(rivals[0].priority) + 1 if rivals else 0
+            groups.setdefault((json.dumps(definition, sort_keys=True), priority), []).append(queue["name"])
+        for (encoded, priority), names in groups.items():
+            for start in range(0, len(names), _NAMES_MAX):
+                part = sorted(names[start : start + _NAMES_MAX])
+                digest = hashlib.sha256(json.dumps(part).encode()).hexdigest()[:10]
+                scope = f"^{_any_of(part)}", "quorum_queues", priority
+                yield QueuePolicy(f"{PREFIX}.{digest}", *scope, json.loads(encoded), frozenset(part))
+
+    def _overridden(self, queues: Sequence[Row]) -> Iterator[Concern]:
+        for queue in queues:
+            before = self.applied(queue, CLASSIC)
+            if rivals := [policy.name for policy in self.winners(queue["name"], QUORUM) if policy != before]:
+                words = (
+                    f"the policy {listed(tuple(rivals))} would begin to apply; an added policy keeps it from doing so"
+                )
+                yield Concern(ConcernKind.POLICY, words, queue=queue["name"])
+
+    def _limiting(self) -> Iterator[Concern]:
+        for policy in self._fitting(QUORUM):
+            is_limited = self.is_operator or _LIMIT in policy.definition
+            if is_limited and not self._is_lifted(policy) and not policy.fits(CLASSIC, self.version):
+                words = f"new queues that match the policy {policy.name} get a delivery limit, as its quorum queues do"
+                yield Concern(ConcernKind.POLICY, words)
+
+
+def merged(policy: QueuePolicy | None, operator_policy: QueuePolicy | None) -> dict[str, Any]:
+    """The effective policy: of two numbers the lower one, else the operator's value."""
+    own: Mapping[str, Any] = policy.definition if policy else {}
+    imposed: Mapping[str, Any] = operator_policy.definition if operator_policy else {}
+    both = [key for key in own.keys() & imposed.keys() if type(own[key]) is type(imposed[key]) is int]
+    return {**own, **imposed, **{key: min(own[key], imposed[key]) for key in both}}
+
+
+def _name(source: QueuePolicy) -> str:
+    return f"{PREFIX}-{source.name}" if source.name else PREFIX
+
+
+def _any_of(names: Iterable[str]) -> str:
+    """`$` would also match before a final line break."""
+    return rf"(?:{'|'.join(map(re.escape, names))})(?![\s\S])"
