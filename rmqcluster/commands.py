@@ -66,6 +66,7 @@ class Make:
 UP, DOWN, BUILD, DEMO = Make("up"), Make("down"), Make("build"), Make("demo")
 BUILD_UP, DOWN_UP = Make("build", "up"), Make("down", "up")
 STATUS, ADOPT, FINALIZE = Command("status"), Command("adopt"), Command("finalize")
+CONVERT, CONVERT_ALL = Command("convert"), Command("convert --all")
 
 
 def _behind(target: str, variables: dict[str, object], shell: Shell) -> str:

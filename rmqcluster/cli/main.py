@@ -47,6 +47,7 @@ JOBS = {  # the sections of --help: each command with its module in this package
         "revive": ("maintain.operation_commands", "Bring a member back from maintenance."),
         "failover": ("maintain.operation_commands", "Move the master label to another member."),
         "rebalance": ("maintain.operation_commands", "Spread the queue leaders over the members."),
+        "convert": ("maintain.convert", "Turn classic queues into quorum queues, with their messages."),
         "finalize": ("maintain.finalize", "Enable the new feature flags after an upgrade."),
         "switch-cookie": ("maintain.switch_cookie", "Switch the running members to a new Erlang cookie."),
         "retire": ("maintain.retire", "Take running members out of the cluster for good."),

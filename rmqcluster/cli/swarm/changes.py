@@ -157,6 +157,15 @@ def finalize(arguments: tuple[str, ...]) -> int:
         return here.attach(MEMBERS, ["rmqcluster", "finalize", *arguments])
 
 
+@swarm.command("convert", context_settings={"ignore_unknown_options": True})
+@click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
+def convert(arguments: tuple[str, ...]) -> int:
+    """Turn classic queues into quorum queues: `rmqcluster convert` with its options, inside the stack."""
+    with place() as here:
+        deployed_members(here)
+        return here.attach(MEMBERS, ["rmqcluster", "convert", *arguments])
+
+
 @swarm.command("adopt", context_settings={"ignore_unknown_options": True})
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def adopt(arguments: tuple[str, ...]) -> int:
