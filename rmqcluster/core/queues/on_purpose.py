@@ -9,7 +9,6 @@ and leaves their arguments and policies alone:
 """
 
 from collections.abc import Mapping
-from fnmatch import fnmatchcase
 
 PARAMETER = "rmqcluster_classic"
 FORM = '{"VHOST": ["QUEUE", "PREFIX*"]}'
@@ -30,4 +29,15 @@ def is_well_formed(mark: object) -> bool:
 
 
 def _matches(text: str, pattern: object) -> bool:
-    return isinstance(pattern, str) and fnmatchcase(text, pattern.replace("[", "[[]").replace("?", "[?]"))
+    """Without a regular expression, which could backtrack for minutes on a name that a client chose."""
+    if not isinstance(pattern, str) or "*" not in pattern:
+        return text == pattern
+    first, *middle, last = pattern.split("*")
+    if not text.startswith(first):
+        return False
+    rest = text.removeprefix(first)
+    for part in filter(None, middle):
+        _, matched, rest = rest.partition(part)
+        if not matched:
+            return False
+    return rest.endswith(last)
