@@ -36,7 +36,8 @@ log = logging.getLogger("rmqcluster.client")
 SUFFIX = ".dead-letters"
 QUEUE_HEADER, REASON_HEADER, TIME_HEADER = "x-rmqcluster-queue", "x-rmqcluster-reason", "x-rmqcluster-time"
 COUNT_HEADER = "x-delivery-count"
-DROPPED_HEADERS = (QUEUE_HEADER, REASON_HEADER, TIME_HEADER, COUNT_HEADER, "x-acquired-count", TRY_HEADER)
+COUNT_HEADERS = (COUNT_HEADER, "x-acquired-count")
+DROPPED_HEADERS = (QUEUE_HEADER, REASON_HEADER, TIME_HEADER, *COUNT_HEADERS, TRY_HEADER)
 REASON_LENGTH = 500  # all headers have to fit in one frame
 ARGUMENTS = {
     "x-queue-type": "quorum",
@@ -183,11 +184,8 @@ class DeadLetters:
         return sorted(letters, key=lambda pair: _time(pair[1]))
 
     def _letter(self, routing_key: str, properties: pika.BasicProperties, body: bytes) -> DeadLetter:
-        """From our headers, or from the broker's: it moves what a slice's runner rejects."""
         headers = properties.headers or {}
-        deaths = None if QUEUE_HEADER in headers else headers.get("x-death")
-        death = deaths[0] if isinstance(deaths, list) and deaths and isinstance(deaths[0], dict) else {}
-        queue, keys = headers.get(QUEUE_HEADER, death.get("queue")), death.get("routing-keys")
+        queue, key, death = origin(headers)
         given_up_at = None
         with suppress(ValueError):
             given_up_at = datetime.fromisoformat(str(headers.get(TIME_HEADER, death.get("time")))).replace(tzinfo=UTC)
@@ -195,7 +193,7 @@ class DeadLetters:
             body,
             properties,
             queue if queue in self._queues else self._queues[0],  # any publisher can write headers
-            str(keys[0]) if isinstance(keys, list) and keys else routing_key,
+            routing_key if key is None else str(key),
             str(headers.get(REASON_HEADER, death.get("reason", ""))),
             given_up_at,
         )
@@ -310,6 +308,17 @@ class DeadLetterWriter:
             self._closed.set()
         if self._publisher is not None:
             self._publisher.close(timeout)
+
+
+def origin(headers: Mapping[str, Any]) -> tuple[Any, Any, Mapping[str, Any]]:
+    """The queue that a letter last died in, its routing key then if that was another, and its row of `x-death`.
+
+    From our headers, or from the broker's: it moves what a slice's runner rejects.
+    """
+    deaths = None if QUEUE_HEADER in headers else headers.get("x-death")
+    death = deaths[0] if isinstance(deaths, list) and deaths and isinstance(deaths[0], dict) else {}
+    keys = death.get("routing-keys")
+    return headers.get(QUEUE_HEADER, death.get("queue")), keys[0] if isinstance(keys, list) and keys else None, death
 
 
 def _time(letter: DeadLetter) -> datetime:
