@@ -1,0 +1,110 @@
+"""Access to any virtual host for the length of a command, through an account of its own.
+
+The administrator may have no permissions there, and may not publish under another's `user_id`. Its own account is never
+changed. A command that is killed leaves an account whose password nobody knows; the next one removes it.
+"""
+
+import re
+import secrets
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+
+from rmqcluster.broker.account import HASHING_ALGORITHM, password_hash
+from rmqcluster.broker.admin.admin_api import as_administrator, explained
+from rmqcluster.broker.conf.endpoints import amqps_context, amqps_port
+from rmqcluster.broker.http import LOOPBACK, ManagementClient, StatusError, api_path
+from rmqcluster.client.server import Server
+from rmqcluster.client.servers import Servers
+from rmqcluster.commands import STATUS
+from rmqcluster.config import parse
+from rmqcluster.config.settings import Secret
+from rmqcluster.demo import clients, state
+from rmqcluster.demo.layout import default_directory
+from rmqcluster.errors import BrokerUnavailable, ConfigurationError, RmqclusterError, WrongArgument
+from rmqcluster.operate.session import Session
+from rmqcluster.text import printable
+from rmqcluster.transfer.writing import EXCHANGE_PREFIX
+
+ACCOUNT = re.compile(r"rmqcluster-mover-(\d+)-[0-9a-f]{8}")  # with the time at which it was made
+TAGS = "impersonator,policymaker"
+CONNECT_SECONDS = 10  # an older account without a connection is left over
+
+
+@dataclass(frozen=True, slots=True)
+class VhostAccess:
+    user: str
+    servers: Servers  # all members
+    api: ManagementClient  # with this account: it may read and change queues, bindings and policies there
+    admin: ManagementClient
+
+
+@contextmanager
+def vhost_access(session: Session, vhost: str) -> Iterator[VhostAccess]:
+    """Connect at once, and keep a connection. Raises WrongArgument if there is no such virtual host."""
+    admin = _administrator(session)
+    if vhost not in (row["name"] for row in admin.rows("/api/vhosts?disable_stats=true&columns=name")):
+        raise WrongArgument(f"there is no virtual host {printable(vhost)}")
+    user, password = f"rmqcluster-mover-{int(time.time())}-{secrets.token_hex(4)}", Secret(secrets.token_urlsafe(32))
+    account = {"password_hash": password_hash(password), "hashing_algorithm": HASHING_ALGORITHM, "tags": TAGS}
+    members = _members(session)
+    servers = members.but(replace(one, user=user, password=password.value, vhost=vhost) for one in members.listed)
+    access = VhostAccess(user, servers, replace(admin, user=user, password=password), admin)
+    try:
+        with explained(admin.address, "RabbitMQ refused an account for this command"):
+            admin.send("PUT", api_path("users", user), account)
+            admin.send("PUT", api_path("permissions", vhost, user), dict.fromkeys(("configure", "write", "read"), ".*"))
+        _sweep(access, vhost)
+        yield access
+    finally:
+        with suppress(RmqclusterError):  # the next command removes it
+            _sweep(access, vhost, is_done=True)
+        with suppress(RmqclusterError):
+            _administrator(session).send("DELETE", api_path("users", user))
+
+
+def _sweep(access: VhostAccess, vhost: str, *, is_done: bool = False) -> None:
+    """Remove the accounts of commands that were killed, and their exchanges in this virtual host."""
+    admin, live = access.admin, set() if is_done else {access.user}
+    exchanges = access.api.rows(api_path("exchanges", vhost) + "?disable_stats=true&columns=name")
+    for user in (str(row["name"]) for row in admin.rows("/api/users?columns=name")):
+        if user != access.user and (made := ACCOUNT.fullmatch(user)):
+            if time.time() - int(made[1]) < CONNECT_SECONDS or admin.get(api_path("connections", "username", user)):
+                live.add(user)
+            else:
+                with suppress(StatusError):  # another command was quicker
+                    admin.send("DELETE", api_path("users", user))
+    for name in (str(row["name"]) for row in exchanges):
+        owner = name.removeprefix(EXCHANGE_PREFIX).rpartition(".")[0]
+        if name.startswith(EXCHANGE_PREFIX) and ACCOUNT.fullmatch(owner) and owner not in live:
+            with suppress(StatusError):
+                access.api.send("DELETE", api_path("exchanges", vhost, name))
+
+
+def _administrator(session: Session) -> ManagementClient:
+    """At the first broker that answers, this machine's if possible."""
+    trouble = BrokerUnavailable("none is known here")
+    for _, address in sorted(session.brokers.items(), key=lambda one: one[0] != session.settings.node):
+        admin = replace(as_administrator(session.settings, address, "read and move messages"), bytes_max=2**26)
+        try:
+            with explained(address):
+                admin.get("/api/whoami")
+            return admin
+        except BrokerUnavailable as error:
+            trouble = error
+    raise BrokerUnavailable(f"no broker can be asked: {trouble}. See: {STATUS}") from trouble
+
+
+def _members(session: Session) -> Servers:
+    """The hosts that may be given the administrator's password, never those of RMQCLUSTER_SERVERS."""
+    if session.demo:
+        return clients.servers(state.load(default_directory()))
+    settings, tls_port = session.settings, amqps_port(session.settings)
+    try:
+        context = amqps_context(settings) if tls_port else None
+    except OSError as error:
+        raise ConfigurationError(f"the certificates for AMQP cannot be used: {error}") from error
+    hosts = [parse.address(address)[0] for address in session.brokers.values()]
+    port, names = tls_port or settings.amqp_port, {LOOPBACK: settings.host}
+    return Servers((Server(host, port, tls=bool(tls_port), name=names.get(host, "")) for host in hosts), tls=context)

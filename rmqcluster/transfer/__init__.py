@@ -1,0 +1,1 @@
+"""Moves, reads and writes messages as the bytes that they are."""

@@ -1,0 +1,223 @@
+"""The one mover: from a queue to a queue, to a file, or back from one. It changes no byte but for `NOT_KEPT`.
+
+A message leaves its source only after the target has confirmed it, so a crash duplicates at most one batch (1,000).
+
+Commands get their `Servers` for any virtual host from `rmqcluster.operate.vhost_access.vhost_access`.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Self
+
+from rmqcluster.client.dead_letters import DROPPED_HEADERS, origin
+from rmqcluster.client.servers import Servers
+from rmqcluster.errors import BrokerUnavailable, OperationRefused
+from rmqcluster.text import printable
+from rmqcluster.transfer.content import Message, text_headers, without_headers
+from rmqcluster.transfer.link import Link, TransferFailed
+from rmqcluster.transfer.reading import BATCH, Reader, as_published
+from rmqcluster.transfer.writing import Writer
+
+CONNECTION_NAME = "rmqcluster mover"
+PASSES = 4  # over a source that is still being published to
+NOT_KEPT = (
+    "the name of the exchange that a message was published to",
+    "the time that it has spent of a TTL, which starts again",
+    "its redelivered flag and its delivery count",
+    "its BCC keys and, from RabbitMQ 4 on, the count in x-death, which starts again when it next dies",
+    "what AMQP 0-9-1 cannot express of a message from AMQP 1.0 or MQTT 5",
+)
+Progress = Callable[[int], object]  # gets the number of messages so far, after each batch
+
+
+@dataclass(slots=True)
+class Moved:
+    messages: int = 0
+    bytes: int = 0  # of their bodies
+    is_empty: bool = False  # nothing waited in the source at the end; its consumers may still hold messages
+    kept: int = 0  # were read, and stay in the source
+    targets: Counter[str] = field(default_factory=Counter)
+
+
+class Mover:
+    """Connects at once, twice, both times as `name`: an alarm that blocks publishing must not hold up acknowledgements.
+
+    Methods raise BrokerUnavailable if a connection is lost, and TransferFailed; use a new mover after the first, and
+    after an alarm. What was in hand then goes back to the source, which counts towards a delivery limit: the caller
+    checks that (`limits.py`), and says if the source is `auto_delete`.
+    """
+
+    def __init__(self, servers: Servers, target: Servers | None = None, *, name: str = CONNECTION_NAME) -> None:
+        self._is_one_vhost = target is None or target.listed == servers.listed
+        with ExitStack() as stack:
+            self._source = stack.enter_context(closing(Link(servers, name)))
+            self._target = stack.enter_context(closing(Link(target or servers, name)))
+            self.close = stack.pop_all().close
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def count(self, queue: str) -> int:
+        """Of the messages that wait there. A 0 is no proof; `Moved.is_empty` is."""
+        with closing(Reader(self._source, queue)) as reader:
+            return reader.count()
+
+    def move(
+        self,
+        source_queue: str,
+        target_queue: str,
+        limit: int | None = None,
+        progress: Progress | None = None,
+        *,
+        auto_delete: bool = False,
+    ) -> Moved:
+        """Empty the source in order, or move its first `limit` messages.
+
+        It ends even if messages keep arriving; `is_empty` is false then.
+        """
+        if self._is_one_vhost and source_queue == target_queue:
+            raise OperationRefused(f"{printable(source_queue)} cannot be moved into itself", code="same_queue")
+        with (
+            _counted(f"moving {source_queue} to {target_queue}") as moved,
+            closing(Writer(self._target)) as writer,
+            closing(Reader(self._source, source_queue, auto_delete=auto_delete)) as reader,
+        ):
+            writer.route_to(target_queue)
+            _pump(reader, writer, lambda _: target_queue, limit, PASSES, moved, progress)
+        return moved
+
+    def send_back(
+        self,
+        source_queue: str,
+        accepts: Callable[[str, Message], bool],
+        limit: int | None = None,
+        progress: Progress | None = None,
+        *,
+        auto_delete: bool = False,
+    ) -> Moved:
+        """Move each dead letter to the queue that it last died in, if that `accepts` it, with its routing key of then.
+
+        Other messages stay. `limit` counts those too.
+        """
+
+        def target_of(message: Message) -> str | None:
+            queue, key, _ = origin(text_headers(message.properties))
+            if not isinstance(queue, str) or queue == source_queue or not accepts(queue, message):
+                return None
+            if isinstance(key, str) and len(raw := key.encode(errors="surrogateescape")) < 256:
+                message.routing_key = raw
+            message.properties = without_headers(message.properties, DROPPED_HEADERS)
+            return queue
+
+        with (
+            _counted(f"sending back the dead letters of {source_queue}") as moved,
+            closing(Writer(self._target)) as writer,
+            closing(Reader(self._source, source_queue, auto_delete=auto_delete)) as reader,
+        ):
+            _pump(reader, writer, target_of, limit, 1, moved, progress)  # a second pass would meet them again
+        return moved
+
+    def browse(
+        self,
+        queue: str,
+        limit: int | None = None,
+        *,
+        is_stream: bool = False,
+        auto_delete: bool = False,
+        mean_bytes: int = 0,
+    ) -> Generator[Message, None, None]:
+        """The first messages. They stay in the queue, but its consumers do not get them until this is closed."""
+        with closing(Reader(self._source, queue, auto_delete=auto_delete)) as reader:
+            yield from reader.stream(limit) if is_stream else reader.browse(limit, mean_bytes)
+
+    def take(
+        self,
+        queue: str,
+        write: Callable[[Message], object],
+        secure: Progress,
+        limit: int | None = None,
+        *,
+        auto_delete: bool = False,
+    ) -> Moved:
+        """Remove what waits now. A batch is acknowledged when `secure` has returned."""
+        with (
+            _counted(f"taking the messages of {queue}") as moved,
+            closing(Reader(self._source, queue, auto_delete=auto_delete)) as reader,
+        ):
+            for batch in reader.batches(limit):
+                tags = []
+                for delivery in batch:
+                    write(as_published(delivery))
+                    tags.append(delivery.tag)
+                    moved.bytes += len(delivery.message.body)
+                secure(moved.messages + len(tags))
+                reader.acknowledge(tags)
+                moved.messages += len(tags)
+        return moved
+
+    def put(self, queue: str, messages: Iterable[Message], progress: Progress | None = None) -> Moved:
+        """Publish them in order."""
+        rest = iter(messages)
+        with _counted(f"publishing to {queue}") as moved, closing(Writer(self._target)) as writer:
+            writer.route_to(queue)
+            while sizes := {
+                writer.publish(queue, message): len(message.body)
+                for message in islice(rest, BATCH if moved.messages else 1)
+            }:
+                safe, failure = writer.settle()
+                moved.messages, moved.bytes = moved.messages + len(safe), moved.bytes + sum(sizes[n] for n in safe)
+                if failure is not None:
+                    raise failure
+                if progress is not None:
+                    progress(moved.messages)
+        return moved
+
+
+def _pump(
+    reader: Reader,
+    writer: Writer,
+    target_of: Callable[[Message], str | None],
+    limit: int | None,
+    passes: int,
+    moved: Moved,
+    progress: Progress | None,
+) -> None:
+    """Each message is passed on as it arrives, so only one body is in memory."""
+    for batch in reader.batches(limit, passes):
+        sent: dict[int, tuple[int, str, int]] = {}
+        failure = None
+        for delivery in batch:
+            message = as_published(delivery)
+            if (queue := target_of(message)) is None:
+                moved.kept += 1
+            elif not (failure := failure or writer.objection(message)):
+                sent[writer.publish(queue, message)] = delivery.tag, queue, len(message.body)
+        safe, unsettled = writer.settle()
+        done = [row for number, row in sent.items() if number in safe]
+        reader.acknowledge([tag for tag, _, _ in done])
+        moved.messages, moved.bytes = moved.messages + len(done), moved.bytes + sum(size for _, _, size in done)
+        moved.targets.update(queue for _, queue, _ in done)
+        if failure := unsettled or failure:
+            raise failure
+        if progress is not None:
+            progress(moved.messages)
+    moved.is_empty = reader.is_empty and not moved.kept
+
+
+@contextmanager
+def _counted(doing: str) -> Iterator[Moved]:
+    """Adds to an error what was being done, and how far it came."""
+    moved = Moved()
+    try:
+        yield moved
+    except (TransferFailed, BrokerUnavailable) as error:
+        is_exact = isinstance(error, TransferFailed) and error.code in ("full", "missing", "locked", "too_large")
+        doubt = "" if is_exact else f", but up to {BATCH:,} more may have arrived too"
+        error.args = (f"{printable(doing)} stopped after {moved.messages:,} messages: {error}. None is lost{doubt}",)
+        raise

@@ -1,0 +1,185 @@
+"""Reads a queue without fetching one message more than is wanted: each return counts towards a delivery limit.
+
+A subscription is for an exact number of messages, and ends before they are acknowledged. The messages in hand belong to
+one subscription, because a quorum queue keeps their order only then when it takes them back.
+"""
+
+import math
+import time
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import suppress
+
+from pika import spec
+
+from rmqcluster.client.dead_letters import ACK_SECONDS, COUNT_HEADERS
+from rmqcluster.errors import RmqclusterError
+from rmqcluster.retry import Retry
+from rmqcluster.transfer.content import Message, split_fields, split_properties, without_headers
+from rmqcluster.transfer.link import Delivery, Link, TransferFailed
+
+BATCH, BATCH_BYTES = 1000, 16 * 1024 * 1024
+PREFETCH_MAX, HELD_BYTES = 65535, 64 * 1024 * 1024  # of one subscription that acknowledges nothing
+QUIET_SECONDS, STALL_SECONDS, RETURN_SECONDS, POLL_SECONDS = 1.0, 10.0, 2.0, 0.02
+ACKS_AT_ONCE = 16  # of many more in a row, a quorum queue drops some when the channel closes
+_TAG = "rmqcluster"
+
+
+class Reader:
+    """Of one queue. `auto_delete` must be true for such a queue: the end of a subscription would delete it."""
+
+    def __init__(self, link: Link, queue: str, *, auto_delete: bool = False) -> None:
+        self._link, self._queue, self._auto_delete = link, queue, auto_delete
+        self._channel = link.open_channel()
+        self._channels = [self._channel]
+        self._can_get = True
+        self._acknowledged = self._single_acks = 0
+        self._received = self._size = 0  # of this batch: how many, and the largest
+        self.is_empty = False  # the queue has said so, after the last batch
+
+    def close(self) -> None:
+        """What was not acknowledged goes back."""
+        if self._single_acks > ACKS_AT_ONCE:
+            with suppress(RmqclusterError):
+                self._link.wait(ACK_SECONDS)  # AMQP does not confirm them
+        for channel in self._channels:
+            self._link.close_channel(channel)
+
+    def count(self) -> int:
+        """Of ready messages. A quorum queue that is slow to answer says 0."""
+        return int(self._link.call(self._channel, spec.Queue.Declare(0, self._queue, passive=True)).message_count)
+
+    def batches(self, limit: int | None, passes: int = 1) -> Iterator[Iterator[Delivery]]:
+        """What waits now, and in each further pass what has arrived during the last. Read each batch to its end."""
+        left = math.inf if limit is None else limit
+        for _ in range(passes):
+            if left <= 0:
+                return
+            first = list(self._first())
+            self.is_empty = not first
+            if not first:
+                return
+            waiting, left = first[0].behind if self._can_get else self.count(), left - 1
+            self._size = len(first[0].message.body)
+            yield iter([first.pop()])
+            while wanted := int(min(left, waiting, BATCH, max(1, BATCH_BYTES // (self._size or 1)))):
+                self._received = self._size = 0
+                yield self._gets(wanted) if self._auto_delete else self._subscribe(self._channel, wanted)
+                left -= self._received
+                waiting = waiting - wanted if self._received == wanted else 0
+
+    def acknowledge(self, tags: Sequence[int]) -> None:
+        """In rising order."""
+        run = sum(tag == self._acknowledged + number for number, tag in enumerate(tags, 1))
+        if run:
+            self._acknowledged += run
+            self._link.send(self._channel, spec.Basic.Ack(self._acknowledged, multiple=True))
+        for tag in tags[run:]:
+            self._link.send(self._channel, spec.Basic.Ack(tag))
+        self._single_acks += len(tags) - run
+        self._link.flush()
+
+    def browse(self, limit: int | None, mean_bytes: int) -> Generator[Message, None, None]:
+        """What waits now. All of it is held until the end, and then goes back in its order."""
+        left, held = min(self.count() or 1, math.inf if limit is None else limit), []
+        try:
+            while wanted := int(min(left, PREFETCH_MAX, max(1, HELD_BYTES // (mean_bytes or 1)))):
+                self._channels.append(channel := self._link.open_channel())
+                self._received = 0
+                deliveries = self._gets(wanted) if self._auto_delete else self._subscribe(channel, wanted)
+                yield from map(as_published, deliveries)
+                held.append((channel, self._received))
+                left = left - wanted if self._received == wanted else 0
+                if held == [(channel, 1)] and not left:  # the count may have been a false 0
+                    left = min(self.count(), math.inf if limit is None else limit - 1)
+        finally:
+            with suppress(RmqclusterError):
+                for channel, messages in () if self._auto_delete else held:
+                    self._give_back(channel, messages)
+
+    def _give_back(self, channel: int, messages: int) -> None:
+        """The broker takes them back only after the channel has closed; the next ones must come behind them."""
+        expected = self.count() + messages
+        self._link.close_channel(channel)
+        Retry(RETURN_SECONDS, POLL_SECONDS).until(lambda: self.count() >= expected)
+
+    def stream(self, limit: int | None) -> Generator[Message, None, None]:
+        """From the start of a stream to what is its end now."""
+        link, end, count = self._link, math.inf, 0
+        self._channels.append(watcher := link.open_channel())
+        for channel, prefetch, offset in ((watcher, 1, "next"), (self._channel, BATCH, "first")):
+            link.call(channel, spec.Basic.Qos(0, prefetch))
+            link.call(channel, spec.Basic.Consume(0, self._queue, _TAG, arguments={"x-stream-offset": offset}))
+        while count != limit:
+            if not link.deliveries and not link.wait(QUIET_SECONDS):
+                self.count()  # the channel itself reads the stream, so its answer comes behind what it has read
+                if not link.deliveries and not link.wait(POLL_SECONDS):
+                    return
+            elif link.deliveries:
+                delivery = link.deliveries.popleft()
+                if delivery.channel == watcher:
+                    end = _offset(delivery.message)
+                    continue
+                if end < math.inf and _offset(delivery.message) >= end:
+                    return
+                yield delivery.message
+                if (count := count + 1) % (BATCH // 2) == 0:
+                    link.send(self._channel, spec.Basic.Ack(delivery.tag, multiple=True))
+
+    def _first(self) -> Iterator[Delivery]:
+        """Only `basic.get` says for certain that nothing waits; a quorum queue with a single consumer refuses it."""
+        self._received = 0
+        if self._can_get:
+            try:
+                yield from self._gets(1)
+                return
+            except TransferFailed as error:
+                if error.code != "locked":
+                    raise
+            self._can_get, self._channel = False, self._link.open_channel()
+            self._channels.append(self._channel)
+        yield from self._subscribe(self._channel, 1)
+
+    def _gets(self, wanted: int) -> Iterator[Delivery]:
+        while self._received < wanted:
+            self._link.call(self._channel, spec.Basic.Get(0, self._queue))
+            if not self._link.deliveries:
+                return
+            yield self._next()
+
+    def _subscribe(self, channel: int, wanted: int) -> Iterator[Delivery]:
+        """Fewer if they have expired, or gone to other consumers."""
+        link = self._link
+        link.call(channel, spec.Basic.Qos(0, wanted))
+        link.call(channel, spec.Basic.Consume(0, self._queue, _TAG))
+        stalls_at = time.monotonic() + STALL_SECONDS
+        while self._received < wanted:
+            if link.deliveries:
+                yield self._next()
+                stalls_at = time.monotonic() + STALL_SECONDS
+            elif not link.wait(QUIET_SECONDS):
+                if not self.count() and not link.deliveries:
+                    break
+                if time.monotonic() > stalls_at and not link.deliveries:
+                    words = "messages wait, but the queue gives them to another consumer; stop that one first"
+                    raise TransferFailed(words, "locked")
+        link.call(channel, spec.Basic.Cancel(_TAG))
+        while link.deliveries:
+            yield self._next()
+
+    def _next(self) -> Delivery:
+        delivery = self._link.deliveries.popleft()
+        self._received += 1
+        self._size = max(self._size, len(delivery.message.body))
+        return delivery
+
+
+def as_published(delivery: Delivery) -> Message:
+    """Without the counts that a quorum queue adds when it delivers a message again."""
+    if delivery.is_redelivered:
+        delivery.message.properties = without_headers(delivery.message.properties, COUNT_HEADERS)
+    return delivery.message
+
+
+def _offset(message: Message) -> int:
+    headers = split_fields(split_properties(message.properties)["headers"])
+    return next(int.from_bytes(value) for name, _, value in headers if name == b"x-stream-offset")
