@@ -23,8 +23,11 @@ class Piped:
     argv: Sequence[str]
     environment: Mapping[str, str] = field(repr=False)
 
-    def run(self, feed: Iterable[bytes], sink: Callable[[bytes], object]) -> None:
-        """Raises CommandFailed with its last words, and what `feed` and `sink` raise; it is ended then."""
+    def run(self, feed: Iterable[bytes | None], sink: Callable[[bytes], object]) -> None:
+        """Raises CommandFailed with its last words, and what `feed` and `sink` raise; it is ended then.
+
+        After a None, `feed` is asked again only when the program has written more.
+        """
         pipe = subprocess.PIPE
         try:
             child = subprocess.Popen(self.argv, env=self.environment, stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0)
@@ -48,13 +51,13 @@ class Piped:
         return b"".join(parts)
 
     def _exchange(
-        self, child: "subprocess.Popen[bytes]", feed: Iterable[bytes], sink: Callable[[bytes], object]
+        self, child: "subprocess.Popen[bytes]", feed: Iterable[bytes | None], sink: Callable[[bytes], object]
     ) -> bytes:
         """Until it has closed its outputs; returns the end of its error output."""
         assert child.stdin is not None
         assert child.stdout is not None
         assert child.stderr is not None
-        chunks, pending, errors = filter(None, feed), memoryview(b""), b""
+        chunks, pending, errors = (chunk for chunk in feed if chunk != b""), memoryview(b""), b""
         os.set_blocking(child.stdin.fileno(), False)
         with selectors.DefaultSelector() as selector:
             selector.register(child.stdin, selectors.EVENT_WRITE)
@@ -66,7 +69,10 @@ class Piped:
                     raise subprocess.TimeoutExpired(self.name, SILENCE_SECONDS)
                 for key, _ in ready:
                     if key.fileobj is child.stdin:
-                        pending = pending or memoryview(next(chunks, b""))
+                        if (chunk := pending or next(chunks, b"")) is None:
+                            selector.unregister(child.stdin)
+                            continue
+                        pending = memoryview(chunk)
                         sent = _write(key.fd, pending)
                         pending = pending[sent:]
                         if not sent:
@@ -76,6 +82,8 @@ class Piped:
                         selector.unregister(key.fileobj)
                     elif key.fileobj is child.stdout:
                         sink(data)
+                        if not child.stdin.closed and child.stdin not in selector.get_map():
+                            selector.register(child.stdin, selectors.EVENT_WRITE)
                     else:
                         errors = (errors + data)[-ERROR_BYTES:]
         return errors
