@@ -20,7 +20,7 @@ MODULES = sorted(PACKAGE.rglob("*.py"))
 
 CLIENT_ROOMS = {
     "redis": {"store"},
-    "pika": {"client"},
+    "pika": {"client", "transfer"},
     "click": {"cli"},
     "docker": {"swarm"},
     "ruamel": {"swarm"},

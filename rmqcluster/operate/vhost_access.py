@@ -6,10 +6,10 @@ changed. A command that is killed leaves an account whose password nobody knows;
 
 import re
 import secrets
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
+from datetime import UTC, datetime
 
 from rmqcluster.broker.account import HASHING_ALGORITHM, password_hash
 from rmqcluster.broker.admin.admin_api import as_administrator, explained
@@ -43,10 +43,10 @@ class VhostAccess:
 @contextmanager
 def vhost_access(session: Session, vhost: str) -> Iterator[VhostAccess]:
     """Connect at once, and keep a connection. Raises WrongArgument if there is no such virtual host."""
-    admin = _administrator(session)
+    admin = administrator(session)
     if vhost not in (row["name"] for row in admin.rows("/api/vhosts?disable_stats=true&columns=name")):
         raise WrongArgument(f"there is no virtual host {printable(vhost)}")
-    user, password = f"rmqcluster-mover-{int(time.time())}-{secrets.token_hex(4)}", Secret(secrets.token_urlsafe(32))
+    user, password = f"rmqcluster-mover-{_now()}-{secrets.token_hex(4)}", Secret(secrets.token_urlsafe(32))
     account = {"password_hash": password_hash(password), "hashing_algorithm": HASHING_ALGORITHM, "tags": TAGS}
     members = _members(session)
     servers = members.but(replace(one, user=user, password=password.value, vhost=vhost) for one in members.listed)
@@ -55,13 +55,14 @@ def vhost_access(session: Session, vhost: str) -> Iterator[VhostAccess]:
         with explained(admin.address, "RabbitMQ refused an account for this command"):
             admin.send("PUT", api_path("users", user), account)
             admin.send("PUT", api_path("permissions", vhost, user), dict.fromkeys(("configure", "write", "read"), ".*"))
-        _sweep(access, vhost)
+        with suppress(RmqclusterError):  # leftovers do no harm
+            _sweep(access, vhost)
         yield access
     finally:
         with suppress(RmqclusterError):  # the next command removes it
             _sweep(access, vhost, is_done=True)
         with suppress(RmqclusterError):
-            _administrator(session).send("DELETE", api_path("users", user))
+            administrator(session).send("DELETE", api_path("users", user))
 
 
 def _sweep(access: VhostAccess, vhost: str, *, is_done: bool = False) -> None:
@@ -70,7 +71,7 @@ def _sweep(access: VhostAccess, vhost: str, *, is_done: bool = False) -> None:
     exchanges = access.api.rows(api_path("exchanges", vhost) + "?disable_stats=true&columns=name")
     for user in (str(row["name"]) for row in admin.rows("/api/users?columns=name")):
         if user != access.user and (made := ACCOUNT.fullmatch(user)):
-            if time.time() - int(made[1]) < CONNECT_SECONDS or admin.get(api_path("connections", "username", user)):
+            if _now() - int(made[1]) < CONNECT_SECONDS or admin.get(api_path("connections", "username", user)):
                 live.add(user)
             else:
                 with suppress(StatusError):  # another command was quicker
@@ -82,7 +83,7 @@ def _sweep(access: VhostAccess, vhost: str, *, is_done: bool = False) -> None:
                 access.api.send("DELETE", api_path("exchanges", vhost, name))
 
 
-def _administrator(session: Session) -> ManagementClient:
+def administrator(session: Session) -> ManagementClient:
     """At the first broker that answers, this machine's if possible."""
     trouble = BrokerUnavailable("none is known here")
     for _, address in sorted(session.brokers.items(), key=lambda one: one[0] != session.settings.node):
@@ -94,6 +95,11 @@ def _administrator(session: Session) -> ManagementClient:
         except BrokerUnavailable as error:
             trouble = error
     raise BrokerUnavailable(f"no broker can be asked: {trouble}. See: {STATUS}") from trouble
+
+
+def _now() -> int:
+    """Clocks that differ only keep a leftover longer, or fail a command that is just beginning."""
+    return int(datetime.now(UTC).timestamp())
 
 
 def _members(session: Session) -> Servers:

@@ -20,7 +20,7 @@ from rmqcluster.client.servers import Servers
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError
 from rmqcluster.retry import Retry
 from rmqcluster.text import printable
-from rmqcluster.transfer.content import Message, sized
+from rmqcluster.transfer.content import RawMessage, sized
 
 CONNECT_SECONDS, ANSWER_SECONDS, ALARM_SECONDS, CLOSE_SECONDS, POLL_SECONDS = 15.0, 60.0, 20.0, 5.0, 0.1
 HEARTBEAT_SECONDS = 10
@@ -45,19 +45,19 @@ class TransferFailed(RmqclusterError):
         self.code = code
 
 
-class Delivery(NamedTuple):
+class Arrival(NamedTuple):
     channel: int
     tag: int
     is_redelivered: bool
-    message: Message
+    message: RawMessage
     behind: int = 0  # how many wait behind it; only `basic.get` says
 
 
-class Link:
+class RawLink:
     """For one thread. Methods raise BrokerUnavailable if the connection is lost, and TransferFailed."""
 
     def __init__(self, servers: Servers, name: str) -> None:
-        self.deliveries: deque[Delivery] = deque()
+        self.deliveries: deque[Arrival] = deque()
         self.confirms: deque[Any] = deque()  # Ack, Nack and Return, in their order
         self._lock, self._closed = threading.RLock(), threading.Event()
         Retry(CONNECT_SECONDS, POLL_SECONDS, (BrokerUnavailable,)).call(lambda: self._connect(servers, name))
@@ -134,7 +134,7 @@ class Link:
         self.send(channel, method)
         return self._answer(channel, seconds, method)
 
-    def publish(self, channel: int, exchange: bytes, message: Message) -> None:
+    def publish(self, channel: int, exchange: bytes, message: RawMessage) -> None:
         """As mandatory."""
         body, step = memoryview(message.body), self.properties_bytes_max
         self._put(spec.FRAME_METHOD, channel, _PUBLISH + b"\0\0" + sized(exchange) + sized(message.routing_key) + b"\1")
@@ -179,7 +179,7 @@ class Link:
         ends_at = time.monotonic() + seconds
         while self._has_frame(ends_at - time.monotonic()):
             number, method = self._read() or (None, None)
-            if isinstance(method, Delivery):
+            if isinstance(method, Arrival):
                 ends_at = time.monotonic() + seconds
                 if isinstance(asked, spec.Basic.Get):
                     return method
@@ -226,13 +226,13 @@ class Link:
             return method
         return None
 
-    def _delivery(self, channel: int, payload: bytes) -> Delivery:
+    def _delivery(self, channel: int, payload: bytes) -> Arrival:
         at = 5 + payload[4] if payload[:4] == _DELIVER else 4  # behind the consumer's tag
         key_at = at + 10 + payload[at + 9]
         end = key_at + 1 + payload[key_at]
-        message = Message(payload[at + 10 : key_at], payload[key_at + 1 : end], *self._content())
+        message = RawMessage(payload[at + 10 : key_at], payload[key_at + 1 : end], *self._content())
         tag, behind = int.from_bytes(payload[at : at + 8]), int.from_bytes(payload[end:])
-        return Delivery(channel, tag, bool(payload[at + 8]), message, behind)
+        return Arrival(channel, tag, bool(payload[at + 8]), message, behind)
 
     def _content(self) -> tuple[bytes, bytearray]:
         """RabbitMQ writes the frames of a message in one piece."""

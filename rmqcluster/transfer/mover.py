@@ -9,17 +9,17 @@ from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Self
 
 from rmqcluster.client.dead_letters import DROPPED_HEADERS, origin
 from rmqcluster.client.servers import Servers
 from rmqcluster.errors import BrokerUnavailable, OperationRefused
 from rmqcluster.text import printable
-from rmqcluster.transfer.content import Message, text_headers, without_headers
-from rmqcluster.transfer.link import Link, TransferFailed
-from rmqcluster.transfer.reading import BATCH, Reader, as_published
-from rmqcluster.transfer.writing import Writer
+from rmqcluster.transfer.content import RawMessage, text_headers, without_headers
+from rmqcluster.transfer.link import RawLink, TransferFailed
+from rmqcluster.transfer.reading import BATCH, QueueReader, as_published
+from rmqcluster.transfer.writing import QueueWriter
 
 CONNECTION_NAME = "rmqcluster mover"
 PASSES = 4  # over a source that is still being published to
@@ -53,8 +53,8 @@ class Mover:
     def __init__(self, servers: Servers, target: Servers | None = None, *, name: str = CONNECTION_NAME) -> None:
         self._is_one_vhost = target is None or target.listed == servers.listed
         with ExitStack() as stack:
-            self._source = stack.enter_context(closing(Link(servers, name)))
-            self._target = stack.enter_context(closing(Link(target or servers, name)))
+            self._source = stack.enter_context(closing(RawLink(servers, name)))
+            self._target = stack.enter_context(closing(RawLink(target or servers, name)))
             self.close = stack.pop_all().close
 
     def __enter__(self) -> Self:
@@ -63,9 +63,9 @@ class Mover:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def count(self, queue: str) -> int:
+    def count(self, queue: str, *, at_target: bool = False) -> int:
         """Of the messages that wait there. A 0 is no proof; `Moved.is_empty` is."""
-        with closing(Reader(self._source, queue)) as reader:
+        with closing(QueueReader(self._target if at_target else self._source, queue)) as reader:
             return reader.count()
 
     def move(
@@ -76,26 +76,27 @@ class Mover:
         progress: Progress | None = None,
         *,
         auto_delete: bool = False,
+        passes: int = PASSES,
     ) -> Moved:
         """Empty the source in order, or move its first `limit` messages.
 
-        It ends even if messages keep arriving; `is_empty` is false then.
+        Each of the `passes` moves what waits at its start, so it ends even if more keep arriving; see `is_empty`.
         """
         if self._is_one_vhost and source_queue == target_queue:
             raise OperationRefused(f"{printable(source_queue)} cannot be moved into itself", code="same_queue")
         with (
             _counted(f"moving {source_queue} to {target_queue}") as moved,
-            closing(Writer(self._target)) as writer,
-            closing(Reader(self._source, source_queue, auto_delete=auto_delete)) as reader,
+            closing(QueueWriter(self._target)) as writer,
+            closing(QueueReader(self._source, source_queue, auto_delete=auto_delete)) as reader,
         ):
             writer.route_to(target_queue)
-            _pump(reader, writer, lambda _: target_queue, limit, PASSES, moved, progress)
+            _pump(reader, writer, lambda _: target_queue, limit, passes, moved, progress)
         return moved
 
     def send_back(
         self,
         source_queue: str,
-        accepts: Callable[[str, Message], bool],
+        accepts: Callable[[str, RawMessage], bool],
         limit: int | None = None,
         progress: Progress | None = None,
         *,
@@ -106,7 +107,7 @@ class Mover:
         Other messages stay. `limit` counts those too.
         """
 
-        def target_of(message: Message) -> str | None:
+        def target_of(message: RawMessage) -> str | None:
             queue, key, _ = origin(text_headers(message.properties))
             if not isinstance(queue, str) or queue == source_queue or not accepts(queue, message):
                 return None
@@ -117,8 +118,8 @@ class Mover:
 
         with (
             _counted(f"sending back the dead letters of {source_queue}") as moved,
-            closing(Writer(self._target)) as writer,
-            closing(Reader(self._source, source_queue, auto_delete=auto_delete)) as reader,
+            closing(QueueWriter(self._target)) as writer,
+            closing(QueueReader(self._source, source_queue, auto_delete=auto_delete)) as reader,
         ):
             _pump(reader, writer, target_of, limit, 1, moved, progress)  # a second pass would meet them again
         return moved
@@ -131,15 +132,15 @@ class Mover:
         is_stream: bool = False,
         auto_delete: bool = False,
         mean_bytes: int = 0,
-    ) -> Generator[Message, None, None]:
+    ) -> Generator[RawMessage, None, None]:
         """The first messages. They stay in the queue, but its consumers do not get them until this is closed."""
-        with closing(Reader(self._source, queue, auto_delete=auto_delete)) as reader:
+        with closing(QueueReader(self._source, queue, auto_delete=auto_delete)) as reader:
             yield from reader.stream(limit) if is_stream else reader.browse(limit, mean_bytes)
 
     def take(
         self,
         queue: str,
-        write: Callable[[Message], object],
+        write: Callable[[RawMessage], object],
         secure: Progress,
         limit: int | None = None,
         *,
@@ -148,7 +149,7 @@ class Mover:
         """Remove what waits now. A batch is acknowledged when `secure` has returned."""
         with (
             _counted(f"taking the messages of {queue}") as moved,
-            closing(Reader(self._source, queue, auto_delete=auto_delete)) as reader,
+            closing(QueueReader(self._source, queue, auto_delete=auto_delete)) as reader,
         ):
             for batch in reader.batches(limit):
                 tags = []
@@ -161,17 +162,18 @@ class Mover:
                 moved.messages += len(tags)
         return moved
 
-    def put(self, queue: str, messages: Iterable[Message], progress: Progress | None = None) -> Moved:
-        """Publish them in order."""
+    def put(self, queue: str, messages: Iterable[RawMessage], progress: Progress | None = None) -> Moved:
+        """Publish them in order. An error counts only those before the first that is not confirmed."""
         rest = iter(messages)
-        with _counted(f"publishing to {queue}") as moved, closing(Writer(self._target)) as writer:
+        with _counted(f"publishing to {queue}") as moved, closing(QueueWriter(self._target)) as writer:
             writer.route_to(queue)
             while sizes := {
                 writer.publish(queue, message): len(message.body)
                 for message in islice(rest, BATCH if moved.messages else 1)
             }:
                 safe, failure = writer.settle()
-                moved.messages, moved.bytes = moved.messages + len(safe), moved.bytes + sum(sizes[n] for n in safe)
+                for number in takewhile(safe.__contains__, sizes):
+                    moved.messages, moved.bytes = moved.messages + 1, moved.bytes + sizes[number]
                 if failure is not None:
                     raise failure
                 if progress is not None:
@@ -180,9 +182,9 @@ class Mover:
 
 
 def _pump(
-    reader: Reader,
-    writer: Writer,
-    target_of: Callable[[Message], str | None],
+    reader: QueueReader,
+    writer: QueueWriter,
+    target_of: Callable[[RawMessage], str | None],
     limit: int | None,
     passes: int,
     moved: Moved,
@@ -217,7 +219,7 @@ def _counted(doing: str) -> Iterator[Moved]:
     try:
         yield moved
     except (TransferFailed, BrokerUnavailable) as error:
-        is_exact = isinstance(error, TransferFailed) and error.code in ("full", "missing", "locked", "too_large")
-        doubt = "" if is_exact else f", but up to {BATCH:,} more may have arrived too"
+        is_exact = isinstance(error, TransferFailed) and error.code in ("full", "locked", "too_large")
+        doubt = "" if is_exact else f", but up to {BATCH if moved.messages else 1:,} more may have arrived too"
         error.args = (f"{printable(doing)} stopped after {moved.messages:,} messages: {error}. None is lost{doubt}",)
         raise

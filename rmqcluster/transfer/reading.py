@@ -14,8 +14,8 @@ from pika import spec
 from rmqcluster.client.dead_letters import ACK_SECONDS, COUNT_HEADERS
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.retry import Retry
-from rmqcluster.transfer.content import Message, split_fields, split_properties, without_headers
-from rmqcluster.transfer.link import Delivery, Link, TransferFailed
+from rmqcluster.transfer.content import RawMessage, split_fields, split_properties, without_headers
+from rmqcluster.transfer.link import Arrival, RawLink, TransferFailed
 
 BATCH, BATCH_BYTES = 1000, 16 * 1024 * 1024
 PREFETCH_MAX, HELD_BYTES = 65535, 64 * 1024 * 1024  # of one subscription that acknowledges nothing
@@ -24,10 +24,10 @@ ACKS_AT_ONCE = 16  # of many more in a row, a quorum queue drops some when the c
 _TAG = "rmqcluster"
 
 
-class Reader:
+class QueueReader:
     """Of one queue. `auto_delete` must be true for such a queue: the end of a subscription would delete it."""
 
-    def __init__(self, link: Link, queue: str, *, auto_delete: bool = False) -> None:
+    def __init__(self, link: RawLink, queue: str, *, auto_delete: bool = False) -> None:
         self._link, self._queue, self._auto_delete = link, queue, auto_delete
         self._channel = link.open_channel()
         self._channels = [self._channel]
@@ -48,7 +48,7 @@ class Reader:
         """Of ready messages. A quorum queue that is slow to answer says 0."""
         return int(self._link.call(self._channel, spec.Queue.Declare(0, self._queue, passive=True)).message_count)
 
-    def batches(self, limit: int | None, passes: int = 1) -> Iterator[Iterator[Delivery]]:
+    def batches(self, limit: int | None, passes: int = 1) -> Iterator[Iterator[Arrival]]:
         """What waits now, and in each further pass what has arrived during the last. Read each batch to its end."""
         left = math.inf if limit is None else limit
         for _ in range(passes):
@@ -78,7 +78,7 @@ class Reader:
         self._single_acks += len(tags) - run
         self._link.flush()
 
-    def browse(self, limit: int | None, mean_bytes: int) -> Generator[Message, None, None]:
+    def browse(self, limit: int | None, mean_bytes: int) -> Generator[RawMessage, None, None]:
         """What waits now. All of it is held until the end, and then goes back in its order."""
         left, held = min(self.count() or 1, math.inf if limit is None else limit), []
         try:
@@ -102,7 +102,7 @@ class Reader:
         self._link.close_channel(channel)
         Retry(RETURN_SECONDS, POLL_SECONDS).until(lambda: self.count() >= expected)
 
-    def stream(self, limit: int | None) -> Generator[Message, None, None]:
+    def stream(self, limit: int | None) -> Generator[RawMessage, None, None]:
         """From the start of a stream to what is its end now."""
         link, end, count = self._link, math.inf, 0
         self._channels.append(watcher := link.open_channel())
@@ -125,7 +125,7 @@ class Reader:
                 if (count := count + 1) % (BATCH // 2) == 0:
                     link.send(self._channel, spec.Basic.Ack(delivery.tag, multiple=True))
 
-    def _first(self) -> Iterator[Delivery]:
+    def _first(self) -> Iterator[Arrival]:
         """Only `basic.get` says for certain that nothing waits; a quorum queue with a single consumer refuses it."""
         self._received = 0
         if self._can_get:
@@ -139,14 +139,14 @@ class Reader:
             self._channels.append(self._channel)
         yield from self._subscribe(self._channel, 1)
 
-    def _gets(self, wanted: int) -> Iterator[Delivery]:
+    def _gets(self, wanted: int) -> Iterator[Arrival]:
         while self._received < wanted:
             self._link.call(self._channel, spec.Basic.Get(0, self._queue))
             if not self._link.deliveries:
                 return
             yield self._next()
 
-    def _subscribe(self, channel: int, wanted: int) -> Iterator[Delivery]:
+    def _subscribe(self, channel: int, wanted: int) -> Iterator[Arrival]:
         """Fewer if they have expired, or gone to other consumers."""
         link = self._link
         link.call(channel, spec.Basic.Qos(0, wanted))
@@ -166,20 +166,20 @@ class Reader:
         while link.deliveries:
             yield self._next()
 
-    def _next(self) -> Delivery:
+    def _next(self) -> Arrival:
         delivery = self._link.deliveries.popleft()
         self._received += 1
         self._size = max(self._size, len(delivery.message.body))
         return delivery
 
 
-def as_published(delivery: Delivery) -> Message:
+def as_published(delivery: Arrival) -> RawMessage:
     """Without the counts that a quorum queue adds when it delivers a message again."""
     if delivery.is_redelivered:
         delivery.message.properties = without_headers(delivery.message.properties, COUNT_HEADERS)
     return delivery.message
 
 
-def _offset(message: Message) -> int:
+def _offset(message: RawMessage) -> int:
     headers = split_fields(split_properties(message.properties)["headers"])
     return next(int.from_bytes(value) for name, _, value in headers if name == b"x-stream-offset")

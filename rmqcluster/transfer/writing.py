@@ -11,14 +11,14 @@ from pika import spec
 
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.text import printable
-from rmqcluster.transfer.content import Message
-from rmqcluster.transfer.link import ANSWER_SECONDS, POLL_SECONDS, Link, TransferFailed
+from rmqcluster.transfer.content import RawMessage
+from rmqcluster.transfer.link import ANSWER_SECONDS, POLL_SECONDS, RawLink, TransferFailed
 
 EXCHANGE_PREFIX = "rmqcluster.mover."  # then the account, a dot and a random part
 
 
-class Writer:
-    def __init__(self, link: Link) -> None:
+class QueueWriter:
+    def __init__(self, link: RawLink) -> None:
         self._link, self._channel = link, link.open_channel()
         self._exchanges: dict[str, bytes] = {}
         self._pending: dict[int, str] = {}  # sequence number -> queue
@@ -46,7 +46,7 @@ class Writer:
             self._link.call(self._channel, spec.Queue.Bind(0, queue, name))
         return self._exchanges[queue]
 
-    def objection(self, message: Message) -> TransferFailed | None:
+    def objection(self, message: RawMessage) -> TransferFailed | None:
         """Other protocols allow more headers than fit in a frame, for which the broker would end the connection."""
         size, most = len(message.properties), self._link.properties_bytes_max
         if size <= most:
@@ -54,7 +54,7 @@ class Writer:
         words = f"the next has {size} bytes of properties, and a frame takes {most}; raise frame_max, or consume it"
         return TransferFailed(words, "too_large")
 
-    def publish(self, queue: str, message: Message) -> int:
+    def publish(self, queue: str, message: RawMessage) -> int:
         """Returns its sequence number."""
         self._link.publish(self._channel, self.route_to(queue), message)
         self._published += 1
@@ -65,6 +65,7 @@ class Writer:
         """Waits for all confirms. Returns the numbers of the messages that are safe, and why others are not."""
         safe: set[int] = set()
         failure, ends_at = None, time.monotonic() + ANSWER_SECONDS
+        queues = set(self._pending.values())
         try:
             while self._pending:
                 if not self._link.confirms:
@@ -72,8 +73,8 @@ class Writer:
                         raise TransferFailed(f"the target has confirmed nothing for {ANSWER_SECONDS:g} s", "silent")
                     continue
                 answer, ends_at = self._link.confirms.popleft(), time.monotonic() + ANSWER_SECONDS
-                if isinstance(answer, spec.Basic.Return):  # what it had confirmed has gone with the queue
-                    return set(), TransferFailed("the target was deleted meanwhile", "missing")
+                if isinstance(answer, spec.Basic.Return):
+                    raise TransferFailed("the target was deleted meanwhile", "missing")
                 last = answer.delivery_tag
                 for number in [one for one in self._pending if one <= last] if answer.multiple else [last]:
                     queue = self._pending.pop(number, None)
@@ -81,6 +82,8 @@ class Writer:
                         safe.add(number)
                     elif queue is not None:
                         failure = TransferFailed(f"{printable(queue)} is full, or has no majority", "full")
+            for queue in queues:  # the broker also confirms what was on its way to a classic queue that has ended
+                self._link.call(self._channel, spec.Queue.Declare(0, queue, passive=True))
         except TransferFailed as error:
-            failure = error
+            return set() if error.code == "missing" else safe, error
         return safe, failure
