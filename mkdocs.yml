@@ -42,6 +42,7 @@ nav:
       - tls.md
       - rotate.md
       - maintenance.md
+      - messages.md
       - backup.md
       - restore-volumes.md
       - status-page.md

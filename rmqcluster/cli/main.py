@@ -66,6 +66,7 @@ JOBS = {  # the sections of --help: each command with its module in this package
     },
     "Applications": {
         "task": ("tasks.commands", "Submit, follow and define tasks."),
+        "messages": ("messages.commands", "Look at, move, export and import the messages of a queue."),
         "bus": ("applications.bus", "List and message the instances on the bus."),
         "slices": ("applications.bus", "Inspect queues that divide work by key."),
         "federation": ("applications.bus", "Inspect independent brokers that are used as one."),
@@ -112,7 +113,7 @@ def _summarise_subcommands(command: click.Command) -> None:
 def _swarm() -> click.Command:
     """Each module adds its commands to the group. They need Docker's SDK, which the image does not have."""
     try:
-        from rmqcluster.cli.swarm import changes, directory, group, parts, rotate  # noqa: F401
+        from rmqcluster.cli.swarm import changes, directory, group, messages, parts, rotate  # noqa: F401
     except ModuleNotFoundError as missing:
         words = f"the module {missing.name} is not here: the stack is deployed from outside of its containers"
 
