@@ -106,9 +106,9 @@ def text_headers(raw: bytes) -> dict[str, Any]:
 
     def plain(tag: bytes, value: bytes, depth: int) -> Any:
         if tag == b"F" and depth:
-            return {plain(b"S", name, 0): plain(*rest, depth=depth - 1) for name, *rest in split_fields(value)}
+            return {plain(b"S", name, 0): plain(kind, raw, depth - 1) for name, kind, raw in split_fields(value)}
         if tag == b"A" and depth:
-            return [plain(*rest, depth=depth - 1) for _, *rest in split_fields(value, named=False)]
+            return [plain(kind, raw, depth - 1) for _, kind, raw in split_fields(value, named=False)]
         return value.decode(errors="surrogateescape") if tag == b"S" else None
 
     return dict(plain(b"F", split_properties(raw).get("headers", b""), 4))

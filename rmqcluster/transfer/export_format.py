@@ -130,9 +130,8 @@ def _document(line: bytes) -> dict[str, Any] | None:
     try:
         document = parse_json(text, unique_keys=True, values_max=VALUES_MAX)
     except json.JSONDecodeError as error:
-        advice = (
-            "each line must be one JSON object" if text.endswith("\n") else "if the file broke off, delete this line"
-        )
+        is_cut = not text.endswith("\n") and error.msg != "Extra data"
+        advice = "if the file broke off, delete this line" if is_cut else "each line must be one JSON object"
         raise ValueError(f"it is not JSON ({error.msg}: column {error.pos + 1}); {advice}") from None
     if not isinstance(document, dict):
         raise ValueError("it is not a JSON object")

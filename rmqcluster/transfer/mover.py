@@ -34,7 +34,7 @@ Progress = Callable[[int], object]  # gets the number of messages so far, after 
 
 
 @dataclass(slots=True)
-class Moved:
+class MovedMessages:
     messages: int = 0
     bytes: int = 0  # of their bodies
     is_empty: bool = False  # nothing waited in the source at the end; its consumers may still hold messages
@@ -64,7 +64,7 @@ class Mover:
         self.close()
 
     def count(self, queue: str, *, at_target: bool = False) -> int:
-        """Of the messages that wait there. A 0 is no proof; `Moved.is_empty` is."""
+        """Of the messages that wait there. A 0 is no proof; `MovedMessages.is_empty` is."""
         with closing(QueueReader(self._target if at_target else self._source, queue)) as reader:
             return reader.count()
 
@@ -77,7 +77,7 @@ class Mover:
         *,
         auto_delete: bool = False,
         passes: int = PASSES,
-    ) -> Moved:
+    ) -> MovedMessages:
         """Empty the source in order, or move its first `limit` messages.
 
         Each of the `passes` moves what waits at its start, so it ends even if more keep arriving; see `is_empty`.
@@ -101,7 +101,7 @@ class Mover:
         progress: Progress | None = None,
         *,
         auto_delete: bool = False,
-    ) -> Moved:
+    ) -> MovedMessages:
         """Move each dead letter to the queue that it last died in, if that `accepts` it, with its routing key of then.
 
         Other messages stay. `limit` counts those too.
@@ -145,7 +145,7 @@ class Mover:
         limit: int | None = None,
         *,
         auto_delete: bool = False,
-    ) -> Moved:
+    ) -> MovedMessages:
         """Remove what waits now. A batch is acknowledged when `secure` has returned."""
         with (
             _counted(f"taking the messages of {queue}") as moved,
@@ -162,7 +162,7 @@ class Mover:
                 moved.messages += len(tags)
         return moved
 
-    def put(self, queue: str, messages: Iterable[RawMessage], progress: Progress | None = None) -> Moved:
+    def put(self, queue: str, messages: Iterable[RawMessage], progress: Progress | None = None) -> MovedMessages:
         """Publish them in order. An error counts only those before the first that is not confirmed."""
         rest = iter(messages)
         with _counted(f"publishing to {queue}") as moved, closing(QueueWriter(self._target)) as writer:
@@ -187,7 +187,7 @@ def _pump(
     target_of: Callable[[RawMessage], str | None],
     limit: int | None,
     passes: int,
-    moved: Moved,
+    moved: MovedMessages,
     progress: Progress | None,
 ) -> None:
     """Each message is passed on as it arrives, so only one body is in memory."""
@@ -213,9 +213,9 @@ def _pump(
 
 
 @contextmanager
-def _counted(doing: str) -> Iterator[Moved]:
+def _counted(doing: str) -> Iterator[MovedMessages]:
     """Adds to an error what was being done, and how far it came."""
-    moved = Moved()
+    moved = MovedMessages()
     try:
         yield moved
     except (TransferFailed, BrokerUnavailable) as error:

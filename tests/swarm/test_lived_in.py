@@ -1,5 +1,6 @@
 """A stack that has been lived in restarts, and its backup restores into a blank one."""
 
+import json
 from contextlib import contextmanager
 
 import lived_in
@@ -52,6 +53,23 @@ def test_a_rolling_restart_ends_healthy(stack, place):
     assert "HEALTHY" in swarm(stack, place, "status")
     with home_of(stack) as home:
         home.assert_intact()
+
+
+def test_messages_travel_through_a_file_on_this_host(stack, place):
+    lines = ['{"format":"rmqcluster-messages","version":1}', *(f'{{"body":"{n:01000}"}}' for n in range(2500))]
+    (place / "in.jsonl").write_text("\n".join(lines))
+    with home_of(stack) as home:
+        for name in ("there", "back"):
+            home.api("PUT", f"queues/%2Ffog/{name}", {"durable": True, "arguments": {"x-queue-type": "quorum"}})
+
+    assert "published 2,500" in swarm(stack, place, "messages", "import", "there", "in.jsonl")
+    assert "message 10: 1,000 bytes" in swarm(stack, place, "messages", "peek", "there")
+    assert "2,500 to back" in swarm(stack, place, "messages", "move", "there", "back")
+    swarm(stack, place, "messages", "export", "back", "out.jsonl", "--remove")
+
+    exported = (place / "out.jsonl").read_text().splitlines()[1:]
+    assert [int(json.loads(line)["body"]) for line in exported] == [*range(2500)]
+    assert swarm(stack, place, "messages", "peek", "back") == ""
 
 
 def test_its_backup_restores_into_a_blank_stack(stack, place):

@@ -69,7 +69,8 @@ class Piped:
                     raise subprocess.TimeoutExpired(self.name, SILENCE_SECONDS)
                 for key, _ in ready:
                     if key.fileobj is child.stdin:
-                        if (chunk := pending or next(chunks, b"")) is None:
+                        chunk: bytes | memoryview | None = pending or next(chunks, b"")
+                        if chunk is None:
                             selector.unregister(child.stdin)
                             continue
                         pending = memoryview(chunk)

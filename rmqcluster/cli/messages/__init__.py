@@ -1,0 +1,1 @@
+"""`rmqcluster messages …`."""

@@ -1,0 +1,1 @@
+"""Looks at, moves, exports and imports the messages of any queue."""

@@ -1,0 +1,105 @@
+"""A request that is answered in a container of the stack, while the file and the terminal stay on this host.
+
+There, `python3 -m rmqcluster.operate.messages.piped` calls this side over its standard streams. It waits for
+the reply to each call but a write: so nothing is acknowledged before it is on this disk, and it stops when we do.
+"""
+
+import json
+import struct
+import sys
+from collections import deque
+from collections.abc import Iterator
+from dataclasses import asdict
+from typing import IO, Any
+
+from rmqcluster.commands import BUILD_UP, from_member
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, ExitCode, RmqclusterError
+from rmqcluster.operate.backup.streams import CHUNK_BYTES, Piped
+from rmqcluster.operate.messages.requests import MessageRequest, Operator, answer
+from rmqcluster.operate.session import Session
+from rmqcluster.strict_json import parse_json
+
+PROGRAM = ("python3", "-m", "rmqcluster.operate.messages.piped")
+WRITE, READ, PROGRESS, REPLY = b"w", b"r", b"p", b"="
+_HEAD = struct.Struct(">cI")  # the kind of a call, and the length of what follows
+
+
+def ask(program: Piped, request: MessageRequest, operator: Operator) -> dict[str, Any]:
+    """`program` runs `PROGRAM`. Raises what the answer raises there."""
+    received, replies = bytearray(), deque([_framed(REPLY, json.dumps(asdict(request)).encode())])
+    result: dict[str, Any] = {}
+
+    def feed() -> Iterator[bytes | None]:
+        while not result:
+            yield replies.popleft() if replies else None
+
+    def sink(data: bytes) -> None:
+        received.extend(data)
+        while len(received) >= _HEAD.size and len(received) >= (end := _HEAD.size + _HEAD.unpack_from(received)[1]):
+            kind, payload = received[:1], bytes(received[_HEAD.size : end])
+            del received[:end]
+            if kind == WRITE:
+                operator.write(payload)
+            elif kind == READ:
+                replies.append(_framed(REPLY, operator.read()))
+            elif kind == PROGRESS:
+                operator.progress(int(payload))
+                replies.append(_framed(REPLY, b""))
+            else:
+                result.update(parse_json(payload))
+
+    try:
+        program.run(feed(), sink)
+    except CommandFailed as error:
+        if "No module named" in str(error):
+            raise ConfigurationError(f"the stack runs an rmqcluster without `messages`. Type:  {BUILD_UP}") from error
+        raise BrokerUnavailable(str(error)) from error
+    if "error" in result:
+        failure = CommandFailed(from_member(result["error"]))
+        failure.exit_code = ExitCode(result["exit_code"])
+        raise failure
+    if not result:
+        raise BrokerUnavailable("the answer from the stack's container broke off. No message is lost")
+    return result
+
+
+class _DistantOperator:
+    def __init__(self, replies: IO[bytes], calls: IO[bytes]) -> None:
+        self._replies, self._calls = replies, calls
+
+    def write(self, data: bytes) -> None:
+        for start in range(0, len(data), CHUNK_BYTES):
+            self._calls.write(_framed(WRITE, data[start : start + CHUNK_BYTES]))
+
+    def read(self) -> bytes:
+        self._calls.write(_framed(READ, b""))
+        return self.reply()
+
+    def progress(self, messages: int) -> None:
+        self._calls.write(_framed(PROGRESS, b"%d" % messages))
+        self.reply()
+
+    def reply(self) -> bytes:
+        self._calls.flush()
+        if len(head := self._replies.read(_HEAD.size)) == _HEAD.size:
+            size = _HEAD.unpack(head)[1]
+            if len(payload := self._replies.read(size)) == size:
+                return payload
+        raise CommandFailed("the command on the operator's host has ended")
+
+
+def _framed(kind: bytes, payload: bytes) -> bytes:
+    return _HEAD.pack(kind, len(payload)) + payload
+
+
+def main() -> None:
+    operator = _DistantOperator(sys.stdin.buffer, sys.stdout.buffer)
+    try:
+        result = answer(Session(), MessageRequest(**parse_json(operator.reply())), operator)
+    except RmqclusterError as error:
+        result = {"error": str(error), "exit_code": error.exit_code}
+    sys.stdout.buffer.write(_framed(REPLY, json.dumps(result).encode()))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,223 @@
+"""What `messages` asks of the brokers, with the checks that keep it from costing a message.
+
+It runs where the brokers can be reached, which on Swarm is not where the file is: requests and answers are JSON.
+"""
+
+import io
+import math
+import shlex
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass
+from itertools import islice
+from typing import Any, Protocol
+
+from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
+from rmqcluster.broker.http import ManagementClient, api_path
+from rmqcluster.broker.version import as_numbers
+from rmqcluster.commands import Command
+from rmqcluster.errors import OperationRefused, RmqclusterError, WrongArgument
+from rmqcluster.operate.doctor_policies import UNSUPPORTED
+from rmqcluster.operate.doctor_queues import UNREACHED_LIMIT, named
+from rmqcluster.operate.session import Session
+from rmqcluster.operate.vhost_access import administrator, vhost_access
+from rmqcluster.text import printable
+from rmqcluster.transfer import export_format
+from rmqcluster.transfer.content import RawMessage
+from rmqcluster.transfer.limits import DropLimits, Row, drop_limits
+from rmqcluster.transfer.mover import MovedMessages, Mover
+from rmqcluster.transfer.reading import BATCH
+
+_QUEUES = "/api/queues?disable_stats=true&columns=vhost,name,type,auto_delete,exclusive,arguments"
+
+
+@dataclass(frozen=True, slots=True)
+class MessageRequest:
+    verb: str  # move, export or import
+    queue: str
+    vhost: str | None = None  # None: the only one that has this queue
+    limit: int | None = None
+    force: bool = False  # go on although a limit of a queue may drop messages
+    target: str | None = None
+    target_vhost: str | None = None
+    back: bool = False
+    remove: bool = False
+    skip: int = 0
+    size: tuple[int, int] = (0, 0)  # the messages to import, and their bytes
+
+
+class Operator(Protocol):
+    """The side of the terminal and the file."""
+
+    def write(self, data: bytes) -> None: ...
+
+    def read(self) -> bytes:
+        """The next part of the file; empty at its end."""
+
+    def progress(self, messages: int) -> None:
+        """Returns when all that was written is safe."""
+
+
+class _Queues:
+    """As the management API has them now."""
+
+    def __init__(self, admin: ManagementClient) -> None:
+        self._admin = admin
+        self.rows = {(row["vhost"], row["name"]): row for row in admin.rows(_QUEUES)}
+        self._policies = admin.rows("/api/policies"), admin.rows("/api/operator-policies")
+        version = admin.get("/api/overview?disable_stats=true&columns=rabbitmq_version").get("rabbitmq_version")
+        self._major = (as_numbers(str(version)) or (4,))[0]
+
+    def find(self, name: str, vhost: str | None) -> Row:
+        rows = [row for key, row in self.rows.items() if key[1] == name and vhost in (None, key[0])]
+        if not rows:
+            where = "any virtual host" if vhost is None else f"virtual host {printable(vhost)}"
+            raise WrongArgument(f"there is no queue {printable(name)} in {where}. See: {Command('queues')}")
+        if len(rows) > 1:
+            raise WrongArgument(f"{printable(name)} is in {named([row['vhost'] for row in rows])}; add --vhost")
+        if rows[0].get("exclusive"):
+            raise OperationRefused(f"{printable(name)} is exclusive: only its own connection may use it", code="locked")
+        return rows[0]
+
+    def limits(self, queue: Row) -> DropLimits:
+        return drop_limits(queue, self._policies, self._major, UNSUPPORTED.get(queue["type"], set()))
+
+    def body_bytes(self, queue: Row, messages: int) -> float:
+        """Of the so many messages that wait there. Infinite while the statistics are not up to date."""
+        with suppress(RmqclusterError, KeyError):
+            row = self._admin.get(api_path("queues", queue["vhost"], queue["name"]))
+            if row["messages_ready"] >= messages:
+                return float(row["message_bytes_ready"])
+        return math.inf if messages else 0
+
+    def room(self, queue: Row, count: Callable[[str], int]) -> tuple[float, float]:
+        """How many more messages and bytes it takes without dropping its oldest."""
+        limits = self.limits(queue)
+        if limits.messages == limits.bytes == math.inf:
+            return math.inf, math.inf
+        waiting = count(queue["name"])
+        used = 0 if limits.bytes == math.inf else self.body_bytes(queue, waiting)
+        return limits.messages - waiting, limits.bytes - used
+
+
+def answer(session: Session, request: MessageRequest, operator: Operator) -> dict[str, Any]:
+    queues = _Queues(administrator(session))
+    queue = queues.find(request.queue, request.vhost)
+    target = queue
+    if request.target is not None:
+        target = queues.find(request.target, request.target_vhost or queue["vhost"])
+        if target is queue:
+            raise OperationRefused(f"{printable(request.queue)} cannot be moved into itself", code="same_queue")
+    if request.verb != "import":
+        _check_source(queue, queues.limits(queue), request)
+    with ExitStack() as stack:
+        vhosts = dict.fromkeys((queue["vhost"], target["vhost"]))
+        servers = [stack.enter_context(vhost_access(session, vhost)).servers for vhost in vhosts]
+        mover = stack.enter_context(Mover(*servers))
+        if request.verb == "import":
+            _check_room(queue, queues.room(queue, mover.count), request.size, request)
+            lines = io.BufferedReader(_Upload(operator))
+            messages = islice(export_format.read_export(lines.readline, "the file"), request.skip, None)
+            moved = mover.put(request.queue, messages, operator.progress)
+        elif request.verb == "export":
+            moved = _export(mover, queues, queue, request, operator)
+        elif request.back:
+            moved = _send_back(mover, queues, queue, request, operator)
+        else:
+            moved = _move(mover, queues, (queue, target), request, operator)
+        left = mover.count(request.queue) if request.verb == "move" else 0
+    counts = {"messages": moved.messages, "bytes": moved.bytes}
+    of_move = {"targets": dict(moved.targets), "kept": moved.kept, "left": max(left, moved.kept)}
+    return {"vhost": queue["vhost"], "queue": request.queue, **counts, **(of_move if request.verb == "move" else {})}
+
+
+def _check_source(queue: Row, limits: DropLimits, request: MessageRequest) -> None:
+    name, consumes = printable(request.queue), request.verb == "move" or request.remove
+    if consumes and queue["type"] == "stream":
+        raise OperationRefused(f"{name} is a stream, and keeps its messages; export and import them", code="stream")
+    if limits.deliveries >= UNREACHED_LIMIT or (consumes and request.force):
+        return
+    risk = "an interruption would count as one" if consumes else "looking at it counts as one"
+    fix = "Raise the limit in its arguments or its policy"
+    if "x-delivery-limit" not in (queue.get("arguments") or {}):
+        fix = (
+            "If no policy sets that limit, lift it:  rabbitmqctl set_operator_policy "
+            f"-p {shlex.quote(printable(queue['vhost']))} --apply-to queues --priority=-1 rmqcluster '.*' "
+            f"""'{{"delivery-limit": {DELIVERY_LIMIT}}}'"""
+        )
+    other = "--force accepts that" if consumes else "`messages move --force` takes them to another queue"
+    words = f"{name} drops a message after {limits.deliveries:g} returns, and {risk}; {other}. {fix}"
+    raise OperationRefused(words, code="delivery_limit")
+
+
+def _check_room(queue: Row, room: tuple[float, float], size: tuple[float, float], request: MessageRequest) -> None:
+    if not request.force and size[0] and (size[0] > room[0] or size[1] > room[1]):
+        raise OperationRefused(
+            f"{printable(queue['name'])} has a length limit, and may drop its oldest messages for these {size[0]:,}. "
+            "Raise the limit, set its overflow to reject-publish, or add --force",
+            code="length_limit",
+        )
+
+
+def _move(
+    mover: Mover, queues: _Queues, ends: tuple[Row, Row], request: MessageRequest, operator: Operator
+) -> MovedMessages:
+    (source, target), limit = ends, request.limit
+    room = queues.room(target, lambda name: mover.count(name, at_target=True))
+    if room != (math.inf, math.inf) and not request.force:
+        waiting = mover.count(source["name"])
+        limit = min(waiting, limit or waiting)  # later arrivals are not checked
+        _check_room(target, room, (limit, queues.body_bytes(source, waiting)), request)
+    how = {"auto_delete": source["auto_delete"], "passes": 1}  # what fails again in the target may come back at once
+    return mover.move(source["name"], target["name"], limit, operator.progress, **how)
+
+
+def _send_back(
+    mover: Mover, queues: _Queues, source: Row, request: MessageRequest, operator: Operator
+) -> MovedMessages:
+    rooms: dict[str, tuple[float, float]] = {}
+
+    def accepts(name: str, message: RawMessage) -> bool:
+        row = queues.rows.get((source["vhost"], name))
+        if row is None or row.get("exclusive") or request.target not in (None, name):
+            return False
+        messages, size = rooms.get(name) or queues.room(row, lambda name: mover.count(name, at_target=True))
+        rooms[name] = messages - 1, size - len(message.body)
+        return request.force or min(rooms[name]) >= 0
+
+    return mover.send_back(source["name"], accepts, request.limit, operator.progress, auto_delete=source["auto_delete"])
+
+
+def _export(mover: Mover, queues: _Queues, queue: Row, request: MessageRequest, operator: Operator) -> MovedMessages:
+    def write(message: RawMessage) -> None:
+        operator.write(export_format.message_line(message))
+
+    name, auto_delete, moved = queue["name"], queue["auto_delete"], MovedMessages()
+    operator.write(export_format.first_line(queue["vhost"], name))
+    if request.remove:
+        return mover.take(name, write, operator.progress, request.limit, auto_delete=auto_delete)
+    waiting, is_stream = mover.count(name), queue["type"] == "stream"
+    mean = queues.body_bytes(queue, waiting) / (waiting or 1)
+    how = {"is_stream": is_stream, "auto_delete": auto_delete, "mean_bytes": 0 if mean == math.inf else int(mean)}
+    with closing(mover.browse(name, request.limit, **how)) as messages:
+        for moved.messages, message in enumerate(messages, 1):
+            write(message)
+            moved.bytes += len(message.body)
+            if moved.messages % BATCH == 0:
+                operator.progress(moved.messages)
+    return moved
+
+
+class _Upload(io.RawIOBase):
+    def __init__(self, operator: Operator) -> None:
+        self._parts: Iterator[bytes] = iter(operator.read, b"")
+        self._part = memoryview(b"")
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        self._part = self._part or memoryview(next(self._parts, b""))
+        size = min(len(buffer), len(self._part))
+        buffer[:size], self._part = self._part[:size], self._part[size:]
+        return size

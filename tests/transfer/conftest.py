@@ -1,0 +1,29 @@
+"""One broker for all tests here, and for each test a virtual host in which the administrator has no permissions."""
+
+import itertools
+import sys
+from pathlib import Path
+
+import pytest
+
+sys.path.append(str(Path(__file__).parents[1] / "integration"))
+
+from cluster import Cluster
+from transfer_rig import Place
+
+NUMBERS = itertools.count()
+
+
+@pytest.fixture(scope="package")
+def member():
+    cluster = Cluster.formed(1)
+    yield cluster
+    cluster.close()
+
+
+@pytest.fixture
+def place(member, tmp_path, monkeypatch, capsys):
+    made = Place(member, f"by hand/{next(NUMBERS)}", monkeypatch, capsys)
+    monkeypatch.chdir(tmp_path)
+    yield made
+    made.close()

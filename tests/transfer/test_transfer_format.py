@@ -1,0 +1,138 @@
+"""The export's format, and the limits that a queue's rows imply."""
+
+import io
+import json
+import math
+import struct
+
+import pytest
+from transfer_rig import ODD, essence
+
+from rmqcluster.errors import OperationRefused
+from rmqcluster.transfer import export_format
+from rmqcluster.transfer.content import RawMessage, join_field, join_properties, without_headers
+from rmqcluster.transfer.export_format import first_line, message_line, read_export
+from rmqcluster.transfer.limits import drop_limits
+
+FIRST = first_line("/", "q")
+
+
+def read(content):
+    return list(read_export(io.BytesIO(content).readline, "f"))
+
+
+def with_headers(*fields):
+    return RawMessage(b"", b"", join_properties({"headers": b"".join(join_field(*one) for one in fields)}), b"")
+
+
+def nested(depth):
+    value = b""
+    for _ in range(depth - 1):
+        value = join_field(b"t", b"F", value)
+    return RawMessage(b"", b"", join_properties({"headers": value}), b"")
+
+
+def test_every_byte_comes_back():
+    numbers = [(b"n", b"d", struct.pack(">d", value)) for value in (math.nan, -math.inf, -0.0, 5e-324)]
+    messages = [*ODD, with_headers(*numbers), with_headers(), nested(export_format.DEPTH_MAX)]
+    content = FIRST + b"".join(map(message_line, messages))
+
+    assert content.isascii()
+    assert essence(read(content)) == essence(messages)
+    assert essence(read(b"\xef\xbb\xbf" + content.replace(b"\n", b"\r\n\r\n").rstrip())) == essence(messages)
+
+
+def test_what_could_not_be_imported_is_not_exported():
+    for message in (nested(export_format.DEPTH_MAX + 1), with_headers((b"big", b"S", bytes(2**17)))):
+        with pytest.raises(OperationRefused, match="cannot be exported"):
+            message_line(message)
+
+
+def header(kind, value, name="h"):
+    return {"body": "", "properties": {"headers": [[name, kind, value]]}}
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        (b'{"body":"a', "broke off"),
+        (b"\xff\n", "not UTF-8"),
+        (b"[]", "not a JSON object"),
+        (b"[" * 100_000, "nested too deeply"),
+        (b'{"body":"a","body":"b"}', "twice"),
+        (b'{"body":"\\ud800"}', "body must be text"),
+        ({}, "no body"),
+        ({"body": {"base64": "a"}}, "valid base64"),
+        ({"body": {"order": 1}}, "body must be text"),
+        ({"body": "", "routingkey": "k"}, '"routingkey" is unknown'),
+        ({"body": "", "routing_key": "é" * 128}, "longer than 255"),
+        ({"body": "", "properties": {"priority": 256}}, "from 0 to 255"),
+        ({"body": "", "properties": {"expiration": "soon"}}, "milliseconds"),
+        ({"body": "", "properties": {"headers": {"a": 1}}}, "[name, type, value]"),
+        (header("int8", 128), "does not fit"),
+        (header("int64", 10**400), "does not fit"),
+        (header("int32", "1"), "does not fit"),
+        (header("int32", True), "does not fit"),
+        (header("float", 1e300), "does not fit"),
+        (header("double", {"base64": "AA=="}), "does not fit"),
+        (header("bool", "false"), "does not fit"),
+        (header([], 1), "must be one of"),
+        (header("string", "q", "CC"), "must be arrays"),
+        (header("string", "x" * 2**17), "properties take more"),
+        ({"format": "rmqcluster-messages", "version": 2}, "reads version 1"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_a_bad_line_is_refused_by_its_number(line, words):
+    with pytest.raises(OperationRefused, match=r"^f, line 3: ") as caught:
+        read(FIRST + b'{"body":""}\n' + (line if isinstance(line, bytes) else json.dumps(line).encode()))
+
+    assert words in str(caught.value)
+
+
+def test_what_is_no_export_or_too_long_is_refused(monkeypatch):
+    monkeypatch.setattr(export_format, "LINE_BYTES_MAX", 100)
+    for content, words in (
+        (b"", "empty"),
+        (b'{"body":""}', "an export begins"),
+        (FIRST + b" " * 101, "longer"),
+    ):
+        with pytest.raises(OperationRefused, match=words):
+            read(content)
+
+
+def test_only_the_named_headers_are_left_out():
+    kept, count = (b"f", b"f", b"\1\2\3\4"), (b"count", b"l", bytes(8))
+    mention = with_headers((b"text", b"S", b"count")).properties
+
+    assert without_headers(with_headers(count, kept).properties, ["count"]) == with_headers(kept).properties
+    assert without_headers(with_headers(count).properties, ["count"]) == b"\0\0"
+    assert without_headers(mention, ["count"]) == mention
+
+
+def policy(definition, priority=0, pattern="^q$", kind="queues"):
+    return {"vhost": "/", "pattern": pattern, "apply-to": kind, "priority": priority, "definition": definition}
+
+
+def limits(arguments=None, policies=(), operators=(), major=4, kind="quorum"):
+    queue = {"vhost": "/", "name": "q", "type": kind, "arguments": arguments}
+    return drop_limits(queue, [policies, operators], major, {"ha-mode"})
+
+
+def test_the_delivery_limit_in_force():
+    three, lifted = policy({"delivery-limit": 3}), policy({"delivery-limit": 10**9})
+
+    assert limits().deliveries == 20
+    assert limits(major=3).deliveries == limits(kind="classic").deliveries == math.inf
+    assert limits({"x-delivery-limit": -1}).deliveries == math.inf
+    assert limits({"x-delivery-limit": -1}, major=3).deliveries == 0
+    assert limits({"x-delivery-limit": -1}, [three], [lifted]).deliveries == 3
+    assert limits(None, [three, policy({}, 1)], [lifted]).deliveries == 10**9
+    assert limits(None, [three, policy({"ha-mode": "all"}, 1), policy({}, 2, "^other")], [lifted]).deliveries == 3
+    assert limits(None, [three, policy({}, 1, kind="classic_queues")], [lifted]).deliveries == 3
+
+
+def test_a_length_limit_counts_unless_it_refuses_publishers():
+    assert limits({"x-max-length": 5}, [policy({"max-length": 3})]).messages == 3
+    assert limits({"x-max-length-bytes": 5, "x-overflow": "reject-publish"}).bytes == math.inf
+    assert limits({"x-max-length": 5}, [policy({"overflow": "reject-publish-dlx"})]).messages == 5
