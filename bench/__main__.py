@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench import browsers, bus, client, failover, hostloss, life, outage, pause, rollout, scan, tasks
+from bench import browsers, bus, client, failover, hostloss, life, mover, outage, pause, rollout, scan, tasks
 from bench.rivals import Say
 from bench.table import report
 from rmqcluster.demo import rabbitmq
@@ -33,6 +33,7 @@ GROUPS = {
     "hostloss": Group("A host loses its power", hostloss.measure, 10, "losses"),
     "client": Group("Applications", client.measure, 5, "rounds"),
     "bus": Group("Instances, slices, independent brokers", bus.measure, 3, "rounds"),
+    "mover": Group("Moving messages", mover.measure, 200_000, "messages of 1 KiB"),
     "tasks": Group("Tasks", tasks.measure, 3, "rounds"),
     "browsers": Group("Open status pages", browsers.measure, 3, "rounds"),
     "scan": Group("The monitor's scan", scan.measure, 100, "scans of each size"),
