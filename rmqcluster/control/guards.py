@@ -6,7 +6,7 @@ checks again right before it acts, with the brokers themselves and every queue.
 
 from collections.abc import Iterable
 
-from rmqcluster.commands import STATUS, Command, from_member
+from rmqcluster.commands import ADOPT, STATUS, Command, from_member
 from rmqcluster.control import members as m
 from rmqcluster.core.adoption import is_pending
 from rmqcluster.core.evidence import majority_of
@@ -174,6 +174,15 @@ def adopt(view: StoreView) -> str | None:
         return f"an older rmqcluster runs on {', '.join(older)}, which does not know this command: update it first"
     away = _why(view, listed)
     return f"all members have to serve, but {away}" if away else None
+
+
+def convert(view: StoreView) -> str | None:
+    """A member may be away: an unfinished conversion can keep clients out, so it must be possible to finish it."""
+    if is_pending(view.announcements.values()):
+        return f"this cluster is not adopted yet: {ADOPT}"
+    if older := m.unaware_of(view, OperationKind.CONVERT):
+        return f"an older rmqcluster runs on {', '.join(older)}, which does not know this command: update it first"
+    return None if m.serving(view) else "no member serves"
 
 
 def _majority_without(view: StoreView, node: str) -> str | None:

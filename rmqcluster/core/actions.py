@@ -143,6 +143,14 @@ class ReadyOperation:
 
 
 @dataclass(frozen=True, slots=True)
+class RenewOperation:
+    """Move the deadline to so many seconds from now: only if the record is still this one."""
+
+    operation: Operation
+    seconds: float
+
+
+@dataclass(frozen=True, slots=True)
 class EndOperation:
     """Delete the record: only if it is still this one. `outcome` is done, failed or refused."""
 
@@ -299,6 +307,7 @@ StoreAction = (
     | SetMaster
     | StartOperation
     | ClaimOperation
+    | RenewOperation
     | ReadyOperation
     | EndOperation
     | ForgetName

@@ -40,6 +40,7 @@ class OperationKind(StrEnum):
     RETIRE = "retire"  # a running member hands its replicas over and leaves for good
     SPREAD = "spread"  # replicas are spread evenly over the members, then the leaders
     ADOPT = "adopt"  # a cluster that rmqcluster did not found may be changed from now on
+    CONVERT = "convert"  # queues get another type or other arguments, and keep their messages
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +72,7 @@ class By(Enum):
     SUBJECT = "its subject's supervisor, whatever its broker does"
     SERVING = "its subject's supervisor, on a broker that serves"
     MONITOR = "the lease holder"
+    COMMAND = "the command that requested it, which renews its record"
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +91,7 @@ class Kind:
 
     @property
     def by_subject(self) -> bool:
+        """Not by the lease holder."""
         return self.by is not By.MONITOR
 
 
@@ -117,6 +120,7 @@ KINDS = {
     OperationKind.RETIRE: Kind(By.SERVING, "a member leaves for good", 3 * RELOCATE_SECONDS, destructive=True),
     OperationKind.SPREAD: Kind(By.MONITOR, "replicas are spread over the members", 2 * RELOCATE_SECONDS),
     OperationKind.ADOPT: Kind(By.MONITOR, "the cluster is adopted", 60.0),
+    OperationKind.CONVERT: Kind(By.COMMAND, "queues are converted; clients of their vhost wait", 20.0),
 }
 JOINS = frozenset(kind for kind, row in KINDS.items() if row.joins)
 ON_A_SERVING_BROKER = frozenset(kind for kind, row in KINDS.items() if row.by is By.SERVING)

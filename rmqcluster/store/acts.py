@@ -25,6 +25,7 @@ ACTS: dict[type[a.StoreAction], Callable[[Contents, Actor, Any], bool]] = {
     a.StartOperation: operation_record.start_operation,
     a.ClaimOperation: operation_record.claim_operation,
     a.ReadyOperation: operation_record.ready_operation,
+    a.RenewOperation: operation_record.renew_operation,
     a.EndOperation: operation_record.end_operation,
 }
 

@@ -65,6 +65,14 @@ def ready_operation(s: Contents, _: Actor, act: a.ReadyOperation) -> bool:
     return True
 
 
+def renew_operation(s: Contents, _: Actor, act: a.RenewOperation) -> bool:
+    present = s.operation
+    if present is None or present.id != act.operation.id:
+        return False
+    s.put(s.keys.operation, replace(present, seconds=s.clock() - present.since + act.seconds), act.seconds)
+    return True
+
+
 def end_operation(s: Contents, me: Actor, act: a.EndOperation | a.SetMaster) -> bool:
     found = s.operation
     if found is None or act.operation is None or found.id != act.operation.id:

@@ -11,16 +11,40 @@ from typing import Any
 SHORT, LONG = struct.Struct(">B"), struct.Struct(">I")  # the lengths in front of values
 # In the order of their flags: a size in bytes, or how the length is written.
 PROPERTIES: Mapping[str, int | struct.Struct] = {
-    **{"content_type": SHORT, "content_encoding": SHORT, "headers": LONG, "delivery_mode": 1, "priority": 1},
-    **{"correlation_id": SHORT, "reply_to": SHORT, "expiration": SHORT, "message_id": SHORT, "timestamp": 8},
-    **{"type": SHORT, "user_id": SHORT, "app_id": SHORT, "cluster_id": SHORT},
+    "content_type": SHORT,
+    "content_encoding": SHORT,
+    "headers": LONG,
+    "delivery_mode": 1,
+    "priority": 1,
+    "correlation_id": SHORT,
+    "reply_to": SHORT,
+    "expiration": SHORT,
+    "message_id": SHORT,
+    "timestamp": 8,
+    "type": SHORT,
+    "user_id": SHORT,
+    "app_id": SHORT,
+    "cluster_id": SHORT,
 }
 # RabbitMQ's field types by their tags: our name, and the format if the size is fixed.
 FIELD_TYPES: Mapping[bytes, tuple[str, str | None]] = {
-    **{b"b": ("int8", ">b"), b"s": ("int16", ">h"), b"I": ("int32", ">i"), b"l": ("int64", ">q")},
-    **{b"B": ("uint8", ">B"), b"u": ("uint16", ">H"), b"i": ("uint32", ">I"), b"T": ("timestamp", ">Q")},
-    **{b"f": ("float", ">f"), b"d": ("double", ">d"), b"D": ("decimal", ">BI"), b"t": ("bool", ">?")},
-    **{b"V": ("void", ""), b"S": ("string", None), b"x": ("bytes", None), b"A": ("array", None), b"F": ("table", None)},
+    b"b": ("int8", ">b"),
+    b"s": ("int16", ">h"),
+    b"I": ("int32", ">i"),
+    b"l": ("int64", ">q"),
+    b"B": ("uint8", ">B"),
+    b"u": ("uint16", ">H"),
+    b"i": ("uint32", ">I"),
+    b"T": ("timestamp", ">Q"),
+    b"f": ("float", ">f"),
+    b"d": ("double", ">d"),
+    b"D": ("decimal", ">BI"),
+    b"t": ("bool", ">?"),
+    b"V": ("void", ""),
+    b"S": ("string", None),
+    b"x": ("bytes", None),
+    b"A": ("array", None),
+    b"F": ("table", None),
 }
 Field = tuple[bytes, bytes, bytes]  # name, tag, value without its length
 

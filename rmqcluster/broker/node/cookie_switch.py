@@ -1,20 +1,14 @@
 """Gives running brokers another Erlang cookie. Their connections stay; only new ones need the new cookie."""
 
-import tempfile
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 from rmqcluster.broker.account import MONITOR_USER, monitor_password
 from rmqcluster.broker.erlang import as_json
-from rmqcluster.broker.node.ctl import Ctl
-from rmqcluster.broker.node.files import write_cookie
-from rmqcluster.broker.version import find_scripts
+from rmqcluster.broker.node.remote import Remote
 from rmqcluster.config.keyring import COOKIE_FILE, KEYRING_VARIABLE
 from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.errors import CommandFailed
-from rmqcluster.process.children import Children
 
 SECONDS = 45.0  # a write to Khepri gives up after 30 s
 _ANSWER = "base64:encode(iolist_to_binary(rabbit_json:encode(%s)))."
@@ -48,9 +42,7 @@ class CookieSwitch:
     """Each method logs in with `cookie`, and raises CommandFailed, which shows no cookie."""
 
     def __init__(self, settings: Settings, environment: Mapping[str, str], secret: Sequence[Secret]) -> None:
-        self._settings, self._secret = settings, secret
-        self._scripts = find_scripts(environment, settings.rabbitmq_dir)
-        self._environment = self._scripts.first_on_path(environment)
+        self._remote = Remote(settings, environment, secret)
 
     def has_keyring(self, node: str, cookie: Secret) -> bool:
         """Does its supervisor follow a rotation? That of an earlier release does not."""
@@ -70,14 +62,4 @@ class CookieSwitch:
         self._evaluate(node, cookie, _MONITOR_LOGIN % login + _ANSWER % "null")
 
     def _evaluate(self, node: str, cookie: Secret, expression: str) -> Any:
-        with tempfile.TemporaryDirectory(prefix="rmqcluster-") as home:
-            write_cookie(Path(home), cookie)
-            settings = replace(self._settings, paths=replace(self._settings.paths, home=Path(home)))
-            try:
-                ctl = Ctl(settings, Children(), self._scripts, self._environment)
-                return ctl.eval_json(expression, deadline_seconds=SECONDS, node=node)
-            except CommandFailed as error:
-                words = str(error).replace(f"an expression on {settings.node}", node)
-                for one in self._secret:
-                    words = words.replace(one.value, str(one))
-                raise CommandFailed(words, timed_out=error.timed_out) from None
+        return self._remote.evaluate(node, cookie, expression, SECONDS)

@@ -1,13 +1,32 @@
 """Carries out a `ConversionPlan`, and finishes what an earlier run left."""
 
-from collections.abc import Callable
+import os
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from functools import partial
 
+from rmqcluster.broker.definitions.conversion import ConversionPlan
+from rmqcluster.broker.node.conversion_steps import MOVER_NAME, ConversionSteps
+from rmqcluster.broker.node.remote import Remote
+from rmqcluster.control import guards, members
+from rmqcluster.control.request import refuse
+from rmqcluster.core.model import StoreView
+from rmqcluster.core.queues.helpers import JOURNAL
+from rmqcluster.core.upkeep import listed
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused, RmqclusterError
+from rmqcluster.operate.conversion.converting import VhostConversion
+from rmqcluster.operate.conversion.record import RENEW_SECONDS, ConversionRecord
+from rmqcluster.operate.management import ask_a_broker
+from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
+from rmqcluster.operate.vhost_access import vhost_access
+from rmqcluster.retry import Retry
+from rmqcluster.transfer.mover import Mover
 
-if TYPE_CHECKING:
-    from rmqcluster.broker.definitions.conversion import ConversionPlan
+ASK_SECONDS = 10.0
+FENCE_RENEW_SECONDS = 6.0  # a fence lasts 30 s, and each attempt may meet another member that is away
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,12 +48,80 @@ class ConversionResult:
 
 def unfinished(session: Session) -> list[tuple[str, str]]:
     """Vhost and name of each queue whose conversion was begun and has not ended. Only reads."""
-    raise NotImplementedError
+    rows = ask_a_broker(session, None, "/api/global-parameters", ASK_SECONDS)
+    try:
+        journals = [row["value"] for row in rows if row["name"] == JOURNAL]  # type: ignore[attr-defined]
+        return [(queue["vhost"], queue["name"]) for journal in journals for queue in journal["queues"]]
+    except (KeyError, TypeError) as error:
+        raise BrokerUnavailable(f"the global parameter {JOURNAL} is not the journal of a conversion") from error
 
 
-def carry_out(session: Session, plan: "ConversionPlan", say: Callable[[str], None]) -> ConversionResult:
+def carry_out(session: Session, plan: ConversionPlan, say: Callable[[str], None]) -> ConversionResult:
     """Finish what an earlier run left, then the plan, which may be empty. `say` gets a line for each step.
 
-    Raises Busy or OperationRefused before anything is changed. After any other error, running it again continues.
+    Raises Busy or OperationRefused before a queue is touched. After any other error, running it again continues.
     """
-    raise NotImplementedError
+    view = session.store.snapshot()
+    refuse(str(plan.refusals[0]) if plan.refusals else guards.convert(view))
+    labels = tuple(f"{queue.vhost} {queue.name}" for queue in plan.queues)
+    record = ConversionRecord(session.store, operator(), listed(labels))
+    steps = _steps(session, view, record.id)
+    record.begin()
+    try:
+        with _repeating(record.renew, RENEW_SECONDS), _repeating(steps.renew, FENCE_RENEW_SECONDS):
+            # The plan may name a queue that is half converted, so it has to wait for that.
+            plans = [ConversionPlan(), plan] if not plan.is_empty and unfinished(session) else [plan]
+            result = _convert(session, steps, plans, say)
+    except BaseException as error:
+        outcome = "refused" if isinstance(error, OperationRefused) else "failed"
+        record.end(outcome, str(error) if isinstance(error, RmqclusterError) else "its command was interrupted")
+        raise
+    converted = tuple(f"{queue.vhost} {queue.name}" for queue in result.queues)
+    record.end("done", f"converted {listed(converted) or 'no queue'}")
+    record.await_inspection()
+    return result
+
+
+def _convert(
+    session: Session, steps: ConversionSteps, plans: list[ConversionPlan], say: Callable[[str], None]
+) -> ConversionResult:
+    queues: list[Converted] = []
+    pause_seconds = 0.0
+    for plan in plans:
+        for vhost in Retry(ASK_SECONDS, 0.5, (CommandFailed,)).call(partial(steps.start, plan)):
+            conversion = VhostConversion(steps, vhost, partial(_mover, session), say)
+            conversion.run()
+            queues += [Converted(vhost, name, messages) for name, messages in conversion.moved.items()]
+            pause_seconds = max(pause_seconds, conversion.pause_seconds)
+    return ConversionResult(tuple(queues), pause_seconds)
+
+
+def _steps(session: Session, view: StoreView, run: str) -> ConversionSteps:
+    cookie, serving = session.settings.cookie, members.serving(view)
+    remote = Remote(session.settings, os.environ, [cookie])
+    nodes = sorted(members.listed(view), key=lambda node: (node not in serving, node))
+    return ConversionSteps(lambda node, code, seconds: remote.evaluate(node, cookie, code, seconds), nodes, run)
+
+
+@contextmanager
+def _mover(session: Session, vhost: str) -> Iterator[Mover]:
+    with vhost_access(session, vhost) as access, Mover(access.servers, name=MOVER_NAME) as mover:
+        yield mover
+
+
+@contextmanager
+def _repeating(act: Callable[[], None], seconds: float) -> Iterator[None]:
+    has_ended = threading.Event()
+
+    def repeat() -> None:
+        while not has_ended.wait(seconds):
+            with suppress(RmqclusterError):
+                act()
+
+    thread = threading.Thread(target=repeat, name="conversion", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        has_ended.set()
+        thread.join(ASK_SECONDS)

@@ -1,0 +1,177 @@
+%% The fence: a gate on each member. Clients may connect, but their channels open only when it is gone. A limit of
+%% connections would answer them with 530, which libraries take for final. Nothing of it is stored.
+-module(rmqcluster_fence).
+-export([raise_gate/1, lift/0, gate/1, feeders/1, hold_feeders/1, hold/1, parked/2]).
+-export([description/0, applies_to/0, init/1, intercept/3]).
+-import(rmqcluster_queues, [entries/1, helper/1, mend/1, lookup/1, exists/1, setting/2]).
+-import(rmqcluster_tools, [install/1, everywhere/2, exclusively/1, has_majority/0, await/3, aside/1, now_ms/0]).
+
+raise_gate(#{vhost := VHost} = Fence) ->
+    [lift() || {_, #{vhost := Other}} <- gates(), Other =/= VHost],
+    gates() =:= [] andalso proc_lib:spawn(rmqcluster_fence, gate, [Fence]),
+    await(fun() -> (catch ets:member(rmqcluster_gate, closed)) =:= true end, "clients of ~ts stay connected", [node()]),
+    rmqcluster_gate ! {renew, Fence}.
+
+lift() ->
+    [exit(Gate, shutdown) || {Gate, _} <- gates()],
+    await(fun() -> gates() =:= [] end, "the fence on ~ts does not end", [node()]).
+
+gates() -> try [{Gate, Fence} || {_, Gate, Fence} <- ets:lookup(rmqcluster_gate, fence)] catch error:badarg -> [] end.
+
+gate(Fence) ->
+    group_leader(whereis(init), self()),
+    (catch register(rmqcluster_gate, self())) =:= true orelse exit(normal),
+    ets:insert(ets:new(rmqcluster_gate, [named_table, public]), {fence, self(), Fence}),
+    ok = net_kernel:monitor_nodes(true),
+    timer:send_interval(100, sweep),
+    timer:send_interval(1000, check),
+    self() ! sweep,
+    guard(Fence, #{}, now_ms() + lease_ms()).
+
+lease_ms() -> 30000.
+
+guard(#{vhost := VHost, wave := Wave} = Fence, Holders, Until) ->
+    Gate = self(),
+    receive
+        {renew, Changes} ->
+            guard(maps:merge(Fence, Changes), Holders, now_ms() + lease_ms());
+        {hold, Pids} ->
+            [unlink(Holder) andalso exit(Holder, kill) || Holder <- maps:values(maps:without(Pids, Holders))],
+            Park = fun(Pid) -> Holder = self(), catch sys:replace_state(Pid, fun(S) -> parked(Holder, S) end, infinity) end,
+            New = [{Pid, spawn_link(fun() -> Park(Pid) end)} || Pid <- Pids, not is_map_key(Pid, Holders)],
+            guard(Fence, maps:merge(maps:with(Pids, Holders), maps:from_list(New)), Until);
+        sweep ->
+            rabbit_boot_state:get() =:= stopping andalso exit(shutdown),
+            catch sweep(Fence),  % a broker that boots lacks the tables
+            guard(Fence, Holders, Until);
+        check ->
+            aside(fun() -> postpone_expiry(VHost) end),
+            now_ms() > Until andalso begin
+                Gate ! {hold, []},
+                aside(fun() -> lists:any(fun rmqcluster_queues:is_away/1, entries(VHost)) orelse (Gate ! abandoned) end)
+            end,
+            guard(Fence, Holders, Until);
+        abandoned ->
+            now_ms() > Until andalso exit(shutdown),
+            guard(Fence, Holders, Until);
+        {nodeup, Node} ->  % some seconds before it opens its ports
+            aside(fun() -> install(Node), proc_lib:spawn(Node, rmqcluster_fence, gate, [Fence]) end),
+            guard(Fence, Holders, Until);
+        {nodedown, _} ->
+            Mend = fun() -> exclusively(fun() -> [mend(Entry) || Entry <- Wave, exists(helper(Entry))] end) end,
+            aside(fun() -> await(fun() -> has_majority() andalso is_list(catch Mend()) end, "", []) end),
+            guard(Fence, Holders, Until)
+    end.
+
+%% Closes all connections once, and again and again those of protocols without channels.
+sweep(#{vhost := VHost, mover := Mover}) ->
+    case rabbit_registry:lookup_module(channel_interceptor, rmqcluster) of
+        {ok, _} -> ok;
+        _ -> ok = rabbit_registry:register(channel_interceptor, <<"rmqcluster">>, rmqcluster_fence)
+    end,
+    IsFirst = not ets:member(rmqcluster_gate, closing),
+    Clients = [{Pid, Infos} || {Pid, Infos} <- ets:tab2list(connection_created),
+        proplists:get_value(vhost, Infos) =:= VHost, IsFirst orelse kind(Infos) =:= other,
+        kind(Infos) =/= stream, not is_mover(Infos, Mover)],
+    ets:insert(rmqcluster_gate, {closing}),
+    Closers = [aside(fun() -> disconnect(Pid, Infos) end) || {Pid, Infos} <- Clients],
+    IsFirst andalso aside(fun() ->
+        catch await(fun() -> not lists:any(fun is_process_alive/1, Closers) end, "", []),
+        ets:insert(rmqcluster_gate, {closed})
+    end).
+
+kind(Infos) ->
+    case {proplists:get_value(type, Infos), proplists:get_value(protocol, Infos)} of
+        {direct, _} -> direct;
+        {_, {0, _, _}} -> amqp;
+        {_, <<"stream">>} -> stream;
+        _ -> other
+    end.
+
+%% Returns when its channels have ended.
+disconnect(Pid, Infos) ->
+    Why = "queues of this virtual host are being converted; connect again",
+    Monitor = monitor(process, Pid),
+    case {kind(Infos), proplists:get_value(protocol, Infos)} of
+        {direct, _} ->
+            amqp_direct_connection:server_close(Pid, 320, Why),
+            receive {'DOWN', Monitor, _, _, _} -> ok after 5000 -> ok end;
+        {_, {_, _, _}} -> rabbit_networking:close_connection(Pid, Why);
+        _ -> Pid ! {shutdown, Why}
+    end.
+
+is_mover(Infos, Mover) ->
+    rabbit_misc:table_lookup(proplists:get_value(client_properties, Infos, []), <<"connection_name">>) =:= {longstr, Mover}.
+
+%% A queue with `x-expires` must not count the time in which nobody can use it. A change of policy restarts that clock.
+postpone_expiry(VHost) ->
+    [rabbit_queue_type:policy_changed(Q)
+        || Q <- rabbit_amqqueue:list(VHost), amqqueue:qnode(Q) =:= node(), setting(<<"expires">>, Q) =/= []].
+
+%% The gate is a channel interceptor. It stays registered until the broker restarts, and does nothing without a fence.
+
+description() -> [{description, <<"Keeps channels from opening while rmqcluster converts queues">>}].
+applies_to() -> ['channel.open'].
+init(Channel) -> {rabbit_channel:get_vhost(Channel), lists:filter(fun is_pid/1, tuple_to_list(element(2, Channel)))}.
+
+intercept(Method, Content, {VHost, Pids}) ->
+    [wait_at(Gate, Infos) || {Gate, #{vhost := Fenced, mover := Mover}} <- gates(), Fenced =:= VHost,
+        Infos <- [lists:append([Row || Pid <- Pids, {_, Row} <- ets:lookup(connection_created, Pid)])],
+        not is_mover(Infos, Mover)],
+    {Method, Content}.
+
+%% Shovels and federation links try again by themselves, and deleting a queue waits for its link.
+wait_at(Gate, Infos) ->
+    Monitor = monitor(process, Gate),
+    receive
+        {'DOWN', Monitor, _, _, _} -> ok;
+        {'$gen_cast', terminate} = Stop -> demonitor(Monitor, [flush]), self() ! Stop
+    after case kind(Infos) of direct -> 3000; _ -> infinity end ->
+        demonitor(Monitor, [flush]),
+        rabbit_misc:protocol_error(connection_forced, "queues of this virtual host are being converted", [])
+    end.
+
+%% Dead letters
+
+%% The queues whose dead letters may reach one of these.
+feeders([{resource, VHost, _, _} | _] = Targets) ->
+    Exchanges = upstream(Targets, [], rabbit_exchange:list(VHost)),
+    Feeds = fun
+        (<<>>, [Key]) -> lists:member(rabbit_misc:r(VHost, queue, Key), Targets);
+        (<<>>, []) -> true;
+        (Exchange, _) -> lists:member(rabbit_misc:r(VHost, exchange, Exchange), Exchanges)
+    end,
+    [amqqueue:get_name(Q) || Q <- rabbit_amqqueue:list(VHost), Exchange <- setting(<<"dead-letter-exchange">>, Q),
+        Feeds(Exchange, setting(<<"dead-letter-routing-key">>, Q))].
+
+upstream([], Seen, _) -> Seen;
+upstream([{resource, _, Kind, Name} = Next | Rest], Seen, Exchanges) ->
+    Alternate = fun(X) -> rabbit_policy:get_arg(<<"alternate-exchange">>, <<"alternate-exchange">>, X) end,
+    Sources = [element(2, Binding) || Binding <- rabbit_binding:list_for_destination(Next)]
+        ++ [element(2, X) || Kind =:= exchange, X <- Exchanges, Alternate(X) =:= Name],
+    New = lists:usort(Sources) -- Seen,
+    upstream(New ++ Rest, New ++ Seen, Exchanges).
+
+hold_feeders(Wave) ->
+    Own = [Name(Entry) || Entry <- Wave, Name <- [fun rmqcluster_queues:queue/1, fun rmqcluster_queues:helper/1]],
+    everywhere(hold, [[amqqueue:get_pid(Q) || Name <- feeders(Own) -- Own, Q <- lookup(Name)]]).
+
+%% Stops this member's processes of those queues, and lets all others go on.
+hold(Queues) ->
+    rabbit:is_running() orelse throw({failed, "~ts is starting or stopping", [node()]}),
+    Local = [Pid || Pid <- [case Queue of {Name, _} -> whereis(Name); _ -> Queue end || Queue <- Queues],
+        is_pid(Pid), node(Pid) =:= node()],
+    rmqcluster_gate ! {hold, Local},
+    IsStill = fun(Pid) ->
+        lists:member(process_info(Pid, current_function), [undefined, {current_function, {rmqcluster_fence, parked, 2}}])
+    end,
+    await(fun() -> lists:all(IsStill, Local) end, "a queue on ~ts that dead-letters does not answer", [node()]),
+    %% What they have sent to other members passes through these processes.
+    [catch gen_server2:call({Delegate, Node}, {invoke, {erlang, is_pid, []}, #{Node => []}}, 5000)
+        || Local =/= [], Delegate <- registered(), lists:prefix("delegate_", atom_to_list(Delegate)),
+        Delegate =/= delegate_sup, not lists:prefix("delegate_management", atom_to_list(Delegate)), Node <- nodes()].
+
+%% Runs in the queue's process, between two of its messages. Unlike `sys:suspend`, it ends with the holder.
+parked(Holder, State) ->
+    Monitor = monitor(process, Holder),
+    receive {'DOWN', Monitor, _, _, _} -> State end.

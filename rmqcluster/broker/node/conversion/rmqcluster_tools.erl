@@ -1,0 +1,46 @@
+%% Processes, members and deadlines, for the other modules of a conversion.
+-module(rmqcluster_tools).
+-export([install/1, everywhere/2, exclusively/1, has_majority/0, in_parallel/2, await/3, aside/1, now_ms/0, user/0]).
+
+%% Loads these modules there.
+install(Node) ->
+    {Sources, Modules} = Code = persistent_term:get(rmqcluster_code),
+    Call = fun(Module, Function, Arguments) -> erpc:call(Node, Module, Function, Arguments, 10000) end,
+    IsThere = fun() -> element(1, Call(persistent_term, get, [rmqcluster_code, {none}])) =:= Sources end,
+    Load = fun() ->
+        [{module, _} = Call(code, load_binary, [Module, "", Binary]) || {Module, Binary} <- Modules],
+        Call(persistent_term, put, [rmqcluster_code, Code])
+    end,
+    IsThere() orelse global:trans({rmqcluster_code, self()}, fun() -> IsThere() orelse Load() end, [Node]).
+
+everywhere(Function, Arguments) ->
+    in_parallel(fun(Node) -> erpc:call(Node, rmqcluster_fence, Function, Arguments, 20000) end, [node() | nodes()]).
+
+exclusively(Fun) -> global:trans({rmqcluster_swap, self()}, Fun).
+has_majority() -> 2 * length([node() | nodes()]) > length(rabbit_nodes:list_members()).
+
+%% Twenty at a time. The first failure is raised when they have all ended.
+in_parallel(Fun, Items) when length(Items) > 20 ->
+    {First, Rest} = lists:split(20, Items),
+    Results = in_parallel(Fun, First),
+    Results ++ in_parallel(Fun, Rest);
+in_parallel(Fun, Items) ->
+    Run = fun(Item) -> exit(try {ok, Fun(Item)} catch Class:Reason -> {raised, Class, Reason} end) end,
+    Monitors = [element(2, spawn_monitor(fun() -> Run(Item) end)) || Item <- Items],
+    Outcomes = [receive {'DOWN', Monitor, _, _, Outcome} -> Outcome end || Monitor <- Monitors],
+    [case Outcome of {ok, Result} -> Result; {raised, Class, Reason} -> erlang:raise(Class, Reason, []) end
+        || Outcome <- Outcomes].
+
+await(Fun, Format, Values) -> await(Fun, Format, Values, now_ms() + 10000).
+await(Fun, Format, Values, Until) ->
+    case Fun() of
+        false ->
+            now_ms() > Until andalso throw({failed, Format, Values}),
+            timer:sleep(10),
+            await(Fun, Format, Values, Until);
+        Result -> Result
+    end.
+
+aside(Fun) -> spawn(fun() -> catch Fun() end).
+now_ms() -> erlang:monotonic_time(millisecond).
+user() -> <<"rmqcluster">>.

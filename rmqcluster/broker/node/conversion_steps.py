@@ -1,0 +1,113 @@
+"""Runs the steps of a conversion inside the brokers. They are the Erlang modules in `conversion/`."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from importlib.resources import files
+from typing import Any
+
+from rmqcluster.broker.definitions.conversion import QUORUM, TYPE, ConversionPlan
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.core.queues.helpers import helper_name
+from rmqcluster.errors import CommandFailed, OperationRefused
+from rmqcluster.text import printable
+
+MOVER_NAME = "rmqcluster conversion"  # connections of this name pass the fence
+STEP_SECONDS = 120.0  # a step has several waits of 10 s, and a write to Khepri gives up after 30 s
+SECONDS_PER_QUEUE = 2.0
+RENEW_SECONDS = 10.0
+_MODULES = ("rmqcluster_tools", "rmqcluster_queues", "rmqcluster_fence", "rmqcluster_conversion")
+# A broker compiles them once, and passes them on to the others.
+_RUN = """
+[Sources, Step, Run, Given] = %s,
+Forms = fun Again([]) -> []; Again(Tokens) ->
+    {Form, [Dot | Rest]} = lists:splitwith(fun(Token) -> element(1, Token) =/= dot end, Tokens),
+    {ok, Parsed} = erl_parse:parse_form(Form ++ [Dot]), [Parsed | Again(Rest)] end,
+Load = fun(Source) ->
+    {ok, Tokens, _} = erl_scan:string(binary_to_list(Source)),
+    {ok, Module, Code} = compile:forms(Forms(Tokens), [return_errors, no_ssa_opt]),
+    {module, _} = code:load_binary(Module, "", Code), {Module, Code} end,
+global:trans({rmqcluster_code, self()}, fun() -> case persistent_term:get(rmqcluster_code, none) of
+    {Sources, _} -> ok;
+    _ -> persistent_term:put(rmqcluster_code, {Sources, lists:map(Load, Sources)}) end end, [node()]),
+base64:encode(iolist_to_binary(rabbit_json:encode(rmqcluster_conversion:run(binary_to_atom(Step), Run, Given))))."""
+
+Evaluate = Callable[[str, str, float], Any]  # node, expression, seconds
+
+
+@dataclass(frozen=True, slots=True)
+class QueueState:
+    """Behind the fence, with no message at a consumer."""
+
+    name: str
+    is_old: bool
+    messages: int
+    in_helper: int
+
+
+class ConversionSteps:
+    """Each step may be repeated. It raises OperationRefused if that would not help, else CommandFailed.
+
+    `run` names this command in the journal: once another has started, its steps are refused.
+    """
+
+    def __init__(self, evaluate: Evaluate, nodes: Sequence[str], run: str) -> None:
+        self._evaluate, self._nodes, self._run = evaluate, tuple(nodes), run
+        self._sources = [(files(__package__) / "conversion" / f"{name}.erl").read_text() for name in _MODULES]
+        self._queues = 0
+
+    def start(self, plan: ConversionPlan) -> list[str]:
+        """Writes the plan's policies, and adds its queues to the journal. Returns the vhosts that are in it."""
+        given = {
+            "queues": [
+                {"vhost": row.vhost, "name": row.name, "helper": helper_name(row.name), "arguments": row.arguments}
+                for row in plan.queues
+            ],
+            "relax": any(row.arguments[TYPE] == QUORUM for row in plan.queues),
+            "defaults": plan.make_default,
+            "pinned": plan.pinned_defaults,
+            "policies": plan.policies,
+            "operator_policies": plan.operator_policies,
+        }
+        vhosts, self._queues = self._step("start", given)
+        return list(vhosts)
+
+    def prepare(self, vhost: str) -> Mapping[str, Sequence[str]]:
+        """Declares the helpers. Returns each queue with work left, and the queues that dead-letter into it."""
+        return dict(self._step("prepare", vhost))
+
+    def fence(self, vhost: str, wave: Sequence[str]) -> list[QueueState]:
+        """Keeps clients out of the vhost, and dead letters out of these queues."""
+        return self._states("fence", vhost, wave)
+
+    def swap(self, vhost: str, wave: Sequence[str]) -> list[QueueState]:
+        """Replaces each old queue that is empty with the new one."""
+        return self._states("swap", vhost, wave)
+
+    def close(self, vhost: str) -> None:
+        """Sets the default queue type if the journal says so, lets clients in, and removes the helpers."""
+        self._step("close", vhost)
+
+    def give_up(self, vhost: str) -> list[str]:
+        """Lets clients in. Returns the queues that stay in the journal, since their helpers hold messages."""
+        return list(self._step("give_up", vhost))
+
+    def renew(self) -> None:
+        """Without this, a fence ends after 30 s unless messages are in a helper."""
+        self._step("renew", None, RENEW_SECONDS)
+
+    def _states(self, step: str, vhost: str, wave: Sequence[str]) -> list[QueueState]:
+        return [QueueState(*row) for row in self._step(step, {"vhost": vhost, "names": wave, "mover": MOVER_NAME})]
+
+    def _step(self, step: str, given: object, seconds: float | None = None) -> Any:
+        """On the member that answered last; after a failure the next one is asked."""
+        nodes, expression = self._nodes, _RUN % as_json([self._sources, step, self._run, given])
+        try:
+            said = self._evaluate(nodes[0], expression, seconds or STEP_SECONDS + SECONDS_PER_QUEUE * self._queues)
+            if "failed" in said:
+                raise CommandFailed(printable(said["failed"]))
+        except CommandFailed:
+            self._nodes = (*nodes[1:], nodes[0])
+            raise
+        if "refused" in said:
+            raise OperationRefused(printable(said["refused"]))
+        return said["answer"]

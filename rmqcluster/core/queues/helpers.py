@@ -1,0 +1,23 @@
+"""What an unfinished conversion has in the brokers: its journal, and a helper queue for each queue. Pure."""
+
+import hashlib
+
+from rmqcluster.core.queues.facts import QueueFacts, QueueReport
+
+JOURNAL = "rmqcluster_conversion"  # a global parameter
+PREFIX = "rmqcluster.convert."
+_NAME_BYTES = 200  # of 255
+
+
+def helper_name(queue: str) -> str:
+    name = queue.encode()
+    return f"{PREFIX}{hashlib.sha256(name).hexdigest()[:12]}.{name[:_NAME_BYTES].decode(errors='ignore')}"
+
+
+def helpers(report: QueueReport) -> list[QueueFacts]:
+    return [queue for queue in report.queues if queue.name.startswith(PREFIX)]
+
+
+def served_by(helper: QueueFacts) -> str:
+    """The label of the queue that it helps."""
+    return f"{helper.vhost} {helper.name.removeprefix(PREFIX).partition('.')[2]}"

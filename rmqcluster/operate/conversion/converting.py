@@ -1,0 +1,139 @@
+"""Converts the queues of one vhost behind one fence. What to do next follows from the state of the queues alone."""
+
+import time
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
+
+from rmqcluster.broker.node.conversion_steps import ConversionSteps, QueueState
+from rmqcluster.commands import CONVERT, STATUS
+from rmqcluster.core.queues.helpers import helper_name
+from rmqcluster.core.upkeep import listed
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused, RmqclusterError
+from rmqcluster.retry import Retry
+from rmqcluster.text import printable
+from rmqcluster.transfer.link import TransferFailed
+from rmqcluster.transfer.mover import Mover
+from rmqcluster.transfer.reading import BATCH
+
+WAVE_QUEUES = 20  # the backlogs of so many are away at a time
+PATIENCE_SECONDS, AGAIN_SECONDS = 120.0, 0.5  # enough for a member to restart
+FULL_ATTEMPTS = 3  # a queue that has just lost its leader refuses messages as a full one does
+PROGRESS_SECONDS = 2.0
+PASSING = (BrokerUnavailable, CommandFailed, TransferFailed)
+
+
+def waves(feeders: Mapping[str, Sequence[str]]) -> list[list[str]]:
+    """Groups in which no queue dead-letters into another: a queue that is held still cannot be emptied."""
+    groups: list[list[str]] = []
+    for name, into_it in feeders.items():
+        for group in groups:
+            if len(group) < WAVE_QUEUES and not any(other in into_it or name in feeders[other] for other in group):
+                group.append(name)
+                break
+        else:
+            groups.append([name])
+    return groups
+
+
+class VhostConversion:
+    def __init__(
+        self,
+        steps: ConversionSteps,
+        vhost: str,
+        connect: Callable[[str], AbstractContextManager[Mover]],
+        say: Callable[[str], None],
+        *,
+        sleep: Callable[[float], None] = time.sleep,
+        monotonic: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._steps, self._vhost, self._connect, self._say = steps, vhost, connect, say
+        self._sleep, self._now = sleep, monotonic
+        self._progress_at = monotonic()
+        self._fenced_at: float | None = None
+        self.moved: Counter[str] = Counter()  # into each new queue
+        self.pause_seconds = 0.0
+
+    def run(self) -> None:
+        """Tries again while a member is away. Before it raises, it lets the clients in if it can."""
+        refusals = 0
+        while True:
+            try:
+                return self._attempt()
+            except (*PASSING, OperationRefused) as error:
+                refusals += isinstance(error, TransferFailed) and error.code == "full"
+                is_late = self._now() > self._progress_at + PATIENCE_SECONDS
+                if isinstance(error, OperationRefused) or refusals >= FULL_ATTEMPTS or is_late:
+                    raise self._give_up(error) from error
+                self._tell(f"trying again: {error}")
+                self._sleep(AGAIN_SECONDS * (1 + refusals))
+
+    def _attempt(self) -> None:
+        self._tell("preparing helper queues")
+        groups = waves(self._steps.prepare(self._vhost))
+        if not groups:
+            self._close()
+            return
+        with self._connect(self._vhost) as mover:
+            self._tell("disconnecting clients")
+            self._fenced_at = self._fenced_at or self._now()
+            for wave in groups:
+                self._convert(mover, wave)
+            self._close()
+
+    def _convert(self, mover: Mover, wave: Sequence[str]) -> None:
+        states = self._steps.fence(self._vhost, wave)
+        self.moved.update(dict.fromkeys(wave, 0))
+        if old := [state for state in states if state.is_old]:
+            for state in old:
+                if state.messages:
+                    self._move(mover, state, is_back=False)
+            self._tell(f"replacing {listed(tuple(state.name for state in old))}")
+            states = self._steps.swap(self._vhost, wave)
+            if sum(state.is_old for state in states) < len(old):
+                self._progress_at = self._now()
+        for state in states:
+            if state.in_helper and not state.is_old:
+                self._move(mover, state, is_back=True)
+        if busy := tuple(state.name for state in states if state.is_old):
+            raise CommandFailed(printable(f"messages have reached {listed(busy)} in spite of the fence"))
+
+    def _move(self, mover: Mover, state: QueueState, *, is_back: bool) -> None:
+        name, helper = state.name, helper_name(state.name)
+        total, where = (state.in_helper, "back") if is_back else (state.messages, "aside")
+        before, told_at = self.moved[name], self._now()
+        self._tell(f"{name}: moving {total:,} message{'s' * (total != 1)} {where}")
+
+        def progress(count: int) -> None:
+            nonlocal told_at
+            if is_back:
+                self.moved[name] = before + count
+            if count >= BATCH:  # a trickle from a client that passes the fence is no progress
+                self._progress_at = self._now()
+            if self._now() > told_at + PROGRESS_SECONDS:
+                told_at = self._now()
+                self._tell(f"{name}: moved {count:,} of {total:,} {where}")
+
+        mover.move(*((helper, name) if is_back else (name, helper)), progress=progress)
+
+    def _close(self) -> None:
+        self._tell("letting clients in")
+        self._steps.close(self._vhost)
+        self.pause_seconds = self._now() - self._fenced_at if self._fenced_at is not None else 0.0
+
+    def _give_up(self, error: RmqclusterError) -> CommandFailed:
+        stopped = f"the conversion in {printable(self._vhost)} stopped: {error}"
+        try:
+            retry = Retry(10.0, AGAIN_SECONDS, PASSING, self._sleep, self._now)
+            waiting = tuple(retry.call(lambda: self._steps.give_up(self._vhost)))
+        except RmqclusterError:
+            return CommandFailed(f"{stopped}. Its clients may be kept out. See {STATUS}, then finish it: {CONVERT}")
+        if not waiting:
+            return CommandFailed(f"{stopped}. Clients are let in, and all messages are in their queues. Run it again")
+        return CommandFailed(
+            f"{stopped}. Clients are let in. Messages of {printable(listed(waiting))} wait in helper queues, and newer "
+            f"ones may overtake them. When the cause is gone, finish it: {CONVERT}"
+        )
+
+    def _tell(self, words: str) -> None:
+        self._say(printable(f"{self._vhost}: {words}"))
