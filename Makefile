@@ -15,7 +15,7 @@ export RABBITMQ ?= auto
 # wins over .env.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup client all plan up scale rotate finalize down render restart clean build env status health rabbitmq redis postgres rabbitmq-cli redis-cli \
+.PHONY: help setup client all plan up scale rotate finalize convert down render restart clean build env status health rabbitmq redis postgres rabbitmq-cli redis-cli \
 	postgres-cli logs logs-follow tasks workers submit debug monitor rabbitmq-ui rabbitmq-purge redis-flush redis-clear-cluster \
 	postgres-create-db postgres-drop-db backup restore demo demo-status demo-kill demo-start demo-down test test-slow test-failover test-swarm \
 	test-versions test-matrix test-page lint bench sim chaos mutants docs
@@ -57,6 +57,10 @@ rotate: client ## replace secrets while it serves (NAME=cookie|accounts|redis|po
 
 finalize: client ## end an upgrade: enable the new feature flags and Khepri (asks; TARGET=demo)
 	@$(if $(filter demo,$(TARGET)),$(RMQCLUSTER) --demo,$(SWARM)) finalize $(ASKED)
+
+convert: client ## turn all classic queues, or QUEUE=name, into quorum queues (asks; VHOST=; PLAN=1 only shows; TARGET=demo)
+	@$(if $(filter demo,$(TARGET)),$(RMQCLUSTER) --demo,$(SWARM)) convert $(if $(QUEUE),'$(QUEUE)',--all) $(if $(VHOST),--vhost '$(VHOST)') \
+		$(if $(call is_on,$(PLAN)),--plan) $(ASKED)
 
 backup: client ## write accounts, queue definitions and tasks, but no messages, to FILE=backup.zip (TARGET=demo)
 	@$(if $(filter demo,$(TARGET)),$(RMQCLUSTER) --demo,$(SWARM)) backup '$(or $(FILE),backup.zip)'
