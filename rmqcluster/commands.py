@@ -17,8 +17,8 @@ ON_DEMO = {"restart": "demo restart", "status": "--demo status"}  # with TARGET=
 ARGUMENTS = {"NODE": "{}", "NODES": "--nodes {}", "TASKS=1": "--tasks"}  # of the demo's targets
 # Those that members advise. After any other word, `rmqcluster` is the subject of a sentence.
 ADVISED = (
-    *("accept", "adopt", "clear", "explain", "finalize", "forget", "provision", "queues", "recover", "rejoin"),
-    *("replace", "restore", "resume", "retire", "revive", "status", "task", "wait"),
+    *("accept", "adopt", "clear", "convert", "explain", "finalize", "forget", "provision", "queues", "recover"),
+    *("rejoin", "replace", "restore", "resume", "retire", "revive", "status", "task", "wait"),
 )
 _ADVICE = re.compile(rf"(?<![\w/.-])rmqcluster ({'|'.join(ADVISED)})(?![\w-])")
 

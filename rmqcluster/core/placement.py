@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from rmqcluster.commands import Command
+from rmqcluster.commands import CONVERT_ALL, Command
 from rmqcluster.core.queues.facts import Move, QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.upkeep import listed
 
@@ -104,8 +104,8 @@ def classic_queues_on(report: QueueReport, nodes: frozenset[str]) -> dict[str, t
 def classic_refusal(node: str, labels: tuple[str, ...]) -> str:
     """Why `node` cannot retire, and what to do."""
     return (
-        f"classic queues would be lost with {node}: {listed(labels, NAMED_MAX)}. Move their messages and clients to "
-        "quorum queues, or to classic queues on a member that stays, and delete them"
+        f"classic queues would be lost with {node}: {listed(labels, NAMED_MAX)}. Turn them into quorum queues with "
+        f"`{CONVERT_ALL}`. Move any that stay classic to a member that stays, or delete them"
     )
 
 

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from rmqcluster.commands import FINALIZE
+from rmqcluster.commands import CONVERT_ALL, FINALIZE
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind
 
 Series = tuple[int, int]
@@ -46,7 +46,10 @@ _OPTIONAL_SINCE: dict[Series, str] = {
 _PERMIT = "deprecated_features.permit.transient_nonexcl_queues = true"
 # RabbitMQ detects the use of these two only, and does not boot while it uses one that it denies.
 _DENIED_SINCE: dict[str, tuple[Series, str]] = {
-    "classic_queue_mirroring": ((4, 0), "move mirrored queues to quorum queues, and remove ha-mode from all policies"),
+    "classic_queue_mirroring": (
+        (4, 0),
+        "convert mirrored queues with `{convert}`, then remove ha-mode and the other ha-* keys from all policies",
+    ),
     "transient_nonexcl_queues": (
         (4, 3),
         f"make non-durable queues durable or exclusive, or first restart all members with {_PERMIT} in rabbitmq.conf",
@@ -149,7 +152,7 @@ def _deprecation_refusals(what: str, old: Series, new: Series, used: Flags | Non
             yield Refusal(f"{what}: it is unknown whether {feature} is in use", f"when all members serve, {then}")
         elif feature in used:
             why = f"{what}: the deprecated feature {feature} is in use, which {_name(new)} denies"
-            yield Refusal(why, f"{fix}; then {then}")
+            yield Refusal(why, f"{fix.format(convert=CONVERT_ALL)}; then {then}")
 
 
 def _release(version: str) -> tuple[int, ...]:
