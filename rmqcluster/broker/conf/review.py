@@ -1,7 +1,6 @@
 """Every check of the operator's files that starts no process. A starting member and `validate` share them."""
 
 from collections.abc import Iterator
-from itertools import islice
 
 from rmqcluster.broker.conf import distribution, listeners, operator_files, overrides, plugins
 from rmqcluster.broker.conf import generated as conf
@@ -21,7 +20,6 @@ from rmqcluster.core.records import Boot
 from rmqcluster.errors import ConfigurationError
 
 MANAGEMENT = "rabbitmq_management"
-_SHOWN_MAX = 50  # of one kind: a generated file may repeat its mistake in every row
 
 
 def warnings(settings: Settings, scripts: Scripts) -> list[str]:
@@ -75,12 +73,13 @@ def generated(settings: Settings, version: str | None) -> str:
 
 def _definitions(settings: Settings, version: str | None, found: Findings, knows_accounts: bool) -> None:
     file = settings.paths.definitions
-    given = definitions.load(file, settings.vhost)
+    given, problems = definitions.read(file, settings.vhost)
+    found.refused += definitions.in_file(file, problems)
     if given is not None:
-        wrong = [*islice(definition_mistakes.mistakes(given, version), _SHOWN_MAX)]
-        wrong += task_topology.conflicts(given, settings.vhost) if settings.tasks else ()
-        found.mistakes += filter(None, [definitions.repeated_key(file), *(f"{file}: {one}" for one in wrong)])
-        found.warnings += [f"{file}: {one}" for one in islice(definition_mistakes.unused(given), _SHOWN_MAX)]
+        wrong = definitions.in_file(file, definition_mistakes.mistakes(given, version))
+        conflicts = task_topology.conflicts(given, settings.vhost) if settings.tasks and not problems else ()
+        found.mistakes += filter(None, [definitions.repeated_key(file), *wrong, *definitions.in_file(file, conflicts)])
+        found.warnings += definitions.in_file(file, definition_mistakes.unused(given))
         with found.collecting(of_plugins=True):
             definitions.check_plugins(file, given, plugins.listed(settings.paths.enabled_plugins))
     if knows_accounts:

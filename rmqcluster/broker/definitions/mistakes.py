@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from rmqcluster.broker.definitions.reading import Definitions, identity
 from rmqcluster.broker.definitions.support import MIRRORING
 from rmqcluster.broker.version import as_numbers
+from rmqcluster.commands import CONVERT_ALL
 from rmqcluster.text import printable
 
 _CLOSE = 0.8  # how alike two names are if one is a typo of the other
@@ -207,8 +208,14 @@ def _of_policy(row: Row, series: tuple[int, ...] | None) -> Iterator[str]:
         yield '"definition" is empty; add a key, or remove the policy'
     if series is None:
         return
-    if series >= (4, 0) and (mirroring := [name for name in policy if name in MIRRORING]):
-        yield f"RabbitMQ 4 has no mirrored queues; remove {', '.join(mirroring)}, and use quorum queues"
+    # An edit that leaves the policy empty would be refused in turn.
+    gone = [name for name in policy if name in MIRRORING and series >= (4, 0)]
+    locator = ["queue-master-locator"] if "queue-master-locator" in policy and series >= (4, 3) else []
+    edit = ", ".join(gone + locator) + (", and so the whole policy" if len(gone + locator) == len(policy) else "")
+    if gone:
+        yield f"RabbitMQ 4 has no mirrored queues; remove {edit}. For quorum queues, run: {CONVERT_ALL}"
+    elif locator:
+        yield f"RabbitMQ 4.3 has no queue-master-locator; remove {edit}"
     if series < (3, 12) and row.get("apply-to") in ("classic_queues", "quorum_queues", "streams"):
         yield f'"apply-to": "{row["apply-to"]}" needs RabbitMQ 3.12; give "queues"'
 

@@ -5,16 +5,19 @@ refuse is refused here, with its place in the file.
 """
 
 import json
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from itertools import islice
 from pathlib import Path
 
 from rmqcluster.config import files, parse
 from rmqcluster.config.settings import Paths
+from rmqcluster.core.upkeep import listed as listed_names
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.strict_json import parse_json
 from rmqcluster.text import printable
 
 SHIPPED_VHOST = "/fog"  # in the shipped files; it stands for the one that RMQCLUSTER_VHOST names
+PROBLEMS_MAX = 200  # of one kind: a generated file may repeat its mistake in every row
 _STOCK_VHOST = "/"  # a stock broker has it, so files that were written for one do not list it
 _SECTIONS = ("vhosts", "users", "permissions", "topic_permissions", "parameters", "global_parameters", "policies")
 _TOPOLOGY = ("queues", "exchanges", "bindings")
@@ -57,25 +60,47 @@ Definitions = dict[str, list[dict[str, object]]]
 def load(path: Path, vhost: str = SHIPPED_VHOST) -> Definitions | None:
     """The checked content; None if the default file does not exist (nothing to provision).
 
-    `vhost` is the configured one. Raises ConfigurationError naming the file and the place.
+    `vhost` is the configured one. Raises ConfigurationError with a line for each problem, naming file and place.
     """
+    definitions, problems = read(path, vhost)
+    _refuse(path, problems)
+    return definitions
+
+
+def read(path: Path, vhost: str = SHIPPED_VHOST) -> tuple[Definitions | None, list[str]]:
+    """As `load`, but if the rows are well-formed it returns them with their problems, for further checks."""
     try:
         path.stat()
     except FileNotFoundError:
         if path == Paths().definitions:
-            return None
+            return None, []
         raise ConfigurationError(f"RMQCLUSTER_DEFINITIONS: {path} does not exist.") from None
     except OSError as error:
         raise ConfigurationError(f"RMQCLUSTER_DEFINITIONS: {path} cannot be read: {error.strerror}.") from error
     text = files.read_text(path)
     try:
-        return check(parse_json(text), vhost)
+        definitions, problems = _examined(parse_json(text), vhost)
     except json.JSONDecodeError as error:
         raise ConfigurationError(
             f"{path}: not JSON, line {error.lineno} column {error.colno}: {error.msg}. Correct it."
         ) from error
     except ValueError as error:
-        raise ConfigurationError(f"{path}: {printable(str(error), 600)}") from error
+        definitions, problems = None, [str(error)]
+    if definitions is None:
+        _refuse(path, problems)
+    return definitions, problems
+
+
+def in_file(path: Path, problems: Iterable[str]) -> list[str]:
+    """One printable line for each."""
+    rest = iter(problems)
+    lines = [f"{path}: {printable(problem, 600)}" for problem in islice(rest, PROBLEMS_MAX)]
+    return lines if next(rest, None) is None else [*lines, f"{path}: there are more; correct these first"]
+
+
+def _refuse(path: Path, problems: Iterable[str]) -> None:
+    if lines := in_file(path, problems):
+        raise ConfigurationError("\n".join(lines))
 
 
 def repeated_key(path: Path) -> str | None:
@@ -99,31 +124,50 @@ def with_vhost(definitions: Definitions, vhost: str) -> Definitions:
 
 
 def check(document: object, vhost: str = SHIPPED_VHOST) -> Definitions:
-    """Raises ValueError with the place and what is wrong."""
+    """Raises ValueError with a line for each problem: its place, and what is wrong."""
+    definitions, problems = _examined(document, vhost)
+    if definitions is None or problems:
+        raise ValueError("\n".join(problems))
+    return definitions
+
+
+def _examined(document: object, vhost: str) -> tuple[Definitions | None, list[str]]:
+    """Without definitions if their shape is wrong: any further problem might only follow from that."""
     if not isinstance(document, dict):
-        raise ValueError("the file must be a JSON object")
-    unknown = set(document) - {*_SECTIONS, *_TOPOLOGY} - _PLAIN
-    if unknown:
-        name = min(unknown)[:80]
-        raise ValueError(f"unknown section {name!r}; {parse.meant(name, _SECTIONS + _TOPOLOGY) or 'remove it'}")
-    definitions = {name: _section(document, name) for name in (*_SECTIONS, *_TOPOLOGY) if name in document}
+        return None, ["the file must be a JSON object"]
+    sections = [name for name in (*_SECTIONS, *_TOPOLOGY) if name in document]
+    unknown = sorted(name[:80] for name in set(document) - {*sections} - _PLAIN)[: PROBLEMS_MAX + 1]
+    malformed = [
+        f"unknown section {name!r}; {parse.meant(name, _SECTIONS + _TOPOLOGY) or 'remove it'}" for name in unknown
+    ]
+    malformed += [problem for name in sections for problem in _of_section(name, document[name])]
+    if malformed:
+        return None, malformed
+    definitions = {name: [{**_DEFAULTS.get(name, {}), **row} for row in document[name]] for name in sections}
     definitions = _placed(definitions, document, vhost)
     if _STOCK_VHOST in _named_vhosts(definitions):
         definitions = with_vhost(definitions, _STOCK_VHOST)
+    problems = list(_of_vhosts(definitions))
+    for index, row in enumerate(definitions.get("queues", [])):
+        problems += [f"queues[{index}] ({row['name']}): {words}" for words in _of_queue(row)]
+    return definitions, [*problems, *_of_bindings(definitions)]
+
+
+def _of_vhosts(definitions: Definitions) -> Iterator[str]:
     vhosts = {row["name"] for row in definitions.get("vhosts", [])}
+    places: dict[object, list[str]] = {}
     for section in _IN_VHOST:
         for index, row in enumerate(definitions.get(section, [])):
             if row.get("vhost") is None:
-                raise ValueError(f'{section}[{index}]: has no "vhost"; name one of those that the file lists')
-            if row["vhost"] not in vhosts:
-                raise ValueError(
-                    f"{section}[{index}]: vhost {row['vhost']!r} is not among the file's vhosts; add it there, or "
-                    "correct it"
-                )
-    for index, row in enumerate(definitions.get("queues", [])):
-        _check_queue(f"queues[{index}] ({row['name']})", row)
-    _check_bindings(definitions)
-    return definitions
+                yield f'{section}[{index}]: has no "vhost"; name one of those that the file lists'
+            elif row["vhost"] not in vhosts:
+                places.setdefault(row["vhost"], []).append(f"{section}[{index}]")
+    for name, rows in places.items():
+        yield f"{_several(rows)}: vhost {name!r} is not among the file's vhosts; add it there, or correct it"
+
+
+def _several(places: list[str]) -> str:
+    return listed_names(tuple(places), 20)
 
 
 def _placed(definitions: Definitions, document: Mapping[str, object], vhost: str) -> Definitions:
@@ -152,56 +196,57 @@ def _named_vhosts(definitions: Definitions) -> set[object]:
     return {row.get("vhost") for section in _IN_VHOST for row in definitions.get(section, [])}
 
 
-def _section(document: Mapping[str, object], name: str) -> list[dict[str, object]]:
-    rows = document[name]
+def _of_section(name: str, rows: object) -> Iterator[str]:
     if not isinstance(rows, list):
-        raise ValueError(f"{name}: must be a list")
+        yield f"{name}: must be a list"
+        return
     for index, row in enumerate(rows):
         if not isinstance(row, dict):
-            raise ValueError(f"{name}[{index}]: must be an object")
+            yield f"{name}[{index}]: must be an object"
+            continue
         if name in _NAMED and (not isinstance(row.get("name"), str) or not row["name"]):
-            raise ValueError(f"{name}[{index}]: has no name")
+            yield f"{name}[{index}]: has no name"
         for key in ("vhost", "user", "source", "destination", "destination_type"):
             if isinstance(row.get(key), list | dict):
-                raise ValueError(f'{name}[{index}]: "{key}" must be one name in quotes')
+                yield f'{name}[{index}]: "{key}" must be one name in quotes'
         if not isinstance(row.get("arguments", {}), dict):
-            raise ValueError(f"{name}[{index}]: arguments must be an object")
-    return [{**_DEFAULTS.get(name, {}), **row} for row in rows]
+            yield f"{name}[{index}]: arguments must be an object"
 
 
-def _check_queue(place: str, row: Mapping[str, object]) -> None:
+def _of_queue(row: Mapping[str, object]) -> Iterator[str]:
     arguments = row.get("arguments", {})
     assert isinstance(arguments, dict)
     if row.get("durable") is not True:
-        raise ValueError(
-            f'{place}: must be durable (RabbitMQ 4.3 has no other permanent queues); give it "durable": true'
-        )
+        yield 'must be durable (RabbitMQ 4.3 has no other permanent queues); give it "durable": true'
     if "x-queue-mode" in arguments or arguments.get("x-queue-version") == 1:
-        raise ValueError(f"{place}: x-queue-mode and x-queue-version 1 are refused by RabbitMQ 4.3: remove them")
+        yield "x-queue-mode and x-queue-version 1 are refused by RabbitMQ 4.3: remove them"
     if arguments.get("x-queue-type") == "quorum" and (row.get("auto_delete") or row.get("exclusive")):
-        raise ValueError(f"{place}: a quorum queue can be neither auto_delete nor exclusive")
+        yield "a quorum queue can be neither auto_delete nor exclusive"
     for name in ("x-max-length", "x-max-length-bytes", "x-delivery-limit", "x-message-ttl", "x-expires"):
         value = arguments.get(name, 0)
         if isinstance(value, bool) or not isinstance(value, int):
-            raise ValueError(f"{place}: {name} must be a whole number, not {value!r}")
+            yield f"{name} must be a whole number, not {value!r}"
 
 
-def _check_bindings(definitions: Definitions) -> None:
+def _of_bindings(definitions: Definitions) -> Iterator[str]:
     known = {
         kind: {(row.get("vhost"), row["name"]) for row in definitions.get(section, [])}
         for kind, section in (("queue", "queues"), ("exchange", "exchanges"))
     }
+    places: dict[str, list[str]] = {}
     for index, row in enumerate(definitions.get("bindings", [])):
-        vhost, source, destination = row.get("vhost"), row.get("source"), row.get("destination")
-        kind = row.get("destination_type")
-        if kind not in known:
-            raise ValueError(f"bindings[{index}]: destination_type must be queue or exchange, not {kind!r}")
-        if (vhost, destination) not in known[kind] and not (kind == "exchange" and destination in BUILT_IN):
-            raise ValueError(f"bindings[{index}]: {_undefined(kind, destination, vhost)}")
-        if (vhost, source) not in known["exchange"] and source not in BUILT_IN:
-            raise ValueError(f"bindings[{index}]: {_undefined('exchange', source, vhost)}")
+        place, vhost, kind = f"bindings[{index}]", row.get("vhost"), row.get("destination_type")
+        ends = [("exchange", row.get("source"))]
+        if isinstance(kind, str) and kind in known:
+            ends.insert(0, (kind, row.get("destination")))
+        else:
+            yield f"{place}: destination_type must be queue or exchange, not {kind!r}"
+        for end, name in ends:
+            if (vhost, name) not in known[end] and not (end == "exchange" and name in BUILT_IN):
+                places.setdefault(_undefined(end, name, vhost), []).append(place)
         if not isinstance(row.get("routing_key"), str):
-            raise ValueError(f"bindings[{index}]: has no routing_key")
+            yield f"{place}: has no routing_key"
+    yield from (f"{_several(rows)}: {words}" for words, rows in places.items())
 
 
 def _undefined(kind: object, name: object, vhost: object) -> str:
@@ -212,22 +257,24 @@ def _undefined(kind: object, name: object, vhost: object) -> str:
 def check_users(file: Path, definitions: Definitions, accounts: Collection[str]) -> None:
     """Raises ConfigurationError for a user that the definitions need and that is not configured."""
     users = {row["name"] for row in definitions.get("users", [])}.union(accounts)
-    for section in ("permissions", "topic_permissions"):
-        for index, row in enumerate(definitions.get(section, [])):
-            if row.get("user") not in users:
-                raise ConfigurationError(
-                    f"{file}: {section}[{index}]: there is no user {row.get('user')!r}. Add it to the file's users, or "
-                    f"remove the row."
-                )
+    problems = (
+        f"{section}[{index}]: there is no user {row.get('user')!r}. Add it to the file's users, or remove the row."
+        for section in ("permissions", "topic_permissions")
+        for index, row in enumerate(definitions.get(section, []))
+        if row.get("user") not in users
+    )
+    _refuse(file, problems)
 
 
 def check_plugins(file: Path, definitions: Definitions, plugins: Collection[str]) -> None:
-    """Raises ConfigurationError for a plugin that the definitions need and that is not enabled."""
+    """Raises ConfigurationError for the plugins that the definitions need and that are not enabled."""
+    problems: dict[str, str] = {}
     for place, feature in _features(definitions):
         if plugin := lacking_plugin(feature, plugins):
-            raise ConfigurationError(
-                f"{file}: {place}: {feature} needs {plugin}. Add that to enabled_plugins on all members."
+            problems.setdefault(
+                plugin, f"{place}: {feature} needs {plugin}. Add that to enabled_plugins on all members."
             )
+    _refuse(file, problems.values())
 
 
 def lacking_plugin(feature: str, plugins: Collection[str]) -> str | None:
