@@ -70,7 +70,7 @@ base64:encode(iolist_to_binary(rabbit_json:encode(#{
     vhosts => [VHost(V) || V <- lists:sort(rabbit_vhost:list_names()), Only =:= null orelse lists:member(V, Only)],
     alarms => [[Resource, N] || {{resource_limit, Resource, N}, _} <- rabbit_alarm:get_alarms()],
     default => application:get_env(rabbit, default_queue_type, classic),
-    mark => rabbit_runtime_parameters:value_global(binary_to_atom(MarkName), null)}))).
+    mark => rabbit_runtime_parameters:value_global(binary_to_atom(MarkName))}))).
 """
 _TYPES = {"rabbit_classic_queue": "classic", "rabbit_quorum_queue": "quorum", "rabbit_stream_queue": "stream"}
 

@@ -7,13 +7,20 @@ from rmqcluster.broker.definitions import translation
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Concern, ConcernKind, Row
 from rmqcluster.broker.definitions.mistakes import argument_mistakes
 from rmqcluster.broker.definitions.support import Target
-from rmqcluster.broker.definitions.translation import REJECT, REJECT_DLX, limit, quorum_arguments, setting
+from rmqcluster.broker.definitions.translation import (
+    CLASSIC_ARGUMENTS,
+    REJECT,
+    REJECT_DLX,
+    limit,
+    quorum_arguments,
+    setting,
+)
 from rmqcluster.commands import STATUS
 
 PROPERTIES_BYTES = 256  # assumed of a message, where only the size of its body is known
 _OF_QUORUM = ("x-delivery-limit", "x-dead-letter-strategy", "x-quorum-initial-group-size", "x-max-in-memory-length")
 _OF_STREAMS = ("x-max-age", "x-stream-max-segment-size-bytes", "x-stream-filter-size-bytes", "x-initial-cluster-size")
-_FOREIGN = {CLASSIC: (*_OF_QUORUM, "x-max-in-memory-bytes", *_OF_STREAMS), QUORUM: _OF_STREAMS}
+_FOREIGN = {CLASSIC: (*_OF_QUORUM, "x-max-in-memory-bytes", *_OF_STREAMS), QUORUM: (*CLASSIC_ARGUMENTS, *_OF_STREAMS)}
 # Relaxed checks compare only these. They apply to a declaration that says "classic", as the vhost's default may.
 _ALWAYS_COMPARED = frozenset(
     {"x-dead-letter-exchange", "x-dead-letter-routing-key", "x-expires", "x-message-ttl"}
@@ -44,7 +51,10 @@ def new_arguments(queue: Row, asked: Row | None, prefers_quorum: bool) -> Row:
     if asked is None:
         return quorum_arguments(queue["arguments"]) if queue["type"] == CLASSIC else queue["arguments"] | {TYPE: QUORUM}
     kind = asked.get(TYPE, QUORUM if prefers_quorum else queue["type"])
-    return quorum_arguments(asked) if kind == QUORUM else {**asked, TYPE: kind}
+    if kind != QUORUM:
+        return {**asked, TYPE: kind}
+    # Without a type, they may still be those of the classic queue that a quorum queue once was.
+    return quorum_arguments(asked) if queue["type"] == CLASSIC or TYPE not in asked else asked
 
 
 def refusals(queue: Row, arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
@@ -54,11 +64,14 @@ def refusals(queue: Row, arguments: Row, policy: Row, version: str) -> Iterator[
         yield Concern(ConcernKind.TYPE, f"a {queue['type']} queue is never converted to {kind}", "use a new queue")
         return
     foreign = [key for key in _FOREIGN[kind] if key in arguments] + Target(version, None).refused_arguments(arguments)
-    wrong = [f"a {kind} queue of RabbitMQ {version} refuses {key}" for key in foreign] + argument_mistakes(arguments)
+    foreign += [REJECT_DLX] if kind == QUORUM and arguments.get("x-overflow") == REJECT_DLX else []
+    wrong = [f"a {kind} queue of RabbitMQ {version} does not support {key}" for key in foreign] + argument_mistakes(
+        arguments
+    )
     yield from (Concern(ConcernKind.ARGUMENTS, words) for words in wrong)
     if becomes_quorum and queue.get("global_qos"):
         words = "a consumer uses global QoS, for which a quorum queue closes its connection (540)"
-        fix = "set its prefetch per consumer first; in Celery, declare the queue with x-queue-type quorum"
+        fix = "stop it, convert, and start it with a prefetch per consumer (Celery: with quorum as its queue type)"
         yield Concern(ConcernKind.GLOBAL_QOS, words, fix)
     is_counted = kind == QUORUM and becomes_quorum and translation.counts_properties(version)
     size = queue["bytes"] + (queue["messages"] * PROPERTIES_BYTES if is_counted else 0)
@@ -94,7 +107,7 @@ def caveats(queue: Row, arguments: Row, policy: Row, version: str, default: str)
     is_relaxed = queue["type"] == CLASSIC and arguments[TYPE] == QUORUM and default != QUORUM
     changed = {key for key in {*old, *arguments} - {TYPE} if old.get(key) != arguments.get(key)}
     if arguments[TYPE] == QUORUM:
-        changed.difference_update(translation.CLASSIC_ARGUMENTS)
+        changed.difference_update(CLASSIC_ARGUMENTS)
     if compared := sorted(changed & _ALWAYS_COMPARED if is_relaxed else changed):
         words = f"a client that declares it with the old {', '.join(compared)} gets 406"
         yield Concern(ConcernKind.REDECLARATION, words, "change its clients and its row in the definitions file too")

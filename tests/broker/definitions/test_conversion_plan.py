@@ -1,0 +1,312 @@
+"""What a conversion decides, from facts that are written out here."""
+
+import json
+import re
+
+import pytest
+
+from rmqcluster.broker.definitions.conversion import WantedQueue
+from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, MemberFacts, VhostFacts, parse
+from rmqcluster.broker.definitions.conversion_planner import decide
+from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
+from rmqcluster.errors import CommandFailed
+
+GIB = 2**30
+QUORUM = {"x-queue-type": "quorum"}
+LIFTED = {"delivery-limit": DELIVERY_LIMIT}
+DLX = {"dead-letter-exchange": "dlx"}
+
+
+def queue(name="q", arguments=None, **more):
+    row = {"name": name, "type": "classic", "durable": True, "arguments": arguments or {}, "messages": 0, "bytes": 0}
+    return row | more
+
+
+def policy(name, definition, pattern=".*", priority=0, to="queues"):
+    return {"name": name, "pattern": pattern, "apply-to": to, "priority": priority, "definition": definition}
+
+
+OURS = policy("rmqcluster", LIFTED, priority=-1)
+
+
+def facts(*queues, policies=(), operator=(OURS,), version="4.2.5", default="classic", vhost=None, **more):
+    members = more.pop("members", [MemberFacts(f"rabbit@{host}", version, 10 * GIB) for host in "abc"])
+    return ConversionFacts(members, [VhostFacts("v", queues, policies, operator, default, **(vhost or {}))], **more)
+
+
+def of_all(*queues, **more):
+    return decide(facts(*queues, **more), all_in=["v"])
+
+
+def of_named(*queues, arguments=None, **more):
+    return decide(facts(*queues, **more), [WantedQueue("v", queues[0]["name"], arguments)])
+
+
+def kinds(concerns):
+    return [(concern.queue, concern.kind) for concern in concerns]
+
+
+def for_quorum(name, given, added):
+    """The definition that RabbitMQ applies to a quorum queue. Fails if that is left to chance."""
+    unsupported = {"ha-mode", "queue-mode", "queue-master-locator"}
+    rows = [row for row in (*given, *added) if row["apply-to"] != "classic_queues" and re.search(row["pattern"], name)]
+    rows = [row for row in rows if unsupported.isdisjoint(row["definition"])]
+    winners = [row["definition"] for row in rows if row["priority"] == max(row["priority"] for row in rows)]
+    assert len(winners) <= 1
+    return winners[0] if winners else {}
+
+
+def test_a_plain_queue_keeps_the_arguments_that_declarations_compare():
+    kept = {"x-message-ttl": 5000, "x-dead-letter-exchange": "dlx", "x-single-active-consumer": True, "x-own": "1"}
+    plan = of_all(queue("q", kept | {"x-queue-mode": "lazy", "x-queue-version": 2}, messages=4, bytes=40))
+
+    [converted] = plan.queues
+    assert (converted.arguments, converted.messages, converted.bytes) == (kept | QUORUM, 4, 40)
+    assert kinds(converted.caveats) == [("q", "lazy"), ("q", "ttl")]
+    assert not (plan.refusals or plan.policies or plan.operator_policies or plan.make_default or plan.pinned_defaults)
+    assert json.loads(json.dumps(plan.as_json()))["queues"][0]["caveats"][0]["kind"] == "lazy"
+    assert "v q: classic -> quorum, remove x-queue-mode, remove x-queue-version (4 messages" in str(plan)
+
+
+@pytest.mark.parametrize(
+    ("row", "kind"),
+    [
+        (queue(durable=False), "temporary"),
+        (queue(auto_delete=True), "temporary"),
+        (queue("amq.gen-1"), "reserved"),
+        (queue(arguments={"x-internal-purpose": "federation"}), "reserved"),
+        ({"name": "q", "type": "classic", "durable": True}, "unknown"),
+        (queue(global_qos=True), "global_qos"),
+        (queue(arguments={"x-max-length": 5}, messages=6), "length_limit"),
+        (queue(arguments={"x-max-length-bytes": 5}, messages=1, bytes=6), "length_limit"),
+    ],
+)
+def test_what_would_break_stays_classic_and_is_refused_by_name(row, kind):
+    everything, named = of_all(row), of_named(row)
+
+    assert kinds(everything.stays_classic) == kinds(named.refusals) == [(row["name"], kind)]
+    assert not (everything.queues or everything.refusals or named.queues)
+
+
+@pytest.mark.parametrize(
+    ("row", "version", "kind"),
+    [
+        (queue(arguments={"x-max-priority": 10}), "3.13.7", "priorities"),
+        (queue(arguments={"x-max-priority": 10}), "4.2.5", "priorities"),
+        (queue(arguments={"x-max-priority": 100}), "4.3.6", "priorities"),
+        (queue(arguments={"x-overflow": "reject-publish-dlx"}), "4.2.5", "overflow"),
+        (queue(exclusive_consumer=True), "4.2.5", "exclusive_consumer"),
+    ],
+)
+def test_a_queue_that_loses_a_feature_is_converted_only_by_name(row, version, kind):
+    everything, named = of_all(row, version=version), of_named(row, version=version)
+
+    assert kinds(everything.stays_classic) == [("q", kind)]
+    assert "convert --vhost v q" in str(everything)
+    assert ("q", kind) in kinds(named.queues[0].caveats)
+    assert named.queues[0].arguments in (QUORUM, QUORUM | {"x-overflow": "reject-publish"})
+
+
+def test_priorities_carry_over_from_4_3_on():
+    [converted] = of_all(queue(arguments={"x-max-priority": 10}), version="4.3.6").queues
+    assert kinds(converted.caveats) == [("q", "priorities")]
+
+
+def test_all_leaves_alone_what_is_replicated_or_marked():
+    rows = queue("s", type="stream"), queue("safe", QUORUM, type="quorum"), queue("cache.1")
+    plan = of_all(*rows, mark={"v": ["cache.*"]})
+
+    assert plan.is_empty
+    assert kinds(plan.stays_classic) == [("cache.1", "marked")]
+    assert kinds(of_named(rows[0]).refusals) == [("s", "type")]
+    assert str(of_named(rows[1])) == ""
+    assert of_named(rows[2], mark={"v": ["cache.*"]}).queues
+
+
+def test_what_does_not_exist_is_refused():
+    plan = decide(facts(), [WantedQueue("v", "q")], all_in=["w"])
+    assert [(one.vhost, one.queue, one.kind) for one in plan.refusals] == [("v", "q", "missing"), ("w", "", "missing")]
+
+
+def test_the_disconnection_names_what_it_deletes_and_restarts():
+    others = queue("mine", exclusive=True, messages=2), queue("auto", auto_delete=True), queue("t", {"x-expires": 900})
+    plan = of_named(queue(), *others, queue("lasting"), vhost={"links": ["shovel out"], "has_rights": False})
+
+    assert kinds(plan.caveats)[:4] == [("mine", "deleted"), ("auto", "deleted"), ("t", "deleted"), ("", "link")]
+    assert "v mine: this exclusive queue is deleted when its clients are disconnected, with 2 messages" in str(plan)
+    assert plan.grants == ("v",)
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        policy("p", DLX | {"ha-mode": "all", "ha-sync-mode": "automatic"}, "^o"),
+        policy("p", DLX | {"queue-mode": "lazy"}, "^o", priority=-1),
+        policy("p", DLX, "rders?$|old", to="classic_queues"),
+    ],
+)
+def test_a_policy_that_stops_applying_is_copied_without_changing_other_queues(source):
+    given = [source, policy("low", {"max-length": 1}, priority=-2)]
+    plan = of_all(queue("orders"), queue("old", QUORUM, type="quorum"), policies=given, version="3.13.7")
+
+    assert [row["name"] for row in plan.policies] == ["rmqcluster-quorum-p"]
+    assert for_quorum("orders", given, plan.policies) == for_quorum("order", given, plan.policies) == DLX
+    assert for_quorum("old", given, plan.policies) == {"max-length": 1}
+
+
+def test_a_policy_that_keeps_applying_needs_nothing():
+    given = [
+        policy("p", DLX | {"queue-version": 2}),
+        policy("rmqcluster", {"consumer-disconnected-timeout": 1}, "", -1),
+    ]
+    assert of_all(queue(), policies=given, version="4.3.6").policies == ()
+
+
+@pytest.mark.parametrize(
+    ("given", "arguments", "effect"),
+    [
+        ([policy("begins", {"delivery-limit": 3})], {}, LIFTED),
+        ([policy("begins", {"message-ttl": 3}, to="quorum_queues"), policy("p", DLX, priority=-1)], {}, DLX),
+        ([policy("ha", {"ha-mode": "all"}, priority=1), policy("shadowed", {"max-length": 1})], {}, LIFTED),
+        ([policy("p", DLX | {"overflow": "drop-head"})], {"x-overflow": "reject-publish"}, DLX),
+        ([policy("p", DLX | {"expires": 90_000})], {"x-expires": 60_000}, DLX),
+        ([policy("p", DLX | {"queue-mode": "lazy"}), policy("tie", {"delivery-limit": 3})], {}, DLX),
+        ([policy("p", {"overflow": "reject-publish-dlx"})], {}, {"overflow": "reject-publish"}),
+    ],
+)
+def test_a_converted_queue_keeps_the_effect_that_it_had(given, arguments, effect):
+    name = "a.b|(c"
+    plan = of_named(queue(name, arguments), queue("axb", QUORUM, type="quorum"), policies=given, version="3.13.7")
+
+    assert for_quorum(name, given, plan.policies) == effect
+    assert for_quorum("axb", given, plan.policies) == for_quorum("axb", given, ())
+
+
+def test_of_equal_policies_that_one_counts_which_the_queue_has():
+    given = [policy("a", {"max-length": 1}), policy("b", DLX)]
+    assert for_quorum("q", given, of_all(queue(policy="b"), policies=given).policies) == DLX
+
+
+@pytest.mark.parametrize(
+    ("operator", "effect"),
+    [
+        ([], LIFTED),
+        ([OURS, policy("cap", {"max-length": 9})], {"max-length": 9} | LIFTED),
+        ([OURS, policy("limit", {"delivery-limit": 5})], LIFTED),
+        ([OURS, policy("ha", {"ha-mode": "all", "max-length": 9})], {"max-length": 9} | LIFTED),
+    ],
+)
+def test_no_delivery_limit_is_gained(operator, effect):
+    plan = of_all(queue(), queue("old", QUORUM, type="quorum"), operator=operator)
+
+    assert for_quorum("q", operator, plan.operator_policies) == effect
+    assert for_quorum("old", operator, plan.operator_policies) == for_quorum("old", operator, ())
+
+
+def test_queues_that_the_new_default_creates_get_policies_too_and_only_once():
+    given, operator = [policy("p", DLX | {"queue-mode": "lazy"}, "^a")], [policy("cap", {"max-length": 9}, "^b")]
+    plan = decide(facts(policies=given, operator=operator), make_default=["v"])
+
+    assert plan.make_default == ("v",)
+    assert for_quorum("a1", given, plan.policies) == DLX
+    assert for_quorum("a1", operator, plan.operator_policies) == LIFTED
+    assert for_quorum("b1", operator, plan.operator_policies) == {"max-length": 9} | LIFTED
+    written = {"policies": [*given, *plan.policies], "operator": [*operator, *plan.operator_policies]}
+    again = decide(facts(**written), make_default=["v"])
+    assert not (again.policies or again.operator_policies)
+    assert decide(facts(**written, default="quorum"), make_default=["v"]).is_empty
+
+
+def test_many_queues_get_patterns_of_a_bounded_size():
+    existing = [queue(f"old{number}", QUORUM, type="quorum") for number in range(150)]
+    plan = decide(facts(*existing, *(queue(f"q{number}") for number in range(150)), operator=[]), make_default=["v"])
+
+    assert [row["pattern"].count("|") + 1 for row in plan.operator_policies] == [100, 50]
+    assert for_quorum("q149", (), plan.operator_policies) == LIFTED
+    assert "new quorum queues do not get an unlimited delivery-limit" in str(plan)
+
+
+def test_the_default_does_not_change_while_a_lasting_queue_stays_classic_unmarked():
+    rows = queue("urgent", {"x-max-priority": 5}), queue("auto", auto_delete=True), queue("cache")
+    plan = decide(facts(*rows, mark={"v": ["cache"]}), make_default=["v"])
+
+    assert kinds(plan.refusals) == [("urgent", "redeclaration")]
+    assert ("cache", "redeclaration") in kinds(plan.caveats)
+
+
+def test_an_old_declaration_that_the_default_would_refuse_needs_new_arguments():
+    row = queue(arguments={"x-overflow": "reject-publish-dlx"})
+
+    assert kinds(of_named(row, default="quorum").refusals) == [("q", "redeclaration")]
+    [converted] = of_named(row, default="quorum", arguments=QUORUM | {"x-overflow": "reject-publish"}).queues
+    assert ("q", "redeclaration") in kinds(converted.caveats)
+
+
+@pytest.mark.parametrize(("version", "pinned"), [("3.13.7", {"v": "classic"}), ("4.0.9", {})])
+def test_3_13_needs_a_stored_default_for_relaxed_checks(version, pinned):
+    assert of_all(queue(), version=version, default=None).pinned_defaults == pinned
+
+
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+def test_other_arguments_keep_the_type_unless_they_name_one(kind):
+    row = queue(arguments={"x-queue-type": kind, "x-message-ttl": 1}, type=kind)
+    [converted] = of_named(row, arguments={"x-message-ttl": 2}).queues
+
+    assert converted.arguments == {"x-queue-type": kind, "x-message-ttl": 2}
+    assert kinds(converted.caveats) == [("q", "redeclaration")]
+    assert of_named(row, arguments={"x-message-ttl": 1}).is_empty
+
+
+@pytest.mark.parametrize(
+    ("arguments", "kind"),
+    [
+        ({"x-queue-type": "classic"}, "type"),
+        ({"x-queue-type": "stream"}, "type"),
+        ({"x-queue-type": ["quorum"]}, "type"),
+        ({"x-message-ttl": "soon"}, "arguments"),
+        ({"x-mesage-ttl": 1}, "arguments"),
+        ({"x-max-age": "7D"}, "arguments"),
+        (QUORUM | {"x-max-priority": 5}, "arguments"),
+        (QUORUM | {"x-overflow": "reject-publish-dlx"}, "arguments"),
+        ({"x-dead-letter-routing-key": "k"}, "arguments"),
+        ({"x-max-length": 1}, "length_limit"),
+    ],
+)
+def test_arguments_that_cannot_be_declared_are_refused_before_the_queue_is_touched(arguments, kind):
+    plan = of_named(queue(arguments=QUORUM, type="quorum", messages=2), arguments=arguments)
+    assert (kinds(plan.refusals), plan.queues) == ([("q", kind)], ())
+
+
+@pytest.mark.parametrize(
+    ("cluster", "kind"),
+    [
+        ({"version": "3.12.14"}, "version"),
+        ({"members": [MemberFacts("a", "3.13.7", 9 * GIB), MemberFacts("b", "4.2.5", 9 * GIB)]}, "version"),
+        ({"members": [MemberFacts("a", "4.2.5", 9 * GIB), MemberFacts("b", None)]}, "member"),
+        ({"members": [MemberFacts("a", "4.2.5", 9 * GIB, is_drained=True)]}, "member"),
+        ({"members": [MemberFacts("a", "4.2.5", 9 * GIB), MemberFacts("b", "4.2.5", 2 * GIB)]}, "disk"),
+        ({"alarms": ["memory rabbit@a"]}, "alarm"),
+        ({"older_members": ["rabbit@a"]}, "older_release"),
+    ],
+)
+def test_a_cluster_that_is_not_ready_refuses_only_if_there_is_work(cluster, kind):
+    assert kinds(of_all(queue(messages=1000, bytes=GIB), **cluster).refusals) == [("", kind)]
+    assert not of_all(**cluster).refusals
+
+
+def test_unknown_disk_space_is_named():
+    assert ("", "disk") in kinds(of_all(queue(), members=[MemberFacts("a", "4.2.5")]).caveats)
+
+
+def test_the_pause_grows_with_the_backlog():
+    small, large = (of_all(queue(messages=count, bytes=count * 1024)).pause_seconds for count in (1000, 1_000_000))
+    assert small <= 3 < 60 < large
+
+
+def test_names_stay_text():
+    assert "\x1b" not in str(of_all(queue("a\x1b[2J"), queue("b\x1b", durable=False), operator=[]))
+
+
+def test_an_answer_of_another_shape_is_an_error():
+    with pytest.raises(CommandFailed, match="unknown form"):
+        parse({"members": [{}]})
