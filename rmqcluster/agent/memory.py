@@ -16,7 +16,7 @@ from rmqcluster.core.actions import EndOperation
 from rmqcluster.core.founding_facts import BrokerContents, Founding
 from rmqcluster.core.generations import went_back
 from rmqcluster.core.model import BrokerPhase, BrokerState, Disk, Observation, Policy, StoreView, TablesCheck, View
-from rmqcluster.core.operations import Operation
+from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.core.records import BrokerFacts, Counted, Counts, Histogram, Identity
 from rmqcluster.rules.founding import remembered
@@ -68,6 +68,7 @@ class Memory:
     left_open: str = ""  # the operation whose command timed out and may still run
     queues: QueueReport | None = None
     queues_at: float = 0.0
+    converting_at: float = 0.0
     live: frozenset[tuple[str, str]] = frozenset()  # members that serve, each with its supervisor's instance
     members_changed_at: float = 0.0
     rebalanced_at: float = 0.0
@@ -117,6 +118,8 @@ class Memory:
         if under_way != self.operation_read[0]:
             unread = view.at - self.read_at if self.read_at is not None else 0.0
             self.operation_read = (under_way, max(0.0, view.operation_age_seconds - unread))
+        if view.operation is not None and view.operation.kind is OperationKind.CONVERT:
+            self.converting_at = now
         self.read_at = view.at
         mine = view.lease is not None and view.lease.instance == identity.instance
         self.lease_since = (self.lease_since or now) if mine else None

@@ -48,6 +48,7 @@ class NoteKind(StrEnum):
     STRAYS = "strays", "", "replicas on other nodes are removed automatically"
     DELETED = "deleted", "", "deleted queues are declared again, empty"
     SINGLE_REPLICA = "single_replica", "harmless"
+    CONVERTING = "converting"
     LEFTOVERS = "leftovers", "harmless"
     DEAD_LETTERS = "dead_letters", "harmless"
 

@@ -4,7 +4,7 @@ from rmqcluster.core import evidence as e
 from rmqcluster.core import generations as g
 from rmqcluster.core.hosts import host_name, is_same_host
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, StoreView
-from rmqcluster.core.operations import KINDS, Operation
+from rmqcluster.core.operations import KINDS, Operation, OperationKind
 from rmqcluster.core.queues import facts as q
 from rmqcluster.core.remarks import Blocker, BlockerKind
 from rmqcluster.core.versions import join_refusal
@@ -52,6 +52,11 @@ def failed_lately(o: Observation, longest_seconds: float = FAILED_SECONDS_MAX) -
 def failed_just_now(o: Observation) -> bool:
     """What the operator requested is retried after the shortest pause."""
     return o.act_failed_at is not None and not o.waited(o.act_failed_at, FAILED_SECONDS)
+
+
+def is_converting(o: Observation) -> bool:
+    operation = e.operation(o)
+    return operation is not None and operation.kind is OperationKind.CONVERT
 
 
 def is_current(o: Observation) -> bool:

@@ -73,6 +73,8 @@ def must_provision(o: Observation) -> bool:
     """The broker's stamp differs from the configured one, or a provisioned queue has been deleted."""
     if o.busy is not None or o.wanted_stamp is None or o.broker.stamp is None:
         return False
+    if u.is_converting(o):  # a queue is absent for a moment
+        return False
     if o.provision_failed_at is not None and not o.waited(o.provision_failed_at, PROVISION_AGAIN_SECONDS):
         return False
     deleted = o.queues is not None and bool(o.queues.absent)

@@ -8,6 +8,7 @@ from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import EndOperation, Perform, RaiseEpoch, ReleaseLease, SetMaster, TakeLease
 from rmqcluster.core.model import BrokerPhase, DiskKind, Observation
 from rmqcluster.core.operations import KINDS, LATE, By, OperationKind, in_words
+from rmqcluster.core.queues.helpers import helpers
 from rmqcluster.core.remarks import Code
 from rmqcluster.rules.engine import Outcome, Rule, section
 from rmqcluster.rules.shared import (
@@ -24,6 +25,7 @@ from rmqcluster.rules.shared import (
 )
 
 HANG_SECONDS = 60.0
+UNFINISHED_SECONDS = 10.0  # between inspections while a conversion is unfinished
 ROLL_CALLS_MAX = 2  # in a row that are waited for: anybody who writes to Redis can begin one after the other
 BY_A_RULE = (OperationKind.FAILOVER, OperationKind.ADOPT)  # they need no command
 WITHOUT_DATA = (DiskKind.BLANK, DiskKind.AMNESIC, DiskKind.UNCOMMITTED)
@@ -157,6 +159,16 @@ def subject_has_retired(o: Observation) -> bool:
     return said is None or said.broker is BrokerPhase.DOWN
 
 
+def conversion_to_inspect(o: Observation) -> bool:
+    """One has just ended, or has left helper queues. In a pause, a new lease holder cannot know without looking."""
+    if u.is_converting(o) or o.busy is not None or u.failed_lately(o, u.INSPECT_SECONDS_MAX):
+        return False
+    if o.queues is None:
+        return paused(o)
+    is_left = bool(helpers(o.queues)) and o.waited(o.queues_at, UNFINISHED_SECONDS)
+    return is_left or o.converting_at > o.queues_at
+
+
 def epoch_not_on_disk(o: Observation) -> bool:
     lease = store(o).lease
     return lease is not None and u.holds_lease(o) and lease.epoch > o.disk.epoch_high
@@ -283,6 +295,8 @@ RULES = (
         Rule(752, (subject_has_retired,), complete_retirement, "its record would block all others until its deadline"),
         Rule(755, (join_under_way, joiner_inspection_due), inspect_queues,
              "the replication of queues is read, never assumed"),
+        Rule(757, (conversion_to_inspect,), inspect_queues,
+             "an unfinished conversion may keep clients out, so the status shows it even in a pause"),
     ),
     Rule(760, (paused,), wait_while_paused, "the operator paused automatic actions"),
 )

@@ -3,7 +3,8 @@
 from collections.abc import Iterator
 
 from rmqcluster.core.model import Announcement, BrokerPhase
-from rmqcluster.core.operations import KINDS, in_words
+from rmqcluster.core.operations import KINDS, By, OperationKind, in_words
+from rmqcluster.core.queues.helpers import PASSING_NOTES
 from rmqcluster.core.records import OLD_DISK
 from rmqcluster.core.remarks import BlockerKind, NoteKind
 from rmqcluster.status.format import clock, duration, names, shown
@@ -31,10 +32,10 @@ def operation(picture: Picture) -> Iterator[Note]:
     found = picture.operation
     if found is None:
         return
-    left = duration(picture.operation_left_seconds)
+    is_renewed = KINDS[found.kind].by is By.COMMAND
+    left = "" if is_renewed else f"; at most {duration(picture.operation_left_seconds)} left"
     yield Note(
-        f"OPERATION {shown(in_words(found), 200)} since {clock(found.since)}: {KINDS[found.kind].words}; "
-        f"at most {left} left",
+        f"OPERATION {shown(in_words(found), 200)} since {clock(found.since)}: {KINDS[found.kind].words}{left}",
         f"the {found.kind} ends by itself, other operations wait for it",
         harmless=True,
     )
@@ -132,7 +133,10 @@ def queues(picture: Picture) -> Iterator[Note]:
     notes = picture.coordinator.notes if picture.coordinator is not None else ()
     age = picture.inspected_seconds
     is_fresh = age is not None and age <= INSPECTED_SECONDS
+    is_converting = picture.operation is not None and picture.operation.kind is OperationKind.CONVERT
     for note in notes:
+        if is_converting and note.kind in PASSING_NOTES:
+            continue
         if note.kind is NoteKind.SINGLE_REPLICA and picture.single_copies is not None:
             continue  # it is for older releases; `single_copies` says more
         command = note.do

@@ -66,10 +66,18 @@ base64:encode(iolist_to_binary(rabbit_json:encode(#{
         || {{resource_limit, What, Node}, _} <- rabbit_alarm:get_alarms()],
     vhosts => rabbit_vhost:list_names(), queues => length(rabbit_amqqueue:list(<<"%s">>))})))."""
 
-# As the broker's own `load_definitions` and its HTTP API read it.
+# As the broker's own `load_definitions` and its HTTP API read it, but a vhost's row without a default queue type keeps
+# the one that it has: RabbitMQ would reset it, and so undo a conversion.
 _IMPORT = """
+KeepType = fun(#{<<"name">> := Name} = Row) ->
+    Metadata = maps:get(<<"metadata">>, Row, #{}),
+    case catch {maps:get(<<"default_queue_type">>, Metadata, null), vhost:get_metadata(rabbit_vhost:lookup(Name))} of
+        {Given, #{default_queue_type := Type}} when is_binary(Type), Given =:= null orelse Given =:= <<"undefined">> ->
+            Row#{<<"metadata">> => Metadata#{<<"default_queue_type">> => Type}};
+        _ -> Row end end,
 Said = (catch begin {ok, Content} = rabbit_json:try_decode(base64:decode(<<"%s">>)),
-    rabbit_definitions:import_parsed(Content) end),
+    rabbit_definitions:import_parsed(case Content of
+        #{<<"vhosts">> := Rows} -> Content#{<<"vhosts">> := lists:map(KeepType, Rows)}; _ -> Content end) end),
 base64:encode(iolist_to_binary(rabbit_json:encode(
     case Said of ok -> <<>>; _ -> unicode:characters_to_binary(io_lib:format("~0tp", [Said])) end)))."""
 _DEFAULT_VHOST = """

@@ -3,7 +3,10 @@
 import hashlib
 
 from rmqcluster.core.queues.facts import QueueFacts, QueueReport
+from rmqcluster.core.remarks import NoteKind
 
+# What an inspection finds while a conversion runs, which holds some queues still.
+PASSING_NOTES = (NoteKind.CONVERTING, NoteKind.STUCK)
 JOURNAL = "rmqcluster_conversion"  # a global parameter
 PREFIX = "rmqcluster.convert."
 _NAME_BYTES = 200  # of 255

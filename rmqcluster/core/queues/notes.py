@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator
 
 from rmqcluster.core.queues import facts as q
 from rmqcluster.core.queues.facts import QueueFacts, QueueReport
+from rmqcluster.core.queues.helpers import helpers, served_by
 from rmqcluster.core.remarks import NoteKind, QueueNote
 
 LEFTOVERS_SHOWN = 8  # so many fit into a remark with the command
@@ -29,11 +30,21 @@ def in_words(
 ) -> tuple[QueueNote, ...]:
     """What an operator has to know about the queues, worst first; () when there is nothing to report."""
     return (
+        *_conversion(report),
         *_room(report, frozenset(alarms)),
         *_stuck(report),
         *_replicas(report, default),
         *_messages(report, refusing),
     )
+
+
+def _conversion(report: QueueReport) -> Iterator[QueueNote]:
+    if begun := sorted(helpers(report), key=served_by):
+        words = f"conversion UNFINISHED: {_listed(map(served_by, begun))}"
+        if waiting := [helper for helper in begun if helper.messages]:
+            count, vhost = _many(sum(helper.messages for helper in waiting), "message"), waiting[0].vhost
+            words += f"; helper queues hold {count}, and clients of {vhost} may be kept out so that none is overtaken"
+        yield QueueNote(words, "rmqcluster convert", NoteKind.CONVERTING)
 
 
 def _stuck(report: QueueReport) -> Iterator[QueueNote]:

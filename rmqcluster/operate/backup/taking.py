@@ -7,6 +7,8 @@ from itertools import count
 from pathlib import Path
 
 from rmqcluster import __version__
+from rmqcluster.commands import CONVERT
+from rmqcluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import OperationRefused, RmqclusterError
 from rmqcluster.operate.backup import archive
 from rmqcluster.operate.backup.archive import Dumped, Manifest
@@ -65,6 +67,8 @@ def take(site: BackupSite, file: Path, *, with_tasks: bool) -> Taken:
 def _read_brokers(site: BackupSite) -> tuple[Inventory, list[Reference]]:
     """An export is no snapshot. What only one of two lacks was being created or deleted, and is no fault."""
     contents = site.contents()
+    if contents.parameter(JOURNAL):  # a queue may be absent, and helper queues are not the user's
+        raise _refusal(f"queues are being converted. Wait for the end, or if it was interrupted finish it: {CONVERT}")
     if lacking := dangling(contents):
         contents = site.contents()
         lacking &= dangling(contents)

@@ -1,6 +1,5 @@
 """The operation record of a conversion. The command itself carries it out, and renews the record while it lives."""
 
-import time
 import uuid
 from contextlib import suppress
 
@@ -8,6 +7,7 @@ from rmqcluster.control import guards
 from rmqcluster.control.request import ID_DIGITS, JUST_NOW
 from rmqcluster.core.actions import EndOperation, RenewOperation, StartOperation
 from rmqcluster.core.operations import KINDS, Operation, OperationKind
+from rmqcluster.core.queues.helpers import PASSING_NOTES
 from rmqcluster.errors import Busy, StoreUnavailable
 from rmqcluster.retry import Retry
 from rmqcluster.store.redis_store import RedisStore
@@ -52,13 +52,12 @@ class ConversionRecord:
             self._store.apply(EndOperation(self._operation, outcome, text))
 
     def await_inspection(self) -> None:
-        """Until `status` shows the queues as they are now, if that is soon."""
-        since = time.monotonic()
+        """Until `status` shows the queues without what the conversion did to them meanwhile, if that is soon."""
 
         def is_inspected() -> bool:
             view = self._store.snapshot()
             monitor = view.announcements.get(view.lease.node) if view.lease else None
-            return monitor is None or (monitor.inspected_seconds or 0.0) < time.monotonic() - since
+            return monitor is None or not any(note.kind in PASSING_NOTES for note in monitor.notes)
 
         with suppress(StoreUnavailable):
             Retry(INSPECTION_SECONDS, 0.1).until(is_inspected)

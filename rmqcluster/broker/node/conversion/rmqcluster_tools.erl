@@ -17,7 +17,7 @@ everywhere(Function, Arguments) ->
     in_parallel(fun(Node) -> erpc:call(Node, rmqcluster_fence, Function, Arguments, 20000) end, [node() | nodes()]).
 
 exclusively(Fun) -> global:trans({rmqcluster_swap, self()}, Fun).
-has_majority() -> 2 * length([node() | nodes()]) > length(rabbit_nodes:list_members()).
+has_majority() -> 2 * (1 + length(nodes())) > length(rabbit_nodes:list_members()).
 
 %% Twenty at a time. The first failure is raised when they have all ended.
 in_parallel(Fun, Items) when length(Items) > 20 ->
