@@ -1,0 +1,148 @@
+"""Conversions on a lived-in demo of three members, while the command and the members are killed."""
+
+import os
+import shutil
+
+import conversion_rig as rig
+import lived_in
+import pytest
+from conversion_rig import VHOST
+from ordinary_clients import FLOWS
+from support import PATIENCE_SECONDS, broker_of, wait_until
+from typed_demo import lived_in_demo
+
+from rmqcluster.broker.node.remote import Remote
+from rmqcluster.config.load import load
+from rmqcluster.demo import state
+from rmqcluster.demo.state import HOST
+
+pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(1500)]
+# The broker halts when the swap calls this function for the queue.
+HALT = """
+{module, _} = code:ensure_loaded(%(module)s),
+Tracer = spawn(fun() -> Wait = fun Again() -> receive Call ->
+    Text = iolist_to_binary(io_lib:format("~0p", [Call])),
+    case re:run(Text, "%(pattern)s") of nomatch -> Again(); _ -> erlang:halt(1, [{flush, false}]) end end end, Wait() end),
+erlang:trace_pattern({%(module)s, %(function)s, '_'}, true, [{meta, Tracer}]), base64:encode(<<"null">>)."""
+
+
+class DemoSite:
+    def __init__(self, demo):
+        self.demo, self.home = demo, demo.home
+
+    def addresses(self):
+        return [(HOST, node.amqp_port) for node in self.demo.state.nodes]
+
+    def run(self, *words):
+        return self.demo.run("--demo", *words)
+
+    def running(self, *words):
+        return self.demo.running("--demo", *words)
+
+    def number(self, name):
+        return next(node.number for node in self.demo.state.nodes if node.name == name)
+
+    def kill_member(self, name):
+        self.demo.run("demo", "kill", str(self.number(name)))
+        self.demo.run("demo", "start", str(self.number(name)))
+
+    def wipe_member(self, name):
+        self.demo.run("demo", "kill", str(self.number(name)))
+        shutil.rmtree(self.demo.state.node_directory(self.number(name)) / "mnesia")
+        self.demo.run("demo", "start", str(self.number(name)))
+
+    def status(self):
+        with self.running("status") as (command, output):
+            command.wait(PATIENCE_SECONDS)
+        return output()
+
+    def await_healthy(self):
+        wait_until(lambda: self.demo.json("--demo", "status")["verdict"] == "HEALTHY", rig.SECONDS, "health")
+
+    def evaluate(self, name, expression):
+        settings = load(state.client_environment(self.demo.directory), None, role="client")
+        return Remote(settings, os.environ, []).evaluate(name, settings.cookie, expression, PATIENCE_SECONDS)
+
+
+@pytest.fixture(scope="module")
+def site():
+    with lived_in_demo(3) as demo:
+        yield DemoSite(demo)
+
+
+def test_killed_at_each_step_and_a_member_once(site):
+    rig.survives_kills(site)
+
+
+def declare(site, name, count, **arguments):
+    """A classic queue on the last member, bound to an auto-delete exchange."""
+    body = {"durable": True, "node": site.demo.state.nodes[-1].name}
+    site.home.api("PUT", f"queues/{VHOST}/{name}", body | {"arguments": lived_in.CLASSIC | arguments})
+    with site.home.channel() as channel:
+        channel.exchange_declare(f"{name}.in", "topic", durable=True, auto_delete=True)
+        channel.queue_bind(name, f"{name}.in", "#")
+        channel.confirm_delivery()
+        for number in range(count):
+            channel.basic_publish(f"{name}.in", "key", b"%d" % number, lived_in.PERSISTENT)
+
+
+def take_all(site, name):
+    """After one more, which passes its binding. Without duplicates."""
+    with site.home.channel() as channel:
+        channel.confirm_delivery()
+        channel.basic_publish(f"{name}.in", "key", b"-1", lived_in.PERSISTENT, mandatory=True)
+        bodies = iter(lambda: channel.basic_get(name, auto_ack=True)[2], None)
+        return list(dict.fromkeys(map(int, bodies)))
+
+
+@pytest.mark.parametrize(
+    ("module", "function"), [("rabbit_amqqueue", "delete"), ("rabbit_amqqueue", "declare"), ("ra", "start_cluster")]
+)
+def test_the_member_that_swaps_dies_in_the_swap(site, module, function):
+    name, first = f"halts.{function}", site.demo.state.node(1)
+    declare(site, name, 50)
+    site.await_healthy()
+    before = broker_of(site.demo.state, 1)
+    where = {"module": module, "function": function, "pattern": f"queue,<<.{name}.>>"}
+    site.evaluate(first.name, HALT % where)
+    if function == "start_cluster":  # it runs where the leader will be
+        site.home.api("PUT", f"policies/{VHOST}/local", {"pattern": name, "priority": 9, "definition": LOCAL})
+
+    site.run("convert", name, "--yes")
+
+    site.await_healthy()
+    assert broker_of(site.demo.state, 1) != before
+    assert rig.queues(site)[name]["type"] == "quorum"
+    assert take_all(site, name) == [*range(50), -1]
+    rig.assert_nothing_is_left(site)
+
+
+LOCAL = {"queue-leader-locator": "client-local"}
+
+
+def test_a_dead_commands_fence_stays_only_while_messages_are_aside(site):
+    """Also in a pause, after a flush of Redis, and on a member that restarts."""
+    site.await_healthy()
+    declare(site, "left", 3000)
+    with rig.ordinary_clients(site, flows=FLOWS[:1], backlog=0) as clients:
+        with site.running("convert", "left", "--yes") as (command, output):
+            rig.await_line(command, output, "left: moving .* back")
+        site.demo.flush_redis()
+        wait_until(lambda: "rmqcluster --demo convert" in site.status(), PATIENCE_SECONDS, "the advice")
+        site.run("pause", "a test")
+        confirmed = len(clients.ledger.confirmed[FLOWS[0].name])
+        site.kill_member(site.demo.state.node(2).name)
+        wait_until(lambda: "helper queues hold" in site.status(), PATIENCE_SECONDS, "the reason")
+        assert len(clients.ledger.confirmed[FLOWS[0].name]) == confirmed
+        site.run("resume")
+
+        site.run("convert")
+        clients.wait_for_traffic()
+        assert take_all(site, "left") == [*range(3000), -1]
+
+        site.await_healthy()
+        declare(site, "empty", 0)
+        rig.kill_at(site, "letting clients in|replacing", "convert", "empty", "--yes")
+        clients.wait_for_traffic(60)
+        site.run("convert", "empty", "--yes")
+        clients.finish().assert_intact()

@@ -1,0 +1,74 @@
+"""`convert` on real brokers, under ordinary clients and a steady stream of dead letters."""
+
+import http.client
+import json
+import re
+
+import lived_in
+import pika
+import pytest
+from ordinary_clients import OrdinaryClients
+from support import PATIENCE_SECONDS, wait_until
+
+from rmqcluster.demo.state import HOST
+
+pytestmark = pytest.mark.broker
+VHOST, USER, PASSWORD = lived_in.VHOST, lived_in.USER, lived_in.PASSWORD
+DELAYED, EVERY_MILLISECONDS = 1200, 10
+
+
+@pytest.fixture
+def home(formed):
+    formed.heal()
+    port = formed.demo.node(1).management_port
+    home = lived_in.LivedIn(formed.servers, lambda: http.client.HTTPConnection(HOST, port, timeout=60))
+    home.api("PUT", f"vhosts/{VHOST}", {})
+    home.api("PUT", f"users/{USER}", {"password": PASSWORD, "tags": ""})
+    home.api("PUT", f"permissions/{VHOST}/{USER}", lived_in.EVERYTHING)
+    yield home
+    home.api("DELETE", f"vhosts/{VHOST}")
+    home.api("DELETE", f"users/{USER}")
+
+
+def start_dead_letters(home):
+    """They reach `due` one by one, through the default exchange, all the while that it is converted."""
+    delay = {"x-queue-type": "quorum", "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "due"}
+    with home.channel() as channel:
+        channel.queue_declare("due", durable=True)
+        channel.queue_declare("delay", durable=True, arguments=delay)
+        channel.exchange_declare("fleeting", "fanout", durable=True, auto_delete=True)
+        channel.queue_bind("due", "fleeting")
+        for number in range(DELAYED):
+            expiring = pika.BasicProperties(delivery_mode=2, expiration=str(1000 + number * EVERY_MILLISECONDS))
+            channel.basic_publish("", "delay", b"%d" % number, expiring)
+
+
+def take(home, queue, count):
+    with home.channel() as channel:
+        wait_until(lambda: channel.queue_declare(queue, passive=True).method.message_count >= count, 30, queue)
+        deliveries = channel.consume(queue, auto_ack=True, inactivity_timeout=PATIENCE_SECONDS)
+        return [int(next(deliveries)[2]) for _ in range(count)]
+
+
+def test_clients_and_dead_letters_lose_nothing(formed, home):
+    addresses = [(HOST, node.amqp_port) for node in formed.demo.nodes]
+    with OrdinaryClients(addresses, VHOST, USER, PASSWORD) as clients:
+        start_dead_letters(home)
+        done = formed.asked(1, "convert", "--all", "--vhost", VHOST, "--yes", "--json")
+        print(done.stderr)
+        assert done.returncode == 0, done.stdout
+        result = clients.finish()
+
+    result.assert_intact()
+    assert take(home, "due", DELAYED) == list(range(DELAYED))
+    assert {row["name"] for row in json.loads(done.stdout)["converted"]} == {*clients.queues, "due"}
+    rows = home.api("GET", f"queues/{VHOST}?disable_stats=true")
+    assert {(row["name"], row["type"], len(row["members"])) for row in rows} == {
+        (name, "quorum", 3) for name in (*clients.queues, "due", "delay")
+    }
+    assert [row["destination"] for row in home.api("GET", f"exchanges/{VHOST}/fleeting/bindings/source")] == ["due"]
+    assert not re.search(r"rmqcluster[._-](conver|mover)", json.dumps(home.api("GET", "definitions")))
+    assert "converted" in formed.ask(1, "history")
+
+    formed.ask(1, "convert", "due", "--set", "x-max-length=5000", "--yes")  # a quorum queue as the source
+    assert home.api("GET", f"queues/{VHOST}/due?disable_stats=true")["arguments"]["x-max-length"] == 5000
