@@ -50,7 +50,7 @@ Field = tuple[bytes, bytes, bytes]  # name, tag, value without its length
 
 
 @dataclass(slots=True)
-class Message:
+class RawMessage:
     exchange: bytes
     routing_key: bytes
     properties: bytes  # the flags and the values of the content header
