@@ -106,7 +106,7 @@ class ConversionPlan:
     # Vhost -> the default that it has in effect, to be stored in it. Relaxed checks need a declaration that says
     # "classic", and before RabbitMQ 4.0 only a stored default adds that to one without a type.
     pinned_defaults: Mapping[str, str] = field(default_factory=dict)
-    grants: tuple[str, ...] = ()  # vhosts in which the administrator lacks the rights to move messages
+    grants: tuple[str, ...] = ()  # vhosts in which a temporary account gets the rights to move messages
     stays_classic: tuple[Concern, ...] = ()
     caveats: tuple[Concern, ...] = ()  # besides those of `queues`
     refusals: tuple[Concern, ...] = ()  # with any, nothing may be carried out
@@ -134,7 +134,7 @@ class ConversionPlan:
             *_section("Add policies", map(_policy_line, self.policies)),
             *_section("Add operator policies", map(_policy_line, self.operator_policies)),
             *_section("Set the default queue type", defaults),
-            *_section("Give the administrator rights in", self.grants),
+            *_section("Give a temporary account rights in", self.grants),
             *_section("Stay classic", map(str, self.stays_classic)),
             *_section("Note", map(str, self.caveats)),
             *([printable(f"{pause}, and kept out for about {self.pause_seconds:.0f} s.")] if self.queues else []),

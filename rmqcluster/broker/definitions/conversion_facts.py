@@ -9,14 +9,16 @@ from dataclasses import dataclass
 from typing import Any
 
 from rmqcluster.broker.definitions.conversion import CLASSIC, Row
+from rmqcluster.broker.definitions.translation import OLDEST
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.core.queues import on_purpose
+from rmqcluster.core.versions import is_older, series
 from rmqcluster.errors import CommandFailed
 
 DEADLINE_SECONDS = 120.0
 
 _EXPRESSION = """
-[Only, Admin, MarkName] = %s,
+[Only, MarkName] = %s,
 Try = fun(Ask) -> try Ask() catch _:_ -> null end end,
 Call = fun(Node, M, F, A) -> erpc:call(Node, M, F, A, 5000) end,
 Get = fun proplists:get_value/2,
@@ -52,13 +54,10 @@ Policy = fun(P, Names) -> {ok, Pattern} = re:compile(Get(pattern, P)),
         names => [N || N <- Names, re:run(N, Pattern, [{capture, none}]) =:= match]} end,
 VHost = fun(V) ->
     Queues = maps:from_list([{Name(Q), Q} || Q <- rabbit_amqqueue:list_down(V) ++ rabbit_amqqueue:list(V)]),
-    Rights = [[Get(K, P) || K <- [configure, write, read]]
-        || P <- rabbit_auth_backend_internal:list_vhost_permissions(V), Get(user, P) =:= Admin],
     #{name => V, queues => [Queue(Q) || {_, Q} <- lists:sort(maps:to_list(Queues))],
       default => maps:get(default_queue_type, vhost:get_metadata(rabbit_vhost:lookup(V)), undefined),
       policies => [Policy(P, maps:keys(Queues)) || P <- rabbit_policy:list(V)],
       operator_policies => [Policy(P, maps:keys(Queues)) || P <- rabbit_policy:list_op(V)],
-      has_rights => Rights =:= [[<<".*">>, <<".*">>, <<".*">>]],
       links => [[Get(component, P), Get(name, P)] || P <- rabbit_runtime_parameters:list(V),
           lists:member(Get(component, P), [<<"shovel">>, <<"federation-upstream">>])]} end,
 Member = fun(N) -> Ask = fun(M, F) -> Try(fun() -> true = lists:member(N, Running), Call(N, M, F, []) end) end,
@@ -88,7 +87,6 @@ class VhostFacts:
     policies: Sequence[Row] = ()
     operator_policies: Sequence[Row] = ()
     default: str | None = None  # the queue type that is stored in it
-    has_rights: bool = True  # the administrator, to everything in it
     links: Sequence[str] = ()  # "shovel NAME"
 
 
@@ -109,10 +107,20 @@ class ConversionFacts:
     mark: object = None  # of the queues that are classic on purpose
     older_members: Sequence[str] = ()  # whose rmqcluster does not know conversions
 
+    @property
+    def version(self) -> str:
+        """Of the oldest series of RabbitMQ among the members."""
+        versions = (member.version for member in self.members if member.version)
+        return min(versions, key=lambda release: series(release) or (0, 0), default=OLDEST)
 
-def expression(vhosts: Collection[str] | None, administrator: str) -> str:
+    @property
+    def is_too_old(self) -> bool:
+        return is_older(self.version, OLDEST)
+
+
+def expression(vhosts: Collection[str] | None) -> str:
     """It changes nothing. Without `vhosts`, of all."""
-    return _EXPRESSION % as_json([None if vhosts is None else sorted(vhosts), administrator, on_purpose.PARAMETER])
+    return _EXPRESSION % as_json([None if vhosts is None else sorted(vhosts), on_purpose.PARAMETER])
 
 
 def parse(answer: Any) -> ConversionFacts:
@@ -131,9 +139,7 @@ def parse(answer: Any) -> ConversionFacts:
 
 def _vhost(row: Row) -> VhostFacts:
     rows = row["queues"], row["policies"], row["operator_policies"]
-    return VhostFacts(
-        row["name"], *rows, _queue_type(row["default"]), row["has_rights"], [*map(" ".join, row["links"])]
-    )
+    return VhostFacts(row["name"], *rows, _queue_type(row["default"]), [*map(" ".join, row["links"])])
 
 
 def _queue_type(value: str | None) -> str | None:

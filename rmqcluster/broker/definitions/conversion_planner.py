@@ -19,7 +19,6 @@ from rmqcluster.broker.definitions.conversion import (
 )
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, VhostFacts
 from rmqcluster.broker.definitions.support import MIRRORING
-from rmqcluster.broker.definitions.translation import OLDEST
 from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy, merged
 from rmqcluster.commands import STATUS, Command
 from rmqcluster.core.queues import on_purpose
@@ -42,11 +41,13 @@ def decide(
 
     The vhosts of `make_default` are converted like those, and then get quorum as their default queue type.
     """
+    version = facts.version
+    if facts.is_too_old:
+        words = f"RabbitMQ {version} would refuse the declarations of a converted queue's clients"
+        return ConversionPlan(refusals=(Concern(ConcernKind.VERSION, words, "upgrade to RabbitMQ 3.13 first"),))
     asked: dict[str, dict[str, Row | None]] = {vhost: {} for vhost in (*all_in, *make_default)}
     for queue in wanted:
         asked.setdefault(queue.vhost, {})[queue.name] = queue.arguments
-    versions = [member.version for member in facts.members if member.version]
-    version = min(versions, key=lambda release: series(release) or (0, 0), default=OLDEST)
     parts = [
         _VhostPlanner(facts, vhost, version, vhost.name in make_default).plan(asked[vhost.name], vhost.name in all_in)
         for vhost in facts.vhosts
@@ -57,7 +58,7 @@ def decide(
     plan = _joined([*parts, ConversionPlan(refusals=missing)])
     if plan.is_empty:
         return plan
-    caveats, refusals = tuple(_general_caveats(facts, plan, version)), tuple(_cluster_refusals(facts, plan, version))
+    caveats, refusals = tuple(_general_caveats(facts, plan, version)), tuple(_cluster_refusals(facts, plan))
     return replace(plan, caveats=plan.caveats + caveats, refusals=refusals + plan.refusals)
 
 
@@ -86,9 +87,8 @@ class _VhostPlanner:
                 self._unnamed(queue)
         new = [self._queues[queue.name] for queue in self._converted if queue.old_type != queue.arguments[TYPE]]
         policies, operator_policies = (self._added(kind, new) for kind in (self._policies, self._operator_policies))
-        pause = _pause_seconds(self._converted)
         if self._converted:
-            self._caveats += self._side_effects(pause)
+            self._caveats += self._side_effects()
         if self._changes_default:
             words = (
                 "new durable queues become quorum queues: declaring one with x-max-priority or x-queue-mode, or "
@@ -104,9 +104,9 @@ class _VhostPlanner:
             operator_policies,
             (name,) if self._changes_default else (),
             {name: self._default_now} if is_pinned else {},
-            (name,) if self._converted and not self._vhost.has_rights else (),
+            (name,) if self._converted else (),
             *(tuple(self._placed(concerns)) for concerns in (self._stays, self._caveats, self._refusals)),
-            pause_seconds=pause,
+            pause_seconds=_pause_seconds(self._converted),
         )
 
     def _named(self, name: str, asked: Row | None, is_all: bool) -> None:
@@ -171,10 +171,10 @@ class _VhostPlanner:
             self._caveats.append(Concern(ConcernKind.MIRRORING, words, "remove its ha-* keys before RabbitMQ 4"))
         return tuple(policy.row(self._vhost.name) for policy in added)
 
-    def _side_effects(self, pause_seconds: float) -> Iterator[Concern]:
+    def _side_effects(self) -> Iterator[Concern]:
         converted = {queue.name for queue in self._converted}
         for name, queue in self._queues.items():
-            if name not in converted and (deleted := queues.deletion(queue, self._effective(queue), pause_seconds)):
+            if name not in converted and (deleted := queues.deletion(queue)):
                 yield deleted
         for link in self._vhost.links:
             yield Concern(ConcernKind.LINK, f"the {link} restarts, and may repeat messages that were not confirmed")
@@ -226,10 +226,7 @@ def _general_caveats(facts: ConversionFacts, plan: ConversionPlan, version: str)
         yield Concern(ConcernKind.DISK, words, f"check that each has {_mib(_disk_bytes(plan))} to spare")
 
 
-def _cluster_refusals(facts: ConversionFacts, plan: ConversionPlan, version: str) -> Iterator[Concern]:
-    if is_older(version, OLDEST):
-        words = f"RabbitMQ {version} would refuse the declarations of a converted queue's clients"
-        yield Concern(ConcernKind.VERSION, words, "upgrade to RabbitMQ 3.13 first")
+def _cluster_refusals(facts: ConversionFacts, plan: ConversionPlan) -> Iterator[Concern]:
     if len({series(member.version) for member in facts.members if member.version}) > 1:
         yield Concern(ConcernKind.VERSION, "the members run different series of RabbitMQ", "finish the upgrade first")
     if facts.older_members:

@@ -1,7 +1,6 @@
 """Whether one queue can be converted, to which arguments, and what its users have to know. Pure."""
 
 from collections.abc import Iterator
-from dataclasses import replace
 
 from rmqcluster.broker.definitions import translation
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Concern, ConcernKind, Row
@@ -117,15 +116,11 @@ def caveats(queue: Row, arguments: Row, policy: Row, version: str, default: str)
         yield Concern(ConcernKind.TTL, f"the TTL of its waiting messages starts again: they {fate} after {ttl:,} ms")
 
 
-def deletion(queue: Row, policy: Row, pause_seconds: float) -> Concern | None:
-    """Of a queue that is not converted, while the clients of its vhost are disconnected."""
-    expires = limit(queue.get("arguments", {}), policy, "expires")
-    if queue.get("exclusive") or queue.get("auto_delete"):
-        why = f"this {'exclusive' if queue.get('exclusive') else 'auto-delete'} queue is deleted"
-    elif expires is not None and expires <= 2000 * pause_seconds:  # twice the estimate
-        why = f"it expires after {expires:,} ms, and may be deleted"
-    else:
+def deletion(queue: Row) -> Concern | None:
+    """Of a queue that is not converted, when the clients of its vhost are disconnected."""
+    if not (queue.get("exclusive") or queue.get("auto_delete")):
         return None
-    concern = Concern(ConcernKind.DELETED, f"{why} when its clients are disconnected", queue=queue["name"])
-    held = queue.get("messages", "an unknown number of")
-    return replace(concern, what=f"{concern.what}, with {held} message{'' if held == 1 else 's'}") if held else concern
+    trait, held = "exclusive" if queue.get("exclusive") else "auto-delete", queue.get("messages", "its")
+    messages = f", with {held} message{'' if held == 1 else 's'}" if held else ""
+    words = f"this {trait} queue is deleted when its clients are disconnected{messages}"
+    return Concern(ConcernKind.DELETED, words, queue=queue["name"])

@@ -136,6 +136,10 @@ def mistakes(definitions: Definitions, version: str | None = None) -> Iterator[s
             yield from (f"{_place(section, index, row)}: {words}" for words in found)
 
 
+def is_queue_argument(name: str) -> bool:
+    return name in _ARGUMENTS["queues"]
+
+
 def argument_mistakes(arguments: Row) -> list[str]:
     """Of one queue."""
     return [*_of_values(arguments, _ARGUMENTS["queues"]), *_of_queue({"arguments": arguments})]

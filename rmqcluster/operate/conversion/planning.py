@@ -8,13 +8,13 @@ from pathlib import Path
 
 from rmqcluster.broker.definitions import conversion_facts
 from rmqcluster.broker.definitions.conversion import QUORUM, TYPE, ConversionPlan, Row, WantedQueue
-from rmqcluster.broker.definitions.conversion_facts import ConversionFacts
+from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, MemberFacts
 from rmqcluster.broker.definitions.conversion_planner import decide
+from rmqcluster.broker.definitions.mistakes import is_queue_argument
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.files import write_cookie
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.commands import STATUS
-from rmqcluster.config.settings import Rights
 from rmqcluster.control import members
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, WrongArgument
@@ -48,6 +48,8 @@ def plan_conversion(
 def plan_selection(session: Session, selection: Selection) -> ConversionPlan:
     """Also raises WrongArgument."""
     facts = read_facts(session, None if selection.vhost is None else [selection.vhost])
+    if facts.is_too_old:
+        return decide(facts)
     if selection.vhost is not None and not facts.vhosts:
         raise WrongArgument(f"there is no vhost {printable(selection.vhost)}")
     if not selection.names:
@@ -65,6 +67,10 @@ def wanted_queue(facts: ConversionFacts, selection: Selection, name: str) -> Wan
     [(vhost, queue)] = rows.items()
     if not (selection.set_arguments or selection.unset_arguments):
         return WantedQueue(vhost, name)
+    present = queue.get("arguments", selection.unset_arguments)
+    # A known one may be gone because the command is run again.
+    if typos := [key for key in selection.unset_arguments if key not in present and not is_queue_argument(key)]:
+        raise WrongArgument(printable(f"the queue {name} has no argument {listed(tuple(typos))}"))
     kept = {key: value for key, value in queue.get("arguments", {}).items() if key not in selection.unset_arguments}
     return WantedQueue(vhost, name, {**kept, TYPE: QUORUM, **selection.set_arguments})
 
@@ -74,8 +80,10 @@ def read_facts(session: Session, vhosts: Collection[str] | None) -> ConversionFa
     settings = session.settings
     if not settings.cookie:
         raise ConfigurationError("RABBITMQ_ERLANG_COOKIE is not set: give the members' cookie, or run this on a member")
-    administrator = next((account.name for account in settings.accounts if account.rights is Rights.ADMINISTRATOR), "")
-    expression, view = conversion_facts.expression(vhosts, administrator), session.store.snapshot()
+    expression, view = conversion_facts.expression(vhosts), session.store.snapshot()
+    announced = ConversionFacts([MemberFacts(node, said.version) for node, said in view.announcements.items()], ())
+    if announced.is_too_old:  # it lacks what the expression calls
+        return announced
     older = [node for node, said in sorted(view.announcements.items()) if "convert" not in said.operations]
     scripts, trouble = find_scripts(os.environ, settings.rabbitmq_dir), "no member serves"
     with tempfile.TemporaryDirectory(prefix="rmqcluster-") as home:

@@ -186,6 +186,28 @@ def test_mirroring_is_a_mistake_from_rabbitmq_4_on(files):
     assert "remove ha-mode" in review.files(files.settings, "4.1.3").problems[0]
 
 
+def test_all_edits_are_listed_at_once(files):
+    binding = {"vhost": "/fog", "source": "amq.topic", "destination_type": "queue", "routing_key": ""}
+    files.define(
+        queues=[{**QUEUE, "durable": False, "arguments": {"x-queue-mode": "lazy"}}],
+        bindings=[{**binding, "destination": name, "routing_key": key} for name, key in ("a1", "b1", "a2")],
+        permissions=[{"user": user, "vhost": "/fog", "configure": "", "write": "", "read": ""} for user in "uv"],
+        policies=[{**POLICY, "definition": {"ha-mode": "all", "queue-master-locator": "min-masters"}}],
+    )
+    edits = [
+        "queues[0] (q): must be durable",
+        "queues[0] (q): x-queue-mode",
+        "bindings[0], bindings[2]: there is no queue named 'a'",
+        "bindings[1]: there is no queue named 'b'",
+        "permissions[0]: there is no user 'u'",
+        "permissions[1]: there is no user 'v'",
+        "remove ha-mode, queue-master-locator, and so the whole policy. For quorum queues, run: rmqcluster convert",
+    ]
+    problems = review.files(files.settings, "4.3.6").problems
+
+    assert [edit for edit, problem in zip(edits, problems, strict=True) if edit not in problem] == []
+
+
 def test_no_value_of_a_wrong_type_gives_a_traceback(files):
     draw = random.Random(24)
     user = {"users": [{"name": "u", "tags": ""}], "permissions": [{"user": "u", "vhost": "/fog", "read": ""}]}

@@ -63,7 +63,7 @@ def test_a_plain_queue_keeps_the_arguments_that_declarations_compare():
     [converted] = plan.queues
     assert (converted.arguments, converted.messages, converted.bytes) == (kept | QUORUM, 4, 40)
     assert kinds(converted.caveats) == [("q", "lazy"), ("q", "ttl")]
-    assert not (plan.refusals or plan.policies or plan.operator_policies or plan.make_default or plan.pinned_defaults)
+    assert not any((plan.refusals, plan.policies, plan.operator_policies, plan.make_default, plan.pinned_defaults))
     assert json.loads(json.dumps(plan.as_json()))["queues"][0]["caveats"][0]["kind"] == "lazy"
     assert "v q: classic -> quorum, remove x-queue-mode, remove x-queue-version (4 messages" in str(plan)
 
@@ -85,7 +85,7 @@ def test_what_would_break_stays_classic_and_is_refused_by_name(row, kind):
     everything, named = of_all(row), of_named(row)
 
     assert kinds(everything.stays_classic) == kinds(named.refusals) == [(row["name"], kind)]
-    assert not (everything.queues or everything.refusals or named.queues)
+    assert everything.queues == everything.refusals == named.queues == ()
 
 
 @pytest.mark.parametrize(
@@ -129,10 +129,10 @@ def test_what_does_not_exist_is_refused():
 
 
 def test_the_disconnection_names_what_it_deletes_and_restarts():
-    others = queue("mine", exclusive=True, messages=2), queue("auto", auto_delete=True), queue("t", {"x-expires": 900})
-    plan = of_named(queue(), *others, queue("lasting"), vhost={"links": ["shovel out"], "has_rights": False})
+    others = queue("mine", exclusive=True, messages=2), queue("auto", auto_delete=True)
+    plan = of_named(queue(), *others, queue("lasting"), vhost={"links": ["shovel out"]})
 
-    assert kinds(plan.caveats)[:4] == [("mine", "deleted"), ("auto", "deleted"), ("t", "deleted"), ("", "link")]
+    assert kinds(plan.caveats)[:3] == [("mine", "deleted"), ("auto", "deleted"), ("", "link")]
     assert "v mine: this exclusive queue is deleted when its clients are disconnected, with 2 messages" in str(plan)
     assert plan.grants == ("v",)
 
@@ -213,7 +213,7 @@ def test_queues_that_the_new_default_creates_get_policies_too_and_only_once():
     assert for_quorum("b1", operator, plan.operator_policies) == {"max-length": 9} | LIFTED
     written = {"policies": [*given, *plan.policies], "operator": [*operator, *plan.operator_policies]}
     again = decide(facts(**written), make_default=["v"])
-    assert not (again.policies or again.operator_policies)
+    assert again.policies == again.operator_policies == ()
     assert decide(facts(**written, default="quorum"), make_default=["v"]).is_empty
 
 
@@ -280,7 +280,6 @@ def test_arguments_that_cannot_be_declared_are_refused_before_the_queue_is_touch
 @pytest.mark.parametrize(
     ("cluster", "kind"),
     [
-        ({"version": "3.12.14"}, "version"),
         ({"members": [MemberFacts("a", "3.13.7", 9 * GIB), MemberFacts("b", "4.2.5", 9 * GIB)]}, "version"),
         ({"members": [MemberFacts("a", "4.2.5", 9 * GIB), MemberFacts("b", None)]}, "member"),
         ({"members": [MemberFacts("a", "4.2.5", 9 * GIB, is_drained=True)]}, "member"),
@@ -292,6 +291,10 @@ def test_arguments_that_cannot_be_declared_are_refused_before_the_queue_is_touch
 def test_a_cluster_that_is_not_ready_refuses_only_if_there_is_work(cluster, kind):
     assert kinds(of_all(queue(messages=1000, bytes=GIB), **cluster).refusals) == [("", kind)]
     assert not of_all(**cluster).refusals
+
+
+def test_rabbitmq_before_3_13_is_refused():
+    assert kinds(of_all(version="3.12.14").refusals) == [("", "version")]
 
 
 def test_unknown_disk_space_is_named():
