@@ -1,25 +1,21 @@
 """Plans a conversion on the running cluster, with this machine's RabbitMQ tools. It changes nothing."""
 
 import os
-import tempfile
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
-from pathlib import Path
 
 from rmqcluster.broker.definitions import conversion_facts
 from rmqcluster.broker.definitions.conversion import QUORUM, TYPE, ConversionPlan, Row, WantedQueue
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, MemberFacts
 from rmqcluster.broker.definitions.conversion_planner import decide
 from rmqcluster.broker.definitions.mistakes import is_queue_argument
-from rmqcluster.broker.node.ctl import Ctl
-from rmqcluster.broker.node.files import write_cookie
-from rmqcluster.broker.version import find_scripts
+from rmqcluster.broker.node.remote import Remote
 from rmqcluster.commands import STATUS
 from rmqcluster.control import members
+from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, WrongArgument
 from rmqcluster.operate.session import Session
-from rmqcluster.process.children import Children
 from rmqcluster.text import printable
 
 
@@ -84,16 +80,13 @@ def read_facts(session: Session, vhosts: Collection[str] | None) -> ConversionFa
     announced = ConversionFacts([MemberFacts(node, said.version) for node, said in view.announcements.items()], ())
     if announced.is_too_old:  # it lacks what the expression calls
         return announced
-    older = [node for node, said in sorted(view.announcements.items()) if "convert" not in said.operations]
-    scripts, trouble = find_scripts(os.environ, settings.rabbitmq_dir), "no member serves"
-    with tempfile.TemporaryDirectory(prefix="rmqcluster-") as home:
-        write_cookie(Path(home), settings.cookie)
-        asking = replace(settings, paths=replace(settings.paths, home=Path(home)))
-        ctl = Ctl(asking, Children(), scripts, scripts.first_on_path(os.environ))
-        for node in sorted(members.serving(view) & session.brokers.keys(), key=lambda node: node != settings.node):
-            try:
-                answer = ctl.read_json(expression, deadline_seconds=conversion_facts.DEADLINE_SECONDS, node=node)
-                return replace(conversion_facts.parse(answer), older_members=older)
-            except CommandFailed as error:
-                trouble = str(error)
+    remote, trouble = Remote(settings, os.environ, [settings.cookie]), "no member serves"
+    for node in sorted(members.serving(view), key=lambda node: (node != settings.node, node)):
+        try:
+            answer = remote.evaluate(node, settings.cookie, expression, conversion_facts.DEADLINE_SECONDS)
+            return replace(
+                conversion_facts.parse(answer), older_members=members.unaware_of(view, OperationKind.CONVERT)
+            )
+        except CommandFailed as error:
+            trouble = str(error)
     raise BrokerUnavailable(f"the queues could not be inspected: {trouble}. See: {STATUS}")
