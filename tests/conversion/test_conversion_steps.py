@@ -37,7 +37,7 @@ class Brokers:
             self.point()
             if name in self.old:
                 self.queues.setdefault(helper_name(name), [])
-        return {name: FEEDERS[name] for name in self.journal if helper_name(name) in self.queues}
+        return {name: FEEDERS[name] for name in self.journal if name in self.old or self.queues.get(helper_name(name))}
 
     def fence(self, vhost, wave):
         self.point()

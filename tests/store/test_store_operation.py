@@ -12,6 +12,7 @@ from rmqcluster.core.actions import (
     Leave,
     ReadyOperation,
     ReleaseLease,
+    RenewOperation,
     SetMaster,
     StartOperation,
     TakeLease,
@@ -380,3 +381,15 @@ def test_ready_is_kept_with_the_deadline(bench: Bench, a: Member, b: Member):
     assert unsince(a) == replace(found, ready=True, since=0.0)
     assert a.store.snapshot().operation_left_seconds == pytest.approx(30, abs=2)
     assert not b.store.apply(ReadyOperation(replace(found, id="another")))
+
+
+def test_a_renewal_moves_the_deadline_of_that_record_only(a: Member, epoch: int) -> None:
+    running = started(a, StartOperation(OperationKind.CONVERT, "", 5.0, BY))
+
+    assert a.store.apply(RenewOperation(running, 20.0))
+    assert not a.store.apply(RenewOperation(replace(running, id="another"), 90.0))
+
+    view = a.store.snapshot()
+    assert 15.0 < view.operation_left_seconds <= 20.0
+    assert view.operation is not None
+    assert (view.operation.id, view.operation.since) == (running.id, running.since)

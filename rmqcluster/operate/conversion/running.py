@@ -18,10 +18,9 @@ from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused, RmqclusterError
 from rmqcluster.operate.conversion.converting import VhostConversion
 from rmqcluster.operate.conversion.record import RENEW_SECONDS, ConversionRecord
-from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
-from rmqcluster.operate.vhost_access import vhost_access
+from rmqcluster.operate.vhost_access import administrator, vhost_access
 from rmqcluster.retry import Retry
 from rmqcluster.transfer.mover import Mover
 
@@ -48,9 +47,9 @@ class ConversionResult:
 
 def unfinished(session: Session) -> list[tuple[str, str]]:
     """Vhost and name of each queue whose conversion was begun and has not ended. Only reads."""
-    rows = ask_a_broker(session, None, "/api/global-parameters", ASK_SECONDS)
+    rows = administrator(session).rows("/api/global-parameters")
     try:
-        journals = [row["value"] for row in rows if row["name"] == JOURNAL]  # type: ignore[attr-defined]
+        journals = [row["value"] for row in rows if row["name"] == JOURNAL]
         return [(queue["vhost"], queue["name"]) for journal in journals for queue in journal["queues"]]
     except (KeyError, TypeError) as error:
         raise BrokerUnavailable(f"the global parameter {JOURNAL} is not the journal of a conversion") from error

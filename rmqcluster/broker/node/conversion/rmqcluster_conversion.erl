@@ -4,7 +4,7 @@
 -export([run/3, start/2, prepare/2, fence/2, swap/2, close/2, give_up/2, renew/2]).
 -import(rmqcluster_fence, [feeders/1, hold_feeders/1]).
 -import(rmqcluster_queues, [journal/0, save/1, entries/1, wave/1, queue/1, helper/1, arguments/1]).
--import(rmqcluster_queues, [lookup/1, exists/1, is_old/1, setting/2, declare/2, settled_count/1]).
+-import(rmqcluster_queues, [lookup/1, exists/1, is_old/1, is_away/1, setting/2, declare/2, settled_count/1]).
 -import(rmqcluster_tools, [everywhere/2, exclusively/1, in_parallel/2, user/0]).
 
 run(Step, Run, Given) ->
@@ -38,7 +38,8 @@ prepare(_, VHost) ->
     [try_arguments(VHost, Arguments) || Arguments <- lists:usort([arguments(Entry) || Entry <- Missing])],
     in_parallel(fun declare_helper/1, Missing),
     [[Name, [Feeder || {resource, _, _, Feeder} <- feeders([queue(Entry)])]]
-        || #{<<"name">> := Name} = Entry <- entries(VHost), exists(helper(Entry))].
+        || #{<<"name">> := Name} = Entry <- entries(VHost), exists(helper(Entry)),
+        is_old(Entry) orelse (catch is_away(Entry)) =/= false].
 
 %% Keeps clients out of the vhost, and dead letters out of the queues of this wave.
 fence(_, #{<<"vhost">> := VHost, <<"mover">> := Mover} = Given) ->
@@ -51,13 +52,14 @@ fence(_, #{<<"vhost">> := VHost, <<"mover">> := Mover} = Given) ->
 swap(Run, Given) ->
     Wave = wave(Given),
     fence(Run, Given),
-    exclusively(fun() -> in_parallel(fun rmqcluster_queues:replace/1, lists:filter(fun rmqcluster_queues:is_old/1, Wave)) end),
+    exclusively(fun() -> in_parallel(fun rmqcluster_queues:replace/1, [Entry || Entry <- Wave, is_old(Entry)]) end),
     in_parallel(fun rmqcluster_queues:state/1, Wave).
 
 %% The default type changes last: from then on, declaring a queue that is still classic fails.
 close(Run, VHost) ->
     Open = [Entry || Entry <- entries(VHost), exists(helper(Entry))],
-    lists:any(fun rmqcluster_queues:is_old/1, Open) andalso throw({failed, "a queue in ~ts was declared anew", [VHost]}),
+    [throw({failed, "~ts was declared anew", [rabbit_misc:rs(queue(Entry))]}) || Entry <- Open, is_old(Entry)],
+    tell_gates({hold, []}),
     in_parallel(fun(Entry) -> 0 = settled_count(helper(Entry)) end, Open),
     lists:member(VHost, maps:get(<<"defaults">>, journal())) andalso set_default_type(VHost, <<"quorum">>),
     [] = give_up(Run, VHost).
@@ -74,8 +76,10 @@ give_up(_, VHost) ->
     [Name || #{<<"name">> := Name} <- Kept].
 
 renew(_, _) ->
-    [erlang:send({rmqcluster_gate, Node}, {renew, #{}}) || Node <- [node() | nodes()]],
+    tell_gates({renew, #{}}),
     null.
+
+tell_gates(Message) -> [{rmqcluster_gate, Node} ! Message || Node <- [node() | nodes()]].
 
 %% Preparations
 

@@ -1,6 +1,7 @@
 %% The fence: a gate on each member. Clients may connect, but their channels open only when it is gone. A limit of
 %% connections would answer them with 530, which libraries take for final. Nothing of it is stored.
 -module(rmqcluster_fence).
+-behaviour(rabbit_channel_interceptor).
 -export([raise_gate/1, lift/0, gate/1, feeders/1, hold_feeders/1, hold/1, parked/2]).
 -export([description/0, applies_to/0, init/1, intercept/3]).
 -import(rmqcluster_queues, [entries/1, helper/1, mend/1, lookup/1, exists/1, setting/2]).
@@ -37,12 +38,11 @@ guard(#{vhost := VHost, wave := Wave} = Fence, Holders, Until) ->
             guard(maps:merge(Fence, Changes), Holders, now_ms() + lease_ms());
         {hold, Pids} ->
             [unlink(Holder) andalso exit(Holder, kill) || Holder <- maps:values(maps:without(Pids, Holders))],
-            Park = fun(Pid) -> Holder = self(), catch sys:replace_state(Pid, fun(S) -> parked(Holder, S) end, infinity) end,
-            New = [{Pid, spawn_link(fun() -> Park(Pid) end)} || Pid <- Pids, not is_map_key(Pid, Holders)],
+            New = [{Pid, spawn_link(fun() -> park(Pid) end)} || Pid <- Pids, not is_map_key(Pid, Holders)],
             guard(Fence, maps:merge(maps:with(Pids, Holders), maps:from_list(New)), Until);
         sweep ->
             rabbit_boot_state:get() =:= stopping andalso exit(shutdown),
-            catch sweep(Fence),  % a broker that boots lacks the tables
+            rabbit_boot_state:has_reached_and_is_active(core_started) andalso (catch sweep(Fence)),
             guard(Fence, Holders, Until);
         check ->
             aside(fun() -> postpone_expiry(VHost) end),
@@ -67,7 +67,9 @@ guard(#{vhost := VHost, wave := Wave} = Fence, Holders, Until) ->
 sweep(#{vhost := VHost, mover := Mover}) ->
     case rabbit_registry:lookup_module(channel_interceptor, rmqcluster) of
         {ok, _} -> ok;
-        _ -> ok = rabbit_registry:register(channel_interceptor, <<"rmqcluster">>, rmqcluster_fence)
+        _ ->  % a module that the registry rejects would crash it, and the broker with it
+            true = lists:member({added_to_rabbit_registry, 2}, rabbit_channel_interceptor:module_info(exports)),
+            ok = rabbit_registry:register(channel_interceptor, <<"rmqcluster">>, rmqcluster_fence)
     end,
     IsFirst = not ets:member(rmqcluster_gate, closing),
     Clients = [{Pid, Infos} || {Pid, Infos} <- ets:tab2list(connection_created),
@@ -101,7 +103,7 @@ disconnect(Pid, Infos) ->
     end.
 
 is_mover(Infos, Mover) ->
-    rabbit_misc:table_lookup(proplists:get_value(client_properties, Infos, []), <<"connection_name">>) =:= {longstr, Mover}.
+    lists:member({<<"connection_name">>, longstr, Mover}, proplists:get_value(client_properties, Infos, [])).
 
 %% A queue with `x-expires` must not count the time in which nobody can use it. A change of policy restarts that clock.
 postpone_expiry(VHost) ->
@@ -162,14 +164,17 @@ hold(Queues) ->
     Local = [Pid || Pid <- [case Queue of {Name, _} -> whereis(Name); _ -> Queue end || Queue <- Queues],
         is_pid(Pid), node(Pid) =:= node()],
     rmqcluster_gate ! {hold, Local},
-    IsStill = fun(Pid) ->
-        lists:member(process_info(Pid, current_function), [undefined, {current_function, {rmqcluster_fence, parked, 2}}])
-    end,
+    Still = [undefined, {current_function, {rmqcluster_fence, parked, 2}}],
+    IsStill = fun(Pid) -> lists:member(process_info(Pid, current_function), Still) end,
     await(fun() -> lists:all(IsStill, Local) end, "a queue on ~ts that dead-letters does not answer", [node()]),
     %% What they have sent to other members passes through these processes.
     [catch gen_server2:call({Delegate, Node}, {invoke, {erlang, is_pid, []}, #{Node => []}}, 5000)
         || Local =/= [], Delegate <- registered(), lists:prefix("delegate_", atom_to_list(Delegate)),
         Delegate =/= delegate_sup, not lists:prefix("delegate_management", atom_to_list(Delegate)), Node <- nodes()].
+
+park(Pid) ->
+    Holder = self(),
+    catch sys:replace_state(Pid, fun(State) -> parked(Holder, State) end, infinity).
 
 %% Runs in the queue's process, between two of its messages. Unlike `sys:suspend`, it ends with the holder.
 parked(Holder, State) ->

@@ -49,9 +49,13 @@ mend(Entry) ->
 %% The mover's own bindings stay where they are.
 copy_bindings(From, To) ->
     Bindings = [Binding || {binding, {resource, _, _, Source}, _, _, _} = Binding
-        <- rabbit_binding:list_for_destination(From), Source =/= <<>>, string:prefix(Source, "rmqcluster.") =:= nomatch],
+        <- rabbit_binding:list_for_destination(From), is_users(Source)],
     [ok = rabbit_binding:add(setelement(4, Binding, To), user()) || Binding <- Bindings],
     Bindings.
+
+is_users(<<>>) -> false;
+is_users(<<"rmqcluster.mover.", _/binary>>) -> false;
+is_users(_) -> true.
 
 %% A member that dies while it declares or deletes a quorum queue leaves a record without processes.
 start_replicas(Q) ->
@@ -89,7 +93,7 @@ replicas(Q) ->
     end.
 
 setting(Key, Q) ->
-    [Value || Value <- [rabbit_queue_type_util:args_policy_lookup(Key, fun(_, Own) -> Own end, Q)], Value =/= undefined].
+    [rabbit_queue_type_util:args_policy_lookup(Key, fun(_, Own) -> Own end, Q)] -- [undefined].
 
 declare(Name, Arguments) ->
     case catch rabbit_amqqueue:declare(Name, true, false, Arguments, none, user()) of

@@ -1,0 +1,35 @@
+"""Two commands that convert: the second waits for a dead one, and yields to a live one."""
+
+import pytest
+
+from rmqcluster.core.actions import RenewOperation, StartOperation
+from rmqcluster.core.operations import OperationKind
+from rmqcluster.errors import Busy
+from rmqcluster.operate.conversion.record import SECONDS, SILENT_SECONDS, ConversionRecord
+
+
+def test_the_record_of_a_dead_command_is_ended(a):
+    a.write_heartbeat(registered=True)
+    assert a.start(StartOperation(OperationKind.CONVERT, "", SECONDS - SILENT_SECONDS - 1, "ann"))
+
+    record = ConversionRecord(a.store, "bob", "")
+    record.begin()
+
+    assert a.store.read_operation().id == record.id
+    assert any("has died" in event.text for event in a.store.recent_events(5))
+
+
+def test_a_live_command_keeps_its_record(a):
+    class Renewing:
+        apply = a.store.apply
+
+        def snapshot(self):
+            view = a.store.snapshot()
+            a.store.apply(RenewOperation(view.operation, SECONDS + 1))
+            return view
+
+    a.write_heartbeat(registered=True)
+    assert a.start(StartOperation(OperationKind.CONVERT, "", SECONDS, "ann"))
+
+    with pytest.raises(Busy, match="convert .by ann"):
+        ConversionRecord(Renewing(), "bob", "").begin()
