@@ -3,7 +3,7 @@
 import math
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import fields, replace
 
 from rmqcluster.broker.definitions import conversion_queues as queues
 from rmqcluster.broker.definitions.conversion import (
@@ -105,7 +105,9 @@ class _VhostPlanner:
             (name,) if self._changes_default else (),
             {name: self._default_now} if is_pinned else {},
             (name,) if self._converted else (),
-            *(tuple(self._placed(concerns)) for concerns in (self._stays, self._caveats, self._refusals)),
+            stays_classic=tuple(self._stays),
+            caveats=tuple(self._placed(self._caveats)),
+            refusals=tuple(self._placed(self._refusals)),
             pause_seconds=_pause_seconds(self._converted),
         )
 
@@ -197,8 +199,7 @@ def _pause_seconds(converted: Sequence[QueueConversion]) -> float:
 
 
 def _joined(parts: Sequence[ConversionPlan]) -> ConversionPlan:
-    sections = ("queues", "policies", "operator_policies", "make_default", "grants")
-    sections += ("stays_classic", "caveats", "refusals")
+    sections = [section.name for section in fields(ConversionPlan) if section.default == ()]
     return ConversionPlan(
         **{section: tuple(entry for part in parts for entry in getattr(part, section)) for section in sections},
         pinned_defaults={vhost: kind for part in parts for vhost, kind in part.pinned_defaults.items()},

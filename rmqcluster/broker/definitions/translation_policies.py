@@ -159,7 +159,7 @@ class PolicyTranslation:
         return QueuePolicy(_name(source), pattern, "quorum_queues", priority, definition, source.names - set(spared))
 
     def _by_names(self, queues: Sequence[Row], added: Sequence[QueuePolicy]) -> Iterator[QueuePolicy]:
-        groups: dict[tuple[str, int], list[str]] = {}
+        groups: dict[tuple[str, int], tuple[Row, list[str]]] = {}
         for queue in queues:
             rivals = self.winners(queue["name"], QUORUM, added)
             definition = self._wanted(self.applied(queue, CLASSIC), queue.get("arguments", {}))
@@ -169,13 +169,14 @@ class PolicyTranslation:
             if self.is_operator or not definition:  # a policy cannot be empty
                 definition |= _NO_LIMIT
             priority = int(rivals[0].priority) + 1 if rivals else 0
-            groups.setdefault((json.dumps(definition, sort_keys=True), priority), []).append(queue["name"])
-        for (encoded, priority), names in groups.items():
+            _, names = groups.setdefault((json.dumps(definition, sort_keys=True), priority), (definition, []))
+            names.append(queue["name"])
+        for (_, priority), (shared, names) in groups.items():
             for start in range(0, len(names), _NAMES_MAX):
                 part = sorted(names[start : start + _NAMES_MAX])
                 digest = hashlib.sha256(json.dumps(part).encode()).hexdigest()[:10]
                 scope = f"^{_any_of(part)}", "quorum_queues", priority
-                yield QueuePolicy(f"{PREFIX}.{digest}", *scope, json.loads(encoded), frozenset(part))
+                yield QueuePolicy(f"{PREFIX}.{digest}", *scope, shared, frozenset(part))
 
     def _overridden(self, queues: Sequence[Row]) -> Iterator[Concern]:
         for queue in queues:

@@ -80,13 +80,12 @@ def read_facts(session: Session, vhosts: Collection[str] | None) -> ConversionFa
     announced = ConversionFacts([MemberFacts(node, said.version) for node, said in view.announcements.items()], ())
     if announced.is_too_old:  # it lacks what the expression calls
         return announced
+    older = members.unaware_of(view, OperationKind.CONVERT)
     remote, trouble = Remote(settings, os.environ, [settings.cookie]), "no member serves"
     for node in sorted(members.serving(view), key=lambda node: (node != settings.node, node)):
         try:
             answer = remote.evaluate(node, settings.cookie, expression, conversion_facts.DEADLINE_SECONDS)
-            return replace(
-                conversion_facts.parse(answer), older_members=members.unaware_of(view, OperationKind.CONVERT)
-            )
+            return replace(conversion_facts.parse(answer), older_members=older)
         except CommandFailed as error:
             trouble = str(error)
     raise BrokerUnavailable(f"the queues could not be inspected: {trouble}. See: {STATUS}")
