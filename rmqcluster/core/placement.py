@@ -104,8 +104,8 @@ def classic_queues_on(report: QueueReport, nodes: frozenset[str]) -> dict[str, t
 def classic_refusal(node: str, labels: tuple[str, ...]) -> str:
     """Why `node` cannot retire, and what to do."""
     return (
-        f"classic queues would be lost with {node}: {listed(labels, NAMED_MAX)}. Turn them into quorum queues with "
-        f"`{CONVERT_ALL}`. Move any that stay classic to a member that stays, or delete them"
+        f"classic queues would be lost with {node}: {listed(labels, NAMED_MAX)}. Move their messages into quorum "
+        f"queues with `{CONVERT_ALL}`. Declare any that remain classic on a member that stays, or delete them"
     )
 
 

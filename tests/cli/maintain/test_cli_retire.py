@@ -119,6 +119,7 @@ def test_a_classic_queue_is_named_also_beside_older_members(bench, run, broker_l
 
     assert code == 0
     assert f"{C}: / audit, / busy. Move" in refusal
+    assert "rmqcluster convert --all" in refusal
     assert run("retire", "--plan", "--json", B)[:2] == (0, '{\n  "refusals": []\n}\n')
     assert (refused[0], refusal in refused[2], bench.raw.exists(OPERATION_KEY)) == (1, True, 0)
 
