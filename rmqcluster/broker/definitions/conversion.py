@@ -33,6 +33,7 @@ class ConcernKind(StrEnum):
     TTL = "ttl"
     EXCHANGE_NAME = "exchange_name"
     DELETED = "deleted"
+    FILE = "file"
     # Of a vhost
     POLICY = "policy"
     MIRRORING = "mirroring"
@@ -153,7 +154,7 @@ def _section(title: str, lines: Iterable[str]) -> list[str]:
 def _queue_lines(queue: QueueConversion) -> Iterator[str]:
     old, new = queue.old_arguments, queue.arguments
     changes = [f"{queue.old_type} -> {new[TYPE]}" if new[TYPE] != queue.old_type else f"stays {queue.old_type}"]
-    changes += [f"set {key}={_shown(value)}" for key, value in new.items() if key != TYPE and old.get(key) != value]
+    changes += [f"set {key}={as_text(value)}" for key, value in new.items() if key != TYPE and old.get(key) != value]
     changes += [f"remove {key}" for key in old if key not in new]
     backlog = f"{queue.messages:,} message{'' if queue.messages == 1 else 's'}"
     yield f"{queue.vhost} {queue.name}: {', '.join(changes)} ({backlog}, {queue.bytes / 2**20:,.1f} MiB)"
@@ -162,8 +163,8 @@ def _queue_lines(queue: QueueConversion) -> Iterator[str]:
 
 def _policy_line(row: Row) -> str:
     scope = f"quorum queues that match {row['pattern']}, priority {row['priority']}"
-    return f"{row['vhost']} {row['name']}: {_shown(row['definition'])} for {scope}"
+    return f"{row['vhost']} {row['name']}: {as_text(row['definition'])} for {scope}"
 
 
-def _shown(value: object) -> str:
+def as_text(value: object) -> str:
     return json.dumps(value, ensure_ascii=False)

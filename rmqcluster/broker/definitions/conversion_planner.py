@@ -16,9 +16,11 @@ from rmqcluster.broker.definitions.conversion import (
     QueueConversion,
     Row,
     WantedQueue,
+    as_text,
 )
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, VhostFacts
 from rmqcluster.broker.definitions.support import MIRRORING
+from rmqcluster.broker.definitions.translation import quorum_arguments
 from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy, merged
 from rmqcluster.commands import STATUS, Command
 from rmqcluster.core.queues import on_purpose
@@ -60,6 +62,20 @@ def decide(
         return plan
     caveats, refusals = tuple(_general_caveats(facts, plan, version)), tuple(_cluster_refusals(facts, plan))
     return replace(plan, caveats=plan.caveats + caveats, refusals=refusals + plan.refusals)
+
+
+def with_file_edits(plan: ConversionPlan, rows: Iterable[Row]) -> ConversionPlan:
+    """Names each of these queues of the definitions file whose row would contradict the converted queue."""
+    written = {(row["vhost"], row["name"]): row.get("arguments", {}) for row in rows}
+    edits = []
+    for queue in plan.queues:
+        if (asked := written.get((queue.vhost, queue.name))) is None:
+            continue
+        kind = asked.get(TYPE, queue.arguments[TYPE])
+        if queue.arguments != (quorum_arguments(asked) if kind == QUORUM else {**asked, TYPE: kind}):
+            words, fix = "its row in the definitions file differs", f'give it "arguments": {as_text(queue.arguments)}'
+            edits.append(Concern(ConcernKind.FILE, words, fix, queue.vhost, queue.name))
+    return replace(plan, caveats=(*edits, *plan.caveats))
 
 
 class _VhostPlanner:
@@ -113,14 +129,18 @@ class _VhostPlanner:
 
     def _named(self, name: str, asked: Row | None, is_all: bool) -> None:
         queue = self._queues.get(name)
-        if queue is not None and queue["type"] == QUORUM and asked is None:
+        if queue is None:
+            self._refusals.append(Concern(ConcernKind.MISSING, "there is no such queue", queue=name))
             return
-        if queue is None or (obstacle := queues.obstacle(queue)):
-            obstacle = Concern(ConcernKind.MISSING, "there is no such queue") if queue is None else obstacle
-            self._refusals += self._placed(filter(None, [obstacle]), name)
+        if queue["type"] == QUORUM and asked is None:
             return
         arguments = queues.new_arguments(queue, asked, is_all and not self._is_marked(name))
-        if arguments == {**queue["arguments"], TYPE: queue["type"]}:
+        if arguments[TYPE] == CLASSIC == queue["type"]:
+            self._meets_default(queue, is_on_purpose=True)
+        if "arguments" in queue and arguments == {**queue["arguments"], TYPE: queue["type"]}:
+            return
+        if obstacle := queues.obstacle(queue):
+            self._refusals += self._placed([obstacle], name)
             return
         refusals = [*queues.refusals(queue, arguments, self._effective(queue), self._version)]
         if arguments[TYPE] == QUORUM and (asked is None or asked.get("x-overflow") != arguments.get("x-overflow")):
@@ -148,13 +168,19 @@ class _VhostPlanner:
                 self._convert(queue, arguments)
                 return
         self._stays += self._placed(reasons, name)
-        if self._changes_default and queues.is_lasting(queue) and not name.startswith("amq."):
-            words = "once the default is quorum, a client that declares it without x-queue-type classic gets 406"
-            if self._is_marked(name) or "x-internal-purpose" in queue.get("arguments", {}):
-                self._caveats.append(Concern(ConcernKind.REDECLARATION, words, queue=name))
-            else:
-                fix = f"convert it, or change its clients and {_MARK}"
-                self._refusals.append(Concern(ConcernKind.REDECLARATION, words, fix, queue=name))
+        self._meets_default(queue, self._is_marked(name) or "x-internal-purpose" in queue.get("arguments", {}))
+
+    def _meets_default(self, queue: Row, is_on_purpose: bool) -> None:
+        """For a queue that stays classic. Whether its clients name that type cannot be seen."""
+        name = queue["name"]
+        if not self._changes_default or not queues.is_lasting(queue) or name.startswith("amq."):
+            return
+        words = "once the default is quorum, a client that declares it without x-queue-type classic gets 406"
+        if is_on_purpose:
+            self._caveats.append(Concern(ConcernKind.REDECLARATION, words, queue=name))
+        else:
+            fix = f"convert it, or change its clients and {_MARK}"
+            self._refusals.append(Concern(ConcernKind.REDECLARATION, words, fix, queue=name))
 
     def _convert(self, queue: Row, arguments: Row) -> None:
         name, backlog = queue["name"], (queue["messages"], queue["bytes"])

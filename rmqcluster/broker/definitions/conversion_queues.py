@@ -48,7 +48,7 @@ def obstacle(queue: Row) -> Concern | None:
 
 def new_arguments(queue: Row, asked: Row | None, prefers_quorum: bool) -> Row:
     if asked is None:
-        return quorum_arguments(queue["arguments"]) if queue["type"] == CLASSIC else queue["arguments"] | {TYPE: QUORUM}
+        return quorum_arguments(queue.get("arguments", {}))
     kind = asked.get(TYPE, QUORUM if prefers_quorum else queue["type"])
     if kind != QUORUM:
         return {**asked, TYPE: kind}
@@ -109,7 +109,7 @@ def caveats(queue: Row, arguments: Row, policy: Row, version: str, default: str)
         changed.difference_update(CLASSIC_ARGUMENTS)
     if compared := sorted(changed & _ALWAYS_COMPARED if is_relaxed else changed):
         words = f"a client that declares it with the old {', '.join(compared)} gets 406"
-        yield Concern(ConcernKind.REDECLARATION, words, "change its clients and its row in the definitions file too")
+        yield Concern(ConcernKind.REDECLARATION, words, "change its clients too")
     if queue["messages"] and (ttl := limit(arguments, policy, "message-ttl")) is not None:
         has_exchange = setting(arguments, policy, "dead-letter-exchange") is not None
         fate = "are dead-lettered" if has_exchange else "are dropped"

@@ -7,8 +7,9 @@ from dataclasses import dataclass, field, replace
 from rmqcluster.broker.definitions import conversion_facts
 from rmqcluster.broker.definitions.conversion import QUORUM, TYPE, ConversionPlan, Row, WantedQueue
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, MemberFacts
-from rmqcluster.broker.definitions.conversion_planner import decide
+from rmqcluster.broker.definitions.conversion_planner import decide, with_file_edits
 from rmqcluster.broker.definitions.mistakes import is_queue_argument
+from rmqcluster.broker.definitions.reading import load
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.commands import STATUS
 from rmqcluster.control import members
@@ -48,9 +49,17 @@ def plan_selection(session: Session, selection: Selection) -> ConversionPlan:
         return decide(facts)
     if selection.vhost is not None and not facts.vhosts:
         raise WrongArgument(f"there is no vhost {printable(selection.vhost)}")
-    if not selection.names:
-        return decide(facts, all_in=[vhost.name for vhost in facts.vhosts])
-    return decide(facts, [wanted_queue(facts, selection, name) for name in selection.names])
+    wanted = [wanted_queue(facts, selection, name) for name in selection.names]
+    plan = decide(facts, wanted, all_in=() if wanted else [vhost.name for vhost in facts.vhosts])
+    return with_file_edits(plan, _defined_queues(session))
+
+
+def _defined_queues(session: Session) -> Sequence[Row]:
+    """Empty if the file cannot be read here: the conversion does not depend on it."""
+    try:
+        return (load(session.settings.paths.definitions, session.settings.vhost) or {}).get("queues", [])
+    except ConfigurationError:
+        return []
 
 
 def wanted_queue(facts: ConversionFacts, selection: Selection, name: str) -> WantedQueue:

@@ -7,7 +7,7 @@ import pytest
 
 from rmqcluster.broker.definitions.conversion import WantedQueue
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, MemberFacts, VhostFacts, parse
-from rmqcluster.broker.definitions.conversion_planner import decide
+from rmqcluster.broker.definitions.conversion_planner import decide, with_file_edits
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.errors import CommandFailed
 
@@ -232,6 +232,23 @@ def test_the_default_does_not_change_while_a_lasting_queue_stays_classic_unmarke
 
     assert kinds(plan.refusals) == [("urgent", "redeclaration")]
     assert ("cache", "redeclaration") in kinds(plan.caveats)
+
+
+def test_queues_that_the_file_calls_classic_do_not_keep_the_default_from_changing():
+    wanted = [WantedQueue("v", name, {"x-queue-type": "classic"}) for name in ("q", "auto")]
+    plan = decide(facts(queue(), queue("auto", auto_delete=True)), wanted, make_default=["v"])
+
+    assert plan.queues == plan.refusals == ()
+    assert kinds(plan.caveats) == [("q", "redeclaration"), ("", "new_default")]
+
+
+def test_a_row_of_the_file_is_named_only_if_it_would_contradict_the_new_queue():
+    written = {"typed": {"x-queue-type": "classic"}, "untyped": {}, "quorum": QUORUM, "other": {"x-expires": 1}}
+    rows = [{"vhost": "v", "name": name, "arguments": arguments} for name, arguments in written.items()]
+    plan = with_file_edits(of_all(*map(queue, [*written, "unlisted"])), rows)
+
+    assert [name for name, kind in kinds(plan.caveats) if kind == "file"] == ["typed", "other"]
+    assert 'v typed: its row in the definitions file differs; give it "arguments": {"x-queue-type": "quo' in str(plan)
 
 
 def test_an_old_declaration_that_the_default_would_refuse_needs_new_arguments():
