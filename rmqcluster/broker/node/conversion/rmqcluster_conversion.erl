@@ -5,10 +5,11 @@
 -import(rmqcluster_fence, [feeders/1, hold_feeders/1]).
 -import(rmqcluster_queues, [journal/0, save/1, entries/1, wave/1, queue/1, helper/1, arguments/1]).
 -import(rmqcluster_queues, [lookup/1, exists/1, is_old/1, is_away/1, setting/2, declare/2, settled_count/1]).
--import(rmqcluster_tools, [everywhere/2, exclusively/1, in_parallel/2, user/0]).
+-import(rmqcluster_tools, [catch_up/0, everywhere/2, exclusively/1, in_parallel/2, user/0]).
 
 run(Step, Run, Given) ->
     try
+        Step =:= renew orelse catch_up(),
         Step =:= start orelse maps:get(<<"run">>, journal(), Run) =:= Run
             orelse throw({refused, "another command has taken the conversion over", []}),
         lists:foreach(fun rmqcluster_tools:install/1, nodes()),
@@ -130,7 +131,8 @@ declare_helper(Entry) ->
     DeadLettering = [{<<"x-", Key/binary>>, longstr, Value}
         || Key <- [<<"dead-letter-exchange">>, <<"dead-letter-routing-key">>], Value <- setting(Key, Old)],
     Replicated = [{<<"x-queue-type">>, longstr, <<"quorum">>}, {<<"x-quorum-initial-group-size">>, long, 3}],
-    declare(helper(Entry), Replicated ++ DeadLettering).
+    declare(helper(Entry), Replicated ++ DeadLettering),
+    settled_count(helper(Entry)).
 
 own_name() -> <<"rmqcluster.convert">>.
 text(Format, Values) -> unicode:characters_to_binary(io_lib:format(Format, Values)).

@@ -3,7 +3,7 @@
 -module(rmqcluster_queues).
 -export([journal/0, save/1, entries/1, wave/1, queue/1, helper/1, arguments/1, replace/1, mend/1, retire_helper/1]).
 -export([is_away/1, lookup/1, exists/1, is_old/1, setting/2, declare/2, state/1, settled_count/1]).
--import(rmqcluster_tools, [await/3, user/0]).
+-import(rmqcluster_tools, [await/3, catch_up/0, user/0]).
 
 %% The journal
 
@@ -35,13 +35,17 @@ replace(Entry) ->
     try
         copy_bindings(queue(Entry), helper(Entry)),
         IsClassic = amqqueue:get_type(Old) =:= rabbit_classic_queue,  % only those check for themselves
-        settled_count(queue(Entry)) =:= 0 andalso rabbit_amqqueue:delete(Old, IsClassic, IsClassic, user())
+        case settled_count(queue(Entry)) =:= 0 andalso rabbit_amqqueue:delete(Old, IsClassic, IsClassic, user()) of
+            {ok, _} -> await(fun() -> not is_old(Entry) end, "~ts is not deleted", [rabbit_misc:rs(queue(Entry))]);
+            _ -> kept
+        end
     after
         mend(Entry)
     end.
 
 %% The second half of a swap, or the undoing of its first. If the member that swaps dies, the others run this.
 mend(Entry) ->
+    catch_up(),
     exists(queue(Entry)) orelse declare(queue(Entry), arguments(Entry)),
     [ok = rabbit_binding:remove(Binding, user()) || Binding <- copy_bindings(helper(Entry), queue(Entry))],
     [start_replicas(Q) || Q <- lookup(queue(Entry)) ++ lookup(helper(Entry))].
@@ -118,7 +122,7 @@ counts(Q) ->
         {_, _} = Server ->
             Running = [{element(1, Server), Node} || Node <- replicas(Q), lists:member(Node, [node() | nodes()])],
             {ok, _, Leader} = ra:consistent_query(hd(Running), {erlang, is_tuple, []}, 2000),
-            {ok, #{state := leader, machine := Machine}, _} = ra:member_overview(Leader, 2000),
+            {ok, #{machine := Machine}, _} = ra:member_overview(Leader, 2000),
             list_to_tuple([maps:get(Key, Machine) || Key <- [num_messages, num_ready_messages, num_consumers]]);
         _ ->
             list_to_tuple([Value || {_, Value} <- rabbit_amqqueue:info(Q, [messages, messages_ready, consumers])])

@@ -1,6 +1,7 @@
 %% Processes, members and deadlines, for the other modules of a conversion.
 -module(rmqcluster_tools).
 -export([install/1, everywhere/2, exclusively/1, has_majority/0, in_parallel/2, await/3, aside/1, now_ms/0, user/0]).
+-export([catch_up/0]).
 
 %% Loads these modules there.
 install(Node) ->
@@ -15,6 +16,11 @@ install(Node) ->
 
 everywhere(Function, Arguments) ->
     in_parallel(fun(Node) -> erpc:call(Node, rmqcluster_fence, Function, Arguments, 20000) end, [node() | nodes()]).
+
+%% Reads from Khepri are local, and may lack what another member has just written.
+catch_up() ->
+    erlang:function_exported(rabbit_khepri, fence, 1) andalso rabbit_khepri:is_enabled()
+        andalso (ok = rabbit_khepri:fence(10000)).
 
 exclusively(Fun) -> global:trans({rmqcluster_swap, self()}, Fun).
 has_majority() -> 2 * (1 + length(nodes())) > length(rabbit_nodes:list_members()).
