@@ -33,6 +33,7 @@ class ConcernKind(StrEnum):
     TTL = "ttl"
     EXCHANGE_NAME = "exchange_name"
     DELETED = "deleted"
+    FILE = "file"
     # Of a vhost
     POLICY = "policy"
     MIRRORING = "mirroring"
@@ -106,7 +107,7 @@ class ConversionPlan:
     # Vhost -> the default that it has in effect, to be stored in it. Relaxed checks need a declaration that says
     # "classic", and before RabbitMQ 4.0 only a stored default adds that to one without a type.
     pinned_defaults: Mapping[str, str] = field(default_factory=dict)
-    grants: tuple[str, ...] = ()  # vhosts in which the administrator lacks the rights to move messages
+    grants: tuple[str, ...] = ()  # vhosts in which a temporary account gets the rights to move messages
     stays_classic: tuple[Concern, ...] = ()
     caveats: tuple[Concern, ...] = ()  # besides those of `queues`
     refusals: tuple[Concern, ...] = ()  # with any, nothing may be carried out
@@ -134,7 +135,7 @@ class ConversionPlan:
             *_section("Add policies", map(_policy_line, self.policies)),
             *_section("Add operator policies", map(_policy_line, self.operator_policies)),
             *_section("Set the default queue type", defaults),
-            *_section("Give the administrator rights in", self.grants),
+            *_section("Give a temporary account rights in", self.grants),
             *_section("Stay classic", map(str, self.stays_classic)),
             *_section("Note", map(str, self.caveats)),
             *([printable(f"{pause}, and kept out for about {self.pause_seconds:.0f} s.")] if self.queues else []),
@@ -153,7 +154,7 @@ def _section(title: str, lines: Iterable[str]) -> list[str]:
 def _queue_lines(queue: QueueConversion) -> Iterator[str]:
     old, new = queue.old_arguments, queue.arguments
     changes = [f"{queue.old_type} -> {new[TYPE]}" if new[TYPE] != queue.old_type else f"stays {queue.old_type}"]
-    changes += [f"set {key}={_shown(value)}" for key, value in new.items() if key != TYPE and old.get(key) != value]
+    changes += [f"set {key}={as_text(value)}" for key, value in new.items() if key != TYPE and old.get(key) != value]
     changes += [f"remove {key}" for key in old if key not in new]
     backlog = f"{queue.messages:,} message{'' if queue.messages == 1 else 's'}"
     yield f"{queue.vhost} {queue.name}: {', '.join(changes)} ({backlog}, {queue.bytes / 2**20:,.1f} MiB)"
@@ -162,8 +163,8 @@ def _queue_lines(queue: QueueConversion) -> Iterator[str]:
 
 def _policy_line(row: Row) -> str:
     scope = f"quorum queues that match {row['pattern']}, priority {row['priority']}"
-    return f"{row['vhost']} {row['name']}: {_shown(row['definition'])} for {scope}"
+    return f"{row['vhost']} {row['name']}: {as_text(row['definition'])} for {scope}"
 
 
-def _shown(value: object) -> str:
+def as_text(value: object) -> str:
     return json.dumps(value, ensure_ascii=False)

@@ -3,7 +3,7 @@
 import math
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import fields, replace
 
 from rmqcluster.broker.definitions import conversion_queues as queues
 from rmqcluster.broker.definitions.conversion import (
@@ -16,10 +16,11 @@ from rmqcluster.broker.definitions.conversion import (
     QueueConversion,
     Row,
     WantedQueue,
+    as_text,
 )
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, VhostFacts
 from rmqcluster.broker.definitions.support import MIRRORING
-from rmqcluster.broker.definitions.translation import OLDEST
+from rmqcluster.broker.definitions.translation import quorum_arguments
 from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy, merged
 from rmqcluster.commands import STATUS, Command
 from rmqcluster.core.queues import on_purpose
@@ -42,11 +43,13 @@ def decide(
 
     The vhosts of `make_default` are converted like those, and then get quorum as their default queue type.
     """
+    version = facts.version
+    if facts.is_too_old:
+        words = f"RabbitMQ {version} would refuse the declarations of a converted queue's clients"
+        return ConversionPlan(refusals=(Concern(ConcernKind.VERSION, words, "upgrade to RabbitMQ 3.13 first"),))
     asked: dict[str, dict[str, Row | None]] = {vhost: {} for vhost in (*all_in, *make_default)}
     for queue in wanted:
         asked.setdefault(queue.vhost, {})[queue.name] = queue.arguments
-    versions = [member.version for member in facts.members if member.version]
-    version = min(versions, key=lambda release: series(release) or (0, 0), default=OLDEST)
     parts = [
         _VhostPlanner(facts, vhost, version, vhost.name in make_default).plan(asked[vhost.name], vhost.name in all_in)
         for vhost in facts.vhosts
@@ -57,8 +60,22 @@ def decide(
     plan = _joined([*parts, ConversionPlan(refusals=missing)])
     if plan.is_empty:
         return plan
-    caveats, refusals = tuple(_general_caveats(facts, plan, version)), tuple(_cluster_refusals(facts, plan, version))
+    caveats, refusals = tuple(_general_caveats(facts, plan, version)), tuple(_cluster_refusals(facts, plan))
     return replace(plan, caveats=plan.caveats + caveats, refusals=refusals + plan.refusals)
+
+
+def with_file_edits(plan: ConversionPlan, rows: Iterable[Row]) -> ConversionPlan:
+    """Names each of these queues of the definitions file whose row would contradict the converted queue."""
+    written = {(row["vhost"], row["name"]): row.get("arguments", {}) for row in rows}
+    edits = []
+    for queue in plan.queues:
+        if (asked := written.get((queue.vhost, queue.name))) is None:
+            continue
+        kind = asked.get(TYPE, queue.arguments[TYPE])
+        if queue.arguments != (quorum_arguments(asked) if kind == QUORUM else {**asked, TYPE: kind}):
+            words, fix = "its row in the definitions file differs", f'give it "arguments": {as_text(queue.arguments)}'
+            edits.append(Concern(ConcernKind.FILE, words, fix, queue.vhost, queue.name))
+    return replace(plan, caveats=(*edits, *plan.caveats))
 
 
 class _VhostPlanner:
@@ -86,9 +103,8 @@ class _VhostPlanner:
                 self._unnamed(queue)
         new = [self._queues[queue.name] for queue in self._converted if queue.old_type != queue.arguments[TYPE]]
         policies, operator_policies = (self._added(kind, new) for kind in (self._policies, self._operator_policies))
-        pause = _pause_seconds(self._converted)
         if self._converted:
-            self._caveats += self._side_effects(pause)
+            self._caveats += self._side_effects()
         if self._changes_default:
             words = (
                 "new durable queues become quorum queues: declaring one with x-max-priority or x-queue-mode, or "
@@ -104,21 +120,27 @@ class _VhostPlanner:
             operator_policies,
             (name,) if self._changes_default else (),
             {name: self._default_now} if is_pinned else {},
-            (name,) if self._converted and not self._vhost.has_rights else (),
-            *(tuple(self._placed(concerns)) for concerns in (self._stays, self._caveats, self._refusals)),
-            pause_seconds=pause,
+            (name,) if self._converted else (),
+            stays_classic=tuple(self._stays),
+            caveats=tuple(self._placed(self._caveats)),
+            refusals=tuple(self._placed(self._refusals)),
+            pause_seconds=_pause_seconds(self._converted),
         )
 
     def _named(self, name: str, asked: Row | None, is_all: bool) -> None:
         queue = self._queues.get(name)
-        if queue is not None and queue["type"] == QUORUM and asked is None:
+        if queue is None:
+            self._refusals.append(Concern(ConcernKind.MISSING, "there is no such queue", queue=name))
             return
-        if queue is None or (obstacle := queues.obstacle(queue)):
-            obstacle = Concern(ConcernKind.MISSING, "there is no such queue") if queue is None else obstacle
-            self._refusals += self._placed(filter(None, [obstacle]), name)
+        if queue["type"] == QUORUM and asked is None:
             return
         arguments = queues.new_arguments(queue, asked, is_all and not self._is_marked(name))
-        if arguments == {**queue["arguments"], TYPE: queue["type"]}:
+        if arguments[TYPE] == CLASSIC == queue["type"]:
+            self._meets_default(queue, is_on_purpose=True)
+        if "arguments" in queue and arguments == {**queue["arguments"], TYPE: queue["type"]}:
+            return
+        if obstacle := queues.obstacle(queue):
+            self._refusals += self._placed([obstacle], name)
             return
         refusals = [*queues.refusals(queue, arguments, self._effective(queue), self._version)]
         if arguments[TYPE] == QUORUM and (asked is None or asked.get("x-overflow") != arguments.get("x-overflow")):
@@ -146,13 +168,19 @@ class _VhostPlanner:
                 self._convert(queue, arguments)
                 return
         self._stays += self._placed(reasons, name)
-        if self._changes_default and queues.is_lasting(queue) and not name.startswith("amq."):
-            words = "once the default is quorum, a client that declares it without x-queue-type classic gets 406"
-            if self._is_marked(name) or "x-internal-purpose" in queue.get("arguments", {}):
-                self._caveats.append(Concern(ConcernKind.REDECLARATION, words, queue=name))
-            else:
-                fix = f"convert it, or change its clients and {_MARK}"
-                self._refusals.append(Concern(ConcernKind.REDECLARATION, words, fix, queue=name))
+        self._meets_default(queue, self._is_marked(name) or "x-internal-purpose" in queue.get("arguments", {}))
+
+    def _meets_default(self, queue: Row, is_on_purpose: bool) -> None:
+        """For a queue that stays classic. Whether its clients name that type cannot be seen."""
+        name = queue["name"]
+        if not self._changes_default or not queues.is_lasting(queue) or name.startswith("amq."):
+            return
+        words = "once the default is quorum, a client that declares it without x-queue-type classic gets 406"
+        if is_on_purpose:
+            self._caveats.append(Concern(ConcernKind.REDECLARATION, words, queue=name))
+        else:
+            fix = f"convert it, or change its clients and {_MARK}"
+            self._refusals.append(Concern(ConcernKind.REDECLARATION, words, fix, queue=name))
 
     def _convert(self, queue: Row, arguments: Row) -> None:
         name, backlog = queue["name"], (queue["messages"], queue["bytes"])
@@ -171,10 +199,10 @@ class _VhostPlanner:
             self._caveats.append(Concern(ConcernKind.MIRRORING, words, "remove its ha-* keys before RabbitMQ 4"))
         return tuple(policy.row(self._vhost.name) for policy in added)
 
-    def _side_effects(self, pause_seconds: float) -> Iterator[Concern]:
+    def _side_effects(self) -> Iterator[Concern]:
         converted = {queue.name for queue in self._converted}
         for name, queue in self._queues.items():
-            if name not in converted and (deleted := queues.deletion(queue, self._effective(queue), pause_seconds)):
+            if name not in converted and (deleted := queues.deletion(queue)):
                 yield deleted
         for link in self._vhost.links:
             yield Concern(ConcernKind.LINK, f"the {link} restarts, and may repeat messages that were not confirmed")
@@ -197,8 +225,7 @@ def _pause_seconds(converted: Sequence[QueueConversion]) -> float:
 
 
 def _joined(parts: Sequence[ConversionPlan]) -> ConversionPlan:
-    sections = ("queues", "policies", "operator_policies", "make_default", "grants")
-    sections += ("stays_classic", "caveats", "refusals")
+    sections = [section.name for section in fields(ConversionPlan) if section.default == ()]
     return ConversionPlan(
         **{section: tuple(entry for part in parts for entry in getattr(part, section)) for section in sections},
         pinned_defaults={vhost: kind for part in parts for vhost, kind in part.pinned_defaults.items()},
@@ -226,10 +253,7 @@ def _general_caveats(facts: ConversionFacts, plan: ConversionPlan, version: str)
         yield Concern(ConcernKind.DISK, words, f"check that each has {_mib(_disk_bytes(plan))} to spare")
 
 
-def _cluster_refusals(facts: ConversionFacts, plan: ConversionPlan, version: str) -> Iterator[Concern]:
-    if is_older(version, OLDEST):
-        words = f"RabbitMQ {version} would refuse the declarations of a converted queue's clients"
-        yield Concern(ConcernKind.VERSION, words, "upgrade to RabbitMQ 3.13 first")
+def _cluster_refusals(facts: ConversionFacts, plan: ConversionPlan) -> Iterator[Concern]:
     if len({series(member.version) for member in facts.members if member.version}) > 1:
         yield Concern(ConcernKind.VERSION, "the members run different series of RabbitMQ", "finish the upgrade first")
     if facts.older_members:
