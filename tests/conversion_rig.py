@@ -13,7 +13,7 @@ from rmqcluster.retry import Retry
 
 VHOST = lived_in.VHOST
 CONVERT = ("convert", "--all", "--yes")
-SECONDS = 300
+SECONDS = 180
 # The progress lines, each printed as its step begins.
 STEPS = (
     f"{VHOST}: preparing",

@@ -58,7 +58,7 @@ class DemoSite:
         return output()
 
     def await_healthy(self):
-        wait_until(lambda: self.demo.json("--demo", "status")["verdict"] == "HEALTHY", rig.SECONDS, "health")
+        wait_until(lambda: self.demo.json("--demo", "status")["verdict"] == "healthy", rig.SECONDS, "health")
 
     def evaluate(self, name, expression):
         settings = load(state.client_environment(self.demo.directory), None, role="client")

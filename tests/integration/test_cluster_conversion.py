@@ -1,5 +1,6 @@
 """`convert` on real brokers, under ordinary clients and a steady stream of dead letters."""
 
+import base64
 import http.client
 import json
 import re
@@ -10,6 +11,9 @@ import pytest
 from ordinary_clients import OrdinaryClients
 from support import PATIENCE_SECONDS, wait_until
 
+from rmqcluster.broker.node import ctl
+from rmqcluster.broker.node.remote import Remote
+from rmqcluster.config.load import load
 from rmqcluster.demo.state import HOST
 
 pytestmark = pytest.mark.broker
@@ -72,3 +76,15 @@ def test_clients_and_dead_letters_lose_nothing(formed, home):
 
     formed.ask(1, "convert", "due", "--set", "x-max-length=5000", "--yes")  # a quorum queue as the source
     assert home.api("GET", f"queues/{VHOST}/due?disable_stats=true")["arguments"]["x-max-length"] == 5000
+
+
+@pytest.mark.parametrize(("metadata", "kept"), [({}, "quorum"), ({"default_queue_type": "classic"}, "classic")])
+def test_provisioning_keeps_a_default_queue_type_that_the_file_does_not_name(formed, home, metadata, kept):
+    home.api("PUT", f"vhosts/{VHOST}", {"default_queue_type": "quorum"})
+    settings = load(formed.environment(1), None, role="client")
+    file = base64.b64encode(json.dumps({"vhosts": [{"name": VHOST, "metadata": metadata}]}).encode()).decode()
+
+    remote = Remote(settings, formed.environment(1), [])
+    assert remote.evaluate(settings.node, settings.cookie, ctl._IMPORT % file, PATIENCE_SECONDS) == ""
+
+    assert home.api("GET", f"vhosts/{VHOST}")["metadata"]["default_queue_type"] == kept

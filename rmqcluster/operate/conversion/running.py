@@ -10,6 +10,7 @@ from functools import partial
 from rmqcluster.broker.definitions.conversion import ConversionPlan
 from rmqcluster.broker.node.conversion_steps import MOVER_NAME, ConversionSteps
 from rmqcluster.broker.node.remote import Remote
+from rmqcluster.commands import CONVERT
 from rmqcluster.control import guards, members
 from rmqcluster.control.request import refuse
 from rmqcluster.core.model import StoreView
@@ -50,7 +51,8 @@ def unfinished(session: Session) -> list[tuple[str, str]]:
     rows = administrator(session).rows("/api/global-parameters")
     try:
         journals = [row["value"] for row in rows if row["name"] == JOURNAL]
-        return [(queue["vhost"], queue["name"]) for journal in journals for queue in journal["queues"]]
+        queues = [(queue["vhost"], queue["name"]) for journal in journals for queue in journal["queues"]]
+        return queues or [(vhost, "(its default queue type)") for journal in journals for vhost in journal["defaults"]]
     except (KeyError, TypeError) as error:
         raise BrokerUnavailable(f"the global parameter {JOURNAL} is not the journal of a conversion") from error
 
@@ -74,6 +76,8 @@ def carry_out(session: Session, plan: ConversionPlan, say: Callable[[str], None]
     except BaseException as error:
         outcome = "refused" if isinstance(error, OperationRefused) else "failed"
         record.end(outcome, str(error) if isinstance(error, RmqclusterError) else "its command was interrupted")
+        if not isinstance(error, RmqclusterError):
+            say(f"interrupted: clients may be kept out until the conversion is finished with: {CONVERT}")
         raise
     converted = tuple(f"{queue.vhost} {queue.name}" for queue in result.queues)
     record.end("done", f"converted {listed(converted) or 'no queue'}")
