@@ -5,6 +5,7 @@ A site has `home` (a `LivedIn`), `addresses()`, `run(*words)`, `running(*words)`
 """
 
 import re
+from concurrent.futures import ThreadPoolExecutor
 
 import lived_in
 from ordinary_clients import BACKLOG, OrdinaryClients
@@ -56,10 +57,11 @@ def survives_kills(site):
         holder = queues(site)[BACKLOG]["node"]
         for step in STEPS[:3]:
             kill_at(site, step, *CONVERT)
-        with site.running(*CONVERT) as (command, output):
-            await_line(command, output, STEPS[2])
-            site.kill_member(holder)
+        with ThreadPoolExecutor() as pool, site.running(*CONVERT) as (command, output):
+            await_line(command, output, STEPS[1])
+            restart = pool.submit(site.kill_member, holder)
             await_line(command, output, STEPS[3])
+        restart.result()
         for step in STEPS[4:]:
             kill_at(site, step, *CONVERT)
         site.run(*CONVERT)

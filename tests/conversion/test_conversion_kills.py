@@ -22,7 +22,7 @@ HALT = """
 {module, _} = code:ensure_loaded(%(module)s),
 Tracer = spawn(fun() -> Wait = fun Again() -> receive Call ->
     Text = iolist_to_binary(io_lib:format("~0p", [Call])),
-    case re:run(Text, "%(pattern)s") of nomatch -> Again(); _ -> erlang:halt(1, [{flush, false}]) end end end, 
+    case re:run(Text, "%(pattern)s") of nomatch -> Again(); _ -> erlang:halt(1, [{flush, false}]) end end end,
     Wait() end),
 erlang:trace_pattern({%(module)s, %(function)s, '_'}, true, [{meta, Tracer}]), base64:encode(<<"null">>)."""
 

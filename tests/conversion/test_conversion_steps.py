@@ -152,7 +152,7 @@ def test_a_queue_that_takes_nothing_back_does_not_lock_clients_out(fault, least,
             super().move(source, target, progress)
 
     brokers = Refusing()
-    with pytest.raises(CommandFailed, match="Clients are let in. Messages of work wait in helper queues"):
+    with pytest.raises(CommandFailed, match="Messages of work wait in helper queues"):
         brokers.convert()
 
     assert (brokers.wave, brokers.journal, brokers.queues[helper_name("work")]) == (None, ["work"], [1, 2, 3])
@@ -162,7 +162,7 @@ def test_a_queue_that_takes_nothing_back_does_not_lock_clients_out(fault, least,
 def test_refused_arguments_leave_nothing_behind():
     brokers = Brokers({2: OperationRefused("invalid arg")})
 
-    with pytest.raises(CommandFailed, match="invalid arg. Clients are let in, and all messages are in their queues"):
+    with pytest.raises(CommandFailed, match=r"invalid arg\. Clients are let in, and all messages are in their queues"):
         brokers.convert()
 
     assert (brokers.queues, brokers.journal, brokers.fences) == (BACKLOGS, [], 0)

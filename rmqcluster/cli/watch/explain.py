@@ -10,6 +10,7 @@ from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.commands import from_member
 from rmqcluster.core.hosts import own_address
 from rmqcluster.core.model import Announcement, StoreView
+from rmqcluster.core.operations import KINDS
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.operate.status_sources import ADDRESSES_MAX, NoAnswer, fetch, read_status
 from rmqcluster.rules.tables import render_tables
@@ -71,7 +72,7 @@ def _operation(view: StoreView | None) -> dict[str, object] | None:
     return {
         "kind": found.kind.value,
         "subject": found.subject,
-        "executor": found.executor or (view.lease.node if view.lease else None),
+        "executor": found.executor or (view.lease.node if view.lease and not KINDS[found.kind].by_subject else None),
         "by": shown(found.by, 200),
         "since": found.since,
         "seconds_left": round(view.operation_left_seconds, 1),

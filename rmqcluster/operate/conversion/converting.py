@@ -96,7 +96,9 @@ class VhostConversion:
             if state.in_helper and not state.is_old:
                 self._move(mover, state, is_back=True)
         if busy := tuple(state.name for state in states if state.is_old):
-            raise CommandFailed(printable(f"messages have reached {listed(busy)} in spite of the fence"))
+            raise CommandFailed(
+                printable(f"RabbitMQ has not deleted {listed(busy)}: not empty, or on a member that starts")
+            )
 
     def _move(self, mover: Mover, state: QueueState, *, is_back: bool) -> None:
         name, helper = state.name, helper_name(state.name)
