@@ -70,6 +70,7 @@ give_up(_, VHost) ->
     Open = [Entry || Entry <- entries(VHost), exists(helper(Entry))],
     exclusively(fun() -> in_parallel(fun rmqcluster_queues:mend/1, Open) end),
     everywhere(lift, []),
+    everywhere(lift, []),  % a gate may just have passed the fence on to a member that boots
     Kept = [Entry || {Entry, false} <- lists:zip(Open, in_parallel(fun rmqcluster_queues:retire_helper/1, Open))],
     Kept =:= [] andalso unshield_helpers(VHost),
     #{<<"queues">> := Entries, <<"defaults">> := Defaults} = Journal = journal(),

@@ -55,13 +55,17 @@ guard(#{vhost := VHost, wave := Wave} = Fence, Holders, Until) ->
             now_ms() > Until andalso exit(shutdown),
             guard(Fence, Holders, Until);
         {nodeup, Node} ->  % some seconds before it opens its ports
-            aside(fun() -> install(Node), proc_lib:spawn(Node, rmqcluster_fence, gate, [Fence]) end),
+            spawn_link(fun() -> catch pass_on(Fence, Node) end),
             guard(Fence, Holders, Until);
         {nodedown, _} ->
             Mend = fun() -> exclusively(fun() -> [mend(Entry) || Entry <- Wave, exists(helper(Entry))] end) end,
             aside(fun() -> await(fun() -> has_majority() andalso is_list(catch Mend()) end, "", []) end),
             guard(Fence, Holders, Until)
     end.
+
+pass_on(Fence, Node) ->
+    install(Node),
+    proc_lib:spawn(Node, rmqcluster_fence, gate, [Fence]).
 
 %% Closes all connections once, and again and again those of protocols without channels.
 sweep(#{vhost := VHost, mover := Mover}) ->

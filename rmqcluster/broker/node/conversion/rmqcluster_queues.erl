@@ -61,13 +61,18 @@ is_users(<<>>) -> false;
 is_users(<<"rmqcluster.mover.", _/binary>>) -> false;
 is_users(_) -> true.
 
-%% A member that dies while it declares or deletes a quorum queue leaves a record without processes.
+%% A member that dies while it declares or deletes a quorum queue leaves a record without processes, or processes that
+%% wait for their first election.
 start_replicas(Q) ->
-    [begin
-        erpc:call(Node, rabbit_quorum_queue, recover, [amqqueue:get_vhost(Q), [Q]], 20000),
-        catch ra:trigger_election({Name, Node})
-    end || {Name, _} <- [amqqueue:get_pid(Q)], Node <- replicas(Q), lists:member(Node, [node() | nodes()]),
-        erpc:call(Node, rabbit, is_running, [], 10000), erpc:call(Node, erlang, whereis, [Name], 10000) =:= undefined].
+    Call = fun(Node, Module, Function, Arguments) -> erpc:call(Node, Module, Function, Arguments, 20000) end,
+    Servers = [{Name, Node} || {Name, _} <- [amqqueue:get_pid(Q)], Node <- replicas(Q),
+        lists:member(Node, [node() | nodes()]), Call(Node, rabbit, is_running, [])],
+    [Call(Node, rabbit_quorum_queue, recover, [amqqueue:get_vhost(Q), [Q]])
+        || {Name, Node} <- Servers, Call(Node, erlang, whereis, [Name]) =:= undefined],
+    IsFollower = fun({Name, Node}) ->
+        [follower] =:= [element(2, Row) || Row <- Call(Node, ets, lookup, [ra_state, Name])]
+    end,
+    Servers =/= [] andalso lists:all(IsFollower, Servers) andalso (catch ra:trigger_election(hd(Servers), 2000)).
 
 retire_helper(Entry) ->
     [Helper] = lookup(helper(Entry)),
