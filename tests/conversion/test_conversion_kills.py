@@ -130,7 +130,7 @@ def test_a_dead_commands_fence_stays_only_while_messages_are_aside(site):
             rig.await_line(command, output, "left: moving .* back")
         site.demo.flush_redis()
         wait_until(lambda: "rmqcluster --demo convert" in site.status(), PATIENCE_SECONDS, "the advice")
-        site.run("pause", "a test")
+        site.run("pause")
         confirmed = len(clients.ledger.confirmed[FLOWS[0].name])
         site.kill_member(site.demo.state.node(2).name)
         wait_until(lambda: "helper queues hold" in site.status(), PATIENCE_SECONDS, "the reason")
