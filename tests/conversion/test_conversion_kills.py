@@ -22,7 +22,7 @@ HALT = """
 {module, _} = code:ensure_loaded(%(module)s),
 Tracer = spawn(fun() -> Wait = fun Again() -> receive Call ->
     Text = iolist_to_binary(io_lib:format("~0p", [Call])),
-    case re:run(Text, "%(pattern)s") of nomatch -> Again(); _ -> erlang:halt(1, [{flush, false}]) end end end, 
+    case re:run(Text, "%(pattern)s") of nomatch -> Again(); _ -> erlang:halt(1, [{flush, false}]) end end end,
     Wait() end),
 erlang:trace_pattern({%(module)s, %(function)s, '_'}, true, [{meta, Tracer}]), base64:encode(<<"null">>)."""
 
@@ -58,7 +58,7 @@ class DemoSite:
         return output()
 
     def await_healthy(self):
-        wait_until(lambda: self.demo.json("--demo", "status")["verdict"] == "HEALTHY", rig.SECONDS, "health")
+        wait_until(lambda: self.demo.json("--demo", "status")["verdict"] == "healthy", rig.SECONDS, "health")
 
     def evaluate(self, name, expression):
         settings = load(state.client_environment(self.demo.directory), None, role="client")
@@ -130,7 +130,7 @@ def test_a_dead_commands_fence_stays_only_while_messages_are_aside(site):
             rig.await_line(command, output, "left: moving .* back")
         site.demo.flush_redis()
         wait_until(lambda: "rmqcluster --demo convert" in site.status(), PATIENCE_SECONDS, "the advice")
-        site.run("pause", "a test")
+        site.run("pause")
         confirmed = len(clients.ledger.confirmed[FLOWS[0].name])
         site.kill_member(site.demo.state.node(2).name)
         wait_until(lambda: "helper queues hold" in site.status(), PATIENCE_SECONDS, "the reason")
