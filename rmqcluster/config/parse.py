@@ -141,6 +141,14 @@ def vhost(text: str) -> str:
     return text
 
 
+def vhosts(text: str) -> tuple[str, ...]:
+    """Names of virtual hosts, separated by commas; `all` stands alone, and `none` is no name."""
+    names = sorted({name.strip() for name in text.split(",")})
+    if "" in names or (len(names) > 1 and {"all", "none"}.intersection(names)):
+        raise ValueError("names of virtual hosts separated by commas, or all, or none")
+    return tuple(vhost(name) for name in names if name != "none")
+
+
 def host(text: str) -> str:
     if not HOST.fullmatch(text) and not is_ip_address(text):
         raise ValueError("a host name or an IP address")

@@ -174,6 +174,7 @@ class Settings:
     advertised_stream_port: int | None = None
     tls: TlsSettings = field(default_factory=TlsSettings)
     other_cookies: tuple[Secret, ...] = ()  # of a rotation, for a command that runs beside no member's volume
+    quorum_vhosts: tuple[str, ...] = ()  # names, or "all"
 
     @property
     def host(self) -> str:

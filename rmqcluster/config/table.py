@@ -103,6 +103,8 @@ DEFINITIONS = _paths.shown("RMQCLUSTER_DEFINITIONS", "/etc/rabbitmq/definitions.
 """topology that is provisioned into the committed cluster"""
 VHOST = _general.shown("RMQCLUSTER_VHOST", "/fog", parse.vhost, services=MEMBERS + SCHEDULERS + WORKERS)
 """the virtual host of the shipped topology and of tasks; for clients, where an address has none"""
+QUORUM_VHOSTS = _general.shown("RMQCLUSTER_QUORUM_VHOSTS", None, parse.vhosts, services=MEMBERS)
+"""virtual hosts whose durable queues become quorum queues, also the existing ones: comma-separated names, or all"""
 TASKS = _node.shown("RMQCLUSTER_TASKS", "false", parse.boolean, services=MEMBERS)
 """provision the exchanges and queues of tasks even if the definitions file lacks them"""
 ADVERTISED_HOST = _node.shown("RMQCLUSTER_ADVERTISED_HOST", None, parse.host)
