@@ -7,7 +7,7 @@ is_on = $(filter 1 y yes true on,$(shell tr A-Z a-z <<<'$(1)'))
 ASKED := $(if $(call is_on,$(YES)),--yes)
 OF_DEMO := $(if $(NODES),--nodes '$(NODES)')
 CHANGED := $(if $(filter demo,$(TARGET)),$(RMQCLUSTER) demo,$(SWARM))
-UP := $(CHANGED) up $(if $(filter demo,$(TARGET)),$(OF_DEMO))
+UP := $(CHANGED) up $(if $(filter demo,$(TARGET)),$(OF_DEMO))$(if $(call is_on,$(REMOVE_LEFTOVERS)), --remove-leftovers)
 SITE := NO_MKDOCS_2_WARNING=1 $(PYTHON) -m mkdocs build --strict
 SEEDS ?= 1000
 export RABBITMQ ?= auto
@@ -46,7 +46,7 @@ build: ## build the image (RABBITMQ_BASE=, REGISTRY= pushes it); stand-ins where
 plan: client ## what up would change, in which steps, and what clients would notice (TARGET=demo)
 	@$(UP) --plan
 
-up: client ## deploy, or update the running stack, one broker after the other (SINGLE_HOST=1 PUBLISH=1; TARGET=demo)
+up: client ## deploy, or update the running stack, one broker after the other (SINGLE_HOST=1 PUBLISH=1 REMOVE_LEFTOVERS=1; TARGET=demo)
 	@$(UP) $(ASKED)
 
 scale: client ## grow or shrink to N=1|3|5|7 members (TARGET=demo)

@@ -13,6 +13,7 @@ from rmqcluster.core import evidence as e
 from rmqcluster.core import model
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import EndOperation
+from rmqcluster.core.differences import stamp_wanted
 from rmqcluster.core.founding_facts import BrokerContents, Founding
 from rmqcluster.core.generations import went_back
 from rmqcluster.core.model import BrokerPhase, BrokerState, Disk, Observation, Policy, StoreView, TablesCheck, View
@@ -80,6 +81,7 @@ class Memory:
     hopeless_since: float = 0.0
     counted_at: float = 0.0  # when the generation of the disk last rose
     provisioned_at: float = 0.0  # what was read about it earlier is out of date
+    wanted: str | None = None  # my stamp, when the cluster's record was last known
     counts: Counts = field(default_factory=dict)
     lost_at: float | None = None  # when a member was lost, until all queues are fully replicated
     recovery_seconds: Histogram = field(default_factory=lambda: Histogram(RECOVERY_SECONDS))
@@ -184,7 +186,7 @@ class Memory:
 
 
 OBSERVED = {field.name for field in fields(Observation)}
-OF_IDENTITY = tuple(field.name for field in fields(Identity) if field.name in OBSERVED)
+OF_IDENTITY = tuple(field.name for field in fields(Identity) if field.name in OBSERVED - {"wanted_stamp"})
 OF_MEMORY = tuple(field.name for field in fields(Memory) if field.name in OBSERVED - {"hopeless_since", "founding"})
 
 
@@ -215,11 +217,13 @@ def observe(
         memory.frozen_since = None  # this process stood still too, so the broker had no chance to answer
         memory.smaller_side_since = None
     memory.observed_at = now
+    broker = _with_facts(broker, answers.provisioned if facts and is_newest else None)
     o = Observation(
         now=now,
         policy=policy,
         disk=disk,
-        broker=_with_facts(broker, answers.provisioned if facts and is_newest else None),
+        broker=broker,
+        wanted_stamp=_wanted_stamp(identity, memory, broker, reading.view),
         store=reading.view,
         store_since=reading.since,
         steady_since=reading.steady_since,
@@ -244,7 +248,16 @@ def observe(
 
 def _with_facts(broker: BrokerState, found: BrokerFacts | None) -> BrokerState:
     found = found or BrokerFacts()
-    return replace(broker, stamp=found.stamp, broker_cluster_id=found.broker_cluster_id)
+    return replace(broker, stamp=found.stamp, broker_cluster_id=found.broker_cluster_id, covers=found.covers)
+
+
+def _wanted_stamp(identity: Identity, memory: Memory, broker: BrokerState, view: StoreView | None) -> str | None:
+    """Only the lease holder reads the cluster's record; the others go by its announcement."""
+    holder = view.announcements.get(view.lease.node) if view and view.lease else None
+    known = broker if broker.stamp is not None else holder
+    if identity.wanted_stamp and known and known.stamp is not None:
+        memory.wanted = stamp_wanted(identity.wanted_stamp, identity.origin, known.stamp, known.covers)
+    return memory.wanted or identity.wanted_stamp
 
 
 def _heard(answers: ProbeAnswers, reading: Reading, not_before: float, missed: Mapping[str, float]) -> dict[str, View]:

@@ -75,6 +75,7 @@ class OperationRunner:
             OperationKind.SPREAD: self._spread,
             OperationKind.RETIRE: self._retire,
             OperationKind.PRUNE: self._prune,
+            OperationKind.APPLY: self._apply,
             OperationKind.RECOVER: self._recover,
             OperationKind.JOIN: self._admit,
             OperationKind.REJOIN: self._admit,
@@ -343,6 +344,12 @@ class OperationRunner:
     def _prune(self, act: Perform, o: Observation) -> str:
         self._memory.queues = None
         return self._commands.prune()
+
+    def _apply(self, act: Perform, o: Observation) -> str:
+        try:
+            return self._commands.apply(act.operation.why)
+        finally:
+            self._memory.provisioned_at, self._memory.queues = self._clock.monotonic(), None
 
     def _grow_for_join(self, act: Perform, o: Observation) -> str:
         self._memory.queues = None

@@ -151,6 +151,10 @@ class Commands(Protocol):
 
     def provision(self, cluster_id: str) -> None: ...
 
+    def apply(self, request: str) -> str:
+        """Apply the definitions that were handed over under this name; returns a summary."""
+        ...
+
     def prune(self) -> str:
         """Remove what was provisioned and is no longer configured, except queues with messages; returns a summary."""
         ...

@@ -1,8 +1,9 @@
 """What `up`, `restart` and `scale` share on every platform: show the plan, ask for consent, follow the rollout."""
 
 import functools
+import sys
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 import click
@@ -10,6 +11,7 @@ import click
 from rmqcluster.cli.session import echo_json
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.errors import ExitCode, OperationRefused, WrongArgument
+from rmqcluster.rollout.definitions import with_correction
 from rmqcluster.rollout.loop import Rollout
 from rmqcluster.rollout.model import SIZES, Consent, Platform, RolloutPlan
 from rmqcluster.rollout.text import plan_text, refusal_text
@@ -23,6 +25,8 @@ class PlanOptions:
     as_json: bool = False
     yes: bool = False
     agreed: tuple[Consent, ...] = ()  # consent that typing the command gives
+    offers_correction: bool = False  # of drift: only `up` does, so that --yes for another change leaves it alone
+    remove_leftovers: bool = False
 
 
 def plan_options(function: F) -> F:
@@ -38,6 +42,19 @@ def plan_options(function: F) -> F:
     decorated = click.option("--json", "as_json", is_flag=True, help="The plan as JSON.")(decorated)
     plan = click.option("--plan", "only_plan", is_flag=True, help="Show what would happen, and change nothing.")
     return plan(decorated)  # type: ignore[no-any-return]
+
+
+def up_options(function: F) -> F:
+    """`plan_options`, and what `up` may do about definitions that differ."""
+
+    @functools.wraps(function)
+    def with_options(*args: Any, options: PlanOptions, remove_leftovers: bool, **more: Any) -> Any:
+        return function(
+            *args, options=replace(options, offers_correction=True, remove_leftovers=remove_leftovers), **more
+        )
+
+    words = "Also remove what has left the definitions, except vhosts and what is in use."
+    return plan_options(click.option("--remove-leftovers", is_flag=True, help=words)(with_options))  # type: ignore[return-value]
 
 
 def rotation_options(function: F) -> F:
@@ -58,18 +75,23 @@ def show(plan: RolloutPlan, options: PlanOptions, *, unchanged: str, where: str 
     if options.as_json:
         echo_json({"target": where, **plan.as_json()})
         return int(ExitCode.DEGRADED if plan.refusals else ExitCode.OK)
-    nothing = "" if plan.steps or plan.refusals else unchanged
+    has_drift = plan.definitions is not None and any(row["cause"] == "drift" for row in plan.definitions.rows)
+    nothing = "" if plan.steps or plan.refusals or has_drift else unchanged
     say("\n".join(filter(None, (where, plan_text(plan), nothing))))
     if plan.refusals:
         raise OperationRefused(refusal_text(plan))
     return int(ExitCode.OK)
 
 
-def agree(plan: RolloutPlan, options: PlanOptions) -> None:
-    """Ask if a step needs consent. Raises click.Abort for anything but yes."""
+def agree(plan: RolloutPlan, options: PlanOptions) -> RolloutPlan:
+    """Ask if a step needs consent, and raise click.Abort for anything but yes. Drift stays without a yes of its own."""
     reasons = dict.fromkeys(str(step.consent) for step in plan.steps if step.consent not in (None, *options.agreed))
     if reasons and not options.yes:
         click.confirm(f"This needs your consent ({'; '.join(reasons)}; --yes or YES=1 gives it). Continue?", abort=True)
+    is_offered = options.offers_correction and plan.definitions is not None and plan.definitions.can_correct
+    if is_offered and (options.yes or (sys.stdin.isatty() and click.confirm("Correct the drift?"))):
+        return with_correction(plan)
+    return plan
 
 
 def follow(platform: Platform, plan: RolloutPlan, command: str, what: str, *, yes: bool = False) -> None:

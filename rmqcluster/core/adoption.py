@@ -46,4 +46,4 @@ def unconverted(o: Observation) -> frozenset[str]:
 def as_found(report: QueueReport) -> QueueReport:
     """Before consent no queue is missing, and each has as many replicas as it should."""
     queues = tuple(replace(one, declared_target=len(one.members)) for one in report.queues)
-    return replace(report, queues=queues, absent=(), leftovers=())
+    return replace(report, queues=queues, absent=(), leftovers=(), drift=(), needs_provisioning=False)

@@ -110,6 +110,8 @@ class Announcement:
     missed: frozenset[str] | None = None  # of its marker: whom its data may have outlived; None unknown
     wanted: str | None = None  # stamp of what this member is configured to provision
     stamp: str | None = None  # stamp of what its broker carries; "" when there is none; None unknown
+    origin: str = ""  # of its settings and definitions file (`core/differences.py`); empty from older releases
+    covers: tuple[str, ...] = ()  # the origins that `stamp` stands for
     drained: bool = False  # in maintenance: no client, no leader
     notes: tuple[QueueNote, ...] = ()  # of the lease holder: the results of its last queue inspection
     findings: tuple[Blocker, ...] = ()  # of the lease holder: why each wiped member is not replaced yet
@@ -232,6 +234,7 @@ class BrokerState:
     version: str | None = None
     stamp: str | None = None  # provisioning stamp found in the broker; "" when there is none; None unknown
     broker_cluster_id: str | None = None  # RabbitMQ's own id of the cluster
+    covers: tuple[str, ...] = ()  # the origins that `stamp` stands for
     was_ready: bool = False  # this boot was up before: what starts again now has stopped its application
     waits_for: str = ""  # what a starting broker says it waits for
 

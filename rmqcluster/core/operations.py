@@ -31,6 +31,7 @@ class OperationKind(StrEnum):
     GROW = "grow"
     REBALANCE = "rebalance"
     PRUNE = "prune"  # what was provisioned and is no longer configured
+    APPLY = "apply"  # definitions that a command has handed to the brokers; `why` identifies them
     STOP = "stop"
     DRAIN = "drain"
     REVIVE = "revive"
@@ -106,6 +107,7 @@ KINDS = {
     OperationKind.GROW: Kind(By.MONITOR, "replicas are added", GROW_SECONDS),
     OperationKind.REBALANCE: Kind(By.MONITOR, "queue leaders are rebalanced"),
     OperationKind.PRUNE: Kind(By.MONITOR, "what is no longer configured is removed"),
+    OperationKind.APPLY: Kind(By.MONITOR, "definitions are applied", GROW_SECONDS),
     OperationKind.STOP: Kind(By.SUBJECT, "a member stops", 12.0),
     OperationKind.DRAIN: Kind(By.SERVING, "a member goes into maintenance"),
     OperationKind.REVIVE: Kind(By.SERVING, "a member comes back from maintenance"),

@@ -46,6 +46,7 @@ class Identity:
     http: str | None = None
     predecessor: str | None = None
     wanted_stamp: str | None = None
+    origin: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +100,7 @@ class BrokerFacts:
     view: View | None = None
     stamp: str | None = None  # provisioning stamp in the broker, "" when there is none
     broker_cluster_id: str | None = None
+    covers: tuple[str, ...] = ()
 
 
 def event_for(action: LoggedAction, node: str) -> Event:

@@ -50,6 +50,12 @@ class NoteKind(StrEnum):
     SINGLE_REPLICA = "single_replica", "harmless"
     LEFTOVERS = "leftovers", "harmless"
     DEAD_LETTERS = "dead_letters", "harmless"
+    DRIFT = "drift", "harmless"
+    OTHER_LEFTOVERS = "other_leftovers", "harmless"  # those that `provision --prune` does not remove
+
+
+# Announced in a field of their own: releases up to 3e90991c take a note that they do not know for a fault.
+LATER_NOTES = frozenset({NoteKind.DRIFT, NoteKind.OTHER_LEFTOVERS})
 
 
 class Code(StrEnum):

@@ -63,13 +63,15 @@ def up(
     with_tasks: bool = False,
     choice: str | None = None,
     mode: TlsMode = TlsMode.OFF,
+    quorum_vhosts: str = "",
 ) -> DemoState:
     """Form a new demo; returns when all members are there. Raises NotRunning naming what did not come up.
 
     `choice` is that of `rabbitmq.choose`; None means the installed one. An existing demo is changed by a rollout.
     """
     owner, scripts = layout.find_owner(), rabbitmq.choose(choice or rabbitmq.SYSTEM, say)
-    demo = setups.pinned(create(link, size or DEFAULT_SIZE, owner, {}, scripts), owner)
+    demo = create(link, size or DEFAULT_SIZE, owner, {}, scripts)
+    demo = setups.pinned(replace(demo, quorum_vhosts=quorum_vhosts), owner)
     demo = tls.from_the_start(demo, mode, owner)
     say(f"a new demo of {demo.size} nodes in {demo.directory}, with {scripts}")
     demo = start_missing(demo, owner, say)

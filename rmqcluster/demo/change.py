@@ -39,6 +39,8 @@ class DemoRequest:
     secrets: Mapping[str, bytes] = field(default_factory=dict, repr=False)
     tls: TlsMode | None = None  # the goal, which may be two changes away
     renew: bool = False
+    quorum_vhosts: str | None = None  # "" for none
+    remove_leftovers: bool = False
 
 
 def first_plan(request: DemoRequest) -> RolloutPlan:
@@ -63,11 +65,14 @@ def planned(
     new_secrets = rotation.pending(demo) | dict(request.secrets)
     files, mode = setups.wanted_files(demo), tls.next_mode(demo, request.tls)
     wanted = WantedDemo(request.size or demo.size, scripts, files, with_tasks, new_secrets, mode, request.renew)
+    wanted = replace(
+        wanted, quorum_vhosts=demo.quorum_vhosts if request.quorum_vhosts is None else request.quorum_vhosts
+    )
     checks = checked(demo, wanted)
     if say and not checks.refusals:
         demo = made_whole(demo, wanted, layout.find_owner(), say)
     target = platform_for(demo, wanted)
-    plan = with_consent(Observer(target).plan(), demo, wanted)
+    plan = with_consent(Observer(target, remove_leftovers=request.remove_leftovers).plan(), demo, wanted)
     plan = replace(plan, refusals=checks.refusals + plan.refusals, warnings=checks.warnings + plan.warnings)
     return target, replace(plan, afterwards=(*plan.afterwards, *tls.remaining(request.tls, mode)))
 

@@ -3,7 +3,7 @@
 import secrets
 import signal
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cache
@@ -14,16 +14,17 @@ from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import TlsMode
+from rmqcluster.config.table import QUORUM_VHOSTS
 from rmqcluster.core.disk import Disk
 from rmqcluster.demo import acts, layout, node, proc, rabbitmq, rotation, services, setups, state, tasks, tls, watch
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import SECRET_SUFFIX, DemoState, NodeState, Setup, TlsUse
 from rmqcluster.demo.tcp_ports import free_ports
-from rmqcluster.errors import NotRunning, PlatformUnavailable, RmqclusterError
+from rmqcluster.errors import ExitCode, NotRunning, PlatformUnavailable, RmqclusterError
 from rmqcluster.process import programs
 from rmqcluster.process.programs import Completed
 from rmqcluster.rollout.files import file_differences, permitted_features
-from rmqcluster.rollout.model import COOKIE, SIZES, Companion, Credential, Deployment, Intent, Seat
+from rmqcluster.rollout.model import COOKIE, SILENCE_SECONDS, SIZES, Companion, Credential, Deployment, Intent, Seat
 from rmqcluster.rollout.results import check_switched
 from rmqcluster.rollout.rotation import CERTIFICATES, CREDENTIALS, POSTGRES_PASS, REDIS_PASS, end_rotation
 from rmqcluster.rollout.tls import together
@@ -45,6 +46,7 @@ class WantedDemo:
     secrets: Mapping[str, bytes] = field(default_factory=dict, repr=False)  # new values, by file name
     tls: TlsMode = TlsMode.OFF
     renew: bool = False  # the certificates
+    quorum_vhosts: str = ""
 
 
 class DemoPlatform:
@@ -77,6 +79,7 @@ class DemoPlatform:
                 tasks_stopped=not wanted.tasks and bool(demo.tasks),
                 tasks_size=demo.tasks_size or len(demo.nodes),
                 tls=wanted.tls,
+                quorum_vhosts=wanted.quorum_vhosts,
             )
             if wanted.tls is not TlsMode.OFF:
                 demo = tls.issue(demo, self._owner, renew=wanted.renew)
@@ -103,6 +106,7 @@ class DemoPlatform:
             companions=self._companions(wanted) if wanted else (),
             intent=Intent.from_text(self.demo.intent),
             permitted=permitted_features(conf),
+            can_define=wanted is not None,
         )
 
     def invoke(self, arguments: Sequence[str], seconds: float) -> Completed:
@@ -110,6 +114,16 @@ class DemoPlatform:
             return self._survey(arguments[1:])
         environment = {layout.DIRECTORY_VARIABLE: str(self.demo.directory)}
         return run(("--demo", *arguments), environment, self.demo.directory, seconds)
+
+    def define(self, arguments: Sequence[str], say: Say) -> Completed:
+        assert self._wanted is not None
+        content, vhosts = self._wanted.files[setups.DEFINITIONS], self._wanted.quorum_vhosts or "none"
+        argv, environment = _command(("--demo", "provision", "--file=-", f"--quorum-vhosts={vhosts}", *arguments))
+        environment[layout.DIRECTORY_VARIABLE] = str(self.demo.directory)
+        said = programs.follow(argv, SILENCE_SECONDS, say, env=environment, cwd=self.demo.directory, content=content)
+        if said.code == ExitCode.OK and "--yes" in arguments:
+            self._keep(replace(self.demo, applied=setups.digest(content)))
+        return said
 
     def remember(self, intent: Intent) -> None:
         """A member's way back is fixed as its change begins: a second attempt must not make the first one that."""
@@ -200,6 +214,7 @@ class DemoPlatform:
         if wanted:
             size = wanted.size if one.number <= wanted.size else setup.size
             setup = Setup(setup.revision, size, str(wanted.scripts.directory), wanted.scripts.series, tls=self._tls)
+            setup = replace(setup, quorum_vhosts=wanted.quorum_vhosts)
         files = wanted.files if wanted else setups.files_of(self.demo, one)
         own = {name: self.demo.secret_file(name, one) for name in state.SECRETS}
         kept = {name: path.read_bytes() for name, path in own.items() if path.suffix == SECRET_SUFFIX}
@@ -252,6 +267,7 @@ class DemoPlatform:
             version=None if setup.unknown else self._scripts(setup).version,
             size=setup.size,
             differences=tuple(self._differences(one, setup, self._wanted)) if self._wanted else (),
+            definitions=tuple(self._other_definitions(one, setup, self._wanted)) if self._wanted else (),
             secrets=(*rotation.changing(self.demo, one, self._secrets), *([CERTIFICATES] if is_renewed else [])),
             together=self._together(one),
             failure="" if runs else watch.with_log(self.demo, number, watch.EXITED, self._started[number]),
@@ -264,9 +280,16 @@ class DemoPlatform:
         if used != wanted.scripts.directory:
             found.append(f"installation: {used.parent} -> {wanted.scripts.directory.parent}")
         for name, content in setups.files_of(self.demo, one).items():
-            if content != wanted.files[name]:
+            if content != wanted.files[name] and name != setups.DEFINITIONS:
                 found += file_differences(name, content, wanted.files[name])
         return found + [f"secret {name}: changed" for name in rotation.changing(self.demo, one, self._secrets)]
+
+    def _other_definitions(self, one: NodeState, setup: Setup, wanted: WantedDemo) -> Iterator[str]:
+        before, now = setups.files_of(self.demo, one)[setups.DEFINITIONS], wanted.files[setups.DEFINITIONS]
+        if before != now:
+            yield from file_differences(setups.DEFINITIONS, before, now)
+        if setup.quorum_vhosts != wanted.quorum_vhosts:
+            yield f"{QUORUM_VHOSTS.name}: {setup.quorum_vhosts or 'not set'} -> {wanted.quorum_vhosts or 'not set'}"
 
     def _credentials(self, seats: Sequence[Seat]) -> tuple[Credential, ...]:
         due = {
@@ -314,9 +337,13 @@ def disk_of(demo: DemoState, one: NodeState) -> Disk | None:
 
 def run(arguments: Sequence[str], environment: Mapping[str, str], directory: Path, seconds: float) -> Completed:
     """A command of this rmqcluster, with none of the machine's settings. Raises PlatformUnavailable."""
-    own = {"PATH": services.SYSTEM_PATH, "LANG": "C.UTF-8", "PYTHONPATH": str(Path(rmqcluster.__file__).parent.parent)}
-    argv = [sys.executable, "-m", "rmqcluster", *arguments]
+    argv, own = _command(arguments)
     done = programs.run(argv, seconds, env=own | dict(environment), cwd=directory)
     if done.timed_out:
         raise PlatformUnavailable(f"rmqcluster {' '.join(arguments)} did not end within {seconds:g} s")
     return done
+
+
+def _command(arguments: Sequence[str]) -> tuple[list[str], dict[str, str]]:
+    own = {"PATH": services.SYSTEM_PATH, "LANG": "C.UTF-8", "PYTHONPATH": str(Path(rmqcluster.__file__).parent.parent)}
+    return [sys.executable, "-m", "rmqcluster", *arguments], own

@@ -1,5 +1,6 @@
 """Each member's own copies of the files that the user edits, so that an edit reaches it only by a rollout."""
 
+import hashlib
 import shutil
 from collections.abc import Mapping
 from contextlib import suppress
@@ -13,7 +14,8 @@ from rmqcluster.demo.state import DemoState, NodeState, Setup
 from rmqcluster.errors import ConfigurationError
 
 PLUGINS, DEFAULT_PLUGINS = "enabled_plugins", "[rabbitmq_management].\n"
-NAMES = ("rabbitmq.conf", "definitions.json", PLUGINS)
+DEFINITIONS = "definitions.json"
+NAMES = ("rabbitmq.conf", DEFINITIONS, PLUGINS)
 WRITTEN_AT_START = "rabbitmq-env.conf"  # in a member's directory, by every release
 FIRST = "first"
 
@@ -41,9 +43,14 @@ def files_of(demo: DemoState, node: NodeState) -> dict[str, bytes | None]:
 
 
 def edited(demo: DemoState, node: NodeState) -> list[str]:
-    """The user's files that differ from this member's."""
+    """The user's files that differ from this member's, but for definitions that the cluster has."""
     users = files_of(demo, replace(node, setup=None))
-    return [name for name, content in files_of(demo, node).items() if content != users[name]]
+    applied = DEFINITIONS if digest(users[DEFINITIONS] or b"") == demo.applied else None
+    return [name for name, content in files_of(demo, node).items() if content != users[name] and name != applied]
+
+
+def digest(content: bytes) -> str:
+    return hashlib.sha256(content).hexdigest()[:16]
 
 
 def of_node(demo: DemoState, node: NodeState) -> Setup:
@@ -52,7 +59,9 @@ def of_node(demo: DemoState, node: NodeState) -> Setup:
         return node.setup
     started = _changed_at(demo.node_directory(node.number) / WRITTEN_AT_START)
     unknown = tuple(name for name in NAMES if node.is_up and _changed_at(demo.directory / name) > started)
-    return Setup(FIRST, demo.size, demo.rabbitmq_directory, demo.rabbitmq_series, unknown)
+    return Setup(
+        FIRST, demo.size, demo.rabbitmq_directory, demo.rabbitmq_series, unknown, quorum_vhosts=demo.quorum_vhosts
+    )
 
 
 def pinned(demo: DemoState, owner: Owner) -> DemoState:

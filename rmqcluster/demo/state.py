@@ -48,6 +48,7 @@ class Setup:
     rabbitmq_series: str | None
     unknown: tuple[str, ...] = ()  # files that were edited between its start and the copy
     tls: TlsUse = TlsUse()
+    quorum_vhosts: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,6 +136,8 @@ class DemoState:
     tasks_tls: TlsUse = TlsUse()
     app: DemoApp | None = None
     worker_settings: Mapping[str, str] = field(default_factory=dict)  # with which the workers were started
+    quorum_vhosts: str = ""  # the wanted RMQCLUSTER_QUORUM_VHOSTS
+    applied: str = ""  # a hash of the definitions.json that was last applied without a restart
 
     @property
     def tls_in_use(self) -> TlsMode:
@@ -247,7 +250,9 @@ def tls_environment(state: DemoState, node: NodeState, mode: TlsMode) -> dict[st
 
 def common_environment(state: DemoState, node: NodeState | None = None) -> dict[str, str]:
     """The settings that members and clients share."""
+    quorum_vhosts = (node.setup if node and node.setup else state).quorum_vhosts
     return {
+        **({"RMQCLUSTER_QUORUM_VHOSTS": quorum_vhosts} if quorum_vhosts else {}),
         "REDIS_HOST": HOST,
         "REDIS_PORT": str(state.redis.port),
         "REDIS_PASS_FILE": str(state.secret_file("redis", node)),
@@ -279,7 +284,7 @@ def _parse(record: Any) -> DemoState:
     tasks = {name: _part(ServiceState, one, "process") for name, one in record.get("tasks", {}).items()}
     directory, settings = Path(record["directory"]), record["settings"]
     rabbitmq = record.get("rabbitmq_directory"), record.get("rabbitmq_series")
-    plain = "intent", "tasks_stopped", "tasks_size", "redis_tls_port", "worker_settings"
+    plain = "intent", "tasks_stopped", "tasks_size", "redis_tls_port", "worker_settings", "quorum_vhosts", "applied"
     later = {name: record[name] for name in plain if name in record}
     if app := record.get("app"):
         later["app"] = DemoApp(tuple(app["modules"]), app["revision"], app["source"], app["secrets"], app["packages"])
@@ -295,6 +300,7 @@ def _node(record: dict[str, Any]) -> NodeState:
 
 
 def _setup(record: dict[str, Any]) -> Setup:
+    record = {"quorum_vhosts": "", **record}
     known = {field.name: record[field.name] for field in fields(Setup) if field.name != "tls"}
     return Setup(**known | {"unknown": tuple(record["unknown"]), "tls": _tls_use(record.get("tls"))})
 

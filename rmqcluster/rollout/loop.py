@@ -13,10 +13,11 @@ from rmqcluster.errors import ExitCode, NotRunning, OperationRefused, PlatformUn
 from rmqcluster.retry import Retry, changes
 from rmqcluster.rollout import moves, planner, upgrade
 from rmqcluster.rollout.background import repeating
-from rmqcluster.rollout.model import Observed, Platform, RolloutPlan, Step, StepKind
-from rmqcluster.rollout.moves import Await, Deploy, Failing, Install, Invoke, NextMove, Remember, Undeploy
+from rmqcluster.rollout.model import DefinitionsPlan, Observed, Platform, RolloutPlan, Step, StepKind
+from rmqcluster.rollout.moves import Await, Define, Deploy, Failing, Install, Invoke, NextMove, Remember, Undeploy
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.results import last_words, refusal_code
+from rmqcluster.rollout.text import definitions_text
 
 WAIT_SECONDS = 600.0  # for one move; long enough for replicas with a backlog to catch up
 COMMAND_SECONDS = 3600.0  # moving replicas copies their data
@@ -60,7 +61,7 @@ class Rollout:
     ) -> None:
         self._platform, self._plan, self._command, self._say = platform, plan, command, say
         self._timer = timer or Timer()
-        self._observer = Observer(platform)
+        self._observer = Observer(platform, plan.definitions)
         self._tell = changes(lambda words: say(f"  {words}"))
         self._done: list[NextMove] = []
         self._deployments = Counter[str]()
@@ -117,6 +118,9 @@ class Rollout:
             raise OperationRefused(
                 f"the next step ({step.words}: {step.consent}) was not in the plan. Type again: {self._command}"
             )
+        if step.kind is StepKind.DEFINE and found.definitions and found.definitions is not self._plan.definitions:
+            self._plan = replace(self._plan, definitions=found.definitions)  # it was not known when the plan was shown
+            self._say(definitions_text(found.definitions))
         last = self._begun[-1] if self._begun else None
         if last and set(step.names) <= set(last.names) and step.kind in (last.kind, StepKind.CATCH_UP):
             return
@@ -145,6 +149,8 @@ class Rollout:
             case Install(credential):
                 self._platform.install(credential)
                 return ""
+            case Define(arguments) if refusal := self._define(arguments):
+                return refusal
             case Invoke(arguments) if refusal := self._invoke(arguments):
                 return refusal
         if move in self._done:  # no progress, so the deadline keeps running
@@ -177,6 +183,20 @@ class Rollout:
         if command == "retire" and (refusals := self._observer.retire_refusals(arguments[1:-1], unknown=False)):
             raise OperationRefused("\n".join([*refusals, f"Then type again: {self._command}"]))
         return f"{command}: {words}"
+
+    def _define(self, arguments: tuple[str, ...]) -> str:
+        """Why it has to be tried again; "" if it is done. Raises OperationRefused."""
+        with repeating(NOTE_SECONDS, lambda: self._observer.survey(*self._note)):
+            said = self._platform.define(arguments, self._tell)
+        if said.code in (ExitCode.TRY_AGAIN, ExitCode.UNREACHABLE):
+            return f"provision has to wait: {last_words(said)}"
+        if said.code != ExitCode.OK:
+            raise OperationRefused(
+                f"the definitions are not applied: {last_words(said)}\nFix it, then type: {self._command}"
+            )
+        self._tell(last_words(said))
+        self._observer.definitions = DefinitionsPlan()
+        return ""
 
     def _bear(self, failing: Failing) -> str:
         """Raises NotRunning once the failure is certain, or has lasted."""

@@ -9,8 +9,10 @@ from typing import Protocol
 from rmqcluster.process.programs import Completed
 from rmqcluster.rollout.survey import Survey
 from rmqcluster.strict_json import parse_json
+from rmqcluster.text import Say
 
 SIZES = (1, 3, 5, 7)
+SILENCE_SECONDS = 3600.0  # of a command that reports its progress
 COOKIE = "RABBITMQ_ERLANG_COOKIE"
 
 
@@ -33,6 +35,7 @@ class Seat:
     failure: str = ""  # why the platform cannot keep it running
     secrets: tuple[str, ...] = ()  # those among its differences that get another value
     together: str = ""  # why it cannot talk to members with the wanted description, so that all restart at once
+    definitions: tuple[str, ...] = ()  # how those that it was started with differ; not among its `differences`
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,6 +109,7 @@ class Deployment:
     permitted: frozenset[str] = frozenset()  # deprecated features that the wanted configuration allows
     credentials: tuple[Credential, ...] = ()  # that this command has not installed yet
     fingerprints: Mapping[str, str] = field(default_factory=dict)  # of the wanted secrets, where they can be edited
+    can_define: bool = False  # the wanted definitions are at hand, for `Platform.define`
 
     def seat(self, name: str) -> Seat:
         return next(one for one in self.seats if one.name == name)
@@ -121,10 +125,26 @@ class FeatureFacts:
 
 
 @dataclass(frozen=True, slots=True)
+class DefinitionsPlan:
+    """The wanted definitions against the brokers'. `conversion` and `correction` are lines of a conversion's plan."""
+
+    rows: tuple[Mapping[str, str], ...] = ()  # action, cause, section, name and text of each that differs
+    is_due: bool = False
+    conversion: tuple[str, ...] = ()  # that edits ask for
+    removes: bool = False  # leftovers
+    can_correct: bool = False  # drift
+    correction: tuple[str, ...] = ()  # the conversion that includes the drift
+    corrects: bool = False  # the operator has agreed to that
+    refusals: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class Observed:
     deployment: Deployment
     survey: Survey
     features: FeatureFacts = field(default_factory=FeatureFacts)  # read only for an upgrade
+    definitions: DefinitionsPlan | None = None  # None until the cluster has compared them
 
 
 class StepKind(StrEnum):
@@ -139,6 +159,7 @@ class StepKind(StrEnum):
     RETIRE = "retire"
     REMOVE = "remove"
     SPREAD = "spread"
+    DEFINE = "apply-definitions"
 
 
 class Consent(Enum):
@@ -149,6 +170,8 @@ class Consent(Enum):
     SHRINKS = auto()
     DOWNGRADE = auto()
     NEW_SECRET = auto()
+    CONVERSION = auto()
+    REMOVAL = auto()
 
     def __str__(self) -> str:
         return CONSENT_WORDS[self]
@@ -160,6 +183,8 @@ CONSENT_WORDS = {
     Consent.SHRINKS: "shrinks the cluster",
     Consent.DOWNGRADE: "a downgrade",
     Consent.NEW_SECRET: "replaces a secret",
+    Consent.CONVERSION: "converts queues",
+    Consent.REMOVAL: "removes leftovers",
 }
 
 
@@ -181,6 +206,7 @@ class RolloutPlan:
     afterwards: tuple[str, ...] = ()
     refusals: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
+    definitions: DefinitionsPlan | None = None
 
     def as_json(self) -> dict[str, object]:
         plan = replace(self, steps=(), effects=(), afterwards=()) if self.refusals else self
@@ -194,6 +220,9 @@ class Platform(Protocol):
 
     def invoke(self, arguments: Sequence[str], seconds: float) -> Completed:
         """Run a command of rmqcluster with the cluster's settings and the wanted size."""
+
+    def define(self, arguments: Sequence[str], say: Say) -> Completed:
+        """Run `provision` on the wanted definitions, for as long as it reports progress. `say` gets that."""
 
     def remember(self, intent: Intent) -> None:
         """Keep it, so that `observe` returns it from now on, on any machine."""

@@ -6,7 +6,7 @@ Each move either changes what is observed or can be repeated, so a rollout may b
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from rmqcluster.rollout import rotation
+from rmqcluster.rollout import definitions, rotation
 from rmqcluster.rollout.model import COOKIE, Consent, Intent, Observed, Seat, Step, StepKind, Underway
 
 
@@ -55,7 +55,12 @@ class Install:
     credential: str
 
 
-NextMove = Await | Failing | Remember | Deploy | Undeploy | Invoke | Install
+@dataclass(frozen=True, slots=True)
+class Define:
+    arguments: tuple[str, ...]  # of `provision`
+
+
+NextMove = Await | Failing | Remember | Deploy | Undeploy | Invoke | Install | Define
 SPREAD = Invoke(("rebalance", "--replicas", "--yes"))
 ENABLE_FLAGS = Invoke(("finalize", "--keep-mnesia", "--yes"))
 
@@ -162,6 +167,12 @@ def _spread(o: Observed, _step: Step, done: list[NextMove]) -> NextMove:
     return _not_whole(o) or SPREAD
 
 
+def _define(o: Observed, _step: Step, _done: list[NextMove]) -> NextMove:
+    if o.definitions is None:
+        return _failing(o) or Await(o.survey.lacking or "the cluster is not provisioned yet")
+    return Await(o.survey.operation) if o.survey.operation else Define(definitions.arguments(o.definitions))
+
+
 _MOVES: Mapping[StepKind, Callable[[Observed, Step, list[NextMove]], NextMove]] = {
     StepKind.DEPLOY: _deploy,
     StepKind.REPAIR: _repair,
@@ -174,6 +185,7 @@ _MOVES: Mapping[StepKind, Callable[[Observed, Step, list[NextMove]], NextMove]] 
     StepKind.RETIRE: _retire,
     StepKind.REMOVE: _remove,
     StepKind.SPREAD: _spread,
+    StepKind.DEFINE: _define,
 }
 
 

@@ -2,27 +2,28 @@
 
 No step is recorded as done: it is done when it no longer follows from the observation. Several changes at once come in
 this order: what members depend on, their new secrets, members that are down, feature flags, restarts, the
-size, everything else.
+size, the definitions, everything else.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 
-from rmqcluster.rollout import rotation, upgrade
-from rmqcluster.rollout.model import Companion, Consent, Observed, RolloutPlan, Seat, Step, StepKind
+from rmqcluster.rollout import definitions, rotation, upgrade
+from rmqcluster.rollout.model import Companion, Consent, DefinitionsPlan, Observed, RolloutPlan, Seat, Step, StepKind
 
 REDUNDANT = 3  # members, so that a majority serves without one of them
 
 
 def plan(o: Observed) -> RolloutPlan:
-    found = steps(o)
+    found, of_definitions = steps(o), o.definitions or DefinitionsPlan()
     return RolloutPlan(
-        differences=tuple(_differences(o)),
+        differences=(*_differences(o), *definitions.differences(o)),
         steps=found,
-        effects=tuple(_effects(found)),
-        afterwards=upgrade.afterwards(o),
-        refusals=(*upgrade.refusals(o), *rotation.refusals(o)),
-        warnings=upgrade.warnings(o),
+        effects=(*_effects(found), *of_definitions.conversion),
+        afterwards=(*upgrade.afterwards(o), *definitions.advice(of_definitions)),
+        refusals=(*upgrade.refusals(o), *rotation.refusals(o), *of_definitions.refusals),
+        warnings=(*upgrade.warnings(o), *of_definitions.warnings),
+        definitions=o.definitions,
     )
 
 
@@ -54,6 +55,7 @@ def steps(o: Observed) -> tuple[Step, ...]:
         _step(StepKind.RETIRE, leaving, "move all replicas off {}, which leave the cluster", Consent.SHRINKS),
         _step(StepKind.REMOVE, [*leaving, *surplus], "remove {}; volumes stay"),
         _spread(o, added),
+        definitions.step(o),
         *_installs(o, early=False),
         _step(StepKind.DEPLOY, late, "deploy {}"),
         _step(StepKind.REMOVE, [one for one in companions if not one.wanted], "remove {}; volumes stay"),

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 from rmqcluster.commands import BUILD, BUILD_UP
 from rmqcluster.errors import ExitCode, PlatformUnavailable
-from rmqcluster.rollout import planner, survey, upgrade
-from rmqcluster.rollout.model import COOKIE, FeatureFacts, Observed, Platform, RolloutPlan, StepKind
+from rmqcluster.rollout import definitions, planner, survey, upgrade
+from rmqcluster.rollout.model import COOKIE, DefinitionsPlan, FeatureFacts, Observed, Platform, RolloutPlan, StepKind
 from rmqcluster.rollout.results import document, last_words
 from rmqcluster.rollout.survey import Survey
 
@@ -15,10 +15,12 @@ OLD_IMAGE = "the image has an older rmqcluster, which cannot {}. Type:  {}"
 
 
 class Observer:
-    """Feature flags are read once, as only the rollout itself changes them."""
+    """Feature flags and definitions are read once, as only the rollout itself changes them."""
 
-    def __init__(self, platform: Platform) -> None:
-        self._platform = platform
+    def __init__(
+        self, platform: Platform, known: DefinitionsPlan | None = None, *, remove_leftovers: bool = False
+    ) -> None:
+        self._platform, self.definitions, self._remove_leftovers = platform, known, remove_leftovers
         self._features: FeatureFacts | None = None
         self._is_old = False
 
@@ -27,10 +29,12 @@ class Observer:
         deployment = self._platform.observe()
         if not any(one.deployed for one in deployment.seats):
             return Observed(deployment, survey.unanswered("no member is deployed"))
-        found = Observed(deployment, self.survey(*note))
+        found = definitions.settled(Observed(deployment, self.survey(*note)))
+        if self.definitions is None and deployment.can_define and found.survey.takes_definitions:
+            self.definitions = self._compare_definitions(found)
         if upgrade.is_hop(found) and (self._features is None or self._features.pending is None):
             self._features = self._read_features()
-        return replace(found, features=self._features or FeatureFacts())
+        return replace(found, features=self._features or FeatureFacts(), definitions=self.definitions)
 
     def forget_features(self) -> None:
         self._features = None
@@ -79,6 +83,18 @@ class Observer:
             return survey.unanswered(str(error))
         except (KeyError, TypeError, AttributeError):
             return survey.unanswered(f"the cluster cannot be asked: {last_words(said)}")
+
+    def _compare_definitions(self, found: Observed) -> DefinitionsPlan | None:
+        """None if it is to be asked again. Where it fails, the step is due if the members have other files."""
+        options = (*definitions.PLAN, *(["--remove-leftovers"] if self._remove_leftovers else []))
+        said = self._platform.define(options, lambda _: None)
+        if said.code == ExitCode.TRY_AGAIN:
+            return None
+        try:
+            return definitions.from_json(document(said))
+        except (KeyError, TypeError):
+            is_due = any(one.definitions for one in found.deployment.seats)
+            return DefinitionsPlan(is_due=is_due, warnings=(f"the definitions were not compared: {last_words(said)}",))
 
     def _read_features(self) -> FeatureFacts:
         found = document(self._platform.invoke(("finalize", "--plan", "--json"), ANSWER_SECONDS))

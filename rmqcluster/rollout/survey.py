@@ -40,6 +40,7 @@ class Survey:
     unsettled: str = ""  # why the cluster is not healthy at its configured size
     provisioned: bool | None = None  # do the brokers have the accounts that all members are configured with?
     adopting: bool = False
+    takes_definitions: bool | None = False  # without a restart; None: not known yet
 
     def member(self, node: str) -> SurveyedMember:
         return self.members.get(node) or SurveyedMember(serves=None if self.listed is None else False)
@@ -49,7 +50,7 @@ class Survey:
 
 
 def unanswered(why: str) -> Survey:
-    return Survey(lacking=why, unsettled=why)
+    return Survey(lacking=why, unsettled=why, takes_definitions=None)
 
 
 def survey_of(sources: Sources) -> Survey:
@@ -63,7 +64,15 @@ def survey_of(sources: Sources) -> Survey:
         unsettled=_unsettled(status),
         provisioned=_is_provisioned(sources),
         adopting=is_pending(sources.store.announcements.values() if sources.store else ()),
+        takes_definitions=_takes_definitions(sources),
     )
+
+
+def _takes_definitions(sources: Sources) -> bool | None:
+    announced = sources.store.announcements.values() if sources.store else ()
+    if is_pending(announced) or not all(one.origin for one in announced):
+        return False
+    return any(one.covers for one in announced) or None
 
 
 def _is_blank(sources: Sources) -> bool:
@@ -117,7 +126,7 @@ def from_json(document: Mapping[str, Any]) -> Survey:
     members = {node: SurveyedMember(*(row[name] for name in SurveyedMember.__slots__)) for node, row in rows.items()}
     listed = None if document["listed"] is None else tuple(document["listed"])
     words = (document[name] for name in ("master", "operation", "lacking", "unsettled"))
-    later = {name: document[name] for name in ("provisioned", "adopting") if name in document}
+    later = {name: document[name] for name in ("provisioned", "adopting", "takes_definitions") if name in document}
     return replace(_of_older_image(Survey(members, listed, *words)), **later)
 
 

@@ -1,6 +1,7 @@
 """A plan as the operator reads it. Pure."""
 
-from rmqcluster.rollout.model import RolloutPlan
+from rmqcluster.rollout import definitions
+from rmqcluster.rollout.model import DefinitionsPlan, RolloutPlan
 from rmqcluster.text import printable
 
 LINES_MAX = 40
@@ -19,6 +20,12 @@ def plan_text(plan: RolloutPlan) -> str:
     doing = [] if plan.refusals else [*steps, *plan.effects, *plan.afterwards]
     parts = (differences, doing, [f"warning: {line}" for line in plan.warnings])
     return "\n\n".join("\n".join(lines) for lines in parts if lines)
+
+
+def definitions_text(plan: DefinitionsPlan) -> str:
+    """The same for the definitions alone."""
+    rows, advice = tuple(row["text"] for row in plan.rows), tuple(definitions.advice(plan))
+    return plan_text(RolloutPlan(rows, effects=plan.conversion, afterwards=advice, warnings=plan.warnings))
 
 
 def refusal_text(plan: RolloutPlan) -> str:

@@ -61,6 +61,8 @@ def announcement(
         held=decision.held,
         wanted=o.wanted_stamp,
         stamp=o.broker.stamp,
+        origin=identity.origin,
+        covers=o.broker.covers,
         missed=missed_by(o)[o.me],
         drained=o.drained,
         notes=notes if coordinator else (),

@@ -70,12 +70,12 @@ def master_vacant(o: Observation) -> bool:
 
 
 def must_provision(o: Observation) -> bool:
-    """The broker's stamp differs from the configured one, or a provisioned queue has been deleted."""
+    """The broker's stamp differs from the configured one, or an inspection found something to bring back."""
     if o.busy is not None or o.wanted_stamp is None or o.broker.stamp is None:
         return False
     if o.provision_failed_at is not None and not o.waited(o.provision_failed_at, PROVISION_AGAIN_SECONDS):
         return False
-    deleted = o.queues is not None and bool(o.queues.absent)
+    deleted = o.queues is not None and (bool(o.queues.absent) or o.queues.needs_provisioning)
     return o.broker.stamp != o.wanted_stamp or deleted
 
 

@@ -40,7 +40,6 @@ from rmqcluster.broker.conf import operator_files, review
 from rmqcluster.broker.conf.decided_keys import sift
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.conf.env import tool_environment
-from rmqcluster.broker.definitions.desired import wanted_stamp, with_policies
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.broker.node.boot import RabbitProcess
 from rmqcluster.broker.node.ctl import Ctl
@@ -48,6 +47,7 @@ from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import Settings
+from rmqcluster.core.differences import MemberFiles, member_files
 from rmqcluster.core.records import Identity, Snapshot
 from rmqcluster.errors import ConfigurationError, ExitCode, IdentityRefused, RmqclusterError, Stopped
 from rmqcluster.process.children import Child, Children
@@ -186,10 +186,10 @@ def _run(site: Site) -> int:
     ctl = Ctl(settings, site.children, scripts, site.environment)
     api = ManagementApi(settings, by_command=ctl.broker_facts)
     operator_files.check_terms(settings, site.children, tool_environment(settings, site.environment))
-    definitions = with_policies(operator_files.check(settings, scripts), scripts.version)
+    definitions = operator_files.checked_file(settings, scripts)
     for warning in review.warnings(settings, scripts):
         site.journal.say(warning, kind="warning")
-    commands = Provisioner(settings, definitions, ctl)
+    commands = Provisioner(settings, definitions, ctl, partial(operator_files.provisioned, settings, scripts.version))
     connect = partial(store_client.connect, retries_soon=True)
     store = RedisStore(
         settings, node=settings.node, instance=site.instance, connect=connect, follow_seconds=LISTEN_SECONDS
@@ -209,7 +209,8 @@ def _run(site: Site) -> int:
         on_membership_hint=lambda: prober.wake(),
     )
     parts = Parts(store, worker, prober, site.volume, broker, commands, long_acts, site.journal, time)
-    agent = Agent(_identity(site, wanted_stamp(settings, definitions)), policy, parts)
+    agent = Agent(_identity(site, commands), policy, parts)
+    commands.members = lambda: member_files(agent.snapshot.observation) if agent.snapshot else MemberFiles()
     watcher = Watcher(store, lambda: worker.wake())
     steppers = _steppers(site, store, worker, prober, watcher)
     names = NameCheck(lambda: agent.snapshot)
@@ -255,7 +256,7 @@ def _scheduler(address: tuple[str, int] | None) -> Ask | None:
     return lambda path, seconds: ManagementClient(f"{host}:{port}", seconds=seconds).get(path)
 
 
-def _identity(site: Site, wanted_stamp: str | None) -> Identity:
+def _identity(site: Site, provisioner: Provisioner) -> Identity:
     settings, before = site.settings, site.lock.predecessor
     return Identity(
         me=settings.node,
@@ -264,7 +265,8 @@ def _identity(site: Site, wanted_stamp: str | None) -> Identity:
         management=f"{settings.host}:{management_endpoint(settings).port}",
         http=f"{settings.host}:{settings.http_port}",
         predecessor=before.instance if before else None,
-        wanted_stamp=wanted_stamp,
+        wanted_stamp=provisioner.stamp,
+        origin=provisioner.origin,
     )
 
 

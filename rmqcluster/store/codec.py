@@ -16,6 +16,7 @@ from rmqcluster.config.derived import keyed_hash
 from rmqcluster.config.settings import Secret
 from rmqcluster.core.model import Announcement, ChangeNote, Claim, Lease, NameOwner, Record
 from rmqcluster.core.operations import Operation
+from rmqcluster.core.remarks import LATER_NOTES, Blocker, QueueNote
 from rmqcluster.store.fields import REMARK_LIMIT, REMARKS_LIMIT, Malformed, Part, maybe, number, seconds
 from rmqcluster.strict_json import parse_json
 from rmqcluster.text import printable
@@ -87,7 +88,12 @@ def _mac(key: str, body: str, cookie: Secret) -> str:
 def _remarks(said: Announcement) -> dict[str, object]:
     """Each as the text that every release reads, and its kind beside it."""
     fields: dict[str, object] = {"held": said.held and str(said.held), "held_kind": said.held and said.held.kind}
-    for name, remarks in (("notes", said.notes[:REMARKS_LIMIT]), ("findings", said.findings[:REMARKS_LIMIT])):
+    notes = said.notes[:REMARKS_LIMIT]
+    lists: dict[str, Sequence[QueueNote | Blocker]] = {"findings": said.findings[:REMARKS_LIMIT]}
+    lists["notes"] = [note for note in notes if note.kind not in LATER_NOTES]
+    if later := [note for note in notes if note.kind in LATER_NOTES]:
+        lists["later_notes"] = later
+    for name, remarks in lists.items():
         fields[name] = [printable(str(remark), REMARK_LIMIT) for remark in remarks]
         fields[f"{name}_kinds"] = [remark.kind for remark in remarks]
     return fields

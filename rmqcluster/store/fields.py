@@ -113,10 +113,12 @@ def _checked(value: Any, fits: bool, what: str) -> Any:
 
 
 def _announced(held: str | None, held_kind: str | None = None, **fields: Any) -> Announcement:
-    for name, read in (("notes", older_releases.note), ("findings", older_releases.blocker)):
+    note = older_releases.note
+    for name, read in (("notes", note), ("later_notes", note), ("findings", older_releases.blocker)):
         texts = fields.get(name, ())
         kinds = fields.pop(f"{name}_kinds", [None] * len(texts))
         fields[name] = tuple(map(read, texts, _checked(kinds, len(kinds) == len(texts), "one kind a remark")))
+    fields["notes"] += fields.pop("later_notes")
     fields.setdefault("crash_loop", older_releases.is_crash_loop(fields.get("trouble", "")))
     return Announcement(held=None if held is None else older_releases.hold(held, held_kind), **fields)
 
@@ -141,11 +143,11 @@ _ANNOUNCEMENT = record(
     },
     {
         flag: "drained adopting answers crash_loop",
-        text: "trouble held_kind",
+        text: "trouble held_kind origin",
         number: "size inspected_seconds generation restart_seconds",
         each(counted): "generations",
-        _remarks: "notes findings",
-        _short: "hosts notes_kinds findings_kinds",
+        _remarks: "notes findings later_notes",
+        _short: "hosts covers notes_kinds findings_kinds later_notes_kinds",
         record(TlsState, {word: "mode", maybe(number): "certificate_days ca_days"}): "tls",
         lambda value: frozenset(_short(value)): "whole flags operations",
     },

@@ -10,7 +10,7 @@ from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.broker.conf import plugins
 from rmqcluster.broker.conf.operator_conf import ENCODING, advanced_file, needs_cleaning, read_text
 from rmqcluster.broker.definitions import reading as definitions
-from rmqcluster.broker.definitions.desired import with_own_vhosts
+from rmqcluster.broker.definitions.desired import with_own_vhosts, with_policies
 from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.broker.definitions.task_topology import with_tasks
 from rmqcluster.broker.version import Scripts
@@ -32,13 +32,27 @@ halt()."""
 
 def check(settings: Settings, scripts: Scripts) -> Definitions | None:
     """The definitions to provision. Raises ConfigurationError with the place of anything that a broker would refuse."""
+    return completed(checked_file(settings, scripts), settings)
+
+
+def checked_file(settings: Settings, scripts: Scripts) -> Definitions | None:
+    """The same, with only what the file holds."""
     plugins.check(settings, scripts)
-    file = settings.paths.definitions
-    found = definitions.load(file, settings.vhost)
+    found = definitions.load(settings.paths.definitions, settings.vhost)
+    check_needs(settings.paths.definitions, found, settings)
+    return found
+
+
+def check_needs(file: Path, found: Definitions | None, settings: Settings) -> None:
+    """Raises ConfigurationError for a user or a plugin that the definitions need and this member lacks."""
     if found is not None:
         definitions.check_users(file, found, account_names(settings))
         definitions.check_plugins(file, found, plugins.listed(settings.paths.enabled_plugins))
-    return completed(found, settings)
+
+
+def provisioned(settings: Settings, version: str | None, found: Definitions | None) -> Definitions:
+    """All that a member with this RabbitMQ makes of a file, but for its accounts."""
+    return with_policies(completed(found, settings), version)
 
 
 def account_names(settings: Settings) -> set[str]:

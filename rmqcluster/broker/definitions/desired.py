@@ -13,7 +13,7 @@ from rmqcluster.config.derived import keyed_hash
 from rmqcluster.config.secrets import verbatim
 from rmqcluster.config.settings import Account, Rights, Secret, Settings
 
-PARAMETER = "rmqcluster"  # our global parameter: {"cluster_id", "stamp", "made": all that was ever provisioned}
+PARAMETER = "rmqcluster"  # our global parameter: "cluster_id", "stamp", "made", "covers" and "applied"
 _NOTHING = "^$"
 _EVERYTHING = ".*"
 # Permissions to configure, write and read for each kind of account. NAME is the account's name.
@@ -94,16 +94,17 @@ def _delivery_limit(version: tuple[int, ...] | None) -> dict[str, object]:
     return {"component": "operator_policy", "name": PARAMETER, "value": value}
 
 
-def document(settings: Settings, definitions: Definitions | None) -> dict[str, object]:
-    """The definitions to import: the definitions file plus our accounts and permissions, passwords hashed."""
+def document(settings: Settings, definitions: Definitions | None, *, hashed: bool = True) -> dict[str, object]:
+    """The definitions file plus our accounts and permissions. Only plain passwords can be compared with a broker's."""
     given: Definitions = definitions or {}
     ours = {MONITOR_USER, "guest", *(account.name for account in settings.accounts)}
     users = [{**row, "tags": _with_ours(row.get("tags"))} for row in given.get("users", []) if row["name"] not in ours]
     permissions = [row for row in given.get("permissions", []) if row.get("user") not in ours]
-    users += [_user(MONITOR_USER, monitor_password(settings.cookie), MONITOR_TAGS, {})]
+    own = [_user(MONITOR_USER, monitor_password(settings.cookie), MONITOR_TAGS, {})]
     for one in settings.accounts:
         limits = {} if one.rights is Rights.ADMINISTRATOR else {"max-connections": CONNECTIONS_MAX}
-        users.append(_user(one.name, one.password, (str(one.rights),), limits))
+        own.append(_user(one.name, one.password, (str(one.rights),), limits))
+    users += map(with_hash, own) if hashed else own
     permissions += _permissions(settings.accounts, definitions)
     filled: dict[str, object] = {name: rows for name, rows in given.items() if name != "global_parameters"}
     filled["global_parameters"] = [row for row in given.get("global_parameters", []) if row.get("name") != PARAMETER]
@@ -128,14 +129,19 @@ def _as_in_its_file(account: Account) -> bytes:
     return verbatim(account.password.value).encode()
 
 
+def with_hash(user: Mapping[str, object]) -> dict[str, object]:
+    """An account's row as it is imported."""
+    row = dict(user)
+    if "password" in row:
+        row |= {
+            "password_hash": password_hash(Secret(str(row.pop("password")))),
+            "hashing_algorithm": HASHING_ALGORITHM,
+        }
+    return row
+
+
 def _user(name: str, password: Secret, tags: tuple[str, ...], limits: Mapping[str, int]) -> dict[str, object]:
-    return {
-        "name": name,
-        "password_hash": password_hash(password),
-        "hashing_algorithm": HASHING_ALGORITHM,
-        "tags": [*tags, leftovers.TAG],
-        "limits": limits,
-    }
+    return {"name": name, "password": password.value, "tags": [*tags, leftovers.TAG], "limits": limits}
 
 
 def _with_ours(tags: object) -> list[str]:

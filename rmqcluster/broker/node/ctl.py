@@ -24,6 +24,7 @@ from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.broker.conf.env import tool_environment
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST
 from rmqcluster.broker.definitions import leftovers
+from rmqcluster.broker.definitions.applied import stamp_in
 from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.erlang import as_json, evaluator
 from rmqcluster.broker.replicas.commands import Replicas
@@ -168,8 +169,8 @@ class Ctl:
             view, ours = _view(answer), answer["ours"]
         except CommandFailed as error:
             raise BrokerUnavailable(str(error)) from error
-        stamp = ours.get("stamp") if isinstance(ours, Mapping) else None  # any administrator may have set it
-        return BrokerFacts(view, stamp if isinstance(stamp, str) else "", answer["broker_cluster_id"])
+        stamp, covers = stamp_in(ours)
+        return BrokerFacts(view, stamp, answer["broker_cluster_id"], covers)
 
     def strange_contents(self) -> tuple[str, ...]:
         """What no founding creates in a broker: accounts and virtual hosts other than our own, and queues."""

@@ -65,7 +65,7 @@ def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, 
         code = rollout.show(plan, options, unchanged="the demo is already running", where=where)
         if options.only_plan:
             return code
-        rollout.agree(plan, options)
+        plan = rollout.agree(plan, options)
         platform.commit()
         if plan.steps:
             with ended_in_order(), waiting_for("the members", say) as tell:

@@ -2,19 +2,21 @@
 
 import os
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import click
 
 from rmqcluster.cli.demo import app as demo_app
 from rmqcluster.cli.demo import changes as demo_rollout
-from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options, size_of
+from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options, size_of, up_options
 from rmqcluster.cli.shell import choose_shell
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.watch.status import status as cluster_status
 from rmqcluster.commands import DEMO, Command, Make
 from rmqcluster.config import parse
 from rmqcluster.config.settings import TlsMode
+from rmqcluster.config.table import QUORUM_VHOSTS
 from rmqcluster.demo import acts, layout, state, tasks, tls, upgrade, watch
 from rmqcluster.demo.change import DemoRequest
 from rmqcluster.demo.state import ADMIN_USER, HOST, DemoState, NodeState
@@ -67,8 +69,22 @@ demo.add_command(demo_app.env)
     help="Encrypt everything; both keeps the plain ports open. A running demo reaches 1 or 0 by way of both, so that "
     "takes two runs.",
 )
-@plan_options
-def up(nodes: str | None, tasks: bool | None, rabbitmq: str | None, with_tls: str | None, options: PlanOptions) -> int:
+@click.option(
+    "--quorum-vhosts",
+    envvar=QUORUM_VHOSTS.name,
+    show_envvar=True,
+    metavar="NAMES|all|none",
+    help="Virtual hosts whose durable queues become quorum queues, also the existing ones.",
+)
+@up_options
+def up(
+    nodes: str | None,
+    tasks: bool | None,
+    rabbitmq: str | None,
+    with_tls: str | None,
+    quorum_vhosts: str | None,
+    options: PlanOptions,
+) -> int:
     """Form the cluster, start its missing parts, or roll out what has changed.
 
     Edit rabbitmq.conf, definitions.json or enabled_plugins in the demo's directory, or name another size or RabbitMQ.
@@ -76,7 +92,12 @@ def up(nodes: str | None, tasks: bool | None, rabbitmq: str | None, with_tls: st
     """
     size = None if nodes is None else size_of(nodes)
     goal = tls.mode_of(with_tls) if with_tls else None
-    return _up(DemoRequest(size, rabbitmq, _tasks_variable() if tasks is None else tasks, tls=goal), options)
+    try:
+        safe = None if quorum_vhosts is None else ",".join(parse.vhosts(quorum_vhosts))
+    except ValueError as allowed:
+        raise WrongArgument(f"--quorum-vhosts: give {allowed}") from None
+    request = DemoRequest(size, rabbitmq, _tasks_variable() if tasks is None else tasks, tls=goal)
+    return _up(replace(request, quorum_vhosts=safe, remove_leftovers=options.remove_leftovers), options)
 
 
 @demo.command()
@@ -134,7 +155,15 @@ def _up(request: DemoRequest, options: PlanOptions) -> int:
         else:
             with waiting_for("all members", say) as tell:
                 mode = request.tls or TlsMode.OFF
-                acts.up(link, request.size, tell, with_tasks=bool(request.tasks), choice=request.rabbitmq, mode=mode)
+                acts.up(
+                    link,
+                    request.size,
+                    tell,
+                    with_tasks=bool(request.tasks),
+                    choice=request.rabbitmq,
+                    mode=mode,
+                    quorum_vhosts=request.quorum_vhosts or "",
+                )
         found = state.load(link)
     code = _settled_status(found)
     say("")

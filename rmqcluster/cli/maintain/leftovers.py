@@ -1,34 +1,130 @@
-"""`provision`: shows or removes what rmqcluster once provisioned and is no longer configured."""
+"""`provision`: compares the definitions with the cluster, applies them, and removes what is no longer configured."""
+
+import sys
+from dataclasses import asdict, dataclass
+from pathlib import Path
 
 import click
 
-from rmqcluster.cli.maintain.operation_commands import Mode, carry_out, nothing_to_do, operation_options
-from rmqcluster.cli.session import Session, echo_json
+from rmqcluster.broker.definitions import reading
+from rmqcluster.broker.definitions.applied import Source
+from rmqcluster.cli.maintain.operation_commands import Mode, carry_out, nothing_to_do, operation_options, say, show
+from rmqcluster.cli.session import Session, echo_json, warn
+from rmqcluster.cli.terminal import ended_in_order, waiting_for
 from rmqcluster.commands import Command
+from rmqcluster.config import files, parse
 from rmqcluster.control.request import OperationRequest
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.remarks import NoteKind
-from rmqcluster.errors import ExitCode
+from rmqcluster.demo import state
+from rmqcluster.demo.layout import default_directory
+from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError, WrongArgument
+from rmqcluster.operate.definitions import applying, planning
+from rmqcluster.operate.definitions.applying import Agreed
 from rmqcluster.operate.status_sources import read_status
+from rmqcluster.rollout.model import DefinitionsPlan
+from rmqcluster.rollout.text import definitions_text
+
+NO_LEFTOVERS = "there are no leftovers of an earlier configuration"
+
+
+@dataclass(frozen=True, slots=True)
+class Asked:
+    only_plan: bool
+    file: str | None
+    quorum_vhosts: str | None
+    edits_only: bool
+    remove_leftovers: bool
+    no_conversion: bool
 
 
 @click.command()
-@click.option("--prune", is_flag=True, help="Remove it. A queue that holds messages or has consumers stays.")
+@click.option("--plan", "only_plan", is_flag=True, help="Show each row that differs, and change nothing.")
+@click.option("--file", metavar="PATH", help="Instead of RMQCLUSTER_DEFINITIONS; - is the standard input.")
+@click.option("--quorum-vhosts", metavar="NAMES|all|none", help="Instead of RMQCLUSTER_QUORUM_VHOSTS.")
+@click.option("--edits-only", is_flag=True, help="Leave drift as it is.")
+@click.option("--remove-leftovers", is_flag=True, help="Also remove what has left the definitions, of every kind.")
+@click.option("--no-conversion", is_flag=True, help="Refuse an edit that needs a queue to be converted.")
+@click.option("--prune", is_flag=True, help="Only remove leftover accounts, permissions, and empty, unused queues.")
 @operation_options()
-def provision(session: Session, mode: Mode, prune: bool) -> int:
-    """Show accounts, permissions and queues that were provisioned once and are no longer configured.
+def provision(session: Session, mode: Mode, prune: bool, **options: object) -> int:
+    """Compare the definitions file with the cluster, and apply it if you agree. No broker is restarted.
 
-    Configured items are provisioned automatically. What an operator created by hand is never listed.
+    Lists edits, drift, and leftovers of an earlier configuration. What an operator created by hand is never listed.
     """
+    asked = Asked(**options)  # type: ignore[arg-type]
+    is_plain = asked == Asked(False, None, None, False, False, False)
+    if prune and not is_plain:
+        raise click.UsageError("--prune goes with no option of the definitions; --remove-leftovers includes it")
     view = session.store.snapshot()
-    found = [note.what for note in read_status(session).queue_notes if note.kind is NoteKind.LEFTOVERS]
-    if not found:
-        return nothing_to_do(mode, "there are no leftovers of an earlier configuration")
-    if prune:
-        follows = (*found, "They are REMOVED; queues only if they are empty and have no consumers.")
+    left = [note.what for note in read_status(session).queue_notes if note.kind is NoteKind.LEFTOVERS]
+    if prune and left:
+        follows = (*left, "They are REMOVED; queues only if they are empty and have no consumers.")
         return carry_out(session, mode, view, OperationRequest(OperationKind.PRUNE), follows)
+    if prune:
+        return nothing_to_do(mode, NO_LEFTOVERS)
+    try:
+        examined = _examine(session, asked)
+    except RmqclusterError as error:
+        if mode.yes or not is_plain:
+            raise
+        warn(f"the definitions were not compared: {error}")  # leftovers are known without a broker's tools
+        return _show(mode, left, None)
+    plan = planning.summary(examined, remove_leftovers=asked.remove_leftovers)
+    corrects = plan.can_correct and not asked.edits_only
+    can_ask = mode.yes or asked.remove_leftovers or (sys.stdin.isatty() and not mode.as_json)
+    if asked.only_plan or not (plan.refusals or plan.is_due or corrects) or not can_ask:
+        _show(mode, left, plan)
+        return int(ExitCode.DEGRADED if plan.refusals and asked.only_plan else ExitCode.OK)
+    if not mode.follow:
+        raise click.UsageError("applying definitions may take several operations, so it does not go with --no-wait")
+    if not mode.as_json:
+        warn(definitions_text(plan))
+    if plan.refusals:
+        raise OperationRefused("\n".join(["refused, and nothing was changed:", *plan.refusals]))
+    if not mode.yes:
+        if plan.is_due:
+            click.confirm("Continue?", abort=True, err=True)
+        corrects = corrects and click.confirm("Correct the drift?", abort=not plan.is_due, err=True)
+    agreed = Agreed(not asked.no_conversion, corrects, plan.removes)
+    with ended_in_order(), waiting_for("the definitions", say) as tell:
+        return show(applying.apply(session, examined, agreed, tell), mode)
+
+
+def _examine(session: Session, asked: Asked) -> planning.Examined:
+    settings = session.settings
+    path, quorum_vhosts = Path(asked.file) if asked.file else settings.paths.definitions, settings.quorum_vhosts
+    if session.demo and not asked.file:
+        path = state.load(default_directory()).directory / planning.FILE_NAME
+    try:
+        quorum_vhosts = quorum_vhosts if asked.quorum_vhosts is None else parse.vhosts(asked.quorum_vhosts)
+    except ValueError as allowed:
+        raise WrongArgument(f"--quorum-vhosts: give {allowed}") from None
+    if asked.file == "-":
+        content = files.read_stream(sys.stdin.buffer, "the standard input")
+        return planning.examine(session, planning.source_in(content, settings.vhost, quorum_vhosts))
+    if asked.file:
+        files.read_bytes(path)  # only the default one may be missing
+    examined = planning.examine(session, Source(reading.load(path, settings.vhost), quorum_vhosts))
+    if examined.is_superseded and not (asked.file or session.demo):
+        raise OperationRefused(
+            f"later definitions were applied than {path} and RMQCLUSTER_QUORUM_VHOSTS here. "
+            f"To go back to these, type:  {Command('provision')} --file {path}"
+        )
+    return examined
+
+
+def _show(mode: Mode, left: list[str], plan: DefinitionsPlan | None) -> int:
+    is_idle = plan is None or not (plan.rows or plan.is_due)
     if mode.as_json:
-        echo_json({"leftovers": found})
-    else:
-        click.echo("\n".join([*found, f"Remove them:  {Command('provision --prune')}"]))
+        idle = {} if left or not is_idle else {"operation": None, "outcome": "done", "text": NO_LEFTOVERS}
+        echo_json({**idle, "leftovers": left, "definitions": plan and asdict(plan)})
+        return int(ExitCode.OK)
+    if is_idle and not left:
+        return nothing_to_do(mode, NO_LEFTOVERS if plan is None else f"all is as defined, and {NO_LEFTOVERS}")
+    lines = [definitions_text(plan), *(f"refused: {line}" for line in plan.refusals)] if plan else []
+    lines += [*left, f"Remove them:  {Command('provision --prune')}"] if left else []
+    if plan and (plan.is_due or plan.can_correct) and not plan.refusals:
+        lines.append("To apply it, and to correct any drift, repeat the command with --yes.")
+    click.echo("\n".join(filter(None, lines)))
     return int(ExitCode.OK)

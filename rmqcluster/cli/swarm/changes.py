@@ -61,7 +61,7 @@ def check(before_build: bool) -> None:
 
 
 @swarm.command("up")
-@plan_options
+@rollout.up_options
 def up_command(options: PlanOptions) -> int:
     """Deploy the stack, or roll out what has changed, one member at a time. Run it again if it is interrupted."""
     return roll_out(options, {})
@@ -113,13 +113,13 @@ def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[]
             return rollout.show(RolloutPlan(refusals=(str(error),)), options, unchanged="", where=_where(here))
         with stack_platform(here, prepared, "" if options.only_plan else str(UP), say) as platform:
             with waiting_for("the plan", say):
-                plan = deployment.plan(prepared, platform, here)
+                plan = deployment.plan(prepared, platform, here, remove_leftovers=options.remove_leftovers)
             if plan.steps and not options.as_json:
                 plan = replace(plan, afterwards=(*plan.afterwards, *deployment.about_images(prepared, here.engine)))
             code = rollout.show(plan, options, unchanged=UP_TO_DATE, where=_where(here))
             if options.only_plan:
                 return code
-            rollout.agree(plan, options)
+            plan = rollout.agree(plan, options)
             agreed()
             group.keep_from_git()
             rollout.follow(platform, plan, str(UP), f"stack {here.stack}", yes=options.yes)

@@ -90,6 +90,9 @@ class QueueReport:
     # The stamp of the last provisioning; accounts, permissions and queues that were ever provisioned and still exist.
     provisioned: tuple[str, frozenset[tuple[str, str, str]]] = ("", frozenset())
     leftovers: tuple[str, ...] = ()  # those of them that are no longer configured
+    other_leftovers: tuple[str, ...] = ()  # of the kinds that `provision --prune` does not remove
+    drift: tuple[str, ...] = ()  # rows that are not as the definitions say, and wait for the operator
+    needs_provisioning: bool = False  # an exchange or a binding is missing, or the cluster's record is out of date
     backup_at: float | None = None  # Unix time of the last backup; None if there was none
 
 

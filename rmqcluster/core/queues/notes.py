@@ -9,7 +9,7 @@ from rmqcluster.core.remarks import NoteKind, QueueNote
 
 LEFTOVERS_SHOWN = 8  # so many fit into a remark with the command
 LIST_CHARACTERS = 180  # a note is cut at 400, and its command comes last
-BIGGEST_SHOWN = 2
+BIGGEST_SHOWN, ROWS_SHOWN = 2, 3
 PRUNE = "rmqcluster provision --prune"
 UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
 
@@ -33,6 +33,7 @@ def in_words(
         *_stuck(report),
         *_replicas(report, default),
         *_messages(report, refusing),
+        *_definitions(report),
     )
 
 
@@ -95,6 +96,22 @@ def _messages(report: QueueReport, refusing: frozenset[str]) -> Iterator[QueueNo
     if dead := [one for one in _sorted(report) if one.dead_letters and one.messages]:
         count, where = _many(sum(one.messages for one in dead), "dead letter"), _listed(one.label for one in dead)
         yield QueueNote(f"{count} in {where}", f"check in {where} why they were dead-lettered", NoteKind.DEAD_LETTERS)
+
+
+def _definitions(report: QueueReport) -> Iterator[QueueNote]:
+    if report.drift:
+        count, words = _many(len(report.drift), "difference"), _rows(report.drift)
+        do = "to see and correct them, run up again; on plain hosts: rmqcluster provision"
+        yield QueueNote(f"{count} from the definitions: {words}", do, NoteKind.DRIFT)
+    if report.other_leftovers:
+        count, words = _many(len(report.other_leftovers), "leftover"), _rows(report.other_leftovers)
+        do = "up --remove-leftovers; on plain hosts: rmqcluster provision --remove-leftovers"
+        yield QueueNote(f"{count} of earlier definitions: {words}", do, NoteKind.OTHER_LEFTOVERS)
+
+
+def _rows(rows: tuple[str, ...]) -> str:
+    shown = [row[: LIST_CHARACTERS // ROWS_SHOWN] for row in rows[:ROWS_SHOWN]]
+    return ", ".join(shown) + (f" and {len(rows) - ROWS_SHOWN} more" if len(rows) > ROWS_SHOWN else "")
 
 
 def _room(report: QueueReport, alarms: frozenset[str]) -> Iterator[QueueNote]:

@@ -6,12 +6,9 @@ from typing import Any
 
 from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.definitions.export import omits_internal_exchanges
+from rmqcluster.broker.definitions.rows import SECTIONS as SECTIONS
 
 BACKUP_PARAMETER = "rmqcluster_backup"  # {"at": Unix time, "continues": id of the cluster that was restored here}
-SECTIONS = (  # each may refer to those before it
-    *("users", "vhosts", "permissions", "global_parameters", "policies"),
-    *("exchanges", "topic_permissions", "queues", "bindings", "parameters"),
-)
 _NAMING = ("vhost", "name", "user", "exchange", "source", "destination", "destination_type")
 Row = dict[str, Any]
 QueueName = tuple[str, str]  # virtual host, name

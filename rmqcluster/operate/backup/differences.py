@@ -13,21 +13,13 @@ from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.definitions.leftovers import TAG
 from rmqcluster.broker.definitions.reading import identity
+from rmqcluster.broker.definitions.rows import SECTIONS, essence, label, tags
 from rmqcluster.broker.definitions.support import Target
-from rmqcluster.operate.backup.contents import SECTIONS, Inventory, Row
+from rmqcluster.operate.backup.contents import Inventory, Row
 from rmqcluster.operate.backup.references import Reference, all_defined, defined, is_built_in, needed
 
 _OF_THE_CLUSTER = ("cluster_name", "cluster_tags", "internal_cluster_id", "imported_definition_hash")
 _IMMUTABLE = ("queues", "exchanges")
-_COMPARED = {  # the other fields identify a row, or differ between versions of RabbitMQ
-    "permissions": ("configure", "write", "read"),
-    "topic_permissions": ("write", "read"),
-    "global_parameters": ("value",),
-    "policies": ("pattern", "apply-to", "priority", "definition"),
-    "exchanges": ("type", "auto_delete", "internal", "arguments"),
-    "parameters": ("value",),
-    "bindings": (),
-}
 _FEATURE = {"parameters": "component", "exchanges": "type"}
 
 
@@ -60,10 +52,7 @@ class Deviation:
 
     @property
     def label(self) -> str:
-        row = self.row
-        if self.section == "bindings":
-            return f"{row.get('vhost')} {row.get('source')} -> {row.get('destination')}"
-        return " ".join(str(row[key]) for key in ("vhost", "component", "user", "exchange", "name") if key in row)
+        return label(self.section, self.row)
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +82,7 @@ def needs_refused(lacking: Reference) -> str:
 
 def _differing(saved: Inventory, running: Inventory, target: Target) -> Iterator[Deviation]:
     configured = running.accounts | {MONITOR_USER}
-    configured |= {row["name"] for row in running.rows("users") if TAG in _tags(row)}
+    configured |= {row["name"] for row in running.rows("users") if TAG in tags(row)}
     made = running.parameter(PARAMETER).get("made")
     provisioned = {one[1] for one in made if isinstance(one, list) and one[1:]} if isinstance(made, list) else set()
     for section in SECTIONS:
@@ -175,7 +164,7 @@ def _restorable(saved: Inventory, section: str) -> Iterator[Row]:
     for row in saved.rows(section):
         name = str(row.get("name"))
         if section == "users":  # unless the settings define it, it is the operator's from now on
-            yield {**row, "tags": sorted(_tags(row) - {TAG})}
+            yield {**row, "tags": sorted(tags(row) - {TAG})}
         elif section == "queues":
             yield from [_typed(row, saved)] if row.get("durable") else []
         elif section == "bindings" and row.get("destination_type") == "queue":
@@ -194,21 +183,8 @@ def _typed(row: Row, of: Inventory) -> Row:
     return {**row, "arguments": {"x-queue-type": known.kind, **(row.get("arguments") or {})}} if known else row
 
 
-def _essence(section: str, row: Row, of: Inventory) -> list[Any]:
-    if section == "users":
-        return [row.get("password_hash"), _tags(row) - {TAG}, row.get("limits") or None]
-    if section == "vhosts":
-        about = {**(row.get("metadata") or {}), **row}
-        kind = about.get("default_queue_type")
-        return [about.get("description") or None, _tags(about), None if kind in ("undefined", "classic") else kind]
-    if section == "queues":
-        return [bool(row.get("auto_delete")), _typed(row, of).get("arguments") or None]
-    return [row.get(key) or None for key in _COMPARED[section]]
-
-
-def _tags(row: Row) -> set[str]:
-    tags = row.get("tags") or ""
-    return {str(tag) for tag in (tags if isinstance(tags, list) else str(tags).split(",")) if tag}
+def _essence(section: str, row: Row, of: Inventory) -> dict[str, Any]:
+    return essence(section, _typed(row, of) if section == "queues" else row)
 
 
 @dataclass(frozen=True, slots=True)

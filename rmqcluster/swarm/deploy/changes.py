@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from rmqcluster.config.table import QUORUM_VHOSTS
 from rmqcluster.rollout.files import file_differences
 from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES
 from rmqcluster.rollout.tls import TlsStage
@@ -12,7 +13,7 @@ from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.compose.stack_label import NOT_SET, ServiceChange, shown
 from rmqcluster.swarm.deploy.up import Prepared
-from rmqcluster.swarm.facts import Service
+from rmqcluster.swarm.facts import MEMBERS, Service
 from rmqcluster.swarm.project.tls_stages import STAGE_LABEL
 from rmqcluster.swarm.project.worker_wiring import KEY_PREFIX
 
@@ -28,12 +29,22 @@ _OF_TLS = {"tls_ca": AUTHORITY, "tls_broker_cert": CERTIFICATES, "tls_broker_key
 UNKNOWN = "was deployed by other means, so what differs is unknown"
 
 
-def differences(prepared: Prepared, service: Service, content: Callable[[str], bytes | None]) -> tuple[str, ...]:
-    """The size apart, which the planner compares itself. `content` reads a config of Swarm by its name."""
+def differences(
+    prepared: Prepared, service: Service, content: Callable[[str], bytes | None], *, of_definitions: bool = False
+) -> tuple[str, ...]:
+    """The size apart, which the planner compares itself. `content` reads a config of Swarm by its name.
+
+    Those of a member's definitions, which need no restart, are asked for separately.
+    """
     stack, directory = prepared.largest, prepared.project.directory
     label = service.labels.get(stack_file.RENDERED_LABEL)
     changed = stack_file.differences(stack_file.described(stack, service.name), label, prepared.secret_values)
-    lines = (line for change in _without_wiring(changed or ()) for line in _words(change, stack, directory, content))
+    handed = prepared.definitions if service.name in MEMBERS else None
+    keys = {f"environment.{QUORUM_VHOSTS.name}", *(f"names.{key}" for key in handed.configs)} if handed else set()
+    chosen = [change for change in _without_wiring(changed or ()) if (change.key in keys) == of_definitions]
+    lines = (line for change in chosen for line in _words(change, stack, directory, content))
+    if of_definitions:
+        return tuple(lines)
     found = [UNKNOWN] if changed is None else lines
     is_stopped = service.replicas == 0 and stack_file.expected_tasks(stack["services"][service.name])
     return tuple(dict.fromkeys([*(["was scaled to zero"] if is_stopped else []), *found]))

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from rmqcluster.commands import UP
 from rmqcluster.errors import CommandFailed, OperationRefused
-from rmqcluster.rollout.model import RolloutPlan
+from rmqcluster.rollout.model import RolloutPlan, StepKind
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.rotation import end_rotation
 from rmqcluster.swarm.deploy import drain, refusals, tls, validation
@@ -43,14 +43,14 @@ def stack_platform(here: Inside, prepared: Prepared | None, command: str, say: S
         yield platform
 
 
-def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside) -> RolloutPlan:
-    """Changes nothing. The files are validated if a member would be started with them."""
+def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside, *, remove_leftovers: bool = False) -> RolloutPlan:
+    """Changes nothing. The files are validated if a member would be started with them, or get them."""
     engine, project = inside.engine, prepared.project
     services = engine.services(project.stack)
     refused = tuple(refusals.refusals(prepared, services, inside))
-    found = Observer(platform).plan()
+    found = Observer(platform, remove_leftovers=remove_leftovers).plan()
     checked = validation.Validated()
-    if any(name in MEMBERS for step in found.steps for name in step.names):
+    if any(step.kind is StepKind.DEFINE or set(step.names) & set(MEMBERS) for step in found.steps):
         checked = validation.validate(engine, prepared.stack, project.directory)
     unbuilt = image_changes.unbuilt(prepared.member_image, prepared.given.variables)
     return replace(

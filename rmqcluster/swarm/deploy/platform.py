@@ -11,8 +11,9 @@ from typing import Any
 from rmqcluster.commands import UP
 from rmqcluster.core.hosts import MEMBERS_VARIABLE
 from rmqcluster.errors import OperationRefused
+from rmqcluster.process import programs
 from rmqcluster.process.programs import Completed
-from rmqcluster.rollout.model import COOKIE, Companion, Credential, Deployment, Intent, Seat
+from rmqcluster.rollout.model import COOKIE, SILENCE_SECONDS, Companion, Credential, Deployment, Intent, Seat
 from rmqcluster.rollout.results import check_switched
 from rmqcluster.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS_PASS
 from rmqcluster.strict_json import parse_json
@@ -56,7 +57,7 @@ class SwarmPlatform:
         self._ignored: dict[str, set[str]] = {}  # tasks, by service
         self._versions: dict[str, str | None] = {}  # by image
         self._old_tasks: dict[str, str] = {}
-        self._had_members = False
+        self._had_members = self._is_probe_outdated = False
         self._installed: dict[str, str] = {}  # credential -> the task of its server, where a restart loses it
         self._content = cache(partial(specs.config_content, engine))
         self._last_version = cache(partial(image_facts.last_version, engine, stack, prepared.stack if prepared else {}))
@@ -89,18 +90,20 @@ class SwarmPlatform:
             permitted=prepared.permitted if prepared else frozenset(),
             intent=intent,
             fingerprints=self._fingerprints,
+            can_define=prepared is not None and prepared.definitions is not None,
         )
 
     def invoke(self, arguments: Sequence[str], seconds: float) -> Completed:
-        if "--yes" in arguments:
-            self.guard()
-        services = self._engine.services(self._stack)
-        source = next((services[name] for name in MEMBERS if name in services), None)
-        if source is None:
-            raise Missing(f"no member of stack {self._stack} is deployed. Type:  {UP}")
-        cookies = sorted(name for name in self._engine.secrets(self._stack) if containers.COOKIE_KEY in name)
-        borrowed = _container(source).get("Secrets"), cookies, tls_stages.stage_of(source)
-        return self.probe.invoke((source.name, str(borrowed)), arguments, seconds)
+        return self.probe.invoke(self._source(arguments), arguments, seconds)
+
+    def define(self, arguments: Sequence[str], say: Say) -> Completed:
+        handed = self._prepared.definitions if self._prepared else None
+        assert handed is not None
+        if self._is_probe_outdated:  # the definitions depend on the members' settings
+            self._is_probe_outdated = False
+            self.probe.renew()
+        words = ("provision", "--file=-", f"--quorum-vhosts={handed.quorum_vhosts}", *arguments)
+        return self.probe.follow(self._source(arguments), words, handed.content, say)
 
     def remember(self, intent: Intent) -> None:
         self.guard()
@@ -129,6 +132,7 @@ class SwarmPlatform:
             if old and now.template == old.template and not (name in gone and now.constraints != old.constraints):
                 engine.force(now)
         self.deployed.update(names)
+        self._is_probe_outdated |= MEMBERS[0] in names and MEMBERS[0] in before
         self.await_companions([name for name in names if name in EARLY])
 
     def install(self, credential: str) -> None:
@@ -162,6 +166,18 @@ class SwarmPlatform:
         """Until they run, as far as they are meant to keep running. Raises NotRunning."""
         lasting = [name for name in names if name not in MEMBERS and stack_file.expected_tasks(self._wanted[name])]
         await_running(self._engine, self._stack, lasting, RUN_SECONDS, self._say, self._old_tasks)
+
+    def _source(self, arguments: Sequence[str]) -> tuple[str, str]:
+        """For the probe that is to run a command."""
+        if "--yes" in arguments:
+            self.guard()
+        services = self._engine.services(self._stack)
+        source = next((services[name] for name in MEMBERS if name in services), None)
+        if source is None:
+            raise Missing(f"no member of stack {self._stack} is deployed. Type:  {UP}")
+        cookies = sorted(name for name in self._engine.secrets(self._stack) if containers.COOKIE_KEY in name)
+        borrowed = _container(source).get("Secrets"), cookies, tls_stages.stage_of(source)
+        return source.name, str(borrowed)
 
     def _deploy(self, prepared: Prepared, names: Sequence[str]) -> None:
         """These alone: a broker that was changed by hand would otherwise be restarted out of turn."""
@@ -215,6 +231,7 @@ class SwarmPlatform:
             version=self._version(service),
             size=int(size) if size.isdecimal() else DEFAULT_SIZE,
             differences=self._differences(service),
+            definitions=self._differences(service, of_definitions=True),
             secrets=self._secrets(service),
             progress=_progress(tasks, hosts),
             failure=self._failure(service, tasks, hosts),
@@ -230,10 +247,10 @@ class SwarmPlatform:
             self._versions[service.image] = facts.rabbitmq_version if facts else None
         return self._versions[service.image]
 
-    def _differences(self, service: Service) -> tuple[str, ...]:
+    def _differences(self, service: Service, *, of_definitions: bool = False) -> tuple[str, ...]:
         if self._prepared is None:
             return ()
-        return changes.differences(self._prepared, service, self._content)
+        return changes.differences(self._prepared, service, self._content, of_definitions=of_definitions)
 
     def _ignore_tasks(self, name: str, service: Service | None) -> None:
         """Before it gets another description, of which the present tasks say nothing."""
@@ -324,6 +341,15 @@ class Probe(ExitStack):
     def invoke(self, source: tuple[str, str], arguments: Sequence[str], seconds: float) -> Completed:
         """`source`: the member whose settings it has, and the names of that member's secrets."""
         return containers.run(self._engine, self._running(source), ["rmqcluster", *arguments], seconds)
+
+    def follow(self, source: tuple[str, str], arguments: Sequence[str], content: bytes, say: Say) -> Completed:
+        """With `content` as its input, and its progress told as it comes."""
+        argv = [self._engine.program(), "exec", "-i", self._running(source), "rmqcluster", *arguments]
+        return programs.follow(argv, SILENCE_SECONDS, say, env=self._engine.program_environment(), content=content)
+
+    def renew(self) -> None:
+        """The next command gets a new container."""
+        self._source = ("", "")
 
     def _running(self, source: tuple[str, str]) -> str:
         with self._in_turn:

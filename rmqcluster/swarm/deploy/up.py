@@ -27,6 +27,15 @@ PORT_SECONDS = 1.0  # until a silent port counts as free
 NOFILE, NOFILE_WANTED = "BROKER_NOFILE", 65536
 
 
+@dataclass(frozen=True, slots=True)
+class HandedDefinitions:
+    """What a running cluster can take without a restart."""
+
+    content: bytes = field(repr=False)
+    quorum_vhosts: str
+    configs: frozenset[str]  # the keys under which the stack declares the file
+
+
 @dataclass(frozen=True)
 class Prepared:
     """A project with what depends on this Swarm: images by digest or id, limits."""
@@ -54,6 +63,18 @@ class Prepared:
         """The deprecated features that the members' configuration allows."""
         file = self.project.members_file(self.stack, table.CONFIG_FILE)
         return permitted_features(read_bytes(file)) if file else frozenset()
+
+    @cached_property
+    def definitions(self) -> HandedDefinitions | None:
+        """None unless all members have the same, from a file here."""
+        services = {name: self.stack["services"][name] for name in stack_file.brokers(self.stack)}
+        paths = {self.project.members_file(self.stack, table.DEFINITIONS, name) for name in services}
+        settings = {str(one["environment"].get(table.QUORUM_VHOSTS.name) or "none") for one in services.values()}
+        if len(paths) != 1 or len(settings) != 1 or (path := paths.pop()) is None:
+            return None
+        declared = self.stack["configs"].items()
+        keys = [key for key, one in declared if one.get("file") and self.project.directory / one["file"] == path]
+        return HandedDefinitions(read_bytes(path), settings.pop(), frozenset(keys))
 
     def deployable(self, stack: stack_file.Stack) -> stack_file.Stack:
         """With the labels by which the next deployment tells what differs."""

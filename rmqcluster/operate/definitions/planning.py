@@ -1,0 +1,156 @@
+"""What applying a definitions file would do. It reads a broker with this machine's RabbitMQ tools, and changes nothing."""
+
+import os
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+from rmqcluster.broker.admin.provision import Compared, compared, read_live
+from rmqcluster.broker.conf import operator_files
+from rmqcluster.broker.definitions import applied, reading
+from rmqcluster.broker.definitions.applied import Source
+from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference
+from rmqcluster.broker.definitions.conversion import CLASSIC, TYPE, ConversionPlan, Row, WantedQueue
+from rmqcluster.broker.definitions.translation_policies import PREFIX
+from rmqcluster.broker.definitions.wanted_rows import QUORUM_VHOSTS
+from rmqcluster.broker.node.ctl import Ctl
+from rmqcluster.broker.node.files import write_cookie
+from rmqcluster.broker.version import find_scripts
+from rmqcluster.commands import STATUS
+from rmqcluster.config import files
+from rmqcluster.control import members
+from rmqcluster.core.adoption import NOT_ADOPTED, is_pending
+from rmqcluster.core.model import StoreView
+from rmqcluster.core.operations import OperationKind
+from rmqcluster.errors import BrokerUnavailable, Busy, CommandFailed, ConfigurationError, OperationRefused
+from rmqcluster.operate.conversion.planning import plan_conversion
+from rmqcluster.operate.conversion.running import unfinished
+from rmqcluster.operate.session import Session
+from rmqcluster.process.children import Children
+from rmqcluster.rollout.model import DefinitionsPlan
+
+T = TypeVar("T")
+FILE_NAME = "definitions.json"  # of one that has none
+
+
+@dataclass(frozen=True, slots=True)
+class Examined:
+    """`of_edits` converts what edits ask for; `of_all` also what earlier releases passed over, and drift."""
+
+    compared: Compared
+    of_edits: ConversionPlan
+    of_all: ConversionPlan
+    is_recorded: bool  # the cluster has this file as the applied one, whichever files the members have
+    is_superseded: bool
+    has_unfinished: bool
+
+
+def source_in(content: bytes, vhost: str, quorum_vhosts: tuple[str, ...]) -> Source:
+    """Read as a member reads its file. Raises ConfigurationError."""
+    with tempfile.TemporaryDirectory(prefix="rmqcluster-") as directory:
+        path = Path(directory, FILE_NAME)
+        path.write_text(files.as_text(content, FILE_NAME), encoding="utf-8")
+        try:
+            return Source(reading.load(path, vhost), quorum_vhosts)
+        except ConfigurationError as error:
+            raise ConfigurationError(str(error).replace(str(path), FILE_NAME)) from error
+
+
+def examine(session: Session, source: Source) -> Examined:
+    """Raises OperationRefused, Busy while the cluster is not provisioned, or what kept it from being read."""
+    view, settings = session.store.snapshot(), session.settings
+    if older := members.unaware_of(view, OperationKind.APPLY):
+        words = "take definitions only from their own file: give all members the file, and restart them one by one"
+        raise OperationRefused(f"{', '.join(older)} run an earlier rmqcluster, and {words}")
+    if is_pending(view.announcements.values()):
+        raise OperationRefused(NOT_ADOPTED)
+    broker = on_a_broker(session, view, read_live)
+    now = compared(broker, source, settings, partial(operator_files.provisioned, settings, broker.version))
+    if (last := applied.read(now.record)) is None:
+        raise Busy(f"the cluster has not been provisioned yet. See: {STATUS}")
+    theirs = {said.origin.partition("-")[2] for said in view.announcements.values() if said.origin}
+    is_recorded = last.files[0] == source.fingerprint and theirs <= set(last.files)
+    of_edits = conversion(session, now, edits_only=True)
+    has_more = any(one.action is Action.CONVERT and one.cause is Cause.DRIFT for one in now.differences)
+    of_all = conversion(session, now, edits_only=False) if has_more else of_edits
+    is_superseded = source.fingerprint in last.files[1:]
+    return Examined(now, of_edits, of_all, is_recorded, is_superseded, bool(unfinished(session)))
+
+
+def summary(examined: Examined, *, remove_leftovers: bool) -> DefinitionsPlan:
+    """Pure."""
+    differences, of_edits, of_all = examined.compared.differences, examined.of_edits, examined.of_all
+    removes = remove_leftovers and any(one.action is Action.REMOVE for one in differences)
+    converts_more = not of_all.refusals and not of_all.is_empty and of_all is not of_edits
+    conflicts = [str(one) for one in differences if one.action is Action.CONFLICT and one.cause is Cause.EDIT]
+    passed_over = [f"not converted: {refusal}" for refusal in of_all.refusals if refusal not in of_edits.refusals]
+    imports = any(one.is_due for one in differences) or not examined.is_recorded
+    return DefinitionsPlan(
+        rows=tuple(one.as_json() for one in sorted(differences, key=lambda one: list(Cause).index(one.cause))),
+        is_due=imports or removes or not of_edits.is_empty or examined.has_unfinished,
+        conversion=() if of_edits.is_empty else tuple(of_edits.lines()),
+        removes=removes,
+        can_correct=converts_more or any(one.is_importable and one.cause is Cause.DRIFT for one in differences),
+        correction=tuple(of_all.lines()) if converts_more else (),
+        refusals=(*conflicts, *map(str, of_edits.refusals)),
+        warnings=(*passed_over, *_copied_policies(examined.compared)),
+    )
+
+
+def on_a_broker(session: Session, view: StoreView, act: Callable[[Ctl], T]) -> T:
+    """On the first that answers, the lease holder's first. Raises ConfigurationError or BrokerUnavailable."""
+    settings, holder = session.settings, view.lease.node if view.lease else None
+    if not settings.cookie:
+        raise ConfigurationError("RABBITMQ_ERLANG_COOKIE is not set: give the members' cookie, or run this on a member")
+    scripts, trouble = find_scripts(os.environ, settings.rabbitmq_dir), "no member serves"
+    with tempfile.TemporaryDirectory(prefix="rmqcluster-") as home:
+        write_cookie(Path(home), settings.cookie)
+        for node in sorted(members.serving(view) & session.brokers.keys(), key=lambda node: (node != holder, node)):
+            asking = replace(settings, node=node, paths=replace(settings.paths, home=Path(home)))
+            try:
+                return act(Ctl(asking, Children(), scripts, scripts.first_on_path(os.environ)))
+            except CommandFailed as error:
+                trouble = str(error)
+    raise BrokerUnavailable(f"no broker could be asked: {trouble}. See: {STATUS}")
+
+
+def conversion(session: Session, now: Compared, *, edits_only: bool) -> ConversionPlan:
+    asked = [one for one in now.differences if one.action is Action.CONVERT]
+    asked = [one for one in asked if one.cause is Cause.EDIT or not edits_only]
+    vhosts = [one.row["name"] for one in asked if one.section == QUORUM_VHOSTS]
+    queues = {(row["vhost"], row["name"]): row for row in _classic_by_the_file(now) if row["vhost"] in vhosts}
+    queues |= {
+        (one.row["vhost"], one.row["name"]): _arguments(now, one, vhosts) for one in asked if one.section == "queues"
+    }
+    wanted = [WantedQueue(*name, row["arguments"]) for name, row in queues.items()]
+    return plan_conversion(session, wanted, make_default=vhosts)
+
+
+def _arguments(now: Compared, queue: RowDifference, vhosts: Sequence[str]) -> Row:
+    """The file's own row where the whole vhost is converted: without a type, it becomes quorum with the others."""
+    written = now.wanted.rows[queue.key][1]
+    return {"arguments": {}, **written} if queue.row["vhost"] in vhosts else queue.row
+
+
+def _classic_by_the_file(now: Compared) -> Iterator[Row]:
+    """The broker's rows of the classic queues whose row in the file says so."""
+    typed = (row for row in now.wanted.of("queues") if (row.get("arguments") or {}).get(TYPE) == CLASSIC)
+    names = {(row["vhost"], row["name"]) for row in typed}
+    for row in now.broker.definitions["queues"]:
+        if row["type"] == CLASSIC and (row["vhost"], row["name"]) in names:
+            arguments = row["arguments"] if isinstance(row["arguments"], dict) else {}
+            yield {**row, "arguments": {**arguments, TYPE: CLASSIC}}
+
+
+def _copied_policies(now: Compared) -> Iterator[str]:
+    """A copy that a conversion has made is not the file's, so an edit of its original does not reach it."""
+    for one in now.differences:
+        if one.section in ("policies", "parameters") and one.action in (Action.CHANGE, Action.REMOVE):
+            copy = f"{PREFIX}-{one.row['name']}"
+            if any(
+                (row["vhost"], row["name"]) == (one.row["vhost"], copy) for row in now.broker.definitions[one.section]
+            ):
+                yield f"{one.subject}: quorum queues follow its copy {copy}; add that to the file to change it too"
