@@ -21,6 +21,7 @@ from rmqcluster.core.disk import Stage as Stage
 from rmqcluster.core.founding_facts import Founding
 from rmqcluster.core.operations import Operation
 from rmqcluster.core.queues.facts import QueueReport
+from rmqcluster.core.queues.single_copies import SingleCopies
 from rmqcluster.core.remarks import Blocker, Code, Hold, QueueNote
 
 T = TypeVar("T")
@@ -130,6 +131,7 @@ class Announcement:
     adopting: bool = False  # its disk waits for the operator's consent to the adoption
     tls: TlsState | None = None  # None without TLS
     answers: bool | None = None  # does its ready broker answer its supervisor? None unknown
+    single_copies: SingleCopies | None = None  # of the lease holder. No note: older releases would be degraded by it
 
     @property
     def has_identity(self) -> bool:
@@ -315,6 +317,7 @@ class Observation(_Answered):
     handled: frozenset[str] = frozenset()  # operations that this process has begun to carry out
     queues: QueueReport | None = None  # the result of the last queue inspection; None: none yet, or out of date
     queues_at: float = 0.0
+    converting_at: float = 0.0  # when a conversion was last seen under way; 0: never
     members_changed_at: float = 0.0  # when the registered, live and serving members last changed
     rebalanced_at: float = 0.0
     missed_since: Mapping[str, float] = field(default_factory=dict)  # members that my broker misses, since when

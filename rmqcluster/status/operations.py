@@ -3,9 +3,10 @@
 from collections.abc import Iterator
 
 from rmqcluster.core.model import Announcement, BrokerPhase
-from rmqcluster.core.operations import KINDS, in_words
+from rmqcluster.core.operations import KINDS, By, OperationKind, in_words
+from rmqcluster.core.queues.helpers import PASSING_NOTES
 from rmqcluster.core.records import OLD_DISK
-from rmqcluster.core.remarks import BlockerKind
+from rmqcluster.core.remarks import BlockerKind, NoteKind
 from rmqcluster.status.format import clock, duration, names, shown
 from rmqcluster.status.members import known_views
 from rmqcluster.status.model import MemberStatus
@@ -31,10 +32,10 @@ def operation(picture: Picture) -> Iterator[Note]:
     found = picture.operation
     if found is None:
         return
-    left = duration(picture.operation_left_seconds)
+    is_renewed = KINDS[found.kind].by is By.COMMAND
+    left = "" if is_renewed else f"; at most {duration(picture.operation_left_seconds)} left"
     yield Note(
-        f"OPERATION {shown(in_words(found), 200)} since {clock(found.since)}: {KINDS[found.kind].words}; "
-        f"at most {left} left",
+        f"OPERATION {shown(in_words(found), 200)} since {clock(found.since)}: {KINDS[found.kind].words}{left}",
         f"the {found.kind} ends by itself, other operations wait for it",
         harmless=True,
     )
@@ -126,13 +127,18 @@ def uninspected(picture: Picture) -> Iterator[Note]:
 
 
 def queues(picture: Picture) -> Iterator[Note]:
-    """The result of the last queue inspection. A deliberate single replica is shown, and degrades nothing."""
+    """The result of the last queue inspection."""
     everybody = all(member.proven for member in picture.members)
     by_itself = picture.operation is None and everybody and not picture.alarms
     notes = picture.coordinator.notes if picture.coordinator is not None else ()
     age = picture.inspected_seconds
     is_fresh = age is not None and age <= INSPECTED_SECONDS
+    is_converting = picture.operation is not None and picture.operation.kind is OperationKind.CONVERT
     for note in notes:
+        if is_converting and note.kind in PASSING_NOTES:
+            continue
+        if note.kind is NoteKind.SINGLE_REPLICA and picture.single_copies is not None:
+            continue  # it is for older releases; `single_copies` says more
         command = note.do
         if note.kind.disruptive and not (everybody and is_fresh):
             command = "check these queues again once all members are back" if is_fresh else ""
