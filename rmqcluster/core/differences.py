@@ -4,8 +4,8 @@ They announce one hash, which covers the cluster size and version-dependent poli
 definitions. Accounts are to blame only where members of the same size and release series disagree.
 
 Definitions are applied without a restart, so members may have different files and still want the same. Each announces
-its *origin*, "SETTINGS-FILE": a hash of all but the definitions, and one of them. The cluster's record lists the origins
-that its stamp covers, the applied file's first.
+its *origin*, "SETTINGS-FILE": a hash of all but the definitions, and one of them. The cluster's record lists the
+origins that its stamp covers, the applied file's first.
 """
 
 from collections.abc import Collection, Iterable, Mapping

@@ -187,7 +187,7 @@ class Rollout:
     def _define(self, arguments: tuple[str, ...]) -> str:
         """Why it has to be tried again; "" if it is done. Raises OperationRefused."""
         with repeating(NOTE_SECONDS, lambda: self._observer.survey(*self._note)):
-            said = self._platform.define(arguments, self._tell)
+            said = self._platform.define(arguments, lambda words: self._say(f"  {words}"))
         if said.code in (ExitCode.TRY_AGAIN, ExitCode.UNREACHABLE):
             return f"provision has to wait: {last_words(said)}"
         if said.code != ExitCode.OK:

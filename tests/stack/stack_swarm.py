@@ -23,6 +23,7 @@ class FakeSwarm(FakeEngine):
     volumes: dict = field(default_factory=dict)  # of this host: name -> directory
     previous: dict = field(default_factory=dict)
     rejects: str = ""  # a task whose description has these words
+    takes_definitions: bool = False
     logged_in: Completed = field(default_factory=lambda: Completed(0, b"1", b""))
 
     @property
@@ -94,6 +95,7 @@ class FakeSwarm(FakeEngine):
         }
         lacking = next((f"{node} is missing" for node, one in members.items() if not one.ready), "")
         found = Survey(members, tuple(members), "rabbit@rabbitmq1", "", lacking, lacking, provisioned=True)
+        found = replace(found, takes_definitions=self.takes_definitions)
         return Completed(0, json.dumps(asdict(found)).encode())
 
     def post(self, kind, found, spec, **options):

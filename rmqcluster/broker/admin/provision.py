@@ -185,8 +185,11 @@ class Provisioner:
 
     def _note(self, now: Compared) -> None:
         """Nothing is reported while the cluster has another configuration, which may still want what it has."""
-        self._compared_at, last = self._monotonic(), applied.read(now.record)
-        self._lasting = frozenset(f"{row['vhost']} {row['name']}" for row in now.wanted.of("queues") if is_lasting(row))
+        self._compared_at, last, converting = self._monotonic(), applied.read(now.record), now.broker.converting
+        queues = (
+            row for key, (section, row) in now.wanted.rows.items() if section == "queues" and key not in converting
+        )
+        self._lasting = frozenset(f"{row['vhost']} {row['name']}" for row in queues if is_lasting(row))
         stamp, covers = applied.stamp_in(now.record)
         if stamp != stamp_wanted(self.stamp, self.origin, stamp, covers):
             self._findings, self._things = QueueReport(), None

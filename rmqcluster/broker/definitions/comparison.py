@@ -95,6 +95,7 @@ class _Comparison:
     def __init__(self, wanted: Wanted, live: Live, history: History) -> None:
         self._wanted, self._history, self._live = wanted, history, live
         self._there = {rows.key(section, row): row for section, listed in live.definitions.items() for row in listed}
+        self._converting = live.converting
         self._coming: set[str] = set()  # rows that are imported without consent
 
     def of_rows(self) -> Iterator[RowDifference]:
@@ -103,7 +104,7 @@ class _Comparison:
             cause = Cause.EDIT if is_edit or MONITOR_USER in (row.get("name"), row.get("user")) else Cause.DRIFT
             same = RowDifference(Action.ADD, cause, section, key, row)
             difference = self._missing(same) if now is None else self._present(same, now)
-            if difference is None:
+            if difference is None or key in self._converting:
                 continue
             if difference.action in (Action.CONVERT, Action.CONFLICT) and self._history.digests is None:
                 difference = replace(difference, cause=Cause.DRIFT)
@@ -189,7 +190,7 @@ class _Comparison:
     def _can_bind(self, row: Row) -> bool:
         """With Mnesia, the bindings of a queue that is down are not listed."""
         ends = _end_keys(row)
-        is_down = any(self._there.get(key, {}).get("down") for key in ends)
+        is_down = any(self._there.get(key, {}).get("down") or key in self._converting for key in ends)
         return not is_down and all(key in self._there or key in self._coming for key in ends & self._wanted.rows.keys())
 
     def _ends(self, section: str, row: Row) -> list[Row]:

@@ -5,7 +5,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from rmqcluster.broker.definitions.reading import Definitions
-from rmqcluster.broker.definitions.rows import SECTIONS
+from rmqcluster.broker.definitions.rows import SECTIONS, key
+from rmqcluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import CommandFailed
 
 SECONDS = 30.0
@@ -78,6 +79,16 @@ class Live:
         """A global one; empty if there is none, or an administrator has set it to something else than an object."""
         value = next((row.get("value") for row in self.definitions["global_parameters"] if row["name"] == name), None)
         return value if isinstance(value, dict) else {}
+
+    @property
+    def converting(self) -> frozenset[str]:
+        """The keys of the queues whose conversion has begun: only its end may declare and bind them."""
+        queues = self.parameter(JOURNAL).get("queues")
+        return (
+            frozenset(key("queues", row) for row in queues if isinstance(row, dict))
+            if isinstance(queues, list)
+            else frozenset()
+        )
 
 
 def parse(answer: Any) -> Live:

@@ -1,4 +1,4 @@
-"""What applying a definitions file would do. It reads a broker with this machine's RabbitMQ tools, and changes nothing."""
+"""What applying a definitions file would do. It only reads a broker, with this machine's RabbitMQ tools."""
 
 import os
 import tempfile
@@ -25,9 +25,9 @@ from rmqcluster.control import members
 from rmqcluster.core.adoption import NOT_ADOPTED, is_pending
 from rmqcluster.core.model import StoreView
 from rmqcluster.core.operations import OperationKind
+from rmqcluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import BrokerUnavailable, Busy, CommandFailed, ConfigurationError, OperationRefused
 from rmqcluster.operate.conversion.planning import plan_conversion
-from rmqcluster.operate.conversion.running import unfinished
 from rmqcluster.operate.session import Session
 from rmqcluster.process.children import Children
 from rmqcluster.rollout.model import DefinitionsPlan
@@ -77,7 +77,7 @@ def examine(session: Session, source: Source) -> Examined:
     has_more = any(one.action is Action.CONVERT and one.cause is Cause.DRIFT for one in now.differences)
     of_all = conversion(session, now, edits_only=False) if has_more else of_edits
     is_superseded = source.fingerprint in last.files[1:]
-    return Examined(now, of_edits, of_all, is_recorded, is_superseded, bool(unfinished(session)))
+    return Examined(now, of_edits, of_all, is_recorded, is_superseded, bool(broker.parameter(JOURNAL)))
 
 
 def summary(examined: Examined, *, remove_leftovers: bool) -> DefinitionsPlan:

@@ -1,6 +1,8 @@
 """When a broker is provisioned, in which order, and what is told of earlier configurations."""
 
+import base64
 import json
+import zlib
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
@@ -11,67 +13,97 @@ from broker_given import ADMIN, DEFINITIONS, SETTINGS
 
 from rmqcluster.broker.admin.provision import Provisioner
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST
+from rmqcluster.broker.definitions import live
 from rmqcluster.broker.definitions.desired import wanted_stamp
 from rmqcluster.broker.definitions.leftovers import Thing
+from rmqcluster.broker.definitions.rows import SECTIONS, in_words, key
+from rmqcluster.config.settings import Secret
+from rmqcluster.core.differences import MemberFiles, stamp_wanted
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
-from rmqcluster.errors import CommandFailed
+from rmqcluster.errors import CommandFailed, OperationRefused
 
 
 @dataclass
 class Broker:
     """A broker that remembers what was done to it, in order."""
 
-    users: list[str] = field(default_factory=lambda: ["guest"])
-    ours: Mapping[str, Any] | None = None
-    accounts: set[str] = field(default_factory=set)
+    rows: dict = field(default_factory=dict)  # by key: section and row
     busy: set[tuple[str, str, str]] = field(default_factory=set)  # queues that hold messages
-    names: set[tuple[str, str]] = field(default_factory=set)
     done: list[str] = field(default_factory=list)
-    vhosts: list[str] = field(default_factory=lambda: [FOUNDING_VHOST])
+    imported: list[str] = field(default_factory=list)  # by the last import
+    request: dict | None = None
     fails_at: str = ""
+    ignores: str = ""  # a section that an import passes over
+
+    def __post_init__(self):
+        self.put("users", name="guest")
+        self.put("vhosts", name=FOUNDING_VHOST)
+
+    def put(self, section, **row):
+        usual = {"type": "quorum", "durable": True, "auto_delete": False} if section == "queues" else {}
+        self.rows[key(section, row)] = section, usual | row
+
+    def drop(self, section, **row):
+        del self.rows[key(section, row)]
+
+    def get(self, section, **row):
+        return self.rows.get(key(section, row), (section, None))[1]
+
+    def of(self, section):
+        return [row for kind, row in self.rows.values() if kind == section]
+
+    @property
+    def ours(self):
+        return (self.get("global_parameters", name="rmqcluster") or {}).get("value")
 
     def _do(self, what: str) -> None:
         self.done.append(what)
         if what == self.fails_at:
             raise CommandFailed(f"{what} failed")
 
-    def facts(self) -> dict[str, object]:
-        return {"users": list(self.users), "ours": self.ours, "vhosts": list(self.vhosts)}
+    def read_json(self, expression, **_):
+        return json.loads(json.dumps({"version": "4.2.5", **{section: self.of(section) for section in SECTIONS}}))
+
+    def eval_json(self, expression, **_):
+        assert expression == live.TAKE_OVER
+        return self.request
 
     def strange_contents(self) -> tuple[str, ...]:
         return ()
 
     def import_definitions(self, definitions: bytes) -> None:
+        rows = [(section, row) for section, listed in json.loads(definitions).items() for row in listed]
+        self.imported = [in_words(*one) for one in rows]
+        for section, row in rows:
+            if section != self.ignores:
+                self.put(section, **row)
         self._do("import")
-        self.accounts |= {row["name"] for row in json.loads(definitions)["users"]}
-        for row in json.loads(definitions)["queues"]:
-            self.names.add((row["vhost"], row["name"]))
 
     def delete_user(self, name: str) -> None:
         self._do(f"delete {name}")
-        self.users.remove(name)
+        self.drop("users", name=name)
 
     def set_default_vhost(self, name: str) -> None:
         self._do(f"default {name}")
 
     def delete_vhost(self, name: str) -> None:
         self._do(f"delete {name}")
-        self.vhosts.remove(name)
+        self.drop("vhosts", name=name)
 
     def set_global_parameter(self, name: str, value: Mapping[str, object]) -> None:
         self._do("stamp")
-        self.ours = dict(value)
+        self.put("global_parameters", name=name, value=value)
 
     def remove(self, things: Sequence[Thing]) -> frozenset[Thing]:
-        gone = set(things) - self.busy
-        self.accounts -= {name for kind, _, name in gone if kind == "account"}
-        self.names -= {(vhost, name) for kind, vhost, name in gone if kind == "queue"}
-        return frozenset(things) - gone
+        for kind, vhost, name in set(things) - self.busy:
+            self.drop("users" if kind == "account" else "queues", vhost=vhost, name=name)
+        return frozenset(things) & self.busy
 
     def _provisioned(self) -> tuple[str, frozenset[Thing]]:
         """As the broker tells it: of what was ever brought in, what is there."""
-        there = {("account", "", name) for name in self.accounts} | {("queue", *name) for name in self.names}
-        return (self.ours or {}).get("stamp", ""), frozenset((self.ours or {}).get("made", ())) & there
+        there = {("account", "", row["name"]) for row in self.of("users")}
+        there |= {("queue", row["vhost"], row["name"]) for row in self.of("queues")}
+        return (self.ours or {}).get("stamp", ""), frozenset(map(tuple, (self.ours or {}).get("made", ()))) & there
 
     def join(self, target: str) -> None:
         self._do(f"join {target}")
@@ -110,8 +142,7 @@ class Broker:
         return ()
 
     def queues(self) -> QueueReport:
-        nobody: frozenset[str] = frozenset()
-        found = (QueueFacts(*name, QueueKind.QUORUM, True, None, nobody, nobody, nobody) for name in self.names)
+        found = (QueueFacts(row["vhost"], row["name"], QueueKind.QUORUM) for row in self.of("queues"))
         return QueueReport(tuple(found), provisioned=self._provisioned())
 
     def grow(self) -> None:
@@ -151,11 +182,11 @@ def test_a_queue_that_was_deleted_is_declared_again() -> None:
     provisioner = Provisioner(SETTINGS, DEFINITIONS, broker)
     provisioner.provision("c1")
     broker.done.clear()
-    broker.names.remove(("/fog", "tasks.normal"))
+    broker.drop("queues", vhost="/fog", name="tasks.normal")
     assert provisioner.queues().absent == ("/fog tasks.normal",)
 
     provisioner.provision("c1")
-    assert broker.done == ["import", "stamp"]
+    assert (broker.done, broker.imported) == (["import"], ["queue /fog tasks.normal"])
     assert provisioner.queues().absent == ()
 
 
@@ -165,8 +196,8 @@ def test_what_is_configured_no_longer_is_told_and_removed_on_request() -> None:
     old["queues"] += [{**old["queues"][0], "name": name} for name in ("tasks.old", "tasks.full")]
     broker = Broker(busy={("queue", "/fog", "tasks.full")})
     Provisioner(SETTINGS, old, broker).provision("c1")
-    broker.accounts.add("made-by-hand")
-    broker.names.add(("/fog", "made.by.hand"))
+    broker.put("users", name="made-by-hand")
+    broker.put("queues", vhost="/fog", name="made.by.hand")
     now = Provisioner(replace(SETTINGS, accounts=(ADMIN,)), DEFINITIONS, broker)
     assert now.queues().leftovers == (), "the cluster still has the old configuration, which others may want"
 
@@ -176,14 +207,14 @@ def test_what_is_configured_no_longer_is_told_and_removed_on_request() -> None:
         "removed account worker1, queue /fog tasks.old; kept queue /fog tasks.full: only queues that answer, "
         "are empty and have no consumers are removed"
     )
-    assert "made-by-hand" in broker.accounts
-    assert {("/fog", "made.by.hand"), ("/fog", "tasks.full")} < broker.names
+    assert broker.get("users", name="made-by-hand")
+    assert {"made.by.hand", "tasks.full"} < {row["name"] for row in broker.of("queues")}
     assert now.queues().leftovers == ("queue /fog tasks.full",)
 
 
 @pytest.mark.parametrize("step", ["import", "delete guest", "stamp"])
 def test_an_interrupted_run_is_done_again(step: str) -> None:
-    """A run that failed at any step before the stamp starts over."""
+    """A run that failed at any step before the stamp is finished by the next."""
     broker = Broker(fails_at=step)
     provisioner = Provisioner(SETTINGS, DEFINITIONS, broker)
     with pytest.raises(CommandFailed):
@@ -191,18 +222,129 @@ def test_an_interrupted_run_is_done_again(step: str) -> None:
     broker.fails_at = ""
     provisioner.provision("c1")
 
-    assert broker.done.count("import") == 2
     assert broker.ours is not None
     assert (broker.ours["cluster_id"], broker.ours["stamp"]) == ("c1", wanted_stamp(SETTINGS, DEFINITIONS))
-    assert broker.users == []
+    assert broker.get("users", name="guest") is None
 
 
 def test_an_import_that_never_finishes_is_told_in_time() -> None:
     """Without its queues the import is not vouched for."""
     now = iter(range(0, 1000, 10))
-    broker = Broker()
-    broker.queues = QueueReport  # type: ignore[method-assign]
+    broker = Broker(ignores="queues")
     provisioner = Provisioner(SETTINGS, DEFINITIONS, broker, sleep=lambda _: None, monotonic=lambda: float(next(now)))
     with pytest.raises(CommandFailed, match="missing queues: 14"):
         provisioner.provision("c1")
     assert broker.ours is None
+
+
+def with_ttl(ttl, **more):
+    policy = {"vhost": "/fog", "name": "ttl", "pattern": "^x", "definition": {"message-ttl": ttl}}
+    return {**DEFINITIONS, "policies": [policy], **more}
+
+
+def ttl_of(broker):
+    return broker.get("policies", vhost="/fog", name="ttl")["definition"]["message-ttl"]
+
+
+def member(broker, definitions, *files_of_others, settings=SETTINGS):
+    """The lease holder, newly started. All members are present."""
+    provisioner = Provisioner(settings, definitions, broker)
+    accounts, _, own = provisioner.origin.partition("-")
+    files = {own, *(Provisioner(settings, other, broker).origin.partition("-")[2] for other in files_of_others)}
+    provisioner.members = lambda: MemberFiles(frozenset({accounts}), frozenset(files), True)
+    return provisioner
+
+
+def applied_by(provisioner, broker, definitions):
+    broker.request = {"name": "r", "definitions": definitions, "quorum_vhosts": [], "agreed": []}
+    return provisioner.apply("r")
+
+
+def wanted_by(provisioner, broker):
+    return stamp_wanted(provisioner.stamp, provisioner.origin, broker.ours["stamp"], broker.ours["covers"])
+
+
+@pytest.fixture
+def edited():
+    """Its members were started with a TTL of 1, and 2 was applied."""
+    broker = Broker()
+    first = member(broker, with_ttl(1))
+    first.provision("c1")
+    assert applied_by(first, broker, with_ttl(2)) == "0 added, 1 changed, 0 removed"
+    return broker
+
+
+def test_members_with_the_old_or_the_new_file_want_the_same_and_undo_nothing(edited):
+    old, new = member(edited, with_ttl(1)), member(edited, with_ttl(2), with_ttl(1))
+    assert wanted_by(old, edited) == wanted_by(new, edited) == edited.ours["stamp"]
+    for holder in (old, new):
+        assert not holder.queues().needs_provisioning
+        holder.provision("c1")
+        assert ttl_of(edited) == 2
+
+
+def test_a_new_password_with_the_old_file_keeps_the_applied_definitions_and_the_drift(edited):
+    edited.drop("users", name="worker1")
+    settings = replace(SETTINGS, accounts=(replace(ADMIN, password=Secret("new")), *SETTINGS.accounts[1:]))
+    holder = member(edited, with_ttl(1), settings=settings)
+    assert wanted_by(holder, edited) != edited.ours["stamp"]
+    holder.provision("c1")
+
+    assert (edited.imported, ttl_of(edited)) == (["account admin"], 2)
+    assert wanted_by(holder, edited) == edited.ours["stamp"]
+    assert holder.queues().drift == ("account worker1",)
+
+
+def test_a_file_that_was_never_superseded_takes_effect_by_a_restart(edited):
+    holder = member(edited, with_ttl(3))
+    assert wanted_by(holder, edited) != edited.ours["stamp"]
+    holder.provision("c1")
+    assert (ttl_of(edited), wanted_by(holder, edited)) == (3, edited.ours["stamp"])
+
+
+def test_all_members_can_go_back_to_an_earlier_file(edited):
+    for ttl in (2, 1):
+        holder = member(edited, with_ttl(ttl))
+        assert holder.queues().needs_provisioning
+        holder.provision("c1")
+        assert (ttl_of(edited), holder.queues().needs_provisioning) == (ttl, False)
+        member(edited, with_ttl(1), with_ttl(2)).provision("c1")
+        assert ttl_of(edited) == ttl, "one member alone changes nothing"
+
+
+def test_a_lost_binding_comes_back_alone(edited):
+    edited.drop("bindings", **DEFINITIONS["bindings"][0])
+    edited.put("policies", **with_ttl(9)["policies"][0])
+    holder = member(edited, with_ttl(1))
+    assert (holder.queues().needs_provisioning, holder.queues().drift) == (True, ("policy /fog ttl",))
+    holder.provision("c1")
+    assert edited.imported == ["binding /fog tasks.direct -> tasks.high_priority (high_priority)"]
+
+
+def test_a_failed_edit_that_is_taken_back_leaves_no_drift(edited):
+    holder, edited.fails_at = member(edited, with_ttl(1)), "import"
+    with pytest.raises(CommandFailed):
+        applied_by(holder, edited, with_ttl(3))
+    edited.fails_at = ""
+    applied_by(holder, edited, with_ttl(2))
+    assert (ttl_of(edited), holder.queues().drift) == (2, ())
+
+
+def test_the_record_holds_no_secret(edited):
+    users = [{"name": "a", "password": "canary-1", "tags": ""}, {"name": "b", "password_hash": "Y2FuYXJ5", "tags": ""}]
+    link = {"vhost": "/fog", "component": "link", "name": "l", "value": {"uri": "amqp://u:canary-2@there"}}
+    holder = member(edited, with_ttl(1))
+    applied_by(holder, edited, with_ttl(2, users=users, parameters=[link]))
+
+    stored = zlib.decompress(base64.b64decode(edited.ours["applied"])).decode()
+    assert '"link"' in stored
+    assert "canary" not in stored
+    assert "Y2FuYXJ5" not in stored
+    assert holder.queues().drift == ()
+    edited.put("parameters", **link | {"value": {"uri": "amqp://elsewhere"}})
+    assert member(edited, with_ttl(1)).queues().drift == ("parameter /fog link l",)
+
+
+def test_another_command_s_request_is_not_applied(edited):
+    with pytest.raises(OperationRefused, match="have not reached"):
+        member(edited, with_ttl(1)).apply("another")
