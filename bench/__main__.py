@@ -5,7 +5,21 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench import browsers, bus, client, conversion, failover, hostloss, life, outage, pause, rollout, scan, tasks
+from bench import (
+    browsers,
+    bus,
+    client,
+    conversion,
+    definitions,
+    failover,
+    hostloss,
+    life,
+    outage,
+    pause,
+    rollout,
+    scan,
+    tasks,
+)
 from bench.rivals import Say
 from bench.table import report
 from rmqcluster.demo import rabbitmq
@@ -30,6 +44,7 @@ GROUPS = {
     "pause": Group("What a publisher sees", pause.measure, 10, "kills of each"),
     "rollout": Group("A rolling change", rollout.measure, 3, "rounds of each"),
     "conversion": Group("A conversion", conversion.measure, 5, "conversions"),
+    "definitions": Group("An edit of the definitions", definitions.measure, 3, "rounds of each"),
     "outage": Group("One publisher, its member lost", outage.measure, 10, "kills"),
     "hostloss": Group("A host loses its power", hostloss.measure, 10, "losses"),
     "client": Group("Applications", client.measure, 5, "rounds"),

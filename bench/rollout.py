@@ -42,7 +42,7 @@ def measure(rounds: int, say: Say) -> list[str]:
         supervised.form_supervised()
         plain.form_plain()
         for turn in range(rounds):
-            ours.append(_under_load(supervised, _by_up))
+            ours.append(_under_load(supervised, by_up))
             theirs.append(_under_load(plain, _by_hand))
             a, b = ours[-1], theirs[-1]
             say(f"round {turn + 1}/{rounds}: pause {a.pause_seconds:.2f} s in {a.seconds:.0f} s, "
@@ -75,19 +75,19 @@ def _under_load(cluster: Cluster, restart: Callable[[Cluster], None]) -> Round:
     return Round(summary.longest_pause_seconds, seconds, ledger.confirmed(), len(summary.lost))
 
 
-def _by_up(cluster: Cluster) -> None:
+def by_up(cluster: Cluster) -> None:
     with (cluster.demo.directory / "rabbitmq.conf").open("a") as file:
         file.write("# edited\n")
-    _demo(cluster, "up", "--rabbitmq", "auto", "--no-tasks")
+    demo_command(cluster, "up", "--rabbitmq", "auto", "--no-tasks")
 
 
 def _by_rotate(cluster: Cluster) -> None:
     before = cluster.demo.secret_file("cookie").read_text()
-    _demo(cluster, "rotate", "cookie")
+    demo_command(cluster, "rotate", "cookie")
     assert cluster.demo.secret_file("cookie").read_text() != before
 
 
-def _demo(cluster: Cluster, *arguments: str) -> None:
+def demo_command(cluster: Cluster, *arguments: str) -> None:
     directory = cluster.demo.directory
     try:
         _run([sys.executable, "-m", "rmqcluster", "demo", "--dir", str(directory), *arguments])

@@ -2,6 +2,7 @@
 
 import base64
 import http.client
+import json
 import re
 import socket
 import sys
@@ -71,6 +72,17 @@ def test_a_directory_takes_the_place_of_a_checkout(stack: Stack, tmp_path: Path)
         assert done.returncode == 0, f"{words}:\n{done.stdout}{done.stderr}"
 
     assert "the running stack is up to date" in done.stdout
+
+    file, before = tmp_path / "definitions.json", stack.brokers()
+    edited = json.loads(file.read_text())
+    edited["queues"].append(
+        {"vhost": "/fog", "name": "added", "durable": True, "arguments": {"x-queue-type": "quorum"}}
+    )
+    file.write_text(json.dumps(edited))
+    done = stack.swarm.manager.run(*command, "up", environment=variables, seconds=MAKE_SECONDS)
+    assert (done.returncode, "add queue /fog added" in done.stdout) == (0, True), f"{done.stdout}{done.stderr}"
+    assert "done: 0 added, 0 changed, 1 removed" in stack.make("up", REMOVE_LEFTOVERS="1", YES="1")
+    assert stack.brokers() == before, "an edit of the definitions restarts no member"
 
 
 @pytest.mark.smoke

@@ -10,11 +10,12 @@ from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.broker.definitions.rows import Row
 from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy
 from rmqcluster.config.settings import Settings
+from rmqcluster.core.queues.helpers import JOURNAL
 
 QUORUM_VHOSTS = "quorum_vhosts"  # the section of the setting's entries
 DEFAULT_TYPE = "default_queue_type"
 OPERATOR_POLICY = "operator_policy"
-_OF_THE_CLUSTER = ("internal_cluster_id", "imported_definition_hash")  # global parameters in an exported file
+_OF_THE_CLUSTER = (PARAMETER, "rmqcluster_backup", JOURNAL, "internal_cluster_id", "imported_definition_hash")
 _MADE = {"account": ("users", "name"), "permission": ("permissions", "user"), "queue": ("queues", "name")}
 
 
@@ -105,7 +106,7 @@ def _is_brokers(section: str, row: Row) -> bool:
     """An export has such rows, and they are not the operator's to define."""
     name = str(row.get("name"))
     if section == "global_parameters":
-        return name in _OF_THE_CLUSTER or name.startswith(PARAMETER)
+        return name in _OF_THE_CLUSTER
     return section in ("queues", "exchanges") and name.startswith("amq.")
 
 

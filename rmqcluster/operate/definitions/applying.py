@@ -56,5 +56,5 @@ def _import(session: Session, examined: Examined, agreed: list[str], say: Say) -
     request = {"name": name, "agreed": agreed}
     content = json.dumps({**request, "definitions": source.definitions, "quorum_vhosts": source.quorum_vhosts})
     expression = live.HAND_OVER % base64.b64encode(content.encode()).decode()
-    on_a_broker(session, view, lambda ctl: ctl.eval_json(expression, deadline_seconds=live.SECONDS))
+    on_a_broker(session, view, expression)
     return ask(session, OperationRequest(OperationKind.APPLY, why=name), follow=True, say=say)

@@ -2,37 +2,35 @@
 
 import os
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
+from typing import Any
 
-from rmqcluster.broker.admin.provision import Compared, compared, read_live
+from rmqcluster.broker.admin.provision import Compared, compared
 from rmqcluster.broker.conf import operator_files
-from rmqcluster.broker.definitions import applied, reading
+from rmqcluster.broker.definitions import applied, live, reading
 from rmqcluster.broker.definitions.applied import Source
 from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference
 from rmqcluster.broker.definitions.conversion import CLASSIC, TYPE, ConversionPlan, Row, WantedQueue
+from rmqcluster.broker.definitions.conversion_planner import decide
 from rmqcluster.broker.definitions.translation_policies import PREFIX
 from rmqcluster.broker.definitions.wanted_rows import QUORUM_VHOSTS
-from rmqcluster.broker.node.ctl import Ctl
-from rmqcluster.broker.node.files import write_cookie
-from rmqcluster.broker.version import find_scripts
+from rmqcluster.broker.node.remote import Remote
 from rmqcluster.commands import STATUS
 from rmqcluster.config import files
 from rmqcluster.control import members
 from rmqcluster.core.adoption import NOT_ADOPTED, is_pending
 from rmqcluster.core.model import StoreView
 from rmqcluster.core.operations import OperationKind
+from rmqcluster.core.queues import on_purpose
 from rmqcluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import BrokerUnavailable, Busy, CommandFailed, ConfigurationError, OperationRefused
-from rmqcluster.operate.conversion.planning import plan_conversion
+from rmqcluster.operate.conversion.planning import read_facts
 from rmqcluster.operate.session import Session
-from rmqcluster.process.children import Children
 from rmqcluster.rollout.model import DefinitionsPlan
 
-T = TypeVar("T")
 FILE_NAME = "definitions.json"  # of one that has none
 
 
@@ -67,7 +65,7 @@ def examine(session: Session, source: Source) -> Examined:
         raise OperationRefused(f"{', '.join(older)} run an earlier rmqcluster, and {words}")
     if is_pending(view.announcements.values()):
         raise OperationRefused(NOT_ADOPTED)
-    broker = on_a_broker(session, view, read_live)
+    broker = live.parse(on_a_broker(session, view, live.EXPRESSION))
     now = compared(broker, source, settings, partial(operator_files.provisioned, settings, broker.version))
     if (last := applied.read(now.record)) is None:
         raise Busy(f"the cluster has not been provisioned yet. See: {STATUS}")
@@ -100,20 +98,17 @@ def summary(examined: Examined, *, remove_leftovers: bool) -> DefinitionsPlan:
     )
 
 
-def on_a_broker(session: Session, view: StoreView, act: Callable[[Ctl], T]) -> T:
-    """On the first that answers, the lease holder's first. Raises ConfigurationError or BrokerUnavailable."""
+def on_a_broker(session: Session, view: StoreView, expression: str) -> Any:
+    """The first answer, of the lease holder's if it gives one. Raises ConfigurationError, BrokerUnavailable."""
     settings, holder = session.settings, view.lease.node if view.lease else None
     if not settings.cookie:
         raise ConfigurationError("RABBITMQ_ERLANG_COOKIE is not set: give the members' cookie, or run this on a member")
-    scripts, trouble = find_scripts(os.environ, settings.rabbitmq_dir), "no member serves"
-    with tempfile.TemporaryDirectory(prefix="rmqcluster-") as home:
-        write_cookie(Path(home), settings.cookie)
-        for node in sorted(members.serving(view) & session.brokers.keys(), key=lambda node: (node != holder, node)):
-            asking = replace(settings, node=node, paths=replace(settings.paths, home=Path(home)))
-            try:
-                return act(Ctl(asking, Children(), scripts, scripts.first_on_path(os.environ)))
-            except CommandFailed as error:
-                trouble = str(error)
+    remote, trouble = Remote(settings, os.environ, [settings.cookie]), "no member serves"
+    for node in sorted(members.serving(view), key=lambda node: (node != holder, node)):
+        try:
+            return remote.evaluate(node, settings.cookie, expression, live.SECONDS)
+        except CommandFailed as error:
+            trouble = str(error)
     raise BrokerUnavailable(f"no broker could be asked: {trouble}. See: {STATUS}")
 
 
@@ -126,7 +121,12 @@ def conversion(session: Session, now: Compared, *, edits_only: bool) -> Conversi
         (one.row["vhost"], one.row["name"]): _arguments(now, one, vhosts) for one in asked if one.section == "queues"
     }
     wanted = [WantedQueue(*name, row["arguments"]) for name, row in queues.items()]
-    return plan_conversion(session, wanted, make_default=vhosts)
+    if not asked:
+        return ConversionPlan()
+    facts = read_facts(session, {*vhosts, *(queue.vhost for queue in wanted)})
+    # The same edit may bring the mark that a refusal has asked for.
+    marks = [row.get("value") for row in now.wanted.of("global_parameters") if row.get("name") == on_purpose.PARAMETER]
+    return decide(replace(facts, mark=marks[0]) if marks else facts, wanted, make_default=vhosts)
 
 
 def _arguments(now: Compared, queue: RowDifference, vhosts: Sequence[str]) -> Row:
