@@ -16,7 +16,7 @@ from rmqcluster.rollout.background import repeating
 from rmqcluster.rollout.model import DefinitionsPlan, Observed, Platform, RolloutPlan, Step, StepKind
 from rmqcluster.rollout.moves import Await, Define, Deploy, Failing, Install, Invoke, NextMove, Remember, Undeploy
 from rmqcluster.rollout.questions import Observer
-from rmqcluster.rollout.results import last_words, refusal_code
+from rmqcluster.rollout.results import document, last_words, refusal_code
 from rmqcluster.rollout.text import definitions_text
 
 WAIT_SECONDS = 600.0  # for one move; long enough for replicas with a backlog to catch up
@@ -194,7 +194,8 @@ class Rollout:
             raise OperationRefused(
                 f"the definitions are not applied: {last_words(said)}\nFix it, then type: {self._command}"
             )
-        self._tell(last_words(said))
+        if "text" in document(said):
+            self._tell(last_words(said))
         self._observer.definitions = DefinitionsPlan()
         return ""
 

@@ -72,7 +72,8 @@ def _takes_definitions(sources: Sources) -> bool | None:
     announced = sources.store.announcements.values() if sources.store else ()
     if is_pending(announced) or not all(one.origin for one in announced):
         return False
-    return any(one.covers for one in announced) or None
+    # Without a record, as after a first provisioning that fails, only a restart can bring another file.
+    return next((bool(one.covers) for one in announced if one.stamp is not None), None)
 
 
 def _is_blank(sources: Sources) -> bool:

@@ -86,7 +86,7 @@ def test_edits_need_no_restart_and_outlive_one():
         demo.run("demo", "start", "1")
         assert "orders" not in (demo.state.files_directory(demo.state.node(1)) / "definitions.json").read_text()
         wait_until(lambda: operator.api(BINDINGS), DRIFT_SECONDS, "the binding is back")
-        operator.await_note("2 differences from the definitions: account worker1")
+        operator.await_note("3 differences from the definitions: account worker1")
         assert [operator.ttl(name) for name in ("orders", "raised", "old")] == [2000, 9000, 1000]
 
         operator.write(policies=[policy("raised", 1000)])

@@ -20,7 +20,7 @@ from rmqcluster.core import older_releases
 from rmqcluster.core.model import ChangeNote, Exit, Policy
 from rmqcluster.core.queues.notes import in_words
 from rmqcluster.core.records import Event, Identity
-from rmqcluster.core.remarks import Blocker, BlockerKind, Code, Hold, HoldKind, NoteKind, QueueNote
+from rmqcluster.core.remarks import LATER_NOTES, Blocker, BlockerKind, Code, Hold, HoldKind, NoteKind, QueueNote
 from rmqcluster.rollout.survey import from_json, survey_of
 from rmqcluster.rules.announcement import announcement as announce
 from rmqcluster.rules.announcement import troubles
@@ -111,8 +111,17 @@ def test_every_kind_is_read_alike_with_its_code_and_without(situations):
 
     assert {one.held.kind for one in announced if one.held} == set(HoldKind)
     assert {blocker.kind for one in announced for blocker in one.findings} == set(BlockerKind)
-    assert {note.kind for note in NOTES} == set(NoteKind) - {NoteKind.UNKNOWN}
+    assert {note.kind for note in NOTES} == set(NoteKind) - {NoteKind.UNKNOWN, *LATER_NOTES}
     assert notes_as_sent(TROUBLED, refusing=frozenset({"/fog full"}))
+
+
+def test_older_releases_do_not_see_drift_and_it_degrades_nothing():
+    notes = in_words(replace(report(), drift=("policy /fog ttl",), other_leftovers=("exchange /fog old",)))
+    document = sent(said(A, notes=notes))
+
+    assert {note.kind for note in notes} == LATER_NOTES
+    assert (document["notes"], fields.announcement(document).notes) == ([], notes)
+    assert status(coordinator(*notes)).verdict is Verdict.HEALTHY
 
 
 def test_the_code_outranks_the_text():

@@ -22,7 +22,7 @@ from rmqcluster.broker.account import password_hash
 from rmqcluster.broker.conf import operator_files
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST, default_vhost
 from rmqcluster.broker.definitions import applied, leftovers, live, wanted_rows
-from rmqcluster.broker.definitions.applied import Applied, Source
+from rmqcluster.broker.definitions.applied import Applied, DefinitionsSource
 from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference, compare, is_lasting
 from rmqcluster.broker.definitions.desired import PARAMETER, wanted_stamp, with_hash
 from rmqcluster.broker.definitions.leftovers import Thing
@@ -50,7 +50,7 @@ class Compared:
     """One reading of the broker, against what `source` asks for."""
 
     broker: Live
-    source: Source
+    source: DefinitionsSource
     wanted: Wanted
     history: History
     differences: Sequence[RowDifference]
@@ -64,7 +64,9 @@ def read_live(ctl: Ctl) -> Live:
     return live.parse(ctl.read_json(live.EXPRESSION, deadline_seconds=live.SECONDS))
 
 
-def compared(broker: Live, source: Source, settings: Settings, complete: Complete, own_stamp: str = "") -> Compared:
+def compared(
+    broker: Live, source: DefinitionsSource, settings: Settings, complete: Complete, own_stamp: str = ""
+) -> Compared:
     """Pure. If the cluster has `own_stamp`, an earlier release has provisioned just that source."""
     hashes = {row["name"]: str(row.get("password_hash")) for row in broker.definitions["users"]}
     accounts = tuple(_as_stored(account, hashes.get(account.name, "")) for account in settings.accounts)
@@ -91,7 +93,7 @@ class Provisioner:
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
         self._settings, self._acts, self._complete, self._monotonic = settings, acts, complete, monotonic
-        self._source = Source(definitions, settings.quorum_vhosts)
+        self._source = DefinitionsSource(definitions, settings.quorum_vhosts)
         self._file, self._accounts = self._source.fingerprint, wanted_stamp(settings, complete(None))[:16]
         self.stamp, self.origin = wanted_stamp(settings, complete(definitions)), f"{self._accounts}-{self._file}"
         self.members: Callable[[], MemberFiles] = MemberFiles
@@ -143,7 +145,7 @@ class Provisioner:
             raise OperationRefused("the definitions have not reached the monitor's broker: type the command again")
         if members.settings - {self._accounts}:
             raise OperationRefused("the members differ in their settings or release: finish that change first")
-        source = Source(handed["definitions"], tuple(handed["quorum_vhosts"]))
+        source = DefinitionsSource(handed["definitions"], tuple(handed["quorum_vhosts"]))
         try:
             operator_files.check_needs(Path("the definitions"), source.definitions, self._settings)
         except ConfigurationError as error:

@@ -23,7 +23,7 @@ PASSWORD_DIGEST = "password_digest"  # noqa: S105 - the name of a field
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class DefinitionsSource:
     """What an operator edits: the file's content, and RMQCLUSTER_QUORUM_VHOSTS."""
 
     definitions: Definitions | None = field(repr=False)
@@ -33,17 +33,17 @@ class Source:
     def fingerprint(self) -> str:
         return rows.digest([self.definitions, self.quorum_vhosts], slow=True)
 
-    def sealed(self, cookie: Secret) -> "Source":
+    def sealed(self, cookie: Secret) -> "DefinitionsSource":
         sections = (self.definitions or {}).items()
         kept = {section: [sealed(section, row, cookie) for row in listed] for section, listed in sections}
-        return Source(None if self.definitions is None else kept, self.quorum_vhosts)
+        return DefinitionsSource(None if self.definitions is None else kept, self.quorum_vhosts)
 
 
 @dataclass(frozen=True, slots=True)
 class Applied:
     """`digests`, `pending` and `left` name rows by their key."""
 
-    source: Source  # sealed
+    source: DefinitionsSource  # sealed
     files: tuple[str, ...]  # its fingerprint, then those of the files that it supersedes
     held: tuple[str, ...] = ()  # those of them that members have had ever since
     digests: Mapping[str, str] = field(default_factory=dict)  # a wanted row with another one was edited
@@ -66,7 +66,7 @@ def read(record: Mapping[str, Any]) -> Applied | None:
     """None if an earlier release wrote the record, or an administrator has changed it."""
     try:
         kept = parse_json(zlib.decompress(base64.b64decode(record["applied"])))
-        source = Source(kept["source"]["definitions"], tuple(kept["source"]["quorum_vhosts"]))
+        source = DefinitionsSource(kept["source"]["definitions"], tuple(kept["source"]["quorum_vhosts"]))
         files, held, pending, left = (tuple(kept[name]) for name in ("files", "held", "pending", "left"))
         return Applied(source, files, held, dict(kept["digests"]), pending, left)
     except (KeyError, TypeError, ValueError, zlib.error):

@@ -150,16 +150,17 @@ class _Comparison:
 
     def _missing(self, add: RowDifference) -> RowDifference | None:
         section, row = add.section, add.row
-        if "user" in row and not self._will_exist("users", name=row["user"]):
-            return replace(add, cause=Cause.DRIFT)
         if section == "bindings" and not self._can_bind(row):
             return None
-        if add.cause is Cause.DRIFT:
-            if section in _TOPOLOGY and not all(map(is_lasting, (row, *self._ends(section, row)))):
+        if add.cause is Cause.DRIFT and section in _TOPOLOGY:
+            if not all(map(is_lasting, (row, *self._ends(section, row)))):
                 return None
-            went_with_vhost = "vhost" in row and rows.key("vhosts", {"name": row["vhost"]}) not in self._there
-            if section in ("vhosts", *_TOPOLOGY) or (went_with_vhost and SEALED not in row):
-                add = replace(add, cause=Cause.LOST)
+            add = replace(add, cause=Cause.LOST)
+        elif add.cause is Cause.DRIFT and self._comes_with_topology(add):
+            add = replace(add, cause=Cause.LOST)
+        needs = [(kind, row[name]) for kind, name in (("users", "user"), ("vhosts", "vhost")) if name in row]
+        if not all(self._will_exist(kind, name=name) for kind, name in needs):
+            add = replace(add, cause=Cause.DRIFT)  # it waits for the same consent
         if section == "vhosts":
             is_safe = self._wanted.is_quorum(row["name"])
             return replace(add, row=_vhost_row(row, {}, QUORUM if is_safe else None))
@@ -167,6 +168,17 @@ class _Comparison:
         if section == "queues" and TYPE not in arguments and not row.get("auto_delete") and self._gets_quorum(row):
             return replace(add, row={**row, "arguments": quorum_arguments(arguments)})
         return add
+
+    def _comes_with_topology(self, add: RowDifference) -> bool:
+        """A deleted vhost comes back if something in it has to, and then with all that went with it."""
+        vhost = add.row["name"] if add.section == "vhosts" else add.row.get("vhost")
+        if SEALED in add.row or vhost is None or rows.key("vhosts", {"name": vhost}) in self._there:
+            return False
+        return any(
+            row["vhost"] == vhost and is_lasting(row)
+            for kind in ("queues", "exchanges")
+            for row in self._wanted.of(kind)
+        )
 
     def _present(self, same: RowDifference, now: Row) -> RowDifference | None:
         section, row = same.section, same.row
@@ -218,16 +230,13 @@ def _end_keys(binding: Row) -> set[str]:
 
 def _vhost_row(row: Row, now: Row, default: str | None) -> Row:
     """An import empties what a row leaves out, so that is taken from the broker."""
-    given = {**(row.get("metadata") or {}), **row}
-    said = {
-        name: given[name]
-        for name in ("description", "tags", DEFAULT_TYPE)
-        if given.get(name, "undefined") != "undefined"
-    }
-    metadata = {**(now.get("metadata") or {}), **(row.get("metadata") or {})}
-    metadata |= {DEFAULT_TYPE: (now.get("metadata") or {}).get(DEFAULT_TYPE)} | said
-    metadata |= {DEFAULT_TYPE: default} if default else {}
-    kept = {name: value for name, value in metadata.items() if value not in (None, "undefined")}
+    given, present = {**(row.get("metadata") or {}), **row}, dict(now.get("metadata") or {})
+    metadata = present | dict(row.get("metadata") or {})
+    metadata |= {"description": given["description"]} if "description" in given else {}
+    metadata |= {"tags": sorted(rows.tags(given))} if "tags" in given else {}
+    defaults = (default, given.get(DEFAULT_TYPE), present.get(DEFAULT_TYPE))
+    metadata[DEFAULT_TYPE] = next((kind for kind in defaults if kind not in (None, "undefined")), None)
+    kept = {name: value for name, value in metadata.items() if value is not None}
     return {**{name: value for name, value in row.items() if name != DEFAULT_TYPE}, "metadata": kept}
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from rmqcluster.broker.definitions import reading
-from rmqcluster.broker.definitions.applied import Source
+from rmqcluster.broker.definitions.applied import DefinitionsSource
 from rmqcluster.cli.maintain.operation_commands import Mode, carry_out, nothing_to_do, operation_options, say, show
 from rmqcluster.cli.session import Session, echo_json, warn
 from rmqcluster.cli.terminal import ended_in_order, waiting_for
@@ -105,7 +105,7 @@ def _examine(session: Session, asked: Asked) -> planning.Examined:
         return planning.examine(session, planning.source_in(content, settings.vhost, quorum_vhosts))
     if asked.file:
         files.read_bytes(path)  # only the default one may be missing
-    examined = planning.examine(session, Source(reading.load(path, settings.vhost), quorum_vhosts))
+    examined = planning.examine(session, DefinitionsSource(reading.load(path, settings.vhost), quorum_vhosts))
     if examined.is_superseded and not (asked.file or session.demo):
         raise OperationRefused(
             f"later definitions were applied than {path} and RMQCLUSTER_QUORUM_VHOSTS here. "

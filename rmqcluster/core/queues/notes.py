@@ -112,11 +112,11 @@ def _messages(report: QueueReport, refusing: frozenset[str]) -> Iterator[QueueNo
 def _definitions(report: QueueReport) -> Iterator[QueueNote]:
     if report.drift:
         count, words = _many(len(report.drift), "difference"), _rows(report.drift)
-        do = "to see and correct them, run up again; on plain hosts: rmqcluster provision"
+        do = "rmqcluster provision (on Swarm: up)"
         yield QueueNote(f"{count} from the definitions: {words}", do, NoteKind.DRIFT)
     if report.other_leftovers:
         count, words = _many(len(report.other_leftovers), "leftover"), _rows(report.other_leftovers)
-        do = "up --remove-leftovers; on plain hosts: rmqcluster provision --remove-leftovers"
+        do = "rmqcluster provision --remove-leftovers (on Swarm: up --remove-leftovers)"
         yield QueueNote(f"{count} of earlier definitions: {words}", do, NoteKind.OTHER_LEFTOVERS)
 
 

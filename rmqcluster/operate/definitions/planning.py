@@ -11,7 +11,7 @@ from typing import Any
 from rmqcluster.broker.admin.provision import Compared, compared
 from rmqcluster.broker.conf import operator_files
 from rmqcluster.broker.definitions import applied, live, reading
-from rmqcluster.broker.definitions.applied import Source
+from rmqcluster.broker.definitions.applied import DefinitionsSource
 from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference
 from rmqcluster.broker.definitions.conversion import CLASSIC, TYPE, ConversionPlan, Row, WantedQueue
 from rmqcluster.broker.definitions.conversion_planner import decide
@@ -46,18 +46,18 @@ class Examined:
     has_unfinished: bool
 
 
-def source_in(content: bytes, vhost: str, quorum_vhosts: tuple[str, ...]) -> Source:
+def source_in(content: bytes, vhost: str, quorum_vhosts: tuple[str, ...]) -> DefinitionsSource:
     """Read as a member reads its file. Raises ConfigurationError."""
     with tempfile.TemporaryDirectory(prefix="rmqcluster-") as directory:
         path = Path(directory, FILE_NAME)
         path.write_text(files.as_text(content, FILE_NAME), encoding="utf-8")
         try:
-            return Source(reading.load(path, vhost), quorum_vhosts)
+            return DefinitionsSource(reading.load(path, vhost), quorum_vhosts)
         except ConfigurationError as error:
             raise ConfigurationError(str(error).replace(str(path), FILE_NAME)) from error
 
 
-def examine(session: Session, source: Source) -> Examined:
+def examine(session: Session, source: DefinitionsSource) -> Examined:
     """Raises OperationRefused, Busy while the cluster is not provisioned, or what kept it from being read."""
     view, settings = session.store.snapshot(), session.settings
     if older := members.unaware_of(view, OperationKind.APPLY):

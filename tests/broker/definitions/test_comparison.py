@@ -161,3 +161,9 @@ def test_a_policy_that_quorum_queues_would_ignore_gets_a_copy():
     lazy = POLICY | {"definition": {"queue-mode": "lazy", "dead-letter-exchange": "e"}}
     copies = wanted_rows.policy_copies(wanted_rows.wanted(SETTINGS, {"policies": [lazy]}), "/fog", "4.2.5")
     assert [row["definition"] for section, row in copies if section == "policies"] == [{"dead-letter-exchange": "e"}]
+
+
+def test_a_deleted_vhost_comes_back_only_for_its_topology():
+    file = {"vhosts": [{"name": "/fog"}, {"name": "gone"}], "policies": [POLICY | {"vhost": "gone"}]}
+    assert {one.cause for one in differences(file, {})} == {"drift"}
+    assert {one.cause for one in differences(file | {"queues": [queue(vhost="gone")]}, {})} == {"lost"}
