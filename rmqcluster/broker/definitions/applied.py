@@ -19,7 +19,7 @@ from rmqcluster.core.differences import MemberFiles
 from rmqcluster.strict_json import parse_json
 
 FILES_MAX = 16
-PASSWORD_DIGEST = "password_digest"  # noqa: S105 - the name of a field
+PASSWORD_DIGEST = "password_digest"  # noqa: S105 - a field: "COOKIE:PASSWORD", both hashed under the cookie
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,5 +91,5 @@ def sealed(section: str, row: rows.Row, cookie: Secret) -> dict[str, Any]:
     kept = rows.sealed(section, row)
     if section == "users" and "password" in kept:
         password = str(kept.pop("password")).encode(errors="surrogatepass")
-        kept[PASSWORD_DIGEST] = keyed_hash(cookie, "applied password", password)[:16]
+        kept[PASSWORD_DIGEST] = ":".join(keyed_hash(cookie, "applied password", part)[:12] for part in (b"", password))
     return kept

@@ -101,6 +101,8 @@ class _Comparison:
     def of_rows(self) -> Iterator[RowDifference]:
         for key, (section, row) in self._wanted.rows.items():
             now, is_edit = self._there.get(key), self._history.is_edit(key, self._wanted.digests[key])
+            if now is None and self._history.is_only_rekeyed(key, self._wanted.digests[key]):
+                is_edit = False  # a revoked account stays so
             cause = Cause.EDIT if is_edit or MONITOR_USER in (row.get("name"), row.get("user")) else Cause.DRIFT
             same = RowDifference(Action.ADD, cause, section, key, row)
             difference = self._missing(same) if now is None else self._present(same, now)

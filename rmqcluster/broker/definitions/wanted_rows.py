@@ -47,6 +47,11 @@ class History:
     def is_edit(self, key: str, digest: str) -> bool:
         return self.digests is None or self.digests.get(key) != digest or key in self.pending
 
+    def is_only_rekeyed(self, key: str, digest: str) -> bool:
+        """With another cookie nothing tells whether an account's password was edited."""
+        before, now = (self.digests or {}).get(key, "").split(":"), digest.split(":")
+        return before[0] == now[0] and before[1:2] != now[1:2]
+
 
 def wanted(settings: Settings, definitions: Definitions | None, quorum_vhosts: tuple[str, ...] = ()) -> Wanted:
     whole: dict[str, Any] = document(settings, definitions, hashed=False)
@@ -112,4 +117,5 @@ def _is_brokers(section: str, row: Row) -> bool:
 
 def _digest(section: str, row: Row, settings: Settings) -> str:
     kept = applied.sealed(section, row, settings.cookie)
-    return rows.digest([rows.essence(section, kept), kept.get(rows.SEALED), kept.get(applied.PASSWORD_DIGEST)])
+    rest = rows.digest([rows.essence(section, kept), kept.get(rows.SEALED)])
+    return f"{rest}:{kept[applied.PASSWORD_DIGEST]}" if applied.PASSWORD_DIGEST in kept else rest

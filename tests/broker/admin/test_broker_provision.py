@@ -348,3 +348,10 @@ def test_the_record_holds_no_secret(edited):
 def test_another_command_s_request_is_not_applied(edited):
     with pytest.raises(OperationRefused, match="have not reached"):
         member(edited, with_ttl(1)).apply("another")
+
+
+def test_a_new_cookie_brings_new_passwords_and_no_revoked_account(edited):
+    edited.drop("users", name="worker1")
+    accounts = (replace(ADMIN, password=Secret("new")), *SETTINGS.accounts[1:])
+    member(edited, with_ttl(1), settings=replace(SETTINGS, cookie=Secret("next"), accounts=accounts)).provision("c1")
+    assert (edited.imported, ttl_of(edited)) == (["account rmqcluster-monitor", "account admin"], 2)

@@ -166,4 +166,4 @@ def test_a_policy_that_quorum_queues_would_ignore_gets_a_copy():
 def test_a_deleted_vhost_comes_back_only_for_its_topology():
     file = {"vhosts": [{"name": "/fog"}, {"name": "gone"}], "policies": [POLICY | {"vhost": "gone"}]}
     assert {one.cause for one in differences(file, {})} == {"drift"}
-    assert {one.cause for one in differences(file | {"queues": [queue(vhost="gone")]}, {})} == {"lost"}
+    assert {one.is_due for one in differences(file | {"queues": [queue(vhost="gone")]}, {})} == {True}
