@@ -1,5 +1,7 @@
 """Running a program to its end, outside a supervisor."""
 
+import os
+
 import pytest
 
 from rmqcluster.process import programs
@@ -22,3 +24,16 @@ def test_a_program_past_its_deadline_has_failed():
     done = programs.run(["sleep", "60"], 0.1)
 
     assert (done.code, done.timed_out, done.err) == (-9, True, "it did not end within 0.1 s")
+
+
+def test_a_followed_program_gets_its_input_and_tells_its_lines():
+    told = []
+    said = programs.follow(
+        ["sh", "-c", "echo one >&2; cat; echo two >&2; exit 3"], 30, told.append, env=os.environ, content=b"x" * 300_000
+    )
+    assert (said.code, len(said.stdout), told) == (3, 300_000, ["one", "two"])
+
+
+def test_a_followed_program_that_stays_silent_is_ended():
+    said = programs.follow(["sleep", "60"], 0.05, print, env=os.environ)
+    assert (said.timed_out, said.err) == (True, "it was silent for 0.05 s")

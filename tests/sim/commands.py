@@ -50,6 +50,9 @@ class SimCommands:
             self._world.queues.declare(cluster, self._process.node)
         cluster.stamp = WANTED_STAMP
 
+    def apply(self, request: str) -> str:
+        raise CommandFailed("no definitions are ever handed over here")
+
     def prune(self) -> str:
         raise CommandFailed("nothing is ever left over here")
 

@@ -29,6 +29,7 @@ from rmqcluster.text import is_node_name, printable
 COOKIE = Secret("c")  # of the bench
 GOOD = announcement("rabbit@a", "i", listed=frozenset({"rabbit@a"}), view=View(frozenset({"rabbit@a"}), frozenset()))
 LATER_FIELDS = (
+    *("origin", "covers"),
     "adopting",
     "crash_loop",
     "operations",

@@ -116,7 +116,8 @@ class Provisioner:
     def queues(self) -> QueueReport:
         """The part `queues` of port `Commands`, with what differs from the definitions."""
         report = self._acts.replicas.queues()
-        if self._monotonic() - self._compared_at >= COMPARE_SECONDS:
+        is_minority = 2 * len(report.running) < len(report.members)  # its metadata may be old, or slow to read
+        if not is_minority and self._monotonic() - self._compared_at >= COMPARE_SECONDS:
             with suppress(CommandFailed):  # replicas matter more, and the last findings stand
                 self._note(self._in_force())
         return replace(
