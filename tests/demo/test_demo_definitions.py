@@ -134,7 +134,7 @@ def test_members_with_different_files_agree_and_queues_are_converted():
 
 
 @pytest.mark.slow
-def test_a_new_cluster_begins_with_quorum_queues():
+def test_a_new_cluster_begins_with_quorum_queues_and_takes_rows_of_every_kind():
     with typed_demo(1, quorum_vhosts="all") as demo:
         operator = Operator(demo)
         operator.write(queues=[queue("orders", **{"x-max-priority": 5})])
@@ -143,3 +143,30 @@ def test_a_new_cluster_begins_with_quorum_queues():
             connection.channel().queue_declare("declared", durable=True)
         assert (operator.kind("orders"), operator.kind("declared")) == ("quorum", "quorum")
         assert demo.json("--demo", "provision", "--plan")["definitions"]["rows"] == []
+
+        rights = {"user": "shop", "vhost": "shop", "write": ".*", "read": ".*"}
+        limit = {"pattern": "^x", "definition": {"max-length": 5}}
+        headers = {"source": "amq.match", "arguments": {"x-match": "all", "kind": "a", "n": 1}}
+        vhosts = [{"name": "shop", "description": "a shop", "tags": ["a", "b"]}]
+        operator.write(
+            vhosts=vhosts,
+            users=[{"name": "shop", "password": "canary", "tags": "management", "limits": {"max-channels": 9}}],
+            permissions=[rights | {"configure": ".*"}],
+            topic_permissions=[rights | {"exchange": "amq.topic"}],
+            parameters=[
+                {"vhost": "shop", "component": "operator_policy", "name": "short", "value": limit},
+                {"vhost": "shop", "component": "vhost-limits", "name": "limits", "value": {"max-queues": 9}},
+            ],
+            global_parameters=[{"name": "region", "value": {"zones": ["a"], "more": {}}}],
+            queues=[queue("orders", **{"x-max-priority": 5}), queue("log", **{"x-queue-type": "stream"})],
+            bindings=[BINDING | headers],
+        )
+        assert "add account shop" in demo.run("--demo", "provision")
+        assert operator.api("/api/users/shop") is None, "without --yes it only shows"
+        assert "canary" not in demo.run("--demo", "provision", "--yes")
+        assert demo.json("--demo", "provision", "--plan")["definitions"]["rows"] == []
+
+        operator.write(vhosts=vhosts)
+        demo.run("--demo", "provision", "--remove-leftovers", "--yes")
+        assert demo.json("--demo", "provision", "--plan")["definitions"]["rows"] == []
+        assert operator.api("/api/global-parameters/region") is operator.api("/api/users/shop") is None

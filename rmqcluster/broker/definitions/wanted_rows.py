@@ -112,7 +112,7 @@ def _is_brokers(section: str, row: Row) -> bool:
     name = str(row.get("name"))
     if section == "global_parameters":
         return name in _OF_THE_CLUSTER
-    return section in ("queues", "exchanges") and name.startswith("amq.")
+    return row.get("user") == "guest" or (section in ("queues", "exchanges") and name.startswith("amq."))
 
 
 def _digest(section: str, row: Row, settings: Settings) -> str:

@@ -6,9 +6,11 @@ from dataclasses import asdict
 import pytest
 from test_stack_rollout import ROLLED, operator, swarm  # noqa: F401
 
+from rmqcluster.cli.rollout import PlanOptions, agree
 from rmqcluster.errors import OperationRefused
 from rmqcluster.process.programs import Completed
-from rmqcluster.rollout.model import DefinitionsPlan
+from rmqcluster.rollout.definitions import arguments
+from rmqcluster.rollout.model import DefinitionsPlan, RolloutPlan
 from rmqcluster.swarm.deploy.platform import Probe
 
 APPLIED = "provision --edits-only --no-conversion --yes --json"
@@ -23,14 +25,14 @@ class Cluster:
         self.applied = self.file.read_bytes(), "--quorum-vhosts=none"
         self.plan, self.failure = DefinitionsPlan((ROW,), is_due=True), None
 
-    def follow(self, source, arguments, content, say):
-        if "--plan" in arguments:
-            plan = DefinitionsPlan() if self.applied == (content, arguments[2]) else self.plan
+    def follow(self, source, words, content, say):
+        if "--plan" in words:
+            plan = DefinitionsPlan() if self.applied == (content, words[2]) else self.plan
             return Completed(0, json.dumps({"definitions": asdict(plan)}).encode())
-        self.user.swarm.changes.append(" ".join([arguments[0], *arguments[3:]]))
+        self.user.swarm.changes.append(" ".join([words[0], *words[3:]]))
         if self.failure:
             return self.failure
-        self.applied = content, arguments[2]
+        self.applied = content, words[2]
         return Completed(0, b'{"outcome": "done", "text": "1 added"}')
 
     def edit(self):
@@ -102,3 +104,16 @@ def test_drift_is_named_and_stays(cluster):
     cluster.plan = DefinitionsPlan((ROW | {"cause": "drift", "text": "drift: policy /fog p"},), can_correct=True)
     assert cluster.user.up() == []
     assert cluster.user.said[0] == "drift: policy /fog p"
+
+
+@pytest.mark.parametrize(
+    ("options", "corrects"),
+    [
+        (PlanOptions(yes=True, offers_correction=True), True),
+        (PlanOptions(offers_correction=True), False),
+        (PlanOptions(yes=True), False),  # of scale or rotate
+    ],
+)
+def test_only_a_yes_to_up_corrects_drift(options, corrects):
+    plan = agree(RolloutPlan(definitions=DefinitionsPlan(can_correct=True)), options)
+    assert (bool(plan.steps), "--edits-only" not in arguments(plan.definitions)) == (corrects, corrects)
