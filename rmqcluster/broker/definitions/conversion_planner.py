@@ -72,7 +72,11 @@ def with_file_edits(plan: ConversionPlan, rows: Iterable[Row]) -> ConversionPlan
         if (asked := written.get((queue.vhost, queue.name))) is None:
             continue
         kind = asked.get(TYPE, queue.arguments[TYPE])
-        if queue.arguments != (quorum_arguments(asked) if kind == QUORUM else {**asked, TYPE: kind}):
+        if kind not in (CLASSIC, QUORUM):
+            words = f"the definitions file calls it a {kind}, but it was declared as a {queue.old_type} queue"
+            fix = f"if it should be a {kind}, empty and delete it instead of converting it"
+            edits.append(Concern(ConcernKind.FILE, words, fix, queue.vhost, queue.name))
+        elif queue.arguments != (quorum_arguments(asked) if kind == QUORUM else {**asked, TYPE: kind}):
             words, fix = "its row in the definitions file differs", f'give it "arguments": {as_text(queue.arguments)}'
             edits.append(Concern(ConcernKind.FILE, words, fix, queue.vhost, queue.name))
     return replace(plan, caveats=(*edits, *plan.caveats))

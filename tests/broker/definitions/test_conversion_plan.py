@@ -244,10 +244,12 @@ def test_queues_that_the_file_calls_classic_do_not_keep_the_default_from_changin
 
 def test_a_row_of_the_file_is_named_only_if_it_would_contradict_the_new_queue():
     written = {"typed": {"x-queue-type": "classic"}, "untyped": {}, "quorum": QUORUM, "other": {"x-expires": 1}}
+    written["log"] = {"x-queue-type": "stream"}
     rows = [{"vhost": "v", "name": name, "arguments": arguments} for name, arguments in written.items()]
     plan = with_file_edits(of_all(*map(queue, [*written, "unlisted"])), rows)
 
-    assert [name for name, kind in kinds(plan.caveats) if kind == "file"] == ["typed", "other"]
+    assert [name for name, kind in kinds(plan.caveats) if kind == "file"] == ["typed", "other", "log"]
+    assert "v log: the definitions file calls it a stream, but it was declared as a classic queue" in str(plan)
     assert 'v typed: its row in the definitions file differs; give it "arguments": {"x-queue-type": "quo' in str(plan)
 
 
