@@ -17,6 +17,7 @@ from rmqcluster.demo import state
 from rmqcluster.demo.state import HOST
 
 pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(1500)]
+LOCAL = {"queue-leader-locator": "client-local"}
 # The broker halts when the swap calls this function for the queue.
 HALT = """
 {module, _} = code:ensure_loaded(%(module)s),
@@ -118,9 +119,6 @@ def test_the_member_that_swaps_dies_in_the_swap(site, module, function):
     rig.assert_nothing_is_left(site)
 
 
-LOCAL = {"queue-leader-locator": "client-local"}
-
-
 def test_a_dead_commands_fence_stays_only_while_messages_are_aside(site):
     """Also in a pause, after a flush of Redis, and on a member that restarts."""
     site.await_healthy()
@@ -130,9 +128,10 @@ def test_a_dead_commands_fence_stays_only_while_messages_are_aside(site):
             rig.await_line(command, output, "left: moving .* back")
         site.demo.flush_redis()
         wait_until(lambda: "rmqcluster --demo convert" in site.status(), PATIENCE_SECONDS, "the advice")
-        site.run("pause")
         confirmed = len(clients.ledger.confirmed[FLOWS[0].name])
-        site.kill_member(site.demo.state.node(2).name)
+        site.demo.run("demo", "kill", "2")
+        site.run("pause")
+        site.demo.run("demo", "start", "2")
         wait_until(lambda: "helper queues hold" in site.status(), PATIENCE_SECONDS, "the reason")
         assert len(clients.ledger.confirmed[FLOWS[0].name]) == confirmed
         site.run("resume")
@@ -143,7 +142,7 @@ def test_a_dead_commands_fence_stays_only_while_messages_are_aside(site):
 
         site.await_healthy()
         declare(site, "empty", 0)
-        rig.kill_at(site, "letting clients in|replacing", "convert", "empty", "--yes")
+        rig.kill_at(site, "replacing", "convert", "empty", "--yes")
         clients.wait_for_traffic(60)
         site.run("convert", "empty", "--yes")
         clients.finish().assert_intact()

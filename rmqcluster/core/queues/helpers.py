@@ -1,6 +1,6 @@
 """What an unfinished conversion has in the brokers: its journal, and a helper queue for each queue. Pure."""
 
-import hashlib
+from uuid import NAMESPACE_OID, uuid5
 
 from rmqcluster.core.queues.facts import QueueFacts, QueueReport
 from rmqcluster.core.remarks import NoteKind
@@ -13,8 +13,8 @@ _NAME_BYTES = 200  # of 255
 
 
 def helper_name(queue: str) -> str:
-    name = queue.encode()
-    return f"{PREFIX}{hashlib.sha256(name).hexdigest()[:12]}.{name[:_NAME_BYTES].decode(errors='ignore')}"
+    beginning = queue.encode()[:_NAME_BYTES].decode(errors="ignore")
+    return f"{PREFIX}{uuid5(NAMESPACE_OID, queue).hex[:12]}.{beginning}"
 
 
 def helpers(report: QueueReport) -> list[QueueFacts]:

@@ -73,11 +73,12 @@ def carry_out(session: Session, plan: ConversionPlan, say: Callable[[str], None]
             # The plan may name a queue that is half converted, so it has to wait for that.
             plans = [ConversionPlan(), plan] if not plan.is_empty and unfinished(session) else [plan]
             result = _convert(session, steps, plans, say)
-    except BaseException as error:
-        outcome = "refused" if isinstance(error, OperationRefused) else "failed"
-        record.end(outcome, str(error) if isinstance(error, RmqclusterError) else "its command was interrupted")
-        if not isinstance(error, RmqclusterError):
-            say(f"interrupted: clients may be kept out until the conversion is finished with: {CONVERT}")
+    except RmqclusterError as error:
+        record.end("refused" if isinstance(error, OperationRefused) else "failed", str(error))
+        raise
+    except (KeyboardInterrupt, SystemExit):
+        record.end("failed", "its command was interrupted")
+        say(f"interrupted: clients may be kept out until the conversion is finished with: {CONVERT}")
         raise
     converted = tuple(f"{queue.vhost} {queue.name}" for queue in result.queues)
     record.end("done", f"converted {listed(converted) or 'no queue'}")
