@@ -13,7 +13,9 @@ from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.broker.node import ctl
 from rmqcluster.broker.node.remote import Remote
+from rmqcluster.broker.version import find_scripts
 from rmqcluster.config.load import load
+from rmqcluster.core.versions import is_older
 from rmqcluster.demo.state import HOST
 
 pytestmark = pytest.mark.broker
@@ -23,6 +25,8 @@ DELAYED, EVERY_MILLISECONDS = 1200, 10
 
 @pytest.fixture
 def home(formed):
+    if is_older(find_scripts(formed.environment(1)).version, "3.13"):
+        pytest.skip("conversions need RabbitMQ 3.13")
     formed.heal()
     port = formed.demo.node(1).management_port
     home = lived_in.LivedIn(formed.servers, lambda: http.client.HTTPConnection(HOST, port, timeout=60))
