@@ -8,6 +8,7 @@ from support import PATIENCE_SECONDS, wait_until
 from typed_demo import typed_demo
 
 from rmqcluster.demo import clients
+from rmqcluster.status.model import Verdict
 from rmqcluster.timed_http import login
 
 pytestmark = pytest.mark.broker
@@ -57,7 +58,7 @@ class Operator:
     def await_note(self, words):
         def is_noted():
             status = self.demo.json("--demo", "status")
-            return status["verdict"] == "HEALTHY" and words in json.dumps(status)
+            return status["verdict"] == Verdict.HEALTHY.value and words in json.dumps(status)
 
         wait_until(is_noted, DRIFT_SECONDS, f"a healthy status with: {words}")
 
@@ -130,7 +131,9 @@ def test_members_with_different_files_agree_and_queues_are_converted():
 
         operator.write(queues=[queue("orders", **QUORUM), queue("mail")], policies=[policy("bad", "soon")])
         assert "soon" in demo.run(*UP, code=1)
-        wait_until(lambda: demo.json("--demo", "status")["verdict"] == "HEALTHY", PATIENCE_SECONDS, "it is healthy")
+        wait_until(
+            lambda: demo.json("--demo", "status")["verdict"] == Verdict.HEALTHY.value, PATIENCE_SECONDS, "it is healthy"
+        )
 
 
 @pytest.mark.slow
@@ -145,7 +148,7 @@ def test_a_new_cluster_begins_with_quorum_queues_and_takes_rows_of_every_kind():
         assert demo.json("--demo", "provision", "--plan")["definitions"]["rows"] == []
 
         rights = {"user": "shop", "vhost": "shop", "write": ".*", "read": ".*"}
-        limit = {"pattern": "^x", "definition": {"max-length": 5}}
+        limit = {"pattern": "^x", "priority": 0, "apply-to": "queues", "definition": {"max-length": 5}}
         headers = {"source": "amq.match", "arguments": {"x-match": "all", "kind": "a", "n": 1}}
         vhosts = [{"name": "shop", "description": "a shop", "tags": ["a", "b"]}]
         operator.write(

@@ -96,7 +96,8 @@ class Provisioner:
         self._source = DefinitionsSource(definitions, settings.quorum_vhosts)
         self._file, self._accounts = self._source.fingerprint, wanted_stamp(settings, complete(None))[:16]
         self.stamp, self.origin = wanted_stamp(settings, complete(definitions)), f"{self._accounts}-{self._file}"
-        self.members: Callable[[], MemberFiles] = MemberFiles
+        # Alone, until the supervisor tells of the others.
+        self.members = lambda: MemberFiles(frozenset({self._accounts}), frozenset({self._file}), are_all=True)
         self._findings = QueueReport()  # of the last comparison
         self._compared_at = -math.inf
         self._lasting: frozenset[str] = frozenset()  # the labels of the queues that have to exist
