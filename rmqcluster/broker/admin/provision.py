@@ -97,7 +97,8 @@ class Provisioner:
         self._file, self._accounts = self._source.fingerprint, wanted_stamp(settings, complete(None))[:16]
         self.stamp, self.origin = wanted_stamp(settings, complete(definitions)), f"{self._accounts}-{self._file}"
         # Alone, until the supervisor tells of the others.
-        self.members = lambda: MemberFiles(frozenset({self._accounts}), frozenset({self._file}), are_all=True)
+        only_me = MemberFiles(frozenset({self._accounts}), frozenset({self._file}), are_all=True)
+        self.members: Callable[[], MemberFiles] = lambda: only_me
         self._findings = QueueReport()  # of the last comparison
         self._compared_at = -math.inf
         self._lasting: frozenset[str] = frozenset()  # the labels of the queues that have to exist
@@ -158,12 +159,15 @@ class Provisioner:
             raise OperationRefused("the cluster has not been provisioned yet: type the command again")
         absent = () if members.are_all else (*last.held, last.files[0])
         held = tuple(sorted({*members.files, *absent} - {source.fingerprint}))
+        agreed = set(handed["agreed"])
         is_current = any(origin.startswith(self._accounts) for origin in covers)
         head = {"cluster_id": now.record.get("cluster_id"), "stamp": stamp if is_current else self.stamp}
-        after = self._bring(now, head, applied.lineage(source.fingerprint, last, held), held, set(handed["agreed"]))
+        after = self._bring(now, head, applied.lineage(source.fingerprint, last, held), held, agreed)
         remaining = {(one.key, one.action) for one in after.differences}
         done = Counter(one.action for one in now.differences if (one.key, one.action) not in remaining)
-        return f"{done[Action.ADD]} added, {done[Action.CHANGE]} changed, {done[Action.REMOVE]} removed"
+        words = f"{done[Action.ADD]} added, {done[Action.CHANGE]} changed, {done[Action.REMOVE]} removed"
+        kept = [one.subject for one in after.differences if one.cause is Cause.LEFTOVER and one.key in agreed]
+        return f"{words}; kept, since they hold messages or are in use: {', '.join(kept)}" if kept else words
 
     def prune(self) -> str:
         """The part `prune` of port `Commands`."""

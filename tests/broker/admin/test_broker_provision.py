@@ -355,3 +355,11 @@ def test_a_new_cookie_brings_new_passwords_and_no_revoked_account(edited):
     accounts = (replace(ADMIN, password=Secret("new")), *SETTINGS.accounts[1:])
     member(edited, with_ttl(1), settings=replace(SETTINGS, cookie=Secret("next"), accounts=accounts)).provision("c1")
     assert (edited.imported, ttl_of(edited)) == (["account rmqcluster-monitor", "account admin"], 2)
+
+
+def test_a_leftover_queue_with_messages_is_kept_and_named(edited):
+    edited.busy.add(("queue", "/fog", "dlq"))
+    definitions = with_ttl(2, queues=DEFINITIONS["queues"][:-1], bindings=[])
+    agreed = [key("queues", DEFINITIONS["queues"][-1])]
+    edited.request = {"name": "r", "definitions": definitions, "quorum_vhosts": [], "agreed": agreed}
+    assert member(edited, with_ttl(1)).apply("r").endswith("are in use: queue /fog dlq")
