@@ -85,7 +85,12 @@ def _mistake(words: list[str]) -> str:
             below = command.get_command(here, word)
             if below is None:
                 return word
-            if command.name == "swarm" and word in ("run", "task", "finalize", "convert"):  # these pass their arguments on
+            if command.name == "swarm" and word in (
+                "run",
+                "task",
+                "finalize",
+                "convert",
+            ):  # these pass their arguments on
                 below = cli if word == "run" else cli.get_command(here, word)
             here = click.Context(below, parent=here)
     return ""

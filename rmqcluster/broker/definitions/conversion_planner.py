@@ -25,7 +25,7 @@ from rmqcluster.broker.definitions.translation_policies import PolicyTranslation
 from rmqcluster.commands import STATUS, Command
 from rmqcluster.core.queues import on_purpose
 from rmqcluster.core.upkeep import listed
-from rmqcluster.core.versions import is_older, series
+from rmqcluster.core.versions import NEWEST, is_older, series
 
 # For the estimate of the pause. Every message is moved twice.
 _FENCE_SECONDS, _QUEUE_SECONDS = 1.5, 0.5
@@ -47,6 +47,9 @@ def decide(
     if facts.is_too_old:
         words = f"RabbitMQ {version} would refuse the declarations of a converted queue's clients"
         return ConversionPlan(refusals=(Concern(ConcernKind.VERSION, words, "upgrade to RabbitMQ 3.13 first"),))
+    if (series(version) or NEWEST) > NEWEST:  # a conversion calls RabbitMQ's internal functions, which may have changed
+        words = f"RabbitMQ {version} is newer than any that this rmqcluster can convert queues on"
+        return ConversionPlan(refusals=(Concern(ConcernKind.VERSION, words, "update rmqcluster first"),))
     asked: dict[str, dict[str, Row | None]] = {vhost: {} for vhost in (*all_in, *make_default)}
     for queue in wanted:
         asked.setdefault(queue.vhost, {})[queue.name] = queue.arguments

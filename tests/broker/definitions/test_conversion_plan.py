@@ -312,8 +312,9 @@ def test_a_cluster_that_is_not_ready_refuses_only_if_there_is_work(cluster, kind
     assert not of_all(**cluster).refusals
 
 
-def test_rabbitmq_before_3_13_is_refused():
-    assert kinds(of_all(version="3.12.14").refusals) == [("", "version")]
+@pytest.mark.parametrize("version", ["3.12.14", "4.4.0"])
+def test_a_rabbitmq_that_is_too_old_or_unknown_is_refused(version):
+    assert kinds(of_all(version=version).refusals) == [("", "version")]
 
 
 def test_unknown_disk_space_is_named():
