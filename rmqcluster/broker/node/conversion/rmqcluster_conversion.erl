@@ -38,8 +38,10 @@ prepare(_, VHost) ->
     Missing =/= [] andalso shield_helpers(VHost),
     [try_arguments(VHost, Arguments) || Arguments <- lists:usort([arguments(Entry) || Entry <- Missing])],
     in_parallel(fun declare_helper/1, Missing),
+    %% They go first. If one is held still and its member restarts, it dead-letters before its target is back.
+    Delays = [Entry || Entry <- entries(VHost), Q <- lookup(queue(Entry)), setting(<<"message-ttl">>, Q) =/= []],
     [[Name, [Feeder || {resource, _, _, Feeder} <- feeders([queue(Entry)])]]
-        || #{<<"name">> := Name} = Entry <- entries(VHost), exists(helper(Entry)),
+        || #{<<"name">> := Name} = Entry <- lists:uniq(Delays ++ entries(VHost)), exists(helper(Entry)),
         is_old(Entry) orelse (catch is_away(Entry)) =/= false].
 
 %% Keeps clients out of the vhost, and dead letters out of the queues of this wave.
