@@ -90,7 +90,7 @@ def _mistake(words: list[str]) -> str:
                 "task",
                 "finalize",
                 "convert",
-            ):  # these pass their arguments on
+            ):  # they pass arguments on
                 below = cli if word == "run" else cli.get_command(here, word)
             here = click.Context(below, parent=here)
     return ""
