@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 import pytest
-from conftest import Run
+from engine_server import Run
 
 from rmqcluster.swarm.project import directory
 from rmqcluster.swarm.project.wanted import Project
