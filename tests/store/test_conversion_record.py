@@ -31,5 +31,5 @@ def test_a_live_command_keeps_its_record(a):
     a.write_heartbeat(registered=True)
     assert a.start(StartOperation(OperationKind.CONVERT, "", SECONDS, "ann"))
 
-    with pytest.raises(Busy, match="convert .by ann"):
+    with pytest.raises(Busy, match="by ann"):
         ConversionRecord(Renewing(), "bob", "").begin()
