@@ -295,7 +295,7 @@ RULES = (
         Rule(752, (subject_has_retired,), complete_retirement, "its record would block all others until its deadline"),
         Rule(755, (join_under_way, joiner_inspection_due), inspect_queues,
              "the replication of queues is read, never assumed"),
-        Rule(757, (conversion_to_inspect,), inspect_queues,
+        Rule(758, (conversion_to_inspect,), inspect_queues,
              "an unfinished conversion may keep clients out, so the status shows it even in a pause"),
     ),
     Rule(760, (paused,), wait_while_paused, "the operator paused automatic actions"),

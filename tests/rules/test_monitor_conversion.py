@@ -29,14 +29,14 @@ def test_nothing_is_provisioned_during_a_conversion():
     assert not decide(MONITOR_RULES, converting).actions
 
 
-def test_757_inspects_after_a_conversion_even_in_a_pause():
+def test_758_inspects_after_a_conversion_even_in_a_pause():
     paused = replace(holder(paused="maintenance"), queues_at=NOW - 5.0)
 
     fires(760, paused)
-    fires(757, replace(paused, converting_at=NOW - 1.0), act.Inspect)
-    fires(757, replace(paused, queues=None), act.Inspect)
+    fires(758, replace(paused, converting_at=NOW - 1.0), act.Inspect)
+    fires(758, replace(paused, queues=None), act.Inspect)
     fires(760, replace(paused, queues=LEFT))
-    fires(757, replace(paused, queues=LEFT, queues_at=NOW - 10.0), act.Inspect)
+    fires(758, replace(paused, queues=LEFT, queues_at=NOW - 10.0), act.Inspect)
 
 
 def test_the_note_names_the_queues_the_reason_and_the_command():
