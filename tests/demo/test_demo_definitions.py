@@ -56,11 +56,8 @@ class Operator:
         return self.api(f"/api/queues/%2Ffog/{name}?disable_stats=true")["type"]
 
     def await_note(self, words):
-        def is_noted():
-            status = self.demo.json("--demo", "status")
-            return status["verdict"] == Verdict.HEALTHY.value and words in json.dumps(status)
-
-        wait_until(is_noted, DRIFT_SECONDS, f"a healthy status with: {words}")
+        """`run` also checks that the exit code is that of a healthy cluster."""
+        wait_until(lambda: words in self.demo.run("--demo", "status"), DRIFT_SECONDS, f"a status with: {words}")
 
 
 def test_edits_need_no_restart_and_outlive_one():

@@ -8,9 +8,11 @@ from rmqcluster.broker.definitions import applied, leftovers, rows
 from rmqcluster.broker.definitions.desired import PARAMETER, document
 from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.broker.definitions.rows import Row
+from rmqcluster.broker.definitions.translation import OLDEST
 from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.queues.helpers import JOURNAL
+from rmqcluster.core.versions import is_older
 
 QUORUM_VHOSTS = "quorum_vhosts"  # the section of the setting's entries
 DEFAULT_TYPE = "default_queue_type"
@@ -91,6 +93,8 @@ def is_ours(section: str, row: Row) -> bool:
 
 def policy_copies(rows_wanted: Wanted, vhost: str, version: str) -> Iterator[tuple[str, Row]]:
     """What a conversion would add, so that the policies of a vhost that begins with quorum queues apply to them."""
+    if is_older(version, OLDEST):  # it has no policies for one type of queue; `up` refuses the setting there
+        return
     policies = [row for row in rows_wanted.of("policies") if row["vhost"] == vhost]
     parameters = [row for row in rows_wanted.of("parameters") if row["vhost"] == vhost]
     imposed = [{**row["value"], "name": row["name"]} for row in parameters if row["component"] == OPERATOR_POLICY]

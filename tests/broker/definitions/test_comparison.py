@@ -161,6 +161,7 @@ def test_a_policy_that_quorum_queues_would_ignore_gets_a_copy():
     lazy = POLICY | {"definition": {"queue-mode": "lazy", "dead-letter-exchange": "e"}}
     copies = wanted_rows.policy_copies(wanted_rows.wanted(SETTINGS, {"policies": [lazy]}), "/fog", "4.2.5")
     assert [row["definition"] for section, row in copies if section == "policies"] == [{"dead-letter-exchange": "e"}]
+    assert not list(wanted_rows.policy_copies(wanted_rows.wanted(SETTINGS, {}), "/fog", "3.10.8"))
 
 
 def test_a_deleted_vhost_comes_back_only_for_its_topology():
