@@ -5,7 +5,7 @@ The broker's own account of a queue's policy is a statistic: missing for a new q
 
 import math
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import Any
 
@@ -22,7 +22,7 @@ class DropLimits:
     bytes: float
 
 
-def drop_limits(queue: Row, policies: Sequence[Sequence[Row]], major: int, unsupported: set[str]) -> DropLimits:
+def drop_limits(queue: Row, policies: Sequence[Sequence[Row]], major: int, unsupported: Set[str]) -> DropLimits:
     """`policies` has the users' and the operator's. A policy with an `unsupported` key does not apply to this queue."""
     arguments = queue.get("arguments") or {}
     definitions = [definition for rows in policies for definition in _in_force(queue, rows, unsupported)]
@@ -43,7 +43,7 @@ def drop_limits(queue: Row, policies: Sequence[Sequence[Row]], major: int, unsup
     return DropLimits(deliveries, *(min(values(key), default=math.inf) for key in ("max-length", "max-length-bytes")))
 
 
-def _in_force(queue: Row, policies: Sequence[Row], unsupported: set[str]) -> Iterator[Row]:
+def _in_force(queue: Row, policies: Sequence[Row], unsupported: Set[str]) -> Iterator[Row]:
     """The definition of the highest priority; all of them if that is shared, because RabbitMQ takes any."""
     kinds = ("all", "queues", f"{queue['type']}_queues", f"{queue['type']}s")
     matching = [

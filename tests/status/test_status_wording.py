@@ -18,6 +18,7 @@ from rmqcluster.config.settings import Secret
 from rmqcluster.control import guards, pauses
 from rmqcluster.core import older_releases
 from rmqcluster.core.model import ChangeNote, Exit, Policy
+from rmqcluster.core.queues.helpers import helper_name
 from rmqcluster.core.queues.notes import in_words
 from rmqcluster.core.records import Event, Identity
 from rmqcluster.core.remarks import LATER_NOTES, Blocker, BlockerKind, Code, Hold, HoldKind, NoteKind, QueueNote
@@ -111,8 +112,15 @@ def test_every_kind_is_read_alike_with_its_code_and_without(situations):
 
     assert {one.held.kind for one in announced if one.held} == set(HoldKind)
     assert {blocker.kind for one in announced for blocker in one.findings} == set(BlockerKind)
-    assert {note.kind for note in NOTES} == set(NoteKind) - {NoteKind.UNKNOWN, *LATER_NOTES}
+    assert {note.kind for note in NOTES} == set(NoteKind) - {NoteKind.UNKNOWN, NoteKind.CONVERTING, *LATER_NOTES}
     assert notes_as_sent(TROUBLED, refusing=frozenset({"/fog full"}))
+
+
+def test_an_unfinished_conversion_degrades_for_older_releases_too():
+    (note,) = in_words(report(replace(queue(), name=helper_name("mail"))))
+
+    assert (note.kind, note.kind.harmless) == (NoteKind.CONVERTING, False)
+    assert older_releases.note(str(note)).kind is NoteKind.TROUBLE
 
 
 def test_older_releases_do_not_see_drift_and_it_degrades_nothing():

@@ -13,11 +13,11 @@ from itertools import islice
 from typing import Any, Protocol
 
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
+from rmqcluster.broker.definitions.support import UNSUPPORTED
 from rmqcluster.broker.http import ManagementClient, api_path
 from rmqcluster.broker.version import as_numbers
 from rmqcluster.commands import Command
 from rmqcluster.errors import OperationRefused, RmqclusterError, WrongArgument
-from rmqcluster.operate.doctor_policies import UNSUPPORTED
 from rmqcluster.operate.doctor_queues import UNREACHED_LIMIT, named
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.vhost_access import administrator, vhost_access
