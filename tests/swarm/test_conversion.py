@@ -58,7 +58,10 @@ class SwarmSite:
         self.target.start(node)
 
     def await_healthy(self):
-        self.stack.await_whole()
+        try:
+            self.stack.await_whole()
+        finally:
+            print(self.stack.run_swarm("status", directory=self.place).stdout, flush=True)
         Retry(PATIENCE_SECONDS, 0.5, (OSError,)).call(lambda: self.home.api("GET", "whoami"))  # the gate has to listen
 
 
