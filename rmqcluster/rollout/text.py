@@ -10,8 +10,9 @@ LINE_MAX = 200
 
 def plan_text(plan: RolloutPlan) -> str:
     """Without the refusals, which are an error."""
-    differences = [printable(line, LINE_MAX) for line in plan.differences[:LINES_MAX]]
-    if len(plan.differences) > LINES_MAX:
+    removes = plan.definitions is not None and plan.definitions.removes  # nobody agrees to a removal unseen
+    differences = [printable(line, LINE_MAX) for line in plan.differences[: None if removes else LINES_MAX]]
+    if len(plan.differences) > len(differences):
         differences.append(f"and {len(plan.differences) - LINES_MAX} more; --plan --json lists all")
     steps = [
         f"{number:3}. {step.words}" + (f"  [{step.consent}]" if step.consent else "")
@@ -25,7 +26,8 @@ def plan_text(plan: RolloutPlan) -> str:
 def definitions_text(plan: DefinitionsPlan) -> str:
     """The same for the definitions alone."""
     rows, advice = tuple(row["text"] for row in plan.rows), tuple(definitions.advice(plan))
-    return plan_text(RolloutPlan(rows, effects=plan.conversion, afterwards=advice, warnings=plan.warnings))
+    whole = RolloutPlan(rows, effects=plan.conversion, afterwards=advice, warnings=plan.warnings, definitions=plan)
+    return plan_text(whole)
 
 
 def refusal_text(plan: RolloutPlan) -> str:

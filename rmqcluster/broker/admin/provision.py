@@ -167,7 +167,9 @@ class Provisioner:
         done = Counter(one.action for one in now.differences if (one.key, one.action) not in remaining)
         words = f"{done[Action.ADD]} added, {done[Action.CHANGE]} changed, {done[Action.REMOVE]} removed"
         kept = [one.subject for one in after.differences if one.cause is Cause.LEFTOVER and one.key in agreed]
-        return f"{words}; kept, since they hold messages or are in use: {', '.join(kept)}" if kept else words
+        return (
+            f"{words}; kept, since they are streams, hold messages or are in use: {', '.join(kept)}" if kept else words
+        )
 
     def prune(self) -> str:
         """The part `prune` of port `Commands`."""
@@ -178,7 +180,7 @@ class Provisioner:
         words = [f"removed {', '.join(leftovers.in_words(one) for one in left if one not in kept) or 'nothing'}"]
         if kept:
             listed = ", ".join(map(leftovers.in_words, sorted(kept)))
-            words.append(f"kept {listed}: only queues that answer, are empty and have no consumers are removed")
+            words.append(f"kept {listed}: only queues that answer, are empty and unused are removed, and no stream")
         return "; ".join(words)
 
     def _left(self, report: QueueReport) -> list[Thing]:

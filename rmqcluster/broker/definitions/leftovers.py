@@ -24,7 +24,8 @@ Provisioned = [proplists:get_value(<<"stamp">>, Known, <<>>),
         true =:= (catch Exists(One))]],
 """
 
-# Removes things, and answers with those that stay: queues that hold messages or are in use.
+# Removes things, and answers with those that stay: queues that hold messages or are in use, and streams.
+# RabbitMQ deletes a stream even if it is asked to delete only an empty one, and its count of messages lags.
 # A quorum queue without a leader reports itself empty, so its majority is asked; `delete` itself checks a classic one.
 REMOVE = """
 _ = code:ensure_loaded(rabbit_fifo),
@@ -34,6 +35,7 @@ Remove = fun
     ([<<"permission">>, VHost, Name]) -> rabbit_auth_backend_internal:clear_permissions(Name, VHost, By);
     ([<<"queue">>, VHost, Name]) ->
         {ok, Q} = rabbit_amqqueue:lookup(rabbit_misc:r(VHost, queue, Name)),
+        true = amqqueue:get_type(Q) =/= rabbit_stream_queue,
         IsQuorum = amqqueue:get_type(Q) =:= rabbit_quorum_queue,
         _ = [begin
             true = erlang:function_exported(rabbit_fifo, query_messages_total, 1),

@@ -205,7 +205,7 @@ def test_what_is_configured_no_longer_is_told_and_removed_on_request() -> None:
     assert now.queues().leftovers == ("account worker1", "queue /fog tasks.full", "queue /fog tasks.old")
     assert now.prune() == (
         "removed account worker1, queue /fog tasks.old; kept queue /fog tasks.full: only queues that answer, "
-        "are empty and have no consumers are removed"
+        "are empty and unused are removed, and no stream"
     )
     assert broker.get("users", name="made-by-hand")
     assert {"made.by.hand", "tasks.full"} < {row["name"] for row in broker.of("queues")}

@@ -140,6 +140,7 @@ def remove_leftovers(rig: Rig) -> None:
     old = {**DEFINITIONS, "queues": [*DEFINITIONS["queues"]], "vhosts": [*DEFINITIONS["vhosts"], {"name": "/old"}]}
     old["queues"] += [{**DEFINITIONS["queues"][0], "name": name} for name in ("tasks.old", "tasks.full")]
     old["queues"].append({**DEFINITIONS["queues"][0], "name": "classic", "arguments": {}})
+    old["queues"].append({**DEFINITIONS["queues"][0], "name": "log", "arguments": {"x-queue-type": "stream"}})
     Provisioner(replace(rig.settings, accounts=(ADMIN, WORKER)), old, rig.ctl).provision("c1")
     rig.ctl.run("rabbitmqctl", "add_user", "by-hand", "x", deadline_seconds=60)
     who = pika.PlainCredentials(ADMIN.name, ADMIN.password.value)
@@ -149,20 +150,21 @@ def remove_leftovers(rig: Rig) -> None:
         channel = connection.channel()
         channel.confirm_delivery()
         channel.basic_publish("", "tasks.full", b"x", mandatory=True)
+        channel.basic_publish("", "log", b"x", mandatory=True)
         channel.queue_declare("by.hand", durable=True)
     now = provisioner(rig, ADMIN)
     now.provision("c1")
     assert now.queues().leftovers == (
         *("account worker1", "permissions of admin in /old", f"permissions of {MONITOR_USER} in /old"),
-        *("queue /fog classic", "queue /fog tasks.full", "queue /fog tasks.old"),
+        *("queue /fog classic", "queue /fog log", "queue /fog tasks.full", "queue /fog tasks.old"),
     )
 
-    assert "; kept queue /fog tasks.full: " in now.prune()
-    assert now.queues().leftovers == ("queue /fog tasks.full",)
+    assert "; kept queue /fog log, queue /fog tasks.full: " in now.prune()
+    assert now.queues().leftovers == ("queue /fog log", "queue /fog tasks.full")
     users = {str(row["name"]) for row in rows(ask(rig, ADMIN, "/api/users"))}
     queues = {str(row["name"]) for row in rows(ask(rig, ADMIN, "/api/queues"))}
     assert users == {"admin", "by-hand", MONITOR_USER}
-    assert queues == {*(str(row["name"]) for row in DEFINITIONS["queues"]), "by.hand", "tasks.full"}
+    assert queues == {*(str(row["name"]) for row in DEFINITIONS["queues"]), "by.hand", "log", "tasks.full"}
 
 
 def test_a_worker_has_a_limit_of_connections(monkeypatch: pytest.MonkeyPatch) -> None:
