@@ -31,7 +31,7 @@ _SECRET_NAME = re.compile(
 _TEXT_KEY = re.compile(
     r"""BEGIN\ [A-Z0-9\ ]{0,30}PRIVATE\ KEY(?:\ BLOCK)?\ ?-{4}
         (?: \\[nr] | [^A-Za-z0-9] | b(?=["']) | [A-Z][A-Za-z-]{1,20}:\ [^\n\\]{0,100}(?=[\n\\]) ){1,200}
-        [A-Za-z][A-Za-z0-9+/\\]{39}""",
+        [A-Za-z0-9][A-Za-z0-9+/\\]{39}""",
     re.VERBOSE,
 )
 _ENCODED_PEM = re.compile(r"LS0tLS1CRUdJTi[A-Za-z0-9+/]{114}")  # `-----BEGIN` in base64, as Kubernetes stores it

@@ -39,6 +39,14 @@ def test_a_key_in_each_format(tmp_path, key, words):
     assert kind_of(tmp_path, "data", openssl(words, key)) is Private.KEY
 
 
+@pytest.mark.parametrize("first", ["5", "a", "+", "/"])
+def test_an_encrypted_key_begins_with_any_character(tmp_path, first):
+    fields = f"Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,{'A3' * 16}"
+    text = f"-----BEGIN EC PRIVATE KEY-----\n{fields}\n\n{first}{'8k' * 31}x\n"
+
+    assert kind_of(tmp_path, "data", text) is Private.KEY
+
+
 @pytest.mark.parametrize(
     "stored",
     [
