@@ -130,14 +130,14 @@ class Executor:
         if answer == "retried":
             self._tell("failed", "not yet", found)
             answer = "done"
+        code = "some-code" if answer == "refused" else ""
         if answer in ("done", "failed", "refused"):
-            code = "some-code" if answer == "refused" else ""
             self._insist(lambda: self._store.apply(EndOperation(found, answer, "so it ended", code=code)))
         if answer != "begin":
-            self._tell(answer, "so it ended", found)
+            self._tell(answer, "so it ended", found, code)
 
-    def _tell(self, kind: str, text: str, found: Operation) -> None:
-        self._insist(lambda: self._store.record_event(Event("rabbit@a", kind, text, operation=found.id)))
+    def _tell(self, kind: str, text: str, found: Operation, code: str = "") -> None:
+        self._insist(lambda: self._store.record_event(Event("rabbit@a", kind, text, operation=found.id, code=code)))
 
     def _insist(self, act: Callable[[], object]) -> None:
         """Redis may be silent for a moment."""
