@@ -4,12 +4,11 @@ A site has `home` (a `LivedIn`), `addresses()`, `run(*words)`, `running(*words)`
 `kill_member(node)`, `wipe_member(node)` and `await_healthy()`.
 """
 
-import math
 import re
 from concurrent.futures import ThreadPoolExecutor
 
 import lived_in
-from ordinary_clients import BACKLOG, RETRY_EVERY, OrdinaryClients
+from ordinary_clients import BACKLOG, OrdinaryClients
 
 from rmqcluster.retry import Retry
 
@@ -73,15 +72,10 @@ def survives_kills(site):
         assert all(len(converted[name]["members"]) == 3 for name in clients.queues)
         assert_nothing_is_left(site)
         site.await_healthy()
-        retrying = [flow for flow in clients.flows if flow.retries]
-        marks = {flow.name: len(clients.ledger.sent[flow.name]) for flow in retrying}
-        Retry(10, 0.1).until_gone(lambda: [n for f in retrying for n in clients.ledger.missing(f) if n < marks[f.name]])
-        site.wipe_member(holder)
-        site.await_healthy()
+        with clients.empty_retry_loops():
+            site.wipe_member(holder)
+            site.await_healthy()
         result = clients.finish()
     print(result)
-    # RabbitMQ dead-letters at most once, so the wipe may take what is on its way in a retry loop just then.
-    lost = (label.split() for label in result.lost)
-    result.lost = [(flow, n) for flow, n in lost if int(n) < marks.get(flow, math.inf) or int(n) % RETRY_EVERY]
     result.assert_intact()
     assert result.duplicates[BACKLOG] <= 2000  # a batch for each kill while it moved

@@ -18,7 +18,7 @@ import re
 import threading
 import time
 from collections import Counter, defaultdict
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from decimal import Decimal
@@ -267,9 +267,9 @@ class Pika(Program):
         with self.channel() as channel:
             channel.confirm_delivery()
             while not stop.wait(PUBLISH_SECONDS):
-                message = self.ledger.next_message(self.flow)
-                properties = pika.BasicProperties(headers=message.headers, **message.properties)
-                with suppress(pika.exceptions.NackError):
+                with self.clients.turns[self.flow.name], suppress(pika.exceptions.NackError):
+                    message = self.ledger.next_message(self.flow)
+                    properties = pika.BasicProperties(headers=message.headers, **message.properties)
                     channel.basic_publish(self.flow.exchange, message.key, message.body, properties)
                     self.ledger.confirm(self.flow)
 
@@ -321,7 +321,8 @@ class PyAmqp(Pika):
     def publish(self, stop):
         with self.channel() as channel:
             while not stop.wait(PUBLISH_SECONDS):
-                self.send(channel, self.ledger.next_message(self.flow))
+                with self.clients.turns[self.flow.name]:
+                    self.send(channel, self.ledger.next_message(self.flow))
 
     def consume(self, stop):
         def take(delivery):
@@ -439,6 +440,7 @@ class OrdinaryClients:
         self.flows = [*self._live, WAITING]
         self.queues = [queue for flow in self.flows for queue in flow.queues]
         self.ledger = Ledger()
+        self.turns = {flow.name: threading.Lock() for flow in self.flows}  # held for each publish
         self._stops = {"publish": threading.Event(), "consume": threading.Event()}
         self._threads = defaultdict(list)
 
@@ -478,6 +480,17 @@ class OrdinaryClients:
             wait_until(lambda: self.ledger.failures or not silent(), seconds, "traffic")
         assert not self.ledger.failures, self.ledger.failures
         assert not silent(), f"nothing new arrived within {seconds:g} s in {silent()}"
+
+    @contextmanager
+    def empty_retry_loops(self, seconds=30.0):
+        """RabbitMQ dead-letters at most once, so a member's death may take what goes round a retry loop just then."""
+        retrying = [flow for flow in self._live if flow.retries]
+        with ExitStack() as held:
+            for flow in retrying:
+                held.enter_context(self.turns[flow.name])
+            with suppress(AssertionError):  # the result names what is lost
+                wait_until(lambda: not any(map(self.ledger.missing, retrying)), seconds, "empty retry loops")
+            yield
 
     def finish(self, seconds=30.0):
         """Stops publishing, and waits so long for every confirmed message, the backlog included."""
