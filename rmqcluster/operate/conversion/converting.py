@@ -20,6 +20,7 @@ WAVE_QUEUES = 20  # the backlogs of so many are away at a time
 PATIENCE_SECONDS, AGAIN_SECONDS = 120.0, 0.5  # enough for a member to restart
 FULL_ATTEMPTS = 3  # a queue that has just lost its leader refuses messages as a full one does
 PROGRESS_SECONDS = 2.0
+SWAPS = 2  # dead letters may arrive until the first, which stops them
 PASSING = (BrokerUnavailable, CommandFailed, TransferFailed)
 
 
@@ -84,7 +85,9 @@ class VhostConversion:
     def _convert(self, mover: Mover, wave: Sequence[str]) -> None:
         states = self._steps.fence(self._vhost, wave)
         self.moved.update(dict.fromkeys(wave, 0))
-        if old := [state for state in states if state.is_old]:
+        for _ in range(SWAPS):
+            if not (old := [state for state in states if state.is_old]):
+                break
             for state in old:
                 if state.messages:
                     self._move(mover, state, is_back=False)

@@ -1,9 +1,8 @@
 """Carries out a `ConversionPlan`, and finishes what an earlier run left."""
 
 import os
-import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 
@@ -23,6 +22,7 @@ from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.vhost_access import administrator, vhost_access
 from rmqcluster.retry import Retry
+from rmqcluster.rollout.background import repeating
 from rmqcluster.transfer.mover import Mover
 
 ASK_SECONDS = 10.0
@@ -69,7 +69,7 @@ def carry_out(session: Session, plan: ConversionPlan, say: Callable[[str], None]
     steps = _steps(session, view, record.id)
     record.begin()
     try:
-        with _repeating(record.renew, RENEW_SECONDS), _repeating(steps.renew, FENCE_RENEW_SECONDS):
+        with repeating(RENEW_SECONDS, record.renew), repeating(FENCE_RENEW_SECONDS, steps.renew):
             # The plan may name a queue that is half converted, so it has to wait for that.
             plans = [ConversionPlan(), plan] if not plan.is_empty and unfinished(session) else [plan]
             result = _convert(session, steps, plans, say)
@@ -111,21 +111,3 @@ def _steps(session: Session, view: StoreView, run: str) -> ConversionSteps:
 def _mover(session: Session, vhost: str) -> Iterator[Mover]:
     with vhost_access(session, vhost) as access, Mover(access.servers, name=MOVER_NAME) as mover:
         yield mover
-
-
-@contextmanager
-def _repeating(act: Callable[[], None], seconds: float) -> Iterator[None]:
-    has_ended = threading.Event()
-
-    def repeat() -> None:
-        while not has_ended.wait(seconds):
-            with suppress(RmqclusterError):
-                act()
-
-    thread = threading.Thread(target=repeat, name="conversion", daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        has_ended.set()
-        thread.join(ASK_SECONDS)

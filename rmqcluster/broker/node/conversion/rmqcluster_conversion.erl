@@ -2,7 +2,7 @@
 %% `conversion_steps.py` compiles these modules without the preprocessor, so they have no macros and no records.
 -module(rmqcluster_conversion).
 -export([run/3, start/2, prepare/2, fence/2, swap/2, close/2, give_up/2, renew/2]).
--import(rmqcluster_fence, [feeders/1, hold_feeders/1]).
+-import(rmqcluster_fence, [feeders/1, hold_feeders/2]).
 -import(rmqcluster_queues, [journal/0, save/1, entries/1, wave/1, queue/1, helper/1, arguments/1]).
 -import(rmqcluster_queues, [lookup/1, exists/1, is_old/1, is_away/1, setting/2, declare/2, settled_count/1]).
 -import(rmqcluster_tools, [catch_up/0, everywhere/2, exclusively/1, in_parallel/2, user/0]).
@@ -45,17 +45,20 @@ prepare(_, VHost) ->
         is_old(Entry) orelse (catch is_away(Entry)) =/= false].
 
 %% Keeps clients out of the vhost, and dead letters out of the queues of this wave.
-fence(_, #{<<"vhost">> := VHost, <<"mover">> := Mover} = Given) ->
-    Wave = wave(Given),
+fence(_, Given) -> fence(wave(Given), Given, moving).
+
+fence(Wave, #{<<"vhost">> := VHost, <<"mover">> := Mover}, Phase) ->
     everywhere(raise_gate, [#{vhost => VHost, mover => Mover, wave => Wave}]),
     exclusively(fun() -> in_parallel(fun rmqcluster_queues:mend/1, Wave) end),
-    hold_feeders(Wave),
+    hold_feeders(Wave, Phase),
     in_parallel(fun rmqcluster_queues:state/1, Wave).
 
-swap(Run, Given) ->
+%% A queue that has got more dead letters stays, and its feeders stay held until those are aside too.
+swap(_, Given) ->
     Wave = wave(Given),
-    fence(Run, Given),
+    fence(Wave, Given, swapping),
     exclusively(fun() -> in_parallel(fun rmqcluster_queues:replace/1, [Entry || Entry <- Wave, is_old(Entry)]) end),
+    lists:any(fun rmqcluster_queues:is_old/1, Wave) orelse hold_feeders(Wave, moving),
     in_parallel(fun rmqcluster_queues:state/1, Wave).
 
 %% The default type changes last: from then on, declaring a queue that is still classic fails.

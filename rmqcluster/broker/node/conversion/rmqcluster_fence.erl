@@ -2,7 +2,7 @@
 %% connections would answer them with 530, which libraries take for final. Nothing of it is stored.
 -module(rmqcluster_fence).
 -behaviour(rabbit_channel_interceptor).
--export([raise_gate/1, lift/0, gate/1, feeders/1, hold_feeders/1, hold/1, parked/2]).
+-export([raise_gate/1, lift/0, gate/1, feeders/1, hold_feeders/2, hold/1, parked/2]).
 -export([description/0, applies_to/0, init/1, intercept/3]).
 -import(rmqcluster_queues, [entries/1, helper/1, mend/1, lookup/1, exists/1, setting/2]).
 -import(rmqcluster_tools, [install/1, everywhere/2, exclusively/1, has_majority/0, await/3, aside/1, now_ms/0]).
@@ -140,15 +140,20 @@ wait_at(Gate, Infos) ->
 %% Dead letters
 
 %% The queues whose dead letters may reach one of these.
-feeders([{resource, VHost, _, _} | _] = Targets) ->
-    Exchanges = upstream(Targets, [], rabbit_exchange:list(VHost)),
+feeders([{resource, VHost, _, _} | _] = Targets) -> feeders(Targets, routes(VHost)).
+
+routes(VHost) ->
+    {rabbit_exchange:list(VHost), [{amqqueue:get_name(Q), Exchange, setting(<<"dead-letter-routing-key">>, Q)}
+        || Q <- rabbit_amqqueue:list(VHost), Exchange <- setting(<<"dead-letter-exchange">>, Q)]}.
+
+feeders([{resource, VHost, _, _} | _] = Targets, {AllExchanges, Senders}) ->
+    Exchanges = upstream(Targets, [], AllExchanges),
     Feeds = fun
         (<<>>, [Key]) -> lists:member(rabbit_misc:r(VHost, queue, Key), Targets);
         (<<>>, []) -> true;
         (Exchange, _) -> lists:member(rabbit_misc:r(VHost, exchange, Exchange), Exchanges)
     end,
-    [amqqueue:get_name(Q) || Q <- rabbit_amqqueue:list(VHost), Exchange <- setting(<<"dead-letter-exchange">>, Q),
-        Feeds(Exchange, setting(<<"dead-letter-routing-key">>, Q))].
+    [Name || {Name, Exchange, Key} <- Senders, Feeds(Exchange, Key)].
 
 upstream([], Seen, _) -> Seen;
 upstream([{resource, _, Kind, Name} = Next | Rest], Seen, Exchanges) ->
@@ -158,9 +163,13 @@ upstream([{resource, _, Kind, Name} = Next | Rest], Seen, Exchanges) ->
     New = lists:usort(Sources) -- Seen,
     upstream(New ++ Rest, New ++ Seen, Exchanges).
 
-hold_feeders(Wave) ->
+%% What is sent to a queue that is held waits in memory, and dies with its member. So one that gets dead letters itself
+%% is held only for the swap, unless a TTL keeps it sending.
+hold_feeders([#{<<"vhost">> := VHost} | _] = Wave, Phase) ->
     Own = [Name(Entry) || Entry <- Wave, Name <- [fun rmqcluster_queues:queue/1, fun rmqcluster_queues:helper/1]],
-    everywhere(hold, [[amqqueue:get_pid(Q) || Name <- feeders(Own) -- Own, Q <- lookup(Name)]]).
+    Routes = routes(VHost),
+    everywhere(hold, [[amqqueue:get_pid(Q) || Name <- feeders(Own, Routes) -- Own, Q <- lookup(Name),
+        Phase =:= swapping orelse setting(<<"message-ttl">>, Q) =/= [] orelse feeders([Name], Routes) =:= []]]).
 
 %% Stops this member's processes of those queues, and lets all others go on.
 hold(Queues) ->
