@@ -3,11 +3,10 @@
 Limits in a queue's own arguments are not reported: whoever declared it chose them for that queue.
 """
 
-import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from rmqcluster.broker.definitions.support import UNSUPPORTED
+from rmqcluster.broker.definitions.support import UNSUPPORTED, pattern_matches
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.doctor_checks import Finding, Level
 from rmqcluster.operate.doctor_queues import EXCHANGES, OWN_QUEUE, OWN_QUEUE_FIX, QUEUES, Row, as_mapping, named
@@ -142,10 +141,8 @@ def _ignored_policies(queue: Row, topology: _Topology) -> Iterator[Risk]:
 def _matches(policy: Row, queue: Row) -> bool:
     if policy.get("apply-to") not in ("all", "queues", f"{queue['type']}_queues"):
         return False
-    try:
-        return re.search(str(policy.get("pattern")), str(queue["name"])) is not None
-    except re.error:  # PCRE knows more than Python; a needless warning is better than a missing one
-        return True
+    # A needless warning is better than a missing one.
+    return pattern_matches(str(policy.get("pattern")), str(queue["name"])) is not False
 
 
 def _priority(policy: Row) -> int:

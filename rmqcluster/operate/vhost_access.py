@@ -20,14 +20,14 @@ from rmqcluster.client.servers import Servers
 from rmqcluster.commands import STATUS
 from rmqcluster.config import parse
 from rmqcluster.config.settings import Secret
+from rmqcluster.core.queues.helpers import MOVER_ACCOUNT, MOVER_EXCHANGE
 from rmqcluster.demo import clients, state
 from rmqcluster.demo.layout import default_directory
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, RmqclusterError, WrongArgument
 from rmqcluster.operate.session import Session
 from rmqcluster.text import printable
-from rmqcluster.transfer.writing import EXCHANGE_PREFIX
 
-ACCOUNT = re.compile(r"rmqcluster-mover-(\d+)-[0-9a-f]{8}")  # with the time at which it was made
+ACCOUNT = re.compile(rf"{MOVER_ACCOUNT}(\d+)-[0-9a-f]{{8}}")
 TAGS = "impersonator,policymaker"
 CONNECT_SECONDS = 10  # an older account without a connection is left over
 
@@ -46,7 +46,7 @@ def vhost_access(session: Session, vhost: str) -> Iterator[VhostAccess]:
     admin = administrator(session)
     if vhost not in (row["name"] for row in admin.rows("/api/vhosts?disable_stats=true&columns=name")):
         raise WrongArgument(f"there is no virtual host {printable(vhost)}")
-    user, password = f"rmqcluster-mover-{_now()}-{secrets.token_hex(4)}", Secret(secrets.token_urlsafe(32))
+    user, password = f"{MOVER_ACCOUNT}{_now()}-{secrets.token_hex(4)}", Secret(secrets.token_urlsafe(32))
     account = {"password_hash": password_hash(password), "hashing_algorithm": HASHING_ALGORITHM, "tags": TAGS}
     members = _members(session)
     servers = members.but(replace(one, user=user, password=password.value, vhost=vhost) for one in members.listed)
@@ -77,8 +77,8 @@ def _sweep(access: VhostAccess, vhost: str, *, is_done: bool = False) -> None:
                 with suppress(StatusError):  # another command was quicker
                     admin.send("DELETE", api_path("users", user))
     for name in (str(row["name"]) for row in exchanges):
-        owner = name.removeprefix(EXCHANGE_PREFIX).rpartition(".")[0]
-        if name.startswith(EXCHANGE_PREFIX) and ACCOUNT.fullmatch(owner) and owner not in live:
+        owner = name.removeprefix(MOVER_EXCHANGE).rpartition(".")[0]
+        if name.startswith(MOVER_EXCHANGE) and ACCOUNT.fullmatch(owner) and owner not in live:
             with suppress(StatusError):
                 access.api.send("DELETE", api_path("exchanges", vhost, name))
 

@@ -4,10 +4,12 @@ The broker's own account of a queue's policy is a statistic: missing for a new q
 """
 
 import math
-import re
-from collections.abc import Iterator, Mapping, Sequence, Set
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence, Set
+from dataclasses import astuple, dataclass
+from itertools import product
 from typing import Any
+
+from rmqcluster.broker.definitions.support import pattern_matches
 
 Row = Mapping[str, Any]  # of the management API
 DEFAULT_DELIVERY_LIMIT = 20  # from RabbitMQ 4.0 on
@@ -24,8 +26,13 @@ class DropLimits:
 
 def drop_limits(queue: Row, policies: Sequence[Sequence[Row]], major: int, unsupported: Set[str]) -> DropLimits:
     """`policies` has the users' and the operator's. A policy with an `unsupported` key does not apply to this queue."""
+    readings = product(*(_candidates(queue, rows, unsupported) for rows in policies))
+    limits = [astuple(_limits(queue, definitions, major)) for definitions in readings]
+    return DropLimits(*map(min, zip(*limits, strict=True)))
+
+
+def _limits(queue: Row, definitions: Sequence[Row], major: int) -> DropLimits:
     arguments = queue.get("arguments") or {}
-    definitions = [definition for rows in policies for definition in _in_force(queue, rows, unsupported)]
 
     def values(key: str) -> list[Any]:
         given = (arguments.get(f"x-{key}"), *(definition.get(key) for definition in definitions))
@@ -43,23 +50,16 @@ def drop_limits(queue: Row, policies: Sequence[Sequence[Row]], major: int, unsup
     return DropLimits(deliveries, *(min(values(key), default=math.inf) for key in ("max-length", "max-length-bytes")))
 
 
-def _in_force(queue: Row, policies: Sequence[Row], unsupported: Set[str]) -> Iterator[Row]:
-    """The definition of the highest priority; all of them if that is shared, because RabbitMQ takes any."""
+def _candidates(queue: Row, policies: Sequence[Row], unsupported: Set[str]) -> list[Row]:
+    """The definitions that may be in force: several if priorities are equal, or a pattern is unreadable."""
     kinds = ("all", "queues", f"{queue['type']}_queues", f"{queue['type']}s")
-    matching = [
-        policy
+    fitting = [
+        (policy, pattern_matches(policy["pattern"], queue["name"]))
         for policy in policies
         if policy["vhost"] == queue["vhost"]
         and policy.get("apply-to", "all") in kinds
         and unsupported.isdisjoint(policy["definition"])
-        and _matches(policy["pattern"], queue["name"])
     ]
-    highest = max((policy["priority"] for policy in matching), default=0)
-    return (policy["definition"] for policy in matching if policy["priority"] == highest)
-
-
-def _matches(pattern: str, name: str) -> bool:
-    try:
-        return re.search(pattern, name) is not None
-    except re.error:  # only Erlang can read it
-        return True
+    highest = max((policy["priority"] for policy, matches in fitting if matches), default=-math.inf)
+    possible = [row["definition"] for row, matches in fitting if matches is not False and row["priority"] >= highest]
+    return possible if highest > -math.inf else [*possible, {}]

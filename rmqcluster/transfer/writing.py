@@ -9,12 +9,11 @@ from contextlib import suppress
 
 from pika import spec
 
+from rmqcluster.core.queues.helpers import MOVER_EXCHANGE
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.text import printable
 from rmqcluster.transfer.content import RawMessage
 from rmqcluster.transfer.link import ANSWER_SECONDS, POLL_SECONDS, RawLink, TransferFailed
-
-EXCHANGE_PREFIX = "rmqcluster.mover."  # then the account, a dot and a random part
 
 
 class QueueWriter:
@@ -39,7 +38,7 @@ class QueueWriter:
     def route_to(self, queue: str) -> bytes:
         """Raises TransferFailed if there is no such queue."""
         if queue not in self._exchanges:
-            name = f"{EXCHANGE_PREFIX}{self._link.server.user[:100]}.{secrets.token_hex(6)}"
+            name = f"{MOVER_EXCHANGE}{self._link.server.user[:100]}.{secrets.token_hex(6)}"
             self._exchanges[queue] = name.encode()
             own = {"alternate-exchange": name}  # one from a policy would take what has to be returned
             self._link.call(self._channel, spec.Exchange.Declare(0, name, "fanout", auto_delete=True, arguments=own))

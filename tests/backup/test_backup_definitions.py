@@ -54,6 +54,17 @@ def test_a_backup_is_private_says_what_it_lacks_and_is_noted_in_the_brokers(brok
     assert json.loads(run(*BACKUP, "--json")[1])["messages_included"] is False
 
 
+def test_what_a_running_mover_uses_is_not_backed_up(broker, run):
+    account, exchange = "rmqcluster-mover-1-0a1b2c3d", {"vhost": "/fog", "name": "rmqcluster.mover.a", "type": "fanout"}
+    binding = {"vhost": "/fog", "source": exchange["name"], "destination": "orders", "destination_type": "queue"}
+    broker.declare(users=[user(account, "x")], permissions=[permission(account, "/fog")], exchanges=[exchange])
+    broker.declare(queues=[queue("orders")], bindings=[binding])
+
+    assert run(*BACKUP)[0] == 0
+    with ZipFile(FILE) as packed:
+        assert b"mover" not in packed.read("definitions.json")
+
+
 def test_exchanges_that_only_rabbitmq_creates_are_left_to_it(broker, run):
     binding = {"vhost": "/fog", "source": "amq.rabbitmq.log", "destination": "logs", "destination_type": "queue"}
     log = {"vhost": "/fog", "name": "amq.rabbitmq.log", "type": "topic"}

@@ -119,6 +119,15 @@ def limits(arguments=None, policies=(), operators=(), major=4, kind="quorum"):
     return drop_limits(queue, [policies, operators], major, {"ha-mode"})
 
 
+@pytest.mark.parametrize("pattern", [r"^\Qother\E", "^[[:digit:]]"])
+def test_a_pattern_that_only_erlang_reads_may_match_or_not(pattern):
+    lifted, three = policy({"delivery-limit": 10**9}, 1, pattern), policy({"delivery-limit": 3, "max-length": 5})
+
+    assert limits(None, [lifted, three]) == limits(None, [three])
+    assert limits(None, [lifted]).deliveries == 20
+    assert limits(None, [policy({"delivery-limit": 2}, 1, pattern), three]).deliveries == 2
+
+
 def test_the_delivery_limit_in_force():
     three, lifted = policy({"delivery-limit": 3}), policy({"delivery-limit": 10**9})
 

@@ -47,8 +47,10 @@ def decide(
     if facts.is_too_old:
         words = f"RabbitMQ {version} would refuse the declarations of a converted queue's clients"
         return ConversionPlan(refusals=(Concern(ConcernKind.VERSION, words, "upgrade to RabbitMQ 3.13 first"),))
-    if (series(version) or NEWEST) > NEWEST:  # a conversion calls RabbitMQ's internal functions, which may have changed
-        words = f"RabbitMQ {version} is newer than any that this rmqcluster can convert queues on"
+    # A conversion calls RabbitMQ's internal functions, which may have changed.
+    releases = {member.version: series(member.version) for member in facts.members if member.version}
+    if unknown := [release for release, numbers in releases.items() if numbers is None or numbers > NEWEST]:
+        words = f"RabbitMQ {unknown[0]} is none of the releases that this rmqcluster can convert queues on"
         return ConversionPlan(refusals=(Concern(ConcernKind.VERSION, words, "update rmqcluster first"),))
     asked: dict[str, dict[str, Row | None]] = {vhost: {} for vhost in (*all_in, *make_default)}
     for queue in wanted:
@@ -180,7 +182,7 @@ class _VhostPlanner:
     def _meets_default(self, queue: Row, is_on_purpose: bool) -> None:
         """For a queue that stays classic. Whether its clients name that type cannot be seen."""
         name = queue["name"]
-        if not self._changes_default or not queues.is_lasting(queue) or name.startswith("amq."):
+        if not self._changes_default or not queues.can_be_quorum(queue) or name.startswith("amq."):
             return
         words = "once the default is quorum, a client that declares it without x-queue-type classic gets 406"
         if is_on_purpose:

@@ -27,7 +27,7 @@ _ALWAYS_COMPARED = frozenset(
 )
 
 
-def is_lasting(queue: Row) -> bool:
+def can_be_quorum(queue: Row) -> bool:
     """Only for such a declaration does a vhost's default queue type count."""
     return bool(queue.get("durable")) and not (queue.get("exclusive") or queue.get("auto_delete"))
 
@@ -36,7 +36,7 @@ def obstacle(queue: Row) -> Concern | None:
     """Why it cannot be made again, whatever its arguments."""
     if queue["type"] not in (CLASSIC, QUORUM):
         return Concern(ConcernKind.TYPE, f"it is a {queue['type']}, and only classic and quorum queues are converted")
-    if not is_lasting(queue):
+    if not can_be_quorum(queue):
         trait = "exclusive" if queue.get("exclusive") else "auto-delete" if queue.get("auto_delete") else "transient"
         return Concern(ConcernKind.TEMPORARY, f"it is {trait}, which a quorum queue cannot be")
     if queue["name"].startswith("amq.") or "x-internal-purpose" in queue.get("arguments", {}):

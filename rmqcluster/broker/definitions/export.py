@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from rmqcluster.broker.definitions.reading import BUILT_IN
+from rmqcluster.core.queues.helpers import MOVER_ACCOUNT, MOVER_EXCHANGE
 from rmqcluster.core.versions import is_older, series
 
 BYTES_MAX = 256 * 1024 * 1024
@@ -33,3 +34,19 @@ def completed(export: Mapping[str, Any], exchanges: Rows, global_parameters: Row
             if row.get("destination_type") != "queue" or (row.get("vhost"), row.get("destination")) in queues
         ],
     }
+
+
+def without_helpers(export: Mapping[str, Any]) -> dict[str, Any]:
+    """Without the accounts and exchanges of commands that move messages."""
+    marks = {
+        "users": ("name", MOVER_ACCOUNT),
+        "permissions": ("user", MOVER_ACCOUNT),
+        "exchanges": ("name", MOVER_EXCHANGE),
+        "bindings": ("source", MOVER_EXCHANGE),
+    }
+    kept = {
+        section: [row for row in export[section] if not str(row.get(field)).startswith(prefix)]
+        for section, (field, prefix) in marks.items()
+        if section in export
+    }
+    return {**export, **kept}

@@ -16,6 +16,7 @@ with the very same code.
 - Replicas of streams: the counters of `osiris`.
 - Messages: the counters of the queue's leader, up to 5 s old; `limit` only where publishers are refused beyond it.
 - Dead letters: a queue with a message TTL and a dead-letter exchange is taken for a delay queue, as Celery's are.
+  One that only such queues feed, and that dead-letters itself, is the working queue of a retry loop.
 - Mirrors: only synchronised ones hold all messages. RabbitMQ 4 has none, nor the function that lists them.
 - Queues: `list` and `list_down` together have those of nodes that are down as well, some of them twice (3.10 to
   4.3). Exclusive queues are left out.
@@ -144,20 +145,25 @@ Text = fun(Q, Key) -> case rabbit_misc:table_lookup(amqqueue:get_arguments(Q), <
     _ -> case rabbit_policy:get(Key, Q) of Value when is_binary(Value) -> Value; _ -> null end end end,
 Delays = fun(Q) -> Text(Q, <<"dead-letter-exchange">>) =/= null
     andalso First_of(Argument(Q, <<"x-message-ttl">>), Policy(Q, <<"message-ttl">>)) =/= null end,
-DeadLetter = lists:usort([{element(2, amqqueue:get_name(Q)), Text(Q, <<"dead-letter-exchange">>),
-    Text(Q, <<"dead-letter-routing-key">>)} || Q <- Queues]),
-Exchanges = lists:usort([{VHost, Exchange} || {VHost, Exchange, _} <- DeadLetter]),
 Bound = fun(Exchange) -> case catch rabbit_binding:list_for_source(Exchange) of B when is_list(B) -> B; _ -> [] end end,
-Graves = [element(4, Binding) || {VHost, Exchange} <- Exchanges, Exchange =/= null, Exchange =/= <<>>,
-    Binding <- Bound(rabbit_misc:r(VHost, exchange, Exchange))]
-    ++ [rabbit_misc:r(VHost, queue, Key) || {VHost, <<>>, Key} <- DeadLetter, Key =/= null],
+FedBy = fun(Senders) ->
+    DeadLetter = lists:usort([{element(2, amqqueue:get_name(Q)), Text(Q, <<"dead-letter-exchange">>),
+        Text(Q, <<"dead-letter-routing-key">>)} || Q <- Senders]),
+    Exchanges = lists:usort([{VHost, Exchange} || {VHost, Exchange, _} <- DeadLetter]),
+    [element(4, Binding) || {VHost, Exchange} <- Exchanges, Exchange =/= null, Exchange =/= <<>>,
+        Binding <- Bound(rabbit_misc:r(VHost, exchange, Exchange))]
+    ++ [rabbit_misc:r(VHost, queue, Key) || {VHost, <<>>, Key} <- DeadLetter, Key =/= null] end,
+{Delaying, Working} = lists:partition(Delays, Queues),
+{Expired, Rejected} = {FedBy(Delaying), FedBy(Working)},
+IsGrave = fun(Q, Name) -> lists:member(Name, Rejected) andalso not Delays(Q)
+    orelse lists:member(Name, Expired) andalso Text(Q, <<"dead-letter-exchange">>) =:= null end,
 Limit = fun(Q) -> case Text(Q, <<"overflow">>) of
     <<"reject-publish", _/binary>> -> lists:min([Argument(Q, <<"x-max-length">>), Policy(Q, <<"max-length">>)]);
     _ -> null end end,
 Messages = fun(Q, Node) ->
     Name = amqqueue:get_name(Q),
     {Ready, _, Bytes} = maps:get({Node, Name}, Held, {0, 0, 0}),
-    [Ready, Bytes, Limit(Q), lists:member(Name, Graves) andalso not Delays(Q)] end,
+    [Ready, Bytes, Limit(Q), IsGrave(Q, Name)] end,
 IsMirrored = fun(Q) -> case catch amqqueue:get_sync_slave_pids(Q) of
     Mirrors when is_list(Mirrors) -> lists:any(fun(Mirror) -> lists:member(node(Mirror), Running) end, Mirrors);
     _ -> false end end,

@@ -1,4 +1,4 @@
-"""What an unfinished conversion has in the brokers: its journal, and a helper queue for each queue. Pure."""
+"""What conversions and movers have in the brokers until they end. Pure."""
 
 from uuid import NAMESPACE_OID, uuid5
 
@@ -9,6 +9,8 @@ from rmqcluster.core.remarks import NoteKind
 PASSING_NOTES = (NoteKind.CONVERTING, NoteKind.STUCK)
 JOURNAL = "rmqcluster_conversion"  # a global parameter
 PREFIX = "rmqcluster.convert."
+MOVER_ACCOUNT = "rmqcluster-mover-"  # then the time at which it was made, and a random part
+MOVER_EXCHANGE = "rmqcluster.mover."  # then the account, a dot and a random part
 _NAME_BYTES = 200  # of 255
 
 

@@ -121,8 +121,11 @@ def _definitions(report: QueueReport) -> Iterator[QueueNote]:
 
 
 def _rows(rows: tuple[str, ...]) -> str:
-    shown = [row[: LIST_CHARACTERS // ROWS_SHOWN] for row in rows[:ROWS_SHOWN]]
-    return ", ".join(shown) + (f" and {len(rows) - ROWS_SHOWN} more" if len(rows) > ROWS_SHOWN else "")
+    """As many whole ones as fit."""
+    shown = [row[:LIST_CHARACTERS] for row in rows[:ROWS_SHOWN]]
+    while len(", ".join(shown)) > LIST_CHARACTERS:
+        shown.pop()
+    return ", ".join(shown) + (f" and {len(rows) - len(shown)} more" if len(rows) > len(shown) else "")
 
 
 def _room(report: QueueReport, alarms: frozenset[str]) -> Iterator[QueueNote]:

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any
 
 from rmqcluster.broker.admin.admin_api import AdminApi
+from rmqcluster.broker.definitions.export import without_helpers
 from rmqcluster.commands import STATUS
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, RmqclusterError
 from rmqcluster.operate.session import Session
@@ -38,7 +39,7 @@ def answer(session: Session, request: str, argument: Any) -> Any:
 
 def _read(session: Session, api: AdminApi, _: None) -> dict[str, object]:
     return {
-        "definitions": api.definitions(),
+        "definitions": without_helpers(api.definitions()),
         "queues": api.queues(),
         "nodes": api.nodes(),
         "accounts": [one.name for one in session.settings.accounts],

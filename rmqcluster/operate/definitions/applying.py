@@ -3,7 +3,7 @@
 import base64
 import json
 import uuid
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from rmqcluster.broker.definitions import live
 from rmqcluster.broker.definitions.comparison import Action, Cause
@@ -42,12 +42,12 @@ def apply(session: Session, examined: Examined, agreed: Agreed, say: Say) -> Ope
     plan = conversion(session, examined.compared, edits_only=not agreed.corrects or bool(examined.of_all.refusals))
     if plan.refusals:
         raise OperationRefused("\n".join(["the rest was applied, but not the conversion:", *map(str, plan.refusals)]))
-    carry_out(session, plan, say)
+    converted = len(carry_out(session, plan, say).queues)
     try:
         _import(session, examined, [], lambda _: None)  # so that the record and the status show it at once
     except Busy:
         say("status shows the conversion after the monitor's next inspection")
-    return outcome
+    return replace(outcome, text=f"{converted} converted, {outcome.text}")
 
 
 def _import(session: Session, examined: Examined, agreed: list[str], say: Say) -> OperationOutcome:

@@ -18,7 +18,7 @@ from rmqcluster.broker.definitions.conversion_planner import decide
 from rmqcluster.broker.definitions.translation_policies import PREFIX
 from rmqcluster.broker.definitions.wanted_rows import QUORUM_VHOSTS
 from rmqcluster.broker.node.remote import Remote
-from rmqcluster.commands import STATUS
+from rmqcluster.commands import STATUS, from_member
 from rmqcluster.config import files
 from rmqcluster.control import members
 from rmqcluster.core.adoption import NOT_ADOPTED, is_pending
@@ -64,7 +64,7 @@ def examine(session: Session, source: DefinitionsSource) -> Examined:
         words = "take definitions only from their own file: give all members the file, and restart them one by one"
         raise OperationRefused(f"{', '.join(older)} run an earlier rmqcluster, and {words}")
     if is_pending(view.announcements.values()):
-        raise OperationRefused(NOT_ADOPTED)
+        raise OperationRefused(from_member(NOT_ADOPTED))
     broker = live.parse(on_a_broker(session, view, live.EXPRESSION))
     now = compared(broker, source, settings, partial(operator_files.provisioned, settings, broker.version))
     if (last := applied.read(now.record)) is None:

@@ -39,6 +39,8 @@ def test_hanging_replicas_and_dead_letter_queues_are_found():
             declare(on, "work", "quorum", dead_letters_to("delay"))
             declare(on, "delay", "classic", {"x-message-ttl": 1000, **dead_letters_to("dead")})
             declare(on, "dead", "quorum")
+            declare(on, "retried", "classic", dead_letters_to("pause"))
+            declare(on, "pause", "classic", {"x-message-ttl": 1000, **dead_letters_to("retried")})
             declare(on, "log", "stream")
             on.basic_publish("", "log", b"one")
         assert having("dead_letters") == {"dead"}
