@@ -35,6 +35,7 @@ nav:
       - own-stack.md
       - hosts.md
       - adopt.md
+      - migrate.md
       - queues.md
       - change.md
       - configure.md

@@ -64,7 +64,7 @@ def measure(messages: int, say: Say) -> list[str]:
     ]
 
 
-def _api(cluster: Cluster) -> ManagementClient:
+def admin_api(cluster: Cluster) -> ManagementClient:
     account, port = cluster.account(), cluster.demo.node(1).management_port
     return ManagementClient(f"{HOST}:{port}", account.user, Secret(account.password))
 
@@ -74,8 +74,8 @@ def _fill(cluster: Cluster, mover: Mover, messages: int) -> None:
     for name, kind in ((SOURCE, "classic"), (TARGET, "quorum")):
         path, queue = f"/api/queues/%2Ffog/{name}", {"durable": True, "arguments": {"x-queue-type": kind}}
         with suppress(StatusError):  # in the first round
-            _api(cluster).send("DELETE", path)
-        _api(cluster).send("PUT", path, queue)
+            admin_api(cluster).send("DELETE", path)
+        admin_api(cluster).send("PUT", path, queue)
     mover.put(SOURCE, repeat(MESSAGE, messages))
 
 
@@ -94,8 +94,8 @@ def _by_shovel(cluster: Cluster, mover: Mover, messages: int) -> float:
     ends = {"src-uri": "amqp:///%2Ffog", "src-queue": SOURCE, "dest-uri": "amqp:///%2Ffog", "dest-queue": TARGET}
     shovel = {"value": ends | {"ack-mode": "on-confirm"}}
     path, began = f"{SHOVEL}/bench-{uuid.uuid4()}", time.monotonic()
-    _api(cluster).send("PUT", path, shovel)
+    admin_api(cluster).send("PUT", path, shovel)
     until(lambda: mover.count(TARGET) >= messages, "the shovel's end", 0.1)
     seconds = time.monotonic() - began
-    _api(cluster).send("DELETE", path)
+    admin_api(cluster).send("DELETE", path)
     return seconds

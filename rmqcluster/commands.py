@@ -17,8 +17,8 @@ ON_DEMO = {"restart": "demo restart", "status": "--demo status"}  # with TARGET=
 ARGUMENTS = {"NODE": "{}", "NODES": "--nodes {}", "TASKS=1": "--tasks"}  # of the demo's targets
 # Those that members advise. After any other word, `rmqcluster` is the subject of a sentence.
 ADVISED = (
-    *("accept", "adopt", "clear", "convert", "explain", "finalize", "forget", "provision", "queues", "recover"),
-    *("rejoin", "replace", "restore", "resume", "retire", "revive", "status", "task", "wait"),
+    *("accept", "adopt", "clear", "convert", "explain", "finalize", "forget", "migrate", "provision", "queues"),
+    *("recover", "rejoin", "replace", "restore", "resume", "retire", "revive", "status", "task", "wait"),
 )
 _ADVICE = re.compile(rf"(?<![\w/.-])rmqcluster ({'|'.join(ADVISED)})(?![\w-])")
 
@@ -67,6 +67,7 @@ UP, DOWN, BUILD, DEMO = Make("up"), Make("down"), Make("build"), Make("demo")
 BUILD_UP, DOWN_UP = Make("build", "up"), Make("down", "up")
 STATUS, ADOPT, FINALIZE = Command("status"), Command("adopt"), Command("finalize")
 CONVERT, CONVERT_ALL = Command("convert"), Command("convert --all")
+MIGRATE = Command("migrate")
 
 
 def _behind(target: str, variables: dict[str, object], shell: Shell) -> str:

@@ -20,7 +20,7 @@ from rmqcluster.api import metrics
 from rmqcluster.api.routes import TABLE as ROUTES
 from rmqcluster.cli.main import JOBS, cli
 from rmqcluster.config import table as settings_table
-from rmqcluster.config.table import CLIENT_SETTINGS, SETTINGS, TASK_SETTINGS, Setting
+from rmqcluster.config.table import CLIENT_SETTINGS, COMMAND_SETTINGS, SETTINGS, TASK_SETTINGS, Setting
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.rules.engine import Rule
 from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
@@ -256,7 +256,7 @@ BLOCKS = {
     "docs/http.md": {"routes": routes, "status": status},
     "docs/metrics.md": {"metrics": measured, "tasks": measured_of_tasks},
     "docs/settings.md": {
-        "settings": settings,
+        "settings": lambda: settings([*SETTINGS, *COMMAND_SETTINGS]),
         "applications": lambda: settings(CLIENT_SETTINGS),
         "tasks": lambda: settings(TASK_SETTINGS),
     },

@@ -220,10 +220,11 @@ class Program:
 
     def __init__(self, clients, flow):
         self.clients, self.flow, self.ledger = clients, flow, clients.ledger
+        self.addresses = clients.addresses
         self.attempts = itertools.count(clients.flows.index(flow))
 
     def address(self):
-        addresses = self.clients.addresses()
+        addresses = self.addresses()
         return addresses[next(self.attempts) % len(addresses)]
 
     def run(self, role, stop):
@@ -365,14 +366,14 @@ class AioPika(Program):
         asyncio.run(self.connected(self.consuming, stop))
 
     async def connected(self, work, stop):
-        clients = self.clients
+        clients, addresses = self.clients, self.addresses
 
         class Balanced(aio_pika.RobustConnection):
             """`connect_robust` takes one address: that of a load balancer, which this stands in for."""
 
             @property
             def url(self):
-                host, port = random.choice(clients.addresses())
+                host, port = random.choice(addresses())
                 return self.given.with_host(host).with_port(port)
 
             @url.setter
@@ -480,6 +481,15 @@ class OrdinaryClients:
             wait_until(lambda: self.ledger.failures or not silent(), seconds, "traffic")
         assert not self.ledger.failures, self.ledger.failures
         assert not silent(), f"nothing new arrived within {seconds:g} s in {silent()}"
+
+    @contextmanager
+    def moving(self, role, addresses):
+        """The programs that publish, or consume, are stopped during the block, and then get these addresses."""
+        self._stop(role)
+        yield
+        self.addresses, self._stops[role] = addresses, threading.Event()
+        for flow in self._live:
+            self._start(flow, role)
 
     @contextmanager
     def empty_retry_loops(self, seconds=30.0):

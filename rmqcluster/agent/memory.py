@@ -17,7 +17,7 @@ from rmqcluster.core.differences import stamp_wanted
 from rmqcluster.core.founding_facts import BrokerContents, Founding
 from rmqcluster.core.generations import went_back
 from rmqcluster.core.model import BrokerPhase, BrokerState, Disk, Observation, Policy, StoreView, TablesCheck, View
-from rmqcluster.core.operations import Operation, OperationKind
+from rmqcluster.core.operations import KINDS, By, Operation
 from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.core.records import BrokerFacts, Counted, Counts, Histogram, Identity
 from rmqcluster.rules.founding import remembered
@@ -120,7 +120,7 @@ class Memory:
         if under_way != self.operation_read[0]:
             unread = view.at - self.read_at if self.read_at is not None else 0.0
             self.operation_read = (under_way, max(0.0, view.operation_age_seconds - unread))
-        if view.operation is not None and view.operation.kind is OperationKind.CONVERT:
+        if view.operation is not None and KINDS[view.operation.kind].by is By.COMMAND:
             self.converting_at = now
         self.read_at = view.at
         mine = view.lease is not None and view.lease.instance == identity.instance

@@ -22,6 +22,7 @@ JOBS = {  # the sections of --help: each command with its module in this package
         "demo": ("demo.commands", "Run a real cluster on this machine, without containers."),
         "swarm": ("swarm.group", "Deploy and manage the stack on Docker Swarm."),
         "adopt": ("maintain.adopt", "Take over a cluster that was made by hand."),
+        "migrate": ("maintain.migrate", "Move in from another RabbitMQ, with definitions and messages."),
         "systemd-unit": ("systemd_unit", "Print the systemd unit of a member on a plain host."),
         "completion": ("main", "Print the completion script for a shell."),
     },

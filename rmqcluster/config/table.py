@@ -16,6 +16,7 @@ MEMBERS, SCHEDULERS, WORKERS = ("broker",), ("scheduler",), ("worker",)  # by th
 SETTINGS: list[Setting[Any]] = []
 CLIENT_SETTINGS: list[Setting[Any]] = []
 TASK_SETTINGS: list[Setting[Any]] = []
+COMMAND_SETTINGS: list[Setting[Any]] = []
 _general = Section(SETTINGS, record=Settings)
 _node = Section(SETTINGS, record=Settings, member_only=True)
 _policy = Section(SETTINGS, record=Policy)
@@ -221,7 +222,10 @@ POSTGRES_APP_USER = _task.masked("POSTGRES_APP_USER", "app", str)
 POSTGRES_APP_PASSWORD = _task.secret("POSTGRES_APP_PASSWORD", None, parse.password)
 """its password; a scheduler that has it creates the role"""
 
-ROWS = {setting.name: setting for setting in (*SETTINGS, *CLIENT_SETTINGS, *TASK_SETTINGS)}
+SOURCE_PASSWORD = Section(COMMAND_SETTINGS).secret("RMQCLUSTER_SOURCE_PASSWORD", None, parse.password)
+"""for `migrate`: the password of the source's administrator. It is not read from `.env`"""
+
+ROWS = {setting.name: setting for setting in (*SETTINGS, *CLIENT_SETTINGS, *TASK_SETTINGS, *COMMAND_SETTINGS)}
 KNOWN_NAMES = frozenset(name for setting in ROWS.values() for name in setting.names)
 
 

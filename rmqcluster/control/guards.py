@@ -176,11 +176,11 @@ def adopt(view: StoreView) -> str | None:
     return f"all members have to serve, but {away}" if away else None
 
 
-def convert(view: StoreView) -> str | None:
+def by_command(view: StoreView, kind: OperationKind) -> str | None:
     """A member may be away: an unfinished conversion can keep clients out, so it must be possible to finish it."""
     if is_pending(view.announcements.values()):
         return f"this cluster is not adopted yet: {ADOPT}"
-    if older := m.unaware_of(view, OperationKind.CONVERT):
+    if older := m.unaware_of(view, kind):
         return f"an older rmqcluster runs on {', '.join(older)}, which does not know this command: update it first"
     return None if m.serving(view) else "no member serves"
 

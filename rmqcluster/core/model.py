@@ -317,7 +317,7 @@ class Observation(_Answered):
     handled: frozenset[str] = frozenset()  # operations that this process has begun to carry out
     queues: QueueReport | None = None  # the result of the last queue inspection; None: none yet, or out of date
     queues_at: float = 0.0
-    converting_at: float = 0.0  # when a conversion was last seen under way; 0: never
+    converting_at: float = 0.0  # when a conversion, or the step of a migration, was last seen; 0: never
     members_changed_at: float = 0.0  # when the registered, live and serving members last changed
     rebalanced_at: float = 0.0
     missed_since: Mapping[str, float] = field(default_factory=dict)  # members that my broker misses, since when

@@ -42,6 +42,7 @@ class OperationKind(StrEnum):
     SPREAD = "spread"  # replicas are spread evenly over the members, then the leaders
     ADOPT = "adopt"  # a cluster that rmqcluster did not found may be changed from now on
     CONVERT = "convert"  # queues get another type or other arguments, and keep their messages
+    MIGRATE = "migrate"  # a migration begins or ends; forwarding in between is no operation
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,6 +124,7 @@ KINDS = {
     OperationKind.SPREAD: Kind(By.MONITOR, "replicas are spread over the members", 2 * RELOCATE_SECONDS),
     OperationKind.ADOPT: Kind(By.MONITOR, "the cluster is adopted", 60.0),
     OperationKind.CONVERT: Kind(By.COMMAND, "queues are converted; clients of their vhost wait", 20.0),
+    OperationKind.MIGRATE: Kind(By.COMMAND, "a migration from another broker begins or ends", 20.0),
 }
 JOINS = frozenset(kind for kind, row in KINDS.items() if row.joins)
 ON_A_SERVING_BROKER = frozenset(kind for kind, row in KINDS.items() if row.by is By.SERVING)

@@ -53,10 +53,12 @@ class NoteKind(StrEnum):
     DEAD_LETTERS = "dead_letters", "harmless"
     DRIFT = "drift", "harmless"
     OTHER_LEFTOVERS = "other_leftovers", "harmless"  # those that `provision --prune` does not remove
+    MIGRATING = "migrating", "harmless"
+    LINK_DOWN = "link_down"  # of a migration
 
 
 # Announced in a field of their own: releases up to 3e90991c take a note that they do not know for a fault.
-LATER_NOTES = frozenset({NoteKind.DRIFT, NoteKind.OTHER_LEFTOVERS})
+LATER_NOTES = frozenset({NoteKind.DRIFT, NoteKind.OTHER_LEFTOVERS, NoteKind.MIGRATING, NoteKind.LINK_DOWN})
 
 
 class Code(StrEnum):

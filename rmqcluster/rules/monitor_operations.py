@@ -160,8 +160,12 @@ def subject_has_retired(o: Observation) -> bool:
 
 
 def conversion_to_inspect(o: Observation) -> bool:
-    """One has just ended, or has left helper queues. In a pause, a new lease holder cannot know without looking."""
-    if u.is_converting(o) or o.busy is not None or u.failed_lately(o, u.INSPECT_SECONDS_MAX):
+    """One has just ended, as may the step of a migration, or has left helper queues.
+
+    In a pause, a new lease holder cannot know without looking.
+    """
+    is_under_way = (operation := e.operation(o)) is not None and KINDS[operation.kind].by is By.COMMAND
+    if is_under_way or o.busy is not None or u.failed_lately(o, u.INSPECT_SECONDS_MAX):
         return False
     if o.queues is None:
         return paused(o)

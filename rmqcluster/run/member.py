@@ -24,6 +24,7 @@ from rmqcluster.agent.act import Parts
 from rmqcluster.agent.agent import Agent
 from rmqcluster.agent.budget import StopBudget
 from rmqcluster.agent.certificate_watch import CertificateWatch
+from rmqcluster.agent.forwarder_keeper import ForwarderKeeper
 from rmqcluster.agent.journal import Journal
 from rmqcluster.agent.name_check import NameCheck
 from rmqcluster.agent.prober import Prober
@@ -226,7 +227,7 @@ def _run(site: Site) -> int:
         return replace(found, past=watcher.past(), events=watcher.events) if found is not None else None
 
     site.http.attach(snapshot, store, lookups(api.ask_own, _scheduler(settings.scheduler)))
-    _report_turns(agent, site)
+    _report_turns(agent, site, ForwarderKeeper(settings, site.environment, site.children, site.journal))
     raise_if_stopped(site.wakeup, "before its broker was started")
     budget = StopBudget(policy.stop_seconds, time.monotonic)
     supervisor = Supervisor(
@@ -235,8 +236,8 @@ def _run(site: Site) -> int:
     return supervisor.run()
 
 
-def _report_turns(agent: Agent, site: Site) -> None:
-    """The health check and systemd's watchdog judge by the same signs."""
+def _report_turns(agent: Agent, site: Site, forwarder: ForwarderKeeper) -> None:
+    """The health check, systemd's watchdog and a migration's forwarder follow the same signs."""
 
     def starting(words: str) -> None:
         site.http.starting(words)
@@ -245,6 +246,7 @@ def _report_turns(agent: Agent, site: Site) -> None:
     def decided(snapshot: Snapshot) -> None:
         site.http.wake()
         site.systemd.alive(": ".join(filter(None, (snapshot.decision.state, snapshot.decision.reason))))
+        forwarder.follow(snapshot.observation)
 
     agent.sign_of_life, agent.on_snapshot = starting, decided
 

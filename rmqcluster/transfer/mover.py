@@ -90,7 +90,7 @@ class Mover:
             closing(QueueReader(self._source, source_queue, auto_delete=auto_delete)) as reader,
         ):
             writer.route_to(target_queue)
-            _pump(reader, writer, lambda _: target_queue, limit, passes, moved, progress)
+            pump(reader, writer, lambda _: target_queue, limit, passes, moved, progress)
         return moved
 
     def send_back(
@@ -121,7 +121,7 @@ class Mover:
             closing(QueueWriter(self._target)) as writer,
             closing(QueueReader(self._source, source_queue, auto_delete=auto_delete)) as reader,
         ):
-            _pump(reader, writer, target_of, limit, 1, moved, progress)  # a second pass would meet them again
+            pump(reader, writer, target_of, limit, 1, moved, progress)  # a second pass would meet them again
         return moved
 
     def browse(
@@ -181,7 +181,7 @@ class Mover:
         return moved
 
 
-def _pump(
+def pump(
     reader: QueueReader,
     writer: QueueWriter,
     target_of: Callable[[RawMessage], str | None],

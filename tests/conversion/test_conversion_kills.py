@@ -1,20 +1,13 @@
 """Conversions on a lived-in demo of three members, while the command and the members are killed."""
 
-import os
-import shutil
-
 import conversion_rig as rig
 import lived_in
 import pytest
 from conversion_rig import VHOST
+from demo_site import DemoSite
 from ordinary_clients import FLOWS
 from support import PATIENCE_SECONDS, broker_of, wait_until
 from typed_demo import lived_in_demo
-
-from rmqcluster.broker.node.remote import Remote
-from rmqcluster.config.load import load
-from rmqcluster.demo import state
-from rmqcluster.demo.state import HOST
 
 pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(1500)]
 LOCAL = {"queue-leader-locator": "client-local"}
@@ -26,44 +19,6 @@ Tracer = spawn(fun() -> Wait = fun Again() -> receive Call ->
     case re:run(Text, "%(pattern)s") of nomatch -> Again(); _ -> erlang:halt(1, [{flush, false}]) end end end,
     Wait() end),
 erlang:trace_pattern({%(module)s, %(function)s, '_'}, true, [{meta, Tracer}]), base64:encode(<<"null">>)."""
-
-
-class DemoSite:
-    def __init__(self, demo):
-        self.demo, self.home = demo, demo.home
-
-    def addresses(self):
-        return [(HOST, node.amqp_port) for node in self.demo.state.nodes]
-
-    def run(self, *words):
-        return self.demo.run("--demo", *words)
-
-    def running(self, *words):
-        return self.demo.running("--demo", *words)
-
-    def number(self, name):
-        return next(node.number for node in self.demo.state.nodes if node.name == name)
-
-    def kill_member(self, name):
-        self.demo.run("demo", "kill", str(self.number(name)))
-        self.demo.run("demo", "start", str(self.number(name)))
-
-    def wipe_member(self, name):
-        self.demo.run("demo", "kill", str(self.number(name)))
-        shutil.rmtree(self.demo.state.node_directory(self.number(name)) / "mnesia")
-        self.demo.run("demo", "start", str(self.number(name)))
-
-    def status(self):
-        with self.running("status") as (command, output):
-            command.wait(PATIENCE_SECONDS)
-        return output()
-
-    def await_healthy(self):
-        wait_until(lambda: self.demo.json("--demo", "status")["verdict"] == "healthy", rig.SECONDS, "health")
-
-    def evaluate(self, name, expression):
-        settings = load(state.client_environment(self.demo.directory), None, role="client")
-        return Remote(settings, os.environ, []).evaluate(name, settings.cookie, expression, PATIENCE_SECONDS)
 
 
 @pytest.fixture(scope="module")

@@ -89,9 +89,11 @@ class Stack:
 
     def run_swarm(self, *words: str, directory: Path = PROJECT) -> "subprocess.CompletedProcess[str]":
         """`rmqcluster swarm` in a project's directory."""
-        command = ["env", "--chdir", str(directory), sys.executable, "-m", "rmqcluster", "swarm", *words]
-        variables = {"PYTHONPATH": str(PROJECT), **{k: v for k, v in self._variables.items() if v}}
-        return self.swarm.manager.run(*command, environment=variables, seconds=MAKE_SECONDS)
+        return self.swarm.manager.run(*self.swarm_command(words, directory), seconds=MAKE_SECONDS)
+
+    def swarm_command(self, words: Sequence[str], directory: Path) -> list[str]:
+        variables = [f"PYTHONPATH={PROJECT}", *(f"{name}={text}" for name, text in self._variables.items() if text)]
+        return ["env", "--chdir", str(directory), *variables, sys.executable, "-m", "rmqcluster", "swarm", *words]
 
     def render(self) -> str:
         """The stack file as `make up` would deploy it now."""

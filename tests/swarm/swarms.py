@@ -51,6 +51,7 @@ class Swarm:
         names = [f"manager{number + 1}" for number in range(size)]
         self._network = HostNetwork(names)
         self._last.callback(self._network.close)
+        self.bridge_address = self._network.bridge_address
         self._directory = RUNS / f"{self._network.name}-{myself().start_ticks}"
         Swarm.living.append(self)
         try:

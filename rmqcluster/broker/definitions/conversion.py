@@ -39,6 +39,10 @@ class ConcernKind(StrEnum):
     MIRRORING = "mirroring"
     LINK = "link"
     NEW_DEFAULT = "new_default"
+    # Of a migration
+    ACCOUNT = "account"
+    PLUGIN = "plugin"
+    CLASH = "clash"
     # Of the cluster
     VERSION = "version"
     MEMBER = "member"
@@ -131,22 +135,22 @@ class ConversionPlan:
         defaults += [f"{vhost}: {kind}, as now, but stored" for vhost, kind in self.pinned_defaults.items()]
         pause = f"Clients of {', '.join(sorted({queue.vhost for queue in self.queues}))} are disconnected"
         return [
-            *_section("Convert", (line for queue in self.queues for line in _queue_lines(queue))),
-            *_section("Add policies", map(_policy_line, self.policies)),
-            *_section("Add operator policies", map(_policy_line, self.operator_policies)),
-            *_section("Set the default queue type", defaults),
-            *_section("Give a temporary account rights in", self.grants),
-            *_section("Stay classic", map(str, self.stays_classic)),
-            *_section("Note", map(str, self.caveats)),
+            *section("Convert", (line for queue in self.queues for line in _queue_lines(queue))),
+            *section("Add policies", map(_policy_line, self.policies)),
+            *section("Add operator policies", map(_policy_line, self.operator_policies)),
+            *section("Set the default queue type", defaults),
+            *section("Give a temporary account rights in", self.grants),
+            *section("Stay classic", map(str, self.stays_classic)),
+            *section("Note", map(str, self.caveats)),
             *([printable(f"{pause}, and kept out for about {self.pause_seconds:.0f} s.")] if self.queues else []),
-            *_section("Refused", map(str, self.refusals)),
+            *section("Refused", map(str, self.refusals)),
         ]
 
     def __str__(self) -> str:
         return "\n".join(self.lines())
 
 
-def _section(title: str, lines: Iterable[str]) -> list[str]:
+def section(title: str, lines: Iterable[str]) -> list[str]:
     indented = [f"  {printable(line)}" for line in lines]
     return [f"{title}:", *indented] if indented else []
 

@@ -65,7 +65,8 @@ def decide(
     plan = _joined([*parts, ConversionPlan(refusals=missing)])
     if plan.is_empty:
         return plan
-    caveats, refusals = tuple(_general_caveats(facts, plan, version)), tuple(_cluster_refusals(facts, plan))
+    caveats = tuple(_general_caveats(facts, plan, version))
+    refusals = tuple(cluster_refusals(facts, _disk_bytes(plan), "convert fewer queues at once"))
     return replace(plan, caveats=plan.caveats + caveats, refusals=refusals + plan.refusals)
 
 
@@ -262,13 +263,13 @@ def _general_caveats(facts: ConversionFacts, plan: ConversionPlan, version: str)
         yield Concern(ConcernKind.DISK, words, f"check that each has {_mib(_disk_bytes(plan))} to spare")
 
 
-def _cluster_refusals(facts: ConversionFacts, plan: ConversionPlan) -> Iterator[Concern]:
+def cluster_refusals(facts: ConversionFacts, needed: int, less: str) -> Iterator[Concern]:
+    """For work that needs so many bytes on each member. `less` says how to need less."""
     if len({series(member.version) for member in facts.members if member.version}) > 1:
         yield Concern(ConcernKind.VERSION, "the members run different series of RabbitMQ", "finish the upgrade first")
     if facts.older_members:
         words = f"an earlier release of rmqcluster runs on {listed(tuple(facts.older_members))}"
         yield Concern(ConcernKind.OLDER_RELEASE, words, "update all members first")
-    needed = _disk_bytes(plan)
     for member in facts.members:
         if member.version is None:
             yield Concern(ConcernKind.MEMBER, f"{member.name} is down or does not answer", f"see: {STATUS}")
@@ -277,7 +278,7 @@ def _cluster_refusals(facts: ConversionFacts, plan: ConversionPlan) -> Iterator[
             yield Concern(ConcernKind.MEMBER, f"{member.name} is in maintenance", fix)
         elif member.disk_bytes is not None and needed > max(member.disk_bytes, 0):
             words = f"{member.name} needs {_mib(needed)} of disk, and has {_mib(member.disk_bytes)} above its alarm"
-            yield Concern(ConcernKind.DISK, words, "free some, let consumers catch up, or convert fewer queues at once")
+            yield Concern(ConcernKind.DISK, words, f"free some, let consumers catch up, or {less}")
     for alarm in facts.alarms:
         yield Concern(ConcernKind.ALARM, f"an alarm blocks publishing ({alarm})", f"see: {STATUS}")
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from rmqcluster.broker.definitions.reading import BUILT_IN
-from rmqcluster.core.queues.helpers import MOVER_ACCOUNT, MOVER_EXCHANGE
+from rmqcluster.core.queues.helpers import MIGRATION, MOVER_ACCOUNT, MOVER_EXCHANGE
 from rmqcluster.core.versions import is_older, series
 
 BYTES_MAX = 256 * 1024 * 1024
@@ -37,8 +37,9 @@ def completed(export: Mapping[str, Any], exchanges: Rows, global_parameters: Row
 
 
 def without_helpers(export: Mapping[str, Any]) -> dict[str, Any]:
-    """Without the accounts and exchanges of commands that move messages."""
+    """Without the accounts and exchanges of movers, and a migration's journal, which has a password."""
     marks = {
+        "global_parameters": ("name", MIGRATION),
         "users": ("name", MOVER_ACCOUNT),
         "permissions": ("user", MOVER_ACCOUNT),
         "exchanges": ("name", MOVER_EXCHANGE),

@@ -154,7 +154,7 @@ class PolicyTranslation:
         )
         if len(spared) > _NAMES_MAX:
             return None
-        pattern = rf"^(?!{_any_of(spared)})[\s\S]*?(?:{source.pattern})" if spared else source.pattern
+        pattern = sparing(source.pattern, spared)
         definition = self._wanted(source, {}) | (_NO_LIMIT if self.is_operator else {})
         return QueuePolicy(_name(source), pattern, "quorum_queues", priority, definition, source.names - set(spared))
 
@@ -201,6 +201,11 @@ def merged(policy: QueuePolicy | None, operator_policy: QueuePolicy | None) -> d
     imposed: Mapping[str, Any] = operator_policy.definition if operator_policy else {}
     both = [key for key in own.keys() & imposed.keys() if type(own[key]) is type(imposed[key]) is int]
     return {**own, **imposed, **{key: min(own[key], imposed[key]) for key in both}}
+
+
+def sparing(pattern: str, names: Collection[str]) -> str:
+    """A pattern that matches the same, but for these names."""
+    return rf"^(?!{_any_of(names)})[\s\S]*?(?:{pattern})" if names else pattern
 
 
 def _name(source: QueuePolicy) -> str:

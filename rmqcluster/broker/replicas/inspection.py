@@ -29,6 +29,8 @@ from rmqcluster.broker.definitions import leftovers
 from rmqcluster.broker.erlang import quoted
 from rmqcluster.core.queues import on_purpose
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.helpers import MIGRATION, MIGRATION_REPORT
+from rmqcluster.core.queues.migration import MigrationFacts
 from rmqcluster.errors import CommandFailed
 
 DEADLINE_SECONDS = 40.0  # two rounds of 10 s for nodes that hang, the tool itself, a long list on a slow machine
@@ -197,11 +199,21 @@ Row = fun(Q) ->
             [[VHost, Name, classic, Durable, At, [], [], [], null, false]];
         _ -> [] end end,
 %(leftovers)s
+Migration = try
+    Get = fun proplists:get_value/2,
+    [_ | _] = Journal = rabbit_runtime_parameters:value_global(%(migration)s),
+    Report = lists:append([R || [_ | _] = R <- [rabbit_runtime_parameters:value_global(%(migration_report)s)],
+        Get(<<"user">>, R) =:= Get(<<"user">>, Journal)]),
+    [<<(Get(<<"source">>, Journal))/binary>>, [<<V/binary>> || V <- Get(<<"names">>, Journal)],
+     proplists:get_value(<<"total">>, Report, 0) + 0,
+     [<<T/binary>> || T <- proplists:get_value(<<"troubles">>, Report, [])],
+     os:system_time(second) - max(Get(<<"at">>, Journal), proplists:get_value(<<"at">>, Report, 0))]
+    catch _:_ -> null end,
 base64:encode(iolist_to_binary(rabbit_json:encode(#{members => Members, running => Running, provisioned => Provisioned,
     drained => [N || N <- Running, rabbit_maintenance:is_being_drained_local_read(N)],
     backup_at => case catch proplists:get_value(<<"at">>, rabbit_runtime_parameters:value_global(rmqcluster_backup)) of
         BackupAt when is_integer(BackupAt), BackupAt >= 0, BackupAt < 1.0e11 -> BackupAt; _ -> null end,
-    on_purpose => OnPurpose,
+    on_purpose => OnPurpose, migration => Migration,
     room => [[Node | One] || {Node, _, _, _, Room} <- Second, One <- Room],
     queues => [Found ++ Messages(Q, lists:nth(5, Found)) ++ [Behind(Q), ByName(Q, lists:nth(5, Found))]
         || Q <- Queues, amqqueue:get_exclusive_owner(Q) =:= none, Found <- Row(Q)]}))).
@@ -211,6 +223,8 @@ EXPRESSION = _EXPRESSION % {
     "on_node": quoted(_ON_NODE),
     "leftovers": leftovers.EXPRESSION,
     "on_purpose": on_purpose.PARAMETER,
+    "migration": MIGRATION,
+    "migration_report": MIGRATION_REPORT,
 }
 
 
@@ -237,6 +251,7 @@ def parse(answer: object, node: str) -> QueueReport:
             rooms,
             provisioned=(str(stamp), leftovers.read(things)),
             backup_at=answer.get("backup_at"),
+            migration=_migration(*answer["migration"]) if answer.get("migration") else None,
         )
     except (KeyError, TypeError, ValueError) as error:
         raise CommandFailed(f"the broker of {node} reported its queues in an unknown form: {error}") from error
@@ -250,6 +265,10 @@ def _facts(row: Sequence[Any], mark: object) -> QueueFacts:
     more.append(frozenset(node for node, _, live in lagging if node in members and not live))
     named = {**by_name, "on_purpose": on_purpose.is_classic_on_purpose(mark, vhost, name)}
     return QueueFacts(vhost, name, QueueKind(kind), durable, leader, *replicas, *more, **named)
+
+
+def _migration(source: str, vhosts: list[str], forwarded: int, troubles: list[str], silent: int) -> MigrationFacts:
+    return MigrationFacts(source, tuple(vhosts), forwarded, tuple(troubles), silent)
 
 
 def _names(value: object) -> frozenset[str]:

@@ -12,6 +12,8 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import ParamSpec, TypeVar
 
+from rmqcluster.core.queues.migration import MigrationFacts
+
 METADATA_STORE = "the metadata store"
 LASTING_SECONDS = 60.0  # how long evidence must last before anything destructive is advised
 P = ParamSpec("P")
@@ -98,6 +100,7 @@ class QueueReport:
     drift: tuple[str, ...] = ()  # rows that are not as the definitions say, and wait for the operator
     needs_provisioning: bool = False  # an exchange or a binding is missing, or the cluster's record is out of date
     backup_at: float | None = None  # Unix time of the last backup; None if there was none
+    migration: MigrationFacts | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""What conversions and movers have in the brokers until they end. Pure."""
+"""What conversions, migrations and movers have in the brokers until they end. Pure."""
 
 from uuid import NAMESPACE_OID, uuid5
 
@@ -11,6 +11,8 @@ JOURNAL = "rmqcluster_conversion"  # a global parameter
 PREFIX = "rmqcluster.convert."
 MOVER_ACCOUNT = "rmqcluster-mover-"  # then the time at which it was made, and a random part
 MOVER_EXCHANGE = "rmqcluster.mover."  # then the account, a dot and a random part
+MIGRATION, MIGRATION_REPORT = "rmqcluster_migration", "rmqcluster_migration_report"  # global parameters
+MIGRATION_ACCOUNT = "rmqcluster-migration-"  # at the source; then a random part
 _NAME_BYTES = 200  # of 255
 
 

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from rmqcluster.core.queues import facts as q
+from rmqcluster.core.queues import migration
 from rmqcluster.core.queues.facts import QueueFacts, QueueReport
 from rmqcluster.core.queues.helpers import helpers, served_by
 from rmqcluster.core.remarks import NoteKind, QueueNote
@@ -35,6 +36,7 @@ def in_words(
         *_stuck(report),
         *_replicas(report, default),
         *_messages(report, refusing),
+        *migration.notes(report.migration),
         *_definitions(report),
     )
 

@@ -13,11 +13,12 @@ from rmqcluster.commands import CONVERT
 from rmqcluster.control import guards, members
 from rmqcluster.control.request import refuse
 from rmqcluster.core.model import StoreView
+from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues.helpers import JOURNAL
 from rmqcluster.core.upkeep import listed
-from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused, RmqclusterError
+from rmqcluster.errors import BrokerUnavailable, CommandFailed
+from rmqcluster.operate.command_record import CommandRecord
 from rmqcluster.operate.conversion.converting import VhostConversion
-from rmqcluster.operate.conversion.record import RENEW_SECONDS, ConversionRecord
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.vhost_access import administrator, vhost_access
@@ -63,21 +64,16 @@ def carry_out(session: Session, plan: ConversionPlan, say: Callable[[str], None]
     Raises Busy or OperationRefused before a queue is touched. After any other error, running it again continues.
     """
     view = session.store.snapshot()
-    refuse(str(plan.refusals[0]) if plan.refusals else guards.convert(view))
+    refuse(str(plan.refusals[0]) if plan.refusals else guards.by_command(view, OperationKind.CONVERT))
     labels = tuple(f"{queue.vhost} {queue.name}" for queue in plan.queues)
-    record = ConversionRecord(session.store, operator(), listed(labels))
+    record = CommandRecord(session.store, OperationKind.CONVERT, operator(), listed(labels))
     steps = _steps(session, view, record.id)
-    record.begin()
     try:
-        with repeating(RENEW_SECONDS, record.renew), repeating(FENCE_RENEW_SECONDS, steps.renew):
+        with record.held(), repeating(FENCE_RENEW_SECONDS, steps.renew):
             # The plan may name a queue that is half converted, so it has to wait for that.
             plans = [ConversionPlan(), plan] if not plan.is_empty and unfinished(session) else [plan]
             result = _convert(session, steps, plans, say)
-    except RmqclusterError as error:
-        record.end("refused" if isinstance(error, OperationRefused) else "failed", str(error))
-        raise
     except (KeyboardInterrupt, SystemExit):
-        record.end("failed", "its command was interrupted")
         say(f"interrupted: clients may be kept out until the conversion is finished with: {CONVERT}")
         raise
     converted = tuple(f"{queue.vhost} {queue.name}" for queue in result.queues)

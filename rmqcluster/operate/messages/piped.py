@@ -8,14 +8,15 @@ import json
 import struct
 import sys
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import asdict
 from typing import IO, Any
 
 from rmqcluster.commands import BUILD_UP, from_member
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, ExitCode, RmqclusterError
 from rmqcluster.operate.backup.streams import CHUNK_BYTES, Piped
-from rmqcluster.operate.messages.requests import MessageRequest, Operator, answer
+from rmqcluster.operate.messages.requests import MessageRequest, answer
+from rmqcluster.operate.messages.requests import Operator as Operator
 from rmqcluster.operate.session import Session
 from rmqcluster.strict_json import parse_json
 
@@ -24,8 +25,8 @@ WRITE, READ, PROGRESS, REPLY = b"w", b"r", b"p", b"="
 _HEAD = struct.Struct(">cI")  # the kind of a call, and the length of what follows
 
 
-def ask(program: Piped, request: MessageRequest, operator: Operator) -> dict[str, Any]:
-    """`program` runs `PROGRAM`. Raises what the answer raises there."""
+def ask(program: Piped, request: Any, operator: Operator) -> dict[str, Any]:
+    """`program` runs `serve`, and `request` is a dataclass. Raises what the answer raises there."""
     received, replies = bytearray(), deque([_framed(REPLY, json.dumps(asdict(request)).encode())])
     result: dict[str, Any] = {}
 
@@ -52,7 +53,7 @@ def ask(program: Piped, request: MessageRequest, operator: Operator) -> dict[str
         program.run(feed(), sink)
     except CommandFailed as error:
         if "No module named" in str(error):
-            raise ConfigurationError(f"the stack runs an rmqcluster without `messages`. Type:  {BUILD_UP}") from error
+            raise ConfigurationError(f"the stack runs an rmqcluster without this command. Type:  {BUILD_UP}") from error
         raise BrokerUnavailable(str(error)) from error
     if "error" in result:
         failure = CommandFailed(from_member(result["error"]))
@@ -92,14 +93,14 @@ def _framed(kind: bytes, payload: bytes) -> bytes:
     return _HEAD.pack(kind, len(payload)) + payload
 
 
-def main() -> None:
+def serve(respond: Callable[[dict[str, Any], Operator], dict[str, Any]]) -> None:
     operator = _DistantOperator(sys.stdin.buffer, sys.stdout.buffer)
     try:
-        result = answer(Session(), MessageRequest(**parse_json(operator.reply())), operator)
+        result = respond(parse_json(operator.reply()), operator)
     except RmqclusterError as error:
         result = {"error": str(error), "exit_code": error.exit_code}
     sys.stdout.buffer.write(_framed(REPLY, json.dumps(result).encode()))
 
 
 if __name__ == "__main__":
-    main()
+    serve(lambda fields, operator: answer(Session(), MessageRequest(**fields), operator))

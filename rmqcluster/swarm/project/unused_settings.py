@@ -84,6 +84,7 @@ def _why(name: str, stack: Stack, *, is_there: bool, is_published: bool) -> str:
     of_tasks = {row.name for row in table.ROWS.values() if {"scheduler", "worker"} & set(row.services)}
     server = "redis" if "REDIS_" in name else "postgres" if re.search("POSTGRES_|DATABASE_", name) else ""
     reasons = (
+        (name in table.SOURCE_PASSWORD.names, "`migrate` takes it from its environment; do not keep it here"),
         (name.endswith("_FILE") and table.is_known(name[:-5]), f"the stack takes the value itself, from {name[:-5]}"),
         (name == table.POSTGRES_APP_PASSWORD.name, f"the stack takes it from {APP_PASS}"),
         (name == table.POSTGRES_APP_USER.name, f"it needs TASKS=1 and {APP_PASS}"),

@@ -1,15 +1,17 @@
-"""The operation record of a conversion. The command itself carries it out, and renews the record while it lives."""
+"""The record of an operation that the command itself carries out. It renews the record while it lives."""
 
 import uuid
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 
 from rmqcluster.control import guards
 from rmqcluster.control.request import ID_DIGITS, JUST_NOW
 from rmqcluster.core.actions import EndOperation, RenewOperation, StartOperation
-from rmqcluster.core.operations import KINDS, Operation, OperationKind
+from rmqcluster.core.operations import KINDS, By, Operation, OperationKind
 from rmqcluster.core.queues.helpers import PASSING_NOTES
-from rmqcluster.errors import Busy, StoreUnavailable
+from rmqcluster.errors import Busy, OperationRefused, RmqclusterError, StoreUnavailable
 from rmqcluster.retry import Retry
+from rmqcluster.rollout.background import repeating
 from rmqcluster.store.redis_store import RedisStore
 
 SECONDS = KINDS[OperationKind.CONVERT].seconds
@@ -19,19 +21,33 @@ WAIT_SECONDS = 30.0  # for an operation that the monitor has begun, often becaus
 INSPECTION_SECONDS = 15.0
 
 
-class ConversionRecord:
-    def __init__(self, store: RedisStore, by: str, why: str) -> None:
+class CommandRecord:
+    def __init__(self, store: RedisStore, kind: OperationKind, by: str, why: str) -> None:
         self._store, self.id = store, uuid.uuid4().hex[:ID_DIGITS]
-        self._start = StartOperation(OperationKind.CONVERT, "", SECONDS, by, why=why, id=self.id)
-        self._operation = Operation(self.id, OperationKind.CONVERT, "", "", by, 0, 0.0, SECONDS)
+        self._start = StartOperation(kind, "", SECONDS, by, why=why, id=self.id)
+        self._operation = Operation(self.id, kind, "", "", by, 0, 0.0, SECONDS)
+
+    @contextmanager
+    def held(self) -> Iterator[None]:
+        """Begins it, and ends it if the block fails. Raises Busy."""
+        self.begin()
+        try:
+            with repeating(RENEW_SECONDS, self.renew):
+                yield
+        except RmqclusterError as error:
+            self.end("refused" if isinstance(error, OperationRefused) else "failed", str(error))
+            raise
+        except (KeyboardInterrupt, SystemExit):
+            self.end("failed", "its command was interrupted")
+            raise
 
     def begin(self) -> None:
-        """Raises Busy. The record of a conversion whose command has died is ended first."""
+        """Raises Busy. The record of a command that has died is ended first."""
         first = self._store.snapshot().operation
 
         def obstacle() -> str | None:
             view = self._store.snapshot()
-            if (other := view.operation) is not None and other.id != self.id and other.kind is OperationKind.CONVERT:
+            if (other := view.operation) is not None and other.id != self.id and KINDS[other.kind].by is By.COMMAND:
                 if view.operation_left_seconds < SECONDS - SILENT_SECONDS:
                     self._store.apply(EndOperation(other, "failed", "its command has died; another one continues"))
                 elif other != first:  # it was renewed
@@ -42,7 +58,7 @@ class ConversionRecord:
             raise Busy(words)
 
     def renew(self) -> None:
-        """Writes it again if Redis has lost it. A conversion continues without Redis: its journal is in the brokers."""
+        """Writes it again if Redis has lost it. The command continues without Redis: its journal is in the brokers."""
         with suppress(StoreUnavailable):
             if not self._store.apply(RenewOperation(self._operation, SECONDS)):
                 self._store.apply(self._start)

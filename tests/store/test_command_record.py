@@ -1,18 +1,18 @@
-"""Two commands that convert: the second waits for a dead one, and yields to a live one."""
+"""Two commands that carry out operations: the second waits for a dead one, and yields to a live one."""
 
 import pytest
 
 from rmqcluster.core.actions import RenewOperation, StartOperation
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.errors import Busy
-from rmqcluster.operate.conversion.record import SECONDS, SILENT_SECONDS, ConversionRecord
+from rmqcluster.operate.command_record import SECONDS, SILENT_SECONDS, CommandRecord
 
 
 def test_the_record_of_a_dead_command_is_ended(a):
     a.write_heartbeat(registered=True)
     assert a.start(StartOperation(OperationKind.CONVERT, "", SECONDS - SILENT_SECONDS - 1, "ann"))
 
-    record = ConversionRecord(a.store, "bob", "")
+    record = CommandRecord(a.store, OperationKind.MIGRATE, "bob", "")
     record.begin()
 
     assert a.store.read_operation().id == record.id
@@ -32,4 +32,4 @@ def test_a_live_command_keeps_its_record(a):
     assert a.start(StartOperation(OperationKind.CONVERT, "", SECONDS, "ann"))
 
     with pytest.raises(Busy, match=r"convert \(by ann"):
-        ConversionRecord(Renewing(), "bob", "").begin()
+        CommandRecord(Renewing(), OperationKind.CONVERT, "bob", "").begin()

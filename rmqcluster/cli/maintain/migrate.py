@@ -1,0 +1,135 @@
+"""`migrate`: moves in from another broker. The same command here and, as `swarm migrate`, on a stack."""
+
+import json
+import os
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import click
+
+from rmqcluster.atomic import write_file
+from rmqcluster.cli.session import Session, command_options, echo_result
+from rmqcluster.cli.terminal import ended_in_order, say
+from rmqcluster.config import files
+from rmqcluster.config.sources import Reader
+from rmqcluster.config.table import SOURCE_PASSWORD
+from rmqcluster.errors import CommandFailed, ConfigurationError, ExitCode, WrongArgument
+from rmqcluster.operate.migration import addresses
+from rmqcluster.operate.migration.requests import MigrationRequest, answer
+from rmqcluster.text import Say
+
+Ask = Callable[[MigrationRequest, Say], dict[str, Any]]
+Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
+_GOOD = ("forwarding", "finished", "aborted")
+_PATH = click.Path(path_type=Path, dir_okay=False)
+_OPTIONS = (
+    click.option("--from", "url", metavar="URL", help="The source's management API: https://USER@HOST:15671."),
+    click.option("--vhost", "vhosts", multiple=True, metavar="V", help="Only this vhost; may be repeated."),
+    click.option("--ca", type=_PATH, help="PEM certificates that verify the source; default: the system's."),
+    click.option("--amqp", multiple=True, metavar="URL", help="Its listener, amqps://HOST:PORT; one for each node."),
+    click.option("--write-definitions", "file", type=_PATH, help="Also write what is copied to this new file."),
+    click.option("--plan", "only_plan", is_flag=True, help="Only show what would happen."),
+    click.option("--finish", is_flag=True, help="Stop forwarding, if the source has no messages and no publishers."),
+    click.option("--abort", is_flag=True, help="Stop forwarding now. Definitions and messages stay where they are."),
+    click.option("--yes", is_flag=True, help="Do not ask."),
+)
+_HELP = f"""Move in from another RabbitMQ: copy its definitions, and forward its messages until the clients have moved.
+
+Run it again to copy what is new, and to see what remains. The password of the source's administrator comes from
+{SOURCE_PASSWORD.name}, the file in {SOURCE_PASSWORD.name}_FILE, or a prompt, and is stored nowhere.
+"""
+
+
+def command(site: Callable[..., AbstractContextManager[Ask]], options: Decorator) -> click.Command:
+    """`options` adds `--json`, and passes to `site` what that needs."""
+
+    def run(*arguments: Any, as_json: bool, file: Path | None, yes: bool, **given: Any) -> int:
+        request = _request(has_file=file is not None, **given)
+        with site(*arguments) as ask:
+            asking = partial(ask, say=lambda line: say(line, err=True))  # type: ignore[call-arg]
+            return _migrate(asking, request, file, yes=yes, as_json=as_json)
+
+    decorated = options(run)
+    for option in reversed(_OPTIONS):
+        decorated = option(decorated)
+    return click.command("migrate", help=_HELP)(decorated)
+
+
+def _request(
+    url: str | None, vhosts: tuple[str, ...], ca: Path | None, amqp: tuple[str, ...], *, has_file: bool, **flags: bool
+) -> MigrationRequest:
+    verbs = [name.removeprefix("only_") for name, is_set in flags.items() if is_set]
+    if len(verbs) > 1:
+        raise click.UsageError("give only one of --plan, --finish and --abort")
+    if (has_file or amqp) and verbs not in ([], ["plan"]):
+        raise click.UsageError("--write-definitions and --amqp do not go with --finish or --abort")
+    for listener in amqp:
+        addresses.amqp_address(listener)
+    address, trusted = url and addresses.api_address(url), ca and files.read_text(ca)
+    if ca is not None:
+        addresses.trusting(trusted or "none")
+    password = _password(f"{address or 'the source'}", is_needed=verbs != ["abort"])
+    return MigrationRequest(verbs[0] if verbs else "start", password, url, amqp, trusted, vhosts)
+
+
+def _password(whose: str, *, is_needed: bool) -> str | None:
+    reader = Reader(os.environ, None, lenient=False)
+    password = reader.optional(SOURCE_PASSWORD)
+    if reader.problems:
+        raise ConfigurationError("\n".join(reader.problems))
+    if password is None and sys.stdin.isatty():
+        return str(click.prompt(f"Password for {whose}", hide_input=True, err=True))
+    if password is None and is_needed:
+        raise ConfigurationError(f"set {SOURCE_PASSWORD.name} or {SOURCE_PASSWORD.name}_FILE for {whose}")
+    return password
+
+
+def _migrate(
+    ask: Callable[[MigrationRequest], dict[str, Any]],
+    request: MigrationRequest,
+    file: Path | None,
+    *,
+    yes: bool,
+    as_json: bool,
+) -> int:
+    if file is not None and os.path.lexists(file):
+        raise WrongArgument(f"{file} exists; name a new file")
+    if request.verb in ("plan", "start"):
+        planned = ask(replace(request, verb="plan"))
+        if file is not None:
+            _write(file, planned["file"])
+        if request.verb == "plan" or (planned["is_due"] and planned["plan"]["refusals"]):
+            echo_result(as_json, planned["plan"], planned["text"])
+            return int(ExitCode.DEGRADED if planned["plan"]["refusals"] else ExitCode.OK)
+        if planned["is_due"]:
+            click.echo(planned["text"], err=as_json)
+            if not yes:
+                click.confirm("Continue?", abort=True, err=as_json)
+        request = replace(
+            request, verb="start" if planned["is_due"] else "show", digest=None if yes else planned["digest"]
+        )
+    result = ask(request)
+    echo_result(as_json, result, result["text"])
+    return int(ExitCode.OK if result["outcome"] in _GOOD else ExitCode.DEGRADED)
+
+
+def _write(file: Path, definitions: object) -> None:
+    try:
+        write_file(file, json.dumps(definitions, indent=2).encode() + b"\n")
+    except OSError as error:
+        raise CommandFailed(f"{file} cannot be written: {error.strerror}. Nothing was changed") from error
+    say(f"wrote {file}; it has password hashes", err=True)
+
+
+@contextmanager
+def _here(session: Session) -> Iterator[Ask]:
+    with ended_in_order():
+        yield partial(answer, session)
+
+
+migrate = command(_here, command_options())

@@ -1,0 +1,137 @@
+"""The process that forwards a migration's messages. The lease holder's supervisor starts it, by this module's name.
+
+It has a thread and two connections for each vhost, follows the journal, and ends when that names no vhost.
+"""
+
+import math
+import os
+import signal
+import sys
+import threading
+import time
+from collections import Counter
+from contextlib import suppress
+
+from rmqcluster.agent.journal import Journal
+from rmqcluster.errors import RmqclusterError
+from rmqcluster.operate.migration import journal
+from rmqcluster.operate.migration.journal import ForwarderReport, Migration
+from rmqcluster.operate.session import Session
+from rmqcluster.operate.vhost_access import administrator, vhost_access
+from rmqcluster.process import prctl
+from rmqcluster.strict_json import parse_json
+from rmqcluster.text import printable
+from rmqcluster.transfer.forwarding import Forwarder
+
+FOLLOW_SECONDS, REPORT_SECONDS, RECONNECT_SECONDS, END_SECONDS = 1.0, 10.0, 2.0, 5.0
+TROUBLES_MAX = 20
+
+
+class Link(threading.Thread):
+    """Of one vhost. It connects again for as long as it is not stopped."""
+
+    def __init__(self, session: Session, vhost: str, migration: Migration, forwarded: Counter[str]) -> None:
+        super().__init__(name=f"link {vhost}", daemon=True)
+        self._session, self._vhost, self._forwarded = session, vhost, forwarded
+        self.migration, self.stopping = migration, threading.Event()
+        self.is_connected = False
+        self.troubles: list[str] = []
+
+    def run(self) -> None:
+        while not self.stopping.is_set():
+            try:
+                self._forward()
+            except RmqclusterError as error:
+                self.troubles = [printable(f"{self._vhost}: {error}")]
+            self.is_connected = False
+            self.stopping.wait(RECONNECT_SECONDS)
+
+    def _forward(self) -> None:
+        vhost = self._vhost
+        with (
+            vhost_access(self._session, vhost) as access,
+            Forwarder(self.migration.servers(vhost), access.servers, self._forwarded) as forwarder,
+        ):
+            while not self.stopping.wait(forwarder.step(self.migration.vhosts[vhost])):
+                self.is_connected = True
+                self.troubles = [printable(f"{vhost} {name}: {words}") for name, words in forwarder.troubles.items()]
+
+
+class Links:
+    def __init__(self, session: Session, log: Journal) -> None:
+        self._session, self._log = session, log
+        self._links: dict[str, Link] = {}
+        self._forwarded: dict[str, Counter[str]] = {}
+        self._report, self._reported_at = ForwarderReport(), -math.inf
+
+    def follow(self, is_stopping: bool) -> bool:
+        """False when there is nothing left to do. Raises BrokerUnavailable; the links go on as they are then."""
+        admin = administrator(self._session)
+        migration, last = journal.read(admin)
+        if migration is None or self._report.user not in ("", migration.user):
+            return False
+        if not self._report.user:
+            self._forwarded = {vhost: Counter(counts) for vhost, counts in last.forwarded.items()}
+            self._report = ForwarderReport(migration.user)
+        wanted = {} if is_stopping else migration.vhosts
+        if not (wanted or self._links):
+            return False
+        self._links = {vhost: link for vhost, link in self._links.items() if link.is_alive()}
+        for vhost, link in self._links.items():
+            if vhost in wanted:
+                link.migration = migration
+            else:
+                link.stopping.set()
+        for vhost in wanted.keys() - self._links.keys():
+            self._links[vhost] = Link(self._session, vhost, migration, self._forwarded.setdefault(vhost, Counter()))
+            self._links[vhost].start()
+        report = self._current(migration.user)
+        for trouble in set(report.troubles) - set(self._report.troubles):
+            self._log.say(f"migration: {trouble}", kind="trouble")
+        if report != self._report or time.monotonic() > self._reported_at + REPORT_SECONDS:
+            journal.write_report(admin, report)
+            self._report, self._reported_at = report, time.monotonic()
+        return True
+
+    def _current(self, user: str) -> ForwarderReport:
+        connected = sorted(vhost for vhost, link in self._links.items() if link.is_connected)
+        troubles = sorted(trouble for link in self._links.values() for trouble in link.troubles)
+        forwarded = {vhost: dict(counts) for vhost, counts in self._forwarded.items()}
+        return ForwarderReport(user, connected, forwarded, troubles[:TROUBLES_MAX])
+
+    def stop(self) -> None:
+        """Each link ends its batch, so that nothing is duplicated."""
+        ends_at = time.monotonic() + END_SECONDS
+        for link in self._links.values():
+            link.stopping.set()
+        for link in self._links.values():
+            link.join(max(0.0, ends_at - time.monotonic()))
+
+
+def main() -> None:
+    prctl.hide_memory()
+    signals = {signal.SIGTERM, signal.SIGINT}
+    signal.pthread_sigmask(signal.SIG_BLOCK, signals)
+    os.environ.update(parse_json(sys.stdin.read()))
+    session = Session()
+    log = Journal(session.settings.node, os.environ.get("RMQCLUSTER_LOG", ""))
+    log.start()
+    links, last_trouble = Links(session, log), ""
+    while True:
+        try:
+            if not links.follow(is_stopping=False):
+                break
+            last_trouble = ""
+        except RmqclusterError as error:
+            if last_trouble != (last_trouble := str(error)):
+                log.say(f"migration: its journal cannot be followed: {error}", kind="trouble")
+        if signal.sigtimedwait(signals, FOLLOW_SECONDS):
+            break
+    links.stop()
+    with suppress(RmqclusterError):
+        links.follow(is_stopping=True)
+    log.stop()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,119 @@
+"""The plan of a migration: as a record, as JSON and as text. It shows no password hash and no link's URI. Pure."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import asdict, dataclass
+from typing import Any
+
+from rmqcluster.broker.definitions import reading, rows
+from rmqcluster.broker.definitions.conversion import TYPE, Concern, Row, section
+from rmqcluster.transfer.forwarding import Route
+
+Sections = Mapping[str, Sequence[Row]]  # of a definitions file
+_NAMED = ("users", "policies", "parameters")  # the other sections are only counted, or listed as queues
+
+
+@dataclass(frozen=True, slots=True)
+class MigratedQueue:
+    """Counts are None where the source gives none."""
+
+    vhost: str
+    name: str
+    old_type: str
+    arguments: Row  # here, with the type
+    messages: int | None = None
+    bytes: int | None = None
+    route: Route | None = None  # None: its messages are not forwarded
+    caveats: tuple[Concern, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class MigrationPlan:
+    source: str
+    version: str
+    vhosts: tuple[str, ...]
+    definitions: Sections  # all that the source has, translated
+    additions: Sections  # those of them that are not here yet
+    queues: tuple[MigratedQueue, ...] = ()
+    translated: tuple[Concern, ...] = ()
+    stays_classic: tuple[Concern, ...] = ()
+    left_out: tuple[Concern, ...] = ()
+    caveats: tuple[Concern, ...] = ()
+    refusals: tuple[Concern, ...] = ()  # with any, nothing may be carried out
+    free_bytes: int | None = None  # above the disk alarm, on the member that has least
+
+    @property
+    def routes(self) -> dict[str, dict[str, Route]]:
+        routes: dict[str, dict[str, Route]] = {vhost: {} for vhost in self.vhosts}
+        for queue in self.queues:
+            if queue.route is not None:
+                routes[queue.vhost][queue.name] = queue.route
+        return routes
+
+    @property
+    def digest(self) -> str:
+        """Equal for two plans that do the same, whatever the backlogs."""
+        return rows.digest([self.additions, {vhost: sorted(routes) for vhost, routes in self.routes.items()}])
+
+    def as_json(self) -> dict[str, Any]:
+        names = {name: [rows.label(name, row) for row in listed] for name, listed in self.additions.items()}
+        return {key: value for key, value in asdict(self).items() if key != "definitions"} | {"additions": names}
+
+    def as_file(self) -> dict[str, list[Row]]:
+        """Without the queues that a definitions file may not have, such as transient ones, and their bindings."""
+        unfit = {(row["vhost"], row["name"]) for row in self.definitions["queues"] if not _fits_a_file(row)}
+        kept = {
+            **self.definitions,
+            "queues": [row for row in self.definitions["queues"] if (row["vhost"], row["name"]) not in unfit],
+            "bindings": [
+                row
+                for row in self.definitions["bindings"]
+                if row["destination_type"] != "queue" or (row["vhost"], row["destination"]) not in unfit
+            ],
+        }
+        return {name: list(listed) for name, listed in kept.items() if listed}
+
+    def lines(self) -> list[str]:
+        new = {(row["vhost"], row["name"]) for row in self.additions["queues"]}
+        queues = (line for queue in self.queues for line in _queue_lines(queue, (queue.vhost, queue.name) in new))
+        return [
+            *section("From", [f"{self.source}, RabbitMQ {self.version}"]),
+            *section("Copy", self._copied()),
+            *section("Queues", queues),
+            *section("Translate", map(str, self.translated)),
+            *section("Stay classic", map(str, self.stays_classic)),
+            *section("Not copied", map(str, self.left_out)),
+            *section("Note", map(str, self.caveats)),
+            self._backlog(),
+            *section("Refused", map(str, self.refusals)),
+        ]
+
+    def _copied(self) -> Iterator[str]:
+        for name, listed in self.additions.items():
+            labels = ", ".join(rows.label(name, row) for row in listed) if name in ("vhosts", *_NAMED) else ""
+            if listed:
+                yield f"{name.replace('_', ' ')}: {labels or f'{len(listed):,}'}"
+
+    def _backlog(self) -> str:
+        forwarded = [queue for queue in self.queues if queue.route is not None]
+        messages, size = (sum(getattr(queue, key) or 0 for queue in forwarded) for key in ("messages", "bytes"))
+        least = "at least " * any(None in (queue.messages, queue.bytes) for queue in forwarded)
+        free = "unknown" if self.free_bytes is None else f"{max(self.free_bytes, 0) / 2**20:,.0f} MiB"
+        return f"Backlog: {least}{messages:,} messages, {size / 2**20:,.1f} MiB. Free disk on each member: {free}."
+
+
+def _fits_a_file(queue: Row) -> bool:
+    try:
+        reading.check({"vhosts": [{"name": queue["vhost"]}], "queues": [dict(queue)]}, queue["vhost"])
+    except ValueError:
+        return False
+    return True
+
+
+def _queue_lines(queue: MigratedQueue, is_new: bool) -> Iterator[str]:
+    kind = queue.arguments[TYPE]
+    change = "is here already" if not is_new else kind if kind == queue.old_type else f"{queue.old_type} -> {kind}"
+    backlog = (
+        "an unknown backlog" if queue.messages is None else f"{queue.messages:,} message{'s' * (queue.messages != 1)}"
+    )
+    yield f"{queue.vhost} {queue.name}: {change} ({backlog if queue.route else 'its messages are not moved'})"
+    yield from (f"  {caveat.advice}" for caveat in queue.caveats)

@@ -1,0 +1,235 @@
+"""Decides a migration from the facts of the source and of this cluster. What is here already is never changed. Pure."""
+
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from rmqcluster.broker.definitions import conversion_planner, rows
+from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Concern, ConcernKind, Row
+from rmqcluster.broker.definitions.conversion_queues import PROPERTIES_BYTES
+from rmqcluster.broker.definitions.desired import PARAMETER
+from rmqcluster.broker.definitions.leftovers import TAG
+from rmqcluster.broker.definitions.reading import BUILT_IN, lacking_plugin
+from rmqcluster.broker.definitions.support import pattern_matches
+from rmqcluster.broker.definitions.translation import OLDEST
+from rmqcluster.core.queues.helpers import MIGRATION_ACCOUNT
+from rmqcluster.core.upkeep import listed
+from rmqcluster.core.versions import is_older
+from rmqcluster.errors import OperationRefused, WrongArgument
+from rmqcluster.operate.migration.plan import MigratedQueue, MigrationPlan, Sections
+from rmqcluster.operate.migration.queues import OPERATOR_POLICY, TargetFacts, VhostQueues
+from rmqcluster.operate.migration.source import SourceFacts
+from rmqcluster.text import printable
+from rmqcluster.transfer.mover import NOT_KEPT
+
+# In the order of their import. A queue meets its policies at once.
+SECTIONS = (
+    *("users", "vhosts", "permissions", "policies", "parameters"),
+    *("exchanges", "topic_permissions", "queues", "bindings"),
+)
+_LIMITS = "vhost-limits"
+_OWN_PARAMETERS = ("cluster_name", "cluster_tags", "internal_cluster_id", "imported_definition_hash_value")
+_NO_CLIENT_NEEDS = ("rabbitmq_management", "rabbitmq_web_dispatch", "rabbitmq_prometheus", "rabbitmq_peer_discovery")
+
+
+def decide(
+    name: str, source: SourceFacts, target: TargetFacts, selected: Collection[str], under_way: Collection[str] = ()
+) -> MigrationPlan:
+    """Of the `selected` vhosts, or all. In those `under_way`, what was changed here since is no clash.
+
+    Raises OperationRefused if the source is this cluster, and WrongArgument for a vhost that it does not have.
+    """
+    if _cluster_id(source.definitions) == _cluster_id(target.definitions) is not None:
+        raise OperationRefused(f"{name} is this cluster itself; --from names the broker that you leave", code="same")
+    known = {row["name"]: row for row in source.definitions["vhosts"]}
+    if unknown := sorted(set(selected) - known.keys()):
+        raise WrongArgument(printable(f"the source has no vhost {unknown[0]}; it has {listed(tuple(known), 20)}"))
+    planner = _Planner(source, target, sorted(set(selected) or known), under_way)
+    vhosts = {vhost: planner.vhost(known[vhost]) for vhost in planner.names}
+    parts = [VhostQueues(vhost, row["default_queue_type"], source, target) for vhost, row in vhosts.items()]
+    definitions = planner.definitions(list(vhosts.values()), parts, is_all=not selected)
+    additions, queues = planner.additions(definitions), tuple(queue for part in parts for queue in part.queues)
+    clashes = [(clash, clash.vhost in under_way) for part in parts for clash in part.clashes]
+    sizes = [member.disk_bytes for member in target.cluster.members if member.disk_bytes is not None]
+    return MigrationPlan(
+        *(name, source.version, tuple(vhosts), definitions, additions, queues),
+        translated=tuple(concern for part in parts for concern in part.translated),
+        stays_classic=tuple(concern for part in parts for concern in part.stays_classic),
+        left_out=(*planner.left_out, *(concern for part in parts for concern in part.left_out)),
+        caveats=(*planner.caveats, *(concern for part in parts for concern in part.caveats), *planner.notes(queues)),
+        refusals=(
+            *planner.refusals,
+            *(clash for clash, is_known in clashes if not is_known),
+            *planner.unfit(additions, queues),
+        ),
+        free_bytes=min(sizes, default=None),
+    )
+
+
+class _Planner:
+    def __init__(
+        self, source: SourceFacts, target: TargetFacts, names: Sequence[str], under_way: Collection[str]
+    ) -> None:
+        self._source, self._target, self.names, self._under_way = source, target, names, under_way
+        self._here = {
+            rows.key(section, row): row for section in SECTIONS for row in target.definitions.get(section, ())
+        }
+        self._pinned: list[Row] = []
+        self.left_out: list[Concern] = []
+        self.caveats: list[Concern] = []
+        self.refusals: list[Concern] = []
+
+    def vhost(self, given: Row) -> Row:
+        """Before RabbitMQ 4.0, clients can declare a quorum queue without a type only where "classic" is stored."""
+        here, cluster = self._here.get(rows.key("vhosts", given)), self._target.cluster
+        about = {**((here or given).get("metadata") or {}), **(here or given)}
+        stored = (
+            about.get("default_queue_type") if about.get("default_queue_type") in (CLASSIC, QUORUM, "stream") else None
+        )
+        default = stored or (cluster.default if here else CLASSIC)
+        metadata = {
+            "description": about.get("description") or "",
+            "tags": sorted(rows.tags(about)),
+            "default_queue_type": default,
+        }
+        row = {"name": given["name"], **metadata, "metadata": metadata}
+        if here and not stored and is_older(cluster.version, "4.0"):
+            self._pinned.append(row)
+        return row
+
+    def definitions(self, vhosts: Sequence[Row], parts: Sequence[VhostQueues], *, is_all: bool) -> Sections:
+        users = list(self._users(is_all))
+        accounts = {row["name"] for row in users}
+        sections = {
+            name: [row for row in self._given(name) if row["user"] in accounts]
+            for name in SECTIONS
+            if "permissions" in name
+        }
+        sections |= {"users": users, "vhosts": list(vhosts), "exchanges": list(self._exchanges())}
+        sections |= {"parameters": list(self._limits()), "policies": [], "queues": []}
+        for part in parts:
+            for name, listing in part.definitions().items():
+                sections[name] += listing
+        sections["bindings"] = list(self._bindings(sections))
+        return {name: sections[name] for name in SECTIONS}
+
+    def additions(self, definitions: Sections) -> Sections:
+        for section in ("permissions", "topic_permissions", "policies", "parameters", "exchanges"):
+            for row in definitions[section]:
+                here = self._here.get(rows.key(section, row))
+                if (
+                    here
+                    and row["vhost"] not in self._under_way
+                    and rows.essence(section, here) != rows.essence(section, row)
+                ):
+                    words = f"{rows.in_words(section, row)} is here already, and differs"
+                    if section == "exchanges":
+                        self.refusals.append(
+                            Concern(ConcernKind.CLASH, words, "delete it here, or leave its vhost out")
+                        )
+                    else:
+                        self.caveats.append(Concern(ConcernKind.CLASH, words, "it stays as it is here"))
+        new = {name: [row for row in definitions[name] if rows.key(name, row) not in self._here] for name in SECTIONS}
+        copied = {rows.key("policies", row) for row in definitions["policies"]}
+        for policy in self._target.definitions["policies"]:
+            names = (row["name"] for row in new["queues"] if row["vhost"] == policy["vhost"])
+            matched = tuple(name for name in names if pattern_matches(policy["pattern"], name) is not False)
+            if matched and rows.key("policies", policy) not in copied and policy.get("apply-to") != "exchanges":
+                words = f"this cluster's policy {policy['name']} may apply to {listed(matched)}"
+                self.caveats.append(Concern(ConcernKind.POLICY, words, vhost=policy["vhost"]))
+        return new | {"vhosts": new["vhosts"] + self._pinned}
+
+    def _given(self, section: str) -> list[Row]:
+        return [row for row in self._source.definitions[section] if row.get("vhost") in self.names]
+
+    def _users(self, is_all: bool) -> Iterator[Row]:
+        admitted = {row["user"] for row in self._given("permissions")}
+        connected = Counter(row.get("user") for row in self._source.activity.connections)
+        for user in self._source.definitions["users"]:
+            name, here = user["name"], self._here.get(rows.key("users", user))
+            if name.startswith(MIGRATION_ACCOUNT) or not (is_all or name in admitted):
+                continue
+            if here and here.get("password_hash") != user.get("password_hash"):
+                words = f"the account {name} and its permissions: this cluster has another account of that name"
+                words += f", and {connected[name]} connections to the source use it" if connected[name] else ""
+                fix = "give its clients an account of their own at the source, and run this again"
+                self.left_out.append(Concern(ConcernKind.CLASH, words, fix))
+                continue
+            if name == "guest" and not here:
+                words = "guest can connect only from a member's own host here"
+                self.caveats.append(Concern(ConcernKind.ACCOUNT, words, "give its clients another account"))
+            yield {**user, "tags": sorted(rows.tags(user) - {TAG})}
+
+    def _exchanges(self) -> Iterator[Row]:
+        for row in self._given("exchanges"):
+            if row["name"].startswith("amq.") or "x-internal-purpose" in row["arguments"]:
+                continue
+            if row["type"] not in self._target.exchange_types:
+                plugin = lacking_plugin(row["type"], ()) or "its plugin"
+                words = f"the exchange {row['name']} has the type {row['type']}, which this cluster does not have"
+                self.refusals.append(
+                    Concern(ConcernKind.PLUGIN, words, f"add {plugin} to enabled_plugins", row["vhost"])
+                )
+            if row["type"] == "x-delayed-message":
+                words = f"messages that wait in the exchange {row['name']} cannot be seen"
+                self.caveats.append(
+                    Concern(ConcernKind.PLUGIN, words, "finish only after its longest delay", row["vhost"])
+                )
+            yield row
+
+    def _limits(self) -> Iterator[Row]:
+        for row in self._given("parameters"):
+            if row["component"] == _LIMITS:
+                yield row
+            elif row["component"] != OPERATOR_POLICY:
+                words = f"the {row['component']} {row['name']} goes on running at the source"
+                fix = "to move it, delete it there and then declare it here"
+                self.left_out.append(Concern(ConcernKind.LINK, words, fix, row["vhost"]))
+        names = (str(row["name"]) for row in self._source.definitions["global_parameters"])
+        if others := tuple(name for name in names if name not in _OWN_PARAMETERS and not name.startswith(PARAMETER)):
+            self.left_out.append(Concern(ConcernKind.PLUGIN, f"the global parameters {listed(others, 20)}"))
+
+    def _bindings(self, sections: Sections) -> Iterator[Row]:
+        exchanges = {
+            (row["vhost"], row["name"]) for row in (*sections["exchanges"], *self._target.definitions["exchanges"])
+        }
+        exchanges |= {(vhost, name) for vhost in self.names for name in BUILT_IN}
+        ends = {"exchange": exchanges, "queue": {(row["vhost"], row["name"]) for row in sections["queues"]}}
+        for row in self._given("bindings"):
+            if (row["vhost"], row["destination"]) not in ends[row["destination_type"]]:
+                continue
+            if (row["vhost"], row["source"]) in exchanges:
+                yield row
+            else:
+                words = f"the {rows.in_words('bindings', row)}: only RabbitMQ or a plugin makes that exchange"
+                self.left_out.append(Concern(ConcernKind.PLUGIN, words))
+
+    def notes(self, queues: Sequence[MigratedQueue]) -> Iterator[Concern]:
+        theirs, ours = self._source.plugins, self._target.plugins
+        if theirs is None or ours is None:
+            yield Concern(ConcernKind.PLUGIN, "the plugins were not compared, since statistics are off")
+        elif missing := tuple(name for name in theirs if name not in ours and not name.startswith(_NO_CLIENT_NEEDS)):
+            words = f"plugins that only the source has: {listed(missing, 20)}"
+            yield Concern(ConcernKind.PLUGIN, words, "add those that you need to enabled_plugins")
+        if any(queue.old_type != queue.arguments[TYPE] for queue in queues):
+            is_visible = self._source.activity.consumers is not None and is_older(self._source.version, "4.0")
+            who = "clients that are not connected now" if is_visible else "clients"
+            yield Concern(ConcernKind.GLOBAL_QOS, f"{who} were not checked for global QoS and exclusive consumers")
+        if any(queue.route for queue in queues):
+            yield Concern(ConcernKind.EXCHANGE_NAME, f"a forwarded message loses {', and '.join(NOT_KEPT[:2])}")
+
+    def unfit(self, additions: Sections, queues: Sequence[MigratedQueue]) -> Iterator[Concern]:
+        """Forwarding alone goes on while a member is away. A new queue would get too few replicas."""
+        cluster = self._target.cluster
+        if cluster.is_too_old:
+            words = f"RabbitMQ {cluster.version} would refuse the declarations of a quorum queue's clients"
+            yield Concern(ConcernKind.VERSION, words, f"upgrade this cluster to RabbitMQ {OLDEST} first")
+            return
+        new = (queue for queue in queues if queue.route and queue.vhost not in self._under_way)
+        needed = sum((queue.bytes or 0) + (queue.messages or 0) * PROPERTIES_BYTES for queue in new)
+        if additions["queues"] or needed:
+            yield from conversion_planner.cluster_refusals(cluster, needed, "move fewer vhosts at once")
+
+
+def _cluster_id(definitions: Mapping[str, Sequence[Row]]) -> object:
+    record = next((row.get("value") for row in definitions["global_parameters"] if row["name"] == PARAMETER), None)
+    return record.get("cluster_id") if isinstance(record, dict) else None

@@ -1,0 +1,150 @@
+"""What remains at the source, and what keeps a migration from being finished. Pure."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import asdict, dataclass
+from typing import Any
+
+from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, Row, section
+from rmqcluster.core.queues.helpers import MIGRATION_ACCOUNT
+from rmqcluster.operate.migration.journal import ForwarderReport
+from rmqcluster.operate.migration.queues import why_not_copied
+from rmqcluster.operate.migration.source import Activity, QueueName
+from rmqcluster.status.format import aligned
+from rmqcluster.text import printable
+from rmqcluster.transfer.forwarding import LOCK_QUEUE, Backlog, Route
+
+_CLIENTS_SHOWN = 50
+
+
+@dataclass(frozen=True, slots=True)
+class Remainder:
+    """Of one queue at the source; None where that is unknown."""
+
+    vhost: str
+    name: str
+    ready: int | None
+    unacknowledged: int | None
+    consumers: int | None
+    forwarded: int = 0
+    published: int | None = None  # ever
+    waits_for: str = ""
+
+    @property
+    def label(self) -> str:
+        return printable(f"{self.vhost} {self.name}")
+
+
+@dataclass(frozen=True, slots=True)
+class SourceClient:
+    vhost: str
+    user: str
+    connection: str
+    may_publish: bool
+
+
+@dataclass(frozen=True, slots=True)
+class MigrationProgress:
+    queues: tuple[Remainder, ...]
+    uncopied: tuple[Remainder, ...]  # declared at the source since the last copy
+    not_moved: tuple[str, ...]  # streams, and short-lived queues that hold messages
+    clients: tuple[SourceClient, ...]
+    troubles: tuple[str, ...]
+
+    def as_json(self) -> dict[str, Any]:
+        return asdict(self)
+
+    def lines(self) -> list[str]:
+        table = [("QUEUE AT THE SOURCE", "READY", "UNACKED", "CONSUMERS", "FORWARDED", "")]
+        for queue in (*self.queues, *self.uncopied):
+            counts = (queue.ready, queue.unacknowledged, queue.consumers, queue.forwarded)
+            table.append((queue.label, *("?" if count is None else f"{count:,}" for count in counts), queue.waits_for))  # type: ignore[arg-type]
+        clients = [_in_words(client) for client in self.clients[:_CLIENTS_SHOWN]]
+        clients += [f"and {len(self.clients) - len(clients):,} more"] * (len(self.clients) > len(clients))
+        return [
+            *(aligned(table) if len(table) > 1 else ()),
+            *section("Not moved", self.not_moved),
+            *(section("Still connected to the source", clients) or ["No client is connected to the source."]),
+            *section("Link down", self.troubles),
+        ]
+
+
+def progress(
+    routes: Mapping[str, Mapping[str, Route]],
+    activity: Activity,
+    asked: Mapping[QueueName, Backlog],
+    report: ForwarderReport,
+    version: str,
+) -> MigrationProgress:
+    """Statistics are seconds old, so what the queues themselves have said when they were `asked` comes first.
+
+    `version` is this cluster's.
+    """
+    queues, uncopied, not_moved = [], [], []
+    consumed = {key for key, backlog in asked.items() if backlog.consumers}
+    for (vhost, name), row in sorted(activity.queues.items()):
+        if vhost not in routes or name == LOCK_QUEUE:
+            continue
+        live, route = asked.get((vhost, name)), routes[vhost].get(name)
+        ready, consumers = (live.ready, live.consumers) if live else (row.get("messages_ready"), row.get("consumers"))
+        if row["type"] == QUORUM and ready == 0:  # also its answer when it has no leader
+            ready = row.get("messages_ready")
+        counts = ready, row.get("messages_unacknowledged"), consumers, report.forwarded.get(vhost, {}).get(name, 0)
+        published = (row.get("message_stats") or {}).get("publish")
+        if route is not None:
+            feeds = (other for at, other in consumed if at == vhost and (route.feeds is None or other in route.feeds))
+            waits_for = _waits_for(route, consumers, any(feeds)) if ready else ""
+            queues.append(Remainder(vhost, name, *counts, published, waits_for))
+        elif row["type"] not in (CLASSIC, QUORUM):
+            not_moved.append(f"{vhost} {name}: the contents of this {row['type']}")
+        elif not (reason := why_not_copied(row, version)):
+            uncopied.append(Remainder(vhost, name, *counts, published, "not copied yet"))
+        elif ready:
+            not_moved.append(f"{vhost} {name}: {ready:,} messages; it is {reason}")
+    clients = tuple(client for client in _clients(activity) if client.vhost in routes)
+    return MigrationProgress(tuple(queues), tuple(uncopied), tuple(not_moved), clients, tuple(report.troubles))
+
+
+def _waits_for(route: Route, consumers: int | None, is_feeding: bool) -> str:
+    if consumers:
+        return "forwarded when it has no consumers there"
+    if is_feeding:
+        return "forwarded when it has consumers here, or its dead letters have none there"
+    return "forwarded as its length limit here allows" if route.is_bounded else ""
+
+
+def _clients(activity: Activity) -> Iterator[SourceClient]:
+    """Only one that is seen to consume, and never to publish, is no publisher. Streams are not forwarded."""
+    channels: dict[object, list[Row]] = defaultdict(list)
+    for channel in activity.channels or ():
+        channels[(channel.get("connection_details") or {}).get("name")].append(channel)
+    for row in activity.connections:
+        user, own = str(row.get("user", "")), channels[row.get("name")]
+        if user.startswith(MIGRATION_ACCOUNT):
+            continue
+        has_published = any((channel.get("message_stats") or {}).get("publish") for channel in own)
+        is_consumer = activity.counts_publishes and not has_published and any(one.get("consumer_count") for one in own)
+        given_name = (row.get("client_properties") or {}).get("connection_name")
+        connection = f"{row.get('name')} ({given_name})" if given_name else str(row.get("name"))
+        yield SourceClient(str(row.get("vhost")), user, connection, not is_consumer and row.get("protocol") != "stream")
+
+
+def blockers(now: MigrationProgress, before: MigrationProgress | None = None) -> Sequence[str]:
+    """With `before`, also the queues that have got messages since: their publishers may connect only briefly."""
+    earlier = {(queue.vhost, queue.name): queue for queue in (before.queues if before else ())}
+    reasons = []
+    for queue in (*now.queues, *now.uncopied):
+        then = earlier.get((queue.vhost, queue.name), queue)
+        if queue.ready is None or queue.unacknowledged is None:
+            reasons.append(f"{queue.label}: the source does not say how many messages it has")
+        elif queue.ready or queue.unacknowledged:
+            counts = f"{queue.ready:,} ready and {queue.unacknowledged:,} unacknowledged messages"
+            reasons.append("; ".join(filter(None, (f"{queue.label}: {counts}", queue.waits_for))))
+        elif (queue.forwarded, queue.published) != (then.forwarded, then.published):
+            reasons.append(f"{queue.label}: it is still being published to")
+    return reasons + [_in_words(client) for client in now.clients if client.may_publish]
+
+
+def _in_words(client: SourceClient) -> str:
+    role = "publishes, or may" if client.may_publish else "only consumes"
+    return printable(f"{client.vhost}: {client.user} at {client.connection} {role}")

@@ -1,0 +1,228 @@
+"""What becomes of each queue of one vhost of the source, and of the policies there. Pure."""
+
+import shlex
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cache
+
+from rmqcluster.broker.definitions import conversion_queues, translation
+from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Concern, ConcernKind, Row
+from rmqcluster.broker.definitions.conversion_facts import ConversionFacts
+from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
+from rmqcluster.broker.definitions.support import Target
+from rmqcluster.broker.definitions.translation_policies import merged
+from rmqcluster.commands import Command
+from rmqcluster.core.queues import on_purpose
+from rmqcluster.core.queues.helpers import PREFIX
+from rmqcluster.core.upkeep import listed
+from rmqcluster.core.versions import is_older
+from rmqcluster.operate.migration.plan import MigratedQueue, Sections
+from rmqcluster.operate.migration.policies import SourcePolicies
+from rmqcluster.operate.migration.source import SourceFacts
+from rmqcluster.transfer.forwarding import LOCK_QUEUE, Route
+
+STREAM, OPERATOR_POLICY = "stream", "operator_policy"
+
+
+@dataclass(frozen=True, slots=True)
+class TargetFacts:
+    """Of this cluster."""
+
+    cluster: ConversionFacts
+    definitions: Sections
+    exchange_types: Sequence[str]
+    plugins: Sequence[str] | None = None
+
+
+def why_not_copied(queue: Row, version: str) -> str:
+    """Its clients declare such a queue again, and nothing would ever delete a copy. "" for any other."""
+    if queue.get("exclusive") or queue.get("auto_delete"):
+        return "exclusive" if queue.get("exclusive") else "auto-delete"
+    if queue["name"].startswith(("amq.", PREFIX)) or "x-internal-purpose" in queue["arguments"]:
+        return "named by RabbitMQ or a plugin"
+    return "" if queue.get("durable") or is_older(version, "4.3.0") else "transient, which RabbitMQ 4.3 refuses"
+
+
+class VhostQueues:
+    """`default` is the vhost's default queue type here."""
+
+    def __init__(self, vhost: str, default: str, source: SourceFacts, target: TargetFacts) -> None:
+        self._vhost, self._default, self._source, self._mark = vhost, default, source, target.cluster.mark
+        self._target = Target(target.cluster.version, target.plugins)
+        self._here = {row["name"]: row for row in self._in_vhost(target.definitions["queues"])}
+        self.stays_classic: list[Concern] = []
+        self.left_out: list[Concern] = []
+        self.caveats: list[Concern] = []
+        self.clashes: list[Concern] = []
+        self._rows = dict(self._copied())
+        own = self._here.keys() - self._rows.keys()
+        parameters = self._in_vhost(source.definitions["parameters"])
+        imposed = [{**row["value"], "name": row["name"]} for row in parameters if row["component"] == OPERATOR_POLICY]
+        self._policies = [
+            SourcePolicies(given, self._rows, own, self._target, is_operator=given is imposed)
+            for given in (self._in_vhost(source.definitions["policies"]), imposed)
+        ]
+        self._destinations = _routing(self._in_vhost(source.definitions["bindings"]), self._alternates())
+        self._reached = cache(self._reached_from)
+        self.queues = [self._migrated(queue) for queue in self._rows.values()]
+        self.translated = self._placed(change for kind in self._policies for change in kind.changes)
+
+    def definitions(self) -> dict[str, list[Row]]:
+        converted = [self._rows[queue.name] for queue in self.queues if queue.old_type != queue.arguments[TYPE]]
+        policies: list[list[Row]] = []
+        for kind in self._policies:
+            complete, concerns = kind.completed(converted, self._source.version)
+            policies.append([policy.row(self._vhost) for policy in complete])
+            self.caveats += self._placed(concerns)
+        where = {"vhost": self._vhost, "component": OPERATOR_POLICY}
+        keys = ("pattern", "apply-to", "priority", "definition")
+        about = {queue.name: {"durable": bool(self._rows[queue.name].get("durable"))} for queue in self.queues}
+        return {
+            "policies": policies[0],
+            "parameters": [
+                {**where, "name": row["name"], "value": {key: row[key] for key in keys}} for row in policies[1]
+            ],
+            "queues": [
+                {
+                    "vhost": self._vhost,
+                    "name": queue.name,
+                    **about[queue.name],
+                    "auto_delete": False,
+                    "arguments": queue.arguments,
+                }
+                for queue in self.queues
+            ],
+        }
+
+    def _copied(self) -> Iterator[tuple[str, Row]]:
+        activity, skipped = self._source.activity, defaultdict(list)
+        limited = {row.get("name") for row in activity.channels or () if row.get("global_prefetch_count")}
+        consumers = defaultdict(list)
+        for consumer in activity.consumers or ():
+            consumers[consumer["queue"]["vhost"], consumer["queue"]["name"]].append(consumer)
+        for (vhost, name), queue in sorted(activity.queues.items()):
+            if vhost != self._vhost or name == LOCK_QUEUE:
+                continue
+            if reason := why_not_copied(queue, self._target.version):
+                skipped[reason].append(name)
+                continue
+            attached = consumers[vhost, name]
+            traits = {
+                "messages": backlog(queue) or 0,
+                "bytes": queue.get("message_bytes", 0),
+                "exclusive_consumer": any(consumer.get("exclusive") for consumer in attached),
+                "global_qos": any((row.get("channel_details") or {}).get("name") in limited for row in attached),
+            }
+            yield name, {**queue, **traits}
+        for reason, names in skipped.items():
+            words = f"queues that are {reason}, and their messages: {listed(tuple(names))}"
+            fix = "move their publishers together with their consumers"
+            self.left_out.append(Concern(ConcernKind.TEMPORARY, words, fix, self._vhost))
+
+    def _migrated(self, queue: Row) -> MigratedQueue:
+        name, kind, version = queue["name"], queue["type"], self._target.version
+        policy = (
+            merged(*(given.translation.applied(queue, kind) for given in self._policies))
+            if kind in (CLASSIC, QUORUM)
+            else {}
+        )
+        arguments = {**queue["arguments"], TYPE: kind}
+        caveats: list[Concern] = []
+        if kind == CLASSIC and self._becomes_quorum(queue, policy):
+            arguments = translation.quorum_arguments(arguments)
+            caveats += conversion_queues.caveats(queue, arguments, policy, version, self._default)
+        if refused := self._target.refused_arguments(arguments):
+            arguments = {key: value for key, value in arguments.items() if key not in refused}
+            words = f"RabbitMQ {version} refuses {', '.join(refused)}"
+            caveats.append(Concern(ConcernKind.ARGUMENTS, words, "its clients have to declare it without that"))
+        if name in self._here and _compared(self._here[name]["arguments"]) != _compared(arguments):
+            words, fix = (
+                "a queue of this name is here, with other arguments",
+                "delete it here, or change it with convert",
+            )
+            self.clashes.append(Concern(ConcernKind.CLASH, words, fix, self._vhost, name))
+        route = self._route(arguments, policy) if kind in (CLASSIC, QUORUM) else None
+        caveats += self._risks(queue, arguments, policy) if route else ()
+        counts = backlog(queue), queue.get("message_bytes")
+        return MigratedQueue(self._vhost, name, kind, arguments, *counts, route, tuple(self._placed(caveats, name)))
+
+    def _becomes_quorum(self, queue: Row, policy: Row) -> bool:
+        name, version = queue["name"], self._target.version
+        if name in self._here:
+            return bool(self._here[name].get("type", self._here[name]["arguments"].get(TYPE)) == QUORUM)
+        if on_purpose.is_classic_on_purpose(self._mark, self._vhost, name):
+            reasons = [Concern(ConcernKind.MARKED, "it is marked as classic on purpose")]
+        elif obstacle := conversion_queues.obstacle(queue):
+            reasons = [obstacle]
+        else:
+            # Forwarding waits for room, so a backlog above the length limit is no obstacle.
+            empty, arguments = {**queue, "messages": 0, "bytes": 0}, translation.quorum_arguments(queue["arguments"])
+            later = Command(f"convert --vhost {shlex.quote(self._vhost)} {shlex.quote(name)}")
+            losses = conversion_queues.losses(queue, policy, version)
+            reasons = [
+                *conversion_queues.refusals(empty, arguments, policy, version),
+                *conversion_queues.locked_out(queue, self._default),
+            ] or [replace(loss, fix=f"to accept that, afterwards: {later}") for loss in losses]
+        self.stays_classic += self._placed(reasons, name)
+        return not reasons
+
+    def _risks(self, queue: Row, arguments: Row, policy: Row) -> Iterator[Concern]:
+        is_untyped = queue["arguments"].get(TYPE) is None and conversion_queues.can_be_quorum(queue)
+        if self._default == QUORUM and arguments[TYPE] == CLASSIC and is_untyped:
+            words = "this vhost's default is quorum, so a client that declares it without x-queue-type classic gets 406"
+            yield Concern(ConcernKind.REDECLARATION, words)
+        if translation.limit(arguments, policy, "expires") is not None:
+            yield Concern(ConcernKind.TTL, "it expires here too while it has no consumer, with what was forwarded")
+        deliveries = translation.limit(arguments, policy, "delivery-limit")
+        if queue["type"] == QUORUM and deliveries is not None and 0 <= deliveries < DELIVERY_LIMIT:
+            words = f"an interruption of forwarding counts towards its delivery limit of {deliveries} at the source"
+            yield Concern(ConcernKind.LENGTH_LIMIT, words)
+
+    def _route(self, arguments: Row, policy: Row) -> Route:
+        length, size = (translation.limit(arguments, policy, key) for key in ("max-length", "max-length-bytes"))
+        exchange, key = (
+            translation.setting(arguments, policy, f"dead-letter-{part}") for part in ("exchange", "routing-key")
+        )
+        feeds: list[str] | None = []
+        if exchange:
+            feeds = self._reached(str(exchange))
+        elif exchange == "":
+            feeds = None if key is None else [str(key)]
+        return Route(length, (length, size) != (None, None), feeds)
+
+    def _reached_from(self, exchange: str) -> list[str]:
+        """The queues behind it, whatever the routing key."""
+        seen, todo = {("exchange", exchange)}, [exchange]
+        while todo:
+            new = self._destinations.get(todo.pop(), set()) - seen
+            seen |= new
+            todo += [name for kind, name in new if kind == "exchange"]
+        return sorted(name for kind, name in seen if kind == "queue" and name in self._rows)
+
+    def _alternates(self) -> Mapping[str, object]:
+        exchanges = self._in_vhost(self._source.definitions["exchanges"])
+        return {row["name"]: row["arguments"].get("alternate-exchange") for row in exchanges}
+
+    def _in_vhost(self, rows: Iterable[Row]) -> list[Row]:
+        return [row for row in rows if row.get("vhost") == self._vhost]
+
+    def _placed(self, concerns: Iterable[Concern], queue: str = "") -> list[Concern]:
+        return [replace(concern, vhost=self._vhost, queue=queue or concern.queue) for concern in concerns]
+
+
+def backlog(queue: Row) -> int | None:
+    ready, unacknowledged = queue.get("messages_ready"), queue.get("messages_unacknowledged")
+    return ready + unacknowledged if isinstance(ready, int) and isinstance(unacknowledged, int) else None
+
+
+def _routing(bindings: Iterable[Row], alternates: Mapping[str, object]) -> Mapping[str, set[tuple[str, str]]]:
+    destinations = defaultdict(set, {name: {("exchange", str(other))} for name, other in alternates.items() if other})
+    for row in bindings:
+        destinations[row["source"]].add((row["destination_type"], row["destination"]))
+    return destinations
+
+
+def _compared(arguments: Row) -> Row:
+    """Equal for a classic queue and the quorum queue that it becomes."""
+    return translation.quorum_arguments(arguments or {}) | {STREAM: (arguments or {}).get(TYPE) == STREAM}

@@ -1,0 +1,116 @@
+"""When a queue is forwarded, what keeps a migration from its end, and what `status` says of it."""
+
+import math
+
+import pytest
+
+from rmqcluster.core.queues.migration import MigrationFacts, notes
+from rmqcluster.errors import WrongArgument
+from rmqcluster.operate.migration.addresses import api_address, listener
+from rmqcluster.operate.migration.journal import ForwarderReport
+from rmqcluster.operate.migration.progress import blockers, progress
+from rmqcluster.operate.migration.source import Activity
+from rmqcluster.transfer.forwarding import TURN_MESSAGES, Backlog, Route, allowance
+
+IDLE = {"type": "classic", "durable": True, "arguments": {}, "messages_ready": 0, "messages_unacknowledged": 0}
+CLIENT = {"vhost": "shop", "name": "c", "user": "ada"}
+CONSUMING = {"connection_details": {"name": "c"}, "consumer_count": 1}
+
+
+def look(queues=None, asked=None, forwarded=0, **seen):
+    rows = {("shop", name): {**IDLE, "name": name, **row} for name, row in ({"work": {}} | (queues or {})).items()}
+    report = ForwarderReport(forwarded={"shop": {"work": forwarded}})
+    live = {("shop", "work"): asked} if asked else {}
+    return progress({"shop": {"work": Route()}}, Activity(rows, **seen), live, report, "4.2.5")
+
+
+@pytest.mark.parametrize(
+    ("route", "target", "is_feeding", "full_at", "allowed"),
+    [
+        (Route(), Backlog(10**6, 0), False, math.inf, TURN_MESSAGES),
+        (Route(), Backlog(0, 0), True, math.inf, 0),
+        (Route(), Backlog(0, 1), True, math.inf, TURN_MESSAGES),
+        (Route(10, True), Backlog(7, 0), False, math.inf, 3),
+        (Route(10, True), Backlog(11, 0), False, math.inf, 0),
+        (Route(None, True), Backlog(7, 0), False, 7, 0),
+        (Route(None, True), Backlog(6, 0), False, 7, TURN_MESSAGES),
+        (Route(), Backlog(7, 0), False, 7, TURN_MESSAGES),
+    ],
+)
+def test_how_much_is_forwarded(route, target, is_feeding, full_at, allowed):
+    assert allowance(route, target, is_feeding, full_at) == allowed
+
+
+@pytest.mark.parametrize(
+    "state",
+    [
+        {"queues": {"work": {"messages_ready": 1}}},
+        {"queues": {"work": {"messages_unacknowledged": 1}}},
+        {"queues": {"work": {"messages_unacknowledged": None}}, "asked": Backlog(0, 0)},
+        {"asked": Backlog(1, 0)},
+        {"queues": {"work": {"type": "quorum", "messages_ready": 1}}, "asked": Backlog(0, 0)},
+        {"queues": {"new": {"messages_ready": 1}}},
+        {"queues": {"work": {"message_stats": {"publish": 1}}}},
+        {"forwarded": 1},
+        {"connections": [CLIENT]},
+        {"connections": [CLIENT], "channels": [CONSUMING]},
+        {"connections": [CLIENT], "channels": [], "counts_publishes": True},
+        {
+            "connections": [CLIENT],
+            "channels": [CONSUMING | {"message_stats": {"publish": 1}}],
+            "counts_publishes": True,
+        },
+    ],
+)
+def test_each_of_these_keeps_it_from_finishing(state):
+    assert len(blockers(look(**state), look())) == 1
+
+
+def test_these_do_not():
+    connections = [CLIENT, CLIENT | {"vhost": "other", "name": "d"}, {**CLIENT, "user": "rmqcluster-migration-1"}]
+    queues = {"log": {"type": "stream", "messages_ready": 5}, "reply": {"auto_delete": True, "messages_ready": 2}}
+
+    now = look(queues | {"new": {}}, connections=connections, channels=[CONSUMING], counts_publishes=True)
+
+    assert blockers(now, look()) == []
+    assert [line.partition(":")[0] for line in now.not_moved] == ["shop log", "shop reply"]
+
+
+@pytest.mark.parametrize(
+    ("facts", "is_down"), [({}, False), ({"troubles": ("a",)}, True), ({"silent_seconds": 99}, True)]
+)
+def test_only_a_link_that_is_down_degrades(facts, is_down):
+    kinds = [note.kind for note in notes(MigrationFacts("old:15672", ("shop",), **facts))]
+
+    assert [(kind, kind.harmless) for kind in kinds] == [("migrating", True)] + [("link_down", False)] * is_down
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "https://a:SECRET@b",
+        "https://a:SE/CRET@b",
+        "a:SECRET@b",
+        "amqp://a@b",
+        "https://b",
+        "https://a@b:0",
+        "http://a@[",
+        "",
+    ],
+)
+def test_a_wrong_url_is_refused_and_not_repeated(url):
+    with pytest.raises(WrongArgument) as refusal:
+        api_address(url)
+
+    assert "CRET" not in str(refusal.value)
+
+
+def test_the_listener_is_that_of_the_node_that_answered_and_never_less_secure():
+    rows = [{"node": node, "protocol": "amqp", "port": port} for node, port in (("a", 1), ("b", 2))]
+    overview = {"node": "b", "listeners": rows}
+
+    assert str(api_address("https://a%40b@[::1]/mq/api/")) == "https://a%40b@[::1]:15671/mq"
+    assert str(listener(api_address("http://u@old"), overview)) == "amqp://old:2"
+    assert str(listener(api_address("https://u@old"), {"node": "b"})) == "amqps://old:5671"
+    with pytest.raises(WrongArgument, match="--amqp"):
+        listener(api_address("https://u@old"), overview)

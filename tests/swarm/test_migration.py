@@ -1,0 +1,108 @@
+"""A stock broker with TLS moves into a stack that has only TLS, while the command and a member are killed."""
+
+import os
+import socket
+import socketserver
+import subprocess
+import tempfile
+import threading
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from selectors import EVENT_READ, DefaultSelector
+
+import migration_rig as rig
+import pytest
+import stock
+from certificates import Authority
+from stack import NAME, Stack
+from support import PATIENCE_SECONDS, rabbitmq_of
+from swarm_site import SwarmSite, swarm
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(2400)]
+CHUNK_BYTES = 65536  # more than a TLS record, so that nothing stays unread behind the selector
+
+
+class MigrationSite(SwarmSite):
+    doors = ()
+
+    def addresses(self):
+        return self.doors
+
+    def migrate(self, *words, code=0):
+        done = self.stack.run_swarm("migrate", *words, directory=self.place)
+        print(done.stdout[:3000], done.stderr, flush=True)
+        assert done.returncode == code
+        return done.stdout
+
+    @contextmanager
+    def migrating(self, *words):
+        argv, host = self.stack.swarm_command(["migrate", *words], self.place), self.stack.swarm.manager
+        with tempfile.NamedTemporaryFile() as log:
+            environment = os.environ | host.environment()
+            command = subprocess.Popen(argv, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            try:
+                yield command, Path(log.name).read_text
+            finally:
+                command.kill()
+                command.wait(PATIENCE_SECONDS)
+
+    def status(self):
+        return self.stack.run_swarm("status", directory=self.place).stdout
+
+    def forwarding_member(self):
+        host = self.stack.swarm.manager
+        for node in self.target.nodes():
+            container = self.stack.container(node.partition("@")[2], host)
+            if (
+                "migration.forwarder"
+                in host.run("docker", "exec", container, "sh", "-c", "cat /proc/[0-9]*/cmdline").stdout
+            ):
+                return node
+        raise AssertionError("no member forwards")
+
+
+@contextmanager
+def plain_door(server, context):
+    """The ordinary clients speak no TLS."""
+
+    class Relay(socketserver.BaseRequestHandler):
+        def handle(self):
+            with suppress(OSError), DefaultSelector() as selector, connected() as secure:
+                selector.register(self.request, EVENT_READ, secure)
+                selector.register(secure, EVENT_READ, self.request)
+                secure.sendall(self.request.recv(CHUNK_BYTES))
+                while data := (key := selector.select()[0][0]).fileobj.recv(CHUNK_BYTES):
+                    key.data.sendall(data)
+
+    def connected():
+        return context.wrap_socket(socket.create_connection((server.host, server.port)), server_hostname=server.name)
+
+    with socketserver.ThreadingTCPServer((stock.LOOPBACK, 0), Relay) as door:
+        door.daemon_threads = True
+        threading.Thread(target=door.serve_forever, daemon=True).start()
+        try:
+            yield door.server_address
+        finally:
+            door.shutdown()
+
+
+def test_a_broker_moves_in_under_traffic(single, tmp_path_factory, monkeypatch):
+    place, authority = tmp_path_factory.mktemp("place"), Authority(tmp_path_factory.mktemp("ca"), "old-ca")
+    stack = Stack(single, tmp_path_factory.mktemp("stack"), TASKS="no")
+    monkeypatch.setenv("RMQCLUSTER_SOURCE_PASSWORD", stock.PASSWORD)
+    monkeypatch.chdir(place)
+    stack.set(TLS="1")
+    swarm(stack, place, "init", ".")
+    swarm(stack, place, "up", "--yes")
+    with ExitStack() as held:
+        bridge = single.bridge_address
+        source = held.enter_context(stock.stock_brokers(rabbitmq_of("3.13"), host=bridge, authority=authority))
+        site = MigrationSite(stack, place, held.enter_context(stack.target()))
+        site.await_healthy()
+        servers = site.target.servers()
+        site.doors = [held.enter_context(plain_door(server, servers.tls)) for server in servers.listed]
+        site.migrate("--from", source.url, "--plan", code=69)
+
+        rig.moves_in(site, source, "--ca", str(authority.certificate), backlog=100_000)
+
+        assert stock.PASSWORD not in single.manager.run("docker", "service", "logs", f"{NAME}_rabbitmq1").stdout
