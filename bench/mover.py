@@ -86,7 +86,7 @@ def _by_command(cluster: Cluster, messages: int) -> tuple[float, float]:
     said = subprocess.run(argv, env=environment, check=True, stdout=subprocess.PIPE, text=True).stdout
     seconds = time.monotonic() - began
     result, _, kib = said.rstrip().rpartition("\n")
-    assert json.loads(result)["messages"] == messages
+    assert json.loads(result)["messages"] == messages, result
     return seconds, int(kib) / 1024
 
 

@@ -1,7 +1,8 @@
 """Reads a queue without fetching one message more than is wanted: each return counts towards a delivery limit.
 
 A subscription is for an exact number of messages, and ends before they are acknowledged. The messages in hand belong to
-one subscription, because a quorum queue keeps their order only then when it takes them back.
+one subscription, because a quorum queue keeps their order only then when it takes them back. Once all are acknowledged,
+the next has another tag: it may reach a classic queue before the acknowledgement, and would get that as credit.
 """
 
 import math
@@ -33,6 +34,7 @@ class QueueReader:
         self._channels = [self._channel]
         self._can_get = True
         self._acknowledged = self._single_acks = 0
+        self._tag = _TAG
         self._received = self._size = 0  # of this batch: how many, and the largest
         self.is_empty = False  # the queue has said so, after the last batch
 
@@ -64,8 +66,8 @@ class QueueReader:
             while wanted := int(min(left, waiting, BATCH, max(1, BATCH_BYTES // (self._size or 1)))):
                 self._received = self._size = 0
                 yield self._gets(wanted) if self._auto_delete else self._subscribe(self._channel, wanted)
-                left -= self._received
-                waiting = waiting - wanted if self._received == wanted else 0
+                left = max(left - self._received, 0)
+                waiting = max(waiting - self._received, 0) if self._received >= wanted else 0
 
     def acknowledge(self, tags: Sequence[int]) -> None:
         """In rising order."""
@@ -73,6 +75,8 @@ class QueueReader:
         if run:
             self._acknowledged += run
             self._link.send(self._channel, spec.Basic.Ack(self._acknowledged, multiple=True))
+        if run == len(tags) == self._received:
+            self._tag = f"{_TAG}-{self._acknowledged}"
         for tag in tags[run:]:
             self._link.send(self._channel, spec.Basic.Ack(tag))
         self._single_acks += len(tags) - run
@@ -150,7 +154,7 @@ class QueueReader:
         """Fewer if they have expired, or gone to other consumers."""
         link = self._link
         link.call(channel, spec.Basic.Qos(0, wanted))
-        link.call(channel, spec.Basic.Consume(0, self._queue, _TAG))
+        link.call(channel, spec.Basic.Consume(0, self._queue, self._tag))
         stalls_at = time.monotonic() + STALL_SECONDS
         while self._received < wanted:
             if link.deliveries:
@@ -162,7 +166,7 @@ class QueueReader:
                 if time.monotonic() > stalls_at and not link.deliveries:
                     words = "messages wait, but the queue gives them to another consumer; stop that one first"
                     raise TransferFailed(words, "locked")
-        link.call(channel, spec.Basic.Cancel(_TAG))
+        link.call(channel, spec.Basic.Cancel(self._tag))
         while link.deliveries:
             yield self._next()
 

@@ -66,6 +66,14 @@ def test_each_of_these_keeps_it_from_finishing(state):
     assert len(blockers(look(**state), look())) == 1
 
 
+def test_only_a_shovel_that_reads_here_may_stay():
+    reading = CLIENT | {"client_properties": {"connection_name": "Shovel s"}}
+    writing, seen = reading | {"name": "d"}, {"channels": [CONSUMING], "counts_publishes": True}
+
+    assert blockers(look(connections=[reading, writing], **seen)) == []
+    assert len(blockers(look(connections=[reading | {"vhost": "other"}, writing], **seen))) == 1
+
+
 def test_these_do_not():
     connections = [CLIENT, CLIENT | {"vhost": "other", "name": "d"}, {**CLIENT, "user": "rmqcluster-migration-1"}]
     queues = {"log": {"type": "stream", "messages_ready": 5}, "reply": {"auto_delete": True, "messages_ready": 2}}

@@ -1,6 +1,5 @@
 """`convert --all` on a lived-in stack, while the command and a member are killed."""
 
-
 import conversion_rig as rig
 import lived_in
 import pytest

@@ -4,8 +4,10 @@ import io
 import json
 import math
 import struct
+from collections import Counter, deque
 
 import pytest
+from pika import spec
 from transfer_rig import ODD, essence
 
 from rmqcluster.errors import OperationRefused
@@ -13,6 +15,8 @@ from rmqcluster.transfer import export_format
 from rmqcluster.transfer.content import RawMessage, join_field, join_properties, without_headers
 from rmqcluster.transfer.export_format import first_line, message_line, read_export
 from rmqcluster.transfer.limits import drop_limits
+from rmqcluster.transfer.link import Arrival
+from rmqcluster.transfer.reading import QueueReader
 
 FIRST = first_line("/", "q")
 
@@ -145,3 +149,39 @@ def test_a_length_limit_counts_unless_it_refuses_publishers():
     assert limits({"x-max-length": 5}, [policy({"max-length": 3})]).messages == 3
     assert limits({"x-max-length-bytes": 5, "x-overflow": "reject-publish"}).bytes == math.inf
     assert limits({"x-max-length": 5}, [policy({"overflow": "reject-publish-dlx"})]).messages == 5
+
+
+def test_a_subscription_that_overtakes_an_acknowledgement_gets_no_more_than_its_batch():
+    class RemoteClassicQueue:
+        """It learns of each acknowledgement only after the next subscription, and credits it to the tag."""
+
+        def __init__(self):
+            self.deliveries, self.tags, self.credit, self.late = deque(), [], 0, Counter()
+
+        def call(self, channel, method):
+            if isinstance(method, spec.Basic.Qos):
+                self.credit = method.prefetch_count
+            if isinstance(method, spec.Basic.Get | spec.Basic.Consume):
+                tag = getattr(method, "consumer_tag", None)
+                for _ in range(min(self.credit + self.late.pop(tag, 0) if tag else 1, 3500 - len(self.tags))):
+                    self.tags.append(tag)
+                    self.deliveries.append(
+                        Arrival(channel, len(self.tags), False, with_headers(), 3500 - len(self.tags))
+                    )
+
+        def send(self, _channel, ack):
+            self.late = Counter({self.tags[-1]: self.tags.count(self.tags[-1])})
+
+        def open_channel(self):
+            return 1
+
+        def flush(self):
+            pass
+
+    reader, sizes = QueueReader(RemoteClassicQueue(), "q"), []
+    for batch in reader.batches(None):
+        tags = [delivery.tag for delivery in batch]
+        reader.acknowledge(tags)
+        sizes.append(len(tags))
+
+    assert sizes == [1, 1000, 1000, 1000, 499]

@@ -1,7 +1,7 @@
 """What remains at the source, and what keeps a migration from being finished. Pure."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
@@ -15,6 +15,7 @@ from rmqcluster.text import printable
 from rmqcluster.transfer.forwarding import LOCK_QUEUE, Backlog, Route
 
 _CLIENTS_SHOWN = 50
+_SHOVEL = "Shovel "  # how RabbitMQ names both connections of one
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +102,7 @@ def progress(
             uncopied.append(Remainder(vhost, name, *counts, published, "not copied yet"))
         elif ready:
             not_moved.append(f"{vhost} {name}: {ready:,} messages; it is {reason}")
-    clients = tuple(client for client in _clients(activity) if client.vhost in routes)
+    clients = tuple(_clients(activity, routes))
     return MigrationProgress(tuple(queues), tuple(uncopied), tuple(not_moved), clients, tuple(report.troubles))
 
 
@@ -113,20 +114,28 @@ def _waits_for(route: Route, consumers: int | None, is_feeding: bool) -> str:
     return "forwarded as its length limit here allows" if route.is_bounded else ""
 
 
-def _clients(activity: Activity) -> Iterator[SourceClient]:
-    """Only one that is seen to consume, and never to publish, is no publisher. Streams are not forwarded."""
+def _clients(activity: Activity, vhosts: Collection[str]) -> Iterator[SourceClient]:
+    """Only one that is seen to consume, and never to publish, is no publisher.
+
+    Streams are not forwarded, and a shovel that reads from these vhosts adds nothing to them.
+    """
     channels: dict[object, list[Row]] = defaultdict(list)
     for channel in activity.channels or ():
         channels[(channel.get("connection_details") or {}).get("name")].append(channel)
-    for row in activity.connections:
-        user, own = str(row.get("user", "")), channels[row.get("name")]
-        if user.startswith(MIGRATION_ACCOUNT):
-            continue
-        has_published = any((channel.get("message_stats") or {}).get("publish") for channel in own)
-        is_consumer = activity.counts_publishes and not has_published and any(one.get("consumer_count") for one in own)
-        given_name = (row.get("client_properties") or {}).get("connection_name")
-        connection = f"{row.get('name')} ({given_name})" if given_name else str(row.get("name"))
-        yield SourceClient(str(row.get("vhost")), user, connection, not is_consumer and row.get("protocol") != "stream")
+    rows = [row for row in activity.connections if row.get("vhost") in vhosts]
+    consuming = {name for name, own in channels.items() if any(channel.get("consumer_count") for channel in own)}
+    relays = {_given_name(row) for row in rows if row["name"] in consuming and _given_name(row).startswith(_SHOVEL)}
+    for row in rows:
+        user, name, given_name = str(row.get("user", "")), str(row.get("name")), _given_name(row)
+        has_published = any((channel.get("message_stats") or {}).get("publish") for channel in channels[name])
+        is_consumer = activity.counts_publishes and not has_published and name in consuming
+        is_harmless = is_consumer or given_name in relays or row.get("protocol") == "stream"
+        if not user.startswith(MIGRATION_ACCOUNT):
+            yield SourceClient(row["vhost"], user, f"{name} ({given_name})" if given_name else name, not is_harmless)
+
+
+def _given_name(connection: Row) -> str:
+    return str((connection.get("client_properties") or {}).get("connection_name", ""))
 
 
 def blockers(now: MigrationProgress, before: MigrationProgress | None = None) -> Sequence[str]:
@@ -146,5 +155,5 @@ def blockers(now: MigrationProgress, before: MigrationProgress | None = None) ->
 
 
 def _in_words(client: SourceClient) -> str:
-    role = "publishes, or may" if client.may_publish else "only consumes"
+    role = "publishes, or may" if client.may_publish else "brings no new messages"
     return printable(f"{client.vhost}: {client.user} at {client.connection} {role}")

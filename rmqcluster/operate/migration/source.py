@@ -82,7 +82,7 @@ class SourceBroker:
             # Before 3.11, the export has only the name of a vhost.
             export["vhosts"] = self._rows("/api/vhosts?columns=name,description,tags,default_queue_type,metadata")
             sections = {name: [_with_objects(row) for row in export.get(name, ())] for name in rows.SECTIONS}
-            lists = [row.get("enabled_plugins") for row in self._rows("/api/nodes?columns=enabled_plugins")]
+            lists = [row.get("enabled_plugins") for row in self._rows("/api/nodes?columns=name,enabled_plugins")]
             plugins = sorted({name for names in lists for name in names or ()}) or None
         return SourceFacts(str(self.overview.get("rabbitmq_version", "")), sections, activity, plugins)
 
