@@ -3,7 +3,6 @@
 import json
 import math
 import os
-import sys
 from collections.abc import Mapping
 from signal import SIGTERM
 
@@ -14,8 +13,9 @@ from rmqcluster.core import upkeep
 from rmqcluster.core.model import Observation
 from rmqcluster.errors import CommandFailed
 from rmqcluster.process.children import Child, Children
+from rmqcluster.process.interpreter import Interpreter
 
-PROGRAM = ("-P", "-m", "rmqcluster.operate.migration.forwarder")
+PROGRAM = ("-m", "rmqcluster.operate.migration.forwarder")
 RESTART_SECONDS = 5.0
 
 
@@ -31,8 +31,11 @@ def is_wanted(o: Observation) -> bool | None:
 
 
 class ForwarderKeeper:
-    def __init__(self, settings: Settings, environment: Mapping[str, str], children: Children, log: Journal) -> None:
+    def __init__(
+        self, settings: Settings, environment: Mapping[str, str], python: Interpreter, children: Children, log: Journal
+    ) -> None:
         self._settings, self._environment, self._children, self._log = settings, environment, children, log
+        self._python = python
         self._child: Child | None = None
         self._started_at = -math.inf
 
@@ -58,4 +61,6 @@ class ForwarderKeeper:
         with os.fdopen(os.memfd_create("secrets"), "w+") as given:
             json.dump({"MQ_ADMIN_USER": admin.name, "MQ_ADMIN_PASS": admin.password.value} if admin else {}, given)
             given.seek(0)
-            return self._children.spawn([sys.executable, *PROGRAM], env=environment, stdin=given.fileno())
+            python = self._python
+            argv, variables = [*python.argv, *PROGRAM], python.environment(environment)
+            return self._children.spawn(argv, env=variables, stdin=given.fileno(), pass_fds=python.descriptors)

@@ -52,6 +52,7 @@ from rmqcluster.core.differences import MemberFiles, member_files
 from rmqcluster.core.records import Identity, Snapshot
 from rmqcluster.errors import ConfigurationError, ExitCode, IdentityRefused, RmqclusterError, Stopped
 from rmqcluster.process.children import Child, Children
+from rmqcluster.process.interpreter import Interpreter
 from rmqcluster.process.lock import DirectoryLock
 from rmqcluster.process.notify import NotifySocket, ServiceManager
 from rmqcluster.process.privileges import BROKER_USER, confine, step_down
@@ -91,7 +92,7 @@ def run_entrypoint(environ: Mapping[str, str] | None = None) -> int:
     environment = dict(os.environ if environ is None else environ)
     journal = Journal(environment.get("RABBITMQ_NODENAME", socket.gethostname()), environment.get("RMQCLUSTER_LOG", ""))
     # Before anything else: the kernel drops a SIGTERM to a PID 1 that has no handler for it.
-    with Wakeup() as wakeup:
+    with Wakeup() as wakeup, closing(Interpreter()) as python:
         journal.start()
         try:
             settings = load(environment)
@@ -99,7 +100,7 @@ def run_entrypoint(environ: Mapping[str, str] | None = None) -> int:
             confine()
             raise_if_stopped(wakeup, "before anything was started")
             with failure_recorded(settings):
-                return _supervise(settings, environment, journal, wakeup)
+                return _supervise(settings, environment, journal, wakeup, python)
         except RmqclusterError as error:
             for line in str(error).splitlines():
                 journal.say(line, kind="stopped" if error.exit_code == ExitCode.OK else "refused")
@@ -131,7 +132,9 @@ class Site:
     systemd: ServiceManager
 
 
-def _supervise(settings: Settings, environment: Mapping[str, str], journal: Journal, wakeup: Wakeup) -> int:
+def _supervise(
+    settings: Settings, environment: Mapping[str, str], journal: Journal, wakeup: Wakeup, python: Interpreter
+) -> int:
     for warning in (*settings.warnings, *raise_limit()):
         journal.say(warning, kind="warning")
     sift(settings.paths)  # what would move the data is refused before the volume is touched
@@ -153,7 +156,7 @@ def _supervise(settings: Settings, environment: Mapping[str, str], journal: Jour
         notify = stack.enter_context(closing(NotifySocket()))
         systemd = stack.enter_context(closing(ServiceManager(environment)))
         site = Site(settings, environment, journal, instance, volume, children, wakeup, lock, notify, http, systemd)
-        return _run(site)
+        return _run(site, python)
 
 
 def lock_directory(settings: Settings, journal: Journal, wakeup: Wakeup, lock: DirectoryLock, http: ApiServer) -> None:
@@ -180,7 +183,7 @@ def lock_directory(settings: Settings, journal: Journal, wakeup: Wakeup, lock: D
         http.start()
 
 
-def _run(site: Site) -> int:
+def _run(site: Site, python: Interpreter) -> int:
     settings, policy = site.settings, site.settings.policy
     scripts = find_scripts(site.environment, settings.rabbitmq_dir)
     site = replace(site, environment=scripts.first_on_path(site.environment))
@@ -227,7 +230,7 @@ def _run(site: Site) -> int:
         return replace(found, past=watcher.past(), events=watcher.events) if found is not None else None
 
     site.http.attach(snapshot, store, lookups(api.ask_own, _scheduler(settings.scheduler)))
-    _report_turns(agent, site, ForwarderKeeper(settings, site.environment, site.children, site.journal))
+    _report_turns(agent, site, ForwarderKeeper(settings, site.environment, python, site.children, site.journal))
     raise_if_stopped(site.wakeup, "before its broker was started")
     budget = StopBudget(policy.stop_seconds, time.monotonic)
     supervisor = Supervisor(

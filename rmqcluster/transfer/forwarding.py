@@ -22,6 +22,7 @@ CONNECTION_NAME = "rmqcluster migration"
 LOCK_QUEUE = "rmqcluster.migration"  # exclusive, at the source
 TURN_MESSAGES = 2 * BATCH  # of one queue; then the others have their turn, and its consumers are counted again
 BUSY_SECONDS, IDLE_SECONDS, FAILED_SECONDS, PING_SECONDS = 0.05, 1.0, 10.0, 10.0
+REFUSED_SECONDS = 3600.0  # a message that is refused would be again, and each return counts towards a delivery limit
 POLLS_PER_SECOND = 200  # of idle queues
 
 
@@ -101,10 +102,11 @@ class Forwarder(Mover):
             pause = self._serve(name, routes)
             self.troubles.pop(name, None)
         except TransferFailed as error:
-            if not (self._source.is_usable and self._target.is_usable):
+            if error.code == "silent" or not (self._source.is_usable and self._target.is_usable):
                 raise
             self._close_writer()
-            self.troubles[name], pause = str(error), FAILED_SECONDS
+            is_lasting = error.code in ("refused", "too_large")
+            self.troubles[name], pause = str(error), REFUSED_SECONDS if is_lasting else FAILED_SECONDS
         self._due_at[name] = time.monotonic() + pause
         return 0.0
 

@@ -70,7 +70,7 @@ def _request(
         raise click.UsageError("--write-definitions and --amqp do not go with --finish or --abort")
     for listener in amqp:
         addresses.amqp_address(listener)
-    address, trusted = url and addresses.api_address(url), ca and files.read_text(ca)
+    address, trusted = url and addresses.api_address(url), files.read_text(ca) if ca else None
     if ca is not None:
         addresses.trusting(trusted or "none")
     password = _password(f"{address or 'the source'}", is_needed=verbs != ["abort"])

@@ -24,7 +24,7 @@ def notes(migration: MigrationFacts | None) -> Iterator[QueueNote]:
         return
     subject = f"migration from {migration.source}"
     if not migration.vhosts:
-        do = f"if no command is at work on it, continue with {_MIGRATE}, or add --abort"
+        do = f"if its command was interrupted, repeat that, or end it: {_MIGRATE} --abort"
         yield QueueNote(f"{subject}: nothing is forwarded", do, NoteKind.MIGRATING)
         return
     vhosts = migration.vhosts[0] if len(migration.vhosts) == 1 else f"{len(migration.vhosts)} vhosts"
@@ -36,4 +36,4 @@ def notes(migration: MigrationFacts | None) -> Iterator[QueueNote]:
         return
     for trouble in migration.troubles[:_TROUBLES_SHOWN]:
         words = f"{subject}: link DOWN, {trouble[:_TROUBLE_CHARACTERS]}"
-        yield QueueNote(words, f"see: {_MIGRATE}", NoteKind.LINK_DOWN)
+        yield QueueNote(words, "forwarding resumes by itself once that is fixed", NoteKind.LINK_DOWN)

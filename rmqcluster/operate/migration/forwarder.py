@@ -13,7 +13,7 @@ from collections import Counter
 from contextlib import suppress
 
 from rmqcluster.agent.journal import Journal
-from rmqcluster.errors import RmqclusterError
+from rmqcluster.errors import BrokerUnavailable, RmqclusterError
 from rmqcluster.operate.migration import journal
 from rmqcluster.operate.migration.journal import ForwarderReport, Migration
 from rmqcluster.operate.session import Session
@@ -25,14 +25,17 @@ from rmqcluster.transfer.forwarding import Forwarder
 
 FOLLOW_SECONDS, REPORT_SECONDS, RECONNECT_SECONDS, END_SECONDS = 1.0, 10.0, 2.0, 5.0
 TROUBLES_MAX = 20
+UNAVAILABLE = 503
 
 
 class Link(threading.Thread):
     """Of one vhost. It connects again for as long as it is not stopped."""
 
-    def __init__(self, session: Session, vhost: str, migration: Migration, forwarded: Counter[str]) -> None:
+    def __init__(
+        self, session: Session, log: Journal, vhost: str, migration: Migration, forwarded: Counter[str]
+    ) -> None:
         super().__init__(name=f"link {vhost}", daemon=True)
-        self._session, self._vhost, self._forwarded = session, vhost, forwarded
+        self._session, self._log, self._vhost, self._forwarded = session, log, vhost, forwarded
         self.migration, self.stopping = migration, threading.Event()
         self.is_connected = False
         self.troubles: list[str] = []
@@ -43,11 +46,16 @@ class Link(threading.Thread):
                 self._forward()
             except RmqclusterError as error:
                 self.troubles = [printable(f"{self._vhost}: {error}")]
+            except Exception as error:
+                self.troubles = [printable(self._log.bug(f"the link of {self._vhost}", error))]
             self.is_connected = False
             self.stopping.wait(RECONNECT_SECONDS)
 
     def _forward(self) -> None:
+        """Not during an alarm: each attempt would return a message to the source, and publish it once more."""
         vhost = self._vhost
+        if administrator(self._session).get("/api/health/checks/alarms", UNAVAILABLE).get("status") != "ok":
+            raise BrokerUnavailable("an alarm stops all publishers here")
         with (
             vhost_access(self._session, vhost) as access,
             Forwarder(self.migration.servers(vhost), access.servers, self._forwarded) as forwarder,
@@ -83,7 +91,8 @@ class Links:
             else:
                 link.stopping.set()
         for vhost in wanted.keys() - self._links.keys():
-            self._links[vhost] = Link(self._session, vhost, migration, self._forwarded.setdefault(vhost, Counter()))
+            counts = self._forwarded.setdefault(vhost, Counter())
+            self._links[vhost] = Link(self._session, self._log, vhost, migration, counts)
             self._links[vhost].start()
         report = self._current(migration.user)
         for trouble in set(report.troubles) - set(self._report.troubles):

@@ -56,7 +56,9 @@ def read(admin: ManagementClient) -> tuple[Migration | None, ForwarderReport]:
         vhosts = {
             vhost["name"]: {name: Route(*route) for name, *route in vhost["queues"]} for vhost in journal["vhosts"]
         }
-        migration = Migration(*(journal[key] for key in ("url", "amqp", "ca", "user", "password")), vhosts)
+        migration = Migration(
+            journal["url"], journal["amqp"], journal["ca"], journal["user"], journal["password"], vhosts
+        )
         report = values.get(MIGRATION_REPORT) or {}
         if report.get("user") != migration.user:
             return migration, ForwarderReport()

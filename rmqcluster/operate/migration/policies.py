@@ -44,6 +44,9 @@ class SourcePolicies:
             if not lifts or translation.applied(row, QUORUM) != translation.applied(row, CLASSIC)
         ]
         added, concerns = translation.additions(converted, {*spared, *self._own}, lifts)
+        for policy in added:
+            why = "gives quorum queues no delivery limit" if self._is_operator else "keeps the effect for quorum queues"
+            self._note(policy.name, f"is added: it {why}")
         return [*translation.given, *added], concerns
 
     def _stripped(self, row: Row) -> QueuePolicy:

@@ -23,6 +23,7 @@ from rmqcluster.operate.migration.source import SourceFacts
 from rmqcluster.transfer.forwarding import LOCK_QUEUE, Route
 
 STREAM, OPERATOR_POLICY = "stream", "operator_policy"
+_FEEDS_MAX = 50  # more would swell the journal, and count as all
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,15 +67,17 @@ class VhostQueues:
         self._destinations = _routing(self._in_vhost(source.definitions["bindings"]), self._alternates())
         self._reached = cache(self._reached_from)
         self.queues = [self._migrated(queue) for queue in self._rows.values()]
-        self.translated = self._placed(change for kind in self._policies for change in kind.changes)
+        self.translated: list[Concern] = []
 
     def definitions(self) -> dict[str, list[Row]]:
+        """Call it once: it adds to `caveats` and `translated`."""
         converted = [self._rows[queue.name] for queue in self.queues if queue.old_type != queue.arguments[TYPE]]
         policies: list[list[Row]] = []
         for kind in self._policies:
             complete, concerns = kind.completed(converted, self._source.version)
             policies.append([policy.row(self._vhost) for policy in complete])
             self.caveats += self._placed(concerns)
+            self.translated += self._placed(kind.changes)
         where = {"vhost": self._vhost, "component": OPERATOR_POLICY}
         keys = ("pattern", "apply-to", "priority", "definition")
         about = {queue.name: {"durable": bool(self._rows[queue.name].get("durable"))} for queue in self.queues}
@@ -189,7 +192,7 @@ class VhostQueues:
             feeds = self._reached(str(exchange))
         elif exchange == "":
             feeds = None if key is None else [str(key)]
-        return Route(length, (length, size) != (None, None), feeds)
+        return Route(length, (length, size) != (None, None), None if feeds and len(feeds) > _FEEDS_MAX else feeds)
 
     def _reached_from(self, exchange: str) -> list[str]:
         """The queues behind it, whatever the routing key."""

@@ -65,6 +65,8 @@ class _Steps:
         self._begun, _ = journal.read(administrator(session))
         if self._begun is None and (request.url is None or request.verb in ("show", "finish", "abort")):
             raise WrongArgument(f"no migration is under way. Begin one:  {MIGRATE} --from URL --plan")
+        if request.url is None and request.verb == "plan" and not (self._begun and self._begun.vhosts):
+            raise WrongArgument(f"a migration was interrupted. Repeat its command, or end it:  {MIGRATE} --abort")
         given = request.url or (self._begun.url if self._begun else "")
         self._address = addresses.api_address(given)
         self._ca = request.ca if request.ca is not None else self._begun.ca if self._begun else ""
@@ -97,6 +99,8 @@ class _Steps:
         return _result("forwarding" if has_started and not now.troubles else "link_down", now, state)
 
     def finish(self) -> dict[str, Any]:
+        if not self._vhosts:
+            return _result("finished", self._end("finished"), "Nothing was being forwarded. What was left is removed.")
         self._say("checking that the source has no messages and no publishers")
         looks: list[MigrationProgress] = []
 
@@ -174,7 +178,7 @@ class _Steps:
         return source
 
     def _planned(self) -> tuple[MigrationPlan, Migration]:
-        """Without --vhost, a migration under way keeps to its vhosts."""
+        """Without --from and --vhost, a migration under way keeps to its vhosts."""
         begun, source, admin = self._begun, self._source, administrator(self._session)
         under_way = dict(begun.vhosts) if begun else {}
         api = AdminApi(self._session.settings, admin.address)
@@ -184,7 +188,8 @@ class _Steps:
         )
         facts = source.facts()
         present = {row["name"] for row in facts.definitions["vhosts"]}
-        selected = self._request.vhosts or (sorted(present & under_way.keys()) if under_way.keys() < present else [])
+        keeps_to_its_own = self._request.url is None and not present <= under_way.keys()
+        selected = self._request.vhosts or (sorted(present & under_way.keys() or under_way) if keeps_to_its_own else [])
         plan = planner.decide(self._address.endpoint, facts, target, selected, under_way)
         amqp = self._request.amqp or (
             begun.amqp if begun else [str(addresses.listener(self._address, source.overview))]

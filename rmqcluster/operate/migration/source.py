@@ -90,9 +90,9 @@ class SourceBroker:
         has_statistics = not self.overview.get("disable_stats")
         with self._explained():
             queues = {(row["vhost"], row["name"]): _queue(row) for row in self._rows(_QUEUES)}
-            details = (self._rows(_CHANNELS), self._rows(_CONSUMERS)) if has_statistics else (None, None)
+            channels, consumers = (self._rows(path) if has_statistics else None for path in (_CHANNELS, _CONSUMERS))
             counts = has_statistics and self.overview.get("rates_mode") in ("basic", "detailed")
-            return Activity(queues, self._rows(_CONNECTIONS), *details, counts)
+            return Activity(queues, self._rows(_CONNECTIONS), channels, consumers, counts)
 
     def check_listener(self, address: Address) -> None:
         """Without a login."""
