@@ -8,7 +8,8 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 
 import lived_in
-from ordinary_clients import BACKLOG, OrdinaryClients
+from ordinary_clients import OrdinaryClients
+from ordinary_flows import BACKLOG
 
 from rmqcluster.retry import Retry
 

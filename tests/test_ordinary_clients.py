@@ -5,7 +5,8 @@ from dataclasses import replace
 
 import pytest
 from broker_rig import rigs
-from ordinary_clients import BACKLOG, FLOWS, Ledger, OrdinaryClients
+from ordinary_clients import OrdinaryClients
+from ordinary_flows import BACKLOG, FLOWS, Ledger
 from support import PATIENCE_SECONDS
 
 SETUP = """

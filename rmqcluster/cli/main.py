@@ -56,7 +56,7 @@ JOBS = {  # the sections of --help: each command with its module in this package
         "resume": ("maintain.pause", "End a pause."),
         "backup": ("maintain.backup", "Write accounts, queue definitions and tasks to a file."),
         "restore": ("maintain.backup", "Restore a backup into the running cluster."),
-        "provision": ("maintain.leftovers", "Compare and apply the definitions; remove leftovers."),
+        "provision": ("maintain.provision", "Compare and apply the definitions; remove leftovers."),
     },
     "Repair": {
         "replace": ("maintain.operation_commands", "Give up the old disk of a member that came back blank."),

@@ -5,7 +5,7 @@ import lived_in
 import pytest
 from conversion_rig import VHOST
 from demo_site import DemoSite
-from ordinary_clients import FLOWS
+from ordinary_flows import FLOWS
 from support import PATIENCE_SECONDS, broker_of, wait_until
 from typed_demo import lived_in_demo
 

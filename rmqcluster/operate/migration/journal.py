@@ -39,7 +39,7 @@ class Migration:
 class ForwarderReport:
     """A forwarder that is killed has not reported its last seconds, so the counts may be too low."""
 
-    user: str = ""  # tells one migration from the next
+    user: str = ""  # identifies the migration
     links: Sequence[str] = ()  # the vhosts that it is connected for
     forwarded: Mapping[str, Mapping[str, int]] = field(default_factory=dict)  # by vhost and queue
     troubles: Sequence[str] = ()

@@ -49,7 +49,7 @@ fence(_, Given) -> fence(wave(Given), Given, moving).
 
 fence(Wave, #{<<"vhost">> := VHost, <<"mover">> := Mover}, Phase) ->
     everywhere(raise_gate, [#{vhost => VHost, mover => Mover, wave => Wave}]),
-    exclusively(fun() -> in_parallel(fun rmqcluster_queues:mend/1, Wave) end),
+    exclusively(fun() -> in_parallel(fun rmqcluster_queues:repair/1, Wave) end),
     hold_feeders(Wave, Phase),
     in_parallel(fun rmqcluster_queues:state/1, Wave).
 
@@ -64,7 +64,7 @@ swap(_, Given) ->
 %% The default type changes last: from then on, declaring a queue that is still classic fails.
 close(Run, VHost) ->
     Open = [Entry || Entry <- entries(VHost), exists(helper(Entry))],
-    [throw({failed, "~ts was declared anew", [rabbit_misc:rs(queue(Entry))]}) || Entry <- Open, is_old(Entry)],
+    [throw({failed, "~ts was declared again", [rabbit_misc:rs(queue(Entry))]}) || Entry <- Open, is_old(Entry)],
     tell_gates({hold, []}),
     in_parallel(fun(Entry) -> 0 = settled_count(helper(Entry)) end, Open),
     lists:member(VHost, maps:get(<<"defaults">>, journal())) andalso set_default_type(VHost, <<"quorum">>),
@@ -73,7 +73,7 @@ close(Run, VHost) ->
 %% Lets clients in, and forgets all but the queues that have messages in their helpers. Returns the names of those.
 give_up(_, VHost) ->
     Open = [Entry || Entry <- entries(VHost), exists(helper(Entry))],
-    exclusively(fun() -> in_parallel(fun rmqcluster_queues:mend/1, Open) end),
+    exclusively(fun() -> in_parallel(fun rmqcluster_queues:repair/1, Open) end),
     everywhere(lift, []),
     everywhere(lift, []),  % a gate may just have passed the fence on to a member that boots
     Kept = [Entry || {Entry, false} <- lists:zip(Open, in_parallel(fun rmqcluster_queues:retire_helper/1, Open))],

@@ -4,7 +4,7 @@
 -behaviour(rabbit_channel_interceptor).
 -export([raise_gate/1, lift/0, gate/1, feeders/1, hold_feeders/2, hold/1, parked/2]).
 -export([description/0, applies_to/0, init/1, intercept/3]).
--import(rmqcluster_queues, [entries/1, helper/1, mend/1, lookup/1, exists/1, setting/2]).
+-import(rmqcluster_queues, [entries/1, helper/1, repair/1, lookup/1, exists/1, setting/2]).
 -import(rmqcluster_tools, [install/1, everywhere/2, exclusively/1, has_majority/0, await/3, aside/1, now_ms/0]).
 
 raise_gate(#{vhost := VHost} = Fence) ->
@@ -58,8 +58,8 @@ guard(#{vhost := VHost, wave := Wave} = Fence, Holders, Until) ->
             spawn_link(fun() -> catch pass_on(Fence, Node) end),
             guard(Fence, Holders, Until);
         {nodedown, _} ->
-            Mend = fun() -> exclusively(fun() -> [mend(Entry) || Entry <- Wave, exists(helper(Entry))] end) end,
-            aside(fun() -> await(fun() -> has_majority() andalso is_list(catch Mend()) end, "", []) end),
+            Repair = fun() -> exclusively(fun() -> [repair(Entry) || Entry <- Wave, exists(helper(Entry))] end) end,
+            aside(fun() -> await(fun() -> has_majority() andalso is_list(catch Repair()) end, "", []) end),
             guard(Fence, Holders, Until)
     end.
 

@@ -1,7 +1,7 @@
 %% The queues of a conversion. The journal, a global parameter, lists what is wanted. How far a queue has come is never
 %% stored: it shows in the queue and its helper. So every step can be repeated.
 -module(rmqcluster_queues).
--export([journal/0, save/1, entries/1, wave/1, queue/1, helper/1, arguments/1, replace/1, mend/1, retire_helper/1]).
+-export([journal/0, save/1, entries/1, wave/1, queue/1, helper/1, arguments/1, replace/1, repair/1, retire_helper/1]).
 -export([is_away/1, lookup/1, exists/1, is_old/1, setting/2, declare/2, state/1, settled_count/1]).
 -import(rmqcluster_tools, [await/3, catch_up/0, user/0]).
 
@@ -40,11 +40,11 @@ replace(Entry) ->
             _ -> kept
         end
     after
-        mend(Entry)
+        repair(Entry)
     end.
 
 %% The second half of a swap, or the undoing of its first. If the member that swaps dies, the others run this.
-mend(Entry) ->
+repair(Entry) ->
     catch_up(),
     exists(queue(Entry)) orelse declare(queue(Entry), arguments(Entry)),
     [ok = rabbit_binding:remove(Binding, user()) || Binding <- copy_bindings(helper(Entry), queue(Entry))],

@@ -17,7 +17,7 @@ install(Node) ->
 everywhere(Function, Arguments) ->
     in_parallel(fun(Node) -> erpc:call(Node, rmqcluster_fence, Function, Arguments, 20000) end, [node() | nodes()]).
 
-%% Reads from Khepri are local, and may lack what another member has just written.
+%% Reads from Khepri are local, and may miss what another member has just written.
 catch_up() ->
     erlang:function_exported(rabbit_khepri, fence, 1) andalso rabbit_khepri:is_enabled()
         andalso (ok = rabbit_khepri:fence(10000)).
