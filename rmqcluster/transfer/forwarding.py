@@ -27,7 +27,7 @@ POLLS_PER_SECOND = 200  # of idle queues
 
 
 @dataclass(frozen=True, slots=True)
-class Route:
+class ForwardedQueue:
     """What forwarding has to know of a queue."""
 
     max_length: int | None = None
@@ -41,7 +41,7 @@ class Backlog:
     consumers: int
 
 
-def allowance(route: Route, target: Backlog, is_feeding: bool, full_at: float) -> int:
+def allowance(route: ForwardedQueue, target: Backlog, is_feeding: bool, full_at: float) -> int:
     """How many messages of a queue without consumers to forward now. Pure.
 
     `is_feeding`: its dead letters have consumers at the source, as those of a delay queue do. They would miss them.
@@ -87,7 +87,7 @@ class Forwarder(Mover):
         self._close_writer()
         self.close()
 
-    def step(self, routes: Mapping[str, Route]) -> float:
+    def step(self, routes: Mapping[str, ForwardedQueue]) -> float:
         """Serves the queue that is due longest, and returns the seconds until the next is. Raises as a mover does."""
         if time.monotonic() > self._pinged_at + PING_SECONDS:
             self._ping()
@@ -133,7 +133,7 @@ class Forwarder(Mover):
         self._consumers[name] = backlog.consumers if backlog else 0
         return backlog
 
-    def _serve(self, name: str, routes: Mapping[str, Route]) -> float:
+    def _serve(self, name: str, routes: Mapping[str, ForwardedQueue]) -> float:
         """Returns the seconds until it is due again."""
         source, route = self._backlog(name), routes[name]
         idle = max(IDLE_SECONDS, len(routes) / POLLS_PER_SECOND)

@@ -10,7 +10,7 @@ from rmqcluster.operate.migration.addresses import api_address, listener
 from rmqcluster.operate.migration.journal import ForwarderReport
 from rmqcluster.operate.migration.progress import blockers, progress
 from rmqcluster.operate.migration.source import Activity
-from rmqcluster.transfer.forwarding import TURN_MESSAGES, Backlog, Route, allowance
+from rmqcluster.transfer.forwarding import TURN_MESSAGES, Backlog, ForwardedQueue, allowance
 
 IDLE = {"type": "classic", "durable": True, "arguments": {}, "messages_ready": 0, "messages_unacknowledged": 0}
 CLIENT = {"vhost": "shop", "name": "c", "user": "ada"}
@@ -21,20 +21,20 @@ def look(queues=None, asked=None, forwarded=0, **seen):
     rows = {("shop", name): {**IDLE, "name": name, **row} for name, row in ({"work": {}} | (queues or {})).items()}
     report = ForwarderReport(forwarded={"shop": {"work": forwarded}})
     live = {("shop", "work"): asked} if asked else {}
-    return progress({"shop": {"work": Route()}}, Activity(rows, **seen), live, report, "4.2.5")
+    return progress({"shop": {"work": ForwardedQueue()}}, Activity(rows, **seen), live, report, "4.2.5")
 
 
 @pytest.mark.parametrize(
     ("route", "target", "is_feeding", "full_at", "allowed"),
     [
-        (Route(), Backlog(10**6, 0), False, math.inf, TURN_MESSAGES),
-        (Route(), Backlog(0, 0), True, math.inf, 0),
-        (Route(), Backlog(0, 1), True, math.inf, TURN_MESSAGES),
-        (Route(10, True), Backlog(7, 0), False, math.inf, 3),
-        (Route(10, True), Backlog(11, 0), False, math.inf, 0),
-        (Route(None, True), Backlog(7, 0), False, 7, 0),
-        (Route(None, True), Backlog(6, 0), False, 7, TURN_MESSAGES),
-        (Route(), Backlog(7, 0), False, 7, TURN_MESSAGES),
+        (ForwardedQueue(), Backlog(10**6, 0), False, math.inf, TURN_MESSAGES),
+        (ForwardedQueue(), Backlog(0, 0), True, math.inf, 0),
+        (ForwardedQueue(), Backlog(0, 1), True, math.inf, TURN_MESSAGES),
+        (ForwardedQueue(10, True), Backlog(7, 0), False, math.inf, 3),
+        (ForwardedQueue(10, True), Backlog(11, 0), False, math.inf, 0),
+        (ForwardedQueue(None, True), Backlog(7, 0), False, 7, 0),
+        (ForwardedQueue(None, True), Backlog(6, 0), False, 7, TURN_MESSAGES),
+        (ForwardedQueue(), Backlog(7, 0), False, 7, TURN_MESSAGES),
     ],
 )
 def test_how_much_is_forwarded(route, target, is_feeding, full_at, allowed):

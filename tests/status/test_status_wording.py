@@ -19,6 +19,7 @@ from rmqcluster.control import guards, pauses
 from rmqcluster.core import older_releases
 from rmqcluster.core.model import ChangeNote, Exit, Policy
 from rmqcluster.core.queues.helpers import helper_name
+from rmqcluster.core.queues.migration import MigrationFacts
 from rmqcluster.core.queues.notes import in_words
 from rmqcluster.core.records import Event, Identity
 from rmqcluster.core.remarks import LATER_NOTES, Blocker, BlockerKind, Code, Hold, HoldKind, NoteKind, QueueNote
@@ -123,13 +124,16 @@ def test_an_unfinished_conversion_degrades_for_older_releases_too():
     assert older_releases.note(str(note)).kind is NoteKind.TROUBLE
 
 
-def test_older_releases_do_not_see_drift_and_it_degrades_nothing():
-    notes = in_words(replace(report(), drift=("policy /fog ttl",), other_leftovers=("exchange /fog old",)))
+def test_older_releases_do_not_see_later_notes_and_only_a_link_that_is_down_degrades():
+    migration = MigrationFacts("old:15672", ("shop",), troubles=("shop: no connection",))
+    drifted = replace(report(), drift=("policy /fog ttl",), other_leftovers=("exchange /fog old",))
+    notes = in_words(replace(drifted, migration=migration))
     document = sent(said(A, notes=notes))
 
     assert {note.kind for note in notes} == LATER_NOTES
     assert (document["notes"], fields.announcement(document).notes) == ([], notes)
-    assert status(coordinator(*notes)).verdict is Verdict.HEALTHY
+    assert status(coordinator(*notes)).verdict is Verdict.DEGRADED
+    assert status(coordinator(*(note for note in notes if note.kind != NoteKind.LINK_DOWN))).verdict is Verdict.HEALTHY
 
 
 def test_the_code_outranks_the_text():

@@ -18,7 +18,7 @@ _SILENCE_SECONDS = 5.0  # the source may be far away
 
 
 @dataclass(frozen=True, slots=True)
-class Address:
+class SourceAddress:
     scheme: str
     host: str
     port: int
@@ -37,7 +37,7 @@ class Address:
         return f"{self.scheme}://{quote(self.user, '') + '@' if self.user else ''}{self.endpoint}{self.prefix}"
 
 
-def api_address(url: str) -> Address:
+def api_address(url: str) -> SourceAddress:
     """Raises WrongArgument, which never repeats the URL: it may hold a password."""
     address = _parsed(url, "--from", "https://USER@HOST:PORT, the source's management API", ("http", "https"))
     if not address.user:
@@ -45,7 +45,7 @@ def api_address(url: str) -> Address:
     return address
 
 
-def amqp_address(url: str) -> Address:
+def amqp_address(url: str) -> SourceAddress:
     """Raises WrongArgument."""
     address = _parsed(url, "--amqp", "amqps://HOST:PORT or amqp://HOST:PORT", ("amqp", "amqps"))
     if address.user or address.prefix:
@@ -53,7 +53,7 @@ def amqp_address(url: str) -> Address:
     return address
 
 
-def _parsed(url: str, option: str, form: str, schemes: Sequence[str]) -> Address:
+def _parsed(url: str, option: str, form: str, schemes: Sequence[str]) -> SourceAddress:
     wrong = WrongArgument(f"{option}: give {form}")
     if len(url) > _LENGTH_MAX or not (url.isascii() and url.isprintable()) or " " in url:
         raise wrong
@@ -67,10 +67,12 @@ def _parsed(url: str, option: str, form: str, schemes: Sequence[str]) -> Address
     if parts.scheme not in schemes or not parts.hostname or parts.query or port == 0 or "@" in parts.path:
         raise wrong
     prefix = parts.path.rstrip("/").removesuffix("/api")
-    return Address(parts.scheme, parts.hostname, port or _PORTS[parts.scheme], unquote(parts.username or ""), prefix)
+    return SourceAddress(
+        parts.scheme, parts.hostname, port or _PORTS[parts.scheme], unquote(parts.username or ""), prefix
+    )
 
 
-def listener(api: Address, overview: Mapping[str, Any]) -> Address:
+def listener(api: SourceAddress, overview: Mapping[str, Any]) -> SourceAddress:
     """Of the node that has answered, with TLS if the API has it. Without statistics, a broker names no listeners."""
     scheme, protocol = ("amqps", "amqp/ssl") if api.is_tls else ("amqp", "amqp")
     own = [row for row in overview.get("listeners") or () if row.get("node") == overview.get("node")]
@@ -78,7 +80,7 @@ def listener(api: Address, overview: Mapping[str, Any]) -> Address:
     if own and not ports:
         other = "amqp://HOST:PORT, which is not encrypted" if api.is_tls else "amqps://HOST:PORT"
         raise WrongArgument(f"{api.endpoint} has no {scheme} listener. Add:  --amqp {other}")
-    return Address(scheme, api.host, ports[0] if ports else _PORTS[scheme])
+    return SourceAddress(scheme, api.host, ports[0] if ports else _PORTS[scheme])
 
 
 def trusting(ca: str) -> ssl.SSLContext:

@@ -4,9 +4,9 @@ Commands write the journal, and the forwarder its report. Neither has the passwo
 """
 
 import secrets
-import time
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
+from datetime import UTC, datetime
 from typing import Any
 
 from rmqcluster.broker.http import ManagementClient, StatusError, api_path
@@ -14,7 +14,7 @@ from rmqcluster.client.servers import Servers
 from rmqcluster.core.queues.helpers import MIGRATION, MIGRATION_ACCOUNT, MIGRATION_REPORT
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.migration import addresses
-from rmqcluster.transfer.forwarding import Route
+from rmqcluster.transfer.forwarding import ForwardedQueue
 
 FORMAT = 1
 _NOT_FOUND = 404
@@ -29,7 +29,7 @@ class Migration:
     ca: str
     user: str = field(default_factory=lambda: MIGRATION_ACCOUNT + secrets.token_hex(4))
     password: str = field(default_factory=lambda: secrets.token_urlsafe(32), repr=False)
-    vhosts: Mapping[str, Mapping[str, Route]] = field(default_factory=dict)
+    vhosts: Mapping[str, Mapping[str, ForwardedQueue]] = field(default_factory=dict)
 
     def servers(self, vhost: str) -> Servers:
         return addresses.servers(self.amqp, self.ca, self.user, self.password, vhost)
@@ -54,7 +54,8 @@ def read(admin: ManagementClient) -> tuple[Migration | None, ForwarderReport]:
         if journal["format"] != FORMAT:
             raise ValueError(f"it has the format {journal['format']}")
         vhosts = {
-            vhost["name"]: {name: Route(*route) for name, *route in vhost["queues"]} for vhost in journal["vhosts"]
+            vhost["name"]: {name: ForwardedQueue(*route) for name, *route in vhost["queues"]}
+            for vhost in journal["vhosts"]
         }
         migration = Migration(
             journal["url"], journal["amqp"], journal["ca"], journal["user"], journal["password"], vhosts
@@ -95,4 +96,6 @@ def remove(admin: ManagementClient) -> None:
 
 
 def _put(admin: ManagementClient, name: str, value: Mapping[str, Any]) -> None:
-    admin.send("PUT", api_path("global-parameters", name), {"name": name, "value": {**value, "at": int(time.time())}})
+    """The time only lets `status` show a forwarder that is silent."""
+    stamped = {**value, "at": int(datetime.now(UTC).timestamp())}
+    admin.send("PUT", api_path("global-parameters", name), {"name": name, "value": stamped})

@@ -6,7 +6,7 @@ from typing import Any
 
 from rmqcluster.broker.definitions import reading, rows
 from rmqcluster.broker.definitions.conversion import TYPE, Concern, Row, section
-from rmqcluster.transfer.forwarding import Route
+from rmqcluster.transfer.forwarding import ForwardedQueue
 
 Sections = Mapping[str, Sequence[Row]]  # of a definitions file
 _NAMED = ("users", "policies", "parameters")  # the other sections are only counted, or listed as queues
@@ -22,7 +22,7 @@ class MigratedQueue:
     arguments: Row  # here, with the type
     messages: int | None = None
     bytes: int | None = None
-    route: Route | None = None  # None: its messages are not forwarded
+    route: ForwardedQueue | None = None  # None: its messages are not forwarded
     caveats: tuple[Concern, ...] = ()
 
 
@@ -42,8 +42,8 @@ class MigrationPlan:
     free_bytes: int | None = None  # above the disk alarm, on the member that has least
 
     @property
-    def routes(self) -> dict[str, dict[str, Route]]:
-        routes: dict[str, dict[str, Route]] = {vhost: {} for vhost in self.vhosts}
+    def routes(self) -> dict[str, dict[str, ForwardedQueue]]:
+        routes: dict[str, dict[str, ForwardedQueue]] = {vhost: {} for vhost in self.vhosts}
         for queue in self.queues:
             if queue.route is not None:
                 routes[queue.vhost][queue.name] = queue.route

@@ -12,7 +12,7 @@ from rmqcluster.operate.migration.queues import why_not_copied
 from rmqcluster.operate.migration.source import Activity, QueueName
 from rmqcluster.status.format import aligned
 from rmqcluster.text import printable
-from rmqcluster.transfer.forwarding import LOCK_QUEUE, Backlog, Route
+from rmqcluster.transfer.forwarding import LOCK_QUEUE, Backlog, ForwardedQueue
 
 _CLIENTS_SHOWN = 50
 _SHOVEL = "Shovel "  # how RabbitMQ names both connections of one
@@ -71,7 +71,7 @@ class MigrationProgress:
 
 
 def progress(
-    routes: Mapping[str, Mapping[str, Route]],
+    routes: Mapping[str, Mapping[str, ForwardedQueue]],
     activity: Activity,
     asked: Mapping[QueueName, Backlog],
     report: ForwarderReport,
@@ -106,7 +106,7 @@ def progress(
     return MigrationProgress(tuple(queues), tuple(uncopied), tuple(not_moved), clients, tuple(report.troubles))
 
 
-def _waits_for(route: Route, consumers: int | None, is_feeding: bool) -> str:
+def _waits_for(route: ForwardedQueue, consumers: int | None, is_feeding: bool) -> str:
     if consumers:
         return "forwarded when it has no consumers there"
     if is_feeding:

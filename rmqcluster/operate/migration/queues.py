@@ -20,7 +20,7 @@ from rmqcluster.core.versions import is_older
 from rmqcluster.operate.migration.plan import MigratedQueue, Sections
 from rmqcluster.operate.migration.policies import SourcePolicies
 from rmqcluster.operate.migration.source import SourceFacts
-from rmqcluster.transfer.forwarding import LOCK_QUEUE, Route
+from rmqcluster.transfer.forwarding import LOCK_QUEUE, ForwardedQueue
 
 STREAM, OPERATOR_POLICY = "stream", "operator_policy"
 _FEEDS_MAX = 50  # more would swell the journal, and count as all
@@ -182,7 +182,7 @@ class VhostQueues:
             words = f"an interruption of forwarding counts towards its delivery limit of {deliveries} at the source"
             yield Concern(ConcernKind.LENGTH_LIMIT, words)
 
-    def _route(self, arguments: Row, policy: Row) -> Route:
+    def _route(self, arguments: Row, policy: Row) -> ForwardedQueue:
         length, size = (translation.limit(arguments, policy, key) for key in ("max-length", "max-length-bytes"))
         exchange, key = (
             translation.setting(arguments, policy, f"dead-letter-{part}") for part in ("exchange", "routing-key")
@@ -192,7 +192,9 @@ class VhostQueues:
             feeds = self._reached(str(exchange))
         elif exchange == "":
             feeds = None if key is None else [str(key)]
-        return Route(length, (length, size) != (None, None), None if feeds and len(feeds) > _FEEDS_MAX else feeds)
+        return ForwardedQueue(
+            length, (length, size) != (None, None), None if feeds and len(feeds) > _FEEDS_MAX else feeds
+        )
 
     def _reached_from(self, exchange: str) -> list[str]:
         """The queues behind it, whatever the routing key."""

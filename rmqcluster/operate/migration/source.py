@@ -13,7 +13,7 @@ from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX, complete
 from rmqcluster.broker.http import DENIED, Https, ManagementClient, StatusError, api_path
 from rmqcluster.config.settings import Secret
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable
-from rmqcluster.operate.migration.addresses import Address, trusting
+from rmqcluster.operate.migration.addresses import SourceAddress, trusting
 from rmqcluster.text import printable
 from rmqcluster.timed_http import Timed, TimedSocket, connect, secured
 from rmqcluster.transfer.forwarding import LOCK_QUEUE
@@ -64,7 +64,7 @@ class _Trusting(Https):
 class SourceBroker:
     """Logs in at once. Methods raise BrokerUnavailable, which is a BrokerRefused if trying again cannot help."""
 
-    def __init__(self, address: Address, password: Secret, ca: str) -> None:
+    def __init__(self, address: SourceAddress, password: Secret, ca: str) -> None:
         self.address, self._ca = address, ca
         tls = _Trusting(trusting(ca)) if address.is_tls else None
         limits = REPLY_SECONDS, BYTES_MAX, VALUES_MAX
@@ -94,7 +94,7 @@ class SourceBroker:
             counts = has_statistics and self.overview.get("rates_mode") in ("basic", "detailed")
             return Activity(queues, self._rows(_CONNECTIONS), channels, consumers, counts)
 
-    def check_listener(self, address: Address) -> None:
+    def check_listener(self, address: SourceAddress) -> None:
         """Without a login."""
         try:
             with connect(address.host, address.port, CONNECT_SECONDS) as connected:
