@@ -65,6 +65,8 @@ def add_samples(source):
         users = {row["name"] for row in sample["users"]}
         sample["permissions"] = [row for row in sample["permissions"] if row["user"] in users]
         sample["users"] = [{key: row[key] for key in ("name", "tags")} | {"password": "x"} for row in sample["users"]]
+        ends = {row["name"] for row in (*sample["queues"], *sample["exchanges"])}
+        sample["bindings"] = [row for row in sample["bindings"] if row["destination"] in ends]
         source.api("POST", "definitions", {**sample, "global_parameters": []})
         consumed = {row["value"].get("src-queue") for row in sample.get("parameters", ())}
         for row in sample["queues"]:

@@ -43,14 +43,14 @@ def test_a_vhost_moves_in_with_its_backlog(formed, api, tmp_path, monkeypatch):
         done = formed.asked(1, "migrate", *words)
         monkeypatch.undo()
         assert done.returncode == code, done.stdout + done.stderr
-        return done.stderr if code else done.stdout
+        return done.stdout + done.stderr if code else done.stdout
 
     with stock.stock_brokers(find_scripts(os.environ)) as source:
         rig.furnish(source)
         source.api("DELETE", f"permissions/{VHOST}/{stock.USER}")  # an administrator needs none
         old, new = source.servers(VHOST, USER, PASSWORD), rig.as_user([(own.host, own.port)])
         rig.fill(old, rig.BULK, 3000)
-        begin, before = ("--from", source.url, "--vhost", VHOST), rig.own_definitions(source)
+        begin = ("--from", source.url, "--vhost", VHOST)
         itself = f"http://{own.user}@{HOST}:{formed.demo.node(2).management_port}"
         closed = f"amqp://{HOST}:{source.amqps[0]}"
         assert "does not accept" in migrate(*begin, password="wrong", code=ExitCode.UNREACHABLE)
@@ -62,6 +62,14 @@ def test_a_vhost_moves_in_with_its_backlog(formed, api, tmp_path, monkeypatch):
             wait_until(lambda: not mover.count(rig.BULK), PATIENCE_SECONDS, "forwarding")
         formed.ask(1, "backup", str(tmp_path / "backup.zip"), "--only", "definitions")
         assert "migration from" in formed.cli(1, "status").stdout
+        source.api("POST", f"bindings/{VHOST}/e/amq.topic/q/left", {"routing_key": "late"})
+        source.api("PUT", f"users/{USER}", {"password": PASSWORD, "tags": "management"})
+        before = {
+            name: [row for row in rows if "migration" not in row] for name, rows in rig.own_definitions(source).items()
+        }
+        refusal = migrate("--finish", code=ExitCode.DEGRADED)
+        assert f"not copied yet: account {USER}, binding {VHOST} amq.topic -> left (late)." in refusal
+        migrate("--yes")
         finished = json.loads(migrate("--finish", "--json"))
 
         assert rig.own_definitions(source) == before

@@ -9,6 +9,7 @@ from rmqcluster.broker.definitions import reading
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, MemberFacts
 from rmqcluster.broker.definitions.rows import SECTIONS
 from rmqcluster.errors import OperationRefused, WrongArgument
+from rmqcluster.operate.migration.journal import Migration
 from rmqcluster.operate.migration.planner import decide
 from rmqcluster.operate.migration.queues import TargetFacts
 from rmqcluster.operate.migration.source import Activity, SourceFacts
@@ -40,13 +41,13 @@ def binding(source, destination, kind="queue"):
     return {"vhost": "shop", "source": source, "destination": destination, "destination_type": kind, "routing_key": "#"}
 
 
-def plan(*queues, here=None, selected=(), under_way=(), members=None, version="4.2.5", seen=None, **sections):
+def plan(*queues, here=None, selected=(), begun=None, members=None, version="4.2.5", seen=None, **sections):
     definitions = EMPTY | {"vhosts": [{"name": "shop"}], "users": [ADA], "permissions": [permission("ada")]} | sections
     activity = Activity({(row["vhost"], row["name"]): row for row in queues}, **(seen or {}))
     cluster = ConversionFacts(members or [MemberFacts("rabbit@a", version, 2**30)], ())
     target = TargetFacts(cluster, EMPTY | dict(here or {}), ["topic", "fanout"], ["rabbitmq_management"])
     source = SourceFacts("3.10.8", definitions, activity, ["rabbitmq_management", "rabbitmq_mqtt"])
-    return decide("old:15672", source, target, selected, under_way)
+    return decide("old:15672", source, target, selected, begun)
 
 
 def types(planned):
@@ -83,7 +84,7 @@ def test_each_kind_of_queue():
     }
     assert planned.additions["bindings"] == [binding("amq.topic", "plain")]
     assert all(name in "\n".join(planned.lines()) for name in ("reply", "amq.gen-1", "mine", "amq.rabbitmq.event"))
-    assert "Backlog: 9 messages" in planned.lines()[-1]
+    assert "Backlog at the source: 9 messages" in planned.lines()[-1]
     assert types(plan(queue("brief", durable=False), version="4.3.6")) == {}
 
 
@@ -140,13 +141,13 @@ def test_the_queues_that_get_dead_letters_are_known():
 
 
 def test_an_account_of_ours_gets_neither_another_password_nor_rights():
-    users = [ADA, ADA | {"name": "admin"}, ADA | {"name": "rmqcluster-migration-01020304"}]
+    users = [ADA, ADA | {"name": "admin"}, ADA | {"name": "guest"}, ADA | {"name": "rmqcluster-migration-01020304"}]
     here = {"users": [{"name": "admin", "password_hash": "OURS"}]}
     planned = plan(users=users, permissions=[permission(row["name"]) for row in users], here=here)
 
     assert planned.additions["users"] == [ADA | {"tags": ["management"]}]
     assert planned.additions["permissions"] == [permission("ada")]
-    assert [(one.kind, "admin" in one.what) for one in planned.left_out] == [("clash", True)]
+    assert [(one.kind, "admin" in one.what) for one in planned.left_out] == [("clash", True), ("clash", False)]
 
 
 def test_one_vhost_takes_only_its_own_accounts():
@@ -199,6 +200,24 @@ def test_what_was_copied_is_not_copied_again_and_is_a_definitions_file():
 )
 def test_refusals(changes, kind):
     assert [refusal.kind for refusal in plan(queue("work"), **changes).refusals] == [kind]
+
+
+@pytest.mark.parametrize(
+    ("there", "here", "is_copied"),
+    [("NEW", "HASH", True), ("HASH", "NEW", False), ("NEW", "NEWER", False), ("HASH", None, False)],
+)
+def test_a_change_at_the_source_is_copied_unless_there_was_one_here(there, here, is_copied):
+    first = plan(queue("work"))
+    begun = Migration("", (), "", vhosts=first.routes, copied=first.copied)
+    accounts = {
+        "users": [ADA | {"password_hash": here}] if here else [],
+        "permissions": [permission("ada")] * bool(here),
+    }
+
+    again = plan(queue("work"), users=[ADA | {"password_hash": there}], here=first.additions | accounts, begun=begun)
+
+    assert [row["password_hash"] for rows in again.additions.values() for row in rows] == ["NEW"] * is_copied
+    assert not again.left_out
 
 
 def test_this_cluster_is_no_source():

@@ -40,7 +40,6 @@ class ConcernKind(StrEnum):
     LINK = "link"
     NEW_DEFAULT = "new_default"
     # Of a migration
-    ACCOUNT = "account"
     PLUGIN = "plugin"
     CLASH = "clash"
     # Of the cluster

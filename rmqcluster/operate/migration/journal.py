@@ -22,7 +22,10 @@ _NOT_FOUND = 404
 
 @dataclass(frozen=True, slots=True)
 class Migration:
-    """`user` is the forwarder's account at the source. `vhosts` has the queues that are forwarded."""
+    """`user` is the forwarder's account at the source. `vhosts` has the queues that are forwarded.
+
+    `copied` has a digest of each account, permission and policy as it was copied: it shows where one changes later.
+    """
 
     url: str
     amqp: Sequence[str]
@@ -30,6 +33,7 @@ class Migration:
     user: str = field(default_factory=lambda: MIGRATION_ACCOUNT + secrets.token_hex(4))
     password: str = field(default_factory=lambda: secrets.token_urlsafe(32), repr=False)
     vhosts: Mapping[str, Mapping[str, ForwardedQueue]] = field(default_factory=dict)
+    copied: Mapping[str, str] = field(default_factory=dict)
 
     def servers(self, vhost: str) -> Servers:
         return addresses.servers(self.amqp, self.ca, self.user, self.password, vhost)
@@ -57,9 +61,8 @@ def read(admin: ManagementClient) -> tuple[Migration | None, ForwarderReport]:
             vhost["name"]: {name: ForwardedQueue(*route) for name, *route in vhost["queues"]}
             for vhost in journal["vhosts"]
         }
-        migration = Migration(
-            journal["url"], journal["amqp"], journal["ca"], journal["user"], journal["password"], vhosts
-        )
+        given = {key: journal[key] for key in ("url", "amqp", "ca", "user", "password")}
+        migration = Migration(**given, vhosts=vhosts, copied=dict(journal["copied"]))
         report = values.get(MIGRATION_REPORT) or {}
         if report.get("user") != migration.user:
             return migration, ForwarderReport()
@@ -77,7 +80,7 @@ def write(admin: ManagementClient, migration: Migration) -> None:
         for vhost, routes in migration.vhosts.items()
     ]
     about = {"format": FORMAT, "source": addresses.api_address(migration.url).endpoint, "names": list(migration.vhosts)}
-    _put(admin, MIGRATION, {**asdict(migration), **about, "vhosts": vhosts})
+    _put(admin, MIGRATION, {**asdict(migration), **about, "vhosts": vhosts, "copied": list(migration.copied.items())})
 
 
 def write_report(admin: ManagementClient, report: ForwarderReport) -> None:

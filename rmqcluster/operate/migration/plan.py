@@ -9,6 +9,7 @@ from rmqcluster.broker.definitions.conversion import TYPE, Concern, Row, section
 from rmqcluster.transfer.forwarding import ForwardedQueue
 
 Sections = Mapping[str, Sequence[Row]]  # of a definitions file
+EDITABLE = ("users", "permissions", "topic_permissions", "policies", "parameters")  # an import changes such a row
 _NAMED = ("users", "policies", "parameters")  # the other sections are only counted, or listed as queues
 
 
@@ -32,7 +33,7 @@ class MigrationPlan:
     version: str
     vhosts: tuple[str, ...]
     definitions: Sections  # all that the source has, translated
-    additions: Sections  # those of them that are not here yet
+    additions: Sections  # those of them that are not here yet, or have changed at the source since their copy
     queues: tuple[MigratedQueue, ...] = ()
     translated: tuple[Concern, ...] = ()
     stays_classic: tuple[Concern, ...] = ()
@@ -48,6 +49,10 @@ class MigrationPlan:
             if queue.route is not None:
                 routes[queue.vhost][queue.name] = queue.route
         return routes
+
+    @property
+    def copied(self) -> dict[str, str]:
+        return {rows.key(name, row): digest_of(name, row) for name in EDITABLE for row in self.definitions[name]}
 
     @property
     def digest(self) -> str:
@@ -74,7 +79,8 @@ class MigrationPlan:
 
     def lines(self) -> list[str]:
         new = {(row["vhost"], row["name"]) for row in self.additions["queues"]}
-        queues = (line for queue in self.queues for line in _queue_lines(queue, (queue.vhost, queue.name) in new))
+        queues = [line for queue in self.queues if (queue.vhost, queue.name) in new for line in _queue_lines(queue)]
+        queues += [f"{len(self.queues) - len(new):,} that are here already"] * (len(self.queues) > len(new))
         return [
             *section("From", [f"{self.source}, RabbitMQ {self.version}"]),
             *section("Copy", self._copied()),
@@ -98,7 +104,12 @@ class MigrationPlan:
         messages, size = (sum(getattr(queue, key) or 0 for queue in forwarded) for key in ("messages", "bytes"))
         least = "at least " * any(None in (queue.messages, queue.bytes) for queue in forwarded)
         free = "unknown" if self.free_bytes is None else f"{max(self.free_bytes, 0) / 2**20:,.0f} MiB"
-        return f"Backlog: {least}{messages:,} messages, {size / 2**20:,.1f} MiB. Free disk on each member: {free}."
+        backlog = f"{least}{messages:,} messages, {size / 2**20:,.1f} MiB"
+        return f"Backlog at the source: {backlog}. Free disk on each member: {free}."
+
+
+def digest_of(name: str, row: Row) -> str:
+    return rows.digest(rows.essence(name, row))
 
 
 def _fits_a_file(queue: Row) -> bool:
@@ -109,9 +120,9 @@ def _fits_a_file(queue: Row) -> bool:
     return True
 
 
-def _queue_lines(queue: MigratedQueue, is_new: bool) -> Iterator[str]:
+def _queue_lines(queue: MigratedQueue) -> Iterator[str]:
     kind = queue.arguments[TYPE]
-    change = "is here already" if not is_new else kind if kind == queue.old_type else f"{queue.old_type} -> {kind}"
+    change = kind if kind == queue.old_type else f"{queue.old_type} -> {kind}"
     backlog = (
         "an unknown backlog" if queue.messages is None else f"{queue.messages:,} message{'s' * (queue.messages != 1)}"
     )

@@ -15,7 +15,8 @@ from rmqcluster.core.queues.helpers import MIGRATION_ACCOUNT
 from rmqcluster.core.upkeep import listed
 from rmqcluster.core.versions import is_older
 from rmqcluster.errors import OperationRefused, WrongArgument
-from rmqcluster.operate.migration.plan import MigratedQueue, MigrationPlan, Sections
+from rmqcluster.operate.migration.journal import Migration
+from rmqcluster.operate.migration.plan import EDITABLE, MigratedQueue, MigrationPlan, Sections, digest_of
 from rmqcluster.operate.migration.queues import OPERATOR_POLICY, TargetFacts, VhostQueues
 from rmqcluster.operate.migration.source import SourceFacts
 from rmqcluster.text import printable
@@ -32,9 +33,9 @@ _NO_CLIENT_NEEDS = ("rabbitmq_management", "rabbitmq_web_dispatch", "rabbitmq_pr
 
 
 def decide(
-    name: str, source: SourceFacts, target: TargetFacts, selected: Collection[str], under_way: Collection[str] = ()
+    name: str, source: SourceFacts, target: TargetFacts, selected: Collection[str], begun: Migration | None = None
 ) -> MigrationPlan:
-    """Of the `selected` vhosts, or all. In those `under_way`, what was changed here since is no clash.
+    """Of the `selected` vhosts, or all. What a migration that has `begun` copied may have changed since, on both sides.
 
     Raises OperationRefused if the source is this cluster, and WrongArgument for a vhost that it does not have.
     """
@@ -43,7 +44,8 @@ def decide(
     known = {row["name"]: row for row in source.definitions["vhosts"]}
     if unknown := sorted(set(selected) - known.keys()):
         raise WrongArgument(printable(f"the source has no vhost {unknown[0]}; it has {listed(tuple(known), 20)}"))
-    planner = _Planner(source, target, sorted(set(selected) or known), under_way)
+    under_way, copied = (begun.vhosts, begun.copied) if begun else ({}, {})
+    planner = _Planner(source, target, sorted(set(selected) or known), under_way, copied)
     vhosts = {vhost: planner.vhost(known[vhost]) for vhost in planner.names}
     parts = [VhostQueues(vhost, row["default_queue_type"], source, target) for vhost, row in vhosts.items()]
     definitions = planner.definitions(list(vhosts.values()), parts, is_all=not selected)
@@ -67,12 +69,18 @@ def decide(
 
 class _Planner:
     def __init__(
-        self, source: SourceFacts, target: TargetFacts, names: Sequence[str], under_way: Collection[str]
+        self,
+        source: SourceFacts,
+        target: TargetFacts,
+        names: Sequence[str],
+        under_way: Collection[str],
+        copied: Mapping[str, str],
     ) -> None:
         self._source, self._target, self.names, self._under_way = source, target, names, under_way
         self._here = {
             rows.key(section, row): row for section in SECTIONS for row in target.definitions.get(section, ())
         }
+        self._copied = copied
         self._pinned: list[Row] = []
         self.left_out: list[Concern] = []
         self.caveats: list[Concern] = []
@@ -113,22 +121,10 @@ class _Planner:
         return {name: sections[name] for name in SECTIONS}
 
     def additions(self, definitions: Sections) -> Sections:
-        for section in ("permissions", "topic_permissions", "policies", "parameters", "exchanges"):
-            for row in definitions[section]:
-                here = self._here.get(rows.key(section, row))
-                if (
-                    here
-                    and row["vhost"] not in self._under_way
-                    and rows.essence(section, here) != rows.essence(section, row)
-                ):
-                    words = f"{rows.in_words(section, row)} is here already, and differs"
-                    if section == "exchanges":
-                        self.refusals.append(
-                            Concern(ConcernKind.CLASH, words, "delete it here, or leave its vhost out")
-                        )
-                    else:
-                        self.caveats.append(Concern(ConcernKind.CLASH, words, "it stays as it is here"))
-        new = {name: [row for row in definitions[name] if rows.key(name, row) not in self._here] for name in SECTIONS}
+        new = {name: [row for row in definitions[name] if self._is_due(name, row)] for name in SECTIONS}
+        accounts = {row["name"] for row in (*new["users"], *self._target.definitions["users"])}
+        for name in ("permissions", "topic_permissions"):
+            new[name] = [row for row in new[name] if row["user"] in accounts]
         copied = {rows.key("policies", row) for row in definitions["policies"]}
         for policy in self._target.definitions["policies"]:
             names = (row["name"] for row in new["queues"] if row["vhost"] == policy["vhost"])
@@ -137,6 +133,23 @@ class _Planner:
                 words = f"this cluster's policy {policy['name']} may apply to {listed(matched)}"
                 self.caveats.append(Concern(ConcernKind.POLICY, words, vhost=policy["vhost"]))
         return new | {"vhosts": new["vhosts"] + self._pinned}
+
+    def _is_due(self, section: str, row: Row) -> bool:
+        """What was changed or deleted here since its copy stays so."""
+        key, wanted = rows.key(section, row), digest_of(section, row)
+        here, copied = self._here.get(key), self._copied.get(key)
+        if here is None or copied == wanted:
+            return copied != wanted
+        if section not in (*EDITABLE, "exchanges") or digest_of(section, here) == wanted:
+            return False
+        if digest_of(section, here) == copied:
+            return True
+        words = f"{rows.in_words(section, row)} is here already, and differs"
+        if section == "exchanges" and row["vhost"] not in self._under_way:
+            self.refusals.append(Concern(ConcernKind.CLASH, words, "delete it here, or leave its vhost out"))
+        else:
+            self.caveats.append(Concern(ConcernKind.CLASH, words, "it stays as it is here"))
+        return False
 
     def _given(self, section: str) -> list[Row]:
         return [row for row in self._source.definitions[section] if row.get("vhost") in self.names]
@@ -148,15 +161,14 @@ class _Planner:
             name, here = user["name"], self._here.get(rows.key("users", user))
             if name.startswith(MIGRATION_ACCOUNT) or not (is_all or name in admitted):
                 continue
-            if here and here.get("password_hash") != user.get("password_hash"):
-                words = f"the account {name} and its permissions: this cluster has another account of that name"
+            is_copied = rows.key("users", user) in self._copied
+            if name == "guest" or (here and not is_copied and here.get("password_hash") != user.get("password_hash")):
+                why = "has another account of that name" if here else "never has that account"
+                words = f"the account {name} and its permissions: this cluster {why}"
                 words += f", and {connected[name]} connections to the source use it" if connected[name] else ""
                 fix = "give its clients an account of their own at the source, and run this again"
                 self.left_out.append(Concern(ConcernKind.CLASH, words, fix))
                 continue
-            if name == "guest" and not here:
-                words = "guest can connect only from a member's own host here"
-                self.caveats.append(Concern(ConcernKind.ACCOUNT, words, "give its clients another account"))
             yield {**user, "tags": sorted(rows.tags(user) - {TAG})}
 
     def _exchanges(self) -> Iterator[Row]:
@@ -206,7 +218,7 @@ class _Planner:
     def notes(self, queues: Sequence[MigratedQueue]) -> Iterator[Concern]:
         theirs, ours = self._source.plugins, self._target.plugins
         if theirs is None or ours is None:
-            yield Concern(ConcernKind.PLUGIN, "the plugins were not compared, since statistics are off")
+            yield Concern(ConcernKind.PLUGIN, "the plugins were not compared: statistics are off, or not there yet")
         elif missing := tuple(name for name in theirs if name not in ours and not name.startswith(_NO_CLIENT_NEEDS)):
             words = f"plugins that only the source has: {listed(missing, 20)}"
             yield Concern(ConcernKind.PLUGIN, words, "add those that you need to enabled_plugins")

@@ -65,7 +65,10 @@ class MigrationProgress:
         return [
             *(aligned(table) if len(table) > 1 else ()),
             *section("Not moved", self.not_moved),
-            *(section("Still connected to the source", clients) or ["No client is connected to the source."]),
+            *(
+                section("Still connected to the source", clients)
+                or ["No client is connected to these vhosts of the source."]
+            ),
             *section("Link down", self.troubles),
         ]
 
@@ -156,4 +159,5 @@ def blockers(now: MigrationProgress, before: MigrationProgress | None = None) ->
 
 def _in_words(client: SourceClient) -> str:
     role = "publishes, or may" if client.may_publish else "brings no new messages"
-    return printable(f"{client.vhost}: {client.user} at {client.connection} {role}")
+    account = "" if client.user == "none" else f"{client.user} at "  # a plugin's connection has none
+    return printable(f"{client.vhost}: {account}{client.connection} {role}")

@@ -10,6 +10,7 @@ from functools import cached_property, partial
 from typing import Any
 
 from rmqcluster.broker.admin.admin_api import AdminApi
+from rmqcluster.broker.definitions.rows import in_words
 from rmqcluster.commands import MIGRATE, STATUS
 from rmqcluster.config.settings import Secret
 from rmqcluster.control import guards
@@ -31,7 +32,7 @@ from rmqcluster.operate.session import Session
 from rmqcluster.operate.vhost_access import administrator, vhost_access
 from rmqcluster.retry import Retry
 from rmqcluster.text import Say, printable
-from rmqcluster.transfer.forwarding import CONNECTION_NAME, Backlog, Counts
+from rmqcluster.transfer.forwarding import CONNECTION_NAME, FAILED_SECONDS, Backlog, Counts
 from rmqcluster.transfer.link import RawLink, TransferFailed
 
 PROGRAM = ("python3", "-m", "rmqcluster.operate.migration.requests")
@@ -89,6 +90,10 @@ class _Steps:
         self._begun = wanted
         self._say("waiting for the forwarder")
         Retry(START_SECONDS, POLL_SECONDS, (BrokerUnavailable,)).until(partial(self._has_started, plan.vhosts))
+        # The forwarder may have missed a queue that is here now.
+        Retry(FAILED_SECONDS + 3, POLL_SECONDS).until_gone(
+            lambda: journal.read(administrator(self._session))[1].troubles
+        )
         return self.show()
 
     def show(self) -> dict[str, Any]:
@@ -108,10 +113,10 @@ class _Steps:
             looks.append(self._progress())
             return len(looks) > 1 and not blockers(looks[-1], looks[-2])
 
-        if not Retry(2 * STATISTICS_SECONDS, STATISTICS_SECONDS).until(is_quiet) and not (
-            len(looks) == 1 and is_quiet()
-        ):
-            last, left = looks[-1], blockers(looks[-1], looks[-2])
+        if not Retry(2 * STATISTICS_SECONDS, STATISTICS_SECONDS).until(is_quiet) and len(looks) == 1:
+            is_quiet()  # the first look took all the time
+        last = looks[-1]
+        if left := [*blockers(last, looks[-2]), *self._uncopied()]:
             text = "\n".join(["not finished, and forwarding goes on:", *(f"  {reason}" for reason in left)])
             return {"outcome": "refused", "text": text, "blockers": left, **last.as_json()}
         last = self._end("finished")
@@ -179,18 +184,9 @@ class _Steps:
 
     def _planned(self) -> tuple[MigrationPlan, Migration]:
         """Without --from and --vhost, a migration under way keeps to its vhosts."""
-        begun, source, admin = self._begun, self._source, administrator(self._session)
+        begun, source = self._begun, self._source
         under_way = dict(begun.vhosts) if begun else {}
-        api = AdminApi(self._session.settings, admin.address)
-        types = admin.get("/api/overview?disable_stats=true&columns=exchange_types")["exchange_types"]
-        target = TargetFacts(
-            read_facts(self._session, []), api.definitions(), [row["name"] for row in types], api.plugins()
-        )
-        facts = source.facts()
-        present = {row["name"] for row in facts.definitions["vhosts"]}
-        keeps_to_its_own = self._request.url is None and not present <= under_way.keys()
-        selected = self._request.vhosts or (sorted(present & under_way.keys() or under_way) if keeps_to_its_own else [])
-        plan = planner.decide(self._address.endpoint, facts, target, selected, under_way)
+        plan = self._decided(self._request.vhosts, keeps_to_its_own=self._request.url is None)
         amqp = self._request.amqp or (
             begun.amqp if begun else [str(addresses.listener(self._address, source.overview))]
         )
@@ -199,8 +195,30 @@ class _Steps:
             for listener in listeners:
                 source.check_listener(listener)
         where = {"url": str(self._address), "amqp": list(map(str, listeners)), "ca": self._ca}
-        wanted = replace(begun or Migration("", (), ""), **where, vhosts=under_way | plan.routes)  # type: ignore[arg-type]
+        wanted = replace(
+            begun or Migration("", (), ""),
+            **where,
+            vhosts=under_way | plan.routes,
+            copied={**(begun.copied if begun else {}), **plan.copied},
+        )  # type: ignore[arg-type]
         return plan, wanted
+
+    def _decided(self, selected: Sequence[str], *, keeps_to_its_own: bool) -> MigrationPlan:
+        admin, facts = administrator(self._session), self._source.facts()
+        api = AdminApi(self._session.settings, admin.address)
+        types = admin.get("/api/overview?disable_stats=true&columns=exchange_types")["exchange_types"]
+        here = api.definitions(), [row["name"] for row in types], api.plugins()
+        present = {row["name"] for row in facts.definitions["vhosts"]}
+        if keeps_to_its_own and not selected and not present <= (under_way := self._migration.vhosts.keys()):
+            selected = sorted(present & under_way or under_way)
+        target = TargetFacts(read_facts(self._session, []), *here)
+        return planner.decide(self._address.endpoint, facts, target, selected, self._begun)
+
+    def _uncopied(self) -> list[str]:
+        """Without a binding that was added at the source, for one, messages would be dropped here."""
+        additions = self._decided(self._request.vhosts, keeps_to_its_own=True).additions
+        labels = tuple(in_words(name, row) for name, rows in additions.items() for row in rows)
+        return [f"not copied yet: {listed(labels, 20)}. Copy that first:  {MIGRATE}"] if labels else []
 
     def _admit(self, wanted: Migration, vhosts: Sequence[str]) -> None:
         """The journal names the account before it exists. Its login proves that the listener is the source's."""

@@ -150,11 +150,12 @@ class SourceBroker:
             raise BrokerUnavailable(f"{where} answered with HTTP {error.status}: {error.reason}") from error
         except BrokerUnavailable as error:
             if isinstance(cause := error.__cause__, ssl.SSLError):
-                fix = "Name its CA with --ca" if isinstance(cause, ssl.SSLCertVerificationError) else "Check --from"
+                is_unverified = isinstance(cause, ssl.SSLCertVerificationError)
+                fix = "Name its CA with --ca" if is_unverified else "If that port has no TLS, write http:// in --from"
                 raise BrokerRefused(f"TLS with {where} failed: {cause}. {fix}") from error
             if cause is None:
                 raise
-            fix = "--from has to name its management API, as the members reach it"
+            fix = "--from has to name its management API, not its AMQP port, as the members reach it"
             raise BrokerUnavailable(f"{where} gave no answer: {printable(str(cause))}. {fix}") from error
         except (AttributeError, KeyError, TypeError, ValueError) as error:
             raise BrokerRefused(f"{where} does not answer as RabbitMQ's management API does") from error
