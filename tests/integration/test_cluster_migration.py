@@ -62,7 +62,8 @@ def test_a_vhost_moves_in_with_its_backlog(formed, api, tmp_path, monkeypatch):
             wait_until(lambda: not mover.count(rig.BULK), PATIENCE_SECONDS, "forwarding")
         formed.ask(1, "backup", str(tmp_path / "backup.zip"), "--only", "definitions")
         assert "migration from" in formed.cli(1, "status").stdout
-        source.api("POST", f"bindings/{VHOST}/e/amq.topic/q/left", {"routing_key": "late"})
+        late = {"vhost": VHOST, "source": "amq.topic", "destination": "left", "destination_type": "queue"}
+        source.api("POST", "definitions", {"bindings": [late | {"routing_key": "late"}]})
         source.api("PUT", f"users/{USER}", {"password": PASSWORD, "tags": "management"})
         before = {
             name: [row for row in rows if "migration" not in row] for name, rows in rig.own_definitions(source).items()
