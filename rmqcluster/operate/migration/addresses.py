@@ -86,9 +86,11 @@ def listener(api: SourceAddress, overview: Mapping[str, Any]) -> SourceAddress:
 def trusting(ca: str) -> ssl.SSLContext:
     """Verifies chain and name: by these PEM certificates, or as the system does. Raises ConfigurationError."""
     try:
-        return ssl.create_default_context(cadata=ca or None)
+        context = ssl.create_default_context(cadata=ca or None)
     except (ssl.SSLError, ValueError, TypeError) as error:
         raise ConfigurationError(f"--ca: give a file of PEM certificates ({printable(str(error))})") from error
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # from Python 3.13 on, it would refuse many a home-made CA
+    return context
 
 
 def servers(addresses: Iterable[str], ca: str, user: str, password: str, vhost: str) -> Servers:

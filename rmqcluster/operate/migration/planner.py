@@ -138,8 +138,10 @@ class _Planner:
         """What was changed or deleted here since its copy stays so."""
         key, wanted = rows.key(section, row), digest_of(section, row)
         here, copied = self._here.get(key), self._copied.get(key)
-        if here is None or copied == wanted:
-            return copied != wanted
+        if here is None:
+            return copied != wanted or ("vhost" in row and row["vhost"] not in self._under_way)
+        if copied == wanted:
+            return False
         if section not in (*EDITABLE, "exchanges") or digest_of(section, here) == wanted:
             return False
         if digest_of(section, here) == copied:

@@ -224,7 +224,7 @@ class _Steps:
         """The journal names the account before it exists. Its login proves that the listener is the source's."""
         admin, is_first = administrator(self._session), not (self._begun and self._begun.vhosts)
         if is_first:
-            journal.write(admin, replace(wanted, vhosts={}))
+            journal.write(admin, replace(wanted, vhosts={}, copied={}))
         self._say(f"adding the account {wanted.user} to the source")
         try:
             self._source.admit(wanted.user, Secret(wanted.password), vhosts)
