@@ -20,7 +20,7 @@ from rmqcluster.transfer.writing import QueueWriter
 
 CONNECTION_NAME = "rmqcluster migration"
 LOCK_QUEUE = "rmqcluster.migration"  # exclusive, at the source
-TURN_MESSAGES = 2 * BATCH  # of one queue; then the others have their turn, and its consumers are counted again
+TURN_MESSAGES = 5 * BATCH  # of one queue; then the others have their turn, and its consumers are counted again
 BUSY_SECONDS, IDLE_SECONDS, FAILED_SECONDS, PING_SECONDS = 0.05, 1.0, 10.0, 10.0
 REFUSED_SECONDS = 3600.0  # a message that is refused would be again, and each return counts towards a delivery limit
 POLLS_PER_SECOND = 200  # of idle queues
