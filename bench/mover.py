@@ -10,15 +10,17 @@ import sys
 import time
 import uuid
 from contextlib import suppress
+from functools import partial
 from itertools import repeat
 
-from bench.rivals import Cluster, Say, laid_out, until
+from bench.rivals import LIMIT_SECONDS, Cluster, Say, laid_out, until
 from bench.table import middle, row
 from rmqcluster.broker.http import ManagementClient, StatusError
 from rmqcluster.client.servers import Servers
 from rmqcluster.config.settings import Secret
 from rmqcluster.demo import layout, setups
 from rmqcluster.demo.state import HOST
+from rmqcluster.retry import Retry
 from rmqcluster.transfer.content import RawMessage, join_properties
 from rmqcluster.transfer.mover import Mover
 
@@ -70,12 +72,12 @@ def admin_api(cluster: Cluster) -> ManagementClient:
 
 
 def _fill(cluster: Cluster, mover: Mover, messages: int) -> None:
-    """Both queues are new."""
+    """Both queues are new. A quorum queue cannot be declared until its namesake's replicas are gone."""
     for name, kind in ((SOURCE, "classic"), (TARGET, "quorum")):
         path, queue = f"/api/queues/%2Ffog/{name}", {"durable": True, "arguments": {"x-queue-type": kind}}
         with suppress(StatusError):  # in the first round
             admin_api(cluster).send("DELETE", path)
-        admin_api(cluster).send("PUT", path, queue)
+        Retry(LIMIT_SECONDS, 0.5, (StatusError,)).call(partial(admin_api(cluster).send, "PUT", path, queue))
     mover.put(SOURCE, repeat(MESSAGE, messages))
 
 

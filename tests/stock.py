@@ -92,7 +92,7 @@ class StockBrokers:
         return lines
 
     def _await_listener(self, number):
-        self.api("GET", "whoami")
+        self.api("GET", "overview")  # it fails until the statistics have started
         services.await_port(self.amqp[number], self.processes[number], "RabbitMQ", self._directory / f"{number}/output")
 
     def stop(self, name):

@@ -38,6 +38,16 @@ class VhostAccess:
     servers: Servers  # all members
     api: ManagementClient  # with this account: it may read and change queues, bindings and policies there
     admin: ManagementClient
+    nodes: tuple[str, ...] = ()  # in the order of `servers`
+
+    def near(self, node: object) -> Servers:
+        """The same, and a connection that is opened at once tries this member first: it saves each message a hop."""
+        servers = self.servers.but(self.servers.listed)
+        if node in self.nodes and len(self.nodes) == len(servers.listed):
+            for name, server in zip(self.nodes, servers.listed, strict=True):
+                if name != node:
+                    servers.failed(server)
+        return servers
 
 
 @contextmanager
@@ -50,7 +60,7 @@ def vhost_access(session: Session, vhost: str) -> Iterator[VhostAccess]:
     account = {"password_hash": password_hash(password), "hashing_algorithm": HASHING_ALGORITHM, "tags": TAGS}
     members = _members(session)
     servers = members.but(replace(one, user=user, password=password.value, vhost=vhost) for one in members.listed)
-    access = VhostAccess(user, servers, replace(admin, user=user, password=password), admin)
+    access = VhostAccess(user, servers, replace(admin, user=user, password=password), admin, tuple(session.brokers))
     try:
         with explained(admin.address, "RabbitMQ refused an account for this command"):
             admin.send("PUT", api_path("users", user), account)

@@ -28,7 +28,7 @@ from rmqcluster.transfer.limits import DropLimits, Row, drop_limits
 from rmqcluster.transfer.mover import MovedMessages, Mover
 from rmqcluster.transfer.reading import BATCH
 
-_QUEUES = "/api/queues?disable_stats=true&columns=vhost,name,type,auto_delete,exclusive,arguments"
+_QUEUES = "/api/queues?disable_stats=true&columns=vhost,name,type,auto_delete,exclusive,arguments,node,leader"
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +112,8 @@ def answer(session: Session, request: MessageRequest, operator: Operator) -> dic
         _check_source(queue, queues.limits(queue), request)
     with ExitStack() as stack:
         vhosts = dict.fromkeys((queue["vhost"], target["vhost"]))
-        servers = [stack.enter_context(vhost_access(session, vhost)).servers for vhost in vhosts]
+        accesses = {vhost: stack.enter_context(vhost_access(session, vhost)) for vhost in vhosts}
+        servers = [accesses[row["vhost"]].near(row.get("leader") or row.get("node")) for row in (queue, target)]
         mover = stack.enter_context(Mover(*servers))
         if request.verb == "import":
             _check_room(queue, queues.room(queue, mover.count), request.size, request)

@@ -22,7 +22,7 @@ from rmqcluster.operate.command_record import CommandRecord
 from rmqcluster.operate.conversion.planning import read_facts
 from rmqcluster.operate.messages import piped
 from rmqcluster.operate.migration import addresses, journal, planner
-from rmqcluster.operate.migration.journal import Migration
+from rmqcluster.operate.migration.journal import ForwarderReport, Migration
 from rmqcluster.operate.migration.plan import MigrationPlan
 from rmqcluster.operate.migration.progress import MigrationProgress, blockers, progress
 from rmqcluster.operate.migration.queues import TargetFacts
@@ -91,9 +91,7 @@ class _Steps:
         self._say("waiting for the forwarder")
         Retry(START_SECONDS, POLL_SECONDS, (BrokerUnavailable,)).until(partial(self._has_started, plan.vhosts))
         # The forwarder may have missed a queue that is here now.
-        Retry(FAILED_SECONDS + 3, POLL_SECONDS).until_gone(
-            lambda: journal.read(administrator(self._session))[1].troubles
-        )
+        Retry(FAILED_SECONDS + 3, POLL_SECONDS).until_gone(lambda: self._report().troubles)
         return self.show()
 
     def show(self) -> dict[str, Any]:
@@ -141,17 +139,15 @@ class _Steps:
         migration, vhosts = self._migration, self._vhosts
         with self._recorded(f"{listed(vhosts)} from {self._address.endpoint}: aborted"):
             rest = self._stop_forwarding()
-            forwarded = {
-                vhost: journal.read(administrator(self._session))[1].forwarded.get(vhost, {}) for vhost in vhosts
-            }
+            report = self._report()
+            forwarded = {vhost: report.forwarded.get(vhost, {}) for vhost in vhosts}
             if not rest.vhosts:
                 journal.remove(administrator(self._session))
         lines = [f"{vhost} {name}: {count:,} forwarded" for vhost in vhosts for name, count in forwarded[vhost].items()]
         lines += ["Stopped forwarding. Forwarded messages stay here, and the others are at the source."]
         lines += [f"The source was not asked: {why}"]
-        lines += (
-            [] if rest.vhosts else [f"Delete the forwarder's account there:  rabbitmqctl delete_user {migration.user}"]
-        )
+        if not rest.vhosts:
+            lines.append(f"Delete the forwarder's account there:  rabbitmqctl delete_user {migration.user}")
         return {"outcome": "aborted", "text": "\n".join(map(printable, lines)), "forwarded": forwarded}
 
     @property
@@ -187,21 +183,14 @@ class _Steps:
         begun, source = self._begun, self._source
         under_way = dict(begun.vhosts) if begun else {}
         plan = self._decided(self._request.vhosts, keeps_to_its_own=self._request.url is None)
-        amqp = self._request.amqp or (
-            begun.amqp if begun else [str(addresses.listener(self._address, source.overview))]
-        )
-        listeners = [addresses.amqp_address(url) for url in amqp]
+        listeners = [addresses.amqp_address(url) for url in self._request.amqp or (begun.amqp if begun else ())]
+        listeners = listeners or [addresses.listener(self._address, source.overview)]
         if self._request.amqp or not under_way:
             for listener in listeners:
                 source.check_listener(listener)
-        where = {"url": str(self._address), "amqp": list(map(str, listeners)), "ca": self._ca}
-        wanted = replace(
-            begun or Migration("", (), ""),
-            **where,
-            vhosts=under_way | plan.routes,
-            copied={**(begun.copied if begun else {}), **plan.copied},
-        )  # type: ignore[arg-type]
-        return plan, wanted
+        before = begun or Migration("", (), "")
+        wanted = replace(before, url=str(self._address), amqp=list(map(str, listeners)), ca=self._ca)
+        return plan, replace(wanted, vhosts=under_way | plan.routes, copied={**before.copied, **plan.copied})
 
     def _decided(self, selected: Sequence[str], *, keeps_to_its_own: bool) -> MigrationPlan:
         admin, facts = administrator(self._session), self._source.facts()
@@ -245,17 +234,15 @@ class _Steps:
                 self._say(f"copying {section.replace('_', ' ')}: {len(rows):,}")
                 api.declare({section: rows})
         present = {(row["vhost"], row["name"]) for row in api.queues()}
-        if absent := tuple(
-            f"{row['vhost']} {row['name']}"
-            for row in plan.additions["queues"]
-            if (row["vhost"], row["name"]) not in present
-        ):
-            raise BrokerUnavailable(
-                printable(f"RabbitMQ has not declared {listed(absent)}; its log says why. Run this again")
-            )
+        if absent := [row for row in plan.additions["queues"] if (row["vhost"], row["name"]) not in present]:
+            words = f"RabbitMQ has not declared the {in_words('queues', absent[0])}; its log says why. Run this again"
+            raise BrokerUnavailable(words)
+
+    def _report(self) -> ForwarderReport:
+        return journal.read(administrator(self._session))[1]
 
     def _has_started(self, vhosts: Sequence[str]) -> bool:
-        report = journal.read(administrator(self._session))[1]
+        report = self._report()
         return bool(report.troubles) or set(vhosts) <= set(report.links)
 
     def _progress(self) -> MigrationProgress:
@@ -300,9 +287,7 @@ class _Steps:
             migration, vhosts={name: routes for name, routes in migration.vhosts.items() if name not in vhosts}
         )
         journal.write(administrator(self._session), rest)
-        Retry(STOP_SECONDS, POLL_SECONDS).until_gone(
-            lambda: set(vhosts) & set(journal.read(administrator(self._session))[1].links)
-        )
+        Retry(STOP_SECONDS, POLL_SECONDS).until_gone(lambda: set(vhosts) & set(self._report().links))
         for vhost in vhosts:
             with suppress(WrongArgument), vhost_access(self._session, vhost):  # it removes what killed forwarders left
                 pass
