@@ -28,7 +28,7 @@ TROUBLES_MAX = 20
 UNAVAILABLE = 503
 
 
-class Link(threading.Thread):
+class VhostLink(threading.Thread):
     """Of one vhost. It connects again for as long as it is not stopped."""
 
     def __init__(
@@ -68,7 +68,7 @@ class Link(threading.Thread):
 class Links:
     def __init__(self, session: Session, log: Journal) -> None:
         self._session, self._log = session, log
-        self._links: dict[str, Link] = {}
+        self._links: dict[str, VhostLink] = {}
         self._forwarded: dict[str, Counter[str]] = {}
         self._report, self._reported_at = ForwarderReport(), -math.inf
 
@@ -92,7 +92,7 @@ class Links:
                 link.stopping.set()
         for vhost in wanted.keys() - self._links.keys():
             counts = self._forwarded.setdefault(vhost, Counter())
-            self._links[vhost] = Link(self._session, self._log, vhost, migration, counts)
+            self._links[vhost] = VhostLink(self._session, self._log, vhost, migration, counts)
             self._links[vhost].start()
         report = self._current(migration.user)
         for trouble in set(report.troubles) - set(self._report.troubles):
