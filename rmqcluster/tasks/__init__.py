@@ -8,6 +8,17 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument
+from rmqcluster.protocol.control import (
+    CurrentTask,
+    DoNotRetry,
+    RetryIn,
+    TimeLimitExceeded,
+    current_task,
+    on_process_start,
+    on_task_end,
+    on_task_failure,
+    on_task_start,
+)
 from rmqcluster.protocol.functions import Postpone, TaskFunction, secret, task
 from rmqcluster.tasks._moved import Redirector
 from rmqcluster.tasks.errors import DatabaseUnavailable, StillRunning, TaskFailed
@@ -16,16 +27,25 @@ from rmqcluster.tasks.outcomes import TaskId, TaskOutcome
 __all__ = [
     "AsyncTasks",
     "ConfigurationError",
+    "CurrentTask",
     "DatabaseUnavailable",
+    "DoNotRetry",
     "OperationRefused",
     "Postpone",
+    "RetryIn",
     "StillRunning",
     "TaskFailed",
     "TaskFunction",
     "TaskId",
     "TaskOutcome",
     "Tasks",
+    "TimeLimitExceeded",
     "WrongArgument",
+    "current_task",
+    "on_process_start",
+    "on_task_end",
+    "on_task_failure",
+    "on_task_start",
     "secret",
     "task",
 ]
