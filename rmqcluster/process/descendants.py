@@ -1,10 +1,11 @@
 """All that a process has started, however deep: what it uses, and its end.
 
-`but` names one descendant that is left out, while those that it has started are not.
+`but` names descendants that are left out, while those that they have started are not.
 """
 
 import os
 from collections import defaultdict
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from signal import SIGKILL, SIGSTOP, Signals
@@ -27,7 +28,7 @@ class Usage:
     cpu_seconds: float
 
 
-def usage_below(pid: int, but: int = 0, since: int = 0) -> Usage:
+def usage_below(pid: int, but: int | Collection[int] = 0, since: int = 0) -> Usage:
     """Of all descendants of this process; the processor time also of those that they have waited for.
 
     Ids below `since` are skipped. That is much faster, and misses processes only after the ids have wrapped around.
@@ -45,7 +46,7 @@ def collect_orphans(but: int) -> None:
         os.waitpid(found.si_pid, 0)
 
 
-def signal_below(pid: int, number: Signals, but: int = 0) -> None:
+def signal_below(pid: int, number: Signals, but: int | Collection[int] = 0) -> None:
     """For SIGKILL they are stopped first, so that none can start another while the rest is being killed."""
     for step in (SIGSTOP, SIGKILL) if number == SIGKILL else (number,):
         for one in _below(pid, but):
@@ -53,7 +54,7 @@ def signal_below(pid: int, number: Signals, but: int = 0) -> None:
                 os.kill(one, step)
 
 
-def end_below(pid: int, but: int = 0) -> bool:
+def end_below(pid: int, but: int | Collection[int] = 0) -> bool:
     """SIGKILL all descendants of this process, which must be the one that adopts their orphans.
 
     False if one of them is left, stuck in the kernel.
@@ -92,15 +93,16 @@ def _collect() -> None:
             pass
 
 
-def _below(top: int, but: int = 0, since: int = 0) -> dict[int, list[bytes]]:
+def _below(top: int, but: int | Collection[int] = 0, since: int = 0) -> dict[int, list[bytes]]:
     """Process id -> its fields in /proc."""
+    spared = {but} - {0} if isinstance(but, int) else but
     rows: dict[int, list[bytes]] = {}
     children: defaultdict[int, list[int]] = defaultdict(list)
     for pid in (int(name) for name in os.listdir("/proc") if name.isdigit()):  # noqa: PTH208 - paths are slow
-        if pid >= since and pid != but and (fields := read_file(pid, "stat").rpartition(b")")[2].split()):
+        if pid >= since and pid not in spared and (fields := read_file(pid, "stat").rpartition(b")")[2].split()):
             rows[pid] = fields
             children[int(fields[_PARENT])].append(pid)
-    found, waiting = {}, children[top] + (children[but] if but else [])
+    found, waiting = {}, [child for parent in (top, *spared) for child in children[parent]]
     while waiting:
         one = waiting.pop()
         found[one] = rows[one]

@@ -2,7 +2,8 @@
 
 import os
 import re
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -50,6 +51,27 @@ def forget_peak() -> None:
         os.write(descriptor, b"5")
     finally:
         os.close(descriptor)
+
+
+@contextmanager
+def own_rollup() -> Iterator[list[int]]:
+    """This process's open smaps_rollup if it has one, to send to a process that may not open it."""
+    rollups = []
+    with suppress(OSError):
+        rollups.append(os.open("/proc/self/smaps_rollup", os.O_RDONLY))
+    try:
+        yield rollups
+    finally:
+        for rollup in rollups:
+            os.close(rollup)
+
+
+def borrowed_bytes(rollup: int) -> int:
+    """A fork's part of the `lent_bytes` of its parent, by its open smaps_rollup."""
+    with suppress(OSError, KeyError):
+        sizes = _sizes(os.pread(rollup, 4096, 0))
+        return max(0, sizes[b"Pss_Anon"] - sizes[b"Private_Dirty"])
+    return 0
 
 
 def lent_bytes(rollup: int) -> int:

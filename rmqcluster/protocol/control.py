@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, TypeVar
 
-RETRY_SECONDS_MAX = 365 * 86400
+RETRY_SECONDS_MAX = 30 * 86400  # as `messages` has it, which a task's process does not load
 Hook = Callable[..., object]
 H = TypeVar("H", bound=Hook)
 

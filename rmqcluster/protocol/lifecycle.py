@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from functools import cache
 from importlib import import_module
 from types import ModuleType, TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from rmqcluster.protocol import control, frameworks
 from rmqcluster.protocol.control import CurrentTask, DoNotRetry, RetryIn, TimeLimitExceeded
@@ -48,13 +48,11 @@ class _Process:
 def call(function: TaskFunction[..., Any], payload: bytes, task: CurrentTask) -> Outcome:
     """Plain or `async`, while no loop runs. SystemExit and its like are outcomes as any other exception."""
     if inspect.iscoroutinefunction(function.function):
-        outcome: Outcome = import_module(EVENT_LOOP).run(call_async(function, payload, task))
-        return outcome
+        return cast(Outcome, import_module(EVENT_LOOP).run(call_async(function, payload, task)))
     try:
         _run(function, payload, task, _finish_now).send(None)
     except StopIteration as end:
-        outcome = end.value
-        return outcome
+        return cast(Outcome, end.value)
     raise AssertionError("_finish_now never suspends")
 
 
@@ -71,8 +69,7 @@ async def call_async(
     limited, loop = import_module(EVENT_LOOP).Interruptible(run), sys.modules["asyncio"].get_running_loop()
     timer = loop.call_later(wall_seconds, limited.interrupt, overdue(wall_seconds))
     try:
-        outcome: Outcome = await limited
-        return outcome
+        return cast(Outcome, await limited)
     finally:
         timer.cancel()
 

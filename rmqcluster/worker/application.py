@@ -1,5 +1,6 @@
 """The application's functions, seen from a slot: starts the warm process, and hands tasks to its child."""
 
+import math
 import os
 import select
 import signal
@@ -10,6 +11,7 @@ import tempfile
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 import rmqcluster
@@ -20,13 +22,15 @@ from rmqcluster.process.memory import resident
 from rmqcluster.process.pipes import Pipes
 from rmqcluster.protocol.messages import LIST_MAX, PAYLOAD_BYTES_MAX, TEXT_MAX, is_text
 from rmqcluster.strict_json import parse_json
+from rmqcluster.worker.call import FAREWELL, HIDE, RUN
 from rmqcluster.worker.disk import remove
 from rmqcluster.worker.home import Home, python_argv
 from rmqcluster.worker.leftovers import FIGURES
-from rmqcluster.worker.masking import shortened
+from rmqcluster.worker.masking import Masker, shortened
+from rmqcluster.worker.orderly_end import END_SECONDS
 from rmqcluster.worker.refusals import NotHere
 from rmqcluster.worker.users import unreadable
-from rmqcluster.worker.warm import FORK, KILL, REPORT
+from rmqcluster.worker.warm import FORK, INTERRUPT, KILL, PARK, PARKED, REPORT, RESUME
 from rmqcluster.worker.watch import ORDERED, Ending, RunLost
 
 PYTHON_VARIABLES = ("PYTHONPATH", "PYTHONDONTWRITEBYTECODE")
@@ -35,31 +39,86 @@ TURN_SECONDS = 0.25
 KILL_SECONDS = 5.0  # for a child to end; then the warm process goes, too
 IDLE_CPU_SECONDS = 0.05
 SHOWN_CHARACTERS = 8000
+PARKED_MAX = 3
+
+
+@dataclass(slots=True)
+class _Child:
+    channel: socket.socket
+    kind: object  # of the tasks that it may see
+    inherited_bytes: int
+    spent_seconds: float = 0.0
+    spent_faults: int = 0
+    used_at: float = 0.0
+    pid: int = 0  # known once it has been parked
+    rollup: int | None = None  # while it is parked
+    code: int | None = None  # once it has said that it ends
+    killed_at: float = math.inf
+
+    def drop_rollup(self) -> None:
+        if self.rollup is not None:
+            os.close(self.rollup)
+        self.rollup = None
+
+    def close(self) -> None:
+        self.drop_rollup()
+        self.channel.close()
 
 
 class Application:
-    """While a function runs, this is also its `watch.Running`."""
+    """While a function runs, this is also its `watch.Running` and `watch.Forked`."""
 
     def __init__(self, home: Home, orders: int) -> None:
         self._home, self._orders = home, orders
         self._socket: socket.socket | None = None
         self._held = ExitStack()
         self.functions: Sequence[str] = ()
+        self.sockets: Sequence[str] = ()
         self.threads = self.warm = self.since = 0
         self.rollup: int | None = None
-        self._inherited_bytes = self._spent_faults = 0
-        self.spent_seconds = 0.0
-        self._channel: socket.socket | None = None  # to the child
-        self._kind: object = None  # of the tasks that the child may see
+        self._child: _Child | None = None  # the one in use
+        self._parked: list[_Child] = []  # the longest first
+        self._kind: object = None
+        self._secrets: Mapping[str, str] | None = None  # which all children have
 
     @property
     def has_child(self) -> bool:
-        return self._channel is not None
+        return self._child is not None
 
-    def prepare(self, kind: object = None) -> None:
-        """Have a warm process, also if the last one has ended, and no child of another kind. Raises NotHere."""
-        self.dismiss(unless=kind)
-        self._kind = kind
+    @property
+    def has_children(self) -> bool:
+        return self._child is not None or bool(self._parked)
+
+    @property
+    def spent_seconds(self) -> float:
+        return self._child.spent_seconds if self._child else 0.0
+
+    @property
+    def has_returned(self) -> bool:
+        return self._child is not None and self._child.code is not None
+
+    def parked(self) -> Mapping[int, int | None]:
+        """Without those that have ended, whose ids may be used again."""
+        return {one.pid: one.rollup for one in self._parked if _waiting(one.channel, socket.MSG_PEEK) is None}
+
+    def interrupt(self) -> None:
+        self._order(INTERRUPT)
+
+    def prepare(self, kind: object = None, secrets: Mapping[str, str] | None = None) -> None:
+        """Have a warm process, also if the last one has ended, and no child of another kind in use. Raises NotHere.
+
+        Children of other kinds are parked if they have the same secrets, and otherwise ended.
+        """
+        self._notice_loss()
+        if secrets != self._secrets or (secrets is None and kind != self._kind):
+            self.dismiss()
+        if self._child is None or self._child.kind != kind:
+            self._park()
+            if len(self._parked) > PARKED_MAX and all(child.kind != kind for child in self._parked):
+                self._end_parked(self._parked[0])
+            if same := [child for child in self._parked if child.kind == kind]:
+                self._resume(same[0])
+        self._kind, self._secrets = kind, secrets
         if self.warm or not self._home.modules:
             return
         try:
@@ -74,80 +133,139 @@ class Application:
     def begin(self, pipes: Pipes) -> None:
         """The child's ends stay open here, too: their closing would wake this process for nothing."""
         assert self._socket is not None, "prepared"
-        if self._channel is None:
-            self._channel, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-            self._inherited_bytes, self._spent_faults, self.spent_seconds = resident(self.warm).used_bytes, 0, 0.0
+        if self._child is None:
+            ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+            self._child = _Child(ours, self._kind, resident(self.warm).used_bytes)
             with theirs:
                 socket.send_fds(self._socket, [FORK], [theirs.fileno()])
         pipes.feed()
         pipes.wake_on(self._socket.fileno())
-        pipes.wake_on(self._channel.fileno())
+        pipes.wake_on(self._child.channel.fileno())
         with suppress(ConnectionError):  # the child has ended, which the warm process reports
-            socket.send_fds(self._channel, [b"r"], pipes.child_ends)
+            socket.send_fds(self._child.channel, [RUN], pipes.child_ends)
 
     def ending(self) -> Ending | None:
         """Raises NotHere if it has not begun, and RunLost."""
-        assert self._channel is not None, "begun"
-        if len(figures := _waiting(self._channel) or b"") != FIGURES.size:
-            return self._reported()
-        microseconds, peak, faults, held = FIGURES.unpack(figures)
-        ending = self._of_this_run(0, microseconds / 1e6, peak, faults)
-        self.spent_seconds, self._spent_faults = microseconds / 1e6, faults - held
-        return ending
+        child, now = self._child, time.monotonic()
+        assert child is not None, "begun"
+        said = _waiting(child.channel) or b""
+        if len(said) == FIGURES.size and child.code is None:
+            microseconds, peak, faults, held = FIGURES.unpack(said)
+            ending = _of_this_run(child, 0, microseconds / 1e6, peak, faults)
+            child.spent_seconds, child.spent_faults, child.used_at = microseconds / 1e6, faults - held, now
+            return ending
+        if len(said) == FAREWELL.size and child.code is None:
+            child.code, child.killed_at = FAREWELL.unpack(said)[0], now + END_SECONDS
+        if now >= child.killed_at + KILL_SECONDS:
+            raise RunLost("its process did not end after the function had")
+        if now >= child.killed_at:
+            self._order(KILL)
+        return self._reported()
 
     def is_at_rest(self) -> bool:
         """Between two tasks no limit is watched, so the child's word that it has left nothing is checked."""
-        usage = usage_below(os.getpid(), self.warm)
+        usage = usage_below(os.getpid(), {self.warm, *self.parked()})
         return usage.processes == 1 and usage.cpu_seconds < self.spent_seconds + IDLE_CPU_SECONDS
 
-    def dismiss(self, unless: object = None) -> None:
-        """Between two tasks: end the child unless it is of this kind, and notice if the warm process has ended."""
-        if self._socket is None:
-            return
-        if self._channel is None:
-            if _waiting(self._socket) is not None:
-                self.close()
-        elif unless != self._kind or _waiting(self._socket, socket.MSG_PEEK) == b"":
-            with suppress(OSError, NotHere, RunLost):
-                self._socket.send(KILL)
-                os.kill(self.warm, signal.SIGCONT)  # a task may have stopped it
-                select.select([self._socket], [], [], KILL_SECONDS)
-                if self._reported() is not None:
-                    return
+    def dismiss(self, idle_seconds: float = 0.0) -> None:
+        """Between two tasks: end the children that have had no task for so long."""
+        self._notice_loss()
+        used_at = time.monotonic() - idle_seconds
+        if self._child is not None and self._child.used_at <= used_at:
+            self.end_child()
+        while self._parked and self._parked[0].used_at <= used_at:
+            self._end_parked(self._parked[0])
+
+    def end_child(self, seconds: float = END_SECONDS) -> None:
+        """Between two tasks: the one in use has so long to end in order."""
+        if self._child is not None:
+            self._child.channel.shutdown(socket.SHUT_WR)
+            self._await_report(seconds)
+        if self._child is not None:
+            self._order(KILL)
+            self._await_report(KILL_SECONDS)
+        if self._child is not None:
             self.close()
 
     def close(self) -> None:
         """End all that is below this process."""
         end_below(os.getpid())
-        self._forget_child()
+        for child in filter(None, (self._child, *self._parked)):
+            child.close()
         self._held.close()
-        self._socket, self.rollup, self.warm = None, None, 0
+        self._socket, self.rollup, self.warm, self._child, self._parked = None, None, 0, None, []
+
+    def _notice_loss(self) -> None:
+        if self._socket is not None and _waiting(self._socket, socket.MSG_PEEK) == b"":
+            self.close()
+
+    def _park(self) -> None:
+        """The child in use hides its memory from the next task, and is stopped. If that fails, it is ended."""
+        if (child := self._child) is None:
+            return
+        with suppress(OSError):
+            child.channel.send(HIDE)
+            if select.select([child.channel], [], [], KILL_SECONDS)[0]:
+                said, rollups, _, _ = socket.recv_fds(child.channel, 1, 1)
+                child.rollup = rollups[0] if rollups else None
+                if said == HIDE:
+                    self._order(PARK)
+                    self._await_report(KILL_SECONDS)
+                    if self._child is not None:  # a late report would be taken for the next child's
+                        self.close()
+        self.end_child(0.0)
+
+    def _resume(self, child: _Child) -> None:
+        self._parked.remove(child)
+        child.drop_rollup()
+        self._child, self.since = child, child.pid
+        self._order(RESUME + b"%d" % child.pid)
+
+    def _end_parked(self, child: _Child) -> None:
+        self._park()
+        if child in self._parked:
+            self._resume(child)
+            self.end_child()
+
+    def _order(self, order: bytes) -> None:
+        assert self._socket is not None, "prepared"
+        with suppress(OSError):  # it has ended, which its report says
+            self._socket.send(order)
+            os.kill(self.warm, signal.SIGCONT)  # a task may have stopped it
+
+    def _await_report(self, seconds: float) -> None:
+        try:
+            os.kill(self.warm, signal.SIGCONT)
+            select.select([self._socket], [], [], seconds)
+            self._reported()
+        except (OSError, NotHere, RunLost):
+            self.close()
 
     def _reported(self) -> Ending | None:
-        """How the child has ended, once the warm process says so."""
+        """How the child has ended, once the warm process says so; or that it is parked."""
+        child, ending = self._child, None
         assert self._socket is not None, "prepared"
+        assert child is not None, "in use"
         if (report := _waiting(self._socket)) is None:
             return None
-        self._forget_child()
         if len(report) != REPORT.size:
             raise RunLost("the process that it was forked from has ended")
-        trouble, is_fit, pid, status, cpu_seconds, peak, faults = REPORT.unpack(report)
+        trouble, is_fit, child.pid, status, cpu_seconds, peak, faults = REPORT.unpack(report)
+        self._child = None
+        if status == PARKED:
+            self._parked.append(child)
+        else:
+            if child.code is None and len(said := _waiting(child.channel) or b"") == FAREWELL.size:
+                [child.code] = FAREWELL.unpack(said)
+            child.close()
+            code = os.waitstatus_to_exitcode(status) if child.code is None else child.code
+            ending = _of_this_run(child, code, cpu_seconds, peak, faults)
         if trouble:
             raise NotHere(f"this worker cannot start a process: {os.strerror(trouble)}")
-        self.since = pid
+        self.since = child.pid
         if not is_fit:
             self.close()
-        return self._of_this_run(os.waitstatus_to_exitcode(status), cpu_seconds, peak, faults)
-
-    def _of_this_run(self, code: int, cpu_seconds: float, peak: int, faults: int) -> Ending:
-        """The kernel counts for the process. What that still holds of earlier runs is this run's memory, too."""
-        peak_bytes = peak * 1024 - self._inherited_bytes
-        return Ending(code, cpu_seconds - self.spent_seconds, peak_bytes, faults - self._spent_faults)
-
-    def _forget_child(self) -> None:
-        if self._channel is not None:
-            self._channel.close()
-        self._channel = None
+        return ending
 
     def _start(self) -> None:
         home = self._home
@@ -165,6 +283,7 @@ class Application:
             self._await_import(ours, pipes)
             told = parse_json(pipes.stdout)
         self._socket, self.functions, self.threads = ours, _checked(told), told["threads"]
+        self.sockets = told["sockets"]
 
     def _await_import(self, ours: socket.socket, pipes: Pipes) -> None:
         seconds, woken = self._home.import_seconds, list[int]()
@@ -183,7 +302,8 @@ class Application:
                 self._held.callback(os.close, self.rollup)
             if ready:
                 return
-        said = shortened(pipes.stderr.decode("utf-8", "replace").strip(), SHOWN_CHARACTERS)
+        said = Masker(self._home.secret_values()).clean(pipes.stderr.decode("utf-8", "replace"))
+        said = shortened(said.strip(), SHOWN_CHARACTERS)
         if time.monotonic() >= ends_at:
             raise NotHere(f"it took longer than {seconds:g} s; move what waits into a function\n{said}")
         raise NotHere(f"\n{said}" if said else "Python has ended without a word; has it run out of memory?")
@@ -206,6 +326,12 @@ class Application:
             "Allow everybody to read that and to enter the directories above it, move it to a place like /opt, "
             "or start the worker as an ordinary user."
         )
+
+
+def _of_this_run(child: _Child, code: int, cpu_seconds: float, peak: int, faults: int) -> Ending:
+    """The kernel counts for the process. What that still holds of earlier runs is this run's memory, too."""
+    peak_bytes = peak * 1024 - child.inherited_bytes
+    return Ending(code, cpu_seconds - child.spent_seconds, peak_bytes, faults - child.spent_faults)
 
 
 def _waiting(source: socket.socket, flags: int = 0) -> bytes | None:

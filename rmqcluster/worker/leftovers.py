@@ -11,12 +11,14 @@ from contextlib import suppress
 
 from rmqcluster.process.descendants import has_children
 from rmqcluster.process.memory import PAGE_BYTES, forget_peak, private_bytes
+from rmqcluster.protocol.lifecycle import loop_in_use
 
 # Processor microseconds since the fork, the run's peak in KiB, faults since the fork, pages that it may still hold.
 FIGURES = struct.Struct("4I")
 HELD_SHARE = 0.25  # of the memory limit
 KEPT_DESCRIPTORS = 100  # beyond that they are leaked, and a later task would run out of them
 LINKS_OF_ONE_THREAD = 3  # of /proc/self/task
+POOLS = "concurrent.futures.thread"
 _FLUSH = ctypes.CDLL(None).fflush
 
 
@@ -46,6 +48,7 @@ class Leftovers:
                 has_time
                 and self._streams == (sys.stdout, sys.stderr)
                 and _is_alone()
+                and not ((loop := loop_in_use()) and loop.has_stray_tasks())
                 and _next_descriptor() < self._descriptors_max
                 and self._fits(used, memory_bytes)
             ):
@@ -70,11 +73,19 @@ class Leftovers:
 
 def _is_alone() -> bool:
     """A process that has ended counts, too: it may have left orphans, and the kernel never forgets its peak."""
-    has_threads = os.stat("/proc/self/task").st_nlink != LINKS_OF_ONE_THREAD  # noqa: PTH116 - paths are slow
+    threads = os.stat("/proc/self/task").st_nlink - LINKS_OF_ONE_THREAD  # noqa: PTH116 - paths are slow
+    has_threads = threads != 0 and threads != _idle_threads()
     may_have_forked = signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN  # then no account is kept
     return not (
         has_threads or may_have_forked or has_children() or resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss
     )
+
+
+def _idle_threads() -> int:
+    """Those of a ThreadPoolExecutor that wait for work: asyncio resolves names in one, and Django queries in one."""
+    waiting = getattr(getattr(sys.modules.get(POOLS), "_worker", None), "__code__", None)
+    queues = [frame.f_locals.get("work_queue") for frame in sys._current_frames().values() if frame.f_code is waiting]
+    return sum(queue is not None and queue.empty() for queue in queues)
 
 
 def _next_descriptor() -> int:

@@ -1,6 +1,7 @@
 """One slot of a worker, a process of its own: runs one task after the other, and keeps them apart.
 
 A function's process stays for the next task only if that has the same definition, limits and secrets.
+A few are kept, stopped, while tasks of other definitions with the same secrets run.
 It adopts the orphans of what it starts, so no descendant of a task escapes it. When the worker ends in any way, the
 slot sees its connection closed, ends its task and itself.
 """
@@ -20,6 +21,7 @@ from rmqcluster.errors import CommandFailed
 from rmqcluster.process import prctl
 from rmqcluster.process.launch import Program
 from rmqcluster.process.pipes import Pipes
+from rmqcluster.protocol.control import RetryIn
 from rmqcluster.protocol.functions import as_json, variable_of
 from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX, Limits, Offer, Result, decode, encode
 from rmqcluster.strict_json import parse_json
@@ -52,6 +54,8 @@ class _Outcome:
     log: str = ""
     output: bytes = b""
     raised: bool = False
+    is_final: bool = False
+    retry_seconds: float | None = None
     was_cut_short: bool = False  # by a limit or an order
     meter: Meter | None = None  # once it has begun
 
@@ -60,6 +64,7 @@ class Slot:
     def __init__(self, connection: Connection, home: Home) -> None:
         self._connection, self._home = connection, home
         self._application = Application(home, connection.fileno())
+        self._masker = Masker(home.secret_values())
 
     def serve(self) -> None:
         """Run what is offered until the connection ends."""
@@ -70,7 +75,7 @@ class Slot:
                 if given == PREPARE:
                     self._connection.send_bytes(as_json(self._prepare(), "what a slot has"))
                 elif given == END:  # too late for its task
-                    self._application.dismiss()
+                    self._application.end_child()
                 else:
                     offer = decode(Offer.kind, given)
                     assert isinstance(offer, Offer)
@@ -78,32 +83,36 @@ class Slot:
         except (EOFError, ConnectionError):
             return
         finally:
+            self._application.dismiss()
             self._application.close()
 
     def _rest(self) -> None:
         """Until the worker says something, or no child waits for another task any more."""
-        application, ends_at = self._application, time.monotonic() + self._home.idle_seconds
+        application, idle_seconds = self._application, self._home.idle_seconds
         events = select.poll()
         events.register(self._connection, select.POLLIN)
-        while application.has_child and not events.poll(1000 * min(IDLE_LOOK_SECONDS, self._home.idle_seconds)):
-            if time.monotonic() >= ends_at or not application.is_at_rest():
-                application.dismiss()
+        application.dismiss(idle_seconds)
+        while application.has_children and not events.poll(1000 * min(IDLE_LOOK_SECONDS, idle_seconds)):
+            if application.has_child and not application.is_at_rest():
+                application.end_child(0.0)
+            application.dismiss(idle_seconds)
 
     def _prepare(self) -> dict[str, object]:
         home, application, error = self._home, self._application, ""
         try:
             application.prepare()
         except (NotHere, OSError) as trouble:
-            error = Masker(()).clean(str(trouble))
+            error = Masker(home.secret_values()).clean(str(trouble))
         files = [home.secrets / name for name in secret_names(home.secrets)] if home.secrets else []
         exposed = sorted(path.name for path in set(files) - set(unreadable(files, home.user)))
-        return {"error": error, "functions": application.functions, "threads": application.threads, "exposed": exposed}
+        left = {"threads": application.threads, "sockets": application.sockets}
+        return {"error": error, "functions": application.functions, "exposed": exposed, **left}
 
     def _result(self, offer: Offer) -> Result:
-        home, began, here, one, masker = self._home, time.monotonic(), None, _Outcome(), Masker(())
+        home, began, here, one, masker = self._home, time.monotonic(), None, _Outcome(), self._masker
         try:
             secrets = {variable_of(name): read_secret(home.secrets, name) for name in offer.secrets}
-            masker = Masker(secrets.values())
+            masker = Masker([*secrets.values(), *home.secret_values()]) if secrets else masker
             here = Path(tempfile.mkdtemp(dir=home.place))
             (self._call if offer.function else self._execute)(offer, here, secrets, one)
             if offer.function:
@@ -119,13 +128,23 @@ class Slot:
                 self._application.close()
         finally:
             if one.error:
-                self._application.dismiss()
+                self._application.end_child()
             if here is not None:
                 remove(here)
         error, log = shortened(masker.clean(one.error), ERROR_CHARACTERS), masker.clean(one.log)[-LOG_CHARACTERS:]
         used = (one.meter.cpu_seconds, one.meter.memory_bytes) if one.meter else (0.0, 0)
         how = one.again, one.code, time.monotonic() - began, *used
-        return Result(home.worker, offer.ticket, offer.name, error, *how, log, one.output, one.raised)
+        told = log, one.output, one.raised
+        return Result(
+            home.worker,
+            offer.ticket,
+            offer.name,
+            error,
+            *how,
+            *told,
+            is_final=one.is_final,
+            retry_seconds=one.retry_seconds,
+        )
 
     def _execute(self, offer: Offer, here: Path, secrets: dict[str, str], one: _Outcome) -> None:
         home, path = self._home, find(self._home.directory, offer.run)
@@ -143,15 +162,17 @@ class Slot:
 
     def _call(self, offer: Offer, here: Path, secrets: dict[str, str], one: _Outcome) -> None:
         home, application = self._home, self._application
-        application.prepare((offer.name, offer.function, offer.environment, secrets, offer.limits))
+        application.prepare((offer.name, offer.function, offer.environment, secrets, offer.limits), secrets)
         if offer.function not in application.functions:
             raise NotHere(f"this worker has no function {offer.function}")
         job = {
             "function": offer.function,
             "directory": str(here),
             "environment": _environment(offer, home, here, secrets),
-            "secrets": list(secrets),
+            "task": [offer.ticket.task, offer.ticket.attempt, offer.key, offer.name],
+            "masked": [*secrets.values(), *home.secret_values()],
             "limits": _kernel_limits(offer.limits, home, SPARE_SECONDS),
+            "wall_seconds": offer.limits.wall_seconds,
             "cpu_seconds": offer.limits.cpu_seconds,
             "memory_bytes": offer.limits.memory_bytes,
         }
@@ -166,7 +187,8 @@ class Slot:
             self._call(offer, here, secrets, one)
 
     def _watch(self, running: Running, pipes: Pipes, limits: Limits, one: _Outcome) -> None:
-        one.meter = Meter(running, limits, self._home.user, time.monotonic())
+        forked = self._application if running is self._application else None
+        one.meter = Meter(running, limits, self._home.user, time.monotonic(), forked)
         try:
             why, ending = watch(running, pipes, one.meter, limits, self._connection.fileno())
         finally:
@@ -183,14 +205,18 @@ def _read_exception(one: _Outcome, masker: Masker) -> None:
         one.error = "" if one.output else "ended without a result"
         return
     output, one.output = one.output, b""
-    if one.code in (RAISED, TRY_AGAIN) and not one.was_cut_short:
+    if one.code in (RAISED, TRY_AGAIN):
         with suppress(ValueError, TypeError, KeyError):
             given = parse_json(output)
             told = masker.exception(*(str(given[name]) for name in ("type", "message", "traceback")))
-            one.error = f"{told['type']}: {told['message']}".removesuffix(": ") or one.error
-            one.output, one.raised = as_json(told, "an exception"), True
-            if not one.again:
+            if not one.again:  # at the time limit, it shows where the function was
                 one.log += ("\n" if one.log and not one.log.endswith("\n") else "") + shortened(told["traceback"], 6000)
+            if not one.was_cut_short:
+                one.error = f"{told['type']}: {told['message']}".removesuffix(": ") or one.error
+                one.output, one.raised = as_json(told, "an exception"), True
+                one.is_final = given["is_final"] is True
+                if given["retry_seconds"] is not None:
+                    one.retry_seconds = RetryIn(given["retry_seconds"]).seconds
 
 
 def _environment(offer: Offer, home: Home, here: Path, secrets: dict[str, str]) -> dict[str, str]:

@@ -2,6 +2,7 @@
 
 It runs as the slot's user, and knows neither the worker's credentials nor any task's payload or secrets: the slot sends
 it a socket, and talks through that to the child alone. It adopts and ends what a child leaves behind.
+One child is in use at a time; a few others may be parked, which means stopped until their kind of task comes again.
 """
 
 import _signal  # type: ignore[import-not-found]  # `signal` makes an enum of each number, which takes longer than a fork
@@ -23,13 +24,20 @@ from typing import Any
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.process import prctl
-from rmqcluster.process.descendants import end_below
+from rmqcluster.process.descendants import end_below, usage_below
+from rmqcluster.process.memory import own_rollup
+from rmqcluster.protocol.frameworks import release_connections
 from rmqcluster.protocol.functions import TaskFunction, as_json, load
-from rmqcluster.worker.call import run_child, traceback_of
+from rmqcluster.protocol.lifecycle import EVENT_LOOP, traceback_of
+from rmqcluster.worker.call import TIME_LIMIT, TimeLimit, run_child
+from rmqcluster.worker.orderly_end import spare_finalizers
 
 # Why it could not fork (errno), can it take another task, pid, wait status, processor seconds, peak in KiB, faults.
 REPORT = struct.Struct("i?iidqq")
-FORK, KILL = b"f", b"k"
+FORK, KILL, INTERRUPT, PARK = b"f", b"k", b"i", b"p"
+RESUME, ORDER_BYTES = b"r", 16  # a pid follows it
+PARKED = -1  # instead of a wait status
+SIGNALS = {KILL: signal.SIGKILL, INTERRUPT: TIME_LIMIT, PARK: signal.SIGSTOP}
 POLL_MILLISECONDS, BLIND_MILLISECONDS = 250, 5  # between two looks for ended children; the same without a pidfd
 LOG_FORMAT = "%(levelname)s %(name)s: %(message)s"
 LIMITS = sorted({value for name, value in vars(resource).items() if name.startswith("RLIMIT_")})
@@ -46,15 +54,12 @@ def main(descriptor: str, seconds: str, *modules: str) -> None:
         stream.reconfigure(line_buffering=True, errors="backslashreplace")  # type: ignore[union-attr]
     loaded = _import(modules, float(seconds))
     threads = sys.modules["threading"].active_count() - 1 if "threading" in sys.modules else 0
+    sockets = _open_sockets()
     with open(answer, "wb") as file:  # noqa: PTH123 - a descriptor
-        file.write(as_json({"functions": list(loaded), "threads": threads}, "the functions"))
+        file.write(as_json({"functions": list(loaded), "threads": threads, "sockets": sockets}, "the functions"))
     _settle(loaded)
-    rollups = []
-    with suppress(OSError):  # nobody else may open it
-        rollups.append(os.open("/proc/self/smaps_rollup", os.O_RDONLY))
-    socket.send_fds(slot, [b"ready"], rollups)
-    for one in rollups:
-        os.close(one)
+    with own_rollup() as rollups:  # nobody else may open it
+        socket.send_fds(slot, [b"ready"], rollups)
     try:
         _serve(slot, loaded)
     finally:
@@ -69,7 +74,9 @@ def _import(modules: Sequence[str], seconds: float) -> dict[str, TaskFunction[..
         sys.path[:] = dict.fromkeys([*(str(Path(one).absolute()) for one in named), *sys.path])
     faulthandler.dump_traceback_later(seconds, exit=True)
     try:
-        return load(modules)
+        loaded = load(modules)
+        release_connections()
+        return loaded
     except (Exception, SystemExit) as error:
         print(error if isinstance(error, ConfigurationError) else traceback_of(error), flush=True)  # noqa: T201
         os._exit(1)  # without waiting for threads
@@ -77,10 +84,26 @@ def _import(modules: Sequence[str], seconds: float) -> dict[str, TaskFunction[..
         faulthandler.cancel_dump_traceback_later()
 
 
+def _open_sockets() -> list[str]:
+    """Where the connections lead that all children would share. Sharing one for datagrams does no harm."""
+    gc.collect()
+    peers = set()
+    for name in os.listdir("/proc/self/fd"):  # noqa: PTH208 - only the names
+        with suppress(OSError):  # no socket, or not connected
+            was_blocking, opened = os.get_blocking(int(name)), socket.socket(fileno=int(name))
+            try:
+                if opened.type == socket.SOCK_STREAM and (peer := opened.getpeername()):
+                    peers.add(f"{peer[0]} port {peer[1]}" if isinstance(peer, tuple) else ascii(peer))
+            finally:
+                os.set_blocking(opened.detach(), was_blocking)  # a default timeout changes it
+    return sorted(peers)
+
+
 def _settle(loaded: Mapping[str, TaskFunction[..., Any]]) -> None:
     """Do once what each child would have to, and undo what would disturb them."""
     if any(inspect.iscoroutinefunction(one.function) for one in loaded.values()):
-        import_module("asyncio")
+        import_module(EVENT_LOOP)
+    spare_finalizers()
     if (logging := sys.modules.get("logging")) is not None:  # once it is imported, its hooks slow every fork down
         logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)  # unless the modules have done that
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
@@ -97,43 +120,68 @@ def _settle(loaded: Mapping[str, TaskFunction[..., Any]]) -> None:
 
 def _serve(slot: socket.socket, loaded: Mapping[str, TaskFunction[..., Any]]) -> None:
     mask, state = _signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals()), _state()
-    variables = dict(os.environ)
-    while (given := socket.recv_fds(slot, 1, 1))[0]:
-        if given[0] == KILL:  # the child had ended by itself
+    variables, limit, parked = dict(os.environ), TimeLimit(), set[int]()
+    while (given := socket.recv_fds(slot, ORDER_BYTES, 1))[0]:
+        order, trouble = given[0], 0
+        if order == FORK:
+            [channel] = given[1]
+            try:
+                pid = os.fork()
+            except OSError as error:
+                pid, trouble = -1, error.errno or 1
+            if pid == 0:
+                os.close(slot.detach())
+                _signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+                run_child(loaded, variables, channel, limit)
+            os.close(channel)
+            is_there = not trouble
+        elif order.startswith(RESUME):
+            if is_there := (pid := int(order[1:])) in parked:
+                parked.remove(pid)
+                os.kill(pid, signal.SIGCONT)
+        else:  # the child had ended by itself
             continue
-        [channel] = given[1]
-        try:
-            pid, trouble = os.fork(), 0
-        except OSError as error:
-            pid, trouble = -1, error.errno or 1
-        if pid == 0:
-            os.close(slot.detach())
-            _signal.pthread_sigmask(signal.SIG_SETMASK, mask)
-            run_child(loaded, variables, channel)
-        os.close(channel)
-        ending = (0, 0.0, 0, 0) if trouble else _await(pid, slot)
-        is_fit = end_below(os.getpid()) and _state() == state
+        ending = _await(pid, slot, parked) if is_there else (signal.SIGKILL, 0.0, 0, 0)
+        is_fit = (ending[0] == PARKED or end_below(os.getpid(), parked)) and _state() == state
+        parked = set(filter(_is_child, parked))
         slot.send(REPORT.pack(trouble, is_fit, pid, *ending))
 
 
-def _await(pid: int, slot: socket.socket) -> tuple[int, float, int, int]:
-    """The slot has the deadline. Raises EOFError when the slot has ended."""
+def _await(pid: int, slot: socket.socket, parked: set[int]) -> tuple[int, float, int, int]:
+    """Until it has ended or is parked. The slot has the deadline. Raises EOFError when the slot has ended."""
     events, end = select.poll(), None
     events.register(slot, select.POLLIN)
     with suppress(OSError):
         end = os.pidfd_open(pid)
         events.register(end, select.POLLIN)
-    while True:
-        if any(one != end for one, _ in events.poll(BLIND_MILLISECONDS if end is None else POLL_MILLISECONDS)):
-            if slot.recv(1) != KILL:
-                raise EOFError
-            os.kill(pid, signal.SIGKILL)
-        while (found := os.wait4(-1, os.WNOHANG))[0]:
-            child, status, used = found
-            if child == pid:
-                if end is not None:
-                    os.close(end)
-                return status, used.ru_utime + used.ru_stime, used.ru_maxrss, used.ru_minflt + used.ru_majflt
+    try:
+        while True:
+            if any(one != end for one, _ in events.poll(BLIND_MILLISECONDS if end is None else POLL_MILLISECONDS)):
+                if not (order := slot.recv(ORDER_BYTES)):
+                    raise EOFError
+                os.kill(pid, SIGNALS[order])
+                if order == PARK:
+                    if not usage_below(os.getpid(), {pid, *parked}, pid).processes:
+                        parked.add(pid)
+                        return PARKED, 0.0, 0, 0
+                    os.kill(pid, signal.SIGKILL)  # it has left something after all
+            while (found := os.wait4(-1, os.WNOHANG))[0]:
+                child, status, used = found
+                if child == pid:
+                    return status, used.ru_utime + used.ru_stime, used.ru_maxrss, used.ru_minflt + used.ru_majflt
+                parked.discard(child)
+    finally:
+        if end is not None:
+            os.close(end)
+
+
+def _is_child(pid: int) -> bool:
+    """The id of one that has been collected may be another process's."""
+    try:
+        os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    except ChildProcessError:
+        return False
+    return True
 
 
 def _state() -> tuple[object, ...]:

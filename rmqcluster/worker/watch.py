@@ -3,20 +3,30 @@
 import math
 import os
 import time
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from signal import SIGCONT, SIGKILL, SIGTERM
 from typing import Protocol
 
 from rmqcluster.process.descendants import Usage, signal_below, usage_below
-from rmqcluster.process.memory import PAGE_BYTES, has_huge_pages, lent_bytes, proportional_bytes, resident
+from rmqcluster.process.memory import (
+    PAGE_BYTES,
+    borrowed_bytes,
+    has_huge_pages,
+    lent_bytes,
+    proportional_bytes,
+    resident,
+)
 from rmqcluster.process.pipes import Pipes
+from rmqcluster.protocol.lifecycle import overdue
 from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX, Limits
 from rmqcluster.worker.users import acting_as
 
 MIB = 1024 * 1024
 POLL_SECONDS, POLL_SECONDS_MIN = 0.25, 0.02  # between two looks at what a task uses
 GRACE_SECONDS = 0.7  # between SIGTERM and SIGKILL: a cancelled task ends within a second
+CLEANUP_SECONDS = 3.0  # between a function's TimeLimitExceeded and SIGTERM
 LOST_SECONDS = 15.0  # after SIGKILL
 GROWTH_BYTES = 2048 * MIB  # in a second: what a program may begin to allocate at any moment
 WALK_SHARE, WALK_SHARE_MAX = 0.02, 0.2  # of the time, for counting pages; the latter if only sharing keeps the limit
@@ -48,6 +58,20 @@ class Running(Protocol):
         ...
 
 
+class Forked(Protocol):
+    """What only the run of a function has."""
+
+    has_returned: bool  # or raised; its process is ending, with a deadline of its own
+
+    def parked(self) -> Mapping[int, int | None]:
+        """The processes of other definitions, which are not this run's, each with its smaps_rollup."""
+        ...
+
+    def interrupt(self) -> None:
+        """Raise TimeLimitExceeded in the function."""
+        ...
+
+
 class RunLost(Exception):
     """How it has ended will not be known."""
 
@@ -55,11 +79,18 @@ class RunLost(Exception):
 class Meter:
     """What the processes of a run use together."""
 
-    def __init__(self, running: Running, limits: Limits, user: int | None, now: float) -> None:
+    def __init__(
+        self, running: Running, limits: Limits, user: int | None, now: float, forked: Forked | None = None
+    ) -> None:
+        self.forked = forked
         self._running, self._limits, self._user, self._began = running, limits, user, now
         self.memory_bytes, self.cpu_seconds, self.look_at = 0, 0.0, now + POLL_SECONDS_MIN
         self._looked_at = self._scanned_at = self._count_at = now
         self._used = self._shared = self._mapped = 0
+
+    def spared(self) -> Collection[int]:
+        """The processes below this one that are not the run's."""
+        return {self._running.warm, *self._parked()} - {0}
 
     def look(self, now: float) -> str:
         """The limit that it is over, or "". The nearer its memory is to the limit, the sooner is the next look."""
@@ -69,10 +100,10 @@ class Meter:
             if running.warm:  # it has the task's user, so the task can stop it
                 with suppress(ProcessLookupError):
                     os.kill(running.warm, SIGCONT)
-        usage = usage_below(os.getpid(), running.warm, since)
+        usage = usage_below(os.getpid(), self.spared(), since)
         used = self._memory(usage, now)
         if used > limits.memory_bytes:  # shares shift when a process starts or ends while they are added up
-            used = min(used, self._memory(usage_below(os.getpid(), running.warm, since), now))
+            used = min(used, self._memory(usage_below(os.getpid(), self.spared(), since), now))
         growth = max(GROWTH_BYTES, 2 * (used - self._used) / (now - self._looked_at))
         pause = min(POLL_SECONDS, now - self._began, (limits.memory_bytes - used) / growth)
         self._used, self._looked_at, self.look_at = used, now, time.monotonic() + max(POLL_SECONDS_MIN, pause)
@@ -97,6 +128,9 @@ class Meter:
         self.memory_bytes = max(self.memory_bytes, peak)
         return _too_big(self._limits) if peak > self._limits.memory_bytes + CODE_BYTES else ""
 
+    def _parked(self) -> Mapping[int, int | None]:
+        return self.forked.parked() if self.forked else {}
+
     def _memory(self, usage: Usage, now: float) -> int:
         """Counting shared pages takes long, so the last count serves again unless the result is a new peak."""
         sizes = {pid: resident(pid) for pid in usage.holders}
@@ -107,7 +141,8 @@ class Meter:
             with acting_as(self._user):
                 shares = {pid: proportional_bytes(pid) for pid in sizes}
             used = sum(resident(pid).used_bytes if share is None else share for pid, share in shares.items())
-            self._shared = total - used + (0 if rollup is None else lent_bytes(rollup))
+            to_others = sum(borrowed_bytes(other) for other in self._parked().values() if other is not None)
+            self._shared = total - used + (0 if rollup is None else max(0, lent_bytes(rollup) - to_others))
             part = WALK_SHARE_MAX if total > self._limits.memory_bytes else WALK_SHARE
             self._count_at = now + (time.process_time() - began) / part
         return max(0, total - self._shared)
@@ -115,10 +150,11 @@ class Meter:
 
 def watch(running: Running, pipes: Pipes, meter: Meter, limits: Limits, orders: int) -> tuple[str, Ending]:
     """Until it has ended. Why it was ended, or "". `orders` becomes readable when it is to end."""
-    ends_at, killed_at, why = time.monotonic() + limits.wall_seconds, math.inf, ""
+    ends_at, why, forked = time.monotonic() + limits.wall_seconds, "", meter.forked
+    killed_at = lost_at = math.inf
     pipes.wake_on(orders)
     while True:
-        woken = pipes.turn(max(0.0, min(meter.look_at, killed_at if why else ends_at) - time.monotonic()))
+        woken = pipes.turn(max(0.0, min(meter.look_at, killed_at, ends_at) - time.monotonic()))
         if (ending := running.ending()) is not None:
             peak = meter.close(ending)
             return why or peak, ending
@@ -126,20 +162,24 @@ def watch(running: Running, pipes: Pipes, meter: Meter, limits: Limits, orders: 
         reason = meter.look(now) if now >= meter.look_at else ""
         if meter.memory_bytes > limits.memory_bytes:  # no grace: it would go on growing
             killed_at = min(killed_at, now)
+        if forked and forked.has_returned:
+            ends_at = math.inf
+        if now >= ends_at and forked and not why:
+            why, ends_at = overdue(limits.wall_seconds), now + CLEANUP_SECONDS
+            forked.interrupt()
         if now >= ends_at:
-            reason = f"ran for longer than {limits.wall_seconds:g} s"
-        elif orders in woken:
-            reason = ORDERED
-        elif pipes.is_stdout_full:
-            reason = TOO_LONG
-        if reason and not why:
-            why, killed_at, ends_at = reason, min(killed_at, now + GRACE_SECONDS), now
+            reason = overdue(limits.wall_seconds)
+        elif orders in woken or pipes.is_stdout_full:
+            reason = ORDERED if orders in woken else TOO_LONG
+        if reason and lost_at == math.inf:
+            why, killed_at = why or reason, min(killed_at, now + GRACE_SECONDS)
+            ends_at, lost_at = math.inf, now + LOST_SECONDS
             if killed_at > now:
-                signal_below(os.getpid(), SIGTERM, running.warm)
+                signal_below(os.getpid(), SIGTERM, meter.spared())
         if now >= killed_at:
-            if now > ends_at + LOST_SECONDS:
+            if now > lost_at:
                 raise RunLost(f"{why}, and did not end within {LOST_SECONDS:g} s")
-            signal_below(os.getpid(), SIGKILL, running.warm)
+            signal_below(os.getpid(), SIGKILL, meter.spared())
             killed_at = time.monotonic() + POLL_SECONDS
 
 
