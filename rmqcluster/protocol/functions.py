@@ -10,6 +10,7 @@ from importlib import import_module
 from typing import Any, Generic, ParamSpec, TypedDict, TypeVar, Unpack, overload
 
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.protocol.values import payload_from
 
 SECRET = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,99}", re.ASCII)
 P = ParamSpec("P")
@@ -37,6 +38,8 @@ class TaskOptions(TypedDict, total=False):
     most_per_minute: float
     environment: Mapping[str, str]
     secrets: Sequence[str]
+    concurrency: int
+    overlap: str
 
 
 class Postpone(Exception):
@@ -81,7 +84,7 @@ class TaskFunction(Generic[P, R]):
         for name, value in bound.arguments.items():
             is_rest = self._signature.parameters[name].kind is inspect.Parameter.VAR_KEYWORD
             named |= value if is_rest else {name: value}
-        return as_json(named, f"an argument of {self.name}()")
+        return payload_from(self, named)
 
 
 @overload
@@ -89,7 +92,7 @@ def task(function: Callable[P, R], /) -> TaskFunction[P, R]: ...
 @overload
 def task(**options: Unpack[TaskOptions]) -> Callable[[Callable[P, R]], TaskFunction[P, R]]: ...
 def task(function: Callable[..., Any] | None = None, /, **options: Unpack[TaskOptions]) -> Any:
-    """Make a module-level function, plain or `async`, a task. Its arguments and its result are JSON."""
+    """Make a module-level function, plain or `async`, a task."""
     if function is None:
         return lambda given: TaskFunction(given, options)
     if not callable(function):
@@ -112,7 +115,7 @@ def variable_of(name: str) -> str:
 
 
 def payload_of(function: TaskFunction[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
-    """A call as a JSON object of its arguments by name. Raises TypeError, as the call itself would."""
+    """A call as an object of its arguments by name. Raises TypeError, as the call itself would, and UnfitValue."""
     return function._payload(args, kwargs)
 
 

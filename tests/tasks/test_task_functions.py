@@ -35,8 +35,8 @@ def test_a_call_becomes_an_object_of_its_arguments() -> None:
     assert payload_of(resize, ["u"], {"depth": 2}) == b'{"url":"u","depth":2}'
     with pytest.raises(TypeError, match=r"shrink\(\): missing a required argument: 'url'"):
         payload_of(resize, [], {})
-    with pytest.raises(TypeError, match=r"an argument of shrink\(\) is not JSON"):
-        payload_of(resize, [b"u"], {})
+    with pytest.raises(TypeError, match=r"the argument url of shrink\(\) is not JSON"):
+        payload_of(resize, [{"u"}], {})
 
 
 def test_what_cannot_be_a_task() -> None:

@@ -1,0 +1,75 @@
+"""Single values that JSON lacks, as text that says its own type: `~uuid:…`, `~decimal:1.50`."""
+
+import base64
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+MARK = "~"  # a string of the user's that begins with it gets a second one
+
+
+def tagged(value: object) -> str | None:
+    """None for any other type."""
+    for name, (kind, write, _) in _TYPES.items():
+        if isinstance(value, kind):
+            return f"{MARK}{name}:{write(value)}"
+    return None
+
+
+def untagged(name: str, text: str) -> Any:
+    """Raises ValueError."""
+    if name not in _TYPES:
+        raise ValueError(f"there is no type {name[:40]!r}; write {MARK * 2} for a string that begins with {MARK}")
+    try:
+        return _TYPES[name][2](text)
+    except (ValueError, ArithmeticError):
+        raise ValueError(f"{text[:80]!r} is no {name}") from None
+
+
+def _write_moment(value: datetime | time) -> str:
+    zone = value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None
+    return value.isoformat() + (f"[{zone}]" if zone else "") + ("[fold]" if value.fold else "")
+
+
+def _read_moment(kind: Any, text: str) -> Any:
+    written, _, zone = text.removesuffix("[fold]").removesuffix("]").partition("[")
+    value = kind.fromisoformat(written).replace(fold=int(text.endswith("[fold]")))
+    if zone:
+        # Where this machine lacks the zone or has other rules for it, the offset keeps the instant.
+        with suppress(KeyError, ValueError, OSError):
+            in_zone = value.replace(tzinfo=ZoneInfo(zone))
+            return in_zone if value.tzinfo is None or in_zone.utcoffset() == value.utcoffset() else value
+        if value.tzinfo is None:
+            raise ValueError(zone)
+    return value
+
+
+def _write_duration(value: timedelta) -> str:
+    seconds, microseconds = divmod(abs(value) // timedelta.resolution, 1_000_000)
+    return f"{'-' if value.days < 0 else ''}{seconds}.{microseconds:06}"
+
+
+def _read_duration(text: str) -> timedelta:
+    if abs(seconds := Decimal(text)) > timedelta.max.total_seconds():
+        raise ValueError(text)
+    numerator, denominator = seconds.as_integer_ratio() if seconds.adjusted() >= -6 else (0, 1)
+    return timedelta(microseconds=numerator * 1_000_000 // denominator)
+
+
+_TYPES: dict[str, tuple[Any, Callable[[Any], str], Callable[[str], Any]]] = {
+    "uuid": (UUID, str, UUID),
+    "decimal": (Decimal, Decimal.__str__, Decimal),
+    "datetime": (datetime, _write_moment, lambda text: _read_moment(datetime, text)),  # before its base class
+    "date": (date, date.isoformat, date.fromisoformat),
+    "time": (time, _write_moment, lambda text: _read_moment(time, text)),
+    "timedelta": (timedelta, _write_duration, _read_duration),
+    "bytes": (
+        bytes | bytearray | memoryview,
+        lambda value: base64.b64encode(bytes(value)).decode(),
+        lambda text: base64.b64decode(text, validate=True),
+    ),
+}

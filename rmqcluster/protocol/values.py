@@ -1,0 +1,138 @@
+"""The arguments and results of functions, as bytes.
+
+What JSON can carry is plain JSON. Anything else is in the extended form: `PREFIX`, and then JSON with tagged values.
+As that is no JSON, a worker or client of an earlier release refuses it rather than pass on wrong values.
+"""
+
+import json
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any
+
+from rmqcluster.protocol.annotations import of_parameter
+from rmqcluster.protocol.extended import Packer, check_same, unpack
+from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX
+from rmqcluster.strict_json import DEPTH_MAX, parse_json
+
+if TYPE_CHECKING:
+    from rmqcluster.protocol.functions import TaskFunction
+
+PREFIX = b"rmqcluster-values/1 "
+_TYPES = (
+    "use str, int, float, bool, None, UUID, datetime, date, time, timedelta, Decimal, bytes, "
+    "annotated enums, dataclasses and pydantic models, and lists and dicts of them"
+)
+_dumps = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
+
+
+class UnfitValue(TypeError, ValueError):
+    """An argument or a result cannot be sent or read. No retry would help."""
+
+
+def is_extended(payload: bytes) -> bool:
+    """Of a function's payload or result; an executable's may begin with anything."""
+    return payload.startswith(PREFIX)
+
+
+def payload_from(function: "TaskFunction[..., Any]", arguments: Mapping[str, Any]) -> bytes:
+    """Of arguments by name. Raises UnfitValue for those that a worker would refuse."""
+    what = f"an argument of {function.name}()"
+    try:
+        return _within_depth(_dumps(arguments).encode(), what)
+    except UnfitValue:
+        raise
+    except (TypeError, ValueError, RecursionError):
+        packed = {Packer().pack(name): _packed(function, name, value) for name, value in arguments.items()}
+    return _extended(packed, what)
+
+
+def arguments_of(function: "TaskFunction[..., Any]", payload: bytes) -> tuple[list[Any], dict[str, Any]]:
+    """Raises UnfitValue."""
+    advice = 'give the arguments as a JSON object, like {"width": 400}, or as an array'
+    try:
+        given = parse_json(payload.removeprefix(PREFIX)) if payload.strip() else {}
+    except ValueError as error:
+        raise UnfitValue(f"the payload of {function.name}() is not JSON ({error}); {advice}") from None
+    if not isinstance(given, dict | list):
+        raise UnfitValue(f"the payload of {function.name}() is a single value; {advice}")
+    if not is_extended(payload):
+        return ([], given) if isinstance(given, dict) else (given, {})
+    if isinstance(given, list):
+        return [_unpacked(function, place, packed) for place, packed in enumerate(given)], {}
+    with _refusing(f"the payload of {function.name}()"):
+        named = {str(unpack(name, None)): packed for name, packed in given.items()}
+    return [], {name: _unpacked(function, name, packed) for name, packed in named.items()}
+
+
+def result_of(function: "TaskFunction[..., Any]", value: object) -> bytes:
+    """What a function has returned. Raises UnfitValue."""
+    what = f"the result of {function.name}()"
+    try:
+        data = _within_depth(_dumps(value).encode(), what)
+    except UnfitValue:
+        raise
+    except (TypeError, ValueError, RecursionError):
+        data = _extended(_packed(function, "return", value), what)
+    if len(data) > PAYLOAD_BYTES_MAX:
+        size = f"{len(data)} bytes as JSON, and the limit is {PAYLOAD_BYTES_MAX}"
+        raise UnfitValue(f"{what} has {size}; store it elsewhere and return where it is")
+    return data
+
+
+def value_of(result: bytes, function: Callable[..., Any] | None = None) -> Any:
+    """Reads a result. Without its function, an object is a dict and an enum its value. Raises ValueError."""
+    given = parse_json(result.removeprefix(PREFIX))
+    if not is_extended(result):
+        return given
+    with _refusing("it"):
+        return unpack(given, function and of_parameter(function, "return"))
+
+
+def _packed(function: "TaskFunction[..., Any]", name: str, value: object) -> Any:
+    packer, what = Packer(), _subject(function, name)
+    try:
+        packed = packer.pack(value)
+        text = _dumps(packed) if packer.has_objects else ""
+    except RecursionError:
+        raise UnfitValue(f"{what} contains itself or is nested too deeply; the limit is {DEPTH_MAX} levels") from None
+    except (TypeError, ValueError) as error:
+        raise UnfitValue(f"{what} is not JSON ({error}); {_TYPES}") from None
+    if text:
+        with _refusing(what):
+            check_same(value, unpack(parse_json(text), of_parameter(function.function, name)))
+    return packed
+
+
+def _unpacked(function: "TaskFunction[..., Any]", place: str | int, packed: object) -> Any:
+    with _refusing(_subject(function, place)):
+        return unpack(packed, of_parameter(function.function, place))
+
+
+def _extended(packed: object, what: str) -> bytes:
+    try:
+        data = _dumps(packed).encode()
+    except (ValueError, RecursionError) as error:
+        raise UnfitValue(f"{what} is not JSON ({error}); {_TYPES}") from None
+    return PREFIX + _within_depth(data, what)
+
+
+def _within_depth(data: bytes, what: str) -> bytes:
+    if data.count(b"[") + data.count(b"{") > DEPTH_MAX:
+        try:
+            parse_json(data)  # as the receiver will
+        except ValueError as error:
+            raise UnfitValue(f"{what} is {error}") from None
+    return data
+
+
+def _subject(function: "TaskFunction[..., Any]", place: str | int) -> str:
+    argument = f"argument {place + 1}" if isinstance(place, int) else f"the argument {place}"
+    return f"{'the result' if place == 'return' else argument} of {function.name}()"
+
+
+@contextmanager
+def _refusing(what: str) -> Iterator[None]:
+    try:
+        yield
+    except (TypeError, ValueError, RecursionError) as error:
+        raise UnfitValue(f"{what} does not fit: {error}") from None
