@@ -7,6 +7,7 @@ publish, so whatever arrives is checked.
 import json
 from dataclasses import dataclass, fields
 from functools import cache
+from types import UnionType
 from typing import Any, ClassVar, Self, get_args, get_origin, get_type_hints
 
 from rmqcluster.strict_json import parse_json
@@ -14,7 +15,16 @@ from rmqcluster.strict_json import parse_json
 PAYLOAD_BYTES_MAX = 1024 * 1024
 TEXT_MAX, LONG_MAX = 1000, 64 * 1024  # bytes
 LONG = ("log", "error", "reason", "key", "environment")
-RANGES = {"memory_bytes": (0, 2**62), "exit_code": (-1000, 1000)}  # other numbers: from 0 to what an integer holds
+CONCURRENCY_MAX = 1000  # tasks in one slot
+RETRY_SECONDS_MAX = 30 * 86400.0  # a result that asks for more is read all the same, and waits so long
+RANGES = {  # other numbers: from 0 to what an integer holds
+    "memory_bytes": (0, 2**62),
+    "exit_code": (-1000, 1000),
+    "concurrency": (1, CONCURRENCY_MAX),
+    "retry_seconds": (0, 1e308),
+}
+# A worker's abilities: it reads payloads in the extended form; it runs several tasks in one slot.
+VALUES, CONCURRENCY = "values", "concurrency"
 LIST_MAX = 10_000
 # Of the line of JSON. The longest is an offer whose environment is all escapes; the fullest is a report.
 LINE_BYTES_MAX, VALUES_MAX = 3 * 1024 * 1024, 32_000
@@ -32,6 +42,10 @@ OPTIONAL = (
     "reserves",
     "reserved",
     "announces",
+    "abilities",
+    "concurrency",
+    "is_final",
+    "retry_seconds",
 )  # not in earlier releases
 
 
@@ -82,7 +96,7 @@ class TaskMessage(Part):
 class Offer(TaskMessage):
     """It may be claimed, and nothing is started before the claim is granted.
 
-    To any worker of a tier, through its queues; or to one worker, if it has a function, an environment or secrets.
+    To any worker of a tier, through its queues; or to one worker, if not every worker can run it.
     """
 
     kind = "offer"
@@ -96,6 +110,7 @@ class Offer(TaskMessage):
     environment: tuple[str, ...] = ()  # NAME=value
     secrets: tuple[str, ...] = ()  # their names; only the worker has the values
     may_reserve: bool = False  # it may be claimed before a slot is free for it
+    concurrency: int = 1  # so many tasks of its definition may share a slot
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,6 +142,7 @@ class WorkerReport(TaskMessage):
     secrets: tuple[str, ...] = ()  # their names
     draining: bool = False  # it ends when its tasks have
     reserved: tuple[Ticket, ...] = ()  # those of `granted` and `claimed` that have no slot yet
+    abilities: tuple[str, ...] = ()  # like `VALUES`; a scheduler ignores words that it does not know
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,6 +163,8 @@ class Result(TaskMessage):
     output: bytes
     raised: bool = False  # `output` is a function's exception: a JSON object of type, message and traceback
     announces: tuple[Ticket, ...] = ()  # the reserved task that gets its slot; instead of a claim
+    is_final: bool = False  # it has failed, and no retry can help
+    retry_seconds: float | None = None  # until its next try, instead of the backoff
 
 
 @dataclass(frozen=True, slots=True)
@@ -234,6 +252,8 @@ def _types(part: type[Part]) -> dict[str, Any]:
 
 
 def _value(kind: Any, name: str, given: object) -> object:
+    if get_origin(kind) is UnionType:  # with None
+        return None if given is None else _value(get_args(kind)[0], name, given)
     if get_origin(kind) is tuple:
         if isinstance(given, list) and len(given) <= LIST_MAX:
             return tuple(_value(get_args(kind)[0], name, one) for one in given)

@@ -22,7 +22,7 @@ from cronsim import CronSim, CronSimError
 from rmqcluster.config import parse
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.protocol.functions import SECRET, variable_of
-from rmqcluster.protocol.messages import Limits, is_text
+from rmqcluster.protocol.messages import CONCURRENCY, CONCURRENCY_MAX, Limits, is_text
 from rmqcluster.protocol.queues import PRIORITIES, TIERS
 from rmqcluster.tasks.model import Abilities
 from rmqcluster.text import printable
@@ -32,7 +32,7 @@ RUN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.+-]{0,199}", re.ASCII)
 FUNCTION = re.compile(r"[\w.-]{1,120}:[\w.]{1,120}")
 VARIABLE = re.compile(r"(?!RMQCLUSTER_TASK_)[A-Za-z_][A-Za-z0-9_]{0,99}", re.ASCII)
 VARIABLES_MAX, VALUE_BYTES_MAX, PAYLOAD_BYTES_MAX = 100, 4096, 64 * 1024  # of what every scheduler keeps in memory
-MISSED = ("once", "skip")
+MISSED, OVERLAP = ("once", "skip"), ("allow", "skip")
 DAYS_30 = 30 * 86400.0
 
 
@@ -59,6 +59,8 @@ class Definition:
     secrets: tuple[str, ...] = ()  # names of files that the workers have
     time_zone: str = "UTC"  # of the schedule
     payload: str = ""  # of a scheduled run
+    concurrency: int = 1  # tasks of an async function that share a slot
+    overlap: str = "allow"  # what becomes of a scheduled run while an earlier one has not ended
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "secrets", tuple(self.secrets))  # JSON and TOML give a list
@@ -68,7 +70,8 @@ class Definition:
         """None if any worker of its tier can run it."""
         if not (self.function or self.environment or self.secrets):
             return None
-        return Abilities(frozenset({self.function} - {""}), frozenset(self.secrets))
+        words = frozenset([CONCURRENCY] if self.concurrency > 1 else [])
+        return Abilities(frozenset({self.function} - {""}), frozenset(self.secrets), words)
 
     @property
     def limits(self) -> Limits:
@@ -99,8 +102,9 @@ _RANGES: Mapping[str, tuple[float, float]] = {
     "backoff_seconds": (0, 86400),
     "most_at_once": (0, 100_000),
     "most_per_minute": (0, 1_000_000),
+    "concurrency": (1, CONCURRENCY_MAX),
 }
-_CHOICES = {"priority": PRIORITIES, "tier": TIERS, "missed": MISSED}
+_CHOICES = {"priority": PRIORITIES, "tier": TIERS, "missed": MISSED, "overlap": OVERLAP}
 _SCHEDULES = {
     "@hourly": "0 * * * *",
     "@daily": "0 0 * * *",
@@ -160,7 +164,9 @@ def _conflicts(given: Mapping[str, Any]) -> list[str]:
     variables = [*given.get("environment", ()), *map(variable_of, given.get("secrets", ()))]
     twice = sorted({one for one in variables if variables.count(one) > 1})
     found += [f"secrets: the variable {one} would be set twice; rename one" for one in twice]
-    idle = [key for key in ("time_zone", "payload") if key in given and "schedule" not in given]
+    if given.get("concurrency", 1) > 1 and "function" not in given:
+        found.append("concurrency: only tasks of an async function can share a slot; remove this")
+    idle = [key for key in ("time_zone", "payload", "overlap") if key in given and "schedule" not in given]
     return found + [f"{key}: it belongs to a schedule; add one, or remove this" for key in idle]
 
 

@@ -29,9 +29,10 @@ class Abilities:
 
     functions: frozenset[str] = frozenset()
     secrets: frozenset[str] = frozenset()
+    words: frozenset[str] = frozenset()  # what its release can do, like `messages.VALUES`
 
     def cover(self, needs: "Abilities") -> bool:
-        return needs.functions <= self.functions and needs.secrets <= self.secrets
+        return needs.functions <= self.functions and needs.secrets <= self.secrets and needs.words <= self.words
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +56,7 @@ class Task:
     needs: Abilities | None = None  # None: any worker of its tier can run it, also one of an earlier release
     addressee: str = ""  # the one worker that it is offered to; not recorded
     is_reserved: bool = False  # its worker has not said yet that it has a slot for it
+    concurrency: int = 1  # so many tasks of its definition may share a slot
 
     @property
     def ticket(self) -> Ticket:

@@ -157,7 +157,7 @@ class Leader:
         known = self._workers.get(report.worker)
         may_report = known.account == heard.account if known else len(self._workers) < WORKERS_MAX
         if is_believed := may_report and report.tier in TIERS:
-            able = Abilities(frozenset(report.functions), frozenset(report.secrets))
+            able = Abilities(frozenset(report.functions), frozenset(report.secrets), frozenset(report.abilities))
             abilities = able if report.trusts == self._account else None
             slots, ended_at = (known.slots, known.ended_at) if known else (1, deque[float]())
             slots = report.slots if report.slots and not report.draining else slots

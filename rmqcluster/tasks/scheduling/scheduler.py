@@ -235,5 +235,5 @@ class Scheduler:
 
 def _offer_of(task: Task, definition: Definition, payload: bytes, key: str) -> Offer:
     variables = tuple(f"{name}={value}" for name, value in definition.environment.items())
-    needs = definition.function, variables, definition.secrets
-    return Offer(task.ticket, task.name, definition.run, key, definition.limits, payload, *needs, task.has_retries)
+    how = definition.function, variables, definition.secrets, task.has_retries, task.concurrency
+    return Offer(task.ticket, task.name, definition.run, key, definition.limits, payload, *how)

@@ -237,6 +237,7 @@ class PostgresStore:
             row.postponed,
             row.preempted,
             definition.needs,
+            concurrency=definition.concurrency,
         )
 
 
