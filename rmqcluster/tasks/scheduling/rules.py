@@ -7,7 +7,7 @@ import zlib
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from rmqcluster.protocol.messages import Release, Result, TaskClaim, Ticket
+from rmqcluster.protocol.messages import RETRY_SECONDS_MAX, Release, Result, TaskClaim, Ticket
 from rmqcluster.tasks.model import State, Task
 
 POSTPONED_MAX = 100
@@ -124,6 +124,10 @@ def succeeded(c: Case) -> bool:
     return isinstance(c.event, Result) and not c.event.error
 
 
+def forbids_retry(c: Case) -> bool:
+    return isinstance(c.event, Result) and c.event.is_final
+
+
 def asks_for_time(c: Case) -> bool:
     return isinstance(c.event, Result) and c.event.again and c.task is not None and c.task.postponed < POSTPONED_MAX
 
@@ -148,6 +152,12 @@ def _backoff(c: Case) -> float:
     assert c.task is not None
     stretch = 1 + JITTER * zlib.crc32(c.task.token.encode()) / 2**32
     return stretch * min(BACKOFF_SECONDS_MAX, c.task.backoff_seconds * 2.0 ** min(c.task.failures, 30))
+
+
+def _delay(c: Case, otherwise: float) -> float:
+    """A delay that the task has named is kept exactly: it may be a server's Retry-After."""
+    asked = c.event.retry_seconds if isinstance(c.event, Result) else None
+    return otherwise if asked is None else min(asked, RETRY_SECONDS_MAX)
 
 
 def refuse(c: Case) -> Transition:
@@ -185,11 +195,11 @@ def succeed(c: Case) -> Transition:
 
 def postpone(c: Case) -> Transition:
     assert c.task is not None
-    return Transition(reason=_error(c), state=State.WAITING, delay_seconds=c.task.backoff_seconds)
+    return Transition(reason=_error(c), state=State.WAITING, delay_seconds=_delay(c, c.task.backoff_seconds))
 
 
 def retry(c: Case) -> Transition:
-    return Transition(reason=_error(c), state=State.WAITING, delay_seconds=_backoff(c), counts=True)
+    return Transition(reason=_error(c), state=State.WAITING, delay_seconds=_delay(c, _backoff(c)), counts=True)
 
 
 def fail(c: Case) -> Transition:
@@ -232,6 +242,7 @@ RULES = (
     TaskRule(28, (TaskClaim, Held), (is_reserved,), note_start, "its worker has a slot for it"),
     TaskRule(30, (TaskClaim, Held), (), grant, "a worker runs it"),
     TaskRule(40, (Result,), (succeeded,), succeed, "it is done"),
+    TaskRule(45, (Result,), (forbids_retry,), fail, "no retry can help"),
     TaskRule(50, (Result,), (asks_for_time,), postpone, "the task asked for another try later"),
     TaskRule(55, (LeaseEnded,), (is_reserved,), give_back, "its worker was lost before it started"),
     TaskRule(60, (Result, LeaseEnded), (has_retries,), retry, "it is tried again"),
