@@ -31,6 +31,14 @@ AGAIN_SECONDS = 5.0  # for a dead letter that is sent again
 MISSED_SECONDS = 60.0  # later than that a run counts as missed
 REMOVED_AT_ONCE = 500  # every second; a term must not end during the removal
 DEAD_LETTER = "it was dead-lettered"
+SCHEDULE = "schedule"  # who submits a scheduled run
+
+# Two selects, so that each has an index of tasks that have not ended.
+_UNFINISHED = """
+    select id from task where definition = %(name)s and submitted_by = %(by)s and state = 'waiting'
+    union all
+    select id from task where definition = %(name)s and submitted_by = %(by)s and state in ('dispatched', 'running')
+    limit 1"""
 
 
 class Upkeep:
@@ -123,10 +131,14 @@ class Upkeep:
             self._connection.execute("update definition set next_run = %s where name = %s and next_run = %s", values)
 
     def _submit(self, definition: Definition, at: datetime) -> None:
+        key, runs = f"{at:%Y-%m-%dT%H:%MZ}", {"name": definition.name, "by": SCHEDULE}
+        if definition.overlap == "skip" and (earlier := self._connection.execute(_UNFINISHED, runs).fetchone()):
+            words = f"{definition.name} at {key}: its earlier run {earlier.id.hex} has not ended"
+            log.info("a scheduled run is skipped: %s", words)
+            audit(self._connection, SCHEDULE, "skipped", words)
+            return
         try:
-            insert(
-                self._connection, definition, definition.payload.encode(), by="schedule", key=f"{at:%Y-%m-%dT%H:%MZ}"
-            )
+            insert(self._connection, definition, definition.payload.encode(), by=SCHEDULE, key=key)
         except OperationRefused as error:  # that key is taken
             log.warning("a scheduled run is left out: %s", error)
 
