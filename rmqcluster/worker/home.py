@@ -3,13 +3,14 @@
 import json
 import os
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from functools import cache
 from pathlib import Path
 from typing import Self
 
+from rmqcluster.config import app_env
 from rmqcluster.process.launch import Program, launch
 from rmqcluster.process.pipes import Pipes
 from rmqcluster.strict_json import parse_json
@@ -19,6 +20,7 @@ PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 IMPORT_SECONDS = 120.0
 IDLE_SECONDS = 60.0  # for which a function's process waits for another task
 KILLED_FIRST = b"1000"
+HANDED = "RMQCLUSTER_FOR_TASKS_"  # before a name, so that the variable means nothing to the slot itself
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,18 +33,31 @@ class Home:
     secrets: Path | None = None
     import_seconds: float = IMPORT_SECONDS
     idle_seconds: float = IDLE_SECONDS
+    environment: Mapping[str, str] = field(default_factory=dict, repr=False)  # the application's, with secrets
 
     def as_argument(self) -> str:
-        return json.dumps(asdict(self), default=str)
+        """Without `environment`: everybody can read a command line."""
+        return json.dumps(asdict(self) | {"environment": {}}, default=str)
+
+    def handed_variables(self) -> dict[str, str]:
+        """For the environment of the process that gets `as_argument`."""
+        return {HANDED + name: value for name, value in self.environment.items()}
 
     @classmethod
     def of_argument(cls, text: str) -> Self:
         given = parse_json(text)
+        handed = [name for name in os.environ if name.startswith(HANDED)]
+        given["environment"] = {name.removeprefix(HANDED): os.environ[name] for name in handed}
         return cls(**given | {name: Path(given[name]) for name in ("directory", "place", "secrets") if given[name]})
 
     def variables(self, here: Path) -> dict[str, str]:
         name = name_of(self.user)
-        return {"PATH": PATH, "LANG": "C.UTF-8", "TMPDIR": str(here), "HOME": str(here), "USER": name, "LOGNAME": name}
+        defaults = {"PATH": PATH, "LANG": "C.UTF-8", "USER": name, "LOGNAME": name}
+        return {**defaults, **self.environment, "TMPDIR": str(here), "HOME": str(here)}
+
+    def secret_values(self) -> list[str]:
+        """Those of `variables` that no log and no error may show."""
+        return app_env.secret_values(self.environment)
 
     def give(self, here: Path, pipes: Pipes) -> None:
         """To the slot's user. Only the owner of a pipe may open it again, as in `> /dev/stderr`."""
