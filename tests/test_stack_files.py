@@ -78,7 +78,7 @@ def test_the_example_has_every_variable_of_the_stack_and_invents_none() -> None:
     text = "".join((TOP / name).read_text() for name in ("compose.yml", "compose.publish.yml", "compose.tasks.yml"))
     read = set(re.findall(r"\$\{(?!HASH_)(\w+)", text)) | {*OF_COMMANDS, "POSTGRES_PASS", "REDIS_ADMIN_PASS"}
     read |= {f"RABBITMQ{n}_{what}" for n in (1, 2, 3) for what in ("STREAM_PORT", "ADVERTISED_HOST")}
-    read |= {wiring.APP_PASS, worker_wiring.APP, worker_wiring.APP_FROM, worker_wiring.SECRETS}
+    read |= {wiring.APP_PASS, worker_wiring.APP, worker_wiring.APP_FROM, worker_wiring.SECRETS, worker_wiring.ENV_FILE}
     read |= {"RABBITMQ1_AMQPS_PORT", "RABBITMQ1_TLS_CONSOLE_PORT", "REDIS_TLS_PUBLISHED_PORT"}
 
     assert read <= listed

@@ -164,7 +164,8 @@ def _secrets_of_stack(directory: Path) -> list[Path]:
     with suppress(ConfigurationError):
         values = env_file.parse(files.read_bytes(directory / ".env", env_file.BYTES_MAX), ".env").values
         if "RABBITMQ_ERLANG_COOKIE" in values:
-            names = ("definitions.json", "rabbitmq.conf", "redis.conf", *map(values.get, ("WORKER_SECRETS", "TLS_KEY")))
+            named = map(values.get, ("WORKER_SECRETS", "WORKER_ENV_FILE", "TLS_KEY"))
+            names = ("definitions.json", "rabbitmq.conf", "redis.conf", *named)
             return [_real(directory / name) for name in names if name]
     return []
 

@@ -63,9 +63,10 @@ def check_apart(source: Path, secrets: Path) -> None:
         raise ConfigurationError(f"{_shown(secrets)} holds the code; give --secrets a directory with secrets alone")
 
 
-def print_command(modules: Iterable[str]) -> list[str]:
+def print_command(modules: Iterable[str], env_file: str = "") -> list[str]:
     """Imports the modules as a worker will, and prints their definitions as TOML."""
-    return ["rmqcluster", "task", "definitions", "print", *(f"--app={module}" for module in modules)]
+    options = [*(f"--app={module}" for module in modules), *([f"--env-file={env_file}"] if env_file else [])]
+    return ["rmqcluster", "task", "definitions", "print", *options]
 
 
 def missing_secrets(definitions: str, available: Collection[str]) -> Iterator[tuple[str, list[str]]]:

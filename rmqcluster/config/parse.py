@@ -56,6 +56,12 @@ def whole_number(low: int, high: int) -> Parser[int]:
     return parse
 
 
+def database_without_password(text: str) -> str:
+    if not re.fullmatch(r"postgres(ql)?://[^\s:/@]+@\S+", text):
+        raise ValueError("postgresql://USER@HOST:PORT/DATABASE, without a password")
+    return text
+
+
 def boolean(text: str) -> bool:
     """`yes`, `y`, `true`, `on` or `1`, and their opposites, in any case."""
     word = text.strip().lower()

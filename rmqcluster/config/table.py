@@ -213,6 +213,10 @@ WORKER_APP = _task.shown("RMQCLUSTER_WORKER_APP", None, parse.modules, services=
 """modules whose functions a worker runs, like `--app`"""
 WORKER_SECRETS = _task.shown("RMQCLUSTER_WORKER_SECRETS", "/run/secrets/tasks", parse.absolute_path)
 """a directory with one file for each secret"""
+WORKER_ENV_FILE = _task.shown("RMQCLUSTER_WORKER_ENV_FILE", None, parse.absolute_path)
+"""the application's variables, like `--env-file`"""
+WORKER_DATABASE = _task.masked("RMQCLUSTER_WORKER_DATABASE", None, parse.database_without_password)
+"""where tasks submit tasks, with POSTGRES_APP_PASSWORD: postgresql://user@host:port/name"""
 WORKER_DRAIN = _task.shown("RMQCLUSTER_WORKER_DRAIN_SECONDS", "8", parse.seconds(0, 30 * 86400))
 """how long a stopping worker lets tasks run"""
 SCHEDULER_USER = _task.masked("RMQCLUSTER_SCHEDULER_USER", "scheduler", str)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import rmqcluster
 from rmqcluster.commands import DEMO, Command
-from rmqcluster.config import app_code, app_files
+from rmqcluster.config import app_code, app_env, app_files
 from rmqcluster.demo import change, layout, packages, state, tasks, tls, upgrade
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoApp, DemoState
@@ -20,6 +20,7 @@ from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused
 from rmqcluster.process import programs
 from rmqcluster.retry import Retry
 from rmqcluster.text import Say, printable, quoted
+from rmqcluster.worker.masking import Masker
 from rmqcluster.worker.users import USERS, unreadable
 
 if TYPE_CHECKING:
@@ -44,10 +45,11 @@ def deploy(
     source: Path,
     secrets: Path | None = None,
     names: Sequence[str] = ("scheduler", *tasks.WORKERS),
+    env_file: Path | None = None,
 ) -> DemoState:
     """Returns when `names` run, the definitions are applied and the workers have reported the functions.
 
-    Without `secrets`, the directory that was last given for this `source` is read again.
+    Without `secrets` or `env_file`, what was last given for this `source` is read again.
     Raises ConfigurationError, CommandFailed or OperationRefused before anything is changed, and NotRunning.
     """
     if not any(one.is_up for one in demo.nodes):
@@ -57,8 +59,9 @@ def deploy(
     _check_readable(demo)
     tasks.worker_settings(demo)  # a wrong one is refused now
     app = DemoApp(tuple(modules), token_hex(4), str(source.resolve()), str(secrets.resolve()) if secrets else "")
-    if secrets is None and demo.app is not None and demo.app.source == app.source:
-        app = replace(app, secrets=demo.app.secrets)
+    app = replace(app, env_file=str(env_file.absolute()) if env_file else "")
+    if demo.app is not None and demo.app.source == app.source:
+        app = replace(app, secrets=app.secrets or demo.app.secrets, env_file=app.env_file or demo.app.env_file)
     try:
         app = _copied(demo, app, say)
         return _switch(demo, app, _definitions(demo, app), owner, say, names)
@@ -81,13 +84,16 @@ def _copied(demo: DemoState, app: DemoApp, say: Say) -> DemoApp:
     source, me = Path(app.source), Owner(None, os.geteuid(), os.getegid())
     if app.secrets:
         app_files.check_apart(source, Path(app.secrets))
-    excluded = [demo.directory, source / "rmqcluster", *([Path(app.secrets)] if app.secrets else [])]
+    excluded = [demo.directory, source / "rmqcluster", *(Path(path) for path in (app.secrets, app.env_file) if path)]
     selected, lines = app_code.select(source, app.modules, excluded), app_files.requirements(source)
     code = selected.files
     values = app_files.secrets(Path(app.secrets)) if app.secrets else {}
     # Only root's workers run tasks as other users.
     place = layout.make_directory(demo.app_directory(), me, 0o755 if me.uid == 0 else 0o700)
     layout.make_directory(place / app.revision, me)
+    if app.env_file:
+        app_env.check_left_out(Path(app.env_file), source, code)
+        layout.write(tasks.env_file_of(demo, app), app_env.content_of(Path(app.env_file)), me, 0o600)
     closed = layout.make_directory(tasks.secrets_of(demo, app), me, 0o700)
     for name, value in values.items():
         layout.write(closed / name, value, me, 0o600)
@@ -110,14 +116,19 @@ def _definitions(demo: DemoState, app: DemoApp) -> list["Definition"]:
     """By another process, which finds modules as a worker will."""
     from rmqcluster.tasks.definition import read
 
-    argv = [sys.executable, "-m", *app_files.print_command(app.modules)]
+    env_file = str(tasks.env_file_of(demo, app)) if app.env_file else ""
+    argv = [sys.executable, "-m", *app_files.print_command(app.modules, env_file)]
     what, code = ", ".join(app.modules), tasks.code(demo, app)
     done = programs.run(argv, IMPORT_SECONDS, env=tasks.environment(demo, app), cwd=code, umask=0o022)
     if done.timed_out:
         raise ConfigurationError(f"importing {what} took more than {IMPORT_SECONDS:g} s. Nothing was changed")
     if done.code:
-        lines = quoted(done.err.replace(str(code), app.source), SHOWN_LINES)
-        advice = "Nothing was changed. Workers get the directory of --from, and the packages of its requirements.txt"
+        masker = Masker(app_env.secret_values(app_env.read(Path(env_file))) if env_file else ())
+        lines = quoted(masker.clean(done.err).replace(str(code), app.source), SHOWN_LINES)
+        advice = (
+            "Nothing was changed. Workers get the directory of --from, the packages of its requirements.txt or "
+            "pyproject.toml, and the variables of --env-file"
+        )
         raise ConfigurationError(f"{what} cannot be loaded:\n{lines}\n{advice}")
     definitions, available = read(done.out, what), [path.name for path in tasks.secrets_of(demo, app).iterdir()]
     for task, (name, *_) in app_files.missing_secrets(done.out, available):
@@ -136,8 +147,8 @@ def _switch(
     names = [name for name in dict.fromkeys([*names, *running]) if name != "postgres"]
     if not running:
         demo = replace(demo, tasks_size=len(demo.nodes), tasks_tls=tls.use(demo, demo.tls_in_use))
-    (tasks.stop_clients if tasks.outdated(demo) else tasks.stop_workers)(demo, say)
     demo = replace(demo, app=app, tasks_stopped=False)
+    (tasks.stop_clients if tasks.outdated(demo) else tasks.stop_workers)(demo, say)
     state.save(demo)
     demo = tasks.start(demo, owner, say, [name for name in names if name not in tasks.WORKERS])
     functions = [one.function for one in definitions]

@@ -100,13 +100,14 @@ class ServiceState:
 
 @dataclass(frozen=True, slots=True)
 class DemoApp:
-    """The user's functions. `revision` and `packages` name our directories, `source` and `secrets` the user's."""
+    """The user's functions. `revision` and `packages` name our directories; the paths are the user's."""
 
     modules: Sequence[str]
     revision: str
     source: str
     secrets: str = ""
     packages: str = ""
+    env_file: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -287,7 +288,8 @@ def _parse(record: Any) -> DemoState:
     plain = "intent", "tasks_stopped", "tasks_size", "redis_tls_port", "worker_settings", "quorum_vhosts", "applied"
     later = {name: record[name] for name in plain if name in record}
     if app := record.get("app"):
-        later["app"] = DemoApp(tuple(app["modules"]), app["revision"], app["source"], app["secrets"], app["packages"])
+        places = app["revision"], app["source"], app["secrets"], app["packages"], app.get("env_file", "")
+        later["app"] = DemoApp(tuple(app["modules"]), *places)
     later |= {name: _tls_use(record.get(name)) for name in ("redis_tls", "tasks_tls")}
     later["tls"] = TlsMode(record.get("tls", TlsMode.OFF))
     later["removed"] = tuple(map(_node, record.get("removed", ())))

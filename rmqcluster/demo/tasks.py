@@ -12,8 +12,9 @@ from typing import Any
 from urllib.parse import quote
 
 import rmqcluster
+from rmqcluster.atomic import write_file
 from rmqcluster.commands import Make
-from rmqcluster.config import table
+from rmqcluster.config import app_env, table
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.sources import Reader
 from rmqcluster.demo import layout, proc, services, state
@@ -60,6 +61,19 @@ def secrets_of(demo: DemoState, app: DemoApp) -> Path:
     return demo.app_directory() / app.revision / "secrets"
 
 
+def env_file_of(demo: DemoState, app: DemoApp) -> Path:
+    """The copy that the workers read."""
+    return demo.app_directory() / app.revision / "env"
+
+
+def _edited_env_file(demo: DemoState) -> bytes | None:
+    """The user's, if it differs from the copy. Like the code's, that outlives its source. Raises ConfigurationError."""
+    if demo.app is None or not demo.app.env_file or not os.access(demo.app.env_file, os.F_OK):
+        return None
+    content = app_env.content_of(Path(demo.app.env_file))
+    return None if content == env_file_of(demo, demo.app).read_bytes() else content
+
+
 def start(demo: DemoState, owner: Owner, say: Say, names: Sequence[str] = ("scheduler", *WORKERS)) -> DemoState:
     """Start what is missing; returns when the workers are there."""
     from rmqcluster.tasks.client import Tasks
@@ -67,6 +81,8 @@ def start(demo: DemoState, owner: Owner, say: Say, names: Sequence[str] = ("sche
 
     if not any(processes(demo, name) for name in WORKERS):
         demo = replace(demo, worker_settings=worker_settings(demo))
+        if demo.app is not None and (content := _edited_env_file(demo)) is not None:
+            write_file(env_file_of(demo, demo.app), content)
     if "postgres" not in demo.tasks:
         demo = replace(demo, tasks={"postgres": ServiceState(free_ports(1, demo.ports())[0])})
         _create_database(demo, owner)
@@ -129,6 +145,8 @@ def outdated(demo: DemoState) -> list[str]:
     before = demo.worker_settings
     changed = {name: text for name, text in worker_settings(demo).items() if before.get(name) != text}
     found = [f"{name}: {before.get(name, 'not set')} -> {text}" for name, text in changed.items()]
+    if demo.app is not None and _edited_env_file(demo) is not None:
+        found.append(f"{demo.app.env_file}: changed")
     return found if demo.secret_file(APP_ROLE).exists() else [*found, f"PostgreSQL gets the role {APP_USER}"]
 
 
@@ -190,11 +208,15 @@ def url(demo: DemoState) -> str:
 
 
 def url_as(demo: DemoState, user: str, password: str) -> str:
+    return _url(demo, f"{user}:{password}")
+
+
+def _url(demo: DemoState, login: str) -> str:
     port = demo.tasks["postgres"].port
     if demo.tasks_tls.mode is TlsMode.OFF:
-        return f"postgresql://{user}:{password}@{HOST}:{port}/postgres"
+        return f"postgresql://{login}@{HOST}:{port}/postgres"
     verified = f"hostaddr={HOST}&sslmode=verify-full&sslrootcert={quote(str(demo.tls_file('ca')))}"
-    return f"postgresql://{user}:{password}@localhost:{port}/postgres?{verified}"
+    return f"postgresql://{login}@localhost:{port}/postgres?{verified}"
 
 
 def _program(name: str) -> str:
@@ -252,8 +274,7 @@ def _start(demo: DemoState, name: str, owner: Owner) -> DemoState:
     if is_worker:
         variables |= {**demo.worker_settings, "RMQCLUSTER_TASKS_DIRECTORY": str(programs(demo))}
         if demo.app is not None:
-            variables[table.WORKER_APP.name] = ",".join(demo.app.modules)
-            variables[table.WORKER_SECRETS.name] = str(secrets_of(demo, demo.app))
+            variables |= _settings_of_app(demo, demo.app)
     else:
         if not demo.secret_file(APP_ROLE).exists():  # in a demo of an earlier release
             layout.write(demo.secret_file(APP_ROLE), secrets.token_urlsafe(24) + "\n", owner, 0o600)
@@ -264,6 +285,16 @@ def _start(demo: DemoState, name: str, owner: Owner) -> DemoState:
         variables |= {"RMQCLUSTER_HTTP_BIND": host, "RMQCLUSTER_TASKS_METRICS_PORT": port}
     argv = [sys.executable, "-m", "rmqcluster", "worker" if is_worker else "scheduler"]
     return _spawn(demo, name, argv, variables, None)
+
+
+def _settings_of_app(demo: DemoState, app: DemoApp) -> dict[str, str]:
+    settings = {table.WORKER_APP.name: ",".join(app.modules), table.WORKER_SECRETS.name: str(secrets_of(demo, app))}
+    if app.env_file:
+        settings[table.WORKER_ENV_FILE.name] = str(env_file_of(demo, app))
+    if demo.secret_file(APP_ROLE).exists():
+        settings[table.WORKER_DATABASE.name] = _url(demo, APP_USER)
+        settings[f"{table.POSTGRES_APP_PASSWORD.name}_FILE"] = str(demo.secret_file(APP_ROLE))
+    return settings
 
 
 def _spawn(demo: DemoState, name: str, argv: list[str], variables: Mapping[str, str], owner: Owner | None) -> DemoState:

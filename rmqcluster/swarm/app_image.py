@@ -78,7 +78,7 @@ def build(project: Project, engine: Engine, say: Say) -> None:
         say(f"building {name} with {len(code)} files of {app_context.source(project)}")
         _build(engine, unchecked, base, context, inputs, "See why above")
         try:
-            app_definitions.read(engine, project.variables[APP], unchecked, names["SCHEDULER_IMAGE"])
+            app_definitions.read(engine, project, unchecked, names["SCHEDULER_IMAGE"])
             _docker(engine, ["tag", unchecked, name], "Try again")
         finally:
             with suppress(Missing), docker_errors():

@@ -15,13 +15,15 @@ from rmqcluster.demo.state import APP_ROLE, DemoState
 from rmqcluster.errors import OperationRefused, WrongArgument
 
 DIRECTORY = click.Path(exists=True, file_okay=False, path_type=Path)
+FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 
 @click.command()
 @click.argument("modules", metavar="MODULE...", nargs=-1, required=True)
-@click.option("--from", "source", type=DIRECTORY, default=".", help="Your code and requirements.txt; by default here.")
+@click.option("--from", "source", type=DIRECTORY, default=".", help="Your project's directory; by default here.")
 @click.option("--secrets", type=DIRECTORY, help="One file for each secret; by default the directory of the last time.")
-def app(modules: tuple[str, ...], source: Path, secrets: Path | None) -> None:
+@click.option("--env-file", type=FILE, help="NAME=value lines for the imports and every task; by default as last time.")
+def app(modules: tuple[str, ...], source: Path, secrets: Path | None, env_file: Path | None) -> None:
     """Run the @task functions of your modules on the demo's workers; repeat it after an edit.
 
     The workers get a copy of the code, without hidden files, virtual environments, secrets, keys, backups and what
@@ -37,7 +39,7 @@ def app(modules: tuple[str, ...], source: Path, secrets: Path | None) -> None:
     link = layout.default_directory()
     state.load(link)
     with acts.exclusive(link), ended_in_order(), waiting_for("the workers", say) as tell:
-        found = deploy(state.load(link), layout.find_owner(), tell, names, source, secrets)
+        found = deploy(state.load(link), layout.find_owner(), tell, names, source, secrets, env_file=env_file)
     tasks.await_app_role(found)
     say(f'to submit tasks, your application needs RMQCLUSTER_DATABASE_URL:  eval "$({Command("demo env")})"')
 

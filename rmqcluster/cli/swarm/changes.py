@@ -30,6 +30,7 @@ from rmqcluster.swarm.project.ports import AMQP_PORTS
 
 RESTART = Make("restart")
 DIRECTORY = click.Path(exists=True, file_okay=False)
+FILE = click.Path(exists=True, dir_okay=False)
 UP_TO_DATE = "the running stack is up to date"
 ADOPTION_PENDING = (
     "ADOPTION PENDING: the cluster has its own accounts, and none of .env yet. To see what would change, and to agree, "
@@ -80,12 +81,11 @@ def scale(size: str, options: PlanOptions) -> int:
 
 @swarm.command("app")
 @click.argument("modules", metavar="MODULE...", nargs=-1, required=True)
-@click.option(
-    "--from", "source", type=DIRECTORY, help="Your code and requirements.txt; by default as last time, or here."
-)
+@click.option("--from", "source", type=DIRECTORY, help="Your project's directory; by default as last time, or here.")
 @click.option("--secrets", type=DIRECTORY, help="One file for each secret; by default as last time.")
+@click.option("--env-file", type=FILE, help="NAME=value lines for the imports and every task; by default as last time.")
 @click.option("--yes", is_flag=True, help="Agree to the steps that need consent.")
-def app(modules: tuple[str, ...], source: str | None, secrets: str | None, yes: bool) -> int:
+def app(modules: tuple[str, ...], source: str | None, secrets: str | None, env_file: str | None, yes: bool) -> int:
     """Run the @task functions of your modules on the workers: builds their image, and runs `up`.
 
     The image gets the code, without hidden files, virtual environments, secrets, keys, backups and what .dockerignore
@@ -93,7 +93,7 @@ def app(modules: tuple[str, ...], source: str | None, secrets: str | None, yes: 
     import. The choice is kept in .env; repeat the command after an edit.
     """
     found, path = project.find(Path.cwd(), os.environ), project.dotenv(Path.cwd(), os.environ)
-    edits = app_settings.edits(found, modules, source, secrets, os.environ)
+    edits = app_settings.edits(found, modules, source, secrets, os.environ, env_file)
     with place() as here, waiting_for("the image", say) as tell:
         up.check(found.having(edits), here.engine)
         app_image.build(found.having(edits), here.engine, tell)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import click
 
-from rmqcluster.config import parse, table
+from rmqcluster.config import app_env, parse, table
 from rmqcluster.config.sources import Reader
 from rmqcluster.errors import ConfigurationError, ExitCode
 from rmqcluster.process.privileges import confine
@@ -55,7 +55,13 @@ def _modules(context: click.Context, parameter: click.Parameter, given: tuple[st
     callback=_modules,
     help="Run the @task functions of this module, found in the working directory or on PYTHONPATH. Repeatable.",
 )
-def worker(modules: tuple[str, ...]) -> int:
+@click.option(
+    "--env-file",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="Lines of NAME=value that the modules have at import, and every task. They are no settings of the worker.",
+)
+def worker(modules: tuple[str, ...], env_file: Path | None) -> int:
     """Run the tasks that the scheduler offers, within their limits. Needs no database.
 
     The first SIGTERM or SIGINT lets running tasks finish, for RMQCLUSTER_WORKER_DRAIN_SECONDS; a second one ends them.
@@ -72,6 +78,7 @@ def worker(modules: tuple[str, ...]) -> int:
         modules or reader.optional(table.WORKER_APP) or (),
         reader.value(table.WORKER_SECRETS),
         reader.value(table.SCHEDULER_USER),
+        environment=_environment_of_tasks(reader, env_file),
     )
     if not os.path.isdir(settings.directory) and (reader.given(table.TASKS_DIRECTORY) or not settings.modules):  # noqa: PTH112 - it never raises
         advice = "" if settings.modules else "; create it, or name Python modules with --app"
@@ -93,6 +100,17 @@ def worker(modules: tuple[str, ...]) -> int:
     _on_signals(stop)
     one.run()
     return ExitCode.OK
+
+
+def _environment_of_tasks(reader: Reader, env_file: Path | None) -> dict[str, str]:
+    path = env_file or reader.optional(table.WORKER_ENV_FILE)
+    variables = app_env.read(path) if path else {}
+    if (address := reader.optional(table.WORKER_DATABASE)) is None:
+        return variables
+    if (password := reader.secret(table.POSTGRES_APP_PASSWORD)) is None:
+        reader.problem(table.WORKER_DATABASE, f"it needs {table.POSTGRES_APP_PASSWORD.name}; set that too")
+        return variables
+    return app_env.with_database(variables, address, password.value)
 
 
 def _prepare(reader: Reader) -> None:

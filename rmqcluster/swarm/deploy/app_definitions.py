@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from rmqcluster.commands import BUILD, UP
-from rmqcluster.config import app_files
+from rmqcluster.config import app_env, app_files, files
 from rmqcluster.errors import CommandFailed, ConfigurationError
 from rmqcluster.process import programs
 from rmqcluster.process.programs import Completed
@@ -15,15 +15,21 @@ from rmqcluster.swarm.deploy.up import Prepared
 from rmqcluster.swarm.engine.client import Engine, docker_errors
 from rmqcluster.swarm.facts import EngineUnavailable
 from rmqcluster.swarm.project import worker_wiring
+from rmqcluster.swarm.project.wanted import Project
 from rmqcluster.swarm.project.worker_wiring import APP, IMAGE
 from rmqcluster.text import Say, quoted
+from rmqcluster.worker.masking import Masker
 
 RUN_SECONDS = 300.0  # large libraries take long to import
 APPLY_SECONDS, POLL_SECONDS = 60.0, 2.0  # schedulers may be restarting, or migrating
 SHOWN_LINES = 20
 # As a slot has it: no privileges, and no place to write but one.
 _CONFINED = ("--network=none", "--read-only", "--tmpfs=/tmp", "--env=HOME=/tmp", "--user=65534", "--cap-drop=ALL")
-_NO_FUNCTION_TASKS = 3
+_NO_FUNCTION_TASKS, _NO_ENV_FILE = 3, 4
+_PROBE_ENV_FILE = f"""
+import importlib.util, sys
+sys.exit(0 if importlib.util.find_spec("rmqcluster.config.app_env") else {_NO_ENV_FILE})
+"""
 _PROBE = f"""
 import sys, rmqcluster
 try:
@@ -50,7 +56,7 @@ def of_stack(prepared: Prepared, engine: Engine) -> str:
     variables = prepared.project.variables
     if not (prepared.project.has_tasks and variables.get(APP)):
         return ""
-    text = read(engine, variables[APP], variables[IMAGE], variables["SCHEDULER_IMAGE"])
+    text = read(engine, prepared.project, variables[IMAGE], variables["SCHEDULER_IMAGE"])
     for task, missing in app_files.missing_secrets(text, worker_wiring.mounted_secrets(prepared.stack)):
         raise ConfigurationError(
             f"the task {task} needs the secret {', '.join(missing)}, and the stack is unchanged. Put a file of "
@@ -59,24 +65,31 @@ def of_stack(prepared: Prepared, engine: Engine) -> str:
     return text
 
 
-def read(engine: Engine, modules: str, image: str, scheduler_image: str) -> str:
+def read(engine: Engine, project: Project, image: str, scheduler_image: str) -> str:
     """As TOML. Raises ConfigurationError if the modules do not import, or a scheduler would refuse them."""
-    said = in_image(engine, image, app_files.print_command(modules.replace(",", " ").split()))
+    modules, env_file = project.variables[APP], worker_wiring.env_file(project.variables, project.directory)
+    content = app_env.content_of(env_file) if env_file else b""
+    masker = Masker(app_env.secret_values(app_env.parse(content, str(env_file))))
+    # Through its input: `docker inspect` shows a container's variables, and this engine may not see our files.
+    command = app_files.print_command(modules.replace(",", " ").split(), "-" if content else "")
+    said = in_image(engine, image, command, files.decode(content))
     if said.code and in_image(engine, image, ["python3", "-c", _PROBE]).code == _NO_FUNCTION_TASKS:
         raise ConfigurationError(
             f"the workers' image has an rmqcluster without function tasks. Type:  {BUILD}  (and build an image of "
             f"your own in {IMAGE} again from that)"
         )
+    if said.code and content and in_image(engine, image, ["python3", "-c", _PROBE_ENV_FILE]).code == _NO_ENV_FILE:
+        raise ConfigurationError(f"the workers' image has an rmqcluster without --env-file. Type:  {BUILD}")
     if said.code:
         raise ConfigurationError(
             f"{modules} cannot be loaded in the workers' image, and the stack is unchanged:\n"
-            f"{quoted(said.err or said.out, SHOWN_LINES)}\n"
-            "Is --from the directory that you import from, and does its requirements.txt name every package? "
-            "While it is imported, a module has neither secrets nor a network"
+            f"{quoted(masker.clean(said.err or said.out), SHOWN_LINES)}\n"
+            "Is --from the directory that you import from, and does its requirements.txt or pyproject.toml name every "
+            "package? During this check a module has the variables of --env-file, but no task secret and no network"
         )
     checked = in_image(engine, scheduler_image, ["python3", "-c", _VALIDATE, str(BUILD)], said.out)
     if checked.code:
-        lines = quoted(checked.err, SHOWN_LINES)
+        lines = quoted(masker.clean(checked.err), SHOWN_LINES)
         raise ConfigurationError(f"the tasks of {modules} were refused, and the stack is unchanged:\n{lines}")
     return said.out
 

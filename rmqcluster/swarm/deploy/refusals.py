@@ -18,7 +18,7 @@ from rmqcluster.swarm.images import image_facts
 from rmqcluster.swarm.project import preflight
 from rmqcluster.swarm.project.ports import REDIS_PORTS
 from rmqcluster.swarm.project.wanted import Project
-from rmqcluster.swarm.project.worker_wiring import KEY_PREFIX, SECRETS
+from rmqcluster.swarm.project.worker_wiring import ENV_FILE, ENV_FILE_KEY, KEY_PREFIX, SECRETS
 
 ANSWER_SECONDS = 90.0
 _REDIS_PORT = "environment.REDIS_PORT"
@@ -39,6 +39,7 @@ def refusals(prepared: Prepared, services: Mapping[str, Service], inside: Inside
         _cluster_split(stack, services),
         _tls_with_rotation(stack, services),
         _lost_task_secrets(project, stack, services),
+        _lost_env_file(project, stack, services),
         _first_start(stack, services, inside),
     )
     yield from filter(None, own)
@@ -93,6 +94,17 @@ def _lost_task_secrets(project: Project, stack: stack_file.Stack, services: Mapp
             return (
                 f"{name} has task secrets, and .env has no {SECRETS}. Copy .env and that directory from the manager "
                 f"that deployed them. To remove them all, set {SECRETS} to an empty directory"
+            )
+    return None
+
+
+def _lost_env_file(project: Project, stack: stack_file.Stack, services: Mapping[str, Service]) -> str | None:
+    for name in () if project.variables.get(ENV_FILE) else sorted(services):
+        removed = [change.key for change in _differences(stack, services, name) if change.after is NOT_SET]
+        if f"names.{ENV_FILE_KEY}" in removed:
+            return (
+                f"{name} has the application's variables, and .env has no {ENV_FILE}. Copy .env and that file from "
+                f"the manager that deployed them. To remove them all, set {ENV_FILE} to an empty file"
             )
     return None
 

@@ -6,11 +6,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from urllib.parse import unquote
 
-from rmqcluster.config import app_code, app_files
+from rmqcluster.config import app_code, app_env, app_files
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.swarm.project import directory
 from rmqcluster.swarm.project.wanted import Project, dotenv
-from rmqcluster.swarm.project.worker_wiring import APP, APP_FROM, SECRETS
+from rmqcluster.swarm.project.worker_wiring import APP, APP_FROM, ENV_FILE, SECRETS
 from rmqcluster.text import Say, printable
 
 Context = Mapping[str, Path | bytes]  # by path in the build context
@@ -37,6 +37,8 @@ def contexts(project: Project, say: Say) -> tuple[Context, Context]:
     top = source(project)
     modules, excluded = project.variables.get(APP, "").replace(",", " ").split(), [*_of_stack(project), *_private(top)]
     selected = app_code.select(top, modules, excluded)
+    if env_file := project.variables.get(ENV_FILE):
+        app_env.check_left_out(project.directory / env_file, top, selected.files)
     for note in selected.notes:
         say(note)
     lines = app_files.requirements(top)
@@ -55,7 +57,7 @@ def _of_stack(project: Project) -> Iterator[Path]:
     here, variables = project.directory, project.variables
     yield from (dotenv(here, variables), here / "tls", *here.glob("*.zip"))  # backups, even damaged ones
     yield from (here / name for name in directory.names())
-    yield from (here / variables[name] for name in (SECRETS, "TLS_KEY") if variables.get(name))
+    yield from (here / variables[name] for name in (SECRETS, ENV_FILE, "TLS_KEY") if variables.get(name))
     yield from project.private_files()
 
 

@@ -11,11 +11,16 @@ from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.swarm.project.environment import SECRET_BYTES
 from rmqcluster.swarm.project.wanted import Project
 from rmqcluster.swarm.project.wiring import APP_PASS
-from rmqcluster.swarm.project.worker_wiring import APP, APP_FROM, SECRETS
+from rmqcluster.swarm.project.worker_wiring import APP, APP_FROM, ENV_FILE, SECRETS
 
 
 def edits(
-    project: Project, modules: Sequence[str], source: str | None, directory: str | None, environ: Mapping[str, str]
+    project: Project,
+    modules: Sequence[str],
+    source: str | None,
+    directory: str | None,
+    environ: Mapping[str, str],
+    env_file: str | None = None,
 ) -> dict[str, str]:
     """The variables that get another value; `directory` is that of the secrets.
 
@@ -31,6 +36,8 @@ def edits(
     for file in (one for one in names if one.endswith(".py") and (project.directory / source / one).is_file()):
         raise WrongArgument(f"{file} is a file: give the name of its module, {file.removesuffix('.py')}")
     wanted = {APP: ",".join(names), APP_FROM: source, **({SECRETS: directory} if directory else {})}
+    if env_file:
+        wanted[ENV_FILE] = env_file
     if project.lacks_application_role():
         wanted[APP_PASS] = secrets.token_urlsafe(SECRET_BYTES)
     found = {name: value for name, value in wanted.items() if project.variables.get(name) != value}

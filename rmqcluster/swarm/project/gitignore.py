@@ -13,7 +13,7 @@ from rmqcluster.config.private_files import Private
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.process import programs
 from rmqcluster.swarm.project import wanted as project
-from rmqcluster.swarm.project.worker_wiring import SECRETS
+from rmqcluster.swarm.project.worker_wiring import ENV_FILE, SECRETS
 from rmqcluster.text import printable
 
 NAME = ".gitignore"
@@ -52,7 +52,7 @@ def _private(top: Path, environ: Mapping[str, str]) -> Iterator[Path]:
     """Those whose names are the user's choice."""
     variables = project.variables_here(top, environ)
     yield project.dotenv(top, environ)
-    yield from (top / variables[name] for name in (SECRETS, "TLS_KEY") if variables.get(name))
+    yield from (top / variables[name] for name in (SECRETS, ENV_FILE, "TLS_KEY") if variables.get(name))
     for path in top.glob("*"):
         with suppress(OSError):
             if path.suffix != ".py" and path.is_file() and private_files.kind(path) in (Private.KEY, Private.BACKUP):

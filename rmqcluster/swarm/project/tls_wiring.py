@@ -99,6 +99,10 @@ def _client(name: str, service: dict[str, Any], *, has_postgres: bool) -> None:
     if has_postgres and service["environment"].get("POSTGRES_HOST") == POSTGRES_ROLE:
         values |= {"PGSSLMODE": "verify-full", "PGSSLROOTCERT": TLS_CA_FILE}
     _set(name, service, values)
+    # In the URL: as variables they would also apply to a database of the application's own.
+    database = str(service["environment"].get(table.WORKER_DATABASE.name) or "")
+    if has_postgres and f"@{POSTGRES_ROLE}:" in database and "?" not in database:
+        service["environment"][table.WORKER_DATABASE.name] = f"{database}?sslmode=verify-full&sslrootcert={TLS_CA_FILE}"
 
 
 def _redis(service: dict[str, Any], stage: TlsStage, cert: str, key: str) -> None:

@@ -173,6 +173,7 @@ class Project:
                 f"Take their lines from {EXAMPLE}, then type {Make('env')}; or set TASKS=no"
             )
         worker_wiring.mount_secrets(wired, self.directory)
+        worker_wiring.mount_env_file(wired, self.directory)
         given(self.variables, "TLS", parse_stage)
         if self.tls:
             tls_wiring.wire(wired, self.tls)

@@ -1,28 +1,36 @@
-"""What `.env` gives the workers: the user's functions, their secrets, and time to drain.
+"""What `.env` gives the workers: the user's functions, their variables and secrets, and time to drain.
 
 It needs nothing new of the stack's files, so that those of any release follow it.
 """
 
 import math
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
-from rmqcluster.config import app_files, parse, table
+from rmqcluster.config import app_env, app_files, parse, table
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.protocol.functions import SECRET, variable_of
 from rmqcluster.swarm.compose.stack_contents import BYTES_MAX
 from rmqcluster.swarm.compose.stack_file import Stack, role
 from rmqcluster.swarm.facts import SCHEDULER_ROLE, WORKER_ROLE
-from rmqcluster.swarm.project.wiring import Wiring, given
+from rmqcluster.swarm.project.wiring import APP_PASS, Wiring, given
 from rmqcluster.text import printable
 
 APP, APP_FROM, SECRETS, DRAIN = "WORKER_APP", "WORKER_APP_FROM", "WORKER_SECRETS", "WORKER_DRAIN"
-IMAGE = "WORKER_IMAGE"
+IMAGE, ENV_FILE = "WORKER_IMAGE", "WORKER_ENV_FILE"
+ENV_FILE_KEY = ENV_FILE.lower()  # of its secret in the stack
 DRAIN_SECONDS = 3600.0
 LAST_SECONDS = 30  # between the end of a drain and SIGKILL: to stop tasks, and to give them back
 KEY_PREFIX, TARGET_PREFIX = "tasks.", "tasks/"  # of a task secret in the stack, and below /run/secrets
 _HOST = '{{printf "%.48s" .Node.Hostname}}'  # the kernel takes 64 characters in all
+_DATABASE_URL = re.compile(
+    r"postgres(?:ql)?://(?:[^/@]*@)?(?P<hosts>[^/?@]+)(?P<name>/[^?@]+)(?:\?(?P<options>[^@]*))?"
+)
+# The others may be the scheduler's login.
+_SHARED_OPTIONS = ("host", "hostaddr", "port", "sslmode", "sslrootcert", "target_session_attrs")
 
 
 def app_image(variables: Mapping[str, str]) -> str:
@@ -50,6 +58,7 @@ def wire(wired: Wiring) -> None:
             environment.setdefault(table.SCHEDULER_USER.name, account)
     if modules := given(variables, APP, parse.modules):
         _app(workers, modules, variables.get(IMAGE) or app_image(variables))
+        _let_tasks_submit(wired)
 
 
 def _drain(name: str, service: dict[str, Any], default: float) -> None:
@@ -74,6 +83,65 @@ def _app(workers: dict[str, dict[str, Any]], modules: tuple[str, ...], image: st
         )
     for name in names:
         workers[name]["environment"][table.WORKER_APP.name] = ",".join(modules)
+
+
+def _let_tasks_submit(wired: Wiring) -> None:
+    """As the applications' role, in the schedulers' database."""
+    schedulers = [one["environment"] for one in wired.stack["services"].values() if role(one) == SCHEDULER_ROLE]
+    if not (schedulers and wired.variables.get(APP_PASS) and (place := _database(schedulers[0], wired.variables))):
+        return
+    user = quote(str(schedulers[0].get(table.POSTGRES_APP_USER.name) or table.POSTGRES_APP_USER.default), safe="")
+    for service in _workers_of_app(wired.stack):
+        environment = service["environment"]
+        environment.setdefault(table.WORKER_DATABASE.name, f"postgresql://{user}@{place}")
+        if environment.keys().isdisjoint(table.POSTGRES_APP_PASSWORD.names):
+            environment[f"{table.POSTGRES_APP_PASSWORD.name}_FILE"] = _mount_for_root(service, APP_PASS.lower())
+
+
+def _database(scheduler: Mapping[str, Any], variables: Mapping[str, str]) -> str | None:
+    """The part of its URL after the login; None if that cannot be told."""
+    if any(map(scheduler.get, table.DATABASE_URL.names)):
+        if not (url := _DATABASE_URL.fullmatch(variables.get(table.DATABASE_URL.name, ""))):
+            return None
+        options = [pair for pair in (url["options"] or "").split("&") if pair.partition("=")[0] in _SHARED_OPTIONS]
+        return f"{url['hosts']}{url['name']}?{'&'.join(options)}".removesuffix("?")
+    parts = (table.POSTGRES_HOST, table.POSTGRES_PORT, table.POSTGRES_DB)
+    host, port, name = (str(scheduler.get(part.name) or part.default) for part in parts)
+    host = f"[{host.strip('[]')}]" if ":" in host else host
+    return f"{host}:{port}/{quote(name, safe='')}"
+
+
+def _mount_for_root(service: dict[str, Any], key: str) -> str:
+    """Its path. A mount that the stack's files have already stays as it is."""
+    for mount in service.get("secrets", ()):
+        if key == (mount["source"] if isinstance(mount, dict) else mount):
+            return str(Path("/run/secrets", mount.get("target") or key if isinstance(mount, dict) else key))
+    service["secrets"] = [*service.get("secrets", ()), {"source": key, "target": key, "mode": 0o400}]
+    return f"/run/secrets/{key}"
+
+
+def env_file(variables: Mapping[str, str], directory: Path) -> Path | None:
+    """The file of `--env-file`, if the stack has one. Raises ConfigurationError."""
+    if not variables.get(ENV_FILE):
+        return None
+    if not (path := directory / variables[ENV_FILE]).exists():
+        raise ConfigurationError(
+            f"{ENV_FILE}: there is no file {printable(str(path), 400)}, and without it the workers would lose their "
+            "variables. Copy it from the manager that deployed them"
+        )
+    return path
+
+
+def mount_env_file(wired: Wiring, directory: Path) -> None:
+    """As a secret, whose name changes with its content. Raises ConfigurationError."""
+    workers = _workers_of_app(wired.stack) if wired.variables.get(APP) else [*_workers(wired.stack).values()]
+    if not workers or (path := env_file(wired.variables, directory)) is None:
+        return
+    wired.used.add(ENV_FILE)
+    if app_env.read(path):  # Swarm takes no empty secret
+        wired.stack["secrets"][ENV_FILE_KEY] = {"file": str(path)}
+        for service in workers:
+            service["environment"][table.WORKER_ENV_FILE.name] = _mount_for_root(service, ENV_FILE_KEY)
 
 
 def mount_secrets(wired: Wiring, directory: Path) -> None:
@@ -113,6 +181,10 @@ def _secret_names(place: Path) -> list[str]:
         if (other := named.setdefault(variable_of(name), name)) != name:
             raise ConfigurationError(f"{file} and {other} would both be ${variable_of(name)}; rename one")
     return list(named.values())
+
+
+def _workers_of_app(stack: Stack) -> list[dict[str, Any]]:
+    return [service for service in _workers(stack).values() if service["environment"].get(table.WORKER_APP.name)]
 
 
 def _workers(stack: Stack) -> dict[str, dict[str, Any]]:
