@@ -7,7 +7,7 @@ import signal
 import socket
 import subprocess
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
@@ -65,10 +65,12 @@ class Slots:
         secrets: Path | None = None,
         import_seconds: float = IMPORT_SECONDS,
         idle_seconds: float = IDLE_SECONDS,
+        environment: Mapping[str, str] | None = None,
     ) -> None:
         """Returns when each slot has imported the modules. Raises ConfigurationError if one cannot."""
         self._worker, self._on_result = worker, on_result
         self._home = Home(worker, directory, Path(), None, tuple(modules), secrets, import_seconds, idle_seconds)
+        self._home = replace(self._home, environment=environment or {})
         self._lock = Lock()  # guards the two below
         self._free: list[_Slot] = []
         self._running: dict[Ticket, _Slot] = {}
@@ -140,7 +142,8 @@ class Slots:
                 home = replace(self._home, place=place, user=user).as_argument()
                 process = subprocess.Popen(
                     python_argv("rmqcluster.worker.slot", str(theirs.fileno()), home),
-                    env={name: value for name, value in os.environ.items() if name in INHERITED},
+                    env={name: value for name, value in os.environ.items() if name in INHERITED}
+                    | self._home.handed_variables(),
                     pass_fds=[theirs.fileno()],
                     start_new_session=True,
                 )

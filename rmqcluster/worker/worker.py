@@ -8,10 +8,10 @@ import socket
 import tempfile
 import time
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from threading import Event, Thread
@@ -64,6 +64,7 @@ class WorkerSettings:
     modules: tuple[str, ...] = ()  # whose functions may be run
     secrets: Path | None = None  # a directory with one file for each
     scheduler_user: str = "scheduler"  # the account whose direct offers are taken
+    environment: Mapping[str, str] = field(default_factory=dict, repr=False)  # of the imports and of every task
 
 
 class Worker:
@@ -86,7 +87,9 @@ class Worker:
         self._is_hurried = self._has_warned = False
         self._stopping, self._wants = Event(), Event()
         what = settings.slots, self._me, settings.directory
-        self._slots = Slots(*what, self._on_result, settings.modules, settings.secrets)
+        self._slots = Slots(
+            *what, self._on_result, settings.modules, settings.secrets, environment=settings.environment
+        )
         self._publisher = Publisher(servers, name=f"worker {self._name}", on_reply=self._on_reply)
 
     def stop(self) -> None:
