@@ -4,27 +4,30 @@ import json
 import os
 import sys
 import traceback
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, redirect_stdout
 from pathlib import Path
 from typing import Any
 
 from rmqcluster.config import parse
 from rmqcluster.errors import ConfigurationError, WrongArgument
-from rmqcluster.protocol import functions
+from rmqcluster.protocol import frameworks, functions
 from rmqcluster.strict_json import parse_json
 from rmqcluster.text import printable
 
 NOT_A_FILE = "give a module's name, like shop.jobs, not its file"
 
 
-def tables_of(modules: Sequence[str]) -> dict[str, dict[str, Any]]:
-    """Imports them, from the working directory first. Raises ConfigurationError and WrongArgument."""
+def tables_of(modules: Sequence[str], mask: Callable[[str], str] = str) -> dict[str, dict[str, Any]]:
+    """Imports them, from the working directory first. Raises ConfigurationError and WrongArgument.
+
+    `mask` takes secrets out of an import's error, before its lines are cut.
+    """
     try:
         names = parse.modules(" ".join(modules))
     except ValueError:
         raise WrongArgument(f"--app {printable(' '.join(modules), 200)}: {NOT_A_FILE}") from None
-    found = _load(names)
+    found = _load(names, mask)
     tables = functions.tables(found)
     for one in found:
         if "schedule" in (table := tables[one.name]):
@@ -47,10 +50,11 @@ def as_toml(tables: Mapping[str, Mapping[str, Any]]) -> str:
     return "\n".join(lines)
 
 
-def _load(modules: Sequence[str]) -> list[functions.TaskFunction[..., Any]]:
+def _load(modules: Sequence[str], mask: Callable[[str], str]) -> list[functions.TaskFunction[..., Any]]:
     sys.path.insert(0, here := str(Path.cwd()))
     try:
         with _output_to_stderr():
+            frameworks.set_up_django()
             return functions.find(modules)
     except ConfigurationError:
         raise
@@ -60,7 +64,7 @@ def _load(modules: Sequence[str]) -> list[functions.TaskFunction[..., Any]]:
             raise WrongArgument(f"there is no module {error.name} in {here} or installed; {advice}") from None
         frames = traceback.extract_tb(error.__traceback__)
         theirs = [one for one in frames if "importlib" not in one.filename][2:]  # after this function and `find`
-        lines = "".join([*traceback.format_list(theirs), *traceback.format_exception_only(error)]).splitlines()
+        lines = mask("".join([*traceback.format_list(theirs), *traceback.format_exception_only(error)])).splitlines()
         raise ConfigurationError(
             "\n".join([f"importing {', '.join(modules)} failed:", *map(printable, lines)])
         ) from None

@@ -6,10 +6,11 @@ from typing import IO
 import click
 
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
+from rmqcluster.cli.tasks.imports import env_file_option, imported_tables
 from rmqcluster.cli.tasks.output import opened, show_table
 from rmqcluster.config import files
 from rmqcluster.errors import ExitCode, WrongArgument
-from rmqcluster.tasks.modules import as_toml, tables_of
+from rmqcluster.tasks.modules import as_toml
 from rmqcluster.tasks.storage import listings
 
 
@@ -34,16 +35,26 @@ def _app_option(*, required: bool) -> Callable[[Callable[..., int]], Callable[..
 @definitions.command()
 @click.argument("file", type=click.File("rb"), required=False)
 @_app_option(required=False)
+@env_file_option
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @command_options()
-def apply(session: Session, file: IO[bytes] | None, modules: tuple[str, ...], yes: bool, as_json: bool) -> int:
+def apply(
+    session: Session,
+    file: IO[bytes] | None,
+    modules: tuple[str, ...],
+    env_file: IO[bytes] | None,
+    yes: bool,
+    as_json: bool,
+) -> int:
     """Add or change the definitions of a TOML file (- for standard input) or of modules; shows the difference."""
     from rmqcluster.tasks.definition import of_tables, read
 
     if (file is None) != bool(modules):
         raise WrongArgument("give either a TOML file (- for standard input) or --app MODULE")
+    if env_file is not None and not modules:
+        raise WrongArgument("--env-file is for importing modules; give it with --app MODULE")
     if file is None:
-        wanted = of_tables(tables_of(modules), ", ".join(modules))
+        wanted = of_tables(imported_tables(modules, env_file), ", ".join(modules))
     else:
         name = str(getattr(file, "name", "<stdin>"))
         wanted = read(files.as_text(files.read_stream(file, name), name, replace=True), name)
@@ -61,9 +72,10 @@ def apply(session: Session, file: IO[bytes] | None, modules: tuple[str, ...], ye
 
 @definitions.command("print")
 @_app_option(required=True)
-def print_definitions(modules: tuple[str, ...]) -> int:
+@env_file_option
+def print_definitions(modules: tuple[str, ...], env_file: IO[bytes] | None) -> int:
     """Print the definitions of modules as the TOML that `apply` reads. Needs no database."""
-    click.echo(as_toml(tables_of(modules)), nl=False)
+    click.echo(as_toml(imported_tables(modules, env_file)), nl=False)
     return ExitCode.OK
 
 
