@@ -5,7 +5,10 @@ Neither is imported unless the application asks for it.
 
 import gc
 import os
+import socket
 import sys
+from collections.abc import Iterable
+from contextlib import suppress
 from importlib import import_module
 
 SETTINGS_VARIABLE = "DJANGO_SETTINGS_MODULE"
@@ -56,3 +59,23 @@ def release_connections() -> None:
             is_in_memory = engine.name == "sqlite" and not isinstance(engine.pool, sqlalchemy.pool.QueuePool)
             if not is_in_memory:  # its connection is its data
                 engine.dispose(close=not getattr(engine.dialect, "is_async", False))  # whose loop has ended
+
+
+def open_connections() -> list[str]:
+    """Where this process's connections lead. Sharing a socket for datagrams does no harm, so those are left out."""
+    gc.collect()
+    peers = set()
+    for name in os.listdir("/proc/self/fd" if sys.platform == "linux" else "/dev/fd"):  # noqa: PTH208 - only the names
+        with suppress(OSError):  # no socket, or not connected
+            was_blocking, opened = os.get_blocking(int(name)), socket.socket(fileno=int(name))
+            try:
+                if int(name) > 2 and opened.type == socket.SOCK_STREAM and (peer := opened.getpeername()):
+                    peers.add(f"{peer[0]} port {peer[1]}" if isinstance(peer, tuple) else ascii(peer))
+            finally:
+                os.set_blocking(opened.detach(), was_blocking)  # a default timeout changes it
+    return sorted(peers)
+
+
+def warning_of(connections: Iterable[str]) -> str:
+    advice = "connect in the function or under @on_process_start, or close them after use"
+    return f"the imports leave connections open ({', '.join(connections)}), which tasks would share; {advice}"

@@ -26,7 +26,7 @@ from rmqcluster.errors import ConfigurationError
 from rmqcluster.process import prctl
 from rmqcluster.process.descendants import end_below, usage_below
 from rmqcluster.process.memory import own_rollup
-from rmqcluster.protocol.frameworks import release_connections
+from rmqcluster.protocol import frameworks
 from rmqcluster.protocol.functions import TaskFunction, as_json, load
 from rmqcluster.protocol.lifecycle import EVENT_LOOP, traceback_of
 from rmqcluster.worker.call import TIME_LIMIT, TimeLimit, run_child
@@ -54,7 +54,7 @@ def main(descriptor: str, seconds: str, *modules: str) -> None:
         stream.reconfigure(line_buffering=True, errors="backslashreplace")  # type: ignore[union-attr]
     loaded = _import(modules, float(seconds))
     threads = sys.modules["threading"].active_count() - 1 if "threading" in sys.modules else 0
-    sockets = _open_sockets()
+    sockets = frameworks.open_connections()
     with open(answer, "wb") as file:  # noqa: PTH123 - a descriptor
         file.write(as_json({"functions": list(loaded), "threads": threads, "sockets": sockets}, "the functions"))
     _settle(loaded)
@@ -74,29 +74,16 @@ def _import(modules: Sequence[str], seconds: float) -> dict[str, TaskFunction[..
         sys.path[:] = dict.fromkeys([*(str(Path(one).absolute()) for one in named), *sys.path])
     faulthandler.dump_traceback_later(seconds, exit=True)
     try:
+        frameworks.set_up_django()
         loaded = load(modules)
-        release_connections()
+        frameworks.set_up_django()  # if the modules have named the settings
+        frameworks.release_connections()
         return loaded
     except (Exception, SystemExit) as error:
         print(error if isinstance(error, ConfigurationError) else traceback_of(error), flush=True)  # noqa: T201
         os._exit(1)  # without waiting for threads
     finally:
         faulthandler.cancel_dump_traceback_later()
-
-
-def _open_sockets() -> list[str]:
-    """Where the connections lead that all children would share. Sharing one for datagrams does no harm."""
-    gc.collect()
-    peers = set()
-    for name in os.listdir("/proc/self/fd"):  # noqa: PTH208 - only the names
-        with suppress(OSError):  # no socket, or not connected
-            was_blocking, opened = os.get_blocking(int(name)), socket.socket(fileno=int(name))
-            try:
-                if opened.type == socket.SOCK_STREAM and (peer := opened.getpeername()):
-                    peers.add(f"{peer[0]} port {peer[1]}" if isinstance(peer, tuple) else ascii(peer))
-            finally:
-                os.set_blocking(opened.detach(), was_blocking)  # a default timeout changes it
-    return sorted(peers)
 
 
 def _settle(loaded: Mapping[str, TaskFunction[..., Any]]) -> None:
