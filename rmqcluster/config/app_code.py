@@ -41,7 +41,7 @@ def select(
     try:
         included = _included(top)
         walk = _Walk(top, dockerignore.read(top), {*map(_real, excluded)}, included, {*included, *unignored})
-        needed, notes = [file for module in modules for file in _files_of(top, module)], []
+        needed, notes = [file for module in modules for file in files_of(top, module)], []
         if ignored := next(filter(walk.is_ignored, needed), None):
             notes.append(f"{IGNORED} excludes {_shown(ignored)}, so it was written for another build, and is not used")
             walk = replace(walk, ignore=IgnoreFile())
@@ -71,8 +71,8 @@ def _included(top: Path) -> set[Path]:
     return paths
 
 
-def _files_of(top: Path, module: str) -> list[Path]:
-    """Those that importing it runs. From `src`, a line `.` in requirements.txt installs them."""
+def files_of(top: Path, module: str) -> list[Path]:
+    """Those that importing it runs. Those in `src` have to be installed."""
     path = Path(*module.split("."))
     names = [Path(f"{path}.py"), *(package / "__init__.py" for package in (path, *path.parents[:-1]))]
     present = ([root / name for name in names if os.access(top / root / name, os.F_OK)] for root in ("", "src"))

@@ -41,10 +41,15 @@ def _lines(file: Path, tasks_extra: Sequence[str], above: tuple[str, ...]) -> It
             other = file.parent / included[2].strip("\"'")
             is_constraint = included[1] in ("-c", "--constraint")
             yield from [f"-c {other.as_uri()}"] if is_constraint else _lines(other, tasks_extra, (*above, real))
-        elif (plain := _EDITABLE.sub("", line)) and not _OURS.search(plain.split()[0]):
-            yield plain  # an editable one would point into a directory that tasks may be unable to read
-        elif re.search(r"\[[^]]*\btasks\b", plain):
-            yield from tasks_extra
+        elif plain := _EDITABLE.sub("", line):  # it would point into a directory that tasks may be unable to read
+            yield from without_ours(plain, tasks_extra)
+
+
+def without_ours(line: str, tasks_extra: Sequence[str]) -> Sequence[str]:
+    """The requirement, unless it is rmqcluster; `tasks_extra` if it asks for that extra."""
+    if not _OURS.search(line.split()[0]):
+        return [line]
+    return tasks_extra if re.search(r"\[[^]]*\btasks\b", line) else ()
 
 
 def secrets(directory: Path) -> dict[str, bytes]:

@@ -6,13 +6,14 @@ import sys
 import sysconfig
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from secrets import token_hex
 from typing import TYPE_CHECKING
 
 import rmqcluster
 from rmqcluster.commands import DEMO, Command
-from rmqcluster.config import app_code, app_env, app_files
+from rmqcluster.config import app_code, app_env, app_files, app_project
 from rmqcluster.demo import change, layout, packages, state, tasks, tls, upgrade
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoApp, DemoState
@@ -109,7 +110,21 @@ def _copied(demo: DemoState, app: DemoApp, say: Say) -> DemoApp:
     say(printable(f"copied from {source}: {len(code)} files; secrets: {', '.join(values) or 'none'}"))
     for note in selected.notes:
         say(note)
-    return replace(app, packages=packages.provide(place, lines, source, app.revision, say))
+    return replace(app, packages=_installed(demo, app, code, lines, say))
+
+
+def _installed(demo: DemoState, app: DemoApp, code: Sequence[Path], lines: Sequence[str], say: Say) -> str:
+    """The project, from the copy; returns the name of the directory with the packages that it needs."""
+    source, copy, target, more = Path(app.source), tasks.code(demo, app), tasks.project(demo, app), []
+    if pyproject := app_project.read(source, code, app.modules, lines, say):
+        metadata = app_project.metadata_of_build(
+            pyproject, partial(packages.build, target, copy, lines, source, say), say
+        )
+        if metadata is None and pyproject.is_in_src:
+            target.symlink_to(copy / app_project.SOURCES)
+        more = app_project.dependencies(pyproject, metadata, say)
+    provide = partial(packages.provide, demo.app_directory(), source=source, revision=app.revision, say=say)
+    return app_project.install(pyproject, lines, more, provide, say)
 
 
 def _definitions(demo: DemoState, app: DemoApp) -> list["Definition"]:

@@ -57,6 +57,11 @@ def code(demo: DemoState, app: DemoApp) -> Path:
     return demo.app_directory() / app.revision / "code"
 
 
+def project(demo: DemoState, app: DemoApp) -> Path:
+    """Where the user's project is installed, if it is."""
+    return demo.app_directory() / app.revision / "project"
+
+
 def secrets_of(demo: DemoState, app: DemoApp) -> Path:
     return demo.app_directory() / app.revision / "secrets"
 
@@ -153,7 +158,8 @@ def outdated(demo: DemoState) -> list[str]:
 def environment(demo: DemoState, app: DemoApp | None) -> dict[str, str]:
     """Without any setting. The user's requirements come before ours, which may be all of site-packages."""
     installed = [demo.app_directory() / app.packages] if app and app.packages else []
-    paths = [*([code(demo, app)] if app else []), *installed, Path(rmqcluster.__file__).parent.parent]
+    built = [project(demo, app)] if app and project(demo, app).exists() else []
+    paths = [*([code(demo, app)] if app else []), *built, *installed, Path(rmqcluster.__file__).parent.parent]
     found = {"PATH": os.environ.get("PATH", services.SYSTEM_PATH), "LANG": "C.UTF-8"}
     return found | {"PYTHONPATH": os.pathsep.join(map(str, paths))}
 

@@ -8,13 +8,17 @@ import os
 import re
 import shutil
 import sys
-from collections.abc import Mapping
+import tarfile
+from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
+from functools import partial
+from io import BytesIO
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from rmqcluster import assets
 from rmqcluster.commands import BUILD
+from rmqcluster.config import app_project
 from rmqcluster.errors import CommandFailed, ConfigurationError, RmqclusterError
 from rmqcluster.process import programs
 from rmqcluster.swarm.deploy import app_definitions
@@ -22,7 +26,7 @@ from rmqcluster.swarm.engine.client import Engine, docker_errors
 from rmqcluster.swarm.facts import Missing
 from rmqcluster.swarm.images import app_context
 from rmqcluster.swarm.images import names as images
-from rmqcluster.swarm.images.app_context import Context
+from rmqcluster.swarm.images.app_context import AppSources, Context
 from rmqcluster.swarm.project import preflight
 from rmqcluster.swarm.project.wanted import Project, variables_here
 from rmqcluster.swarm.project.worker_wiring import APP, IMAGE, app_image
@@ -33,13 +37,15 @@ BUILD_SECONDS = 3600.0
 SHOWN_LINES = 25
 INSTALLER = "image/install-python.sh"
 PIP_ADVICE = (
-    "A version that pip calls a constraint is that of a package of rmqcluster itself: allow it in requirements.txt. "
+    "A version that pip calls a constraint is that of a package of rmqcluster itself: allow it in your requirements. "
     f"For a compiler or a system library, build an image from the members' and name it in {IMAGE}"
 )
 MUSL_ADVICE = (
     "{base} is based on Alpine, where pip can use only wheels for musl (musllinux). If it found no version of a "
     "package, or tried to compile one, that package probably has none. {remedy}"
 )
+_INSTALLED = re.compile(r"project(/(?!\.\.(/|$))[^/]+)+")  # no path that leads out of the context
+_METADATA = re.compile(r"project/[^/]+\.dist-info/METADATA")
 # What the builders say of their own steps, around the output of the one that failed.
 _STEPS = re.compile(
     r"^(Step \d|Removing interm|The command '| ---> | > \[|Dockerfile:\d| *\d+ \| |\d+\.\d+ ).*"
@@ -57,28 +63,17 @@ def build(project: Project, engine: Engine, say: Say) -> None:
     names = {one.variable: one.name for one in chosen}
     if not names.keys() >= {IMAGE, "SCHEDULER_IMAGE"}:
         raise ConfigurationError("\n".join(f"{one.what}. Type:  {one.fix}" for one in preflight.images(missing)))
-    requirements, code = app_context.contexts(project, say)
-    base, name = names[IMAGE], app_image(project.variables)
-    if requirements:
-        context = {**requirements, INSTALLER: assets.ROOT / INSTALLER, **_dockerfile("requirements")}
-        packages, inputs = f"rmqcluster-requirements:{project.stack}", _inputs(engine, base, context)
-        if _built_from(engine, packages) != inputs:
-            say(f"installing requirements.txt on {base}")
-            try:
-                _build(engine, packages, base, context, inputs, PIP_ADVICE)
-            except CommandFailed as error:
-                if error.timed_out or not _is_alpine(engine, base):
-                    raise
-                advice = MUSL_ADVICE.format(base=base, remedy=_way_to_glibc(project.variables))
-                raise CommandFailed(f"{error}\n{advice}") from None
-        base = packages
-    context = {**code, **_dockerfile("app")}
-    inputs, unchecked = _inputs(engine, base, context), f"rmqcluster-unchecked:{project.stack}"
+    sources, base, name = app_context.gather(project, say), names[IMAGE], app_image(project.variables)
+    installed, more = _project(project, engine, base, sources, say)
+    install = partial(_with_requirements, project, engine, base, sources, say)
+    base = app_project.install(sources.pyproject, sources.lines, more, install, say)
+    context, scheduler = {**sources.code, **installed, **_dockerfile("app")}, names["SCHEDULER_IMAGE"]
+    inputs, unchecked = _inputs(engine, [base, scheduler], context), f"rmqcluster-unchecked:{project.stack}"
     if _built_from(engine, name) != inputs:
-        say(f"building {name} with {len(code)} files of {app_context.source(project)}")
-        _build(engine, unchecked, base, context, inputs, "See why above")
+        say(f"building {name} with {len(sources.code)} files of {app_context.source(project)}")
+        _build(engine, unchecked, base, context, inputs, "See why above", f"--build-arg=SCHEDULER={scheduler}")
         try:
-            app_definitions.read(engine, project, unchecked, names["SCHEDULER_IMAGE"])
+            app_definitions.read(engine, project, unchecked, scheduler)
             _docker(engine, ["tag", unchecked, name], "Try again")
         finally:
             with suppress(Missing), docker_errors():
@@ -87,6 +82,56 @@ def build(project: Project, engine: Engine, say: Say) -> None:
         say(f"pushing {registry}/{name}")
         _docker(engine, ["tag", name, f"{registry}/{name}"], "Correct REGISTRY in .env")
         _docker(engine, ["push", "-q", f"{registry}/{name}"], f"Log in:  docker login {registry.partition('/')[0]}")
+
+
+def _project(project: Project, engine: Engine, base: str, sources: AppSources, say: Say) -> tuple[Context, list[str]]:
+    """The files of the installed project, and its dependencies."""
+    if (pyproject := sources.pyproject) is None:
+        return {}, []
+    installed: dict[str, bytes] = {}
+
+    def built() -> str:
+        installed.update(_built_project(engine, f"rmqcluster-project:{project.stack}", base, sources, say))
+        return "".join(text.decode("utf-8", "replace") for name, text in installed.items() if _METADATA.fullmatch(name))
+
+    metadata = app_project.metadata_of_build(pyproject, built, say)
+    more = app_project.dependencies(pyproject, metadata, say, app_context.TASKS_EXTRA)
+    return sources.of_src() if metadata is None and pyproject.is_in_src else installed, more
+
+
+def _built_project(engine: Engine, tag: str, base: str, sources: AppSources, say: Say) -> dict[str, bytes]:
+    """By path in the context of the workers' image. Raises CommandFailed."""
+    options = sources.requirements(app_project.index_options(sources.lines))
+    context = {**sources.code, **options, INSTALLER: assets.ROOT / INSTALLER, **_dockerfile("project")}
+    if _built_from(engine, tag) != (inputs := _inputs(engine, [base], context)):
+        say(f"building the project of {app_project.PYPROJECT} on {base}")
+        _build(engine, tag, base, context, inputs, "If the build needs a file that was left out, see above")
+    done = app_definitions.in_image(engine, tag, ["tar", "-c", "-f", "-", "-C", "/opt", "project"])
+    if done.code:
+        raise CommandFailed(f"the project cannot be read from {tag}:\n{quoted(done.err, SHOWN_LINES)}")
+    with tarfile.open(fileobj=BytesIO(done.stdout)) as archive:
+        members = [member for member in archive if member.isfile() and _INSTALLED.fullmatch(member.name)]
+        return {member.name: file.read() for member in members if (file := archive.extractfile(member))}
+
+
+def _with_requirements(
+    project: Project, engine: Engine, base: str, sources: AppSources, say: Say, lines: Sequence[str]
+) -> str:
+    """The name of an image that has them."""
+    if not lines:
+        return base
+    context = {**sources.requirements(lines), INSTALLER: assets.ROOT / INSTALLER, **_dockerfile("requirements")}
+    packages, inputs = f"rmqcluster-requirements:{project.stack}", _inputs(engine, [base], context)
+    if _built_from(engine, packages) != inputs:
+        say(f"installing the requirements on {base}")
+        try:
+            _build(engine, packages, base, context, inputs, PIP_ADVICE)
+        except CommandFailed as error:
+            if error.timed_out or not _is_alpine(engine, base):
+                raise
+            advice = MUSL_ADVICE.format(base=base, remedy=_way_to_glibc(project.variables))
+            raise CommandFailed(f"{error}\n{advice}") from None
+    return packages
 
 
 def _is_alpine(engine: Engine, image: str) -> bool:
@@ -109,10 +154,9 @@ def _dockerfile(name: str) -> Context:
     return {"Dockerfile": assets.ROOT / f"image/{name}.Dockerfile"}
 
 
-def _inputs(engine: Engine, base: str, context: Context) -> str:
+def _inputs(engine: Engine, bases: Sequence[str], context: Context) -> str:
     """Docker's cache would not do: without it, the same inputs give an image with another id, and workers restart."""
-    image = engine.image(base)
-    digest = hashlib.sha256(image.id.encode() if image else b"")
+    digest = hashlib.sha256("".join(image.id for image in map(engine.image, bases) if image).encode())
     for name, content in sorted(context.items()):
         digest.update(repr((name, _mode(content), hashlib.sha256(_read(content)).digest())).encode())
     return digest.hexdigest()
@@ -136,9 +180,9 @@ def _mode(content: Path | bytes) -> int:
     return 0o755 if isinstance(content, Path) and os.access(content, os.X_OK) else 0o644
 
 
-def _build(engine: Engine, tag: str, base: str, context: Context, inputs: str, advice: str) -> None:
+def _build(engine: Engine, tag: str, base: str, context: Context, inputs: str, advice: str, *more: str) -> None:
     network = engine.environment.get("BUILD_NETWORK")
-    options = ["--tag", tag, "--build-arg", f"BASE={base}", "--label", f"{INPUTS_LABEL}={inputs}", "--force-rm"]
+    options = ["--tag", tag, "--build-arg", f"BASE={base}", "--label", f"{INPUTS_LABEL}={inputs}", "--force-rm", *more]
     with TemporaryDirectory(prefix="rmqcluster-app-") as place:
         top = Path(place, "context")
         try:

@@ -2,11 +2,14 @@
 
 import os
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from urllib.parse import unquote
 
-from rmqcluster.config import app_code, app_env, app_files
+from rmqcluster.config import app_code, app_env, app_files, app_project
+from rmqcluster.config.app_project import Pyproject
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.swarm.project import directory
 from rmqcluster.swarm.project.wanted import Project, dotenv
@@ -32,8 +35,21 @@ def source(project: Project) -> Path:
     return found
 
 
-def contexts(project: Project, say: Say) -> tuple[Context, Context]:
-    """For the requirements, empty without any; and for the code. Says what is left out. Raises ConfigurationError."""
+@dataclass(frozen=True, slots=True)
+class AppSources:
+    code: Context
+    lines: Sequence[str]  # of requirements.txt
+    pyproject: Pyproject | None
+    requirements: Callable[[Sequence[str]], Context]  # for installing such lines
+
+    def of_src(self) -> Context:
+        """In place of a project that does not build."""
+        top = f"code/{app_project.SOURCES}/"
+        return {f"project/{name.removeprefix(top)}": file for name, file in self.code.items() if name.startswith(top)}
+
+
+def gather(project: Project, say: Say) -> AppSources:
+    """Says what is left out. Raises ConfigurationError."""
     top = source(project)
     modules, excluded = project.variables.get(APP, "").replace(",", " ").split(), [*_of_stack(project), *_private(top)]
     selected = app_code.select(top, modules, excluded)
@@ -49,7 +65,9 @@ def contexts(project: Project, say: Say) -> tuple[Context, Context]:
     # pip needs what a line names, even if .dockerignore keeps it out of the code.
     if lacking := [path for path in local if not any(file.is_relative_to(path) for file in files)]:
         files = app_code.select(top, modules, excluded, lacking).files
-    return _requirements(top, files, lines) if lines else {}, {f"code/{one}": top / one for one in selected.files}
+    code = {f"code/{one}": top / one for one in selected.files}
+    pyproject = app_project.read(top, selected.files, modules, lines, say)
+    return AppSources(code, lines, pyproject, partial(_requirements, top, files))
 
 
 def _of_stack(project: Project) -> Iterator[Path]:

@@ -35,17 +35,22 @@ def write(place, files):
 
 def contexts(place, files, **variables):
     write(made(place), files)
-    return app_context.contexts(Project(place, GIVEN | {"TASKS": "1"} | variables), print)
+    sources = app_context.gather(Project(place, GIVEN | {"TASKS": "1"} | variables), print)
+    return sources.requirements(sources.lines), sources.code
 
 
 def test_the_stacks_directory_may_be_the_codes(tmp_path):
     private = [".env", "prod", "tls/fog/ca.key", "keys/api_key", "own.key", "backup.zip", ".git/config", "v/pyvenv.cfg"]
-    write(made(tmp_path), dict.fromkeys([*private, "v/lib.py", "licence", "vars", "jobs.py", "shop/tls/x.py"], "A=1"))
+    write(
+        made(tmp_path),
+        dict.fromkeys([*private, "v/lib.py", "licence", "vars", "production", "jobs.py", "shop/tls/x.py"], "A=1"),
+    )
     add(tmp_path, secrets="own: {file: licence}", services="web: {image: web, env_file: vars}")
     variables = {"TASKS": "1", "ENV_FILE": "prod", "WORKER_SECRETS": "keys", "TLS_KEY": "own.key"}
-    requirements, code = app_context.contexts(Project(tmp_path, GIVEN | variables), print)
+    variables["WORKER_ENV_FILE"] = "production"
+    sources = app_context.gather(Project(tmp_path, GIVEN | variables), print)
 
-    assert (requirements, sorted(code)) == ({}, ["code/jobs.py", "code/shop/tls/x.py"])
+    assert (sources.lines, sorted(sources.code)) == ([], ["code/jobs.py", "code/shop/tls/x.py"])
 
 
 def test_requirements_get_only_the_files_that_they_name(tmp_path):
