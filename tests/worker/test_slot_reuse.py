@@ -40,29 +40,62 @@ def test_the_next_run_has_the_process_and_nothing_else(caller: Caller) -> None:
     assert changed == {"HOME", "TMPDIR", "RMQCLUSTER_TASK_ATTEMPT"}
 
 
-def test_each_run_has_a_new_loop(caller: Caller) -> None:
+def test_the_runs_of_a_process_have_one_loop(caller: Caller) -> None:
     """The process keeps the earlier ones in a global."""
-    assert [caller.value("loop_number") for _ in range(3)] == [1, 2, 3]
+    assert [caller.value("loop_number") for _ in range(3)] == [1, 1, 1]
 
 
 @pytest.mark.parametrize("other", [{"definition": "other"}, {"environment": ("A=b",)}, {"limits": Limits()}], ids=str)
 def test_another_definition_gets_another_process(caller: Caller, other: dict) -> None:
-    """Also if only one of its values has changed."""
+    """Also if only one of its values has changed. The first one is stopped until it is needed again."""
     before = pid_of(caller)
     assert pid_of(caller, **other) != before
-    assert identify(before) is None
+    wait_until(lambda: ") T " in Path(f"/proc/{before}/stat").read_text(), 10, "it is stopped")
+    assert pid_of(caller) == before
 
 
-def test_it_has_ended_before_anything_else_starts(caller: Caller) -> None:
-    """Another function, an executable, or the same function with a changed secret."""
-    with pytest.raises(AssertionError, match="FileNotFoundError"):
-        caller.value("can_read", [[f"/proc/{pid_of(caller)}"]], SMALL)
-    assert not caller.run(caller.script(f"test ! -e /proc/{pid_of(caller)}"), limits=SMALL).error
+def test_a_parked_process_is_no_part_of_another_run(caller: Caller) -> None:
+    """That cannot read it, is not charged for it, and does not take it along when it is killed."""
+    before = pid_of(caller)
+    caller.value("step", ["spin", 0.3], SMALL)
+    assert caller.value("can_read", [[f"/proc/{before}/{name}" for name in ("mem", "environ", "fd")]]) == []
+    assert not caller.run("hold", [0, 0.3], Limits(cpu_seconds=0.2, processes=1)).error
+    assert "bytes of memory" in caller.run("grow", limits=SMALL).error
+    assert pid_of(caller) == before
+
+
+def test_parked_processes_give_a_run_no_more_memory(caller: Caller) -> None:
+    """They share the module's 48 MiB with it."""
+    for name in "abc":
+        pid_of(caller, definition=name)
+    held = caller.run("hold", {"mib": 20, "seconds": 0.4, "forks": 1, "own": True}, Limits(200 * MIB))
+    assert 39 * MIB < held.memory_bytes < 55 * MIB
+
+
+def test_only_a_few_are_parked_and_a_dead_one_is_replaced(caller: Caller) -> None:
+    pids = [pid_of(caller, definition=name) for name in "vwxyz"]
+    assert [identify(pid) is not None for pid in pids] == [False, True, True, True, True]
+    os.kill(pids[1], signal.SIGKILL)
+    os.kill(pids[2], signal.SIGKILL)
+    again = [pid_of(caller, definition=name) for name in "wxy"]
+    assert [pid in pids for pid in again] == [False, False, True]
+
+
+def test_it_has_ended_before_anything_with_other_secrets_starts(caller: Caller) -> None:
+    """Another function, an executable, or the same function with a changed secret. Parked ones too."""
+    (caller.place / "secrets/key").write_text("one")
+    for before in range(2):
+        pid = [pid_of(caller, definition=name) for name in "ab"][before]
+        with pytest.raises(AssertionError, match="FileNotFoundError"):
+            caller.value("can_read", [[f"/proc/{pid}"]], SMALL, secrets=("key",))
+    first, second = (pid_of(caller, definition=name) for name in "ab")
+    assert not caller.run(caller.script(f"test ! -e /proc/{first} -a ! -e /proc/{second}"), limits=SMALL).error
     pids = []
     for value in ("one", "one", "two"):
         (caller.place / "secrets/key").write_text(value)
         pids.append(pid_of(caller, secrets=("key",)))
     assert pids[0] == pids[1] != pids[2]
+    assert identify(pids[0]) is None
 
 
 @pytest.mark.parametrize(
