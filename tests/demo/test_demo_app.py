@@ -69,6 +69,13 @@ def idle(monkeypatch):
         ({}, "shop/jobs", "like shop.jobs"),
         ({}, "jobs --secrets .", "holds the code"),
         ({"requirements.txt": "--no-index\nabsent"}, "jobs", "cannot be installed"),
+        ({"vars": "A=1\nB"}, "jobs --env-file vars", "vars: line 2 is not NAME=value"),
+        ({"vars": "A=1", ".rmqcluster-include": "vars"}, "jobs --env-file vars", "cannot be deployed as code too"),
+        (
+            {"vars": "A=long-enough", "jobs.py": "import os\nraise OSError(os.environ['A'], os.path.exists('vars'))"},
+            "jobs --env-file vars",
+            "[Errno ***] False",
+        ),
     ],
 )
 def test_a_refusal_changes_nothing(idle, capsys, files, words, said):

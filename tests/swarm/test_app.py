@@ -16,6 +16,7 @@ from stack import MAKE_SECONDS, SERVE_SECONDS, WHOLE_SECONDS, Stack
 from support import wait_until
 from swarms import Swarm
 
+from rmqcluster.swarm.deploy.inside import postgres_tool
 from rmqcluster.swarm.images.app_context import TASKS_EXTRA
 
 KEY = "canary-of-the-task"
@@ -40,6 +41,44 @@ def endless() -> None:
 @task
 def look() -> list:
     return [VERSION, os.access("/run/secrets/tasks/api_key", os.R_OK), sorted(os.listdir("/app"))]
+"""
+ORDERS = """
+import os
+from decimal import Decimal
+from importlib.metadata import version
+from django.conf import settings
+from django.core.management import call_command
+from billing.jobs import gross
+from billing.models import Invoice
+from rmqcluster.tasks import Tasks, task
+
+@task(retries=0)
+def order() -> list:
+    call_command("migrate", run_syncdb=True, verbosity=0)
+    print("key:", settings.SECRET_KEY, os.environ["RMQCLUSTER_DATABASE_URL"])
+    with Tasks() as tasks:
+        total = tasks.result(tasks.submit(gross, Invoice.objects.create(net="100.10").id, Decimal("0.19")), 60)
+        role = tasks.rows("select current_user as name")[0]["name"]
+    readable = [os.access(f"/run/secrets/{name}", os.R_OK) for name in ("worker_env_file", "postgres_app_pass")]
+    return [str(total), role, version("billing"), readable, settings.SECRET_KEY[-1]]
+"""
+PYPROJECT = """
+[build-system]
+requires = ["setuptools"]
+build-backend = "setuptools.build_meta"
+[project]
+name = "billing"
+version = "1.2"
+dependencies = {}
+"""
+VARIABLES = """
+DJANGO_SETTINGS_MODULE=billing.settings
+DB_HOST=postgres
+DB_PORT=5432
+DB_NAME=billing
+DB_USER=billing
+DB_PASSWORD=canary-of-the-file
+SECRET_KEY=canary-of-the-file-{}
 """
 WEB = """
 services:
@@ -69,10 +108,10 @@ class Shop:
         assert done.returncode == code, f"swarm {' '.join(words)}:\n{done.stdout}{done.stderr}"
         return done.stdout + done.stderr
 
-    def ask(self, expression: str):
+    def ask(self, expression: str, imports: str = "from shop.jobs import *; from shop.more import *"):
         """As the web application, with the applications' role."""
         program = (
-            "import json; from rmqcluster.tasks import Tasks; from shop.jobs import *; from shop.more import *\n"
+            f"import json; from rmqcluster.tasks import Tasks\n{imports}\n"
             f"with Tasks() as tasks: print(json.dumps({expression}))"
         )
         web = self.stack.container("web", self.host)
@@ -86,19 +125,22 @@ class Shop:
         wait_until(lambda: self.show(task)["state"] == "running", SERVE_SECONDS, f"{function} runs")
         return task
 
+    def download(self, code: Path, *requirements: str) -> None:
+        """The hosts reach no index, so a project brings its wheels."""
+        python = self.host.docker("run", "--rm", "--network=none", "--entrypoint=python3", IMAGE, "-V").split()[1]
+        download = ["download", "-q", "--only-binary=:all:", f"--python-version={python}", f"--dest={code / 'wheels'}"]
+        subprocess.run([sys.executable, "-m", "pip", *download, *requirements], check=True, timeout=300)
+
     def workers(self) -> list[str]:
         return self.host.docker("ps", "--quiet", "--filter", "name=fog_worker").split()
 
 
 @pytest.fixture(scope="module")
 def shop(single: Swarm, tmp_path_factory: pytest.TempPathFactory) -> Shop:
-    """The hosts reach no index, so the project brings its wheels."""
     found = Shop(single, tmp_path_factory.mktemp("app"))
     code, requirements = found.code, found.code / "requirements.txt"
     shutil.copytree(PROJECT / "tests/examples/shop", code)
-    python = found.host.docker("run", "--rm", "--network=none", "--entrypoint=python3", IMAGE, "-V").split()[1]
-    download = ["download", "-q", "--only-binary=:all:", f"--python-version={python}", f"--dest={code / 'wheels'}"]
-    subprocess.run([sys.executable, "-m", "pip", *download, "-r", requirements, *TASKS_EXTRA], check=True, timeout=300)
+    found.download(code, "-r", str(requirements), *TASKS_EXTRA)
     ours = "rmqcluster[tasks] @ git+https://example.invalid/rmqcluster.git"
     requirements.write_text(f"--no-index\n--find-links wheels\n{ours}\n{requirements.read_text()}")
     (code / "shop/more.py").write_text(MORE)
@@ -200,3 +242,36 @@ def test_down_gives_a_running_task_back(shop: Shop) -> None:
     wait_until(lambda: shop.show(task)["attempt"] == 2, SERVE_SECONDS, "it runs again")
     assert shop.show(task)["failures"] == 0
     assert "[80] this worker stops" in shop.swarm("task", "show", task)
+    shop.swarm("task", "cancel", task)  # or the next deployment would wait for it
+
+
+def test_django_in_a_src_layout_has_its_variables_and_submits_a_subtask(shop: Shop) -> None:
+    """It requires neither psycopg-pool nor cronsim, so `Tasks` takes those of the image."""
+    example, code = PROJECT / "tests/examples/billing", shop.code.with_name("billing")
+    dependencies = (example / "requirements.txt").read_text().split()
+    shutil.copytree(example / "billing", code / "src/billing")
+    shop.download(code, "setuptools", *dependencies)
+    (code / "src/billing/orders.py").write_text(ORDERS)
+    (code / "pyproject.toml").write_text(PYPROJECT.format(json.dumps([*dependencies, "rmqcluster"])))
+    (code / "requirements.txt").write_text("--no-index\n--find-links wheels\n")
+    (code / "production").write_text(VARIABLES.format(1))
+    psql = ["exec", shop.stack.container("postgres", shop.host), *postgres_tool("psql", "-qc")]
+    shop.host.docker(*psql, "create role billing login password 'canary-of-the-file'")
+    shop.host.docker(*psql, "create database billing owner billing")
+
+    said = shop.swarm("app", "billing.orders", "--from", "../billing", "--env-file", "../billing/production")
+    assert "does not build" not in said
+    task = shop.ask("tasks.submit('order')", "")
+    assert shop.ask(f"tasks.result({task!r}, 120)", "") == ["119.12", "app", "1.2", [False, False], "1"]
+    assert "key: *** ***" in shop.swarm("task", "logs", task)
+
+    services = shop.host.docker("service", "ls", "--quiet").split()
+    said += shop.host.docker("service", "inspect", *services) + shop.swarm("logs")
+    said += shop.host.docker("inspect", "rmqcluster-app:fog", *shop.workers())
+    assert "canary-of-the-file" not in said
+    assert shop.stack.secrets()["POSTGRES_APP_PASS"] not in said
+    assert shop.ask("sorted(os.listdir('/app'))", "import os") == ["pyproject.toml", "src", "wheels"]
+
+    (code / "production").write_text(VARIABLES.format(2))
+    assert "secret WORKER_ENV_FILE: changed" in shop.swarm("up")
+    assert shop.ask("tasks.result(tasks.submit('order'), 120)", "")[-1] == "2"

@@ -11,6 +11,7 @@ from rmqcluster.errors import ConfigurationError, OperationRefused
 from rmqcluster.swarm.engine import specs
 from rmqcluster.swarm.facts import Image
 from rmqcluster.swarm.images import names as images
+from rmqcluster.swarm.project import tls_wiring
 from rmqcluster.swarm.project import wanted as project
 from rmqcluster.swarm.project.wanted import Project
 
@@ -151,3 +152,65 @@ def test_an_old_worker_that_a_paused_update_has_left_is_stopped(swarm, tmp_path,
 
     assert operator.up(TASKS="1") == []
     assert swarm.running["worker-small"] == [task("new")]
+
+
+APP = {"WORKER_APP": "jobs", "POSTGRES_APP_PASS": "canary-of-the-role"}
+
+
+@pytest.mark.parametrize("released", [False, True])
+def test_variables_and_the_roles_password_are_secrets_for_root(tmp_path, released):
+    (made(tmp_path, released=released) / "vars").write_text("KEY=canary-of-the-file")
+    stack = render(tmp_path, **APP, WORKER_ENV_FILE="vars")
+
+    for worker in map(stack["services"].get, WORKERS):
+        assert worker["secrets"][1:] == [
+            {"source": key, "target": key, "mode": 0o400} for key in ("postgres_app_pass", "worker_env_file")
+        ]
+        assert worker["environment"]["RMQCLUSTER_WORKER_ENV_FILE"] == "/run/secrets/worker_env_file"
+        assert worker["environment"]["POSTGRES_APP_PASSWORD_FILE"] == "/run/secrets/postgres_app_pass"
+    assert "canary-of-the" not in repr(stack)
+    assert_docker_takes(stack, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("variables", "address"),
+    [
+        ({}, "app@postgres:5432/schedulerdb"),
+        ({"POSTGRES_HOST": "db.example", "POSTGRES_DB": "a b", "POSTGRES_APP_USER": "me"}, "me@db.example:5432/a%20b"),
+        ({"RMQCLUSTER_DATABASE_URL": "postgres://a:b@db/x?password=c&sslmode=require"}, "app@db/x?sslmode=require"),
+        ({"RMQCLUSTER_DATABASE_URL": "host=db password=c"}, None),
+        ({"POSTGRES_APP_PASS": ""}, None),
+        ({"WORKER_APP": ""}, None),
+    ],
+)
+def test_where_tasks_submit_tasks(tmp_path, variables, address):
+    worker = render(made(tmp_path), **APP | variables)["services"]["worker-small"]
+
+    assert worker["environment"].get("RMQCLUSTER_WORKER_DATABASE") == (address and f"postgresql://{address}")
+    assert len(worker["secrets"]) == (2 if address else 1)
+
+
+def test_a_changed_env_file_restarts_the_workers_and_a_lost_one_nothing(swarm, tmp_path):  # noqa: F811
+    operator, file, variables = Operator(swarm, made(tmp_path)), tmp_path / "vars", {"WORKER_ENV_FILE": "vars"}
+    file.write_text("KEY=canary-one")
+    operator.up(TASKS="1", **variables)
+    file.write_text("KEY=canary-two")
+
+    assert operator.up(TASKS="1", **variables) == [f"deploy {name}" for name in WORKERS]
+    assert "worker-small: secret WORKER_ENV_FILE: changed" in operator.said
+    assert "canary" not in repr((operator.said, swarm.there))
+    with pytest.raises(OperationRefused, match=r"\.env has no WORKER_ENV_FILE"):
+        operator.up(TASKS="1")
+    with pytest.raises(ConfigurationError, match="the workers would lose their variables"):
+        operator.up(TASKS="1", WORKER_ENV_FILE="elsewhere")
+    file.write_text("")
+    assert operator.up(TASKS="1", **variables) == [f"deploy {name}" for name in WORKERS]
+
+
+def test_tasks_verify_the_stacks_postgres_under_tls(tmp_path):
+    worker = render(made(tmp_path), **APP)["services"]["worker-small"]
+    tls_wiring._client("worker-small", worker, has_postgres=True)
+
+    assert worker["environment"]["RMQCLUSTER_WORKER_DATABASE"].endswith(
+        "/schedulerdb?sslmode=verify-full&sslrootcert=/run/secrets/tls_ca"
+    )

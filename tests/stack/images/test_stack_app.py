@@ -19,10 +19,13 @@ here=$(dirname "$0")
 echo "$*" | head -n 1 >>"$here/calls"
 for last; do :; done
 case "$*" in
+  build*rmqcluster-project:*) cp -rp "$last" "$here/of-project"; test ! -e "$here/project-fails" ;;
+  build*rmqcluster-requirements:*) cp -rp "$last" "$here/of-requirements"; test ! -e "$here/build-fails" ;;
+  *--entrypoint=tar*) tar -c -f - -C "$here/opt" project ;;
   build*) cp -rp "$last" "$here/context"; test ! -e "$here/build-fails" ;;
   *alpine-release) test -e "$here/is-alpine" ;;
   *"import cronsim"*) test ! -e "$here/without-tasks" || exit 3 ;;
-  *" print "*) cat "$here/out"; cat "$here/err" >&2; test ! -s "$here/err" ;;
+  *" print "*) cat >"$here/input"; cat "$here/out"; cat "$here/err" >&2; test ! -s "$here/err" ;;
 esac
 """
 
@@ -193,3 +196,34 @@ def test_refusals_before_any_build(tools, run, arguments, variables, words):
 
     assert (code != 0, calls(tools)) == (True, [])
     assert words in err
+
+
+def files_in(place):
+    return sorted(str(path.relative_to(place)) for path in place.rglob("*") if path.is_file())
+
+
+def test_the_check_gets_the_variables_as_its_input_and_the_image_does_not(tools, run):
+    write(Path("../shop"), {"production": "KEY=canary-of-the-file"})
+    write(tools, {"err": "ValueError: canary-of-the-file"})
+    _, _, err = run("app", "jobs", "--from", "../shop", "--env-file", "../shop/production")
+
+    assert (tools / "input").read_text() == "KEY=canary-of-the-file"
+    assert (files_in(tools / "context/code"), "ValueError: ***" in err) == (["jobs.py"], True)
+    assert "canary-of-the-file" not in err + (tools / "calls").read_text()
+
+
+@pytest.mark.parametrize(
+    ("outcome", "installed", "required"),
+    [("builds", ["shop-1.dist-info/METADATA", "shop/built.py"], "b"), ("project-fails", ["shop/jobs.py"], "a")],
+)
+def test_a_src_layout_is_installed_with_its_dependencies(tools, run, outcome, installed, required):
+    files = {"pyproject.toml": "project.dependencies = ['a']", "requirements.txt": "--no-index\nc"}
+    write(Path("../shop"), files | {"src/shop/jobs.py": "", "src/shop/server.key": ""})
+    write(tools / "opt/project", {"shop/built.py": "", "shop-1.dist-info/METADATA": "Requires-Dist: b"})
+    write(tools, {outcome: ""})
+    run("app", "shop.jobs", "--from", "../shop")
+
+    assert files_in(tools / "of-project/code") == ["jobs.py", "pyproject.toml", "src/shop/jobs.py"]
+    assert (tools / "of-project/lists/requirements.txt").read_text() == "--no-index\n"
+    assert (tools / "of-requirements/lists/requirements.txt").read_text().split() == ["--no-index", "c", required]
+    assert files_in(tools / "context/project") == installed
