@@ -43,6 +43,7 @@ OPTIONAL = (
     "reserved",
     "announces",
     "abilities",
+    "shared_slots",
     "concurrency",
     "is_final",
     "retry_seconds",
@@ -143,6 +144,7 @@ class WorkerReport(TaskMessage):
     draining: bool = False  # it ends when its tasks have
     reserved: tuple[Ticket, ...] = ()  # those of `granted` and `claimed` that have no slot yet
     abilities: tuple[str, ...] = ()  # like `VALUES`; a scheduler ignores words that it does not know
+    shared_slots: tuple[str, ...] = ()  # for each slot that tasks share, the name of their definition
 
 
 @dataclass(frozen=True, slots=True)

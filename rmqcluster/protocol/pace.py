@@ -10,14 +10,14 @@ WAIT_SECONDS = 1.0  # for a slot, before it is given back
 NO_ROOM = "this worker has no free slot"
 
 
-def ahead(ended_at: deque[float], now: float) -> int:
+def ahead(ended_at: deque[float], now: float, most: int = AHEAD_MAX) -> int:
     """How many tasks a worker takes beyond its slots, by the times at which its last ones ended.
 
     Half of what it ends within `WAIT_SECONDS`, so that each gets its turn in time.
     """
     while ended_at and now - ended_at[0] > WAIT_SECONDS:
         ended_at.popleft()
-    return min((len(ended_at) + 1) // 2, AHEAD_MAX)
+    return min((len(ended_at) + 1) // 2, most)
 
 
 def gather_seconds(held: int, slots: int, rate: int) -> float:

@@ -3,26 +3,30 @@
 As many as the workers can take; high before low, and none of them starves.
 """
 
-from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 
 from rmqcluster.protocol.queues import PRIORITIES, TIERS
 from rmqcluster.tasks.model import Abilities, State, Task
+from rmqcluster.tasks.scheduling.sharing import Share
 
 WEIGHTS = {"high": 16, "normal": 4, "low": 1}  # shares of the offers while all three wait
 PREEMPTED_MAX = 3  # times that one task may be ended for others
+SHARING_MAX = 2000  # tasks in the shared slots of one worker: its report must be able to list them
 
 
 @dataclass(frozen=True, slots=True)
 class Room:
-    """How many tasks one worker takes at a time."""
+    """How many tasks one worker takes at a time; those that share a slot count as one."""
 
     tier: str
     tasks: int
     worker: str = ""
     slots: int = 0  # the rest of `tasks` waits for one of them
     abilities: Abilities | None = None  # None: it takes offers only from the queues
+    shared_slots: tuple[str, ...] = ()  # as it has reported them
+    ahead: Mapping[str, int] = field(default_factory=dict)  # by definition: tasks that may wait for a shared slot
 
     def suits(self, tier: str, needs: Abilities | None) -> bool:
         has_all = needs is None or (self.abilities is not None and self.abilities.cover(needs))
@@ -34,35 +38,131 @@ class Capacity:
 
     def __init__(self, workers: Iterable[Room], offered: Iterable[Task]) -> None:
         self._workers, offered = list(workers), list(offered)
+        alone = [task for task in offered if task.concurrency == 1]
         rooms = Counter[str]()
         for one in self._workers:
             rooms[one.tier] += one.tasks
-        taken = Counter(task.tier for task in offered)
+        taken = Counter(task.tier for task in alone)
         # Of a tier and all above it: room that is left.
         self._left = [sum(rooms[one] - taken[one] for one in TIERS[place:]) for place in range(len(TIERS))]
-        self._held = Counter(task.worker or task.addressee for task in offered)
-        self._queued = [task.tier for task in offered if not (task.worker or task.addressee)]
+        self._held = Counter(task.worker or task.addressee for task in alone)
+        self._queued = [task.tier for task in alone if not (task.worker or task.addressee)]
+        self._slots = Counter(task.name for task in alone)  # by definition
+        self._shares = defaultdict[str, dict[str, Share]](dict)  # by worker and definition
+        if len(alone) < len(offered):
+            self._count_shares([task for task in offered if task.concurrency > 1])
+
+    def most(self, name: str, concurrency: int) -> int:
+        """No more tasks of this definition fit."""
+        if concurrency == 1:
+            return max(0, self._left[0])
+        most = 0
+        for room in self._workers:
+            share, held = self._shares[room.worker].get(name) or Share(concurrency), self._held[room.worker]
+            slots = max(room.slots - held, held < room.tasks)
+            most += max(0, min(SHARING_MAX - share.tasks, share.free_seats + share.ahead + slots * concurrency))
+        return most
 
     def fits(self, tier: str, needs: Abilities | None = None) -> bool:
+        """A task that needs a slot to itself."""
         return min(self._left[: TIERS.index(tier) + 1]) > 0 and (needs is None or any(self._free(tier, needs)))
+
+    def has_room(self, task: Task) -> bool:
+        return self.fits(task.tier, task.needs) if task.concurrency == 1 else self._seat(task) is not None
 
     def take(self, task: Task) -> Task:
         """One that fits. If not every worker can run it, it is addressed to the least busy one that can."""
-        for place in range(TIERS.index(task.tier) + 1):
-            self._left[place] -= 1
+        if task.concurrency > 1:
+            return self._take_seat(task)
         if task.needs is None:
+            self._take_slots(task, "", 1)
             self._queued.append(task.tier)
             return task
         best = min(self._free(task.tier, task.needs), key=self._burden)
-        self._held[best.worker] += 1
+        self._take_slots(task, best.worker, 1)
         return replace(task, addressee=best.worker)
+
+    def make_way(self, waiting: Sequence[Task]) -> None:
+        """A shared slot never becomes free while it gets new tasks. So one gets none for each definition that has no
+        room, fewer slots, and a task that is older or more urgent."""
+        if not any(self._shares.values()):
+            return
+        oldest = {task.name: (place, task) for place, task in reversed(list(enumerate(waiting)))}
+        urgency = {task.name: WEIGHTS[task.priority] for task in sorted(waiting, key=lambda one: WEIGHTS[one.priority])}
+        for place, task in sorted(oldest.values()):
+            if self.has_room(task):
+                continue
+            rivals = {
+                (self._slots[name], room.worker, name): share
+                for room in self._workers
+                if room.suits(task.tier, task.needs)
+                for name, share in self._shares[room.worker].items()
+                if name in oldest and (oldest[name][0] > place or urgency[name] < urgency[task.name])
+            }
+            for share in rivals.values():  # what waits at a worker would take the next slot that becomes free there
+                share.ahead = 0
+            if rivals and max(rivals)[0] > self._slots[task.name]:
+                rivals[max(rivals)].is_yielding = True
+
+    def _count_shares(self, sharing: Sequence[Task]) -> None:
+        """A worker may use more slots than their number needs, since tasks do not move; it reports that."""
+        rooms, samples = {room.worker: room for room in self._workers}, list[tuple[Room, Task, Share]]()
+        for task in sharing:
+            if (room := rooms.get(task.worker or task.addressee)) is None:
+                continue
+            if (share := self._shares[room.worker].get(task.name)) is None:
+                slots = max(1, room.shared_slots.count(task.name))
+                share = Share(task.concurrency, 0, slots, room.ahead.get(task.name, 0))
+                self._shares[room.worker][task.name] = share
+                self._take_slots(task, room.worker, slots)
+                samples.append((room, task, share))
+            share.tasks += 1
+        for room, task, share in samples:  # tasks that have no seat get the slots that are free
+            slots = min(share.missing_slots, max(0, room.slots - self._held[room.worker]))
+            share.slots += slots
+            self._take_slots(task, room.worker, slots)
+
+    def _seat(self, task: Task) -> tuple[Room, bool] | None:
+        """Its worker, and whether it takes another slot there. A free seat is best, and waiting for one is worst."""
+        can_open = min(self._left[: TIERS.index(task.tier) + 1]) > 0
+        free = {room.worker for room in self._free(task.tier, task.needs)} if can_open else set()
+        choices: list[tuple[tuple[int, ...], Room, bool]] = []
+        for room in self._workers:
+            shares = self._shares[room.worker]
+            if not room.suits(task.tier, task.needs) or sum(one.tasks for one in shares.values()) >= SHARING_MAX:
+                continue
+            share = shares.get(task.name) or Share(task.concurrency)
+            has_slot = room.worker in free and sum(one.slots for one in shares.values()) < room.slots
+            if share.free_seats > 0:
+                choices.append(((0, share.tasks), room, False))
+            elif share.free_seats == 0 and has_slot and not share.is_yielding:
+                choices.append(((1, *self._burden(room)), room, True))
+            elif share.free_seats + share.ahead > 0:
+                choices.append(((2, -share.free_seats), room, False))
+        return min(choices, key=lambda choice: choice[0])[1:] if choices else None
+
+    def _take_seat(self, task: Task) -> Task:
+        seat = self._seat(task)
+        assert seat is not None, "it fits"
+        room, takes_slot = seat
+        share = self._shares[room.worker].setdefault(task.name, Share(task.concurrency))
+        share.tasks, share.slots = share.tasks + 1, share.slots + takes_slot
+        self._take_slots(task, room.worker, takes_slot)
+        return replace(task, addressee=room.worker)
+
+    def _take_slots(self, task: Task, worker: str, slots: int) -> None:
+        for place in range(TIERS.index(task.tier) + 1):
+            self._left[place] -= slots
+        self._slots[task.name] += slots
+        if worker:
+            self._held[worker] += slots
 
     def _burden(self, room: Room) -> tuple[int, ...]:
         """A free slot first, and then the lowest tier, which leaves the higher ones to those that need them."""
         held = self._held[room.worker]
         return held // max(1, room.slots), TIERS.index(room.tier), held
 
-    def _free(self, tier: str, needs: Abilities) -> Iterator[Room]:
+    def _free(self, tier: str, needs: Abilities | None) -> Iterator[Room]:
         """Offers in the queues get their room first, or direct ones would take every slot that becomes free."""
         while self._queued:
             queued = self._queued.pop()
@@ -80,6 +180,8 @@ class Turns:
     def choose(self, waiting: Iterable[Task], capacity: Capacity) -> list[Task]:
         """In the order in which they are to be offered; within a priority the given order holds."""
         lines: dict[str, list[Task]] = {priority: [] for priority in PRIORITIES}
+        waiting = list(waiting)
+        capacity.make_way(waiting)
         for task in waiting:
             lines[task.priority].append(task)
         chosen = []
@@ -97,19 +199,20 @@ class Turns:
 
 
 def _first_that_fits(line: list[Task], capacity: Capacity) -> int | None:
-    return next((place for place, task in enumerate(line) if capacity.fits(task.tier, task.needs)), None)
+    return next((place for place, task in enumerate(line) if capacity.has_room(task)), None)
 
 
 def to_preempt(waiting: Iterable[Task], offered: Mapping[str, Task], rooms: Mapping[str, Room]) -> list[Task]:
     """Running tasks of low priority that make room for waiting ones of high priority, the youngest first.
 
-    `offered` is in the order in which they were; `rooms` has each worker's.
+    `offered` is in the order in which they were; `rooms` has each worker's. Ending a task that shares its slot would
+    not free that.
     """
     wanted = sorted((one for one in waiting if one.priority == "high"), key=lambda one: -TIERS.index(one.tier))
     found: list[Task] = []
     for task in reversed(list(offered.values())):
         can_end = task.priority == "low" and task.state is State.RUNNING and task.retries > 0
-        if not can_end or task.preempted >= PREEMPTED_MAX or task.worker not in rooms:
+        if not can_end or task.concurrency > 1 or task.preempted >= PREEMPTED_MAX or task.worker not in rooms:
             continue
         urgent = next((one for one in wanted if rooms[task.worker].suits(one.tier, one.needs)), None)
         if urgent is not None:

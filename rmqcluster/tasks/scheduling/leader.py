@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from rmqcluster.protocol import messages
 from rmqcluster.protocol.messages import BarrierMarker, Drop, Grant, Release, Result, TaskClaim, Ticket, WorkerReport
-from rmqcluster.protocol.pace import NO_ROOM, WAIT_SECONDS, ahead, gather_seconds
+from rmqcluster.protocol.pace import AHEAD_MAX, NO_ROOM, WAIT_SECONDS, ahead, gather_seconds
 from rmqcluster.protocol.queues import TIERS
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import Abilities, State, Task
@@ -31,6 +31,7 @@ from rmqcluster.tasks.scheduling.rules import (
     Undelivered,
     decide,
 )
+from rmqcluster.tasks.scheduling.sharing import Started
 
 T = TypeVar("T")
 LEASE_SECONDS = 15.0  # a worker reports every 2
@@ -54,12 +55,14 @@ class _Worker:
     abilities: Abilities | None
     slots: int  # that it really has; a report counts otherwise while it drains or its disk is full
     ended_at: deque[float]
+    shared_ended_at: dict[str, deque[float]]  # by definition, of tasks that free only a seat
 
     def room(self, now: float) -> Room:
         report, slots = self.report, min(self.report.slots, SLOTS_MAX)
         extra = ahead(self.ended_at, now)  # also forgets the old ends
         tasks = slots + extra if slots and not report.draining else slots
-        return Room(report.tier, tasks, report.worker, slots, self.abilities)
+        seats = {name: ahead(ends, now, AHEAD_MAX * slots) for name, ends in self.shared_ended_at.items()}
+        return Room(report.tier, tasks, report.worker, slots, self.abilities, report.shared_slots, seats)
 
 
 def _random_token() -> str:
@@ -81,7 +84,7 @@ class Leader:
         self._barrier: Barrier | None = None
         self.refused = Counter[tuple[str, str]]()  # messages by account and reason, until the audit trail has them
         self._preempting: dict[str, float] = {}  # since when; the order may have been lost
-        self._started = Counter((one.worker, one.account) for one in self._tasks.values() if one.takes_slot)
+        self._started = Started(self._tasks.values())
         self._deferred: dict[tuple[Ticket, str], tuple[TaskClaim, Heard, float]] = {}  # with their workers; since when
         self._refusals = Counter[str]()  # sent in this round, by account
         self._decided = Decisions()
@@ -145,11 +148,14 @@ class Leader:
         elif isinstance(message, WorkerReport):
             return self._read_report(message, one, now)
         elif isinstance(message, TaskClaim | Result | Release):
-            self._decide(self._tasks.get(message.ticket.task), message, now, one)
+            self._decide(task := self._tasks.get(message.ticket.task), message, now, one)
             for ticket in message.announces if isinstance(message, Result) else ():
                 self._decide(self._tasks.get(ticket.task), Held(message.worker, ticket), now, one)
-            if isinstance(message, Result) and message.worker in self._workers:
-                self._workers[message.worker].ended_at.append(now)
+            if isinstance(message, Result) and (worker := self._workers.get(message.worker)):
+                shared = (
+                    worker.shared_ended_at.setdefault(task.name, deque()) if task and task.concurrency > 1 else None
+                )
+                (worker.ended_at if shared is None else shared).append(now)
         return False
 
     def _read_report(self, report: WorkerReport, heard: Heard, now: float) -> bool:
@@ -161,7 +167,8 @@ class Leader:
             abilities = able if report.trusts == self._account else None
             slots, ended_at = (known.slots, known.ended_at) if known else (1, deque[float]())
             slots = report.slots if report.slots and not report.draining else slots
-            worker = _Worker(report, heard.account, heard.reply_to, now, abilities, slots, ended_at)
+            shared = known.shared_ended_at if known else {}
+            worker = _Worker(report, heard.account, heard.reply_to, now, abilities, slots, ended_at, shared)
             self._workers[report.worker] = worker
         else:
             self.refused[heard.account, "it cannot be that worker"] += 1
@@ -175,8 +182,9 @@ class Leader:
 
     def _has_free_slot(self, task: Task | None, worker: str, account: str) -> bool:
         """One that has not reported to this leader yet has one slot at least, and one for each task it announces."""
-        started, known = self._started[worker, account], self._workers.get(worker)
-        return started < known.slots if known else not started or (task is not None and task.is_reserved)
+        known = self._workers.get(worker)
+        is_trusted = known is None and task is not None and task.is_reserved
+        return is_trusted or self._started.has_room(task, worker, account, known.slots if known else 1)
 
     def _decide_deferred(self, now: float) -> None:
         """Workers of earlier releases claim more than they have slots for, and may start whatever is granted."""
@@ -230,12 +238,8 @@ class Leader:
         )
         self._decided.changes.append(Change(changed, task.state, verdict, _actor(event, heard), result))
         self._preempting.pop(task.id, None)
-        if task.takes_slot:
-            self._started[task.worker, task.account] -= 1
-            if not self._started[task.worker, task.account]:
-                del self._started[task.worker, task.account]
-        if changed.takes_slot:
-            self._started[changed.worker, changed.account] += 1
+        self._started.count(task, -1)
+        self._started.count(changed, 1)
         if changed.is_offered:
             self._tasks[task.id], self._claimed_at = changed, now
         else:
@@ -290,11 +294,14 @@ class Leader:
         definitions = self._store.definitions()
         present = [one for one in self._workers.values() if now - one.heard_at <= GONE_SECONDS]
         rooms = [one.room(now) for one in sorted(present, key=lambda one: -one.heard_at)]  # the others may be dead
-        free = sum(room.tasks for room in rooms) - len(self._tasks)
-        most = min(OFFERED_MAX, max(0, free) + PREEMPTING_MAX) if rooms else 0
+        capacity = Capacity(rooms, self._tasks.values())
         at_once = Counter(task.name for task in self._tasks.values())
         allowances = {
-            name: min(most, self._allowance(one, at_once[name], now))
+            name: min(
+                OFFERED_MAX,
+                capacity.most(name, one.concurrency) + PREEMPTING_MAX,
+                self._allowance(one, at_once[name], now),
+            )
             for name, one in definitions.items()
             if _can_run(rooms, one)
         }
@@ -303,7 +310,7 @@ class Leader:
         if not waiting:
             return len(allowed) < len(allowances)
         left = Counter(allowed)
-        for task in self._turns.choose(waiting, Capacity(rooms, self._tasks.values())):
+        for task in self._turns.choose(waiting, capacity):
             if left[task.name] == 0:
                 continue
             left[task.name] -= 1
