@@ -9,14 +9,20 @@ free slot, and the slot's next task starts only when the broker has confirmed th
 A task that ends in milliseconds would then leave its slot idle while the next claim is answered. So a busy worker
 reserves tasks in advance, if their offers allow it. When a slot is free it announces one, with the last result or a
 second claim, and starts it as soon as the broker has confirmed that. What does not get its turn is given back.
+
+For tasks that share a slot, all of this holds for each of its `concurrency` seats. They come only from the
+scheduler, which decides how many of them are reserved.
 """
 
 from collections import OrderedDict, deque
+from collections.abc import Collection
 from dataclasses import dataclass, replace
 from enum import IntEnum
+from itertools import count
 
 from rmqcluster.protocol.messages import Drop, Grant, Offer, Release, Result, TaskClaim, Ticket
 from rmqcluster.protocol.pace import NO_ROOM, WAIT_SECONDS, ahead
+from rmqcluster.worker.seats import Seats, SharedSlot, is_shared, kind_of
 
 PAST_MAX = 1000  # attempts that are remembered after their end
 GRANT_SECONDS = 10.0  # how old a claim may be when it is granted; the lease that begins with it is longer
@@ -41,9 +47,10 @@ class Settle:
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """Run it in a free slot."""
+    """Run it in a free slot, or beside the tasks that have the same `shared`."""
 
     offer: Offer
+    shared: SharedSlot | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +79,7 @@ class _Held:
     since: float  # of the stage
     dropped: str = ""  # why its run was ended
     has_slot: bool = False  # the scheduler may take it for started
+    shared: SharedSlot | None = None  # that slot, if others may have it too
 
 
 def _may_start(held: _Held, now: float) -> bool:
@@ -85,7 +93,8 @@ class Assignments:
         self._worker, self.slots = worker, slots
         self._held: dict[Ticket, _Held] = {}
         self._past: OrderedDict[Ticket, bool] = OrderedDict()  # never to be started here; whether it has run
-        self._ended_at: deque[float] = deque()
+        self._ended_at: deque[float] = deque()  # of tasks that had a slot to themselves
+        self._numbers = count()
         self._is_stopping = False
 
     @property
@@ -114,11 +123,26 @@ class Assignments:
     def running(self) -> list[Offer]:
         return [self._held[ticket].offer for ticket in self._of(AssignmentStage.RUNNING)]
 
+    @property
+    def shared_slots(self) -> tuple[str, ...]:
+        """For each, the name of its tasks' definition."""
+        return tuple(sorted(slot.name for slot in self._claimed_seats().shared))
+
+    def _claimed_seats(self) -> Seats:
+        with_slot = (one for one in self._held.values() if one.has_slot and one.stage is not AssignmentStage.ENDED)
+        return Seats(self.slots, (one.shared for one in with_slot))
+
     def _of(self, *stages: AssignmentStage) -> tuple[Ticket, ...]:
         return tuple(ticket for ticket, one in self._held.items() if one.stage in stages)
 
     def has_room(self, now: float) -> bool:
-        return not self._is_stopping and len(self._held) < self.slots + ahead(self._ended_at, now)
+        """For an offer from the queues, which needs a slot to itself."""
+        return not self._is_stopping and self._load(self._held.values()) < self.slots + ahead(self._ended_at, now)
+
+    @staticmethod
+    def _load(held: Collection[_Held]) -> int:
+        """The slots that they have or wait for; those that wait for a seat need none."""
+        return sum(not is_shared(one.offer) for one in held) + len({one.shared for one in held if one.shared})
 
     def offered(self, offer: Offer, now: float) -> list[Act]:
         if offer.ticket in self._held or offer.ticket in self._past:
@@ -148,7 +172,8 @@ class Assignments:
         """A run has ended, and its slot is free. What was done before the order to end it came is done."""
         found = self._held[result.ticket]
         found.stage = AssignmentStage.ENDED
-        self._ended_at.append(now)
+        if not found.shared:
+            self._ended_at.append(now)
         if not found.offer.may_reserve:  # it may be one that runs only once
             self._remember(result.ticket, has_run=True)
         if found.dropped and result.error:
@@ -207,28 +232,39 @@ class Assignments:
 
     def _claim_next(self, now: float) -> list[Act]:
         """Free slots go to the tasks in the order of their offers. Others are reserved, or wait unclaimed."""
-        held, acts = self._held.values(), list[Act]()
-        free = self.slots - sum(one.has_slot and one.stage is not AssignmentStage.ENDED for one in held)
-        room = self.slots + ahead(self._ended_at, now) - sum(one.stage is not AssignmentStage.OFFERED for one in held)
-        for one in held:
-            if one.stage is AssignmentStage.OFFERED and (free > 0 or (room > 0 and one.offer.may_reserve)):
-                one.stage, room = AssignmentStage.CLAIMED, room - 1
-            elif free > 0 and not one.has_slot and _may_start(one, now):
-                one.stage = AssignmentStage.ANNOUNCED
-            else:
+        seats, acts = self._claimed_seats(), list[Act]()
+        asked = [one for one in self._held.values() if one.stage is not AssignmentStage.OFFERED]
+        room = self.slots + ahead(self._ended_at, now) - self._load(asked)
+        for one in [one for one in self._held.values() if not one.has_slot]:
+            is_new, shares = one.stage is AssignmentStage.OFFERED, is_shared(one.offer)
+            if not is_new and not _may_start(one, now):
                 continue
-            one.has_slot, one.since, free = free > 0, now, free - 1
+            joined = seats.to_join(one.offer) if shares else None
+            if joined or seats.free_slots > 0:
+                one.has_slot, one.shared = True, joined or self._new_slot(one.offer)
+                seats.take(one.shared)
+            elif not (is_new and one.offer.may_reserve and (shares or room > 0)):
+                continue
+            room -= is_new and not joined and (one.has_slot or not shares)
+            one.stage, one.since = AssignmentStage.CLAIMED if is_new else AssignmentStage.ANNOUNCED, now
             acts.append(Send(TaskClaim(self._worker, one.offer.ticket, now, not one.has_slot)))
         return acts
 
+    def _new_slot(self, offer: Offer) -> SharedSlot | None:
+        if not is_shared(offer):
+            return None
+        return SharedSlot(next(self._numbers), offer.name, kind_of(offer), offer.concurrency)
+
     def _start_next(self, now: float) -> list[Act]:
         """A slot stays taken until what became of its last task is confirmed."""
-        with_slot = [one for one in self._held.values() if one.has_slot]
-        free = self.slots - sum(one.stage >= AssignmentStage.RUNNING for one in with_slot)
-        chosen = [one for one in with_slot if _may_start(one, now)][: max(0, free)]
-        for one in chosen:
-            one.stage, one.since = AssignmentStage.RUNNING, now
-        return [Start(one.offer) for one in chosen]
+        with_slot, acts = [one for one in self._held.values() if one.has_slot], list[Act]()
+        seats = Seats(self.slots, (one.shared for one in with_slot if one.stage >= AssignmentStage.RUNNING))
+        for one in with_slot:
+            if _may_start(one, now) and seats.has_room(one.shared):
+                seats.take(one.shared)
+                one.stage, one.since = AssignmentStage.RUNNING, now
+                acts.append(Start(one.offer, one.shared))
+        return acts
 
     def _remember(self, ticket: Ticket, *, has_run: bool) -> None:
         self._past[ticket] = has_run
