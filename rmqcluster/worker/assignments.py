@@ -128,6 +128,11 @@ class Assignments:
         """For each, the name of its tasks' definition."""
         return tuple(sorted(slot.name for slot in self._claimed_seats().shared))
 
+    @property
+    def load(self) -> int:
+        """The slots that what is granted or claimed has or waits for."""
+        return self._load([self._held[ticket] for ticket in (*self.granted, *self.claimed)])
+
     def _claimed_seats(self) -> Seats:
         with_slot = (one for one in self._held.values() if one.has_slot and one.stage is not AssignmentStage.ENDED)
         return Seats(self.slots, (one.shared for one in with_slot))

@@ -7,14 +7,15 @@ import signal
 import socket
 import subprocess
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from functools import partial
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from pathlib import Path
-from threading import Lock
+from threading import Condition
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.process.procfs import marked
@@ -24,6 +25,8 @@ from rmqcluster.strict_json import parse_json
 from rmqcluster.worker.call import CANNOT_RUN
 from rmqcluster.worker.disk import remove_all
 from rmqcluster.worker.home import IDLE_SECONDS, IMPORT_SECONDS, Home, python_argv
+from rmqcluster.worker.link import Link
+from rmqcluster.worker.seats import SharedSlot, kind_of
 from rmqcluster.worker.slot import END, PREPARE, TASK_ID
 from rmqcluster.worker.users import claim_user
 
@@ -35,15 +38,25 @@ START_SECONDS = 1.0  # between two tries to start a process
 INHERITED = ("PATH", "PYTHONPATH", "PYTHONDONTWRITEBYTECODE", "LANG", "TMPDIR")  # no password
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True, eq=False)
 class _Slot:
     connection: Connection
     process: "subprocess.Popen[bytes]"
     place: Path  # below which its tasks write
     claim: socket.socket | None  # on its user
+    kind: object = None  # of its last task
+    link: Link | None = None  # from a task that shares it until one that does not
+    sharing: dict[Ticket, Offer] = field(default_factory=dict)
+
+    def unlink(self) -> None:
+        link, self.link = self.link, None
+        if link is not None:
+            link.close()
 
     def close(self) -> None:
         """It ends, with whatever it runs."""
+        if self.link is not None:
+            self.link.close()
         self.connection.close()
         with suppress(subprocess.TimeoutExpired):
             self.process.wait(END_SECONDS)
@@ -53,7 +66,7 @@ class _Slot:
 
 
 class Slots:
-    """Runs as many tasks at a time as there are slots. `on_result` is called on threads of its own."""
+    """Runs a task, or several that share it, in each slot. `on_result` is called on threads of its own."""
 
     def __init__(
         self,
@@ -65,13 +78,16 @@ class Slots:
         secrets: Path | None = None,
         import_seconds: float = IMPORT_SECONDS,
         idle_seconds: float = IDLE_SECONDS,
+        environment: Mapping[str, str] | None = None,
     ) -> None:
         """Returns when each slot has imported the modules. Raises ConfigurationError if one cannot."""
         self._worker, self._on_result = worker, on_result
         self._home = Home(worker, directory, Path(), None, tuple(modules), secrets, import_seconds, idle_seconds)
-        self._lock = Lock()  # guards the two below
+        self._home = replace(self._home, environment=environment or {})
+        self._lock = Condition()  # guards the three below, and the slots' own fields
         self._free: list[_Slot] = []
         self._running: dict[Ticket, _Slot] = {}
+        self._shared: dict[SharedSlot, _Slot] = {}
         self._pool = ThreadPoolExecutor(count, "slot")
         with ExitStack() as undo:
             undo.callback(self.close)
@@ -79,29 +95,51 @@ class Slots:
             self.functions = self._prepare()
             undo.pop_all()
 
-    def start(self, offer: Offer) -> None:
-        """There must be a free slot."""
+    def start(self, offer: Offer, shared: SharedSlot | None = None) -> None:
+        """There must be a free slot, unless tasks with the same `shared` run."""
         with self._lock:  # on the caller's thread, or an order to end it could come first
-            slot = self._running[offer.ticket] = self._free.pop()
+            slot = self._running[offer.ticket] = (shared and self._shared.get(shared)) or self._take(offer)
+            if shared is not None:
+                self._shared[shared], slot.sharing[offer.ticket] = slot, offer
+                slot.link = slot.link or Link(slot.connection, self._shared_ended, partial(self._link_ended, slot))
+                slot.link.start(offer)
+                return
+            slot.unlink()
             with suppress(OSError):  # then it has no answer, either
                 slot.connection.send_bytes(encode(offer))
         self._pool.submit(self._await_result, offer, slot)
 
     def end(self, ticket: Ticket) -> None:
-        """Its result follows within a second or so; if it has ended already, nothing happens."""
+        """Its result follows within seconds; if it has ended already, nothing happens."""
         with self._lock, suppress(OSError):
-            if ticket in self._running:
-                self._running[ticket].connection.send_bytes(END)
+            if (slot := self._running.get(ticket)) is None:
+                return
+            if slot.link is not None:
+                slot.link.end(ticket)
+            else:
+                slot.connection.send_bytes(END)
 
     def close(self) -> None:
         """End what still runs, and the processes."""
         for ticket in list(self._running):
             self.end(ticket)
         self._pool.shutdown()
-        for slot in self._free:  # all at once
-            slot.connection.close()
-        for slot in self._free:
+        with self._lock:
+            self._lock.wait_for(lambda: not self._shared, END_SECONDS)
+            slots = [*self._free, *self._shared.values()]
+            for slot in slots:  # all at once
+                slot.unlink()
+                slot.connection.close()
+        for slot in slots:
             slot.close()
+
+    def _take(self, offer: Offer) -> _Slot:
+        """If possible one whose process can stay, or else the one that has been free for longest."""
+        kind = kind_of(offer)
+        slot = next((slot for slot in reversed(self._free) if slot.kind == kind), self._free[0])
+        self._free.remove(slot)
+        slot.kind = kind
+        return slot
 
     def _prepare(self) -> tuple[str, ...]:
         """The references of the functions. A slot that replaces another imports them with its first function."""
@@ -138,9 +176,10 @@ class Slots:
             undo.enter_context(ours)
             with theirs:
                 home = replace(self._home, place=place, user=user).as_argument()
+                inherited = {name: value for name, value in os.environ.items() if name in INHERITED}
                 process = subprocess.Popen(
                     python_argv("rmqcluster.worker.slot", str(theirs.fileno()), home),
-                    env={name: value for name, value in os.environ.items() if name in INHERITED},
+                    env=inherited | self._home.handed_variables(),
                     pass_fds=[theirs.fileno()],
                     start_new_session=True,
                 )
@@ -152,15 +191,49 @@ class Slots:
             result = decode(Result.kind, slot.connection.recv_bytes())
             assert isinstance(result, Result)
         except (EOFError, OSError):
-            slot.close()
-            # Nobody else ends them now. What a function has forked shows the environment of the warm process.
-            for left in marked(f"{TASK_ID}={offer.ticket.task}") + marked(f"TMPDIR={slot.place}/"):
-                with suppress(ProcessLookupError):
-                    os.kill(left.pid, signal.SIGKILL)
-            slot = Retry(math.inf, START_SECONDS, (OSError, ConfigurationError)).call(self._start)
-            error = "the process that ran it has ended"
-            result = Result(self._worker, offer.ticket, offer.name, error, False, CANNOT_RUN, 0.0, 0.0, 0, "", b"")
+            slot, result = self._replace(slot, f"{TASK_ID}={offer.ticket.task}"), self._lost(offer)
         with self._lock:
             del self._running[offer.ticket]
             self._free.append(slot)
         self._on_result(result)
+
+    def _shared_ended(self, result: Result) -> None:
+        with self._lock:
+            slot = self._running.pop(result.ticket)
+            del slot.sharing[result.ticket]
+            if not slot.sharing:
+                self._unshare(slot, slot)
+        self._on_result(result)
+
+    def _link_ended(self, slot: _Slot, link: Link) -> None:
+        with self._lock:
+            if slot.link is not link:
+                return
+            if not (in_doubt := set(slot.sharing)):  # its next task finds out what has become of it
+                slot.unlink()
+                return
+        successor = self._replace(slot)
+        with self._lock:
+            for ticket in slot.sharing:
+                del self._running[ticket]
+            self._unshare(slot, successor)
+        for ticket, offer in slot.sharing.items():  # those that came during the replacement have not begun
+            self._on_result(replace(self._lost(offer), again=ticket not in in_doubt))
+
+    def _unshare(self, slot: _Slot, free: _Slot) -> None:
+        self._shared = {shared: other for shared, other in self._shared.items() if other is not slot}
+        self._free.append(free)
+        self._lock.notify_all()
+
+    def _replace(self, slot: _Slot, *marks: str) -> _Slot:
+        """One whose process has ended. `marks`: what the processes of its tasks have in their environments."""
+        slot.close()
+        # Nobody else ends them now. What a function has forked shows the environment of the warm process.
+        for left in [left for mark in (*marks, f"TMPDIR={slot.place}/") for left in marked(mark)]:
+            with suppress(ProcessLookupError):
+                os.kill(left.pid, signal.SIGKILL)
+        return Retry(math.inf, START_SECONDS, (OSError, ConfigurationError)).call(self._start)
+
+    def _lost(self, offer: Offer) -> Result:
+        error = "the process that ran it has ended"
+        return Result(self._worker, offer.ticket, offer.name, error, False, CANNOT_RUN, 0.0, 0.0, 0, "", b"")

@@ -8,10 +8,10 @@ import socket
 import tempfile
 import time
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from threading import Event, Thread
@@ -22,6 +22,8 @@ from rmqcluster.client.publisher import REPLIES, BasicProperties, Publisher, Rec
 from rmqcluster.client.servers import Servers
 from rmqcluster.protocol.bundles import BUNDLE, MESSAGES_MAX, packed, unpacked
 from rmqcluster.protocol.messages import (
+    CONCURRENCY,
+    VALUES,
     Drop,
     Grant,
     Offer,
@@ -52,6 +54,7 @@ REPORT_SECONDS, REPORT_LIVES_SECONDS = 2.0, 20.0
 CLOSE_SECONDS, REFUSED_SECONDS = 5.0, 5.0
 LAST_WORDS_SECONDS = 5.0  # after a stop, while no broker answers
 PREFETCH = 10
+ABILITIES = (VALUES, CONCURRENCY)
 DISK_FULL = "takes no tasks while its disk is full"
 
 
@@ -64,6 +67,7 @@ class WorkerSettings:
     modules: tuple[str, ...] = ()  # whose functions may be run
     secrets: Path | None = None  # a directory with one file for each
     scheduler_user: str = "scheduler"  # the account whose direct offers are taken
+    environment: Mapping[str, str] = field(default_factory=dict, repr=False)  # of the imports and the tasks
 
 
 class Worker:
@@ -85,8 +89,8 @@ class Worker:
         self._ends_at, self._ended_at = math.inf, -math.inf  # the time to drain; the last task
         self._is_hurried = self._has_warned = False
         self._stopping, self._wants = Event(), Event()
-        what = settings.slots, self._me, settings.directory
-        self._slots = Slots(*what, self._on_result, settings.modules, settings.secrets)
+        what = settings.slots, self._me, settings.directory, self._on_result
+        self._slots = Slots(*what, settings.modules, settings.secrets, environment=settings.environment)
         self._publisher = Publisher(servers, name=f"worker {self._name}", on_reply=self._on_reply)
 
     def stop(self) -> None:
@@ -140,7 +144,8 @@ class Worker:
             self._secrets, self._secrets_at = secret_names(self._settings.secrets), now + SECRETS_SECONDS
         report = self._report(now)
         # A new connection has a new address for replies, which the scheduler learns from a report.
-        news = report.slots, report.trusts, report.secrets, report.draining, self._publisher.server
+        spread = len(report.shared_slots) - len(set(report.shared_slots))  # it knows of each definition's first slot
+        news = report.slots, report.trusts, report.secrets, report.draining, spread, self._publisher.server
         if news != self._told or now >= self._report_at:
             self._told = news
             self._flush()  # a claim in the report must not overtake the result that has freed its slot
@@ -188,7 +193,7 @@ class Worker:
             elif isinstance(act, Settle):
                 self._settle(act.ticket)
             elif isinstance(act, Start):
-                self._slots.start(act.offer)
+                self._slots.start(act.offer, act.shared)
             elif isinstance(act, End):
                 self._slots.end(act.ticket)
 
@@ -240,11 +245,12 @@ class Worker:
         settings, granted, claimed = self._settings, self._assignments.granted, self._assignments.claimed
         slots, words = (0, DISK_FULL) if self._is_full else (settings.slots, protections())
         if draining := self._ends_at < math.inf:
-            slots = len(granted) + len(claimed)  # a leader counts its tasks against the slots of all workers
+            slots = self._assignments.load  # a leader counts its tasks against the slots of all workers
         trusts = "" if draining or self._is_full else settings.scheduler_user
         what = settings.tier, slots, granted, claimed, now, words, trusts
-        abilities = self._slots.functions, self._secrets
-        return WorkerReport(self._me, self._name, *what, *abilities, draining, self._assignments.reserved)
+        has = self._slots.functions, self._secrets
+        reserved, shared = self._assignments.reserved, self._assignments.shared_slots
+        return WorkerReport(self._me, self._name, *what, *has, draining, reserved, ABILITIES, shared)
 
     def _publish_report(self, one: WorkerReport) -> None:
         """Only the newest one matters, so none waits for long."""
