@@ -94,14 +94,8 @@ def check_same(sent: Any, arrived: Any, where: str = "it") -> None:
         is_same = sent == arrived
     elif isinstance(sent, dict | list | tuple):
         is_same = isinstance(arrived, dict if isinstance(sent, dict) else list | tuple) and len(sent) == len(arrived)
-        if is_same and isinstance(sent, dict):
-            for (key, item), (arrived_key, arrived_item) in zip(sent.items(), arrived.items(), strict=True):
-                if isinstance(key, Enum) and not isinstance(key, _PLAIN):
-                    check_same(key, arrived_key, where)
-                check_same(item, arrived_item, where)
-        elif is_same:
-            for item, arrived_item in zip(sent, arrived, strict=True):
-                check_same(item, arrived_item, where)
+        for item, arrived_item in zip(_parts(sent), _parts(arrived), strict=True) if is_same else ():
+            check_same(item, arrived_item, where)
     elif text := tagged(sent):
         is_same = text == tagged(arrived)
     elif type(sent) is not type(arrived):
@@ -114,6 +108,13 @@ def check_same(sent: Any, arrived: Any, where: str = "it") -> None:
         is_same = sent == arrived
     if not is_same:
         raise ValueError(f"{where} would arrive with another value; is it hidden, or changed when its object is made?")
+
+
+def _parts(container: Any) -> Any:
+    """Of a dict, also the keys that are plain enums; JSON may have turned the others into text."""
+    if not isinstance(container, dict):
+        return container
+    return [[key for key in container if isinstance(key, Enum) and not isinstance(key, _PLAIN)], *container.values()]
 
 
 def _collection(items: list[Any], hints: Hints) -> Any:

@@ -30,6 +30,17 @@ def untagged(name: str, text: str) -> Any:
         raise ValueError(f"{text[:80]!r} is no {name}") from None
 
 
+def without_tags(value: Any) -> Any:
+    """With these types as their usual text, also inside lists and dicts."""
+    if isinstance(value, dict):
+        return {without_tags(key): without_tags(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [without_tags(item) for item in value]
+    if isinstance(value, datetime | time):
+        return value.isoformat()
+    return text.partition(":")[2] if (text := tagged(value)) else value
+
+
 def _write_moment(value: datetime | time) -> str:
     zone = value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None
     return value.isoformat() + (f"[{zone}]" if zone else "") + ("[fold]" if value.fold else "")

@@ -6,12 +6,13 @@ As that is no JSON, a worker or client of an earlier release refuses it rather t
 
 import json
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from rmqcluster.protocol.annotations import of_parameter
 from rmqcluster.protocol.extended import Packer, check_same, unpack
 from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX
+from rmqcluster.protocol.scalars import without_tags
 from rmqcluster.strict_json import DEPTH_MAX, parse_json
 
 if TYPE_CHECKING:
@@ -37,13 +38,9 @@ def is_extended(payload: bytes) -> bool:
 def payload_from(function: "TaskFunction[..., Any]", arguments: Mapping[str, Any]) -> bytes:
     """Of arguments by name. Raises UnfitValue for those that a worker would refuse."""
     what = f"an argument of {function.name}()"
-    try:
-        return _within_depth(_dumps(arguments).encode(), what)
-    except UnfitValue:
-        raise
-    except (TypeError, ValueError, RecursionError):
-        packed = {Packer().pack(name): _packed(function, name, value) for name, value in arguments.items()}
-    return _extended(packed, what)
+    return _plain(arguments, what) or _extended(
+        {Packer().pack(name): _packed(function, name, value) for name, value in arguments.items()}, what
+    )
 
 
 def arguments_of(function: "TaskFunction[..., Any]", payload: bytes) -> tuple[list[Any], dict[str, Any]]:
@@ -67,12 +64,7 @@ def arguments_of(function: "TaskFunction[..., Any]", payload: bytes) -> tuple[li
 def result_of(function: "TaskFunction[..., Any]", value: object) -> bytes:
     """What a function has returned. Raises UnfitValue."""
     what = f"the result of {function.name}()"
-    try:
-        data = _within_depth(_dumps(value).encode(), what)
-    except UnfitValue:
-        raise
-    except (TypeError, ValueError, RecursionError):
-        data = _extended(_packed(function, "return", value), what)
+    data = _plain(value, what) or _extended(_packed(function, "return", value), what)
     if len(data) > PAYLOAD_BYTES_MAX:
         size = f"{len(data)} bytes as JSON, and the limit is {PAYLOAD_BYTES_MAX}"
         raise UnfitValue(f"{what} has {size}; store it elsewhere and return where it is")
@@ -86,6 +78,14 @@ def value_of(result: bytes, function: Callable[..., Any] | None = None) -> Any:
         return given
     with _refusing("it"):
         return unpack(given, function and of_parameter(function, "return"))
+
+
+def as_plain_json(result: bytes) -> bytes:
+    """For other programs: an extended result without its prefix and tags. Any other output stays as it is."""
+    if is_extended(result):
+        with suppress(ValueError, TypeError):
+            return _dumps(without_tags(value_of(result))).encode()
+    return result
 
 
 def _packed(function: "TaskFunction[..., Any]", name: str, value: object) -> Any:
@@ -106,6 +106,14 @@ def _packed(function: "TaskFunction[..., Any]", name: str, value: object) -> Any
 def _unpacked(function: "TaskFunction[..., Any]", place: str | int, packed: object) -> Any:
     with _refusing(_subject(function, place)):
         return unpack(packed, of_parameter(function.function, place))
+
+
+def _plain(value: object, what: str) -> bytes | None:
+    try:
+        data = _dumps(value).encode()
+    except (TypeError, ValueError, RecursionError):
+        return None
+    return _within_depth(data, what)
 
 
 def _extended(packed: object, what: str) -> bytes:

@@ -11,7 +11,7 @@ from typing import Any
 
 from rmqcluster.config import parse
 from rmqcluster.errors import ConfigurationError, WrongArgument
-from rmqcluster.protocol import functions
+from rmqcluster.protocol import functions, values
 from rmqcluster.strict_json import parse_json
 from rmqcluster.text import printable
 
@@ -28,7 +28,9 @@ def tables_of(modules: Sequence[str]) -> dict[str, dict[str, Any]]:
     tables = functions.tables(found)
     for one in found:
         if "schedule" in (table := tables[one.name]):
-            _check_payload(one, table.get("payload", ""))
+            encoded = _checked_payload(one, table.get("payload", ""))
+            if values.is_extended(encoded):
+                table["payload"] = encoded.decode()
     return tables
 
 
@@ -84,12 +86,14 @@ def _output_to_stderr() -> Iterator[None]:
         os.close(saved)
 
 
-def _check_payload(function: functions.TaskFunction[..., Any], payload: Any) -> None:
+def _checked_payload(function: functions.TaskFunction[..., Any], payload: Any) -> bytes:
     try:
+        if isinstance(payload, str) and values.is_extended(payload.encode()):
+            return functions.payload_of(function, *values.arguments_of(function, payload.encode()))
         given = parse_json(payload.strip() or "{}") if isinstance(payload, str) else payload
         if not isinstance(given, Mapping | list):
             raise TypeError("it is neither an object nor an array")
-        functions.payload_of(function, *(((), given) if isinstance(given, Mapping) else (given, {})))
+        return functions.payload_of(function, *(((), given) if isinstance(given, Mapping) else (given, {})))
     except (TypeError, ValueError) as error:
         advice = "give its arguments with @task(payload={…})"
         raise ConfigurationError(
