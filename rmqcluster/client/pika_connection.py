@@ -11,6 +11,8 @@ from pika import exceptions as amqp
 from pika.adapters.select_connection import SelectConnection
 from pika.heartbeat import HeartbeatChecker
 
+from rmqcluster.client import headers
+
 log = logging.getLogger("rmqcluster.client")
 
 BATCH_BYTES = 64 * 1024  # pika copies the rest of a buffer after each partial write
@@ -76,6 +78,12 @@ class PikaConnection(SelectConnection):  # type: ignore[misc]
             raise ValueError(f"properties and headers take {size} bytes, but frame_max is {self.params.frame_max}")
         super()._output_marshaled_frames(marshaled_frames)
 
+    def _send_message(self, channel_number: int, method_frame: Any, content: tuple[Any, bytes]) -> None:
+        try:
+            super()._send_message(channel_number, method_frame, content)
+        except amqp.UnsupportedAMQPFieldException:  # nothing was sent
+            super()._send_message(channel_number, method_frame, (headers.WithFloats(content[0]), content[1]))
+
     def _read_frame(self) -> Any:
         """A message whose properties pika cannot decode arrives without them, or it would end every connection."""
         buffer = self._frame_buffer
@@ -84,7 +92,10 @@ class PikaConnection(SelectConnection):  # type: ignore[misc]
             if PROPERTIES_BYTES_MAX < size <= len(buffer) - pika.spec.FRAME_HEADER_SIZE - pika.spec.FRAME_END_SIZE:
                 return _without_properties(buffer, f"{size} bytes are more than {PROPERTIES_BYTES_MAX}")
         try:
-            return super()._read_frame()
+            consumed, frame = super()._read_frame()
+            if isinstance(frame, pika.frame.Header) and frame.properties.headers:
+                headers.restore_floats(frame.properties, buffer[_HEADER_FRAME.size : consumed])
+            return consumed, frame
         except (RecursionError, ValueError, OverflowError, OSError, amqp.InvalidFieldTypeException) as error:
             if buffer[0] != pika.spec.FRAME_HEADER:
                 raise

@@ -1,6 +1,8 @@
 """What to check before the upper bound of pika is raised."""
 
 import inspect
+import struct
+from decimal import Decimal
 from unittest.mock import Mock
 
 import pika
@@ -29,6 +31,39 @@ def test_oversized_properties_are_skipped_once_they_have_arrived(size, is_read):
     consumed, header = connection._read_frame()
     assert (consumed, header.channel_number, header.body_size) == (len(frame), 3, 7)
     assert bool(header.properties.headers) == is_read
+
+
+def written(properties):
+    connection = PikaConnection.__new__(PikaConnection)
+    connection._body_max_length, connection._output_marshaled_frames = 4096, Mock()
+    connection._send_message(1, pika.spec.Basic.Publish(), (properties, b"body"))
+    [call] = connection._output_marshaled_frames.call_args_list
+    return call.args[0][1]
+
+
+def read(frame):
+    connection = PikaConnection.__new__(PikaConnection)
+    connection._frame_buffer = frame + b"the next frame"
+    return connection._read_frame()[1].properties
+
+
+@pytest.mark.parametrize("before", [{}, {"content_encoding": "gzip"}, {"content_type": "a/b", "content_encoding": "c"}])
+def test_floats_in_headers_are_written_and_read_whole(before):
+    headers = {"a": 0.1, "b": [2.0, {"c": -1e300, "d": []}, "é", b"\xff", None, True], "e": 2**40, "f": Decimal("1.5")}
+    properties = pika.BasicProperties(headers=headers, message_id="7", priority=3, **before)
+    arrived = read(written(properties))
+    assert vars(arrived) == vars(properties)
+    assert type(arrived.headers["b"][0]) is float
+    assert written(arrived) == written(properties)
+    with pytest.raises(pika.exceptions.UnsupportedAMQPFieldException):
+        properties.encode()  # pika is as it was for its other users
+
+
+def test_a_float_of_32_bits_is_read_and_one_that_is_not_finite_is_refused():
+    frame = written(pika.BasicProperties(headers={"a": 7}))
+    assert read(frame.replace(b"I" + struct.pack(">i", 7), b"f" + struct.pack(">f", 1.5))).headers == {"a": 1.5}
+    with pytest.raises(ValueError, match="a header cannot hold nan"):
+        written(pika.BasicProperties(headers={"a": [float("nan")]}))
 
 
 def test_a_batch_is_written_in_order_in_few_pieces_of_limited_size() -> None:

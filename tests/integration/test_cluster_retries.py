@@ -115,7 +115,7 @@ def test_dead_letters_are_listed_and_requeued(formed, servers, queue):
     with formed.channel(1) as channel:
         channel.queue_declare(f"{queue}.other", durable=True)
         channel.queue_bind(f"{queue}.other", queue)
-    properties = pika.BasicProperties(user_id="admin", expiration="600000", headers={"shop": 7})
+    properties = pika.BasicProperties(user_id="admin", expiration="600000", headers={"shop": [7, 0.1]})
     bodies, handler, dead = publish(formed.servers(), queue, 40, properties), Handler(), DeadLetters(queue, servers)
     with running(Consumer(queue, servers), handler, backoff=QUICK):
         wait_until(lambda: dead.count() == 40, PATIENCE_SECONDS, "all are given up")
@@ -131,7 +131,7 @@ def test_dead_letters_are_listed_and_requeued(formed, servers, queue):
         assert [one.body for one in dead.list()] == [one.body for one in letters if one is not letters[5]]
         assert dead.requeue() == 39
         assert handler.await_bodies(40)[1:] == [one.body for one in letters if one is not letters[5]]
-    assert {(one.routing_key, one.properties.headers["shop"]) for one in handler.done} == {("order.new", 7)}
+    assert {(one.routing_key, *one.properties.headers["shop"]) for one in handler.done} == {("order.new", 7, 0.1)}
     assert (dead.count(), messages_in(servers, f"{queue}.other")) == (0, 40)
 
 
