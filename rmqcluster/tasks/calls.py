@@ -4,46 +4,67 @@ import getpass
 import inspect
 import os
 import socket
-import sys
+import time
+import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import datetime
 from functools import partial
-from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from rmqcluster.protocol.functions import TaskFunction, payload_of
+from rmqcluster.tasks.outcomes import SCRIPTS, importable_name
 from rmqcluster.tasks.storage.steps import Steps
 from rmqcluster.tasks.storage.submit import ANY_FUNCTION, Submission, submit_all, submit_one
 
 F = TypeVar("F", bound=Callable[..., Any])
 OPTIONS = ("key", "priority", "not_before", "deadline", "connection")
-SCRIPTS = ("__main__", "__mp_main__")  # workers know such a module by another name
+
+
+class Call(NamedTuple):
+    """A checked call of `submit` or `map`. `function` is None if a definition was named."""
+
+    submission: Submission
+    payloads: Iterable[bytes]
+    function: TaskFunction[..., Any] | None = None
 
 
 def submit(by: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Steps[str]:
+    submission, [payload], _ = call_of_submit(by, args, kwargs)
+    return submit_one(submission, payload)
+
+
+def map_over(by: str, target: Any, iterables: Sequence[Iterable[Any]], **given: Any) -> Steps[list[str]]:
+    submission, payloads, _ = call_of_map(by, target, iterables, given)
+    return submit_all(submission, payloads)
+
+
+def call_of_submit(by: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Call:
     options = {name: value for name, value in kwargs.items() if name in OPTIONS}
     named = {name: value for name, value in kwargs.items() if name not in OPTIONS}
+    _warn_of_naive_times(options)
     if args and callable(args[0]):
         function, first, constant = _unwrapped(args[0])
         positional = (*first, *args[1:])
         submission = _of_function(function, by, options, len(positional), constant)
-        return submit_one(submission, payload_of(function, positional, constant | named))
+        return Call(submission, [payload_of(function, positional, constant | named)], function)
     try:
         name, payload = _name_and_payload(*args, **named)
     except TypeError:
         raise TypeError("submit() takes a function under @task and its arguments, or a name and a payload") from None
-    return submit_one(_submission(name, by, options), _as_bytes(payload))
+    return Call(_submission(name, by, options), [_as_bytes(payload)])
 
 
-def map_over(by: str, target: Any, iterables: Sequence[Iterable[Any]], **given: Any) -> Steps[list[str]]:
+def call_of_map(by: str, target: Any, iterables: Sequence[Iterable[Any]], given: Mapping[str, Any]) -> Call:
     options = {name: value for name, value in given.items() if value is not None}
+    _warn_of_naive_times(options)
     if not iterables or (not callable(target) and len(iterables) > 1):
         raise TypeError("map() takes a function under @task and one iterable or more, or a name and one of payloads")
     if not callable(target):
-        return submit_all(_submission(target, by, options), map(_as_bytes, iterables[0]))
+        return Call(_submission(target, by, options), map(_as_bytes, iterables[0]))
     function, first, constant = _unwrapped(target)
     submission = _of_function(function, by, options, len(first) + len(iterables), constant)
     rows = zip(*iterables, strict=False)
-    return submit_all(submission, (payload_of(function, (*first, *row), constant) for row in rows))
+    return Call(submission, (payload_of(function, (*first, *row), constant) for row in rows), function)
 
 
 def signed_as_submit(method: F) -> F:
@@ -63,6 +84,26 @@ def this_user() -> str:
     except (KeyError, OSError):
         user = f"uid {os.getuid()}"
     return f"{user}@{socket.gethostname()}"
+
+
+def _warn_of_naive_times(options: Mapping[str, Any]) -> None:
+    """PostgreSQL reads them in its own zone, which callers of `utcnow()` rely on."""
+    for name in ("not_before", "deadline"):
+        value = options.get(name)
+        if isinstance(value, datetime) and value.utcoffset() is None and _differs_from_utc(value):
+            warnings.warn(
+                f"{name}= has no time zone, so it is read in PostgreSQL's (normally UTC), not in this machine's; "
+                "give one, as in datetime.now(UTC) + timedelta(hours=1)",
+                RuntimeWarning,
+                stacklevel=5,  # the caller of the client's method
+            )
+
+
+def _differs_from_utc(naive: datetime) -> bool:
+    try:
+        return bool(naive.astimezone().utcoffset())
+    except (OverflowError, ValueError, OSError):  # datetime.min and datetime.max
+        return bool(time.localtime().tm_gmtoff)
 
 
 def _name_and_payload(name: str, payload: Any = b"") -> tuple[str, Any]:
@@ -99,9 +140,7 @@ def _of_function(
             )
     module, reference = function.reference.partition(":")[0], function.reference
     if module in SCRIPTS:
-        script = sys.modules[module]
-        module = script.__spec__.name if script.__spec__ else Path(getattr(script, "__file__", "MODULE")).stem
-        reference = ANY_FUNCTION
+        module, reference = importable_name(module), ANY_FUNCTION
     return _submission(function.name, by, {**options, "function": reference, "module": module})
 
 

@@ -1,15 +1,20 @@
 """What became of a task, as its caller gets it."""
 
+import sys
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Generic, TypeVar
 
 from rmqcluster.errors import OperationRefused
+from rmqcluster.protocol.values import is_extended, value_of
 from rmqcluster.strict_json import parse_json
 from rmqcluster.tasks.errors import TaskFailed
 from rmqcluster.tasks.model import State
 
 R_co = TypeVar("R_co", covariant=True)
+SCRIPTS = ("__main__", "__mp_main__")  # workers know such a module by another name
 _EXCEPTION = ("type", "message", "traceback")
 
 
@@ -44,12 +49,30 @@ def result_of(row: Any, return_exceptions: bool = False) -> Any:
         raise _failure(row)
     if not row.is_function:
         return row.result or b""
+    result = row.result or b""
     try:
-        return parse_json(row.result or b"")
+        return value_of(result, _imported(row.function or "") if is_extended(result) else None)
     except ValueError as error:
         raise OperationRefused(
             f"the result of task {row.id.hex} cannot be read as JSON ({error}); outcome(id).output has its bytes"
         ) from None
+
+
+def importable_name(script: str) -> str:
+    """Of one of `SCRIPTS`."""
+    module = sys.modules[script]
+    return module.__spec__.name if module.__spec__ else Path(getattr(module, "__file__", "MODULE")).stem
+
+
+def _imported(reference: str) -> Callable[..., Any] | None:
+    """A definition's function, if this process has it already. Nothing that is stored causes an import."""
+    module, _, name = reference.partition(":")
+    scripts = [script for script in SCRIPTS if script in sys.modules and importable_name(script) == module]
+    for candidate in (*scripts, module):
+        function = getattr(sys.modules.get(candidate), "__dict__", {}).get(name)
+        if callable(function):
+            return function  # type: ignore[no-any-return]
+    return None
 
 
 def _failure(row: Any) -> TaskFailed:

@@ -8,6 +8,7 @@ from threading import RLock
 from typing import Any
 
 from rmqcluster.errors import WrongArgument
+from rmqcluster.protocol.values import PREFIX
 from rmqcluster.tasks.errors import DatabaseUnavailable, StillRunning
 from rmqcluster.tasks.explanation import explain
 from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of, result_of
@@ -23,6 +24,7 @@ LISTENING_SECONDS, LISTENING_SECONDS_EACH = 10.0, 0.002  # a restore or a remova
 MANY, COLLECT_SECONDS = 50, 0.02  # while so many are left, their ends are collected for one query
 
 # A result is JSON if the definition had a function when the task was last offered.
+# An extended one follows the annotations of `function`.
 # `limit` makes each a lookup by index: a join may read the whole table for every few hundred ids.
 _ENDED = f"""
     select wanted.id, state, result, error, (
@@ -30,7 +32,9 @@ _ENDED = f"""
             select was_function from jsonb_to_recordset(content->'switches') as s (at timestamptz, was_function bool)
             where s.at > (select max(h.at) from history h where task = wanted.id and after = 'dispatched')
             order by s.at limit 1), content->>'function' <> '')
-        from {DEFINITIONS} where name = t.definition) as is_function
+        from {DEFINITIONS} where name = t.definition) as is_function,
+        case when substring(result for {len(PREFIX)}) = '{PREFIX.decode()}'::bytea then (
+            select content->>'function' from {DEFINITIONS} where name = t.definition) end as function
     from unnest(%s::uuid[]) as wanted (id)
     left join lateral (select definition, state, result, error from task where id = wanted.id limit 1) as t on true
     where state is null or state not in ('waiting', 'dispatched', 'running')"""  # noqa: S608 - made of constants
