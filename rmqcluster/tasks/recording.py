@@ -1,0 +1,185 @@
+"""What the doubles in `testing` have in place of PostgreSQL, a scheduler and a worker.
+
+Its steps yield a function with its arguments bound, and are sent what that returned or thrown what it raised.
+"""
+
+import inspect
+import traceback
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+from functools import partial
+from threading import RLock
+from typing import Any
+
+from rmqcluster.errors import OperationRefused, WrongArgument
+from rmqcluster.protocol import control, values
+from rmqcluster.protocol.functions import Postpone, TaskFunction, tables
+from rmqcluster.tasks import calls
+from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.errors import StillRunning, TaskFailed
+from rmqcluster.tasks.model import State
+from rmqcluster.tasks.outcomes import TaskOutcome
+from rmqcluster.tasks.scheduling.rules import POSTPONED_MAX
+from rmqcluster.tasks.storage.records import digits_of
+from rmqcluster.tasks.storage.steps import Interval, Steps
+from rmqcluster.tasks.storage.submit import Submission, new_id, submit_all
+
+
+@dataclass(slots=True)
+class SubmittedTask:
+    """A task that a double has recorded. `function` is None if only a name is known; options are as they were given."""
+
+    id: str
+    name: str
+    function: TaskFunction[..., Any] | None
+    payload: bytes
+    key: str | None
+    priority: str | None
+    not_before: datetime | None
+    deadline: datetime | None
+    state: State = State.WAITING
+    attempts: int = 0
+    _output: bytes = field(default=b"", repr=False)
+    _failure: TaskFailed | None = field(default=None, repr=False)
+
+    @property
+    def arguments(self) -> dict[str, Any]:
+        """By name, as the function will get them; without its defaults."""
+        if self.function is None:
+            raise OperationRefused(f"the function of {self.name} is unknown: register() it first, or read `payload`")
+        args, kwargs = values.arguments_of(self.function, self.payload)
+        return dict(zip(inspect.signature(self.function).parameters, args, strict=False)) | kwargs
+
+
+class Recording:
+    def __init__(self) -> None:
+        self.tasks: dict[str, SubmittedTask] = {}
+        self._functions: dict[str, TaskFunction[..., Any]] = {}
+        self._by_key: dict[tuple[str, str | None], SubmittedTask] = {}
+        self._lock = RLock()
+
+    def register(self, functions: Iterable[TaskFunction[..., Any]]) -> None:
+        with self._lock:
+            self._functions.update({function.name: function for function in functions})
+            for task in self.tasks.values():
+                task.function = task.function or self._functions.get(task.name)
+
+    def submit(self, by: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
+        return self._add(calls.call_of_submit(by, args, kwargs))[0]
+
+    def map(self, by: str, target: Any, iterables: Sequence[Iterable[Any]], options: Mapping[str, Any]) -> list[str]:
+        return self._add(calls.call_of_map(by, target, iterables, options))
+
+    def _add(self, call: calls.Call) -> list[str]:
+        given, payloads = call.submission, []
+
+        def kept() -> Iterable[bytes]:
+            for payload in call.payloads:
+                payloads.append(payload)
+                yield payload
+
+        # The real client's checks, up to its first statement.
+        next(step for step in submit_all(given, kept()) if not isinstance(step, Interval))
+        with self._lock:
+            if earlier := self._by_key.get((given.name, given.key)):
+                if [earlier.payload] != payloads:
+                    advice = "with another payload: give a key of its own"
+                    raise OperationRefused(f"another task {given.name} has the key {given.key}, {advice}")
+                return [earlier.id]
+            function = call.function or self._functions.get(given.name)
+            options = given.key, given.priority, given.not_before, given.deadline
+            added = [SubmittedTask(new_id(), given.name, function, payload, *options) for payload in payloads]
+            self.tasks.update({task.id: task for task in added})
+            if given.key is not None:
+                self._by_key[given.name, given.key] = added[0]
+        return [task.id for task in added]
+
+    def find(self, task: str) -> SubmittedTask:
+        if (digits := digits_of(task)) in self.tasks:
+            return self.tasks[digits]
+        matches = [recorded for recorded in list(self.tasks.values()) if recorded.id.startswith(digits)]
+        if len(matches) != 1:
+            raise WrongArgument(f"{'several tasks begin' if matches else 'no task begins'} with {task}")
+        return matches[0]
+
+    def outcome(self, given: str) -> TaskOutcome:
+        task = self.find(given)
+        if (failure := task._failure) is None:
+            return TaskOutcome(task.id, task.state, task._output, "")
+        error = ": ".join(filter(None, (failure.type, failure.message)))
+        return TaskOutcome(task.id, task.state, b"", error, failure.traceback)
+
+    def cancel(self, given: str, by: str) -> None:
+        if (task := self.find(given)).state.is_final:
+            raise OperationRefused(f"task {task.id} is {task.state} already")
+        task.state, task._failure = State.CANCELLED, TaskFailed(task.id, State.CANCELLED, "", f"cancelled by {by}", "")
+
+    def retry(self, given: str, by: str) -> str:
+        if (task := self.find(given))._failure is None:
+            raise OperationRefused(f"task {task.id} is {task.state}: only one that did not succeed can be tried again")
+        return self._add(calls.Call(Submission(task.name, by, priority=task.priority), [task.payload], task.function))[
+            0
+        ]
+
+    def run_all(self, return_exceptions: bool) -> Steps[list[Any]]:
+        results = []
+        while due := [task for task in list(self.tasks.values()) if task.state is State.WAITING and task.function]:
+            for task in due:
+                results.append((yield from self.result(task.id, return_exceptions)))
+        return results
+
+    def result(self, given: str, return_exceptions: bool) -> Steps[Any]:
+        task = yield from self.finish(given)
+        if task._failure is None:
+            return values.value_of(task._output, task.function)
+        if return_exceptions:
+            return task._failure
+        raise task._failure
+
+    def finish(self, given: str) -> Steps[SubmittedTask]:
+        task = self.find(given)
+        with self._lock:
+            function = task.function if task.state is State.WAITING else None
+            task.state = State.RUNNING if function else task.state
+        if function:
+            try:
+                yield from _run(task, function)
+            finally:
+                if task.state is State.RUNNING:  # the caller was cancelled or interrupted
+                    task.state = State.WAITING
+        if not task.state.is_final:
+            why = "it is running" if task.function else f"register() the function of {task.name}"
+            error = StillRunning(f"task {task.id} has not ended: {why}")
+            error.tasks = [task.id]
+            raise error
+        return task
+
+
+def _run(task: SubmittedTask, function: TaskFunction[..., Any]) -> Steps[None]:
+    """All its tries, without the waits between them."""
+    retries = int(tables([function])[function.name].get("retries", Definition(task.name).retries))
+    postponements = POSTPONED_MAX
+    while task.state is State.RUNNING:
+        task.attempts += 1
+        token = control.RUNNING.set(control.CurrentTask(task.id, task.attempts, task.key or "", task.name))
+        is_called = False
+        try:
+            args, kwargs = values.arguments_of(function, task.payload)
+            inspect.signature(function).bind(*args, **kwargs)
+            is_called = True
+            value = yield partial(function.function, *args, **kwargs)
+            is_called = False
+            output = values.result_of(function, value)
+            if task.state is State.RUNNING:
+                task.state, task._output = State.SUCCEEDED, output
+        except Exception as error:
+            if isinstance(error, Postpone) and postponements:
+                postponements -= 1
+            elif retries and is_called and not isinstance(error, control.DoNotRetry):
+                retries -= 1
+            elif task.state is State.RUNNING:
+                told = type(error).__name__, str(error), "".join(traceback.format_exception(error))
+                task.state, task._failure = State.FAILED, TaskFailed(task.id, State.FAILED, *told)
+        finally:
+            control.RUNNING.reset(token)
