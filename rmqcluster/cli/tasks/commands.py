@@ -13,6 +13,7 @@ from rmqcluster.cli.tasks.definitions import dead, definitions
 from rmqcluster.cli.tasks.output import opened, plain, show_table, word
 from rmqcluster.config import files
 from rmqcluster.errors import ExitCode, WrongArgument
+from rmqcluster.protocol.values import as_plain_json
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.storage import listings
 from rmqcluster.text import printable
@@ -73,13 +74,13 @@ def wait(session: Session, id: str, seconds: float, as_json: bool) -> int:  # no
 def _tell(outcome: "TaskOutcome", as_json: bool) -> int:
     succeeded = outcome.state == "succeeded"
     if as_json:
-        output = outcome.output.decode("utf-8", "replace")
+        output = as_plain_json(outcome.output).decode("utf-8", "replace")
         error, traceback = outcome.error, outcome.traceback
         echo_json(
             {"task": outcome.task, "state": outcome.state, "output": output, "error": error, "traceback": traceback}
         )
     elif succeeded:
-        sys.stdout.buffer.write(outcome.output)
+        sys.stdout.buffer.write(as_plain_json(outcome.output))
     else:
         click.echo(f"task {outcome.task} {outcome.state}: {printable(outcome.error)}", err=True)
         for line in outcome.traceback.splitlines():
