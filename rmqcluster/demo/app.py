@@ -65,7 +65,7 @@ def deploy(
         app = replace(app, secrets=app.secrets or demo.app.secrets, env_file=app.env_file or demo.app.env_file)
     try:
         app = _copied(demo, app, say)
-        return _switch(demo, app, _definitions(demo, app), owner, say, names)
+        return _switch(demo, app, _definitions(demo, app, say), owner, say, names)
     finally:
         _prune(state.load(demo.directory))
 
@@ -127,7 +127,7 @@ def _installed(demo: DemoState, app: DemoApp, code: Sequence[Path], lines: Seque
     return app_project.install(pyproject, lines, more, provide, say)
 
 
-def _definitions(demo: DemoState, app: DemoApp) -> list["Definition"]:
+def _definitions(demo: DemoState, app: DemoApp, say: Say) -> list["Definition"]:
     """By another process, which finds modules as a worker will."""
     from rmqcluster.tasks.definition import read
 
@@ -149,6 +149,9 @@ def _definitions(demo: DemoState, app: DemoApp) -> list["Definition"]:
     for task, (name, *_) in app_files.missing_secrets(done.out, available):
         file = f"{app.secrets}/{name}" if app.secrets else f"DIRECTORY/{name}, and give --secrets DIRECTORY"
         raise ConfigurationError(f"{task} needs the secret {name}: write it to {file}. Nothing was changed")
+    for line in done.out.splitlines():
+        if line.startswith(app_files.WARNING):
+            say(line.removeprefix("# "))
     return definitions
 
 

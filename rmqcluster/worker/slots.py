@@ -19,6 +19,7 @@ from threading import Condition
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.process.procfs import marked
+from rmqcluster.protocol.frameworks import warning_of
 from rmqcluster.protocol.messages import Offer, Result, Ticket, decode, encode
 from rmqcluster.retry import Retry
 from rmqcluster.strict_json import parse_json
@@ -162,6 +163,8 @@ class Slots:
             )
         if answers[0]["threads"]:
             log.warning("the imports have started threads, which a task will not have; start them in its function")
+        if answers[0]["sockets"]:
+            log.warning("%s", warning_of(answers[0]["sockets"]))
         return tuple(sorted(answers[0]["functions"]))
 
     def _start(self) -> _Slot:

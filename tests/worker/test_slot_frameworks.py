@@ -3,6 +3,9 @@
 import gzip
 import json
 import socket
+import subprocess
+import sys
+import tomllib
 from contextlib import closing, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
@@ -10,6 +13,8 @@ from threading import Thread
 import pytest
 from backup_rig import PASSWORD, postgres
 from slot_rig import Caller, project
+
+from rmqcluster.config.app_files import WARNING, print_command
 
 SETTINGS = f"""
 import os
@@ -122,7 +127,7 @@ def test_engines_that_were_used_at_import_work_in_every_process(server, caplog):
 
 
 def test_a_connection_that_stays_open_is_warned_of(caplog):
-    """Django is not loaded for an application without it."""
+    """By the worker, and by the command that deploying runs. Django is not loaded for an application without it."""
     source = """
 import socket, sys
 KEPT = socket.create_connection(("127.0.0.1", int(os.environ["PORT"]))), socket.socketpair()
@@ -134,7 +139,11 @@ def plain():
         port = listener.getsockname()[1]
         with running(source, PORT=str(port)) as caller:
             assert caller.value("plain") is False
-    assert f"the imports leave connections open (127.0.0.1 port {port})" in caplog.text
+            argv = [sys.executable, "-m", *print_command(["jobs"])]
+            printed = subprocess.check_output(argv, cwd=caller.place, env={"PORT": str(port)}, text=True, timeout=60)
+    words = f"the imports leave connections open (127.0.0.1 port {port})"
+    assert words in caplog.text
+    assert (printed.startswith(WARNING + words), list(tomllib.loads(printed))) == (True, ["plain"])
 
 
 def test_sentry_gets_every_event():
