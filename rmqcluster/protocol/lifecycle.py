@@ -96,27 +96,24 @@ def traceback_of(error: BaseException) -> str:
 
 async def _run(function: TaskFunction[..., Any], payload: bytes, task: CurrentTask, finish: Finish) -> Outcome:
     """One text for both kinds of function: with `_finish_now` it needs no loop."""
-    token, is_called = control.RUNNING.set(task), False
+    token, own_error = control.RUNNING.set(task), None
     _Process.running += 1
     try:
         try:
             _Process.is_interruptible = True
             await _begin(task, finish)
             args, kwargs = arguments_of(function, payload)
-            _check_fit_later, is_called = (function, args, kwargs), True
             try:
                 value = await finish(function.function(*args, **kwargs))
-            except TypeError:
-                is_called = False
-                _check_fit(*_check_fit_later)  # only now, as it takes longer than a small task
-                is_called = True
+            except TypeError as error:
+                _check_fit(function, args, kwargs)  # only now, as it takes longer than a small task
+                own_error = error  # an UnfitValue of a task that it submits says nothing about its own payload
                 raise
-            is_called = False
             outcome = Outcome(result_of(function, value))
         finally:
             _Process.is_interruptible = False
     except BaseException as error:
-        is_final = isinstance(error, DoNotRetry) or (isinstance(error, UnfitValue) and not is_called)
+        is_final = isinstance(error, DoNotRetry) or (isinstance(error, UnfitValue) and error is not own_error)
         outcome = Outcome(b"", error, is_final, error.seconds if isinstance(error, RetryIn) else None)
         if not isinstance(error, Postpone) and not _is_cancelled(error, finish):
             _log_failure(task, error)
