@@ -67,7 +67,7 @@ class WorkerSettings:
     modules: tuple[str, ...] = ()  # whose functions may be run
     secrets: Path | None = None  # a directory with one file for each
     scheduler_user: str = "scheduler"  # the account whose direct offers are taken
-    environment: Mapping[str, str] = field(default_factory=dict, repr=False)  # of the imports and the tasks
+    environment: Mapping[str, str] = field(default_factory=dict, repr=False)  # of the imports and of every task
 
 
 class Worker:
@@ -89,8 +89,10 @@ class Worker:
         self._ends_at, self._ended_at = math.inf, -math.inf  # the time to drain; the last task
         self._is_hurried = self._has_warned = False
         self._stopping, self._wants = Event(), Event()
-        what = settings.slots, self._me, settings.directory, self._on_result
-        self._slots = Slots(*what, settings.modules, settings.secrets, environment=settings.environment)
+        what = settings.slots, self._me, settings.directory
+        self._slots = Slots(
+            *what, self._on_result, settings.modules, settings.secrets, environment=settings.environment
+        )
         self._publisher = Publisher(servers, name=f"worker {self._name}", on_reply=self._on_reply)
 
     def stop(self) -> None:
