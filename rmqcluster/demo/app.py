@@ -6,13 +6,14 @@ import sys
 import sysconfig
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from secrets import token_hex
 from typing import TYPE_CHECKING
 
 import rmqcluster
 from rmqcluster.commands import DEMO, Command
-from rmqcluster.config import app_code, app_env, app_files
+from rmqcluster.config import app_code, app_env, app_files, app_project
 from rmqcluster.demo import change, layout, packages, state, tasks, tls, upgrade
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoApp, DemoState
@@ -64,7 +65,7 @@ def deploy(
         app = replace(app, secrets=app.secrets or demo.app.secrets, env_file=app.env_file or demo.app.env_file)
     try:
         app = _copied(demo, app, say)
-        return _switch(demo, app, _definitions(demo, app), owner, say, names)
+        return _switch(demo, app, _definitions(demo, app, say), owner, say, names)
     finally:
         _prune(state.load(demo.directory))
 
@@ -109,10 +110,24 @@ def _copied(demo: DemoState, app: DemoApp, say: Say) -> DemoApp:
     say(printable(f"copied from {source}: {len(code)} files; secrets: {', '.join(values) or 'none'}"))
     for note in selected.notes:
         say(note)
-    return replace(app, packages=packages.provide(place, lines, source, app.revision, say))
+    return replace(app, packages=_installed(demo, app, code, lines, say))
 
 
-def _definitions(demo: DemoState, app: DemoApp) -> list["Definition"]:
+def _installed(demo: DemoState, app: DemoApp, code: Sequence[Path], lines: Sequence[str], say: Say) -> str:
+    """The project, from the copy; returns the name of the directory with the packages that it needs."""
+    source, copy, target, more = Path(app.source), tasks.code(demo, app), tasks.project(demo, app), []
+    if pyproject := app_project.read(source, code, app.modules, lines, say):
+        metadata = app_project.metadata_of_build(
+            pyproject, partial(packages.build, target, copy, lines, source, say), say
+        )
+        if metadata is None and pyproject.is_in_src:
+            target.symlink_to(copy / app_project.SOURCES)
+        more = app_project.dependencies(pyproject, metadata, say)
+    provide = partial(packages.provide, demo.app_directory(), source=source, revision=app.revision, say=say)
+    return app_project.install(pyproject, lines, more, provide, say)
+
+
+def _definitions(demo: DemoState, app: DemoApp, say: Say) -> list["Definition"]:
     """By another process, which finds modules as a worker will."""
     from rmqcluster.tasks.definition import read
 
@@ -134,6 +149,9 @@ def _definitions(demo: DemoState, app: DemoApp) -> list["Definition"]:
     for task, (name, *_) in app_files.missing_secrets(done.out, available):
         file = f"{app.secrets}/{name}" if app.secrets else f"DIRECTORY/{name}, and give --secrets DIRECTORY"
         raise ConfigurationError(f"{task} needs the secret {name}: write it to {file}. Nothing was changed")
+    for line in done.out.splitlines():
+        if line.startswith(app_files.WARNING):
+            say(line.removeprefix("# "))
     return definitions
 
 
