@@ -130,8 +130,11 @@ class Application:
             self.close()
             raise
 
-    def begin(self, pipes: Pipes) -> None:
-        """The child's ends stay open here, too: their closing would wake this process for nothing."""
+    def begin(self, pipes: Pipes, *shared: int) -> None:
+        """The child's ends stay open here, too: their closing would wake this process for nothing.
+
+        `shared`: a stream from which a new child takes many tasks at a time.
+        """
         assert self._socket is not None, "prepared"
         if self._child is None:
             ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
@@ -142,7 +145,7 @@ class Application:
         pipes.wake_on(self._socket.fileno())
         pipes.wake_on(self._child.channel.fileno())
         with suppress(ConnectionError):  # the child has ended, which the warm process reports
-            socket.send_fds(self._child.channel, [RUN], pipes.child_ends)
+            socket.send_fds(self._child.channel, [RUN], [*pipes.child_ends, *shared])
 
     def ending(self) -> Ending | None:
         """Raises NotHere if it has not begun, and RunLost."""

@@ -3,6 +3,7 @@
 The first has one line of JSON, and then the payload. The second takes the result or the exception, and the third the
 log. After a result the child answers with its figures if it can take another task. Otherwise it announces its exit
 code, which is not 0 after an exception, and ends in order; as it does when the slot stops sending.
+With a fourth descriptor, `shared_call` takes over.
 """
 
 import os
@@ -14,6 +15,7 @@ import sys
 import traceback
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from importlib import import_module
 from typing import Any, NoReturn
 
 from rmqcluster.process import prctl
@@ -29,6 +31,7 @@ from rmqcluster.worker.orderly_end import end_in_order
 RAISED, TRY_AGAIN, CANNOT_RUN = 1, 75, 126  # exit codes; as in sysexits.h and of a shell
 CHUNK_BYTES = 65536
 RUN, HIDE = b"r", b"h"  # the latter before another definition runs in the slot
+SHARED_CALL = "rmqcluster.worker.shared_call"
 FAREWELL = struct.Struct("B")  # the exit code
 TIME_LIMIT = signal.SIGRTMAX - 1  # a signal that applications leave alone
 
@@ -60,10 +63,13 @@ def run_child(
         if (generator := sys.modules.get("numpy.random")) is not None:  # `random` seeds itself after a fork
             generator.seed()
         while descriptors := _next_task(slot):
-            stdin, output, log = descriptors
+            stdin, output, log, *shared = descriptors
             os.set_inheritable(output, False)
             job, payload = _receive(stdin, log)
             _enter(job["directory"], {**variables, **job["environment"]}, job["limits"])
+            if shared:
+                import_module(SHARED_CALL).serve(loaded[job["function"]], shared[0], job["wall_seconds"], encoded)
+                break
             limit.wall_seconds = job["wall_seconds"]
             outcome = lifecycle.call(loaded[job["function"]], payload, CurrentTask(*job["task"]))
             code, data = encoded(outcome, job["masked"])
@@ -105,7 +111,7 @@ def encoded(outcome: lifecycle.Outcome, masked: Iterable[str]) -> tuple[int, byt
 
 def _next_task(slot: socket.socket) -> list[int]:
     """Its descriptors; none if this process is to end."""
-    while (given := socket.recv_fds(slot, 1, 3))[0] == HIDE:
+    while (given := socket.recv_fds(slot, 1, 4))[0] == HIDE:
         with own_rollup() as rollups:
             prctl.hide_memory()
             socket.send_fds(slot, [HIDE], rollups)

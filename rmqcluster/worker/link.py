@@ -69,3 +69,14 @@ def accept(worker: Connection) -> Connection:
         raise EOFError
     os.set_inheritable(descriptors[0], False)
     return Connection(descriptors[0])
+
+
+def receive(worker: Connection) -> Offer | Drop:
+    """In the slot, from the second connection. Raises EOFError once that is closed."""
+    try:
+        given = worker.recv_bytes()
+    except OSError:  # also in the middle of a message
+        raise EOFError from None
+    order = decode(Offer.kind if given.startswith(OFFER) else Drop.kind, given[1:])
+    assert isinstance(order, Offer | Drop)
+    return order

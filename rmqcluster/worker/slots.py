@@ -27,8 +27,9 @@ from rmqcluster.worker.call import CANNOT_RUN
 from rmqcluster.worker.disk import remove_all
 from rmqcluster.worker.home import IDLE_SECONDS, IMPORT_SECONDS, Home, python_argv
 from rmqcluster.worker.link import Link
+from rmqcluster.worker.runs import TASK_ID
 from rmqcluster.worker.seats import SharedSlot, kind_of
-from rmqcluster.worker.slot import END, PREPARE, TASK_ID
+from rmqcluster.worker.slot import END, PREPARE
 from rmqcluster.worker.users import claim_user
 
 log = logging.getLogger("rmqcluster.worker")

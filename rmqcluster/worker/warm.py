@@ -28,8 +28,8 @@ from rmqcluster.process.descendants import end_below, usage_below
 from rmqcluster.process.memory import own_rollup
 from rmqcluster.protocol import frameworks
 from rmqcluster.protocol.functions import TaskFunction, as_json, load
-from rmqcluster.protocol.lifecycle import EVENT_LOOP, traceback_of
-from rmqcluster.worker.call import TIME_LIMIT, TimeLimit, run_child
+from rmqcluster.protocol.lifecycle import traceback_of
+from rmqcluster.worker.call import SHARED_CALL, TIME_LIMIT, TimeLimit, run_child
 from rmqcluster.worker.orderly_end import spare_finalizers
 
 # Why it could not fork (errno), can it take another task, pid, wait status, processor seconds, peak in KiB, faults.
@@ -89,7 +89,7 @@ def _import(modules: Sequence[str], seconds: float) -> dict[str, TaskFunction[..
 def _settle(loaded: Mapping[str, TaskFunction[..., Any]]) -> None:
     """Do once what each child would have to, and undo what would disturb them."""
     if any(inspect.iscoroutinefunction(one.function) for one in loaded.values()):
-        import_module(EVENT_LOOP)
+        import_module(SHARED_CALL)  # with the event loop
     spare_finalizers()
     if (logging := sys.modules.get("logging")) is not None:  # once it is imported, its hooks slow every fork down
         logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)  # unless the modules have done that

@@ -14,7 +14,7 @@ from support import wait_until
 
 from rmqcluster.process.procfs import identify, marked
 from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX, Limits, Offer, Result, Ticket
-from rmqcluster.worker.slot import LOG_CHARACTERS, SPARE_THREADS
+from rmqcluster.worker.runs import LOG_CHARACTERS, SPARE_THREADS
 from rmqcluster.worker.slots import Slots
 
 MIB = 1024 * 1024

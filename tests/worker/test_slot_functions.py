@@ -17,7 +17,7 @@ from support import wait_until
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.process.procfs import identify
 from rmqcluster.protocol.messages import Limits
-from rmqcluster.worker.slot import LOG_CHARACTERS
+from rmqcluster.worker.runs import LOG_CHARACTERS
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root has a user for each slot")
 TOO_BIG = "bytes of memory"
