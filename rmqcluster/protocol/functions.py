@@ -64,6 +64,9 @@ class TaskFunction(Generic[P, R]):
                 raise TypeError(f"@task {self.reference}: arguments travel by name, so replace the parameter {one}")
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(f"@task {self.reference}: a generator has no result; return a list")
+        if options.get("concurrency", 1) != 1 and not inspect.iscoroutinefunction(function):
+            advice = "write async def, or remove concurrency and give the workers more slots"
+            raise TypeError(f"@task {self.reference}: only an async function can share a slot; {advice}")
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
         return self.function(*args, **kwargs)
