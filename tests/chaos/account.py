@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 ENDS = ("succeeded", "failed", "cancelled", "expired")
-ONCE, FUNCTION_ONCE = "once", "function_once"  # the definitions without retries
+ONCE, FUNCTION_ONCE, SHARED_ONCE = "once", "function_once", "shared_once"  # the definitions without retries
+SHARED = ("shared", SHARED_ONCE)  # those whose tasks share a slot
 LOST_WORKER = ("its worker was lost", "it was ended before it was done")
 Row = Mapping[str, Any]
 
@@ -65,7 +66,7 @@ def _doubt(task: Row, lines: Sequence[Row], started: Sequence[int], ended: Seque
     last = lines[-1]
     if [*(line["before"] for line in lines), task["state"]] != [None, *(line["after"] for line in lines)]:
         return "has a gap in its history"
-    is_once = task["definition"] in (ONCE, FUNCTION_ONCE)
+    is_once = task["definition"] in (ONCE, FUNCTION_ONCE, SHARED_ONCE)
     if is_once and len(started) > 1:
         return f"may run once, and was started {len(started)} times"
     if task["state"] == "succeeded":

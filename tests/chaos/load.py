@@ -15,11 +15,12 @@ from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.scheduling.leader import LEASE_SECONDS
 
-from .account import ONCE, Account, draw_up, wrong_results
+from .account import ONCE, SHARED, Account, draw_up, wrong_results
 
 SHORT_SECONDS, LONG_SECONDS = (0.0, 6.0), (LEASE_SECONDS + 3, LEASE_SECONDS + 10)
 BETWEEN_SECONDS = 4.0
 WAITING_MAX = 500
+TOGETHER_MAX = 8  # tasks that share a slot are submitted so many at a time, or they would rarely meet
 GOES_ON_TASKS = 20  # that end between two faults
 END_SECONDS = 240.0  # for what is left after a fault: a lease, an unclaimed offer, a few retries
 DEFINITIONS = (
@@ -97,7 +98,7 @@ class Load(ABC):
     def submit(self, seconds: float) -> None:
         """As many as the workers get done."""
         waiting = "select count(*) as count from task where state = 'waiting'"
-        ends_at, drawn = time.monotonic() + seconds, self._drawn_tasks
+        ends_at, drawn, counts_at = time.monotonic() + seconds, self._drawn_tasks, 0
 
         def goes_on(pause_seconds: float) -> bool:
             return not self._stopping.wait(pause_seconds) and time.monotonic() < ends_at
@@ -106,17 +107,20 @@ class Load(ABC):
             try:
                 with self._tasks() as one:
                     while goes_on(drawn.uniform(0, 0.04)):
-                        if len(self.submitted) % 100 == 0 and one.rows(waiting)[0]["count"] > WAITING_MAX:
-                            time.sleep(1)
-                            continue
+                        if len(self.submitted) >= counts_at:
+                            if one.rows(waiting)[0]["count"] > WAITING_MAX:
+                                time.sleep(1)
+                                continue
+                            counts_at = len(self.submitted) + 100
                         length = drawn.choice(("0",) * 18 + ("0.1", "1"))
-                        self._submit_one(one, length)
+                        name = drawn.choice([*(definition.name for definition in DEFINITIONS), *self.functions])
+                        for _ in range(drawn.randint(1, TOGETHER_MAX) if name in SHARED else 1):
+                            self._submit_one(one, name, length)
             except StoreUnavailable:
                 self.unknown += 1
                 time.sleep(0.2)
 
-    def _submit_one(self, client: Tasks, length: str) -> None:
-        name = self._drawn_tasks.choice([*(one.name for one in DEFINITIONS), *self.functions])
+    def _submit_one(self, client: Tasks, name: str, length: str) -> None:
         if name in self.functions:
             number = self._drawn_tasks.randrange(10**9)
             task = client.submit(name, json.dumps({"seconds": float(length), "number": number}))
