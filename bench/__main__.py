@@ -10,7 +10,9 @@ from bench import (
     bus,
     client,
     conversion,
+    coroutines,
     definitions,
+    django_jobs,
     failover,
     hostloss,
     life,
@@ -54,6 +56,8 @@ GROUPS = {
     "mover": Group("Moving messages", mover.measure, 200_000, "messages of 1 KiB"),
     "migration": Group("A migration", migration.measure, 100_000, "messages of 1 KiB"),
     "tasks": Group("Tasks", tasks.measure, 3, "rounds"),
+    "coroutines": Group("Async tasks", coroutines.measure, 2, "rounds"),
+    "django": Group("Django jobs", django_jobs.measure, 3, "rounds"),
     "browsers": Group("Open status pages", browsers.measure, 3, "rounds"),
     "scan": Group("The monitor's scan", scan.measure, 100, "scans of each size"),
 }

@@ -56,15 +56,15 @@ class TaskQueue:
 
 
 @contextmanager
-def rmqcluster(demo: DemoState, module: Path) -> Iterator[TaskQueue]:
-    square, url = run_path(str(module), run_name=module.stem)["square"], tasks.url(demo)
+def rmqcluster(demo: DemoState, module: Path, name: str = "square") -> Iterator[TaskQueue]:
+    function, url = run_path(str(module), run_name=module.stem)[name], tasks.url(demo)
     query = "select count(*) from task where id = any(%s::uuid[]) and state = 'succeeded'"
     with Tasks(url, by="bench") as ours, _counter(url, query) as done:
         yield TaskQueue(
-            lambda number: ours.submit(square, number),
-            lambda numbers: ours.map(square, numbers),
+            lambda number: ours.submit(function, number),
+            lambda numbers: ours.map(function, numbers),
             done,
-            lambda number: ours.result(ours.submit(square, number), WAIT_SECONDS),
+            lambda number: ours.result(ours.submit(function, number), WAIT_SECONDS),
         )
 
 
@@ -72,18 +72,18 @@ def rmqcluster(demo: DemoState, module: Path) -> Iterator[TaskQueue]:
 def celery(demo: DemoState, *, results_in_redis: bool) -> Iterator[TaskQueue]:
     with ExitStack() as ends:
         if results_in_redis:
-            name, backend = "celery_redis", f"redis://:{_secret(demo, 'redis')}@{HOST}:{demo.redis.port}/1"
+            name, backend = "celery_redis", f"redis://:{secret(demo, 'redis')}@{HOST}:{demo.redis.port}/1"
             store = ends.enter_context(redis.Redis.from_url(backend))
             done: Callable[[Sequence[Any]], int] = partial(_count_keys, store)
         else:
-            name, url = "celery_postgres", _database(demo, "celery")
+            name, url = "celery_postgres", database(demo, "celery")
             backend = url.replace("postgresql:", "db+postgresql+psycopg:")
             query = "select count(*) from celery_taskmeta where task_id = any(%s) and status = 'SUCCESS'"
             done = ends.enter_context(_counter(url, query))
-        broker = f"amqp://admin:{_secret(demo, 'admin')}@{HOST}:{demo.nodes[0].amqp_port}/%2Ffog"
+        broker = f"amqp://admin:{secret(demo, 'admin')}@{HOST}:{demo.nodes[0].amqp_port}/%2Ffog"
         module = _module(demo, name, CELERY.format(name=name, broker=broker, backend=backend))
         quiet = "--without-gossip", "--without-mingle", "--without-heartbeat"
-        ends.enter_context(_worker(demo, name, "celery", "-A", name, "worker", f"--concurrency={SLOTS}", *quiet))
+        ends.enter_context(worker(demo, name, "celery", "-A", name, "worker", f"--concurrency={SLOTS}", *quiet))
         square = module["square"]
 
         def call(number: int) -> object:
@@ -101,7 +101,7 @@ def celery(demo: DemoState, *, results_in_redis: bool) -> Iterator[TaskQueue]:
 @contextmanager
 def procrastinate(demo: DemoState) -> Iterator[TaskQueue]:
     """It needs no broker, runs functions in threads, and keeps no results."""
-    url, name = _database(demo, "procrastinate"), "procrastinate_app"
+    url, name = database(demo, "procrastinate"), "procrastinate_app"
     module = _module(demo, name, PROCRASTINATE.format(url=url))
     square, query = (
         module["square"],
@@ -110,7 +110,7 @@ def procrastinate(demo: DemoState) -> Iterator[TaskQueue]:
     command = "procrastinate", "--log-level=warning", f"--app={name}.app", "worker", f"--concurrency={SLOTS}"
     with module["app"].open(), _counter(url, query) as done:
         module["app"].schema_manager.apply_schema()
-        with _worker(demo, name, *command):
+        with worker(demo, name, *command):
             yield TaskQueue(
                 lambda number: square.defer(number=number),
                 lambda numbers: square.batch_defer(*({"number": one} for one in numbers)),
@@ -122,11 +122,11 @@ def _count_keys(store: redis.Redis, ids: Sequence[Any]) -> int:
     return int(store.exists(*(f"celery-task-meta-{one}" for one in ids)))
 
 
-def _secret(demo: DemoState, name: str) -> str:
+def secret(demo: DemoState, name: str) -> str:
     return demo.secret_file(name).read_text().strip()
 
 
-def _database(demo: DemoState, name: str) -> str:
+def database(demo: DemoState, name: str) -> str:
     with psycopg.connect(tasks.url(demo), autocommit=True) as connection:
         connection.execute(f"create database {name}")
     return tasks.url(demo).removesuffix("postgres") + name
@@ -145,11 +145,11 @@ def _counter(url: str, query: str) -> Iterator[Callable[[Sequence[Any]], int]]:
 
 
 @contextmanager
-def _worker(demo: DemoState, name: str, *command: str) -> Iterator[None]:
+def worker(demo: DemoState, name: str, *command: str) -> Iterator[None]:
     with (demo.directory / f"{name}.log").open("wb") as log:
-        worker = subprocess.Popen([sys.executable, "-m", *command], cwd=demo.directory, stdout=log, stderr=log)
+        process = subprocess.Popen([sys.executable, "-m", *command], cwd=demo.directory, stdout=log, stderr=log)
         try:
             yield
         finally:
-            worker.terminate()
-            worker.wait(30)
+            process.terminate()
+            process.wait(30)
