@@ -208,8 +208,13 @@ def _log_failure(task: CurrentTask, error: BaseException) -> None:
         if getattr(handler, "stream", None) in (sys.stdout, sys.stderr):
             handler.addFilter(_is_no_failure)
     extra = {"task_id": task.id, "task_name": task.name, "task_attempt": task.attempt}
+    told = type(error), error, _users_frames(error)
     with suppress(Exception):  # of a handler
-        logger.error("task %s failed", task.name, exc_info=(type(error), error, _users_frames(error)), extra=extra)
+        logger.error("task %s failed", task.name, exc_info=told, extra=extra)
+    # From version 3 on, it makes no event of a log record unless it is asked to. It drops a duplicate.
+    if (sentry := sys.modules.get("sentry_sdk")) is not None:
+        with suppress(Exception):
+            sentry.capture_exception(told, extras=extra)
 
 
 def _is_no_failure(record: Any) -> bool:

@@ -4,9 +4,11 @@ import ctypes
 import fcntl
 import os
 import resource
+import select
 import signal
 import struct
 import sys
+import time
 from contextlib import suppress
 
 from rmqcluster.process.descendants import has_children
@@ -19,6 +21,7 @@ HELD_SHARE = 0.25  # of the memory limit
 KEPT_DESCRIPTORS = 100  # beyond that they are leaked, and a later task would run out of them
 LINKS_OF_ONE_THREAD = 3  # of /proc/self/task
 POOLS = "concurrent.futures.thread"
+SETTLE_SECONDS, SETTLE_POLL_SECONDS = 0.1, 0.0002
 _FLUSH = ctypes.CDLL(None).fflush
 
 
@@ -74,18 +77,30 @@ class Leftovers:
 def _is_alone() -> bool:
     """A process that has ended counts, too: it may have left orphans, and the kernel never forgets its peak."""
     threads = os.stat("/proc/self/task").st_nlink - LINKS_OF_ONE_THREAD  # noqa: PTH116 - paths are slow
-    has_threads = threads != 0 and threads != _idle_threads()
+    has_threads = threads != 0 and not _are_idle(threads)
     may_have_forked = signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN  # then no account is kept
     return not (
         has_threads or may_have_forked or has_children() or resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss
     )
 
 
-def _idle_threads() -> int:
-    """Those of a ThreadPoolExecutor that wait for work: asyncio resolves names in one, and Django queries in one."""
-    waiting = getattr(getattr(sys.modules.get(POOLS), "_worker", None), "__code__", None)
-    queues = [frame.f_locals.get("work_queue") for frame in sys._current_frames().values() if frame.f_code is waiting]
-    return sum(queue is not None and queue.empty() for queue in queues)
+def _are_idle(threads: int) -> bool:
+    """Do all belong to a ThreadPoolExecutor, and wait for work? asyncio resolves names in one, and Django queries.
+
+    One that has just delivered a result needs a moment to get there.
+    """
+    if (pools := sys.modules.get(POOLS)) is None:
+        return False
+    ends_at = time.monotonic() + SETTLE_SECONDS
+    while time.monotonic() < ends_at:
+        queues = {thread.ident: queue for thread, queue in list(pools._threads_queues.items()) if thread.is_alive()}
+        if len(queues) != threads:
+            break
+        places = {ident: frame.f_code for ident, frame in sys._current_frames().items()}
+        if all(places.get(ident) is pools._worker.__code__ and queue.empty() for ident, queue in queues.items()):
+            return True
+        select.select([], [], [], SETTLE_POLL_SECONDS)
+    return False
 
 
 def _next_descriptor() -> int:

@@ -37,9 +37,8 @@ class Caller:
         ticket = Ticket("call", self._number, "token")
         data = payload if isinstance(payload, bytes) else json.dumps(payload).encode()
         run, function = (name, "") if "." in name else ("", f"jobs:{name}")
-        self.slots.start(
-            Offer(ticket, extra.pop("definition", "job"), run, "", limits or Limits(), data, function, **extra)
-        )
+        definition, key = extra.pop("definition", "job"), extra.pop("key", "")
+        self.slots.start(Offer(ticket, definition, run, key, limits or Limits(), data, function, **extra))
         return ticket
 
     def result(self) -> Result:

@@ -68,7 +68,9 @@ plain(), asyncio.run(later())
 """
 SENTRY = """
 import sentry_sdk
-sentry_sdk.init(os.environ["DSN"], auto_enabling_integrations=False)
+from sentry_sdk.integrations.logging import LoggingIntegration
+integrations = [LoggingIntegration(event_level=40)] if os.environ["LOGGING"] else []
+sentry_sdk.init(os.environ["DSN"], auto_enabling_integrations=False, integrations=integrations)
 
 @task
 def plain(number):
@@ -118,6 +120,7 @@ def test_django_closes_connections_as_its_settings_say(server, caplog, more):
     assert "connections open" not in caplog.text
 
 
+@pytest.mark.slow
 def test_engines_that_were_used_at_import_work_in_every_process(server, caplog):
     """Each has one connection for all its tasks. A database in memory keeps its rows."""
     with running(SQLALCHEMY, URL=server.url.replace("postgresql:", "postgresql+psycopg:")) as caller:
@@ -146,8 +149,9 @@ def plain():
     assert (printed.startswith(WARNING + words), list(tomllib.loads(printed))) == (True, ["plain"])
 
 
-def test_sentry_gets_every_event():
-    """Of failures, and of tasks that succeed."""
+@pytest.mark.parametrize("through_logging", ["", pytest.param("yes", marks=pytest.mark.slow)])
+def test_sentry_gets_every_event(through_logging):
+    """Once; of failures, and of tasks that succeed."""
     events = []
 
     class Sentry(BaseHTTPRequestHandler):
@@ -161,7 +165,7 @@ def test_sentry_gets_every_event():
     with ThreadingHTTPServer(("127.0.0.1", 0), Sentry) as mock:
         Thread(target=mock.serve_forever, args=[0.01]).start()
         try:
-            with running(SENTRY, DSN=f"http://key@127.0.0.1:{mock.server_port}/1") as caller:
+            with running(SENTRY, DSN=f"http://key@127.0.0.1:{mock.server_port}/1", LOGGING=through_logging) as caller:
                 assert [caller.run("plain", [number]).raised for number in range(4)] == [False, True] * 2
         finally:
             mock.shutdown()
