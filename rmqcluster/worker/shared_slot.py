@@ -207,7 +207,7 @@ class _Process:
         except BlockingIOError:
             return True
         except (ValueError, struct.error):
-            self._kill("wrote into its connection to the worker")
+            self._kill("it wrote into its connection to the worker")
         except ConnectionResetError:
             pass
         return False
@@ -236,7 +236,7 @@ class _Process:
                 self._cancel(number, f"its process used more than {limits.cpu_seconds:g} s of processor time")
             if now >= run.ends_at and not why:
                 run.why = run.why or (overdue(limits.wall_seconds) if run.has_begun else "")
-                why = f"was killed because task {run.offer.ticket.task} did not end in time; is the event loop blocked?"
+                why = f"task {run.offer.ticket.task} did not end in time; is the event loop blocked?"
         if now >= self._lost_at:
             raise RunLost(f"{self._why}, and did not end within {LOST_SECONDS:g} s")
         if why or self._why:
@@ -249,7 +249,8 @@ class _Process:
 
     def _end_all(self, process: runs.RunOutcome, *, is_refused: bool = False) -> None:
         """Those that have not begun lose no try."""
-        shared = f"its process, which {sum(run.has_begun for run in self._runs.values())} tasks shared: {process.error}"
+        begun = sum(run.has_begun for run in self._runs.values())
+        shared = f"{f'the process of {begun} tasks' if begun > 1 else 'its process'} has ended: {process.error}"
         for number, run in list(self._runs.items()):
             log = run.log.decode("utf-8", "replace") + (f"{PROCESS_LOG}{process.log}" if process.log else "")
             error, again = (process.error, process.again) if is_refused else (run.why or shared, not run.has_begun)

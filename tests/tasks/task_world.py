@@ -8,8 +8,9 @@ import itertools
 import random
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from fractions import Fraction
 
-from task_world_workers import DEFINITIONS, SLOTS, WORKER_FAULTS, Broken, SimWorker, offer_of
+from task_world_workers import DEFINITIONS, SLOTS, WITH_SHARING, WORKER_FAULTS, Broken, SimWorker, offer_of
 
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.protocol.messages import BarrierMarker, Offer, Release, Result, TaskClaim, Ticket, WorkerReport
@@ -38,12 +39,15 @@ class Row:
 
 
 class World:
-    def __init__(self, seed: int, tasks: int = 25, workers: int = 3, *, is_busy: bool = False) -> None:
+    def __init__(
+        self, seed: int, tasks: int = 25, workers: int = 3, *, is_busy: bool = False, shares: bool = False
+    ) -> None:
         self.is_busy = is_busy
+        self.definitions, self.most_shared = WITH_SHARING if shares else DEFINITIONS, 0  # tasks in one slot
         self.has_old_scheduler = seed % 4 == 3
         self.reserving: set[Ticket] = set()  # claimed without a free slot
         self.excused: set[str] = set()  # workers whose claims without a slot an old scheduler has taken for starts
-        self.in_doubt: dict[str, list[float]] = {}  # by worker: when an attempt ended with an unknown outcome
+        self.in_doubt: dict[str, list[tuple[float, int]]] = {}  # by worker: time and concurrency of unknown outcomes
         self.random, self.now = random.Random(seed), 0.0
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._numbers = itertools.count()
@@ -88,7 +92,7 @@ class World:
                 raise Broken(f"{row.task.id} may run once, and was started {len(row.started)} times")
 
     def _submit(self, name: str) -> None:
-        kind = self.random.choice(list(DEFINITIONS.values()))
+        kind = self.random.choice(list(self.definitions.values()))
         task = Task(name, kind.name, kind.tier, kind.priority, kind.retries, kind.backoff_seconds, needs=kind.needs)
         self.rows[name] = Row(task, self.now)
 
@@ -132,11 +136,14 @@ class SimStore:
         return True
 
     def definitions(self) -> Mapping[str, Definition]:
-        return DEFINITIONS
+        return self._world.definitions
+
+    def _read(self, task: Task) -> Task:
+        return replace(task, concurrency=1 if self._is_old else self._world.definitions[task.name].concurrency)
 
     def offered(self) -> Sequence[Task]:
         self._reach()
-        offered = [row.task for row in self._world.rows.values() if row.task.is_offered]
+        offered = [self._read(row.task) for row in self._world.rows.values() if row.task.is_offered]
         return [replace(task, is_reserved=False) for task in offered] if self._is_old else offered
 
     def endings(self) -> Sequence[tuple[Task, Cancelled | TimeOver]]:
@@ -152,7 +159,7 @@ class SimStore:
         for row in sorted(waiting, key=lambda row: row.ready_at):
             if max(row.ready_at, row.locked_until - 1) <= self._world.now and left.get(row.task.name):
                 left[row.task.name] -= 1
-                found.append(row.task)
+                found.append(self._read(row.task))
         return found
 
     def commit(self, changes: Sequence[Change], reports: Sequence[Heard]) -> None:
@@ -190,8 +197,8 @@ class SimStore:
         was_locked = world.now - row.locked_until < 1  # then this was decided earlier
         if "outcome is unknown" in change.verdict.reason and worker not in world.excused and not was_locked:
             times = world.in_doubt.setdefault(worker, [])
-            times.append(world.now)
-            if sum(world.now - at < LEASE_SECONDS for at in times) > SLOTS:
+            times.append((world.now, world.definitions[row.task.name].concurrency))
+            if sum(Fraction(1, seats) for at, seats in times if world.now - at < LEASE_SECONDS) > SLOTS:
                 raise Broken(f"the loss of {worker} leaves more tasks in doubt than it has slots")
 
 

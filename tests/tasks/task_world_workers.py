@@ -1,8 +1,19 @@
 """The workers of `task_world`."""
 
+from collections import Counter
 from collections.abc import Callable
 
-from rmqcluster.protocol.messages import Limits, Offer, Release, Result, TaskClaim, TaskMessage, Ticket, WorkerReport
+from rmqcluster.protocol.messages import (
+    CONCURRENCY,
+    Limits,
+    Offer,
+    Release,
+    Result,
+    TaskClaim,
+    TaskMessage,
+    Ticket,
+    WorkerReport,
+)
 from rmqcluster.protocol.pace import WAIT_SECONDS, ahead
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import Task
@@ -18,6 +29,10 @@ DEFINITIONS = {
     "slow": Definition("slow", "run", priority="low", retries=50, backoff_seconds=1),
     "function": Definition("function", function="jobs:f", retries=50, backoff_seconds=1),
     "function once": Definition("function once", function="jobs:f", priority="high", retries=0),
+}
+WITH_SHARING = DEFINITIONS | {
+    "shared": Definition("shared", function="jobs:f", retries=50, backoff_seconds=1, concurrency=5),
+    "shared once": Definition("shared once", function="jobs:f", retries=0, concurrency=3),
 }
 OLD_WORKER = "worker0"  # of a release without functions and reservations
 
@@ -51,8 +66,18 @@ class OldAssignments(Assignments):
 
 
 def offer_of(task: Task, is_scheduler_old: bool) -> Offer:
-    function, may_reserve = DEFINITIONS[task.name].function, task.has_retries and not is_scheduler_old
-    return Offer(task.ticket, task.name, "run", "", Limits(), b"", function, may_reserve=may_reserve)
+    function, may_reserve = WITH_SHARING[task.name].function, task.has_retries and not is_scheduler_old
+    return Offer(
+        task.ticket,
+        task.name,
+        "run",
+        "",
+        Limits(),
+        b"",
+        function,
+        may_reserve=may_reserve,
+        concurrency=task.concurrency,
+    )
 
 
 class SimWorker:
@@ -71,6 +96,7 @@ class SimWorker:
         self._unsettled: dict[Ticket, Offer] = {}
         self._running: dict[Ticket, Offer] = {}
         self._is_draining = False
+        self._shared = {}  # by ticket: the slot that it shares, or None
         self._unsent: list[TaskClaim | Result | Release] = []
         self._unreported: set[Ticket] = set()  # started, and the broker has no word of their end
         self._cut_until = self._report_at = 0.0
@@ -127,7 +153,8 @@ class SimWorker:
             tickets = self._assignments.granted, self._assignments.claimed
             able = () if self._account == OLD_WORKER or self._is_draining else ("scheduler", ("jobs:f",))
             what = self.address, self._account, "small", SLOTS, *tickets, world.now, "", *able
-            self._say(WorkerReport(*what, reserved=self._assignments.reserved))
+            shared = {"abilities": (CONCURRENCY,), "shared_slots": self._assignments.shared_slots} if able else {}
+            self._say(WorkerReport(*what, reserved=self._assignments.reserved, **shared))
 
     def _say(self, message: TaskMessage) -> None:
         self._world.inbox.append(Heard(message, self._account, self.address))
@@ -151,6 +178,7 @@ class SimWorker:
             elif isinstance(act, Settle):
                 self._unsettled.pop(act.ticket, None)
             elif isinstance(act, Start):
+                self._shared[act.offer.ticket] = act.shared
                 self._start(act.offer)
             elif isinstance(act, End):
                 self._later(lambda act=act: self._end(act.ticket, "ended by an order"))
@@ -173,16 +201,24 @@ class SimWorker:
             raise Broken(f"{offer.ticket} came to a worker that has no functions")
         row.started.append(offer.ticket)
         self._unreported.add(offer.ticket)
-        if len(self._unreported) > SLOTS and self._account != OLD_WORKER:
+        if self._slots_of(self._unreported) > SLOTS and self._account != OLD_WORKER:
             raise Broken(f"{self.address} has started more tasks without reporting their ends than it has slots")
         self._running[offer.ticket] = offer
-        if len(self._running) > SLOTS:
+        if self._slots_of(self._running) > SLOTS:
             raise Broken(f"{self.address} runs {len(self._running)} tasks in two slots")
         error = self._world.random.choice(("", "", "", "exit code 1"))
         if row.task.failures >= 8:  # the next backoff would outlast the world
             error = ""
         seconds = self._world.random.choice((0.002, 0.01, 0.03) if self._world.is_busy else (0.01, 0.5, 5, 30))
         self._later(lambda: self._end(offer.ticket, error), seconds)
+
+    def _slots_of(self, tickets) -> int:
+        tasks = Counter(self._shared[ticket] for ticket in tickets)
+        alone = tasks.pop(None, 0)
+        if any(count > slot.seats for slot, count in tasks.items()):
+            raise Broken(f"{self.address} has more tasks in a slot than their concurrency")
+        self._world.most_shared = max([self._world.most_shared, *tasks.values()])
+        return alone + len(tasks)
 
     def _end(self, ticket: Ticket, error: str) -> None:
         offer = self._running.pop(ticket, None)

@@ -47,6 +47,11 @@ async def later(text):
 
 
 @task
+async def nap(seconds):
+    await asyncio.sleep(seconds)
+
+
+@task
 def about():
     SEEN.append(1)
     descriptors = []

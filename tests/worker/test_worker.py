@@ -151,6 +151,19 @@ def test_it_drains_until_it_is_hurried(rig: Rig, caplog: pytest.LogCaptureFixtur
     rig.reported(slots=0)
 
 
+def test_tasks_that_share_slots_are_reported_and_drained_by_the_slot(rig: Rig) -> None:
+    """A task that finds all seats taken is given back."""
+    for number in range(7):
+        rig.reply(offer(number, "nap", b"[60]", concurrency=3))
+    rig.reported(shared_slots=("nap", "nap"), abilities=("values", "concurrency"))
+    wait_until(lambda: len(rig.worker._assignments.running) == 6 and rig.of(Release), 20, "six run")
+    rig.worker.stop()
+    rig.reported(draining=True, slots=2)
+    rig.worker.stop_now()
+    rig.thread.join(20)
+    assert sorted((one.ticket.task, one.started) for one in rig.of(Release)) == [(f"t{n}", n < 6) for n in range(7)]
+
+
 def test_it_does_not_drain_without_a_broker(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """The stack may have been removed around it."""
     monkeypatch.setattr(module, "CUT_OFF_SECONDS", 0.1)

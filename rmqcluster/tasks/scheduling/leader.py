@@ -152,10 +152,10 @@ class Leader:
             for ticket in message.announces if isinstance(message, Result) else ():
                 self._decide(self._tasks.get(ticket.task), Held(message.worker, ticket), now, one)
             if isinstance(message, Result) and (worker := self._workers.get(message.worker)):
-                shared = (
-                    worker.shared_ended_at.setdefault(task.name, deque()) if task and task.concurrency > 1 else None
-                )
-                (worker.ended_at if shared is None else shared).append(now)
+                if task is None or task.concurrency == 1:
+                    worker.ended_at.append(now)
+                elif message.seconds < WAIT_SECONDS:  # longer ones end in bursts, and no seat is free soon after those
+                    worker.shared_ended_at.setdefault(task.name, deque()).append(now)
         return False
 
     def _read_report(self, report: WorkerReport, heard: Heard, now: float) -> bool:

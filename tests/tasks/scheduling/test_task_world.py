@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
-from task_world import run_seed
+from task_world import World, run_seed
 from task_world_workers import Broken, OldAssignments
 
 from rmqcluster.tasks.scheduling import rules
@@ -25,6 +25,13 @@ def test_a_lost_worker_leaves_one_task_per_slot_in_doubt() -> None:
     """Among tasks of milliseconds, of which workers take many in advance; also beside earlier releases."""
     assert run_busy_seeds() == 100 * BUSY_SEEDS
     assert run_seed(981, is_busy=True) == 100  # a new leader reads announcements of a worker that never reports again
+
+
+def test_tasks_that_share_slots_end_once_and_leave_one_per_seat_in_doubt() -> None:
+    worlds = [World(seed, 60, shares=True) for seed in range(40)]
+    worlds += [World(seed, 100, 2, is_busy=True, shares=True) for seed in range(20)]
+    assert sum(world.run() for world in worlds) == 40 * 60 + 20 * 100
+    assert max(world.most_shared for world in worlds) == 5
 
 
 def run_busy_seeds() -> int:
