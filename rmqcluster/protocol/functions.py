@@ -87,6 +87,15 @@ class TaskFunction(Generic[P, R]):
         return payload_from(self, named)
 
 
+class ForeignTask:
+    """A task of another framework, which `find` takes for its function."""
+
+    __slots__ = ()
+
+    def as_function(self) -> TaskFunction[..., Any]:
+        raise NotImplementedError
+
+
 @overload
 def task(function: Callable[P, R], /) -> TaskFunction[P, R]: ...
 @overload
@@ -140,7 +149,8 @@ def find(modules: Iterable[str]) -> list[TaskFunction[..., Any]]:
     """
     named: dict[str, TaskFunction[..., Any]] = {}
     for module in modules:
-        found = [one for one in vars(import_module(module)).values() if isinstance(one, TaskFunction)]
+        marked = [one for one in vars(import_module(module)).values() if isinstance(one, TaskFunction | ForeignTask)]
+        found = [one.as_function() if isinstance(one, ForeignTask) else one for one in marked]
         if not found:
             raise ConfigurationError(f"the module {module} has no function under @task; name the one that has")
         for one in found:
