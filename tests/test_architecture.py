@@ -34,6 +34,8 @@ CLIENT_ROOMS = {
     "alembic": {"tasks"},
     "cronsim": {"tasks"},
     "cryptography": {"pki"},
+    "asgiref": {"django"},
+    "django": {"django"},
 }
 PURE_MODULES_ALLOWED = {
     "collections",

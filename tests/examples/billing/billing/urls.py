@@ -6,6 +6,7 @@ from django.urls import path
 
 from billing import jobs
 from billing.models import Invoice
+from billing.tasks import remind
 from rmqcluster.tasks import Tasks
 
 tasks = Tasks()
@@ -23,4 +24,18 @@ def show(request, invoice):
     return JsonResponse({"gross": gross, "status": Invoice.objects.get(id=invoice).status})
 
 
-urlpatterns = [path("invoices", create), path("invoices/<uuid:invoice>", show)]
+def send_reminder(request, invoice):
+    return JsonResponse({"id": remind.enqueue(str(invoice)).id})
+
+
+def show_reminder(request, reminder):
+    result = remind.get_result(reminder)
+    return JsonResponse({"status": result.status, "errors": [error.exception_class_path for error in result.errors]})
+
+
+urlpatterns = [
+    path("invoices", create),
+    path("invoices/<uuid:invoice>", show),
+    path("invoices/<uuid:invoice>/remind", send_reminder),
+    path("reminders/<reminder>", show_reminder),
+]
