@@ -65,7 +65,7 @@ def deploy(
         app = replace(app, secrets=app.secrets or demo.app.secrets, env_file=app.env_file or demo.app.env_file)
     try:
         app = _copied(demo, app, say)
-        return _switch(demo, app, _definitions(demo, app), owner, say, names)
+        return _switch(demo, app, _definitions(demo, app, say), owner, say, names)
     finally:
         _prune(state.load(demo.directory))
 
@@ -127,7 +127,7 @@ def _installed(demo: DemoState, app: DemoApp, code: Sequence[Path], lines: Seque
     return app_project.install(pyproject, lines, more, provide, say)
 
 
-def _definitions(demo: DemoState, app: DemoApp) -> list["Definition"]:
+def _definitions(demo: DemoState, app: DemoApp, say: Say) -> list["Definition"]:
     """By another process, which finds modules as a worker will."""
     from rmqcluster.tasks.definition import read
 
@@ -137,14 +137,16 @@ def _definitions(demo: DemoState, app: DemoApp) -> list["Definition"]:
     done = programs.run(argv, IMPORT_SECONDS, env=tasks.environment(demo, app), cwd=code, umask=0o022)
     if done.timed_out:
         raise ConfigurationError(f"importing {what} took more than {IMPORT_SECONDS:g} s. Nothing was changed")
+    masker = Masker(app_env.secret_values(app_env.read(Path(env_file))) if env_file else ())
+    lines = quoted(masker.clean(done.err).replace(str(code), app.source), SHOWN_LINES)
     if done.code:
-        masker = Masker(app_env.secret_values(app_env.read(Path(env_file))) if env_file else ())
-        lines = quoted(masker.clean(done.err).replace(str(code), app.source), SHOWN_LINES)
         advice = (
             "Nothing was changed. Workers get the directory of --from, the packages of its requirements.txt or "
             "pyproject.toml, and the variables of --env-file"
         )
         raise ConfigurationError(f"{what} cannot be loaded:\n{lines}\n{advice}")
+    if lines:  # such as the warning of connections that are left open
+        say(f"importing {what} said:\n{lines}")
     definitions, available = read(done.out, what), [path.name for path in tasks.secrets_of(demo, app).iterdir()]
     for task, (name, *_) in app_files.missing_secrets(done.out, available):
         file = f"{app.secrets}/{name}" if app.secrets else f"DIRECTORY/{name}, and give --secrets DIRECTORY"

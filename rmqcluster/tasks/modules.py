@@ -55,7 +55,10 @@ def _load(modules: Sequence[str], mask: Callable[[str], str]) -> list[functions.
     try:
         with _output_to_stderr():
             frameworks.set_up_django()
-            return functions.find(modules)
+            found = functions.find(modules)
+            frameworks.set_up_django()  # if the modules have named the settings
+            frameworks.release_connections()
+            return found
     except ConfigurationError:
         raise
     except (Exception, SystemExit) as error:

@@ -1,10 +1,12 @@
 """`demo app` with a `pyproject.toml` and an env file."""
 
 import os
+import socket
 import stat
 from pathlib import Path
 
 import pytest
+from test_demo_app import JOBS as TASK
 from test_demo_app import idle, result  # noqa: F401 - a fixture
 from typed_demo import typed_demo
 
@@ -47,6 +49,15 @@ def test_a_project_that_does_not_build_is_imported_as_it_is(idle, capsys, module
     assert run(["demo", "app", "jobs"]) == 78
     said = capsys.readouterr()
     assert ("does not build" in said.out, "ValueError: is imported" in said.err) == (True, True)
+
+
+def test_a_connection_that_the_import_leaves_open_is_warned_of(idle, capsys):  # noqa: F811
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        connect = f"import socket\nKEPT = socket.create_connection({listener.getsockname()})\n"
+        Path("jobs.py").write_text(connect + TASK.format("secrets=['absent']"))  # which ends the deployment
+
+        assert run(["demo", "app", "jobs"]) == 78
+        assert f"leave connections open (127.0.0.1 port {listener.getsockname()[1]})" in capsys.readouterr().out
 
 
 @pytest.mark.broker

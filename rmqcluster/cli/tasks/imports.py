@@ -7,6 +7,7 @@ import click
 
 from rmqcluster.config import app_env, files
 from rmqcluster.config.env_file import BYTES_MAX
+from rmqcluster.protocol import frameworks
 from rmqcluster.tasks.modules import tables_of
 from rmqcluster.worker.masking import Masker
 
@@ -19,8 +20,12 @@ env_file_option = click.option(
 
 
 def imported_tables(modules: Sequence[str], env_file: IO[bytes] | None) -> dict[str, dict[str, Any]]:
-    """Raises ConfigurationError and WrongArgument."""
+    """Warns of connections that the imports leave open. Raises ConfigurationError and WrongArgument."""
     name = str(getattr(env_file, "name", "<stdin>"))
     variables = app_env.parse(files.read_stream(env_file, name, BYTES_MAX), name) if env_file else {}
+    mask, inherited = Masker(app_env.secret_values(variables)).clean, frameworks.open_connections()
     with app_env.applied(variables):
-        return tables_of(modules, Masker(app_env.secret_values(variables)).clean)
+        tables = tables_of(modules, mask)
+    if left_open := [peer for peer in frameworks.open_connections() if peer not in inherited]:
+        click.echo(f"warning: {mask(frameworks.warning_of(left_open))}", err=True)
+    return tables
