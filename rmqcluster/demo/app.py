@@ -137,14 +137,16 @@ def _definitions(demo: DemoState, app: DemoApp, say: Say) -> list["Definition"]:
     done = programs.run(argv, IMPORT_SECONDS, env=tasks.environment(demo, app), cwd=code, umask=0o022)
     if done.timed_out:
         raise ConfigurationError(f"importing {what} took more than {IMPORT_SECONDS:g} s. Nothing was changed")
+    masker = Masker(app_env.secret_values(app_env.read(Path(env_file))) if env_file else ())
+    lines = quoted(masker.clean(done.err).replace(str(code), app.source), SHOWN_LINES)
     if done.code:
-        masker = Masker(app_env.secret_values(app_env.read(Path(env_file))) if env_file else ())
-        lines = quoted(masker.clean(done.err).replace(str(code), app.source), SHOWN_LINES)
         advice = (
             "Nothing was changed. Workers get the directory of --from, the packages of its requirements.txt or "
             "pyproject.toml, and the variables of --env-file"
         )
         raise ConfigurationError(f"{what} cannot be loaded:\n{lines}\n{advice}")
+    if lines:  # such as the warning of connections that are left open
+        say(f"importing {what} said:\n{lines}")
     definitions, available = read(done.out, what), [path.name for path in tasks.secrets_of(demo, app).iterdir()]
     for task, (name, *_) in app_files.missing_secrets(done.out, available):
         file = f"{app.secrets}/{name}" if app.secrets else f"DIRECTORY/{name}, and give --secrets DIRECTORY"
