@@ -15,7 +15,8 @@ AT_IMPORT = os.environ["KEY"]
 
 @task
 def look():
-    return [AT_IMPORT, os.environ["KEY"], os.environ["DEBUG"], [name for name in os.environ if "KEY" in name]]
+    return [AT_IMPORT, os.environ["KEY"], os.environ["DEBUG"],
+            [name for name in os.environ if os.environ[name] == AT_IMPORT]]
 
 @task
 def fail():

@@ -74,7 +74,10 @@ def test_an_app_with_secrets_and_a_role(tmp_path, released):
     for worker in map(stack["services"].get, WORKERS):
         assert worker["environment"]["RMQCLUSTER_WORKER_APP"] == "a.b,c"
         assert worker["environment"]["RMQCLUSTER_SCHEDULER_USER"] == "boss"
-        assert worker["secrets"][1:] == [{"source": "tasks.api_key", "target": "tasks/api_key", "mode": 0o400}]
+        assert worker["secrets"][1:] == [
+            {"source": "postgres_app_pass", "target": "postgres_app_pass", "mode": 0o400},
+            {"source": "tasks.api_key", "target": "tasks/api_key", "mode": 0o400},
+        ]
     assert scheduler["environment"]["POSTGRES_APP_PASSWORD_FILE"] == "/run/secrets/postgres_app_pass"
     assert scheduler["environment"]["POSTGRES_APP_USER"] == "shop"
     assert "postgres_app_pass" in scheduler["secrets"]

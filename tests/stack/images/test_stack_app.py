@@ -19,8 +19,8 @@ here=$(dirname "$0")
 echo "$*" | head -n 1 >>"$here/calls"
 for last; do :; done
 case "$*" in
-  build*rmqcluster-project:*) cp -rp "$last" "$here/of-project"; test ! -e "$here/project-fails" ;;
-  build*rmqcluster-requirements:*) cp -rp "$last" "$here/of-requirements"; test ! -e "$here/build-fails" ;;
+  "build --tag rmqcluster-project:"*) cp -rp "$last" "$here/of-project"; test ! -e "$here/project-fails" ;;
+  "build --tag rmqcluster-requirements:"*) cp -rp "$last" "$here/of-requirements"; test ! -e "$here/build-fails" ;;
   *--entrypoint=tar*) tar -c -f - -C "$here/opt" project ;;
   build*) cp -rp "$last" "$here/context"; test ! -e "$here/build-fails" ;;
   *alpine-release) test -e "$here/is-alpine" ;;
