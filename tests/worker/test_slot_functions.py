@@ -17,7 +17,7 @@ from support import wait_until
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.process.procfs import identify
 from rmqcluster.protocol.messages import Limits
-from rmqcluster.worker.slot import LOG_CHARACTERS
+from rmqcluster.worker.runs import LOG_CHARACTERS
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root has a user for each slot")
 TOO_BIG = "bytes of memory"
@@ -80,14 +80,14 @@ def test_a_function_is_only_looked_up(caller: Caller) -> None:
         ("fail", ["huge"], "ValueError: \U0001f600"),
         ("fail", ["unprintable"], "Unprintable: (its message cannot be shown)"),
         ("fail_later", b"", "KeyError: 'k'"),
-        ("give", ["set"], "TypeError: the result of give() is not JSON"),
-        ("give", ["nan"], "TypeError: the result of give() is not JSON"),
-        ("give", ["huge"], "ValueError: the result of give() has 1048578 bytes"),
-        ("give", ["deep"], "ValueError: the result of give() is nested too deeply"),
-        ("add", {"a": 1, "c": 1}, "TypeError: the payload does not fit add(a, b): got an unexpected keyword"),
-        ("add", b"", "TypeError: the payload does not fit add(a, b): missing"),
-        ("add", 7, "TypeError: the payload of add() is a single value"),
-        ("add", b"\xff Ada", "ValueError: the payload of add() is not JSON"),
+        ("give", ["set"], "UnfitValue: the result of give() is not JSON"),
+        ("give", ["nan"], "UnfitValue: the result of give() is not JSON"),
+        ("give", ["huge"], "UnfitValue: the result of give() has 1048578 bytes"),
+        ("give", ["deep"], "UnfitValue: the result of give() is nested too deeply"),
+        ("add", {"a": 1, "c": 1}, "UnfitValue: the payload does not fit add(a, b): got an unexpected keyword"),
+        ("add", b"", "UnfitValue: the payload does not fit add(a, b): missing"),
+        ("add", 7, "UnfitValue: the payload of add() is a single value"),
+        ("add", b"\xff Ada", "UnfitValue: the payload of add() is not JSON"),
     ],
 )
 def test_a_failure_has_type_message_and_traceback(caller: Caller, name: str, payload: object, words: str) -> None:
