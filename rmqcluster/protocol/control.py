@@ -5,7 +5,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
 RETRY_SECONDS_MAX = 30 * 86400  # as `messages` has it, which a task's process does not load
 Hook = Callable[..., object]
@@ -34,6 +34,19 @@ class RetryIn(Exception):
 
 class TimeLimitExceeded(BaseException):
     """Raised in a task at its `wall_seconds`, shortly before it is killed. `except Exception` does not catch it."""
+
+
+class Caught:
+    """SystemExit, KeyboardInterrupt and CancelledError are outcomes of a task like any other exception."""
+
+    error: BaseException | None = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
+        self.error = error
+        return True
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Generator
 from functools import cache
 from typing import Any
 
-from rmqcluster.protocol.control import TimeLimitExceeded
+from rmqcluster.protocol.control import Caught, TimeLimitExceeded
 
 _runner = asyncio.Runner()
 _lasting: set[asyncio.Task[Any]] = set()
@@ -33,12 +33,11 @@ class Interruptible:
         try:
             while True:
                 future = self._steps.send(None) if thrown is None else self._steps.throw(thrown)
-                try:
-                    thrown = yield future
-                except BaseException as error:
-                    thrown = error
-                    if self._reason and isinstance(error, asyncio.CancelledError):
-                        thrown, self._reason = _Cancellation(self._reason), ""
+                with Caught() as caught:
+                    yield future
+                thrown = caught.error
+                if self._reason and isinstance(thrown, asyncio.CancelledError):
+                    thrown, self._reason = _Cancellation(self._reason), ""
         except StopIteration as end:
             return end.value
         finally:
@@ -47,21 +46,20 @@ class Interruptible:
 
 def run(awaitable: Awaitable[Any]) -> Any:
     """Like `asyncio.run`, but the loop stays, and with it the connections that belong to it."""
-    loop, errors = _loop(), list[BaseException]()
+    loop, caught = _loop(), Caught()
     asyncio.set_event_loop(loop)  # a plain function may have called asyncio.run
 
     async def outcome() -> Any:
         _awaited.append(Interruptible(awaitable))
-        try:
+        with caught:  # the loop would replace a CancelledError
             return await _awaited[-1]
-        except BaseException as error:  # the loop would replace a CancelledError
-            errors.append(error)
-        finally:
-            _awaited.pop()
 
-    value = loop.run_until_complete(outcome())
-    if errors:
-        raise errors.pop()
+    try:
+        value = loop.run_until_complete(outcome())
+    finally:
+        _awaited.clear()
+    if caught.error is not None:
+        raise caught.error
     return value
 
 

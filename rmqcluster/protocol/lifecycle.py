@@ -16,7 +16,7 @@ from types import ModuleType, TracebackType
 from typing import TYPE_CHECKING, Any, cast
 
 from rmqcluster.protocol import control, frameworks
-from rmqcluster.protocol.control import CurrentTask, DoNotRetry, RetryIn, TimeLimitExceeded
+from rmqcluster.protocol.control import Caught, CurrentTask, DoNotRetry, RetryIn, TimeLimitExceeded
 from rmqcluster.protocol.functions import Postpone, TaskFunction
 from rmqcluster.protocol.values import UnfitValue, arguments_of, result_of
 
@@ -30,7 +30,7 @@ Finish = Callable[[Any], Awaitable[Any]]  # gives a value, or what it resolves t
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class CallOutcome:
     """The encoded result, or what was raised. The runner puts the traceback into the task's log."""
 
     result: bytes = b""
@@ -45,20 +45,20 @@ class _Process:
     is_interruptible = False
 
 
-def call(function: TaskFunction[..., Any], payload: bytes, task: CurrentTask) -> Outcome:
+def call(function: TaskFunction[..., Any], payload: bytes, task: CurrentTask) -> CallOutcome:
     """Plain or `async`, while no loop runs. SystemExit and its like are outcomes as any other exception."""
     if inspect.iscoroutinefunction(function.function):
-        return cast(Outcome, import_module(EVENT_LOOP).run(call_async(function, payload, task)))
+        return cast(CallOutcome, import_module(EVENT_LOOP).run(call_async(function, payload, task)))
     try:
         _run(function, payload, task, _finish_now).send(None)
     except StopIteration as end:
-        return cast(Outcome, end.value)
+        return cast(CallOutcome, end.value)
     raise AssertionError("_finish_now never suspends")
 
 
 async def call_async(
     function: TaskFunction[..., Any], payload: bytes, task: CurrentTask, wall_seconds: float | None = None
-) -> Outcome:
+) -> CallOutcome:
     """Each in an asyncio task of its own. If that is cancelled, the CancelledError is the outcome, and is not logged.
 
     After `wall_seconds` the function gets TimeLimitExceeded where it waits.
@@ -69,7 +69,7 @@ async def call_async(
     limited, loop = import_module(EVENT_LOOP).Interruptible(run), sys.modules["asyncio"].get_running_loop()
     timer = loop.call_later(wall_seconds, limited.interrupt, overdue(wall_seconds))
     try:
-        return cast(Outcome, await limited)
+        return cast(CallOutcome, await limited)
     finally:
         timer.cancel()
 
@@ -94,27 +94,27 @@ def traceback_of(error: BaseException) -> str:
     return "".join(traceback.format_exception(type(error), error, _users_frames(error)))
 
 
-async def _run(function: TaskFunction[..., Any], payload: bytes, task: CurrentTask, finish: Finish) -> Outcome:
+async def _run(function: TaskFunction[..., Any], payload: bytes, task: CurrentTask, finish: Finish) -> CallOutcome:
     """One text for both kinds of function: with `_finish_now` it needs no loop."""
     token, own_error = control.RUNNING.set(task), None
     _Process.running += 1
-    try:
+    with Caught() as caught:
         try:
             _Process.is_interruptible = True
             await _begin(task, finish)
             args, kwargs = arguments_of(function, payload)
             try:
                 value = await finish(function.function(*args, **kwargs))
-            except TypeError as error:
+            except TypeError as raised:
                 _check_fit(function, args, kwargs)  # only now, as it takes longer than a small task
-                own_error = error  # an UnfitValue of a task that it submits says nothing about its own payload
+                own_error = raised  # an UnfitValue of a task that it submits says nothing about its own payload
                 raise
-            outcome = Outcome(result_of(function, value))
+            outcome = CallOutcome(result_of(function, value))
         finally:
             _Process.is_interruptible = False
-    except BaseException as error:
+    if (error := caught.error) is not None:
         is_final = isinstance(error, DoNotRetry) or (isinstance(error, UnfitValue) and error is not own_error)
-        outcome = Outcome(b"", error, is_final, error.seconds if isinstance(error, RetryIn) else None)
+        outcome = CallOutcome(b"", error, is_final, error.seconds if isinstance(error, RetryIn) else None)
         if not isinstance(error, Postpone) and not _is_cancelled(error, finish):
             _log_failure(task, error)
             for hook in control.TASK_FAILURE:
@@ -173,9 +173,9 @@ async def _finish_later(value: Any) -> Any:
 
 async def _despite_errors(finish: Finish, hook: control.Hook, *arguments: object) -> None:
     """The function has run, and must not run again because of what follows it."""
-    try:
+    with Caught() as caught:
         await finish(hook(*arguments))
-    except BaseException as error:
+    if (error := caught.error) is not None:
         told = type(error), error, _users_frames(error)
         name = getattr(hook, "__qualname__", hook)
         import_module("logging").getLogger(HOOK_LOGGER).error("%s failed after the task", name, exc_info=told)

@@ -66,7 +66,7 @@ class _Child:
 
 
 class Application:
-    """While a function runs, this is also its `watch.Running` and `watch.Forked`."""
+    """While a function runs, this is also its `watch.Running` and `watch.FunctionRun`."""
 
     def __init__(self, home: Home, orders: int) -> None:
         self._home, self._orders = home, orders
@@ -237,6 +237,7 @@ class Application:
             os.kill(self.warm, signal.SIGCONT)  # a task may have stopped it
 
     def _await_report(self, seconds: float) -> None:
+        assert self._socket is not None, "prepared"
         try:
             os.kill(self.warm, signal.SIGCONT)
             select.select([self._socket], [], [], seconds)

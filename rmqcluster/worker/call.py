@@ -97,7 +97,7 @@ def run_child(
             os._exit(code)
 
 
-def encoded(outcome: lifecycle.Outcome, masked: Iterable[str]) -> tuple[int, bytes]:
+def encoded(outcome: lifecycle.CallOutcome, masked: Iterable[str]) -> tuple[int, bytes]:
     """The exit code and the output."""
     if (error := outcome.error) is None:
         return 0, outcome.result

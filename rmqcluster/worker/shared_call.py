@@ -21,7 +21,7 @@ from rmqcluster.protocol.functions import TaskFunction
 from rmqcluster.strict_json import parse_json
 from rmqcluster.worker.frames import BEGUN, CHUNK_BYTES, ENDED, ENDING, PRINTED, START, Frames, frame
 
-Encode = Callable[[lifecycle.Outcome, list[str]], tuple[int, bytes]]  # with what is masked -> exit code and output
+Encode = Callable[[lifecycle.CallOutcome, list[str]], tuple[int, bytes]]  # with what is masked -> exit code and output
 _NUMBER: ContextVar[int | None] = ContextVar("rmqcluster.shared", default=None)
 
 
@@ -39,7 +39,7 @@ class _Calls:
     ) -> None:
         self._function, self._slot, self._wall_seconds, self._encode = function, slot, wall_seconds, encode
         self._frames, self._closed = Frames(), asyncio.Event()
-        self._running: dict[int, asyncio.Task[tuple[lifecycle.Outcome, bool]]] = {}
+        self._running: dict[int, asyncio.Task[tuple[lifecycle.CallOutcome, bool]]] = {}
         self._masked: list[str] = []
         self._sending, self._pid = RLock(), os.getpid()
 
@@ -66,7 +66,7 @@ class _Calls:
             elif number in self._running:
                 self._running[number].cancel()
 
-    async def _call(self, number: int, body: bytes) -> tuple[lifecycle.Outcome, bool]:
+    async def _call(self, number: int, body: bytes) -> tuple[lifecycle.CallOutcome, bool]:
         """Also whether it was over its time."""
         head, _, payload = body.partition(b"\n")
         job, loop = parse_json(head), asyncio.get_running_loop()
@@ -77,18 +77,18 @@ class _Calls:
         if not inspect.iscoroutinefunction(self._function.function):
             advice = "make it async, or remove concurrency from its definition"
             error = TypeError(f"{self._function.reference} is no async function, so it cannot share a slot; {advice}")
-            return lifecycle.Outcome(error=error, is_final=True), False
+            return lifecycle.CallOutcome(error=error, is_final=True), False
         outcome = await lifecycle.call_async(self._function, payload, CurrentTask(*job["task"]), self._wall_seconds)
         if os.getpid() != self._pid:  # a process that the function has forked
             os._exit(0)
         return outcome, loop.time() >= ends_at
 
-    def _report(self, number: int, ended: "asyncio.Task[tuple[lifecycle.Outcome, bool]]") -> None:
+    def _report(self, number: int, ended: "asyncio.Task[tuple[lifecycle.CallOutcome, bool]]") -> None:
         del self._running[number]
         try:
             outcome, is_overdue = ended.result()
         except (Exception, asyncio.CancelledError) as error:  # cancelled before its first step
-            outcome, is_overdue = lifecycle.Outcome(error=error), False
+            outcome, is_overdue = lifecycle.CallOutcome(error=error), False
         code, output = self._encode(outcome, self._masked)
         self._send(ENDED, number, ENDING.pack(code, is_overdue) + output)
 

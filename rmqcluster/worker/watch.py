@@ -51,17 +51,24 @@ class Running(Protocol):
     warm: int  # the slot's warm process, or 0
     since: int  # its processes have no lower ids, unless those wrap around
     rollup: int | None  # smaps_rollup of the process whose memory it shares
-    spent_seconds: float  # of processor time, by earlier runs in the same process
+
+    @property
+    def spent_seconds(self) -> float:
+        """Of processor time, by earlier runs in the same process."""
+        ...
 
     def ending(self) -> Ending | None:
         """Once it has ended and nothing of it runs any more. Does not wait for that."""
         ...
 
 
-class Forked(Protocol):
+class FunctionRun(Protocol):
     """What only the run of a function has."""
 
-    has_returned: bool  # or raised; its process is ending, with a deadline of its own
+    @property
+    def has_returned(self) -> bool:
+        """Or raised; its process is ending, with a deadline of its own."""
+        ...
 
     def parked(self) -> Mapping[int, int | None]:
         """The processes of other definitions, which are not this run's, each with its smaps_rollup."""
@@ -80,7 +87,7 @@ class Meter:
     """What the processes of a run use together."""
 
     def __init__(
-        self, running: Running, limits: Limits, user: int | None, now: float, forked: Forked | None = None
+        self, running: Running, limits: Limits, user: int | None, now: float, forked: FunctionRun | None = None
     ) -> None:
         self.forked = forked
         self._running, self._limits, self._user, self._began = running, limits, user, now
