@@ -15,10 +15,8 @@ scheduler, which decides how many of them are reserved.
 """
 
 from collections import OrderedDict, deque
-from collections.abc import Collection
 from dataclasses import dataclass, replace
 from enum import IntEnum
-from itertools import count
 
 from rmqcluster.protocol.messages import Drop, Grant, Offer, Release, Result, TaskClaim, Ticket
 from rmqcluster.protocol.pace import NO_ROOM, WAIT_SECONDS, ahead
@@ -94,7 +92,13 @@ class Assignments:
         self._held: dict[Ticket, _Held] = {}
         self._past: OrderedDict[Ticket, bool] = OrderedDict()  # never to be started here; whether it has run
         self._ended_at: deque[float] = deque()  # of tasks that had a slot to themselves
-        self._numbers = count()
+        # Each event would otherwise look at all that is held, which may be thousands.
+        self._alone: set[Ticket] = set()  # those that need a slot to themselves
+        self._unclaimed: dict[Ticket, _Held] = {}
+        self._without_slot: dict[Ticket, _Held] = {}  # and not ended
+        self._unstarted: dict[Ticket, _Held] = {}  # that have a slot
+        self._claimed_seats = Seats(slots)  # from the claim or announcement until the end
+        self._started_seats = Seats(slots)  # from the start until the end is confirmed
         self._is_stopping = False
 
     @property
@@ -126,33 +130,30 @@ class Assignments:
     @property
     def shared_slots(self) -> tuple[str, ...]:
         """For each, the name of its tasks' definition."""
-        return tuple(sorted(slot.name for slot in self._claimed_seats().shared))
+        return tuple(sorted(slot.name for slot in self._claimed_seats.shared))
 
     @property
     def load(self) -> int:
         """The slots that what is granted or claimed has or waits for."""
-        return self._load([self._held[ticket] for ticket in (*self.granted, *self.claimed)])
-
-    def _claimed_seats(self) -> Seats:
-        with_slot = (one for one in self._held.values() if one.has_slot and one.stage is not AssignmentStage.ENDED)
-        return Seats(self.slots, (one.shared for one in with_slot))
+        return len(self._alone.intersection((*self.granted, *self.claimed))) + len(self._claimed_seats.shared)
 
     def _of(self, *stages: AssignmentStage) -> tuple[Ticket, ...]:
         return tuple(ticket for ticket, one in self._held.items() if one.stage in stages)
 
     def has_room(self, now: float) -> bool:
         """For an offer from the queues, which needs a slot to itself."""
-        return not self._is_stopping and self._load(self._held.values()) < self.slots + ahead(self._ended_at, now)
+        return not self._is_stopping and self._room(now) > 0
 
-    @staticmethod
-    def _load(held: Collection[_Held]) -> int:
-        """The slots that they have or wait for; those that wait for a seat need none."""
-        return sum(not is_shared(one.offer) for one in held) + len({one.shared for one in held if one.shared})
+    def _room(self, now: float) -> int:
+        return self.slots + ahead(self._ended_at, now) - len(self._alone) - len(self._claimed_seats.shared)
 
     def offered(self, offer: Offer, now: float) -> list[Act]:
         if offer.ticket in self._held or offer.ticket in self._past:
             return [Settle(offer.ticket)]  # delivered again
-        self._held[offer.ticket] = _Held(offer, AssignmentStage.OFFERED, now)
+        held = self._held[offer.ticket] = _Held(offer, AssignmentStage.OFFERED, now)
+        self._unclaimed[offer.ticket] = self._without_slot[offer.ticket] = held
+        if not is_shared(offer):
+            self._alone.add(offer.ticket)
         return [self._give_back(offer.ticket, STOPPING)] if self._is_stopping else self._claim_next(now)
 
     def heard(self, order: Grant | Drop, now: float) -> list[Act]:
@@ -176,7 +177,7 @@ class Assignments:
     def ended(self, result: Result, now: float) -> list[Act]:
         """A run has ended, and its slot is free. What was done before the order to end it came is done."""
         found = self._held[result.ticket]
-        found.stage = AssignmentStage.ENDED
+        self._end(found)
         if not found.shared:
             self._ended_at.append(now)
         if not found.offer.may_reserve:  # it may be one that runs only once
@@ -198,6 +199,8 @@ class Assignments:
         else:
             announced = message.announces if isinstance(message, Result) else ()
             self._held.pop(message.ticket, None)
+            self._alone.discard(message.ticket)
+            self._started_seats.leave(message.ticket)
         for ticket in announced:
             held = self._held.get(ticket)
             # One that is confirmed too late is given back by the next tick.
@@ -237,39 +240,48 @@ class Assignments:
 
     def _claim_next(self, now: float) -> list[Act]:
         """Free slots go to the tasks in the order of their offers. Others are reserved, or wait unclaimed."""
-        seats, acts = self._claimed_seats(), list[Act]()
-        asked = [one for one in self._held.values() if one.stage is not AssignmentStage.OFFERED]
-        room = self.slots + ahead(self._ended_at, now) - self._load(asked)
-        for one in [one for one in self._held.values() if not one.has_slot]:
-            is_new, shares = one.stage is AssignmentStage.OFFERED, is_shared(one.offer)
-            if not is_new and not _may_start(one, now):
-                continue
-            joined = seats.to_join(one.offer) if shares else None
-            if joined or seats.free_slots > 0:
-                one.has_slot, one.shared = True, joined or self._new_slot(one.offer)
-                seats.take(one.shared)
-            elif not (is_new and one.offer.may_reserve and (shares or room > 0)):
-                continue
-            room -= is_new and not joined and (one.has_slot or not shares)
-            one.stage, one.since = AssignmentStage.CLAIMED if is_new else AssignmentStage.ANNOUNCED, now
-            acts.append(Send(TaskClaim(self._worker, one.offer.ticket, now, not one.has_slot)))
+        seats, acts = self._claimed_seats, list[Act]()
+        for one in [] if seats.is_full else list(self._without_slot.values()):
+            offer, is_new = one.offer, one.stage is AssignmentStage.OFFERED
+            if (is_new or _may_start(one, now)) and ((joined := seats.to_join(offer)) or seats.free_slots > 0):
+                if is_shared(offer):
+                    one.shared = joined or SharedSlot(offer.name, kind_of(offer), offer.concurrency)
+                seats.take(offer.ticket, one.shared)
+                one.has_slot, self._unstarted[offer.ticket] = True, self._without_slot.pop(offer.ticket)
+                acts.append(self._claim(one, now))
+                if seats.is_full:
+                    break
+        if self._unclaimed:
+            room = self._room(now) + len(self._alone.intersection(self._unclaimed))
+            for one in [one for one in self._unclaimed.values() if one.offer.may_reserve]:
+                room -= not is_shared(one.offer)
+                if room >= 0 or is_shared(one.offer):
+                    acts.append(self._claim(one, now))
         return acts
 
-    def _new_slot(self, offer: Offer) -> SharedSlot | None:
-        if not is_shared(offer):
-            return None
-        return SharedSlot(next(self._numbers), offer.name, kind_of(offer), offer.concurrency)
+    def _claim(self, held: _Held, now: float) -> Send:
+        is_new = self._unclaimed.pop(held.offer.ticket, None) is not None
+        held.stage, held.since = AssignmentStage.CLAIMED if is_new else AssignmentStage.ANNOUNCED, now
+        return Send(TaskClaim(self._worker, held.offer.ticket, now, not held.has_slot))
 
     def _start_next(self, now: float) -> list[Act]:
         """A slot stays taken until what became of its last task is confirmed."""
-        with_slot, acts = [one for one in self._held.values() if one.has_slot], list[Act]()
-        seats = Seats(self.slots, (one.shared for one in with_slot if one.stage >= AssignmentStage.RUNNING))
-        for one in with_slot:
-            if _may_start(one, now) and seats.has_room(one.shared):
-                seats.take(one.shared)
+        acts = list[Act]()
+        for one in [one for one in self._unstarted.values() if one.stage is AssignmentStage.GRANTED]:
+            if _may_start(one, now) and self._started_seats.has_room(one.shared):
+                self._started_seats.take(one.offer.ticket, one.shared)
+                del self._unstarted[one.offer.ticket]
                 one.stage, one.since = AssignmentStage.RUNNING, now
                 acts.append(Start(one.offer, one.shared))
         return acts
+
+    def _end(self, held: _Held) -> None:
+        ticket, held.stage = held.offer.ticket, AssignmentStage.ENDED
+        for waiting in (self._unclaimed, self._without_slot, self._unstarted):
+            waiting.pop(ticket, None)
+        self._claimed_seats.leave(ticket)
+        if held.has_slot:  # the scheduler may take it for started, even if it is given back
+            self._started_seats.take(ticket, held.shared)
 
     def _remember(self, ticket: Ticket, *, has_run: bool) -> None:
         self._past[ticket] = has_run
@@ -278,6 +290,6 @@ class Assignments:
 
     def _give_back(self, ticket: Ticket, reason: str) -> Send:
         if ticket in self._held:
-            self._held[ticket].stage = AssignmentStage.ENDED
+            self._end(self._held[ticket])
         self._remember(ticket, has_run=False)
         return Send(Release(self._worker, ticket, reason, False))

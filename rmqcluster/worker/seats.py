@@ -1,10 +1,9 @@
 """How a worker's tasks fill its slots: one each, or up to `concurrency` of one kind together. Pure."""
 
-from collections import Counter
-from collections.abc import Iterable
-from dataclasses import dataclass, field
+from collections.abc import Collection
+from dataclasses import dataclass
 
-from rmqcluster.protocol.messages import Offer
+from rmqcluster.protocol.messages import Offer, Ticket
 
 
 def is_shared(offer: Offer) -> bool:
@@ -16,38 +15,54 @@ def kind_of(offer: Offer) -> tuple[object, ...]:
     return offer.name, offer.function, offer.environment, offer.secrets, offer.limits, offer.concurrency
 
 
-@dataclass(frozen=True, slots=True, order=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class SharedSlot:
-    """A slot for as long as tasks share it without a break. The older one has the lower number."""
+    """A slot for as long as tasks share it without a break."""
 
-    number: int
-    name: str = field(compare=False)  # of their definition
-    kind: tuple[object, ...] = field(compare=False)
-    seats: int = field(compare=False)
+    name: str  # of their definition
+    kind: tuple[object, ...]
+    seats: int
 
 
 class Seats:
-    """`taken` has an entry for each task: the slot that it shares, or None if it has one to itself."""
+    """The tasks that have a slot: one that they share, or None for one to themselves."""
 
-    def __init__(self, slots: int, taken: Iterable[SharedSlot | None]) -> None:
-        self._tasks = Counter(taken)
-        self.free_slots = slots - self._tasks.pop(None, 0) - len(self._tasks)
-        self._open = sorted(slot for slot, tasks in self._tasks.items() if slot and tasks < slot.seats)
+    def __init__(self, slots: int) -> None:
+        self.free_slots = slots
+        self._taken: dict[Ticket, SharedSlot | None] = {}
+        self._free_seats: dict[SharedSlot, int] = {}
 
     @property
-    def shared(self) -> list[SharedSlot]:
-        return [slot for slot in self._tasks if slot]
+    def shared(self) -> Collection[SharedSlot]:
+        return self._free_seats.keys()
+
+    @property
+    def is_full(self) -> bool:
+        return self.free_slots <= 0 and not any(self._free_seats.values())
 
     def to_join(self, offer: Offer) -> SharedSlot | None:
         """The oldest with a free seat, so that the others empty when there is less to do."""
-        return next((slot for slot in self._open if slot.kind == kind_of(offer)), None)
+        free = (slot for slot, seats in self._free_seats.items() if seats > 0)
+        return next((slot for slot in free if slot.kind == kind_of(offer)), None)
 
     def has_room(self, slot: SharedSlot | None) -> bool:
-        return slot in self._open if slot in self._tasks else self.free_slots > 0
+        if slot is not None and slot in self._free_seats:
+            return self._free_seats[slot] > 0 and self.free_slots >= 0
+        return self.free_slots > 0
 
-    def take(self, slot: SharedSlot | None) -> None:
-        if slot not in self._tasks:
-            self.free_slots -= 1
-        if slot is not None:
-            self._tasks[slot] += 1
-            self._open = sorted(one for one in {*self._open, slot} if self._tasks[one] < one.seats)
+    def take(self, ticket: Ticket, slot: SharedSlot | None) -> None:
+        if ticket not in self._taken:
+            self._taken[ticket] = slot
+            self.free_slots -= slot not in self._free_seats
+            if slot is not None:
+                self._free_seats[slot] = self._free_seats.get(slot, slot.seats) - 1
+
+    def leave(self, ticket: Ticket) -> None:
+        if ticket not in self._taken:
+            return
+        if (slot := self._taken.pop(ticket)) is not None:
+            self._free_seats[slot] += 1
+            if self._free_seats[slot] < slot.seats:
+                return
+            del self._free_seats[slot]
+        self.free_slots += 1

@@ -27,6 +27,7 @@ class Sharers:
         shutil.copyfile(Path(__file__).with_name("shared_jobs.py"), place / "shared_jobs.py")
         (place / "shared_jobs.py").chmod(0o644)
         self.place, self._results, self._numbers, self.definition = place, queue.SimpleQueue(), count(1), "job"
+        self._shared = SharedSlot("job", (), 100)
         with chdir(place):
             self.slots = Slots(1, "me", place, self._results.put, ["shared_jobs"], place / "secrets")
 
@@ -34,7 +35,7 @@ class Sharers:
         ticket = Ticket("call", next(self._numbers), "token")
         payload = json.dumps({"what": what, **arguments} if function == "act" else {}).encode()
         how = self.definition, "", "", limits or Limits(), payload, f"shared_jobs:{function}"
-        shared = SharedSlot(0, self.definition, (), concurrency) if concurrency > 1 else None
+        shared = self._shared if concurrency > 1 else None
         self.slots.start(Offer(ticket, *how, secrets=secrets, concurrency=concurrency), shared)
         return ticket
 

@@ -1,6 +1,5 @@
 """How tasks with a `concurrency` above 1 count against the slots of a worker. Pure."""
 
-from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 from math import ceil
@@ -32,20 +31,21 @@ class Started:
     """The tasks that each worker may have started, and the fewest slots that it needs for them."""
 
     def __init__(self, tasks: Iterable[Task]) -> None:
-        self._tasks: dict[tuple[str, str], Counter[tuple[str, int]]] = {}
+        self._tasks: dict[tuple[str, str], dict[tuple[str, int], int]] = {}
         for task in tasks:
             self.count(task, 1)
 
     def count(self, task: Task, change: int) -> None:
         if task.takes_slot:
-            whose = task.worker, task.account
-            self._tasks[whose] = self._tasks.get(whose, Counter()) + Counter({_group(task): change})
-            if not self._tasks[whose]:
+            whose, group = (task.worker, task.account), _group(task)
+            started = self._tasks.setdefault(whose, {})
+            started[group] = started.get(group, 0) + change
+            if not any(started.values()):
                 del self._tasks[whose]
 
     def has_room(self, task: Task | None, worker: str, account: str, slots: int) -> bool:
-        started = self._tasks.get((worker, account), Counter())
-        if task is not None and started[_group(task)] % task.concurrency:
+        started = self._tasks.get((worker, account), {})
+        if task is not None and started.get(_group(task), 0) % task.concurrency:
             return True
         return sum(ceil(tasks / concurrency) for (_, concurrency), tasks in started.items()) < slots
 

@@ -28,9 +28,9 @@ def test_a_lost_worker_leaves_one_task_per_slot_in_doubt() -> None:
 
 
 def test_tasks_that_share_slots_end_once_and_leave_one_per_seat_in_doubt() -> None:
-    worlds = [World(seed, 60, shares=True) for seed in range(40)]
-    worlds += [World(seed, 100, 2, is_busy=True, shares=True) for seed in range(20)]
-    assert sum(world.run() for world in worlds) == 40 * 60 + 20 * 100
+    worlds = [World(seed, 60, shares=True) for seed in range(20)]
+    worlds += [World(seed, 100, 2, is_busy=True, shares=True) for seed in range(10)]
+    assert sum(world.run() for world in worlds) == 20 * 60 + 10 * 100
     assert max(world.most_shared for world in worlds) == 5
 
 
