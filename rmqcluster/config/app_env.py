@@ -16,6 +16,8 @@ VARIABLE_BYTES_MAX = 64 * 1024  # the kernel takes 128 KiB for one
 SHOWN_LINES = 10
 RESERVED = ("HOME", "TMPDIR", "PYTHONPATH")
 NAMES_OF_CODE = ("DJANGO_SETTINGS_MODULE",)  # masked, an error could not say which module is missing
+# With it, `Tasks()` connects at its first use: a module may make one, though its check has no database.
+CONNECT_LATER = "RMQCLUSTER_TASK_CONNECT_LATER"
 _PASSWORD_IN_URL = re.compile(r"://[^\s/:@]*:([^\s/]+)@")
 
 
@@ -71,8 +73,9 @@ def _is_long(value: str) -> bool:
 
 def with_database(variables: Mapping[str, str], address: str, password: str) -> dict[str, str]:
     """So that `Tasks()` works in a task, unless the variables name a database for it. `address` has a user."""
+    variables = {**variables, CONNECT_LATER: "1"}
     if any(variables.get(name) for name in table.DATABASE_URL.names):
-        return dict(variables)
+        return variables
     return {**variables, table.DATABASE_URL.name: address.replace("@", f":{quote(password, safe='')}@", 1)}
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import Any, Literal, Self, TypeVar, overload
 
+from rmqcluster.config.app_env import CONNECT_LATER
 from rmqcluster.tasks import calls, explanation, waiting
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.errors import StillRunning as StillRunning
@@ -44,7 +45,8 @@ class Tasks:
         self._where = database if database is not None else configured_database()
         self._by, self._size = by or calls.this_user(), checked_size(connections)
         self._pools: dict[int, ThreadedPool] = {}  # by process: a child must neither use nor close its parent's
-        self._pool.check()
+        if CONNECT_LATER not in os.environ:
+            self._pool.check()
         weakref.finalize(self, _close, self._pools)
 
     @property

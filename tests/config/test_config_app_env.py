@@ -47,9 +47,9 @@ def test_only_what_could_be_a_secret_is_masked():
 
 
 def test_the_applications_own_database_url_wins():
-    assert app_env.with_database({}, "postgresql://app@db/x", "a@b") == {URL: "postgresql://app:a%40b@db/x"}
+    assert app_env.with_database({}, "postgresql://app@db/x", "a@b")[URL] == "postgresql://app:a%40b@db/x"
     for own in ({URL: "mine"}, {f"{URL}_FILE": "/mine"}):
-        assert app_env.with_database(own, "postgresql://app@db/x", "a") == own
+        assert app_env.with_database(own, "postgresql://app@db/x", "a") == own | {app_env.CONNECT_LATER: "1"}
 
 
 def test_the_command_keeps_its_own_variables(monkeypatch):
@@ -71,6 +71,14 @@ def test_definitions_are_read_with_the_variables_and_django(tmp_path):
     done = printed(tmp_path, jobs, "RETRIES=7\nDJANGO_SETTINGS_MODULE=settings")
 
     assert "retries = 7" in done.stdout, done.stderr
+
+
+def test_a_module_may_make_a_client_where_there_is_no_database(tmp_path):
+    done = printed(
+        tmp_path, f"from rmqcluster.tasks import Tasks\ntasks = Tasks()\n{JOBS}", f"RETRIES=7\n{URL}=host={tmp_path}"
+    )
+
+    assert ("retries = 7" in done.stdout, done.stderr) == (True, "")
 
 
 def test_an_imports_error_shows_no_part_of_a_value(tmp_path):

@@ -24,7 +24,7 @@ def imported_tables(modules: Sequence[str], env_file: IO[bytes] | None) -> dict[
     name = str(getattr(env_file, "name", "<stdin>"))
     variables = app_env.parse(files.read_stream(env_file, name, BYTES_MAX), name) if env_file else {}
     mask, inherited = Masker(app_env.secret_values(variables)).clean, frameworks.open_connections()
-    with app_env.applied(variables):
+    with app_env.applied({**variables, app_env.CONNECT_LATER: "1"}):
         tables = tables_of(modules, mask)
     if left_open := [peer for peer in frameworks.open_connections() if peer not in inherited]:
         click.echo(f"warning: {mask(frameworks.warning_of(left_open))}", err=True)
