@@ -74,7 +74,7 @@ def test_a_src_layout_with_variables_submits_a_subtask(tmp_path):
         assert outcome.output == b'["app","eno-yranac","1.2",["jobs.py"]]', outcome
         assert sorted(os.listdir(tmp_path)) == ["pyproject.toml", "src"]
         assert stat.S_IMODE(tasks.env_file_of(demo.state, demo.state.app).stat().st_mode) == 0o600
-        shown = demo.run("task", "logs", outcome.task) + (demo.state.directory / "worker1.log").read_text()
+        shown = demo.run("task", "logs", outcome.task, "--demo") + (demo.state.directory / "worker1.log").read_text()
         assert "*** ***" in shown
         assert demo.state.secret_file(APP_ROLE).read_text().strip() not in shown
 
