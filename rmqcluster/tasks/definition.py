@@ -11,7 +11,7 @@ import re
 import tomllib
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import asdict, dataclass, field, fields, replace
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
@@ -22,7 +22,7 @@ from cronsim import CronSim, CronSimError
 from rmqcluster.config import parse
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.protocol.functions import SECRET, variable_of
-from rmqcluster.protocol.messages import CONCURRENCY, CONCURRENCY_MAX, Limits, is_text
+from rmqcluster.protocol.messages import CONCURRENCY, CONCURRENCY_MAX, VALUES, Limits, is_text
 from rmqcluster.protocol.queues import PRIORITIES, TIERS
 from rmqcluster.tasks.model import Abilities
 from rmqcluster.text import printable
@@ -72,6 +72,11 @@ class Definition:
             return None
         words = frozenset([CONCURRENCY] if self.concurrency > 1 else [])
         return Abilities(frozenset({self.function} - {""}), frozenset(self.secrets), words)
+
+    def needs_of(self, *, has_values: bool) -> Abilities | None:
+        """Those of one task, by whether its payload is in the extended form. An executable reads any bytes."""
+        needs = self.needs
+        return replace(needs, words=needs.words | {VALUES}) if needs and self.function and has_values else needs
 
     @property
     def limits(self) -> Limits:

@@ -22,6 +22,10 @@ class StillRunning(RmqclusterError, TimeoutError):
     tasks: Sequence[str] = ()
 
 
+class Deadlock(StillRunning):
+    """A wait inside a task ends before its timeout: what it waits for cannot run until a waiting task has ended."""
+
+
 class TaskFailed(RmqclusterError):
     """A task has ended without a result: its `state` is failed, cancelled or expired.
 

@@ -1,14 +1,16 @@
 """Says what a task waits for, or why it has ended."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from rmqcluster.commands import Command
+from rmqcluster.protocol.messages import CONCURRENCY, VALUES
 from rmqcluster.protocol.queues import TIERS
+from rmqcluster.tasks.deadlocks import describe
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.model import State
-from rmqcluster.tasks.storage import catalog, records
-from rmqcluster.tasks.storage.compatibility import WORKERS, query
+from rmqcluster.tasks.model import Abilities, State
+from rmqcluster.tasks.storage import catalog, records, waits
+from rmqcluster.tasks.storage.compatibility import WORKERS, may_read, query
 from rmqcluster.tasks.storage.steps import Statement, Steps
 
 _LAST = "select at, reason from history where task = %s order by number desc limit 1"
@@ -19,25 +21,34 @@ _AROUND = """
         (select count(*) from task where state = 'waiting' and ready_at < t.ready_at) as before
     from task t join definition d on d.name = t.definition where t.id = %s"""
 _WORKERS = f"""
-    select slots, takes_direct_offers, functions, secrets, draining from {WORKERS}
+    select id, slots, takes_direct_offers, functions, secrets, draining from {WORKERS}
     where seen_at > now() - interval '10 seconds' and tier = any(%s)"""  # noqa: S608 - made of constants
+_ABILITIES = "select id, words from worker join worker_ability using (id, seen_at)"
+_NEEDED = {VALUES: "can read its arguments, which are more than JSON", CONCURRENCY: "can run tasks in a shared slot"}
 
 
 def explain(task: str) -> Steps[str]:
-    row = yield from records.find(task, "id, definition, state, ready_at")
+    row = yield from records.find(task, f"id, definition, state, ready_at, {records.HAS_VALUES} as has_values")
     [last] = yield Statement(_LAST, (row.id,))
+    stuck = [] if State(row.state).is_final else (yield from waits.deadlock())
+    is_kept_out = row.state != State.RUNNING and any(row.definition in one.unstarted for one in stuck)
+    deadlock = describe(stuck) if is_kept_out or any(one.id == row.id.hex for one in stuck) else ""
     if row.state != State.WAITING:
-        return f"{row.state} since {last.at:%H:%M:%S}: {last.reason}"
+        return f"{row.state} since {last.at:%H:%M:%S}: {deadlock or last.reason}"
     definition = yield from catalog.definition(row.definition)  # the stored content may leave defaults out
     tiers, most = TIERS[TIERS.index(definition.tier) :], definition.most_at_once
     [found] = yield Statement(_AROUND, (row.id,))
     workers = yield from query(Statement(_WORKERS, (list(tiers),)))
-    slots, lack = _slots_for(definition, workers, f"worker of tier {', '.join(tiers)}")
+    needs, able = definition.needs_of(has_values=row.has_values) or Abilities(), {}
+    if needs.words and (yield from may_read("worker_ability")):
+        able = dict((yield Statement(_ABILITIES)))
+    slots, lack = _slots_for(definition, needs, workers, able, f"worker of tier {', '.join(tiers)}")
     for is_so, words in (
         (found.leader_silent, "no scheduler works: start one"),
         (not found.enabled, f"its definition is disabled: {Command('task definitions enable')} {row.definition}"),
         (found.is_early, f"not before {row.ready_at:%Y-%m-%d %H:%M:%S}: {last.reason}"),
         (lack, lack),
+        (deadlock, deadlock),
         (most and found.active >= most, f"{most} of its definition run already"),
     ):
         if is_so:
@@ -45,8 +56,10 @@ def explain(task: str) -> Steps[str]:
     return f"waits for its turn: {found.before} tasks are due before it, {slots} slots are there"
 
 
-def _slots_for(definition: Definition, workers: Sequence[Any], worker: str) -> tuple[int, str]:
-    """How many slots can run it; if none, the first demand that no worker meets."""
+def _slots_for(
+    definition: Definition, needs: Abilities, workers: Sequence[Any], able: Mapping[str, Sequence[str]], worker: str
+) -> tuple[int, str]:
+    """How many slots can run it; if none, the first demand that no worker meets. `able` has the workers' abilities."""
     demands: list[tuple[Callable[[Any], Any], str]] = [
         (lambda _: True, f"no {worker} was heard of within ten seconds"),
         (lambda one: not one.draining, f"every {worker} is draining: start another"),
@@ -62,6 +75,9 @@ def _slots_for(definition: Definition, workers: Sequence[Any], worker: str) -> t
     for name in definition.secrets:
         lack = f"no {worker} that could run it has the secret {name}: add that file to RMQCLUSTER_WORKER_SECRETS"
         demands.append((lambda one, name=name: name in one.secrets, lack))  # type: ignore[misc]
+    for word in sorted(needs.words):
+        lack = f"no {worker} that has its function {_NEEDED[word]} ({word}): update the schedulers and the workers"
+        demands.append((lambda one, word=word: word in able.get(one.id, ()), lack))  # type: ignore[misc]
     if definition.needs is not None:
         advice = "set the workers' RMQCLUSTER_SCHEDULER_USER to the scheduler's RabbitMQ account"
         lack = f"no {worker} that could run it takes this scheduler's direct offers: {advice}"

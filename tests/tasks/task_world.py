@@ -151,7 +151,7 @@ class SimStore:
         rows = self._world.rows.values()
         return [(row.task, Cancelled("somebody")) for row in rows if row.cancel and not row.task.state.is_final]
 
-    def waiting(self, most: Mapping[str, int]) -> Sequence[Task]:
+    def waiting(self, most: Mapping[str, int], plain=()) -> Sequence[Task]:
         self._reach()
         found: list[Task] = []
         left = dict(most)

@@ -21,6 +21,7 @@ from rmqcluster.tasks.storage.catalog import of_row
 from rmqcluster.tasks.storage.compatibility import DEFINITIONS
 from rmqcluster.tasks.storage.database import Connection, DatabaseUnavailable, audit, translated
 from rmqcluster.tasks.storage.submit import insert
+from rmqcluster.tasks.storage.waits import PUT_AHEAD
 from rmqcluster.text import printable
 
 log = logging.getLogger("rmqcluster.scheduler")
@@ -55,6 +56,7 @@ class Upkeep:
         self._due_at = time.monotonic() + TICK_SECONDS
         with translated():
             self._run_schedules()
+            self._connection.execute(PUT_AHEAD)
             self._requeue(publisher)
             self._remove_old()
 
@@ -150,6 +152,9 @@ class Upkeep:
             ("dead_letter", "at", "number"),
             ("worker", "seen_at", "id"),
             ("worker_extension", "seen_at", "id"),
+            ("worker_ability", "seen_at", "id"),
+            ("task_wait", "seen_at", "task"),
+            ("attempt_log", "at", "ctid"),
         ):
             days = self._retention_days if column != "seen_at" else 1
             self._connection.execute(

@@ -306,7 +306,8 @@ class Leader:
             if _can_run(rooms, one)
         }
         allowed = {name: count for name, count in allowances.items() if count > 0}
-        waiting = self._unchanged(self._store.waiting(allowed), lambda task: task) if allowed else []
+        plain = {name for name in allowed if not _can_run(rooms, definitions[name], has_values=True)}
+        waiting = self._unchanged(self._store.waiting(allowed, plain), lambda task: task) if allowed else []
         if not waiting:
             return len(allowed) < len(allowances)
         left = Counter(allowed)
@@ -349,8 +350,8 @@ class Leader:
             self._decided.acts.append(Reply(self._workers[task.worker].reply_to, Drop(task.ticket, messages.PREEMPTED)))
 
 
-def _can_run(rooms: Iterable[Room], definition: Definition) -> bool:
-    needs = definition.needs
+def _can_run(rooms: Iterable[Room], definition: Definition, *, has_values: bool = False) -> bool:
+    needs = definition.needs_of(has_values=has_values)
     return any(room.suits(definition.tier, needs) for room in rooms)
 
 

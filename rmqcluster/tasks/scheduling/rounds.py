@@ -1,6 +1,6 @@
 """What goes into a round of the leader, and what comes out of it."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -71,8 +71,11 @@ class TaskStore(Protocol):
         """Tasks that are to end before they are done."""
         ...
 
-    def waiting(self, most: Mapping[str, int]) -> Sequence[Task]:
-        """Due tasks, at most so many of each definition and priority, the longest waiting first."""
+    def waiting(self, most: Mapping[str, int], plain: Container[str] = ()) -> Sequence[Task]:
+        """Due tasks, at most so many of each definition and priority, the longest waiting first.
+
+        Of the definitions in `plain`, none with extended values: nobody could run those, and they would hide the rest.
+        """
         ...
 
     def commit(self, changes: Sequence[Change], reports: Sequence[Heard]) -> None:

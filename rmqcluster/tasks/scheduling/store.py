@@ -3,7 +3,7 @@
 import json
 import logging
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
@@ -17,6 +17,7 @@ from rmqcluster.tasks.scheduling.rules import Cancelled, TimeOver
 from rmqcluster.tasks.storage.catalog import of_row
 from rmqcluster.tasks.storage.compatibility import DEFINITIONS
 from rmqcluster.tasks.storage.database import Connection, Deposed, audit, translated
+from rmqcluster.tasks.storage.records import HAS_VALUES
 from rmqcluster.tasks.storage.schema import FINISHED
 
 log = logging.getLogger("rmqcluster.scheduler")
@@ -25,7 +26,8 @@ GAP_SECONDS = 60.0  # without a leader: an outage, or a backup of that age
 TERM_SECONDS = 3.0  # a leader that is not heard of for so long is replaced
 SKIP_SECONDS = 10.0  # after a locked row was met, so long are waiting tasks read without those that are locked
 
-_TASK = "id, definition, priority, state, attempt, token, worker, account, failures, postponed, preempted, cancel_by"
+_TASK = f"""id, definition, priority, state, attempt, token, worker, account, failures, postponed, preempted, cancel_by,
+    {HAS_VALUES} as has_values"""
 _LEAD = """
     update scheduler set leader = %(me)s, until = clock_timestamp() + %(seconds)s * interval '1 second',
         epoch = epoch + (leader <> %(me)s)::int
@@ -36,12 +38,12 @@ _PLANS = "set enable_seqscan = off; set jit = off; set plan_cache_mode = force_g
 _STAMP = "select md5(string_agg(concat_ws(' ', name, version, enabled), ',' order by name)) as stamp from definition"
 # Not of a definition that has changed since it was read: a change holds for the very next submission.
 _WAITING = f"""
-    select due.* from unnest(%s::text[], %s::int[], %s::int[]) as wanted (name, most, version)
+    select due.* from unnest(%s::text[], %s::int[], %s::int[], %s::bool[]) as wanted (name, most, version, is_plain)
     join definition using (name, version)
     cross join unnest(%s::text[]) as line (line)
     cross join lateral (
         select {_TASK}, ready_at, number from task where task.definition = wanted.name and priority = line.line
-            and state = 'waiting' and ready_at <= now() and cancel_by is null
+            and state = 'waiting' and ready_at <= now() and cancel_by is null and not (is_plain and {HAS_VALUES})
         order by ready_at, number limit wanted.most {{locking}}) as due
     where enabled order by ready_at, number"""  # noqa: S608 - made of constants
 _OFFERED = f"""
@@ -96,7 +98,10 @@ _WORKER = """
     with reported as (
         insert into worker values (%s, %s, %s, %s, %s, %s, %s, now())
         on conflict (id) do update set slots = excluded.slots, running = excluded.running,
-            protections = excluded.protections, seen_at = excluded.seen_at returning id, seen_at)
+            protections = excluded.protections, seen_at = excluded.seen_at returning id, seen_at),
+    able as (
+        insert into worker_ability select id, %s, seen_at from reported
+        on conflict (id) do update set words = excluded.words, seen_at = excluded.seen_at)
     insert into worker_extension select id, %s, %s, %s, %s, seen_at from reported
     on conflict (id) do update set takes_direct_offers = excluded.takes_direct_offers, functions = excluded.functions,
         secrets = excluded.secrets, draining = excluded.draining, seen_at = excluded.seen_at"""
@@ -165,12 +170,12 @@ class PostgresStore:
             rows = self._connection.execute(_ENDINGS).fetchall()
         return [(self._task(row), Cancelled(row.cancel_by) if row.cancel_by else TimeOver()) for row in rows]
 
-    def waiting(self, most: Mapping[str, int]) -> list[Task]:
-        versions = [self._enabled.get(name, 0) for name in most]
+    def waiting(self, most: Mapping[str, int], plain: Container[str] = ()) -> list[Task]:
+        wanted = list(most), list(most.values()), [self._enabled.get(name, 0) for name in most]
         # Not always, since each row that is read so is written to as well.
         query = _WAITING.format(locking="for no key update skip locked" if time.monotonic() < self._skips_until else "")
         with translated():
-            rows = self._connection.execute(query, (list(most), list(most.values()), versions, list(PRIORITIES)))
+            rows = self._connection.execute(query, (*wanted, [name in plain for name in most], list(PRIORITIES)))
             return [self._task(row) for row in rows]
 
     def inputs(self, ids: Sequence[str]) -> dict[str, tuple[bytes, str]]:
@@ -236,7 +241,7 @@ class PostgresStore:
             row.failures,
             row.postponed,
             row.preempted,
-            definition.needs,
+            definition.needs_of(has_values=row.has_values),
             concurrency=definition.concurrency,
         )
 
@@ -274,5 +279,5 @@ def _attempt(task: Task, result: Result) -> dict[str, Any]:
 def _worker(heard: Heard, account: str) -> tuple[Any, ...]:
     one = heard.message
     assert isinstance(one, WorkerReport)
-    abilities = one.trusts == account, list(one.functions), list(one.secrets), one.draining
+    abilities = list(one.abilities), one.trusts == account, list(one.functions), list(one.secrets), one.draining
     return one.worker, one.name, heard.account, one.tier, one.slots, len(one.granted), one.protections, *abilities

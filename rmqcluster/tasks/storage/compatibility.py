@@ -17,7 +17,10 @@ if TYPE_CHECKING:
 
 # For 3e90991c: a scheduler refuses a revision that it does not know, and a new column fails its prepared `select *`.
 # It ignores a table. So these are created after the migrations and after a restore, until a revision takes them over.
-SIDE_TABLES = ("task_origin", "definition_extension", "worker_extension", "reservation")
+SIDE_TABLES = (
+    *("task_origin", "definition_extension", "worker_extension", "reservation"),
+    *("worker_ability", "task_wait", "attempt_log"),
+)
 CREATE_SIDE_TABLES = """
 -- `known`: the cluster had no database before this one, or the operator has restored or accepted it. One that
 -- schedulers have led before is not blank. `lost`: it is not known, and the cluster had one.
@@ -45,6 +48,30 @@ create table if not exists reservation (  -- running tasks whose workers have no
     task uuid primary key,
     token text not null
 );
+create table if not exists worker_ability (  -- holds for the report of the same time, as an extension does
+    id text primary key,
+    words text[] not null,
+    seen_at timestamptz not null
+);
+create table if not exists task_wait (  -- applications write it
+    task uuid primary key,
+    attempt integer not null,
+    token text not null check (length(token) <= 32),
+    awaited uuid[] not null check (cardinality(awaited) between 1 and 10000),
+    ends_at timestamptz not null check (ends_at between '2000-01-01Z' and '9999-01-01Z'),
+    seen_at timestamptz not null default now(),
+    is_ahead boolean not null default false  -- the leader has given the awaited tasks its place in line
+);
+create table if not exists attempt_log (  -- what a run has written, while or though `attempt` has no row of it
+    task uuid not null,
+    number integer not null,
+    at timestamptz not null default now(),
+    worker text not null,
+    seconds double precision not null,
+    log text not null,
+    primary key (task, number)
+);
+create index if not exists attempt_log_at on attempt_log (at);
 """
 # For 8181eb3: its leader updates `worker` alone, so an extension holds only for the report of the same time.
 WORKERS = "worker left join worker_extension e using (id, seen_at)"
@@ -92,6 +119,12 @@ def query(statement: Statement, *, after: Sequence[Statement] = ()) -> Steps[lis
             raise
         rows = yield [*after, replace(statement, text=text)]
     return rows
+
+
+def may_read(table: str) -> Steps[bool]:
+    """For 57ade795: its schedulers neither create the later side tables nor grant rights on them."""
+    [row] = yield Statement("select has_table_privilege(to_regclass(%s), 'select') as may_read", (table,))
+    return bool(row.may_read)
 
 
 def first_content(definition: "Definition") -> dict[str, Any]:

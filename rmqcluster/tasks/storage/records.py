@@ -8,6 +8,7 @@ from uuid import UUID
 
 from rmqcluster.commands import Command
 from rmqcluster.errors import OperationRefused, WrongArgument
+from rmqcluster.protocol.values import PREFIX
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of
 from rmqcluster.tasks.storage.compatibility import query
@@ -20,6 +21,8 @@ SHOWN_MAX = 1000  # bytes of an input or output
 # Not the token: with it, anyone who has a worker's account could speak for that attempt.
 READABLE = """id, definition, key, payload, priority, state, ready_at, deadline, cancel_by, submitted_at, submitted_by,
     finished_at, attempt, worker, failures, postponed, preempted, result, error"""
+# `values.is_extended`, without fetching the payload.
+HAS_VALUES = f"substring(payload for {len(PREFIX)}) = decode('{PREFIX.hex()}', 'hex')"
 _ID = re.compile(r"[0-9a-f]{4,32}")
 _CANCEL = """
     with marked as (update task set cancel_by = %(by)s where id = %(id)s and finished_at is null returning id),

@@ -1,4 +1,4 @@
-"""The rights of an application in PostgreSQL: it submits, reads and cancels tasks, and changes nothing else."""
+"""The rights of an application in PostgreSQL: it submits, reads, awaits and cancels tasks, and changes nothing else."""
 
 import logging
 from collections.abc import Callable
@@ -34,6 +34,17 @@ _RIGHTS = f"""
         insert (id, definition, key, payload, priority, ready_at, deadline, submitted_by) on task to {{role}};
     grant insert (task, attempt, after, rule, reason, actor) on history to {{role}};
     grant insert (actor, what, subject) on audit to {{role}}"""
+# For every role that may submit, so also for one that an earlier release has granted rights.
+_LATER_RIGHTS = """
+    do $$ declare one regrole; begin
+        for one in select grantee from pg_attribute, aclexplode(attacl)
+            where attrelid = 'task'::regclass and attname = 'payload' and privilege_type = 'INSERT' and grantee <> 0
+                and to_regclass('task_wait') is not null
+        loop
+            execute format('grant select on worker_ability, attempt_log to %s', one);
+            execute format('grant select, insert, update on task_wait to %s', one);
+        end loop;
+    end $$"""
 _REFUSE = """
     create function task_refuse() returns trigger language plpgsql as $$ begin
         raise insufficient_privilege using message = 'permission denied for such a row of table ' || tg_table_name;
@@ -92,9 +103,10 @@ def _set_up(database: str, act: Callable[[Connection], None], what: str, ended: 
 
 
 def _guard(connection: Connection) -> None:
-    """Roles that an earlier release has granted rights get today's limits, too."""
+    """Roles that an earlier release has granted rights get today's limits and tables, too."""
     with translated(), connection.transaction():
         connection.execute(_TURN)
+        connection.execute(_LATER_RIGHTS)
         connection.execute(_GUARD)
 
 
@@ -135,3 +147,4 @@ def _give_rights(connection: Connection, role: str) -> None:
         connection.execute(sql.SQL(_REFUSE).format(**names))
     connection.execute(_GUARD)
     connection.execute(sql.SQL(_RIGHTS).format(**names))
+    connection.execute(_LATER_RIGHTS)

@@ -26,7 +26,7 @@ class Term:
     def __init__(self, *waiting, offered=()):
         self.tasks = {one.id: one for one in (*waiting, *offered)}
         self.store = Mock(TaskStore, offered=lambda: offered, endings=list, definitions=lambda: {"resize": RESIZE})
-        self.store.waiting = lambda _: [one for one in self.tasks.values() if one.state is State.WAITING]
+        self.store.waiting = lambda *_: [one for one in self.tasks.values() if one.state is State.WAITING]
         self.store.commit = lambda changes, _: self.tasks.update({one.task.id: one.task for one in changes})
         self.leader = Leader(self.store, "scheduler", 0.0)
         self.work = self.leader.work

@@ -1,0 +1,104 @@
+"""Which running tasks wait for tasks that only their own end would let run. Pure.
+
+Whatever is in doubt counts as a way out: a wait that could still end is never in a deadlock.
+"""
+
+import math
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from rmqcluster.protocol.queues import TIERS
+from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.model import Abilities
+
+NAMES_MAX = 5  # in a description
+
+
+@dataclass(frozen=True, slots=True)
+class WaitingTask:
+    """A running task, all of whose waits are for tasks that have not ended."""
+
+    id: str
+    name: str  # of its definition
+    worker: str
+    unstarted: frozenset[str] = frozenset()  # the definitions of awaited tasks that need a slot
+    running: frozenset[str] = frozenset()  # the ids of the other awaited tasks
+    ends_at: float = math.inf  # the first of its timeouts
+    token: str = ""  # changes whenever it begins or ends a wait
+
+
+@dataclass(frozen=True, slots=True)
+class WorkerSlots:
+    """A worker that takes tasks."""
+
+    id: str
+    tier: str
+    slots: int
+    abilities: Abilities
+
+    def suits(self, definition: Definition) -> bool:
+        has_all = self.abilities.cover(definition.needs or Abilities())
+        return has_all and TIERS.index(definition.tier) <= TIERS.index(self.tier)
+
+
+def deadlocked(
+    waiting: Iterable[WaitingTask], workers: Sequence[WorkerSlots], definitions: Mapping[str, Definition]
+) -> list[WaitingTask]:
+    """Those that block each other, by their timeouts. So nothing but its timeout can end the wait of the first.
+
+    One that only waits for them is left out: it may go on once they do.
+    """
+    stuck = {task.id: task for task in waiting}
+    while stuck:
+        names = {name for task in stuck.values() for name in task.unstarted}
+        holders = {name: _holders(definitions[name], stuck.values(), workers, definitions) for name in names}
+        blocking = {one for task in stuck.values() for one in task.running}.union(*holders.values())
+        left = {
+            task.id: task
+            for task in stuck.values()
+            if task.id in blocking and task.running <= stuck.keys() and all(holders[name] for name in task.unstarted)
+        }
+        if len(left) == len(stuck):
+            break
+        stuck = left
+    return sorted(stuck.values(), key=lambda task: (task.ends_at, task.id))
+
+
+def _holders(
+    wanted: Definition,
+    stuck: Iterable[WaitingTask],
+    workers: Sequence[WorkerSlots],
+    definitions: Mapping[str, Definition],
+) -> set[str]:
+    """The ids of those that keep every task of this definition from starting; none if one may start without them."""
+    by_worker = defaultdict[str, list[WaitingTask]](list)
+    for task in stuck:
+        by_worker[task.worker].append(task)
+    own = {task.id for held in by_worker.values() for task in held if task.name == wanted.name}
+    if 0 < wanted.most_at_once <= len(own):
+        return own
+    holders = set[str]()
+    for worker in (one for one in workers if one.suits(wanted)):
+        counts = Counter(task.name for task in by_worker[worker.id])
+        taken = sum(math.ceil(count / definitions[name].concurrency) for name, count in counts.items())
+        if taken < worker.slots or counts[wanted.name] % wanted.concurrency:
+            return set()
+        holders.update(task.id for task in by_worker[worker.id])
+    return holders
+
+
+def describe(tasks: Sequence[WaitingTask]) -> str:
+    """Of what `deadlocked` has returned."""
+    names, awaited = _listed({task.name for task in tasks}), {name for task in tasks for name in task.unstarted}
+    if not awaited:
+        return f"deadlock: running tasks of {names} wait for each other, or for themselves"
+    return (
+        f"deadlock: tasks of {names} wait for tasks of {_listed(awaited)}, and hold all the room that those could run "
+        f"in ({len(tasks)} running). Set most_at_once of the waiting tasks below the number of slots, or do not wait "
+        "in a task"
+    )
+
+
+def _listed(names: set[str]) -> str:
+    return ", ".join(sorted(names)[:NAMES_MAX]) + (", …" if len(names) > NAMES_MAX else "")
