@@ -21,7 +21,7 @@ from rmqcluster.protocol.control import (
 )
 from rmqcluster.protocol.functions import Postpone, TaskFunction, secret, task
 from rmqcluster.tasks._moved import Redirector
-from rmqcluster.tasks.errors import DatabaseUnavailable, StillRunning, TaskFailed
+from rmqcluster.tasks.errors import DatabaseUnavailable, Deadlock, StillRunning, TaskFailed
 from rmqcluster.tasks.outcomes import TaskId, TaskOutcome
 
 __all__ = [
@@ -29,6 +29,7 @@ __all__ = [
     "ConfigurationError",
     "CurrentTask",
     "DatabaseUnavailable",
+    "Deadlock",
     "DoNotRetry",
     "OperationRefused",
     "Postpone",

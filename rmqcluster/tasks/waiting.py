@@ -15,6 +15,7 @@ from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of, result_of
 from rmqcluster.tasks.storage import records
 from rmqcluster.tasks.storage.compatibility import DEFINITIONS, query
 from rmqcluster.tasks.storage.steps import Interval, Statement, Steps
+from rmqcluster.tasks.subtasks import Look, watched
 
 AT_ONCE = 500  # ids in one query
 OUTAGE_SECONDS, AGAIN_SECONDS = 15.0, 0.25  # a wait that has begun outlasts a restart of PostgreSQL
@@ -119,9 +120,13 @@ class TaskWait:
 
     def more(self) -> Steps[list[Any]]:
         """The rows of some tasks that have ended. Raises StillRunning, and WrongArgument for one that is unknown."""
+        with watched(self.pending, self._deadline) as look:
+            return (yield from self._more(look))
+
+    def _more(self, look: Look) -> Steps[list[Any]]:
         while True:
             if not self._due:
-                yield from self._await_news()
+                yield from self._await_news(look)
             rows = yield from self._look_up(self._due[-AT_ONCE:][::-1])
             del self._due[-AT_ONCE:]
             for row in rows:
@@ -133,7 +138,7 @@ class TaskWait:
                 self._board.forget(self, (row.id.hex for row in rows))
                 return rows
 
-    def _await_news(self) -> Steps[None]:
+    def _await_news(self, look: Look) -> Steps[None]:
         """Until some tasks are due to be looked up."""
         if self._is_last_look:
             raise (yield from self._still_running())
@@ -150,7 +155,8 @@ class TaskWait:
                 self._due = [task for task in heard if task in self.pending]
             if self._due:
                 return
-            yield Interval(min(self._poll_at, self._deadline) - now, self.event)
+            wakes_at = min((yield from look()), self._poll_at, self._deadline)
+            yield Interval(max(0.0, wakes_at - time.monotonic()), self.event)
 
     def _poll_seconds(self, now: float) -> float:
         if self._board.is_listening:
