@@ -11,6 +11,7 @@ from rmqcluster.errors import ConfigurationError
 from rmqcluster.text import printable
 
 REQUIREMENTS = "requirements.txt"
+WARNING = "# warning: "  # begins a comment in the output of `print_command`
 _COMMENT = re.compile(r"(^|\s)#.*")
 _INCLUDE = re.compile(r"(-r|--requirement|-c|--constraint)[\s=]*(.+)")
 _EDITABLE = re.compile(r"^(-e|--editable)[\s=]*")
@@ -41,10 +42,15 @@ def _lines(file: Path, tasks_extra: Sequence[str], above: tuple[str, ...]) -> It
             other = file.parent / included[2].strip("\"'")
             is_constraint = included[1] in ("-c", "--constraint")
             yield from [f"-c {other.as_uri()}"] if is_constraint else _lines(other, tasks_extra, (*above, real))
-        elif (plain := _EDITABLE.sub("", line)) and not _OURS.search(plain.split()[0]):
-            yield plain  # an editable one would point into a directory that tasks may be unable to read
-        elif re.search(r"\[[^]]*\btasks\b", plain):
-            yield from tasks_extra
+        elif plain := _EDITABLE.sub("", line):  # it would point into a directory that tasks may be unable to read
+            yield from without_ours(plain, tasks_extra)
+
+
+def without_ours(line: str, tasks_extra: Sequence[str]) -> Sequence[str]:
+    """The requirement, unless it is rmqcluster; `tasks_extra` if it asks for that extra."""
+    if not _OURS.search(line.split()[0]):
+        return [line]
+    return tasks_extra if re.search(r"\[[^]]*\btasks\b", line) else ()
 
 
 def secrets(directory: Path) -> dict[str, bytes]:
@@ -63,9 +69,10 @@ def check_apart(source: Path, secrets: Path) -> None:
         raise ConfigurationError(f"{_shown(secrets)} holds the code; give --secrets a directory with secrets alone")
 
 
-def print_command(modules: Iterable[str]) -> list[str]:
+def print_command(modules: Iterable[str], env_file: str = "") -> list[str]:
     """Imports the modules as a worker will, and prints their definitions as TOML."""
-    return ["rmqcluster", "task", "definitions", "print", *(f"--app={module}" for module in modules)]
+    options = [*(f"--app={module}" for module in modules), *([f"--env-file={env_file}"] if env_file else [])]
+    return ["rmqcluster", "task", "definitions", "print", *options]
 
 
 def missing_secrets(definitions: str, available: Collection[str]) -> Iterator[tuple[str, list[str]]]:

@@ -10,6 +10,7 @@ from importlib import import_module
 from typing import Any, Generic, ParamSpec, TypedDict, TypeVar, Unpack, overload
 
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.protocol.values import payload_from
 
 SECRET = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,99}", re.ASCII)
 P = ParamSpec("P")
@@ -37,6 +38,8 @@ class TaskOptions(TypedDict, total=False):
     most_per_minute: float
     environment: Mapping[str, str]
     secrets: Sequence[str]
+    concurrency: int
+    overlap: str
 
 
 class Postpone(Exception):
@@ -61,6 +64,9 @@ class TaskFunction(Generic[P, R]):
                 raise TypeError(f"@task {self.reference}: arguments travel by name, so replace the parameter {one}")
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(f"@task {self.reference}: a generator has no result; return a list")
+        if options.get("concurrency", 1) != 1 and not inspect.iscoroutinefunction(function):
+            advice = "write async def, or remove concurrency and give the workers more slots"
+            raise TypeError(f"@task {self.reference}: only an async function can share a slot; {advice}")
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
         return self.function(*args, **kwargs)
@@ -81,7 +87,16 @@ class TaskFunction(Generic[P, R]):
         for name, value in bound.arguments.items():
             is_rest = self._signature.parameters[name].kind is inspect.Parameter.VAR_KEYWORD
             named |= value if is_rest else {name: value}
-        return as_json(named, f"an argument of {self.name}()")
+        return payload_from(self, named)
+
+
+class ForeignTask:
+    """A task of another framework, which `find` takes for its function."""
+
+    __slots__ = ()
+
+    def as_function(self) -> TaskFunction[..., Any]:
+        raise NotImplementedError
 
 
 @overload
@@ -89,7 +104,7 @@ def task(function: Callable[P, R], /) -> TaskFunction[P, R]: ...
 @overload
 def task(**options: Unpack[TaskOptions]) -> Callable[[Callable[P, R]], TaskFunction[P, R]]: ...
 def task(function: Callable[..., Any] | None = None, /, **options: Unpack[TaskOptions]) -> Any:
-    """Make a module-level function, plain or `async`, a task. Its arguments and its result are JSON."""
+    """Make a module-level function, plain or `async`, a task."""
     if function is None:
         return lambda given: TaskFunction(given, options)
     if not callable(function):
@@ -112,7 +127,7 @@ def variable_of(name: str) -> str:
 
 
 def payload_of(function: TaskFunction[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
-    """A call as a JSON object of its arguments by name. Raises TypeError, as the call itself would."""
+    """A call as an object of its arguments by name. Raises TypeError, as the call itself would, and UnfitValue."""
     return function._payload(args, kwargs)
 
 
@@ -137,7 +152,8 @@ def find(modules: Iterable[str]) -> list[TaskFunction[..., Any]]:
     """
     named: dict[str, TaskFunction[..., Any]] = {}
     for module in modules:
-        found = [one for one in vars(import_module(module)).values() if isinstance(one, TaskFunction)]
+        marked = [one for one in vars(import_module(module)).values() if isinstance(one, TaskFunction | ForeignTask)]
+        found = [one.as_function() if isinstance(one, ForeignTask) else one for one in marked]
         if not found:
             raise ConfigurationError(f"the module {module} has no function under @task; name the one that has")
         for one in found:

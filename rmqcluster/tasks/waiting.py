@@ -8,12 +8,14 @@ from threading import RLock
 from typing import Any
 
 from rmqcluster.errors import WrongArgument
+from rmqcluster.protocol.values import PREFIX
 from rmqcluster.tasks.errors import DatabaseUnavailable, StillRunning
 from rmqcluster.tasks.explanation import explain
 from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of, result_of
 from rmqcluster.tasks.storage import records
 from rmqcluster.tasks.storage.compatibility import DEFINITIONS, query
 from rmqcluster.tasks.storage.steps import Interval, Statement, Steps
+from rmqcluster.tasks.subtasks import Look, watched
 
 AT_ONCE = 500  # ids in one query
 OUTAGE_SECONDS, AGAIN_SECONDS = 15.0, 0.25  # a wait that has begun outlasts a restart of PostgreSQL
@@ -23,6 +25,7 @@ LISTENING_SECONDS, LISTENING_SECONDS_EACH = 10.0, 0.002  # a restore or a remova
 MANY, COLLECT_SECONDS = 50, 0.02  # while so many are left, their ends are collected for one query
 
 # A result is JSON if the definition had a function when the task was last offered.
+# An extended one follows the annotations of `function`.
 # `limit` makes each a lookup by index: a join may read the whole table for every few hundred ids.
 _ENDED = f"""
     select wanted.id, state, result, error, (
@@ -30,7 +33,9 @@ _ENDED = f"""
             select was_function from jsonb_to_recordset(content->'switches') as s (at timestamptz, was_function bool)
             where s.at > (select max(h.at) from history h where task = wanted.id and after = 'dispatched')
             order by s.at limit 1), content->>'function' <> '')
-        from {DEFINITIONS} where name = t.definition) as is_function
+        from {DEFINITIONS} where name = t.definition) as is_function,
+        case when substring(result for {len(PREFIX)}) = '{PREFIX.decode()}'::bytea then (
+            select content->>'function' from {DEFINITIONS} where name = t.definition) end as function
     from unnest(%s::uuid[]) as wanted (id)
     left join lateral (select definition, state, result, error from task where id = wanted.id limit 1) as t on true
     where state is null or state not in ('waiting', 'dispatched', 'running')"""  # noqa: S608 - made of constants
@@ -115,9 +120,13 @@ class TaskWait:
 
     def more(self) -> Steps[list[Any]]:
         """The rows of some tasks that have ended. Raises StillRunning, and WrongArgument for one that is unknown."""
+        with watched(self.pending, self._deadline) as look:
+            return (yield from self._more(look))
+
+    def _more(self, look: Look) -> Steps[list[Any]]:
         while True:
             if not self._due:
-                yield from self._await_news()
+                yield from self._await_news(look)
             rows = yield from self._look_up(self._due[-AT_ONCE:][::-1])
             del self._due[-AT_ONCE:]
             for row in rows:
@@ -129,7 +138,7 @@ class TaskWait:
                 self._board.forget(self, (row.id.hex for row in rows))
                 return rows
 
-    def _await_news(self) -> Steps[None]:
+    def _await_news(self, look: Look) -> Steps[None]:
         """Until some tasks are due to be looked up."""
         if self._is_last_look:
             raise (yield from self._still_running())
@@ -146,7 +155,8 @@ class TaskWait:
                 self._due = [task for task in heard if task in self.pending]
             if self._due:
                 return
-            yield Interval(min(self._poll_at, self._deadline) - now, self.event)
+            wakes_at = min((yield from look()), self._poll_at, self._deadline)
+            yield Interval(max(0.0, wakes_at - time.monotonic()), self.event)
 
     def _poll_seconds(self, now: float) -> float:
         if self._board.is_listening:

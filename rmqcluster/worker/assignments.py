@@ -9,6 +9,9 @@ free slot, and the slot's next task starts only when the broker has confirmed th
 A task that ends in milliseconds would then leave its slot idle while the next claim is answered. So a busy worker
 reserves tasks in advance, if their offers allow it. When a slot is free it announces one, with the last result or a
 second claim, and starts it as soon as the broker has confirmed that. What does not get its turn is given back.
+
+For tasks that share a slot, all of this holds for each of its `concurrency` seats. They come only from the
+scheduler, which decides how many of them are reserved.
 """
 
 from collections import OrderedDict, deque
@@ -17,6 +20,7 @@ from enum import IntEnum
 
 from rmqcluster.protocol.messages import Drop, Grant, Offer, Release, Result, TaskClaim, Ticket
 from rmqcluster.protocol.pace import NO_ROOM, WAIT_SECONDS, ahead
+from rmqcluster.worker.seats import Seats, SharedSlot, is_shared, kind_of
 
 PAST_MAX = 1000  # attempts that are remembered after their end
 GRANT_SECONDS = 10.0  # how old a claim may be when it is granted; the lease that begins with it is longer
@@ -41,9 +45,10 @@ class Settle:
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """Run it in a free slot."""
+    """Run it in a free slot, or beside the tasks that have the same `shared`."""
 
     offer: Offer
+    shared: SharedSlot | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +77,7 @@ class _Held:
     since: float  # of the stage
     dropped: str = ""  # why its run was ended
     has_slot: bool = False  # the scheduler may take it for started
+    shared: SharedSlot | None = None  # that slot, if others may have it too
 
 
 def _may_start(held: _Held, now: float) -> bool:
@@ -85,7 +91,14 @@ class Assignments:
         self._worker, self.slots = worker, slots
         self._held: dict[Ticket, _Held] = {}
         self._past: OrderedDict[Ticket, bool] = OrderedDict()  # never to be started here; whether it has run
-        self._ended_at: deque[float] = deque()
+        self._ended_at: deque[float] = deque()  # of tasks that had a slot to themselves
+        # Each event would otherwise look at all that is held, which may be thousands.
+        self._alone: set[Ticket] = set()  # those that need a slot to themselves
+        self._unclaimed: dict[Ticket, _Held] = {}
+        self._without_slot: dict[Ticket, _Held] = {}  # and not ended
+        self._unstarted: dict[Ticket, _Held] = {}  # that have a slot
+        self._claimed_seats = Seats(slots)  # from the claim or announcement until the end
+        self._started_seats = Seats(slots)  # from the start until the end is confirmed
         self._is_stopping = False
 
     @property
@@ -114,16 +127,33 @@ class Assignments:
     def running(self) -> list[Offer]:
         return [self._held[ticket].offer for ticket in self._of(AssignmentStage.RUNNING)]
 
+    @property
+    def shared_slots(self) -> tuple[str, ...]:
+        """For each, the name of its tasks' definition."""
+        return tuple(sorted(slot.name for slot in self._claimed_seats.shared))
+
+    @property
+    def load(self) -> int:
+        """The slots that what is granted or claimed has or waits for."""
+        return len(self._alone.intersection((*self.granted, *self.claimed))) + len(self._claimed_seats.shared)
+
     def _of(self, *stages: AssignmentStage) -> tuple[Ticket, ...]:
         return tuple(ticket for ticket, one in self._held.items() if one.stage in stages)
 
     def has_room(self, now: float) -> bool:
-        return not self._is_stopping and len(self._held) < self.slots + ahead(self._ended_at, now)
+        """For an offer from the queues, which needs a slot to itself."""
+        return not self._is_stopping and self._room(now) > 0
+
+    def _room(self, now: float) -> int:
+        return self.slots + ahead(self._ended_at, now) - len(self._alone) - len(self._claimed_seats.shared)
 
     def offered(self, offer: Offer, now: float) -> list[Act]:
         if offer.ticket in self._held or offer.ticket in self._past:
             return [Settle(offer.ticket)]  # delivered again
-        self._held[offer.ticket] = _Held(offer, AssignmentStage.OFFERED, now)
+        held = self._held[offer.ticket] = _Held(offer, AssignmentStage.OFFERED, now)
+        self._unclaimed[offer.ticket] = self._without_slot[offer.ticket] = held
+        if not is_shared(offer):
+            self._alone.add(offer.ticket)
         return [self._give_back(offer.ticket, STOPPING)] if self._is_stopping else self._claim_next(now)
 
     def heard(self, order: Grant | Drop, now: float) -> list[Act]:
@@ -147,8 +177,9 @@ class Assignments:
     def ended(self, result: Result, now: float) -> list[Act]:
         """A run has ended, and its slot is free. What was done before the order to end it came is done."""
         found = self._held[result.ticket]
-        found.stage = AssignmentStage.ENDED
-        self._ended_at.append(now)
+        self._end(found)
+        if not found.shared:
+            self._ended_at.append(now)
         if not found.offer.may_reserve:  # it may be one that runs only once
             self._remember(result.ticket, has_run=True)
         if found.dropped and result.error:
@@ -168,6 +199,8 @@ class Assignments:
         else:
             announced = message.announces if isinstance(message, Result) else ()
             self._held.pop(message.ticket, None)
+            self._alone.discard(message.ticket)
+            self._started_seats.leave(message.ticket)
         for ticket in announced:
             held = self._held.get(ticket)
             # One that is confirmed too late is given back by the next tick.
@@ -207,28 +240,48 @@ class Assignments:
 
     def _claim_next(self, now: float) -> list[Act]:
         """Free slots go to the tasks in the order of their offers. Others are reserved, or wait unclaimed."""
-        held, acts = self._held.values(), list[Act]()
-        free = self.slots - sum(one.has_slot and one.stage is not AssignmentStage.ENDED for one in held)
-        room = self.slots + ahead(self._ended_at, now) - sum(one.stage is not AssignmentStage.OFFERED for one in held)
-        for one in held:
-            if one.stage is AssignmentStage.OFFERED and (free > 0 or (room > 0 and one.offer.may_reserve)):
-                one.stage, room = AssignmentStage.CLAIMED, room - 1
-            elif free > 0 and not one.has_slot and _may_start(one, now):
-                one.stage = AssignmentStage.ANNOUNCED
-            else:
-                continue
-            one.has_slot, one.since, free = free > 0, now, free - 1
-            acts.append(Send(TaskClaim(self._worker, one.offer.ticket, now, not one.has_slot)))
+        seats, acts = self._claimed_seats, list[Act]()
+        for one in [] if seats.is_full else list(self._without_slot.values()):
+            offer, is_new = one.offer, one.stage is AssignmentStage.OFFERED
+            if (is_new or _may_start(one, now)) and ((joined := seats.to_join(offer)) or seats.free_slots > 0):
+                if is_shared(offer):
+                    one.shared = joined or SharedSlot(offer.name, kind_of(offer), offer.concurrency)
+                seats.take(offer.ticket, one.shared)
+                one.has_slot, self._unstarted[offer.ticket] = True, self._without_slot.pop(offer.ticket)
+                acts.append(self._claim(one, now))
+                if seats.is_full:
+                    break
+        if self._unclaimed:
+            room = self._room(now) + len(self._alone.intersection(self._unclaimed))
+            for one in [one for one in self._unclaimed.values() if one.offer.may_reserve]:
+                room -= not is_shared(one.offer)
+                if room >= 0 or is_shared(one.offer):
+                    acts.append(self._claim(one, now))
         return acts
+
+    def _claim(self, held: _Held, now: float) -> Send:
+        is_new = self._unclaimed.pop(held.offer.ticket, None) is not None
+        held.stage, held.since = AssignmentStage.CLAIMED if is_new else AssignmentStage.ANNOUNCED, now
+        return Send(TaskClaim(self._worker, held.offer.ticket, now, not held.has_slot))
 
     def _start_next(self, now: float) -> list[Act]:
         """A slot stays taken until what became of its last task is confirmed."""
-        with_slot = [one for one in self._held.values() if one.has_slot]
-        free = self.slots - sum(one.stage >= AssignmentStage.RUNNING for one in with_slot)
-        chosen = [one for one in with_slot if _may_start(one, now)][: max(0, free)]
-        for one in chosen:
-            one.stage, one.since = AssignmentStage.RUNNING, now
-        return [Start(one.offer) for one in chosen]
+        acts = list[Act]()
+        for one in [one for one in self._unstarted.values() if one.stage is AssignmentStage.GRANTED]:
+            if _may_start(one, now) and self._started_seats.has_room(one.shared):
+                self._started_seats.take(one.offer.ticket, one.shared)
+                del self._unstarted[one.offer.ticket]
+                one.stage, one.since = AssignmentStage.RUNNING, now
+                acts.append(Start(one.offer, one.shared))
+        return acts
+
+    def _end(self, held: _Held) -> None:
+        ticket, held.stage = held.offer.ticket, AssignmentStage.ENDED
+        for waiting in (self._unclaimed, self._without_slot, self._unstarted):
+            waiting.pop(ticket, None)
+        self._claimed_seats.leave(ticket)
+        if held.has_slot:  # the scheduler may take it for started, even if it is given back
+            self._started_seats.take(ticket, held.shared)
 
     def _remember(self, ticket: Ticket, *, has_run: bool) -> None:
         self._past[ticket] = has_run
@@ -237,6 +290,6 @@ class Assignments:
 
     def _give_back(self, ticket: Ticket, reason: str) -> Send:
         if ticket in self._held:
-            self._held[ticket].stage = AssignmentStage.ENDED
+            self._end(self._held[ticket])
         self._remember(ticket, has_run=False)
         return Send(Release(self._worker, ticket, reason, False))

@@ -4,19 +4,24 @@ import ctypes
 import fcntl
 import os
 import resource
+import select
 import signal
 import struct
 import sys
+import time
 from contextlib import suppress
 
 from rmqcluster.process.descendants import has_children
 from rmqcluster.process.memory import PAGE_BYTES, forget_peak, private_bytes
+from rmqcluster.protocol.lifecycle import loop_in_use
 
 # Processor microseconds since the fork, the run's peak in KiB, faults since the fork, pages that it may still hold.
 FIGURES = struct.Struct("4I")
 HELD_SHARE = 0.25  # of the memory limit
 KEPT_DESCRIPTORS = 100  # beyond that they are leaked, and a later task would run out of them
 LINKS_OF_ONE_THREAD = 3  # of /proc/self/task
+POOLS = "concurrent.futures.thread"
+SETTLE_SECONDS, SETTLE_POLL_SECONDS = 0.1, 0.0002
 _FLUSH = ctypes.CDLL(None).fflush
 
 
@@ -46,6 +51,7 @@ class Leftovers:
                 has_time
                 and self._streams == (sys.stdout, sys.stderr)
                 and _is_alone()
+                and not ((loop := loop_in_use()) and loop.has_stray_tasks())
                 and _next_descriptor() < self._descriptors_max
                 and self._fits(used, memory_bytes)
             ):
@@ -70,11 +76,31 @@ class Leftovers:
 
 def _is_alone() -> bool:
     """A process that has ended counts, too: it may have left orphans, and the kernel never forgets its peak."""
-    has_threads = os.stat("/proc/self/task").st_nlink != LINKS_OF_ONE_THREAD  # noqa: PTH116 - paths are slow
+    threads = os.stat("/proc/self/task").st_nlink - LINKS_OF_ONE_THREAD  # noqa: PTH116 - paths are slow
+    has_threads = threads != 0 and not _are_idle(threads)
     may_have_forked = signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN  # then no account is kept
     return not (
         has_threads or may_have_forked or has_children() or resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss
     )
+
+
+def _are_idle(threads: int) -> bool:
+    """Do all belong to a ThreadPoolExecutor, and wait for work? asyncio resolves names in one, and Django queries.
+
+    One that has just delivered a result needs a moment to get there.
+    """
+    if (pools := sys.modules.get(POOLS)) is None:
+        return False
+    ends_at = time.monotonic() + SETTLE_SECONDS
+    while time.monotonic() < ends_at:
+        queues = {thread.ident: queue for thread, queue in list(pools._threads_queues.items()) if thread.is_alive()}
+        if len(queues) != threads:
+            break
+        places = {ident: frame.f_code for ident, frame in sys._current_frames().items()}
+        if all(places.get(ident) is pools._worker.__code__ and queue.empty() for ident, queue in queues.items()):
+            return True
+        select.select([], [], [], SETTLE_POLL_SECONDS)
+    return False
 
 
 def _next_descriptor() -> int:

@@ -21,6 +21,7 @@ from rmqcluster.tasks.storage.catalog import of_row
 from rmqcluster.tasks.storage.compatibility import DEFINITIONS
 from rmqcluster.tasks.storage.database import Connection, DatabaseUnavailable, audit, translated
 from rmqcluster.tasks.storage.submit import insert
+from rmqcluster.tasks.storage.waits import PUT_AHEAD
 from rmqcluster.text import printable
 
 log = logging.getLogger("rmqcluster.scheduler")
@@ -31,6 +32,14 @@ AGAIN_SECONDS = 5.0  # for a dead letter that is sent again
 MISSED_SECONDS = 60.0  # later than that a run counts as missed
 REMOVED_AT_ONCE = 500  # every second; a term must not end during the removal
 DEAD_LETTER = "it was dead-lettered"
+SCHEDULE = "schedule"  # who submits a scheduled run
+
+# Two selects, so that each has an index of tasks that have not ended.
+_UNFINISHED = """
+    select id from task where definition = %(name)s and submitted_by = %(by)s and state = 'waiting'
+    union all
+    select id from task where definition = %(name)s and submitted_by = %(by)s and state in ('dispatched', 'running')
+    limit 1"""
 
 
 class Upkeep:
@@ -47,6 +56,7 @@ class Upkeep:
         self._due_at = time.monotonic() + TICK_SECONDS
         with translated():
             self._run_schedules()
+            self._connection.execute(PUT_AHEAD)
             self._requeue(publisher)
             self._remove_old()
 
@@ -123,10 +133,14 @@ class Upkeep:
             self._connection.execute("update definition set next_run = %s where name = %s and next_run = %s", values)
 
     def _submit(self, definition: Definition, at: datetime) -> None:
+        key, runs = f"{at:%Y-%m-%dT%H:%MZ}", {"name": definition.name, "by": SCHEDULE}
+        if definition.overlap == "skip" and (earlier := self._connection.execute(_UNFINISHED, runs).fetchone()):
+            words = f"{definition.name} at {key}: its earlier run {earlier.id.hex} has not ended"
+            log.info("a scheduled run is skipped: %s", words)
+            audit(self._connection, SCHEDULE, "skipped", words)
+            return
         try:
-            insert(
-                self._connection, definition, definition.payload.encode(), by="schedule", key=f"{at:%Y-%m-%dT%H:%MZ}"
-            )
+            insert(self._connection, definition, definition.payload.encode(), by=SCHEDULE, key=key)
         except OperationRefused as error:  # that key is taken
             log.warning("a scheduled run is left out: %s", error)
 
@@ -138,6 +152,9 @@ class Upkeep:
             ("dead_letter", "at", "number"),
             ("worker", "seen_at", "id"),
             ("worker_extension", "seen_at", "id"),
+            ("worker_ability", "seen_at", "id"),
+            ("task_wait", "seen_at", "task"),
+            ("attempt_log", "at", "ctid"),
         ):
             days = self._retention_days if column != "seen_at" else 1
             self._connection.execute(

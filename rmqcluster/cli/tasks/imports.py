@@ -1,0 +1,31 @@
+"""Imports an application's modules for their definitions, with the variables that its workers have."""
+
+from collections.abc import Sequence
+from typing import IO, Any
+
+import click
+
+from rmqcluster.config import app_env, files
+from rmqcluster.config.env_file import BYTES_MAX
+from rmqcluster.protocol import frameworks
+from rmqcluster.tasks.modules import tables_of
+from rmqcluster.worker.masking import Masker
+
+env_file_option = click.option(
+    "--env-file",
+    type=click.File("rb"),
+    metavar="FILE",
+    help="NAME=value lines that the modules have at import; - for standard input.",
+)
+
+
+def imported_tables(modules: Sequence[str], env_file: IO[bytes] | None) -> dict[str, dict[str, Any]]:
+    """Warns of connections that the imports leave open. Raises ConfigurationError and WrongArgument."""
+    name = str(getattr(env_file, "name", "<stdin>"))
+    variables = app_env.parse(files.read_stream(env_file, name, BYTES_MAX), name) if env_file else {}
+    mask, inherited = Masker(app_env.secret_values(variables)).clean, frameworks.open_connections()
+    with app_env.applied({**variables, app_env.CONNECT_LATER: "1"}):
+        tables = tables_of(modules, mask)
+    if left_open := [peer for peer in frameworks.open_connections() if peer not in inherited]:
+        click.echo(f"warning: {mask(frameworks.warning_of(left_open))}", err=True)
+    return tables
