@@ -7,7 +7,7 @@ Everything else outside such an object arrives as plain JSON would, whatever its
 import dataclasses
 import json
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from enum import Enum
 from typing import Any
@@ -145,7 +145,7 @@ def _object(packed: dict[str, Any], hints: Hints | None) -> Any:
     content = packed[MODEL if is_model else DATACLASS]
     if hints is None:
         return unpack(content, None)
-    is_kind: Callable[[Any], bool] = _is_model if is_model else dataclasses.is_dataclass
+    is_kind = _is_model if is_model else _is_dataclass
     candidates = [hint for hint in hints if is_kind(class_of(hint))]
     if len(candidates) > 1 and isinstance(content, dict):  # of a union, first those whose fields are most like these
         candidates.sort(key=lambda hint: len(content.keys() ^ _field_names(class_of(hint))))
@@ -198,6 +198,10 @@ def _field_names(kind: Any) -> list[str]:
 
 def _is_enum(hint: Any) -> bool:
     return issubclass(class_of(hint), Enum)
+
+
+def _is_dataclass(kind: type) -> bool:
+    return dataclasses.is_dataclass(kind)
 
 
 def _is_model(kind: type) -> bool:
