@@ -23,7 +23,8 @@ class DjangoTask(base.Task, ForeignTask):  # type: ignore[misc]
     __slots__ = ()
 
     def as_function(self) -> TaskFunction[..., Any]:
-        return calls.function_of(self, self.get_backend().definition)
+        options = getattr(self.get_backend(), "definition", {})  # `using` may have chosen a backend of another kind
+        return calls.function_of(self, options)
 
 
 class TaskBackend(backends.BaseTaskBackend):  # type: ignore[misc]

@@ -69,7 +69,7 @@ def database(server):  # noqa: F811
     server.blank()
     migrate(server.url)
     server.query("create role web login password 'web'")
-    with Tasks(server.url) as tasks:
+    with configured(), Tasks(server.url) as tasks:
         tasks.apply(of_tables(functions.tables(functions.find([__name__]))))
         tasks.grant("web")
     url = url_of(server, "web", "web")
