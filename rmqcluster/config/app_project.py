@@ -83,7 +83,7 @@ def dependencies(pyproject: Pyproject, metadata: str | None, say: Say, tasks_ext
     listed = (
         pyproject.dependencies if metadata is None else HeaderParser().parsestr(metadata).get_all("Requires-Dist", [])
     )
-    lines = []
+    lines: list[str] = []
     for line in (" ".join(line.split()) for line in listed if not _OF_EXTRA.search(line)):
         if _name(line) in pyproject.not_from_index and _name(line) != "rmqcluster":  # an index may have a stranger's
             say(f"{printable(_name(line))} has a source that only uv knows: name it in {app_files.REQUIREMENTS}")
