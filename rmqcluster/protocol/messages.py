@@ -23,6 +23,7 @@ RANGES = {  # other numbers: from 0 to what an integer holds
     "concurrency": (1, CONCURRENCY_MAX),
     "retry_seconds": (0, 1e308),
 }
+LOG_SECONDS, LOGS_MAX = 2.0, 100  # until a running task's log is sent, and between two; logs in one report
 # A worker's abilities: it reads payloads in the extended form; it runs several tasks in one slot.
 VALUES, CONCURRENCY = "values", "concurrency"
 LIST_MAX = 10_000
@@ -45,6 +46,7 @@ OPTIONAL = (
     "abilities",
     "shared_slots",
     "concurrency",
+    "logs",
     "is_final",
     "retry_seconds",
 )  # not in earlier releases
@@ -115,6 +117,16 @@ class Offer(TaskMessage):
 
 
 @dataclass(frozen=True, slots=True)
+class RunLog(TaskMessage):
+    """The end of what a run has written so far. It travels inside other messages, which every release reads."""
+
+    kind = "log"
+    ticket: Ticket
+    seconds: float  # since it began
+    log: str
+
+
+@dataclass(frozen=True, slots=True)
 class TaskClaim(TaskMessage):
     """For a free slot. Or it only reserves the task, which is announced when a slot is free."""
 
@@ -145,6 +157,7 @@ class WorkerReport(TaskMessage):
     reserved: tuple[Ticket, ...] = ()  # those of `granted` and `claimed` that have no slot yet
     abilities: tuple[str, ...] = ()  # like `VALUES`; a scheduler ignores words that it does not know
     shared_slots: tuple[str, ...] = ()  # for each slot that tasks share, the name of their definition
+    logs: tuple[RunLog, ...] = ()  # of some tasks that run
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,6 +191,7 @@ class Release(TaskMessage):
     ticket: Ticket
     reason: str
     started: bool
+    logs: tuple[RunLog, ...] = ()  # its own, if it has one
 
     @property
     def was_preempted(self) -> bool:
@@ -211,7 +225,7 @@ class BarrierMarker(TaskMessage):
 
 
 KINDS: dict[str, type[TaskMessage]] = {
-    one.kind: one for one in (Offer, TaskClaim, WorkerReport, Result, Release, Grant, Drop, BarrierMarker)
+    one.kind: one for one in (Offer, TaskClaim, WorkerReport, Result, Release, Grant, Drop, BarrierMarker, RunLog)
 }
 
 

@@ -127,15 +127,18 @@ def show(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
 @click.argument("id")
 @command_options()
 def logs(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
-    """Show what each try of a task wrote to its standard error."""
+    """Show what each try of a task wrote to its standard error, also while it runs."""
     with opened(session) as tasks:
-        rows = tasks.look(id)["attempts"]
+        looked_up = tasks.look(id)
+    tries = {row["number"]: row for row in looked_up["attempts_without_result"] + looked_up["attempts"]}
+    rows = [tries[number] for number in sorted(tries)]
     if as_json:
         echo_json(plain(rows))
         return ExitCode.OK
     for row in rows:
-        error = printable(row["error"]) or "succeeded"
-        click.echo(f"try {row['number']}: {error} after {row['seconds']:.2f} s")
+        error, seconds = printable(row["error"]) or "succeeded", f"{row['seconds']:.2f} s"
+        how = f"; its log as of {seconds}" if row["exit_code"] is None else f" after {seconds}"
+        click.echo(f"try {row['number']}: {error}{how}")
         for line in row["log"].splitlines():
             click.echo(f"  {printable(line)}")
     return ExitCode.OK

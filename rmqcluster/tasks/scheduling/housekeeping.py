@@ -1,4 +1,4 @@
-"""What the leader does beside its inbox: schedules, dead letters, and the end of what is old."""
+"""What the leader does beside its inbox: schedules, logs, dead letters, and the end of what is old."""
 
 import logging
 import time
@@ -14,9 +14,11 @@ from rmqcluster.client.consumer import Delivery
 from rmqcluster.client.errors import Unknown
 from rmqcluster.client.publisher import BasicProperties, Publisher, Receipt
 from rmqcluster.errors import OperationRefused
-from rmqcluster.protocol.messages import Offer, decode
+from rmqcluster.protocol.messages import LOG_SECONDS, LOGS_MAX, Offer, Release, Result, RunLog, WorkerReport, decode
 from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.scheduling.rounds import Heard
 from rmqcluster.tasks.scheduling.rules import Undelivered
+from rmqcluster.tasks.storage import logs
 from rmqcluster.tasks.storage.catalog import of_row
 from rmqcluster.tasks.storage.compatibility import DEFINITIONS
 from rmqcluster.tasks.storage.database import Connection, DatabaseUnavailable, audit, translated
@@ -69,6 +71,19 @@ class Upkeep:
             for (account, reason), count in refused.items():
                 audit(self._connection, printable(account, 200), "refused", f"{count} of its messages: {reason}")
         refused.clear()
+
+    def keep_logs(self, heard: Iterable[Heard]) -> None:
+        """Call it after the round: a result's log is kept here only if the result was too late to count."""
+        said: list[tuple[RunLog, str, str]] = []
+        for one in heard:
+            message = one.message
+            if isinstance(message, WorkerReport | Release):
+                said += [(part, message.worker, one.account) for part in message.logs[:LOGS_MAX]]
+            elif isinstance(message, Result) and message.log and message.seconds >= LOG_SECONDS:
+                said.append((RunLog(message.ticket, message.seconds, message.log), message.worker, one.account))
+        for statement in logs.keeping(said):
+            with translated():
+                self._connection.execute(statement.text, statement.values)
 
     def bury(self, deliveries: Iterable[Delivery]) -> list[Undelivered]:
         """The offers that died; what is not the scheduler's is kept for the operator."""

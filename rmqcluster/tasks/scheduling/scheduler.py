@@ -137,6 +137,7 @@ class Scheduler:
                 return
             self._at_once = min(AT_ONCE, 2 * self._at_once)
             self._send(acts, leader.bundle_takers, store, publisher)
+            upkeep.keep_logs(heard)
             inbox.settle(leader.unrecorded)
             for delivery in deliveries:
                 if delivery.queue == DEAD:

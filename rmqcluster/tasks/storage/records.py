@@ -11,7 +11,8 @@ from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.protocol.values import PREFIX
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of
-from rmqcluster.tasks.storage.compatibility import query
+from rmqcluster.tasks.storage.compatibility import may_read, query
+from rmqcluster.tasks.storage.logs import WITHOUT_RESULT
 from rmqcluster.tasks.storage.schema import WAKE
 from rmqcluster.tasks.storage.steps import Statement, Steps
 from rmqcluster.tasks.storage.submit import Submission, submit_one
@@ -69,9 +70,12 @@ def retry(task: str, by: str) -> Steps[str]:
 def look(task: str) -> Steps[dict[str, Any]]:
     row = yield from find(task)
     cut = {"id": row.id.hex, "payload": row.payload[:SHOWN_MAX], "result": (row.result or b"")[:SHOWN_MAX]}
+    # First, so that a try that ends in between is not missing.
+    others = (yield from rows(WITHOUT_RESULT, (row.id,))) if (yield from may_read("attempt_log")) else []
     attempts = yield from rows("select * from attempt where task = %s order by number", (row.id,))
     lines = "select attempt, at, before, after, rule, reason, actor from history where task = %s order by number"
-    return {"task": row._asdict() | cut, "attempts": attempts, "history": (yield from rows(lines, (row.id,)))}
+    history = yield from rows(lines, (row.id,))
+    return {"task": row._asdict() | cut, "attempts": attempts, "attempts_without_result": others, "history": history}
 
 
 def rows(text: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> Steps[list[dict[str, Any]]]:

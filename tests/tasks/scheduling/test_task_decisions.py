@@ -147,3 +147,26 @@ def test_messages_survive_their_way_and_strangers_do_not() -> None:
     ):
         with pytest.raises(ValueError):  # noqa: PT011
             decode(kind, body)
+
+
+@pytest.mark.parametrize(
+    ("failures", "said", "expected"),
+    [
+        (0, {"is_final": True}, (State.FAILED, 0, True)),
+        (0, {"is_final": True, "again": True}, (State.FAILED, 0, True)),
+        (0, {"is_final": True, "error": ""}, (State.SUCCEEDED, 0, False)),
+        (1, {"retry_seconds": 0.0}, (State.WAITING, 0, True)),
+        (1, {"retry_seconds": 7200.0}, (State.WAITING, 7200, True)),
+        (1, {"retry_seconds": 1e300}, (State.WAITING, 30 * 86400, True)),
+        (2, {"retry_seconds": 1.0}, (State.FAILED, 0, True)),
+    ],
+)
+def test_a_result_may_forbid_a_retry_or_name_its_delay(failures, said, expected):
+    verdict = decide(Case(replace(TASK, failures=failures), replace(result("no"), **said), "worker1"))
+    assert (verdict.state, verdict.delay_seconds, verdict.counts) == expected
+
+
+@pytest.mark.parametrize("line", ['overlap = "skip"', "concurrency = 2"])
+def test_overlap_needs_a_schedule_and_concurrency_a_function(line):
+    with pytest.raises(ConfigurationError, match=f"{line.split()[0]}: .*remove this"):
+        read(f'[report]\nrun = "report"\n{line}')

@@ -7,7 +7,20 @@ from unittest.mock import Mock
 import pytest
 
 from rmqcluster.protocol.bundles import BUNDLE, packed, unpacked
-from rmqcluster.protocol.messages import PREEMPTED, Drop, Limits, Offer, Result, TaskClaim, WorkerReport, decode
+from rmqcluster.protocol.messages import (
+    CONCURRENCY,
+    OPTIONAL,
+    PREEMPTED,
+    VALUES,
+    Drop,
+    Limits,
+    Offer,
+    Result,
+    TaskClaim,
+    WorkerReport,
+    decode,
+    encode,
+)
 from rmqcluster.protocol.pace import gather_seconds
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State, Task
@@ -145,3 +158,22 @@ def test_a_worker_without_slots_has_no_room_however_many_tasks_it_has_just_ended
 def test_a_preemption_is_known_by_the_reason_that_every_release_sends(reason, expected):
     sent = {"worker": "w", "ticket": {"task": "t", "attempt": 1, "token": "k"}, "reason": reason, "started": True}
     assert decode("returned", json.dumps(sent).encode()).was_preempted is expected
+
+
+@pytest.mark.parametrize("word", [VALUES, CONCURRENCY])
+def test_it_waits_for_a_worker_with_the_ability_that_it_needs(word):
+    definition = replace(RESIZE, concurrency=5 if word == CONCURRENCY else 1)
+    needs = definition.needs_of(has_values=word == VALUES)
+    term = Term(replace(WAITING, needs=needs, concurrency=definition.concurrency))
+    assert term.offers([report("old"), report("other", abilities=("unknown",))], 1) == []
+    assert term.offers([report("new", abilities=(word,))], 2) == [("new", 1)]
+
+
+def test_a_result_is_read_with_and_without_the_later_fields():
+    result = Result("one", WAITING.ticket, "resize", "no", False, 1, 0.0, 0.0, 0, "", b"")
+    for sent in (result, replace(result, is_final=True, retry_seconds=1e12)):
+        assert decode("result", encode(sent)) == sent
+    released = {name: value for name, value in json.loads(encode(result)).items() if name not in OPTIONAL}
+    assert decode("result", json.dumps(released).encode()) == result
+    with pytest.raises(ValueError, match="retry_seconds"):
+        decode("result", encode(replace(result, retry_seconds=-1.0)))

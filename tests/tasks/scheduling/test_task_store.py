@@ -4,15 +4,18 @@
 from contextlib import closing
 from dataclasses import replace
 from datetime import time
+from decimal import Decimal
 from zoneinfo import ZoneInfo
 
 import pytest
-from application_rig import filled, server, tasks  # noqa: F401
+from application_rig import add, filled, server, tasks, typed  # noqa: F401
 
+from rmqcluster.protocol.messages import VALUES, Release, RunLog, Ticket, WorkerReport
+from rmqcluster.protocol.values import PREFIX
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.scheduling.housekeeping import Upkeep
-from rmqcluster.tasks.scheduling.leader import Change
+from rmqcluster.tasks.scheduling.leader import Change, Heard
 from rmqcluster.tasks.scheduling.rules import Transition
 from rmqcluster.tasks.scheduling.store import PostgresStore
 from rmqcluster.tasks.storage.database import Deposed, connect
@@ -81,3 +84,55 @@ def test_a_scheduled_run_has_its_payload_and_the_next_one_is_in_its_time_zone(ta
     assert tasks.rows("select payload from task where definition = 'daily'") == [{"payload": b'{"days": 7}'}]
     [row] = tasks.rows("select next_run from definition where name = 'daily'")
     assert row["next_run"].astimezone(ZoneInfo("Asia/Tokyo")).time() == time(6, 30)
+
+
+def test_a_scheduled_run_is_skipped_while_an_earlier_one_has_not_ended(tasks, connection, typed):
+    tasks.apply([Definition("slow", "job", schedule="0 0 1 1 *", overlap="skip")])
+    tasks.submit("slow")
+
+    def runs_after(minutes, state):
+        connection.execute("update task set state = %s where submitted_by = 'schedule'", (state,))
+        connection.execute(
+            "update definition set next_run = now() - %s * interval '1 minute' where name = 'slow'", [minutes]
+        )
+        Upkeep(connection, 30).tick(None)
+        return len(tasks.rows("select id from task where submitted_by = 'schedule'"))
+
+    states = "waiting", "waiting", "dispatched", "running", "failed"
+    assert [runs_after(10 - number, state) for number, state in enumerate(states)] == [1, 1, 1, 1, 2]
+    assert typed("audit")[1].count("its earlier run") == 3
+
+
+def test_extended_values_need_a_worker_that_reads_them_and_hide_no_other_task(tasks, store):
+    extended, plain = tasks.submit(add, Decimal(1)), tasks.submit(add, 1)
+    tasks.submit("hello", PREFIX)
+    store.definitions()
+    assert [task.needs.words for task in store.waiting({"add": 2})] == [{VALUES}, set()]
+    assert [task.id for task in store.waiting({"add": 1}, {"add"})] == [plain]
+    assert [task.needs for task in store.waiting({"hello": 1})] == [None]
+    report = WorkerReport("w", "w", "small", 1, (), (), 0.0, "", "", ("application_rig:add",))
+    store.commit([], [Heard(report, "worker1", "")])
+    assert "(values): update" in tasks.explain(extended)
+    assert "its turn" in tasks.explain(plain)
+    store.commit([], [Heard(replace(report, abilities=(VALUES,)), "worker1", "")])
+    assert "its turn" in tasks.explain(extended)
+
+
+def test_the_log_of_a_try_is_shown_while_it_runs_and_after_it_is_cancelled(tasks, store, connection, typed):
+    tasks.submit("hello")
+    store.definitions()
+    [waiting] = store.waiting({"hello": 1})
+    task = replace(waiting, state=State.RUNNING, attempt=1, token="token", worker="w", account="worker1")
+    store.commit([Change(task, waiting.state, Transition(30, "runs"), "worker")], [])
+
+    def shown_after(seconds, log, ticket=task.ticket, account="worker1"):
+        release = Release("w", ticket, "", True, (RunLog(ticket, seconds, log),) * 2)
+        Upkeep(connection, 30).keep_logs([Heard(release, account, "")])
+        return typed("logs", task.id)[1]
+
+    running = "try 1: still running; its log as of 2.00 s\n  hung\n"
+    assert shown_after(2.0, "hung\n") == shown_after(1.0, "older") == running
+    assert shown_after(9.0, "x", account="worker2") == shown_after(9.0, "x", Ticket(task.id, 1, "guess")) == running
+    assert shown_after(9.0, "x", Ticket("no id", 1, "token")) == running
+    store.commit([Change(replace(task, state=State.CANCELLED), task.state, Transition(100, "cancelled"), "me")], [])
+    assert shown_after(3.0, "hung\nended\n") == "try 1: cancelled; its log as of 3.00 s\n  hung\n  ended\n"
