@@ -18,7 +18,7 @@ from collections import OrderedDict, deque
 from dataclasses import dataclass, replace
 from enum import IntEnum
 
-from rmqcluster.protocol.messages import Drop, Grant, Offer, Release, Result, TaskClaim, Ticket
+from rmqcluster.protocol.messages import Drop, Grant, Offer, Release, Result, RunLog, TaskClaim, Ticket
 from rmqcluster.protocol.pace import NO_ROOM, WAIT_SECONDS, ahead
 from rmqcluster.worker.seats import Seats, SharedSlot, is_shared, kind_of
 
@@ -183,7 +183,8 @@ class Assignments:
         if not found.offer.may_reserve:  # it may be one that runs only once
             self._remember(result.ticket, has_run=True)
         if found.dropped and result.error:
-            return [Send(Release(self._worker, result.ticket, found.dropped, True)), *self._advance(now)]
+            logs = (RunLog(result.ticket, result.seconds, result.log),) if result.log else ()
+            return [Send(Release(self._worker, result.ticket, found.dropped, True, logs)), *self._advance(now)]
         acts = self._advance(now)
         for act in acts:  # a message of its own would keep the slot waiting for a second write of the brokers
             if isinstance(act, Send) and self._held[act.message.ticket].stage is AssignmentStage.ANNOUNCED:

@@ -12,6 +12,7 @@ from multiprocessing.connection import Connection
 from threading import Thread
 
 from rmqcluster.protocol.messages import Drop, Offer, Result, Ticket, decode, encode
+from rmqcluster.worker.live_logs import LiveLogs
 
 SHARE = b"share"  # on the first connection; the second one's descriptor follows
 OFFER, DROP = b"o", b"d"  # before a message to the slot
@@ -20,8 +21,10 @@ OFFER, DROP = b"o", b"d"  # before a message to the slot
 class Link:
     """Calls `on_result` and, when the slot or `close` has ended the connection, `on_end`."""
 
-    def __init__(self, slot: Connection, on_result: Callable[[Result], None], on_end: Callable[["Link"], None]) -> None:
-        self._on_result, self._on_end = on_result, on_end
+    def __init__(
+        self, slot: Connection, logs: LiveLogs, on_result: Callable[[Result], None], on_end: Callable[["Link"], None]
+    ) -> None:
+        self._logs, self._on_result, self._on_end = logs, on_result, on_end
         self._socket, theirs = socket.socketpair()
         self._socket.setblocking(True)
         self._outbox = queue.SimpleQueue[bytes]()
@@ -53,10 +56,9 @@ class Link:
         with connection:
             while True:
                 try:
-                    result = decode(Result.kind, connection.recv_bytes())
+                    result = self._logs.receive_result(connection)
                 except (EOFError, OSError):
                     break
-                assert isinstance(result, Result)
                 self._on_result(result)
         self._on_end(self)
 

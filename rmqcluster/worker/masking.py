@@ -1,5 +1,6 @@
 """Makes what a task says fit to leave its worker: without its secrets, storable, and of a bounded length."""
 
+import codecs
 import json
 from collections.abc import Iterable
 from urllib.parse import quote, quote_plus
@@ -27,6 +28,20 @@ class Masker:
         for form in self._forms:
             text = text.replace(form, MASK)
         return text
+
+    def clean_unfinished(self, data: bytes) -> str:
+        """Of what is still being written: its end is held back if a secret may be beginning there."""
+        text = codecs.getincrementaldecoder("utf-8")("replace").decode(data).replace("\0", "")
+        end = len(text)
+        for form in self._forms:
+            start = max(0, len(text) - len(form) + 1)
+            while 0 <= (start := text.find(form[0], start)) < end:
+                end = start if form.startswith(text[start:]) else end
+                start += 1
+        for form in self._forms:  # nor is a whole one cut in two
+            while 0 <= (start := text.find(form, max(0, end - len(form) + 1))) < end:
+                end = start
+        return self.clean(text[:end])
 
     def exception(self, kind: str, message: str, traceback: str) -> dict[str, str]:
         """As a result carries it."""

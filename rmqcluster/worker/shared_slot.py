@@ -11,6 +11,7 @@ import tempfile
 import time
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import count
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -27,6 +28,7 @@ from rmqcluster.worker.call import TRY_AGAIN
 from rmqcluster.worker.disk import remove
 from rmqcluster.worker.frames import BEGUN, CANCEL, CHUNK_BYTES, ENDED, ENDING, PRINTED, START, Frames, frame
 from rmqcluster.worker.home import Home
+from rmqcluster.worker.live_logs import LogSender
 from rmqcluster.worker.masking import Masker
 from rmqcluster.worker.refusals import NotAllowed, NotHere
 from rmqcluster.worker.seats import kind_of
@@ -56,6 +58,7 @@ class _Run:
     began: float
     cpu_before: float
     ends_at: float  # or the process does
+    sender: LogSender
     has_begun: bool = False
     why: str = ""  # it was asked to end
     log: bytearray = field(default_factory=bytearray)
@@ -166,9 +169,8 @@ class _Process:
 
     def _add(self, offer: Offer) -> None:
         now, number = time.monotonic(), next(self._numbers)
-        self._runs[number] = _Run(
-            offer, now, self._meter.cpu_seconds, now + offer.limits.wall_seconds + CLEANUP_SECONDS
-        )
+        ends_at, sender = now + offer.limits.wall_seconds + CLEANUP_SECONDS, LogSender(self._worker, offer.ticket, now)
+        self._runs[number] = _Run(offer, now, self._meter.cpu_seconds, ends_at, sender)
         try:
             secrets = {variable_of(name): read_secret(self._home.secrets, name) for name in offer.secrets}
         except (NotAllowed, OSError) as refusal:
@@ -232,6 +234,7 @@ class _Process:
     def _look(self, now: float) -> None:
         limits, why = self._first.limits, self._meter.look(now)
         for number, run in self._runs.items():
+            run.sender.send_if_due(partial(bytes, run.log), self._masker, now)
             if self._meter.cpu_seconds - run.cpu_before > limits.cpu_seconds:
                 self._cancel(number, f"its process used more than {limits.cpu_seconds:g} s of processor time")
             if now >= run.ends_at and not why:

@@ -11,6 +11,7 @@ import select
 import tempfile
 import time
 from contextlib import suppress
+from functools import partial
 from multiprocessing.connection import Connection
 from pathlib import Path
 
@@ -19,13 +20,14 @@ from rmqcluster.process import prctl
 from rmqcluster.process.launch import Program
 from rmqcluster.process.pipes import Pipes
 from rmqcluster.protocol.functions import as_json, variable_of
-from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX, Limits, Offer, Result, decode, encode
+from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX, Offer, Result, decode, encode
 from rmqcluster.worker.application import Application
 from rmqcluster.worker.call import TRY_AGAIN
 from rmqcluster.worker.disk import remove, remove_all
 from rmqcluster.worker.executables import NOT_STARTED, Executable, find, why_not_started, wrong_line_endings
 from rmqcluster.worker.home import Home, oom_score
 from rmqcluster.worker.link import SHARE
+from rmqcluster.worker.live_logs import LogSender
 from rmqcluster.worker.masking import Masker
 from rmqcluster.worker.refusals import NotAllowed, NotHere
 from rmqcluster.worker.runs import RunOutcome, environment_of, in_words, kernel_limits, read_exception
@@ -95,7 +97,7 @@ class Slot:
             secrets = {variable_of(name): read_secret(home.secrets, name) for name in offer.secrets}
             masker = Masker([*secrets.values(), *home.secret_values()]) if secrets else masker
             here = Path(tempfile.mkdtemp(dir=home.place))
-            (self._call if offer.function else self._execute)(offer, here, secrets, one)
+            (self._call if offer.function else self._execute)(offer, here, secrets, masker, one)
             if offer.function:
                 read_exception(one, masker)
         except NotAllowed as refusal:
@@ -115,7 +117,7 @@ class Slot:
         used = (one.meter.cpu_seconds, one.meter.memory_bytes) if one.meter else (0.0, 0)
         return one.result(home.worker, offer, masker, time.monotonic() - began, *used)
 
-    def _execute(self, offer: Offer, here: Path, secrets: dict[str, str], one: RunOutcome) -> None:
+    def _execute(self, offer: Offer, here: Path, secrets: dict[str, str], masker: Masker, one: RunOutcome) -> None:
         home, path = self._home, find(self._home.directory, offer.run)
         self._application.dismiss()
         environment, limits = environment_of(offer, home, here, secrets), kernel_limits(offer.limits, home)
@@ -125,11 +127,11 @@ class Slot:
                 pid = home.launch(Program([str(path)], environment, here, home.user, limits=limits), pipes)
             except CommandFailed as error:
                 raise NotAllowed(why_not_started(path) or str(error)) from None
-            self._watch(Executable(pid, self._application.warm), pipes, offer.limits, one)
+            self._watch(Executable(pid, self._application.warm), pipes, offer, masker, one)
         if one.code in NOT_STARTED and (cause := wrong_line_endings(path)):
             one.error = f"{one.error}: {cause}"
 
-    def _call(self, offer: Offer, here: Path, secrets: dict[str, str], one: RunOutcome) -> None:
+    def _call(self, offer: Offer, here: Path, secrets: dict[str, str], masker: Masker, one: RunOutcome) -> None:
         home, application = self._home, self._application
         application.prepare((offer.name, offer.function, offer.environment, secrets, offer.limits), secrets)
         if offer.function not in application.functions:
@@ -149,17 +151,19 @@ class Slot:
             home.give(here, pipes)
             had_child = application.has_child
             application.begin(pipes)
-            self._watch(application, pipes, offer.limits, one)
+            self._watch(application, pipes, offer, masker, one)
             died_idle = had_child and not application.has_child and pipes.has_unread_input
         if died_idle and not self._connection.poll():  # or it has the order to end
             one.error, one.meter = "", None
-            self._call(offer, here, secrets, one)
+            self._call(offer, here, secrets, masker, one)
 
-    def _watch(self, running: Running, pipes: Pipes, limits: Limits, one: RunOutcome) -> None:
+    def _watch(self, running: Running, pipes: Pipes, offer: Offer, masker: Masker, one: RunOutcome) -> None:
         forked = self._application if running is self._application else None
-        one.meter = Meter(running, limits, self._home.user, time.monotonic(), forked)
+        one.meter = Meter(running, offer.limits, self._home.user, time.monotonic(), forked)
+        sender = LogSender(self._connection, offer.ticket, time.monotonic())
+        send_log = partial(sender.send_if_due, lambda: pipes.stderr, masker)
         try:
-            why, ending = watch(running, pipes, one.meter, limits, self._connection.fileno())
+            why, ending = watch(running, pipes, one.meter, offer.limits, self._connection.fileno(), send_log)
         finally:
             pipes.drain()
             one.log = pipes.stderr.decode("utf-8", "replace")

@@ -20,13 +20,14 @@ from threading import Condition
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.process.procfs import marked
 from rmqcluster.protocol.frameworks import warning_of
-from rmqcluster.protocol.messages import Offer, Result, Ticket, decode, encode
+from rmqcluster.protocol.messages import Offer, Result, Ticket, encode
 from rmqcluster.retry import Retry
 from rmqcluster.strict_json import parse_json
 from rmqcluster.worker.call import CANNOT_RUN
 from rmqcluster.worker.disk import remove_all
 from rmqcluster.worker.home import IDLE_SECONDS, IMPORT_SECONDS, Home, python_argv
 from rmqcluster.worker.link import Link
+from rmqcluster.worker.live_logs import LiveLogs
 from rmqcluster.worker.runs import TASK_ID
 from rmqcluster.worker.seats import SharedSlot, kind_of
 from rmqcluster.worker.slot import END, PREPARE
@@ -90,6 +91,7 @@ class Slots:
         self._free: list[_Slot] = []
         self._running: dict[Ticket, _Slot] = {}
         self._shared: dict[SharedSlot, _Slot] = {}
+        self.logs = LiveLogs()
         self._pool = ThreadPoolExecutor(count, "slot")
         with ExitStack() as undo:
             undo.callback(self.close)
@@ -103,7 +105,9 @@ class Slots:
             slot = self._running[offer.ticket] = (shared and self._shared.get(shared)) or self._take(offer)
             if shared is not None:
                 self._shared[shared], slot.sharing[offer.ticket] = slot, offer
-                slot.link = slot.link or Link(slot.connection, self._shared_ended, partial(self._link_ended, slot))
+                slot.link = slot.link or Link(
+                    slot.connection, self.logs, self._shared_ended, partial(self._link_ended, slot)
+                )
                 slot.link.start(offer)
                 return
             slot.unlink()
@@ -192,8 +196,7 @@ class Slots:
 
     def _await_result(self, offer: Offer, slot: _Slot) -> None:
         try:
-            result = decode(Result.kind, slot.connection.recv_bytes())
-            assert isinstance(result, Result)
+            result = self.logs.receive_result(slot.connection)
         except (EOFError, OSError):
             slot, result = self._replace(slot, f"{TASK_ID}={offer.ticket.task}"), self._lost(offer)
         with self._lock:

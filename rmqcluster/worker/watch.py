@@ -3,7 +3,7 @@
 import math
 import os
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from signal import SIGCONT, SIGKILL, SIGTERM
@@ -155,7 +155,9 @@ class Meter:
         return max(0, total - self._shared)
 
 
-def watch(running: Running, pipes: Pipes, meter: Meter, limits: Limits, orders: int) -> tuple[str, Ending]:
+def watch(
+    running: Running, pipes: Pipes, meter: Meter, limits: Limits, orders: int, on_turn: Callable[[float], None]
+) -> tuple[str, Ending]:
     """Until it has ended. Why it was ended, or "". `orders` becomes readable when it is to end."""
     ends_at, why, forked = time.monotonic() + limits.wall_seconds, "", meter.forked
     killed_at = lost_at = math.inf
@@ -166,6 +168,7 @@ def watch(running: Running, pipes: Pipes, meter: Meter, limits: Limits, orders: 
             peak = meter.close(ending)
             return why or peak, ending
         now = time.monotonic()
+        on_turn(now)
         reason = meter.look(now) if now >= meter.look_at else ""
         if meter.memory_bytes > limits.memory_bytes:  # no grace: it would go on growing
             killed_at = min(killed_at, now)

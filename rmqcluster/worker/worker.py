@@ -11,7 +11,7 @@ import uuid
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from threading import Event, Thread
@@ -254,12 +254,13 @@ class Worker:
 
     def _publish_report(self, one: WorkerReport) -> None:
         """Only the newest one matters, so none waits for long."""
-        body, expires = encode(one), str(int(1000 * REPORT_LIVES_SECONDS))
-        routes = (WORDS, "scheduler.report", REPLIES), (METRICS, f"metrics.node.{self._name}", None)
-        for exchange, key, reply_to in routes:
+        with_logs = replace(one, logs=self._slots.logs.take(set(one.granted), one.at))
+        expires = str(int(1000 * REPORT_LIVES_SECONDS))
+        routes = (WORDS, "scheduler.report", REPLIES, with_logs), (METRICS, f"metrics.node.{self._name}", None, one)
+        for exchange, key, reply_to, report in routes:
             properties = BasicProperties(type=one.kind, reply_to=reply_to, user_id=self._account, expiration=expires)
             with suppress(Full):
-                self._publisher.publish(exchange, key, body, properties, timeout=REPORT_SECONDS)
+                self._publisher.publish(exchange, key, encode(report), properties, timeout=REPORT_SECONDS)
 
     def _ended(self, result: Result) -> None:
         self._ended_at = time.monotonic()
