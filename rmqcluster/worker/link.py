@@ -18,11 +18,15 @@ SHARE = b"share"  # on the first connection; the second one's descriptor follows
 OFFER, DROP = b"o", b"d"  # before a message to the slot
 
 
-class Link:
+class SlotLink:
     """Calls `on_result` and, when the slot or `close` has ended the connection, `on_end`."""
 
     def __init__(
-        self, slot: Connection, logs: LiveLogs, on_result: Callable[[Result], None], on_end: Callable[["Link"], None]
+        self,
+        slot: Connection,
+        logs: LiveLogs,
+        on_result: Callable[[Result], None],
+        on_end: Callable[["SlotLink"], None],
     ) -> None:
         self._logs, self._on_result, self._on_end = logs, on_result, on_end
         self._socket, theirs = socket.socketpair()

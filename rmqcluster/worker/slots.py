@@ -26,7 +26,7 @@ from rmqcluster.strict_json import parse_json
 from rmqcluster.worker.call import CANNOT_RUN
 from rmqcluster.worker.disk import remove_all
 from rmqcluster.worker.home import IDLE_SECONDS, IMPORT_SECONDS, Home, python_argv
-from rmqcluster.worker.link import Link
+from rmqcluster.worker.link import SlotLink
 from rmqcluster.worker.live_logs import LiveLogs
 from rmqcluster.worker.runs import TASK_ID
 from rmqcluster.worker.seats import SharedSlot, kind_of
@@ -48,7 +48,7 @@ class _Slot:
     place: Path  # below which its tasks write
     claim: socket.socket | None  # on its user
     kind: object = None  # of its last task
-    link: Link | None = None  # from a task that shares it until one that does not
+    link: SlotLink | None = None  # from a task that shares it until one that does not
     sharing: dict[Ticket, Offer] = field(default_factory=dict)
 
     def unlink(self) -> None:
@@ -105,7 +105,7 @@ class Slots:
             slot = self._running[offer.ticket] = (shared and self._shared.get(shared)) or self._take(offer)
             if shared is not None:
                 self._shared[shared], slot.sharing[offer.ticket] = slot, offer
-                slot.link = slot.link or Link(
+                slot.link = slot.link or SlotLink(
                     slot.connection, self.logs, self._shared_ended, partial(self._link_ended, slot)
                 )
                 slot.link.start(offer)
@@ -212,7 +212,7 @@ class Slots:
                 self._unshare(slot, slot)
         self._on_result(result)
 
-    def _link_ended(self, slot: _Slot, link: Link) -> None:
+    def _link_ended(self, slot: _Slot, link: SlotLink) -> None:
         with self._lock:
             if slot.link is not link:
                 return
