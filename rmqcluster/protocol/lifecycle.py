@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 LOGGER, HOOK_LOGGER = "rmqcluster.task", "rmqcluster.task.hooks"
 EVENT_LOOP = "rmqcluster.protocol.event_loop"
-HIDDEN_MODULES = ("rmqcluster.protocol.", "rmqcluster.worker.", "asyncio.", "importlib.")
+HIDDEN_MODULES = ("rmqcluster.django.", "rmqcluster.protocol.", "rmqcluster.worker.", "asyncio.", "importlib.")
 Finish = Callable[[Any], Awaitable[Any]]  # gives a value, or what it resolves to if it is awaitable
 
 
