@@ -98,7 +98,9 @@ def _runner(task: Any) -> Any:
         try:
             value = _normalized(await attempt.call())
         except (Exception, TimeLimitExceeded) as error:
+            trace = error.__traceback__
             await sync_to_async(attempt.fail)(error)
+            error.__traceback__ = trace  # asgiref has raised it again in its thread
             raise
         return await sync_to_async(attempt.succeed)(value)
 

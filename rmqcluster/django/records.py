@@ -59,7 +59,7 @@ def read(tasks: "Tasks", task_id: str) -> Any:
     workers = [attempt["worker"] for attempt in tries]
     if row["worker"] and state is not State.WAITING and row["attempt"] not in [attempt["number"] for attempt in tries]:
         workers.append(row["worker"])  # it runs, or its worker never reported an end
-    errors = [_error(attempt["error"], attempt["log"]) for attempt in tries if attempt["error"]]
+    errors = [_error(attempt["error"], _last_traceback(attempt["log"])) for attempt in tries if attempt["error"]]
     if status == "FAILED":
         if tries and tries[-1]["error"] == row["error"]:
             errors.pop()  # the task has the whole traceback, and the log only a part
@@ -91,6 +91,12 @@ def _task_of(tasks: "Tasks", name: str) -> Any:
                 if not f"{module}.".startswith(f"{missing.name}."):
                     raise
     return calls.declared(name)
+
+
+def _last_traceback(log: str) -> str:
+    """A failed try's log ends with it."""
+    starts = [line.start() for line in re.finditer(r"^(  \+ Exception Group )?Traceback \(", log, re.MULTILINE)]
+    return log[starts[-1] :] if starts else log
 
 
 def _error(summary: str, text: str) -> RecordedError:

@@ -57,7 +57,7 @@ with configured():
 
     @framework.task(backend="patient", takes_context=True)
     async def introduce(context, word):
-        await asyncio.sleep(0)
+        await asyncio.sleep(1 / len(word) / 1000)
         result = context.task_result
         return [word, result.id, context.attempt, result.status, result.args, result.task.priority]
 
@@ -105,7 +105,7 @@ def work(database, result, failed="failed"):
         state, error, log = failed, f"{type(raised).__name__}: {raised}", lifecycle.traceback_of(raised)
         output = json.dumps({"type": type(raised).__name__, "message": str(raised), "traceback": log}).encode()
     tried = "insert into attempt values (%s, %s, now(), %s, %s, 0, 0, 0, 0, %s) returning 1"
-    execute(database, tried, result.id, row.attempt, row.worker, error, log)
+    execute(database, tried, result.id, row.attempt, row.worker, error, f"printed\n{log}")
     end(database, result, state, error, output)
     return outcome
 
@@ -179,7 +179,7 @@ def test_each_failed_try_is_an_error(database, how, kind):
         assert (result.status, result.attempts) == (status, count)
         assert [error.exception_class for error in result.errors] == [kind] * count
     assert result.errors[0].exception_class_path == f"{kind.__module__}.{kind.__qualname__}"
-    assert all("in fail" in error.traceback for error in result.errors)
+    assert all(error.traceback.startswith("Traceback") and "in fail" in error.traceback for error in result.errors)
     assert result.started_at < result.last_attempted_at
 
 
@@ -226,6 +226,13 @@ def test_an_async_task_gets_its_context_and_signals_are_sent(database):
         -7,
     ]
     assert heard == [(signal, result.id, status) for signal, status in sent.items()]
+
+
+def test_the_traceback_of_an_async_task_begins_with_its_function(database):
+    claim(database, result := introduce.enqueue(""))
+    work(database, result)
+    assert result.errors[0].exception_class is ZeroDivisionError
+    assert result.errors[0].traceback.splitlines()[1].endswith("in introduce")
 
 
 @pytest.mark.parametrize("args", [(), (uuid4(),), (float("nan"),)])
