@@ -55,6 +55,11 @@ nav:
       - connect.md
       - applications.md
       - functions.md
+      - values.md
+      - async-tasks.md
+      - deploy-app.md
+      - django.md
+      - fastapi.md
       - tasks.md
   - Understand:
       - concepts.md

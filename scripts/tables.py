@@ -199,7 +199,7 @@ def layers() -> str:
 def api() -> str:
     """What the public packages export, with signatures as they are written in the source."""
     parts = []
-    for package in map(importlib.import_module, ("rmqcluster.client", "rmqcluster.tasks")):
+    for package in map(importlib.import_module, ("rmqcluster.client", "rmqcluster.tasks", "rmqcluster.tasks.testing")):
         parts.append(f"## `{package.__name__}`")
         for name in package.__all__:
             parts += [f"### `{name}`", *_described(getattr(package, name))]

@@ -30,6 +30,17 @@ class UnfitValue(TypeError, ValueError):
     """An argument or a result cannot be sent or read. No retry would help."""
 
 
+class UnreadableValue(UnfitValue):
+    """It is too large, too deep, or no JSON."""
+
+
+def type_name(error: BaseException) -> str:
+    """For `TaskFailed.type`, where programs know these two failures by the names of Python's own exceptions."""
+    if isinstance(error, UnfitValue):
+        return "ValueError" if isinstance(error, UnreadableValue) else "TypeError"
+    return type(error).__name__
+
+
 def is_extended(payload: bytes) -> bool:
     """Of a function's payload or result; an executable's may begin with anything."""
     return payload.startswith(PREFIX)
@@ -49,7 +60,7 @@ def arguments_of(function: "TaskFunction[..., Any]", payload: bytes) -> tuple[li
     try:
         given = parse_json(payload.removeprefix(PREFIX)) if payload.strip() else {}
     except ValueError as error:
-        raise UnfitValue(f"the payload of {function.name}() is not JSON ({error}); {advice}") from None
+        raise UnreadableValue(f"the payload of {function.name}() is not JSON ({error}); {advice}") from None
     if not isinstance(given, dict | list):
         raise UnfitValue(f"the payload of {function.name}() is a single value; {advice}")
     if not is_extended(payload):
@@ -67,7 +78,7 @@ def result_of(function: "TaskFunction[..., Any]", value: object) -> bytes:
     data = _plain(value, what) or _extended(_packed(function, "return", value), what)
     if len(data) > PAYLOAD_BYTES_MAX:
         size = f"{len(data)} bytes as JSON, and the limit is {PAYLOAD_BYTES_MAX}"
-        raise UnfitValue(f"{what} has {size}; store it elsewhere and return where it is")
+        raise UnreadableValue(f"{what} has {size}; store it elsewhere and return where it is")
     return data
 
 
@@ -129,7 +140,7 @@ def _within_depth(data: bytes, what: str) -> bytes:
         try:
             parse_json(data)  # as the receiver will
         except ValueError as error:
-            raise UnfitValue(f"{what} is {error}") from None
+            raise UnreadableValue(f"{what} is {error}") from None
     return data
 
 

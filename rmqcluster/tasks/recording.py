@@ -15,6 +15,7 @@ from typing import Any
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.protocol import control, values
 from rmqcluster.protocol.functions import Postpone, TaskFunction, tables
+from rmqcluster.protocol.values import type_name
 from rmqcluster.tasks import calls
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.errors import StillRunning, TaskFailed
@@ -179,7 +180,7 @@ def _run(task: SubmittedTask, function: TaskFunction[..., Any]) -> Steps[None]:
             elif retries and is_called and not isinstance(error, control.DoNotRetry):
                 retries -= 1
             elif task.state is State.RUNNING:
-                told = type(error).__name__, str(error), "".join(traceback.format_exception(error))
+                told = type_name(error), str(error), "".join(traceback.format_exception(error))
                 task.state, task._failure = State.FAILED, TaskFailed(task.id, State.FAILED, *told)
         finally:
             control.RUNNING.reset(token)

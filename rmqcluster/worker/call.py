@@ -23,6 +23,7 @@ from rmqcluster.process.memory import own_rollup
 from rmqcluster.protocol import lifecycle
 from rmqcluster.protocol.control import CurrentTask
 from rmqcluster.protocol.functions import Postpone, TaskFunction, as_json
+from rmqcluster.protocol.values import type_name
 from rmqcluster.strict_json import parse_json
 from rmqcluster.worker.leftovers import Leftovers, flush
 from rmqcluster.worker.masking import Masker
@@ -104,7 +105,7 @@ def encoded(outcome: lifecycle.CallOutcome, masked: Iterable[str]) -> tuple[int,
     message = "(its message cannot be shown)"
     with suppress(Exception):
         message = str(error)
-    told = Masker(masked).exception(type(error).__name__, message, lifecycle.traceback_of(error))
+    told = Masker(masked).exception(type_name(error), message, lifecycle.traceback_of(error))
     retry = {"is_final": outcome.is_final, "retry_seconds": outcome.retry_seconds}
     return TRY_AGAIN if isinstance(error, Postpone) else RAISED, as_json({**told, **retry}, "the exception")
 

@@ -6,8 +6,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from signal import Signals
 
+from rmqcluster.config import table
+from rmqcluster.config.app_env import CONNECT_LATER
 from rmqcluster.protocol.control import RetryIn
-from rmqcluster.protocol.functions import as_json
+from rmqcluster.protocol.functions import as_json, variable_of
 from rmqcluster.protocol.messages import Limits, Offer, Result
 from rmqcluster.strict_json import parse_json
 from rmqcluster.worker.call import CANNOT_RUN, RAISED, TRY_AGAIN
@@ -19,6 +21,7 @@ from rmqcluster.worker.watch import Meter
 LOG_CHARACTERS = ERROR_CHARACTERS = 8192
 SPARE_THREADS = 1000  # the kernel counts threads as processes, and those of other containers' slots with the same user
 TASK_ID = "RMQCLUSTER_TASK_ID"
+_NAMES_OF_A_DATABASE = frozenset({*table.DATABASE_URL.names, *table.POSTGRES_PASSWORD.names})
 
 
 @dataclass(slots=True)
@@ -69,7 +72,11 @@ def variables_of(offer: Offer, home: Home, here: Path) -> dict[str, str]:
     pairs = [one.partition("=") for one in offer.environment]
     if not all(name and sign for name, sign, _ in pairs):
         raise NotAllowed("its environment has an entry that is not like NAME=value")
-    return home.variables(here) | {name: value for name, _, value in pairs}
+    own = {name: value for name, _, value in pairs}
+    names = {*own, *map(variable_of, offer.secrets)}
+    # The URL that the worker provides would override the database that a definition names.
+    has_database = CONNECT_LATER in home.environment and not names.isdisjoint(_NAMES_OF_A_DATABASE)
+    return home.variables(here) | ({table.DATABASE_URL.name: ""} if has_database else {}) | own
 
 
 def environment_of(offer: Offer, home: Home, here: Path, secrets: dict[str, str]) -> dict[str, str]:

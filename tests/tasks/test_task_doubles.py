@@ -106,7 +106,7 @@ def test_it_refuses_what_the_real_client_refuses():
 
 @pytest.mark.parametrize(
     ("how", "kind", "attempts"),
-    [("plain", "KeyError", 3), ("final", "DoNotRetry", 1), ("result", "UnfitValue", 1), ("later", "Postpone", 103)],
+    [("plain", "KeyError", 3), ("final", "DoNotRetry", 1), ("result", "TypeError", 1), ("later", "Postpone", 103)],
 )
 def test_a_failure_is_retried_as_its_definition_says(how, kind, attempts):
     tasks = FakeTasks()
