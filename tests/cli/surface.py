@@ -29,7 +29,7 @@ from rmqcluster.tasks.storage import listings
 
 ROOT = Path(__file__).parents[2]
 REQUIRES = " requires "
-LIBRARIES = ("rmqcluster.client", "rmqcluster.tasks")
+LIBRARIES = ("rmqcluster.client", "rmqcluster.tasks", "rmqcluster.tasks.testing")
 ALSO_PUBLIC = ("rmqcluster.tasks.definition.Definition", "rmqcluster.tasks.client.TaskOutcome")
 # Run or imported by name in a container or a script, which may be of another release than the caller.
 RUN_BY_NAME = (
