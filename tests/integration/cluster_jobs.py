@@ -5,7 +5,7 @@ import os
 import time
 from pathlib import Path
 
-from rmqcluster.tasks import secret, task
+from rmqcluster.tasks import Tasks, secret, task
 
 
 @task(retries=0, backoff_seconds=0)
@@ -26,8 +26,15 @@ def fail(words):
 
 @task
 def linger(notes):
+    print("lingering")
     Path(notes).write_text(str(os.getpid()))
     time.sleep(600)
+
+
+@task(backoff_seconds=0)
+def square_by_subtask(number):
+    with Tasks() as tasks:
+        return tasks.result(tasks.submit(square, number, key=f"of {number}"), 600)
 
 
 @task

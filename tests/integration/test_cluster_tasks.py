@@ -188,6 +188,27 @@ def test_a_cancelled_function_is_ended(caller: Tasks, trial: Trial) -> None:
     assert caller.wait(task, PATIENCE_SECONDS).state == "cancelled"
     wait_until(lambda: not process.is_alive(), PATIENCE_SECONDS, "its process has ended")
     assert caller.gather(caller.map(cluster_jobs.square, [2] * 10), timeout=60) == [4] * 10
+    [run] = wait_until(lambda: caller.look(task)["attempts_without_result"], PATIENCE_SECONDS, "its log is kept")
+    assert (run["log"], run["error"].startswith("cancelled by")) == ("lingering\n", True)
+
+
+@pytest.mark.slow
+def test_the_log_of_a_hung_function_is_shown(caller: Tasks, trial: Trial) -> None:
+    task = caller.submit(cluster_jobs.linger, "notes")
+    wait_until(lambda: "lingering" in command(trial, "logs", task)[1], PATIENCE_SECONDS, "its log")
+    assert "still running" in command(trial, "logs", task)[1]
+    caller.cancel(task)
+
+
+@pytest.mark.slow
+def test_tasks_that_wait_for_subtasks_in_every_slot_all_end(caller: Tasks) -> None:
+    """More of them wait for a slot, and are older than the subtasks."""
+    [row] = caller.rows("select sum(slots) as slots from worker where seen_at > now() - interval '5 seconds'")
+    numbers = range(row["slots"] + 2)
+    parents = caller.map(cluster_jobs.square_by_subtask, numbers)
+    assert caller.gather(parents, timeout=90) == [number**2 for number in numbers]
+    errors = [attempt["error"] for parent in parents for attempt in caller.look(parent)["attempts"]]
+    assert {error.partition(":")[0].rpartition(".")[2] for error in errors} == {"", "Deadlock"}
 
 
 def test_a_changed_definition_holds_for_the_very_next_submission(caller: Tasks, submitter: Tasks) -> None:

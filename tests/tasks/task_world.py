@@ -10,10 +10,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
 
-from task_world_workers import DEFINITIONS, SLOTS, WITH_SHARING, WORKER_FAULTS, Broken, SimWorker, offer_of
+from task_world_workers import DEFINITIONS, SLOTS, WITH_SHARING, WORKER_FAULTS, Broken, SimWorker, offer_of, words_of
 
 from rmqcluster.errors import StoreUnavailable
-from rmqcluster.protocol.messages import BarrierMarker, Offer, Release, Result, TaskClaim, Ticket, WorkerReport
+from rmqcluster.protocol.messages import VALUES, BarrierMarker, Offer, Release, Result, TaskClaim, Ticket, WorkerReport
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.scheduling.leader import LEASE_SECONDS, Leader
@@ -40,9 +40,17 @@ class Row:
 
 class World:
     def __init__(
-        self, seed: int, tasks: int = 25, workers: int = 3, *, is_busy: bool = False, shares: bool = False
+        self,
+        seed: int,
+        tasks: int = 25,
+        workers: int = 3,
+        *,
+        is_busy: bool = False,
+        shares: bool = False,
+        steers: bool = False,
     ) -> None:
         self.is_busy = is_busy
+        self.steers = steers  # some tasks have extended values, forbid a retry, or name its delay
         self.definitions, self.most_shared = WITH_SHARING if shares else DEFINITIONS, 0  # tasks in one slot
         self.has_old_scheduler = seed % 4 == 3
         self.reserving: set[Ticket] = set()  # claimed without a free slot
@@ -91,9 +99,13 @@ class World:
             if row.task.retries == 0 and len(row.started) > 1:
                 raise Broken(f"{row.task.id} may run once, and was started {len(row.started)} times")
 
+    def has_values(self, task: str) -> bool:
+        return self.steers and int(task.removeprefix("task")) % 2 == 0
+
     def _submit(self, name: str) -> None:
         kind = self.random.choice(list(self.definitions.values()))
-        task = Task(name, kind.name, kind.tier, kind.priority, kind.retries, kind.backoff_seconds, needs=kind.needs)
+        needs = kind.needs_of(has_values=self.has_values(name))
+        task = Task(name, kind.name, kind.tier, kind.priority, kind.retries, kind.backoff_seconds, needs=needs)
         self.rows[name] = Row(task, self.now)
 
     def _strike(self) -> None:
@@ -156,6 +168,7 @@ class SimStore:
         found: list[Task] = []
         left = dict(most)
         waiting = [row for row in self._world.rows.values() if row.task.state is State.WAITING]
+        waiting = [row for row in waiting if not (row.task.name in plain and VALUES in words_of(row.task))]
         for row in sorted(waiting, key=lambda row: row.ready_at):
             if max(row.ready_at, row.locked_until - 1) <= self._world.now and left.get(row.task.name):
                 left[row.task.name] -= 1
@@ -175,6 +188,7 @@ class SimStore:
         for change in [one for one in changes if one.task.id not in locked]:
             row = self._world.rows[change.task.id]
             self._check_loss(change, row)
+            self._check_steering(change)
             if row.task.state is not change.before:
                 raise Broken(f"{row.task.id} is {row.task.state}, and not {change.before}")
             if row.task.state.is_final:
@@ -187,6 +201,13 @@ class SimStore:
             raise StoreUnavailable("recorded, and the answer was lost")
         if locked:
             raise RowsLocked(locked)
+
+    def _check_steering(self, change: Change) -> None:
+        result, is_retried = change.result, change.task.state is State.WAITING
+        if result and is_retried and result.is_final:
+            raise Broken(f"{result.ticket} has forbidden a retry")
+        if result and is_retried and result.retry_seconds not in (None, change.verdict.delay_seconds):
+            raise Broken(f"{result.ticket} has named another delay")
 
     def _check_loss(self, change: Change, row: Row) -> None:
         world, worker = self._world, change.task.worker

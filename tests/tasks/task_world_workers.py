@@ -2,9 +2,11 @@
 
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import replace
 
 from rmqcluster.protocol.messages import (
     CONCURRENCY,
+    VALUES,
     Limits,
     Offer,
     Release,
@@ -35,6 +37,7 @@ WITH_SHARING = DEFINITIONS | {
     "shared once": Definition("shared once", function="jobs:f", retries=0, concurrency=3),
 }
 OLD_WORKER = "worker0"  # of a release without functions and reservations
+VALUES_WORKER = "worker2"  # the only one that reads extended values
 
 
 class Broken(AssertionError):
@@ -63,6 +66,10 @@ class OldAssignments(Assignments):
         for one in chosen:
             one.stage, one.since = AssignmentStage.RUNNING, now
         return [Start(one.offer) for one in chosen]
+
+
+def words_of(task: Task) -> frozenset[str]:
+    return task.needs.words if task.needs else frozenset()
 
 
 def offer_of(task: Task, is_scheduler_old: bool) -> Offer:
@@ -153,7 +160,8 @@ class SimWorker:
             tickets = self._assignments.granted, self._assignments.claimed
             able = () if self._account == OLD_WORKER or self._is_draining else ("scheduler", ("jobs:f",))
             what = self.address, self._account, "small", SLOTS, *tickets, world.now, "", *able
-            shared = {"abilities": (CONCURRENCY,), "shared_slots": self._assignments.shared_slots} if able else {}
+            words = (CONCURRENCY, VALUES) if self._account == VALUES_WORKER else (CONCURRENCY,)
+            shared = {"abilities": words, "shared_slots": self._assignments.shared_slots} if able else {}
             self._say(WorkerReport(*what, reserved=self._assignments.reserved, **shared))
 
     def _say(self, message: TaskMessage) -> None:
@@ -199,6 +207,8 @@ class SimWorker:
             raise Broken(f"attempt {offer.ticket} begins after it was given up")
         if offer.function and self._account == OLD_WORKER:
             raise Broken(f"{offer.ticket} came to a worker that has no functions")
+        if offer.function and self._world.has_values(row.task.id) and self._account != VALUES_WORKER:
+            raise Broken(f"{offer.ticket} came to a worker that cannot read its values")
         row.started.append(offer.ticket)
         self._unreported.add(offer.ticket)
         if self._slots_of(self._unreported) > SLOTS and self._account != OLD_WORKER:
@@ -227,4 +237,6 @@ class SimWorker:
         if not error:
             self._world.rows[ticket.task].succeeded += 1
         result = Result(self.address, ticket, offer.name, error, False, bool(error), 0.0, 0.0, 0, "", b"")
+        if error and self._world.steers:
+            result = replace(result, **self._world.random.choice(({}, {"is_final": True}, {"retry_seconds": 7.0})))
         self._do(self._assignments.ended(result, self._world.now))

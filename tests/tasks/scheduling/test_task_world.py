@@ -7,6 +7,7 @@ import pytest
 from task_world import World, run_seed
 from task_world_workers import Broken, OldAssignments
 
+from rmqcluster.tasks.model import Abilities
 from rmqcluster.tasks.scheduling import rules
 from rmqcluster.tasks.scheduling.capacity import Room
 from rmqcluster.tasks.scheduling.leader import Leader
@@ -32,6 +33,28 @@ def test_tasks_that_share_slots_end_once_and_leave_one_per_seat_in_doubt() -> No
     worlds += [World(seed, 100, 2, is_busy=True, shares=True) for seed in range(10)]
     assert sum(world.run() for world in worlds) == 20 * 60 + 10 * 100
     assert max(world.most_shared for world in worlds) == 5
+
+
+def run_steering_seeds() -> int:
+    return sum(World(seed, steers=True).run() for seed in range(20))
+
+
+def test_values_reach_only_workers_that_read_them_and_results_steer_retries() -> None:
+    assert run_steering_seeds() == 20 * 25
+
+
+@pytest.mark.parametrize(
+    ("owner", "name", "fault", "words"),
+    [
+        (Abilities, "cover", lambda *_: True, "cannot read its values"),
+        (rules, "RULES", [rule for rule in rules.RULES if rule.number != 45], "forbidden a retry"),
+        (rules, "_delay", lambda _, otherwise: otherwise, "another delay"),
+    ],
+)
+def test_a_planted_fault_is_found_among_tasks_that_steer(owner, name, fault, words, monkeypatch):
+    monkeypatch.setattr(owner, name, fault)
+    with pytest.raises(Broken, match=words):
+        run_steering_seeds()
 
 
 def run_busy_seeds() -> int:
