@@ -73,7 +73,7 @@ def declared() -> set[str]:
 def modules() -> Iterator[str]:
     """Paths that stay importable, and the programs among them."""
     for library in LIBRARIES:
-        below = pkgutil.walk_packages(import_module(library).__path__, f"{library}.")
+        below = pkgutil.walk_packages(getattr(import_module(library), "__path__", ()), f"{library}.")
         yield from (f"module {module.name}" for module in below if not is_private(module.name))
     yield from (f"module {path}" for path in _moved.PATHS if import_module(path))
     yield f"module {import_module('rmqcluster.errors').__name__}"
