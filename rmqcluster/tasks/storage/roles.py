@@ -39,7 +39,8 @@ _LATER_RIGHTS = """
     do $$ declare one regrole; begin
         for one in select grantee from pg_attribute, aclexplode(attacl)
             where attrelid = 'task'::regclass and attname = 'payload' and privilege_type = 'INSERT' and grantee <> 0
-                and to_regclass('task_wait') is not null
+                and exists (
+                    select from pg_class where oid = to_regclass('task_wait') and pg_has_role(relowner, 'usage'))
         loop
             execute format('grant select on worker_ability, attempt_log to %s', one);
             execute format('grant select, insert, update on task_wait to %s', one);
