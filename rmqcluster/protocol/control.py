@@ -51,12 +51,17 @@ class Caught:
 
 @dataclass(frozen=True, slots=True)
 class CurrentTask:
-    """The task that is running. `attempt` is 1 in its first run, and `key` is "" if it has none."""
+    """The task that is running. `key` is "" if it has none.
+
+    `try_number` is 1 plus the retries that it has used up. `attempt` is the number in its history, which also counts
+    offers that no worker started.
+    """
 
     id: str
     attempt: int
     key: str
     name: str
+    try_number: int = 1
 
 
 RUNNING: ContextVar[CurrentTask | None] = ContextVar("rmqcluster.task", default=None)

@@ -214,7 +214,7 @@ def _log_failure(task: CurrentTask, error: BaseException) -> None:
     # From version 3 on, it makes no event of a log record unless it is asked to. It drops a duplicate.
     if (sentry := sys.modules.get("sentry_sdk")) is not None:
         with suppress(Exception):
-            sentry.capture_exception(told, extras=extra)
+            sentry.capture_exception(told, extras=extra, tags={"task": task.name})
 
 
 def _is_no_failure(record: Any) -> bool:

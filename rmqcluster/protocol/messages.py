@@ -46,6 +46,7 @@ OPTIONAL = (
     "abilities",
     "shared_slots",
     "concurrency",
+    "failures",
     "logs",
     "is_final",
     "retry_seconds",
@@ -114,6 +115,7 @@ class Offer(TaskMessage):
     secrets: tuple[str, ...] = ()  # their names; only the worker has the values
     may_reserve: bool = False  # it may be claimed before a slot is free for it
     concurrency: int = 1  # so many tasks of its definition may share a slot
+    failures: int = 0  # retries that it has used up
 
 
 @dataclass(frozen=True, slots=True)

@@ -160,10 +160,12 @@ class Recording:
 def _run(task: SubmittedTask, function: TaskFunction[..., Any]) -> Steps[None]:
     """All its tries, without the waits between them."""
     retries = int(tables([function])[function.name].get("retries", Definition(task.name).retries))
-    postponements = POSTPONED_MAX
+    postponements, failures = POSTPONED_MAX, 0
     while task.state is State.RUNNING:
         task.attempts += 1
-        token = control.RUNNING.set(control.CurrentTask(task.id, task.attempts, task.key or "", task.name))
+        token = control.RUNNING.set(
+            control.CurrentTask(task.id, task.attempts, task.key or "", task.name, failures + 1)
+        )
         is_called = False
         try:
             args, kwargs = values.arguments_of(function, task.payload)
@@ -177,8 +179,8 @@ def _run(task: SubmittedTask, function: TaskFunction[..., Any]) -> Steps[None]:
         except Exception as error:
             if isinstance(error, Postpone) and postponements:
                 postponements -= 1
-            elif retries and is_called and not isinstance(error, control.DoNotRetry):
-                retries -= 1
+            elif failures < retries and is_called and not isinstance(error, control.DoNotRetry):
+                failures += 1
             elif task.state is State.RUNNING:
                 told = type_name(error), str(error), "".join(traceback.format_exception(error))
                 task.state, task._failure = State.FAILED, TaskFailed(task.id, State.FAILED, *told)

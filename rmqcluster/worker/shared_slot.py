@@ -179,7 +179,7 @@ class _Process:
         if new := [value for value in secrets.values() if value not in self._masked]:
             self._masked = [*self._masked, *new]
             self._masker = Masker(self._masked)
-        task = offer.ticket.task, offer.ticket.attempt, offer.key, offer.name
+        task = offer.ticket.task, offer.ticket.attempt, offer.key, offer.name, offer.failures + 1
         job = as_json({"task": task, "secrets": secrets, "masked": self._masked}, "a task")
         self._unsent += frame(START, number, job + b"\n" + offer.payload)
 

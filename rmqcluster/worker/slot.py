@@ -140,7 +140,7 @@ class Slot:
             "function": offer.function,
             "directory": str(here),
             "environment": environment_of(offer, home, here, secrets),
-            "task": [offer.ticket.task, offer.ticket.attempt, offer.key, offer.name],
+            "task": [offer.ticket.task, offer.ticket.attempt, offer.key, offer.name, offer.failures + 1],
             "masked": [*secrets.values(), *home.secret_values()],
             "limits": kernel_limits(offer.limits, home, SPARE_SECONDS),
             "wall_seconds": offer.limits.wall_seconds,

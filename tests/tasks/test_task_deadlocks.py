@@ -102,8 +102,9 @@ def test_the_wait_with_the_first_timeout_gives_way_and_the_other_goes_on(family,
         provide(filled.url, None, Event())
         monkeypatch.setattr(subtasks, "CONFIRM_SECONDS", SECONDS)
         patient = pool.submit(wait_in, parents[0], client, children[0], None)
-        first = pool.submit(wait_in, parents[1], client, children[1], SECONDS)
         try:
+            wait_until(lambda: f"waits for the task {children[0]}" in client.explain(parents[0]), SECONDS, "the wait")
+            first = pool.submit(wait_in, parents[1], client, children[1], SECONDS)
             wait_until(lambda: "waits: deadlock: tasks of parent" in client.explain(children[0]), SECONDS, "explain")
             assert "deadlock" in client.explain(parents[0])
             with closing(connect(filled.url, "leader")) as connection:

@@ -40,10 +40,12 @@ def test_hooks_surround_each_task(caller, notes, name):
     """The process stays, although its hook has left an asyncio task and the loop has a thread."""
     first, second = caller.value(name, key="k"), caller.value(name)
     assert first["pid"] == second["pid"]
-    assert first["task"] == {"id": "call", "attempt": second["task"]["attempt"] - 1, "key": "k", "name": "job"}
+    attempt = second["task"]["attempt"] - 1
+    assert first["task"] == {"id": "call", "attempt": attempt, "key": "k", "name": "job", "try_number": 1}
     assert caller.run(name, ["final"]).error == "DoNotRetry: no"
     failure = ["logged task job failed: DoNotRetry", "failure DoNotRetry"]
     assert notes() == ["process", *["start job", "end"] * 2, "start job", *failure, "end"]
+    assert caller.value(name, failures=2)["task"]["try_number"] == 3
 
 
 def test_only_a_hook_before_the_function_fails_the_task(caller, notes):

@@ -236,5 +236,5 @@ class Scheduler:
 
 def _offer_of(task: Task, definition: Definition, payload: bytes, key: str) -> Offer:
     variables = tuple(f"{name}={value}" for name, value in definition.environment.items())
-    how = definition.function, variables, definition.secrets, task.has_retries, task.concurrency
+    how = definition.function, variables, definition.secrets, task.has_retries, task.concurrency, task.failures
     return Offer(task.ticket, task.name, definition.run, key, definition.limits, payload, *how)

@@ -20,6 +20,7 @@ _NOTE = """
 _REPEAT = "update task_wait set seen_at = now() where task = %s and token = %s returning task"
 _FRESH = f"""task_wait w join task t on (t.id, t.attempt, t.state) = (w.task, w.attempt, 'running')
     and w.seen_at > now() - interval '{FRESH_SECONDS} seconds'"""
+_AWAITED = f"select w.awaited from {_FRESH} where w.task = %s"  # noqa: S608 - made of constants
 # A cancellation or a deadline ends a task without a slot, and with it a wait.
 _WAITING = f"""
     select t.id, t.definition, t.worker, w.token, w.ends_at, a.unstarted, a.running from {_FRESH},
@@ -50,6 +51,12 @@ def note(task: str, attempt: int, token: str, awaited: Collection[str], seconds:
     """`seconds`: until its first timeout. The ids are sent once for each token."""
     if not (yield Statement(_REPEAT, (task, token))):
         yield Statement(_NOTE, (task, attempt, token, f"{{{','.join(awaited)}}}", seconds))
+
+
+def awaited_by(task: str) -> Steps[list[str]]:
+    """The tasks that it waits for now; none if that cannot be known."""
+    rows = (yield Statement(_AWAITED, (task,))) if (yield from may_read("task_wait")) else []
+    return [awaited.hex for row in rows for awaited in row.awaited]
 
 
 def deadlock() -> Steps[list[WaitingTask]]:
