@@ -1,4 +1,4 @@
-"""`python -m bench [--only GROUP …]`: measure, interleaved, and write docs/benchmarks.md."""
+"""`python -m bench [--only GROUP …]`: measure, print each row with its target, and write docs/benchmarks.md."""
 
 import argparse
 from collections.abc import Callable, Sequence
@@ -20,12 +20,13 @@ from bench import (
     mover,
     outage,
     pause,
+    queues,
     rollout,
     scan,
     tasks,
 )
 from bench.rivals import Say
-from bench.table import report
+from bench.table import Row, report
 from rmqcluster.demo import rabbitmq
 
 REPORT = Path(__file__).parent.parent / "docs" / "benchmarks.md"
@@ -36,7 +37,7 @@ class Group:
     """One table of the report; `measure` gets how often, where that may be chosen."""
 
     title: str
-    measure: Callable[[int, Say], list[str]]
+    measure: Callable[[int, Say], list[Row]]
     times: int
     unit: str
 
@@ -44,6 +45,7 @@ class Group:
 GROUPS = {
     "life": Group("Start and crash", life.measure, 3, "rounds"),
     "rest": Group("At rest", life.measure_rest, 2, "minutes"),
+    "queues": Group("Many queues", queues.measure, 1500, "queues"),
     "failover": Group("Failover", failover.measure, 2, "rounds of each kind"),
     "pause": Group("What a publisher sees", pause.measure, 10, "kills of each"),
     "rollout": Group("A rolling change", rollout.measure, 3, "rounds of each"),
@@ -75,10 +77,10 @@ def main(arguments: Sequence[str] | None = None) -> None:
     for name in asked.only:
         group, times = GROUPS[name], max(1, getattr(asked, name))
         rows = group.measure(times, lambda words: print(words, flush=True))
-        print("\n".join(rows), flush=True)
+        print("\n".join(row.with_verdict() for row in rows), flush=True)
         if not asked.dry:  # after each group: one that fails takes nothing away from those before
             old = REPORT.read_text() if REPORT.exists() else ""
-            REPORT.write_text(report(old, titles, {group.title: (f"{times} {group.unit}", rows)}))
+            REPORT.write_text(report(old, titles, group.title, f"`--only {name}`, {times:,} {group.unit}", rows))
 
 
 if __name__ == "__main__":

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from bench.life import usage
 from bench.rivals import Cluster, Say, laid_out
-from bench.table import row
+from bench.table import Row
 from rmqcluster.core.model import Policy
 from rmqcluster.demo.state import HOST
 
@@ -27,7 +27,7 @@ class Seen:
     memory_mib: float
 
 
-def measure(rounds: int, say: Say) -> list[str]:
+def measure(rounds: int, say: Say) -> list[Row]:
     """Without and with open pages in turn, on the same supervisor; the worst round counts."""
     without, pages = [], []
     with laid_out() as cluster:
@@ -40,13 +40,11 @@ def measure(rounds: int, say: Say) -> list[str]:
     slowest, slowest_without = (max(one.slowest_ms for one in found) for found in (pages, without))
     oldest, oldest_without = (max(one.heartbeat_seconds for one in found) for found in (pages, without))
     more = max(one.memory_mib for one in pages) - without[0].memory_mib
-    load = f"{PAGES} open pages and {REQUESTS_PER_SECOND} requests/s"
     return [
-        row(f"{load}: `/livez`, 99 of 100 within", f"{slowest:.1f} ms", f"without pages {slowest_without:.1f} ms", "-",
-            "≤ 10 ms", slowest <= 10),
-        row(f"{load}: memory of the supervisor", f"+{more:.1f} MiB", "-", "-", "≤ 12 MiB", more <= 12),
-        row(f"{load}: age of its oldest heartbeat", f"{oldest:.2f} s", f"without pages {oldest_without:.2f} s", "-",
-            "-", None),
+        Row("response time of `/livez`, 99th percentile", f"{slowest:.1f} ms", f"no pages: {slowest_without:.1f} ms",
+            "-", "≤ 10 ms", slowest <= 10),
+        Row("supervisor's additional memory", f"{more:.1f} MiB", "-", "-", "≤ 12 MiB", more <= 12),
+        Row("greatest age of its heartbeat", f"{oldest:.2f} s", f"no pages: {oldest_without:.2f} s"),
     ]  # fmt: skip
 
 

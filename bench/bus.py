@@ -10,7 +10,7 @@ from threading import Thread
 
 from bench.client import Speed, declare
 from bench.rivals import Cluster, Say, laid_out, until
-from bench.table import middle, row, spread
+from bench.table import Row, middle, spread
 from rmqcluster.client import Bus, BusSettings, Federation, Publisher, Receipt, Servers, Slices
 
 INSTANCES = 20
@@ -40,7 +40,7 @@ with Slices("bench", int(sys.argv[2])).consume(sys.argv[1]) as runner:
 """
 
 
-def measure(rounds: int, say: Say) -> list[str]:
+def measure(rounds: int, say: Say) -> list[Row]:
     """The rows of the report."""
     with laid_out() as cluster:
         cluster.form_supervised()
@@ -48,10 +48,10 @@ def measure(rounds: int, say: Say) -> list[str]:
         taken = [_takeover(cluster, say) for _ in range(rounds)]
     late = sorted(heard)[int(0.99 * len(heard))]
     return [
-        row(f"a change until one of {INSTANCES} other processes heard of it, 99 % of {len(heard)}",
-            f"{1000 * late:.0f} ms (middle {1000 * middle(heard):.0f})", "-", "-",
+        Row(f"a change on the bus reaches another instance, 99th percentile of {len(heard)}",
+            f"{1000 * late:.0f} ms (median {1000 * middle(heard):.0f})", "-", "-",
             f"≤ {1000 * HEARD_SECONDS:.0f} ms", late <= HEARD_SECONDS),
-        row("SIGKILL of a runner until each of its slices is worked on again", spread(taken), "-", "-",
+        Row("SIGKILL of a runner until others work on all its slices", spread(taken), "-", "-",
             f"≤ {TAKEN_SECONDS:g} s", max(taken) <= TAKEN_SECONDS),
         *_federation(rounds, say),
     ]  # fmt: skip
@@ -155,7 +155,7 @@ def _publish_all(slices: Slices, keys: Sequence[str]) -> None:
     slices.close()
 
 
-def _federation(rounds: int, say: Say) -> list[str]:
+def _federation(rounds: int, say: Say) -> list[Row]:
     alone, together = list[Speed](), list[Speed]()
     with ExitStack() as ends:
         brokers = [ends.enter_context(laid_out(1)) for _ in range(3)]
@@ -175,9 +175,9 @@ def _federation(rounds: int, say: Say) -> list[str]:
     one, three = middle([speed.per_second for speed in alone]), middle([speed.per_second for speed in together])
     cpu, cpu_of_three = (middle([speed.cpu_milliseconds for speed in speeds]) for speeds in (alone, together))
     return [
-        row("confirmed publishes over three independent brokers", f"{three:.0f}/s", f"over one {one:.0f}/s",
+        Row("confirmed publishes to three independent brokers", f"{three:,.0f}/s", f"one broker: {one:,.0f}/s",
             f"{three / one:.2f}", f"≥ {FEDERATION_RATIO:g}", three >= FEDERATION_RATIO * one),
-        row("processor time of that publisher for 1,000 messages", f"{cpu_of_three:.0f} ms", f"over one {cpu:.0f} ms",
+        Row("CPU time per 1,000 published", f"{cpu_of_three:.0f} ms", f"one broker: {cpu:.0f} ms",
             f"{cpu_of_three / cpu:.2f}", "-", None),
     ]  # fmt: skip
 

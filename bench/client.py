@@ -15,7 +15,7 @@ import aio_pika
 import pika
 
 from bench.rivals import Say, laid_out
-from bench.table import middle, row
+from bench.table import Row, middle
 from rmqcluster.client import AsyncConsumer, AsyncDelivery, AsyncPublisher, Server, Servers
 from rmqcluster.client.connection import parameters
 from rmqcluster.client.consumer import Consumer
@@ -26,6 +26,12 @@ BODY = b"x" * 1024
 PUBLISH_SECONDS = 4.0
 MESSAGES = 10_000  # to consume in one turn
 QUEUE = "bench.client"
+PEERS = {
+    "pika": "pika, one at a time",
+    "aio-pika": "aio-pika",
+    "read aio-pika": "aio-pika, callback",
+    "read aio-pika's iterator": "aio-pika, `async for`",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +40,7 @@ class Speed:
     cpu_milliseconds: float  # of this process, for 1,000 messages
 
 
-def measure(rounds: int, say: Say) -> list[str]:
+def measure(rounds: int, say: Say) -> list[Row]:
     """The rows of the report."""
     ways: dict[str, Callable[[Server], int]] = {
         "ours": _publish,
@@ -184,20 +190,19 @@ def url(server: Server) -> str:
     return f"amqp://{server.user}:{quote(server.password)}@{server.host}:{server.port}/{quote(server.vhost, safe='')}"
 
 
-def _rows(speeds: dict[str, list[Speed]]) -> list[str]:
+def _rows(speeds: dict[str, list[Speed]]) -> list[Row]:
     found = []
     for what, ours, theirs, reach in (
-        ("confirmed publishes, 100 in flight", "ours", "pika", 5.0),
-        ("confirmed publishes, 100 in flight", "ours", "aio-pika", 1.2),
-        ("consumed and acknowledged, prefetch 100", "read ours", "read aio-pika", 1.2),
-        ("asyncio: confirmed publishes, 100 in flight", "asyncio", "aio-pika", 1.5),
-        ("asyncio: consumed and acknowledged with `async for`", "read asyncio", "read aio-pika's iterator", 1.5),
-        ("the same, against aio-pika with a callback", "read asyncio", "read aio-pika", 1.5),
+        ("confirmed publishes", "ours", "pika", 5.0),
+        ("confirmed publishes", "ours", "aio-pika", 1.2),
+        ("consumed and acknowledged", "read ours", "read aio-pika", 1.2),
+        ("asyncio: confirmed publishes", "asyncio", "aio-pika", 1.5),
+        ("asyncio: consumed and acknowledged", "read asyncio", "read aio-pika's iterator", 1.5),
+        ("asyncio: consumed and acknowledged", "read asyncio", "read aio-pika", 1.5),
     ):
         a, b = ([one.per_second for one in speeds[name]] for name in (ours, theirs))
         ratio = middle(a) / middle(b)
-        against = "pika's BlockingConnection, one at a time" if theirs == "pika" else "aio-pika"
-        found.append(row(what, f"{middle(a):.0f}/s", f"{against} {middle(b):.0f}/s", f"{ratio:.2f}",
+        found.append(Row(what, f"{middle(a):,.0f}/s", f"{PEERS[theirs]}: {middle(b):,.0f}/s", f"{ratio:.2f}",
                          f"≥ {reach:g}", ratio >= reach))  # fmt: skip
     for what, ours, theirs in (
         ("published", "ours", "aio-pika"),
@@ -207,6 +212,6 @@ def _rows(speeds: dict[str, list[Speed]]) -> list[str]:
     ):
         a, b = ([one.cpu_milliseconds for one in speeds[name]] for name in (ours, theirs))
         ratio = middle(a) / middle(b)
-        found.append(row(f"processor time for 1,000 messages {what}", f"{middle(a):.0f} ms",
-                         f"aio-pika {middle(b):.0f} ms", f"{ratio:.2f}", "≤ 1", ratio <= 1))  # fmt: skip
+        found.append(Row(f"CPU time per 1,000 {what}", f"{middle(a):.0f} ms",
+                         f"aio-pika: {middle(b):.0f} ms", f"{ratio:.2f}", "≤ 1", ratio <= 1))  # fmt: skip
     return found

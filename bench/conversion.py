@@ -11,7 +11,7 @@ from contextlib import suppress
 import pika
 
 from bench.rivals import LIMIT_SECONDS, Cluster, Say, laid_out, until
-from bench.table import middle, row, spread
+from bench.table import Row, middle, spread
 from rmqcluster.demo.layout import DIRECTORY_VARIABLE
 
 WAITING, BODY = 1000, bytes(1024)
@@ -20,7 +20,7 @@ TARGET_SECONDS = 3.0
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
 
-def measure(rounds: int, say: Say) -> list[str]:
+def measure(rounds: int, say: Say) -> list[Row]:
     """The rows of the report."""
     pauses = []
     with laid_out() as cluster:
@@ -28,8 +28,8 @@ def measure(rounds: int, say: Say) -> list[str]:
         for turn in range(rounds):
             pauses.append(_pause(cluster, f"bench.convert.{turn}"))
             say(f"conversion {turn + 1}/{rounds}: pause {pauses[-1]:.2f} s")
-    what = f"publisher's pause while a queue with {WAITING:,} waiting messages converts"
-    return [row(what, spread(pauses), "", "", f"≤ {TARGET_SECONDS:g} s", middle(pauses) <= TARGET_SECONDS)]
+    what = f"pause of a publisher while `convert` replaces its queue, with {WAITING:,} waiting messages"
+    return [Row(what, spread(pauses), "-", "-", f"≤ {TARGET_SECONDS:g} s", middle(pauses) <= TARGET_SECONDS)]
 
 
 def _pause(cluster: Cluster, queue: str) -> float:

@@ -11,7 +11,7 @@ import redis
 
 from bench import task_queues
 from bench.rivals import Say, laid_out, until
-from bench.table import middle, row, spread
+from bench.table import Row, middle, spread
 from bench.task_queues import SLOTS, TaskQueue
 from rmqcluster.demo import app
 from rmqcluster.demo.state import HOST, DemoState
@@ -34,7 +34,7 @@ broker = broker.with_result_backend(RedisAsyncResultBackend({backend!r}))
 """
 
 
-def measure(rounds: int, say: Say) -> list[str]:
+def measure(rounds: int, say: Say) -> list[Row]:
     """The rows of the report."""
     with laid_out() as cluster:
         cluster.form_supervised()
@@ -55,9 +55,9 @@ def measure(rounds: int, say: Say) -> list[str]:
             untuned = _seconds(them)
     what, ratio = f"{TASKS:,} async tasks that sleep {SLEEP_SECONDS:g} s", middle(theirs) / middle(ours)
     return [
-        row(f"{what}, {CONCURRENCY} at a time in each of {SLOTS} processes; the ratio is of the rates", spread(ours),
-            f"Taskiq, quorum queue, results in Redis: {spread(theirs)}", f"{ratio:.2f}", "≥ 1.0", ratio >= 1),
-        row("", "", f"the same with its default prefetch of {TASKIQ_DEFAULT_PREFETCH}, once: {spread([untuned])}",
+        Row(f"{what}, in {SLOTS} processes (ratio of the rates: higher is better)", spread(ours),
+            f"Taskiq: {spread(theirs)}", f"{ratio:.2f}", "≥ 1.0", ratio >= 1),
+        Row("", "", f"Taskiq with its default prefetch of {TASKIQ_DEFAULT_PREFETCH}: {spread([untuned])}",
             f"{untuned / middle(ours):.2f}", "-", None),
     ]  # fmt: skip
 
@@ -85,7 +85,7 @@ def _taskiq(demo: DemoState, prefetch: int) -> Iterator[TaskQueue]:
     module = run_path(str(path), run_name=name)
     options = f"--workers={SLOTS}", f"--max-async-tasks={CONCURRENCY}", "--log-level=WARNING"
 
-    async def kick(numbers: Sequence[int]) -> list[str]:
+    async def kick(numbers: Sequence[int]) -> list[Row]:
         return [sent.task_id for sent in await asyncio.gather(*map(module["nap"].kiq, numbers))]
 
     with asyncio.Runner() as runner, redis.Redis.from_url(backend) as store:

@@ -6,13 +6,13 @@ from collections.abc import Callable
 
 from bench.rivals import Cluster, Say, laid_out
 from bench.rollout import by_up, demo_command
-from bench.table import middle, row, spread
+from bench.table import Row, middle, spread
 from rmqcluster.demo import setups
 
 TARGET_SHARE = 0.2
 
 
-def measure(rounds: int, say: Say) -> list[str]:
+def measure(rounds: int, say: Say) -> list[Row]:
     """The rows of the report."""
     applied: list[float] = []
     rolled: list[float] = []
@@ -28,9 +28,9 @@ def measure(rounds: int, say: Say) -> list[str]:
             say(f"round {turn + 1}/{rounds}: {applied[-1]:.1f} s, a rolling restart {rolled[-1]:.0f} s")
     share = middle(applied) / middle(rolled)
     return [
-        row("`up` that adds a queue", spread(applied), f"`up` that restarts three members {spread(rolled)}",
+        Row("`up` that adds a queue", spread(applied), f"`up` that restarts three members: {spread(rolled)}",
             f"{share:.2f}", f"≤ {TARGET_SHARE:g} of that", share <= TARGET_SHARE),
-        row("brokers that it restarts", str(restarts), "-", "-", "none", not restarts),
+        Row("brokers that it restarts", str(restarts), "-", "-", "none", not restarts),
     ]  # fmt: skip
 
 

@@ -12,7 +12,7 @@ import psycopg
 
 from bench import task_queues
 from bench.rivals import LIMIT_SECONDS, Say, laid_out, until
-from bench.table import middle, row, spread
+from bench.table import Row, middle, spread
 from bench.task_queues import SLOTS
 from rmqcluster.demo import app, tasks
 from rmqcluster.demo.state import DemoState
@@ -45,7 +45,7 @@ def count_groups():
 """
 
 
-def measure(rounds: int, say: Say) -> list[str]:
+def measure(rounds: int, say: Say) -> list[Row]:
     """The rows of the report."""
     with laid_out() as cluster:
         cluster.form_supervised()
@@ -59,9 +59,9 @@ def measure(rounds: int, say: Say) -> list[str]:
             alone.append(_seconds(demo, ALONE, TASKS))
             alternating.append(_seconds(demo, ALTERNATING, TASKS))
             say(f"one job: {alone[-1]:.1f} s, two in alternation: {alternating[-1]:.1f} s")
-    what = f"{TASKS:,} tasks with one query each in {SLOTS} slots, of two Django jobs in alternation"
-    ratio, against = middle(alternating) / middle(alone), f"of one job: {spread(alone)}"
-    return [row(what, spread(alternating), against, f"{ratio:.2f}", f"≤ {TARGET:g}", ratio <= TARGET)]
+    what = f"{TASKS:,} tasks in {SLOTS} slots, alternating between two jobs"
+    ratio, against = middle(alternating) / middle(alone), f"all of one job: {spread(alone)}"
+    return [Row(what, spread(alternating), against, f"{ratio:.2f}", f"≤ {TARGET:g}", ratio <= TARGET)]
 
 
 def _project(demo: DemoState) -> tuple[Path, Path]:

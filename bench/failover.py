@@ -12,7 +12,7 @@ from contextlib import closing
 from dataclasses import dataclass, field
 
 from bench.rivals import Cluster, Say, laid_out, until
-from bench.table import middle, row, spread
+from bench.table import Row, middle, spread
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.demo import node, watch
 from rmqcluster.demo.state import PREFIX
@@ -25,7 +25,7 @@ LABEL_LIMIT_SECONDS = 40.0
 CRASH_REACH = 2.0
 GRACE_SECONDS, SETTLE_GRACE_SECONDS = 2.0, 5.0
 QUEUES = 6
-KINDS = {True: "which holds the lease too", False: "the lease elsewhere"}
+KINDS = {True: "with the lease", False: "without the lease"}
 
 
 @dataclass(slots=True)
@@ -54,7 +54,7 @@ class Found:
     returns: list[Return] = field(default_factory=list)
 
 
-def measure(rounds: int, say: Say) -> list[str]:
+def measure(rounds: int, say: Say) -> list[Row]:
     """The rows of the report."""
     found = Found()
     with laid_out() as cluster:
@@ -155,33 +155,31 @@ def _await_labels(cluster: Cluster, victim: int, began: float) -> Loss:
     return loss
 
 
-def _loss_rows(found: Found, ttl: float) -> list[str]:
+def _loss_rows(found: Found, ttl: float) -> list[Row]:
     rows = []
     for kind, words in KINDS.items():
         right = [loss.right for loss in found.crashes[kind]]
-        rows.append(row(f"broker of the master killed to new master and labels right, {words}", spread(right),
+        rows.append(Row(f"master {words}: its broker is killed, until Redis is correct", spread(right),
                         "-", "-", f"≤ {CRASH_REACH:g} s", max(right) <= CRASH_REACH))  # fmt: skip
     for kind, words in KINDS.items():
         right, elected = ([getattr(loss, what) for loss in found.losses[kind]] for what in ("right", "elected"))
         reach = ttl + GRACE_SECONDS
-        rows.append(row(f"host of the master lost to new master and labels right, {words}", spread(right),
+        rows.append(Row(f"master {words}: its host is lost, until Redis is correct", spread(right),
                         "-", "-", f"≤ TTL + {GRACE_SECONDS:g} = {reach:g} s", max(right) <= reach))  # fmt: skip
-        rows.append(row(f"of that, to the new master alone, {words}", spread(elected), "-", "-",
+        rows.append(Row("the same, until there is a new master", spread(elected), "-", "-",
                         f"≤ {reach:g} s, sooner", max(elected) <= reach))  # fmt: skip
     return rows
 
 
-def _return_rows(found: Found, settle: float) -> list[str]:
+def _return_rows(found: Found, settle: float) -> list[Row]:
     back = found.returns
     late, reach = [one.spread for one in back], settle + SETTLE_GRACE_SECONDS
     pauses = [one.pause for one in back]
-    counts = f"{sum(one.confirmed for one in back)} messages confirmed, {sum(one.lost for one in back)} lost"
+    confirmed, lost = sum(one.confirmed for one in back), sum(one.lost for one in back)
     return [
-        row("all replicas of a returned member online to leaders spread, under load", spread(late), "-", "-",
+        Row("the host starts again, until all its replicas are online", spread([one.whole for one in back])),
+        Row("from then until queue leaders are spread", spread(late), "-", "-",
             f"≤ settle time + {SETTLE_GRACE_SECONDS:g} = {reach:g} s", max(late) <= reach),
-        row("start of a lost host to registered with all replicas, under load", spread([one.whole for one in back]),
-            "-", "-", "-", None),
-        row("longest pause of a publisher from its start until leaders are spread",
-            f"{middle(pauses):.2f} s, at most {max(pauses):.2f} s ({counts})", "-", "-", "none lost",
-            not any(one.lost for one in back)),
+        Row("pause of a publisher during this return", f"{middle(pauses):.2f} s (at most {max(pauses):.2f})"),
+        Row("confirmed messages lost", f"{lost} of {confirmed:,}", "-", "-", "none", not lost),
     ]  # fmt: skip

@@ -19,7 +19,7 @@ from scene import lease_holder, queues
 from bench.client import url
 from bench.pause import await_calm
 from bench.rivals import Say, until
-from bench.table import row, spread
+from bench.table import Row, spread
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.client.server import Server
 
@@ -55,7 +55,7 @@ class Found:
     confirmed: int = 0
 
 
-def measure(losses: int, say: Say) -> list[str]:
+def measure(losses: int, say: Say) -> list[Row]:
     """The rows of the report."""
     ours, defaults = Found(), Found()
     with _formed(REMOTE, OURS) as cluster:
@@ -67,14 +67,14 @@ def measure(losses: int, say: Say) -> list[str]:
     return _rows(ours, defaults) + [_alternative(name, max(1, losses // 10), say) for name in ALTERNATIVES]
 
 
-def _alternative(name: str, losses: int, say: Say) -> str:
+def _alternative(name: str, losses: int, say: Say) -> Row:
     found, (tick_seconds, flags) = Found(), ALTERNATIVES[name]
     variables = OURS | {"ERL_AFLAGS": f"{NO_LIMIT['ERL_AFLAGS']} {flags}"}
     with _formed(f"{REMOTE}net_ticktime = {tick_seconds}\n", variables) as cluster:
         for _ in range(losses):
             _lose(cluster, found, say)
-    pauses = f"on the lost host {spread(found.there)}, on others {spread(found.elsewhere)}"
-    return row(f"longest pause without the limit on the sockets, with {name}", "-", pauses, "-", "-", None)
+    pauses = f"lost host: {spread(found.there)}; others: {spread(found.elsewhere)}"
+    return Row(f"pause with {name}", "-", pauses)
 
 
 @contextmanager
@@ -162,23 +162,25 @@ class _Rival:
         return max(self._longest, time.monotonic() - self._word_at)
 
 
-def _rows(ours: Found, defaults: Found) -> list[str]:
+def _rows(ours: Found, defaults: Found) -> list[Row]:
     found = []
     for where, mine, theirs in (
-        ("on the lost host", ours.there, defaults.there),
-        ("on other hosts", ours.elsewhere, defaults.elsewhere),
+        ("the lost host", ours.there, defaults.there),
+        ("another host", ours.elsewhere, defaults.elsewhere),
     ):
         median, longest = sorted(mine)[len(mine) // 2], max(mine)
-        found.append(row(f"longest pause of a publisher that was connected {where}, {len(mine)} losses", spread(mine),
-                         f"RabbitMQ's own settings {spread(theirs)}", f"{median / max(theirs):.2f}",
+        found.append(Row(f"pause of a publisher connected to {where}", spread(mine),
+                         f"RabbitMQ's defaults: {spread(theirs)}", f"{median / max(theirs):.2f}",
                          f"median ≤ {P50_SECONDS:g} s, longest ≤ {MAX_SECONDS:g} s",
                          median <= P50_SECONDS and longest <= MAX_SECONDS))  # fmt: skip
-    found.append(row(f"the same, aio-pika with its defaults and the lost host's address, at most {LIMIT_SECONDS:g} s",
-                     "-", spread(defaults.aio_pika), "-", "-", None))  # fmt: skip
-    for lease, words in ((False, "the lease elsewhere"), (True, "which held the lease")):
+    found.append(Row("pause of aio-pika, which knows only the lost host", "-", spread(defaults.aio_pika)))
+    for lease, words in (
+        (False, "until Redis no longer lists the lost member"),
+        (True, "the same, if it held the lease"),
+    ):
         if ours.labels[lease]:
-            found.append(row(f"host lost to labels that are right, {words}", spread(ours.labels[lease]), "-", "-",
+            found.append(Row(words, spread(ours.labels[lease]), "-", "-",
                              f"≤ {LABEL_SECONDS:g} s", max(ours.labels[lease]) <= LABEL_SECONDS))  # fmt: skip
-    found.append(row("messages lost", f"{ours.lost} of {ours.confirmed} confirmed",
-                     f"{defaults.lost} of {defaults.confirmed}", "-", "none", not ours.lost))  # fmt: skip
+    found.append(Row("confirmed messages lost", f"{ours.lost} of {ours.confirmed:,}",
+                     f"{defaults.lost} of {defaults.confirmed:,}", "-", "none", not ours.lost))  # fmt: skip
     return found

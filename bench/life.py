@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from bench.rivals import Cluster, Say, all_mutual, laid_out, running, until
-from bench.table import middle, row, spread
+from bench.table import Row, middle, spread
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cli.healthcheck import check
 from rmqcluster.config.load import load
@@ -18,7 +18,7 @@ from rmqcluster.store.redis_store import RedisStore
 
 CPU_PERCENT_MAX = 0.7
 QUIET_SECONDS = 20.0
-PATRONI_MIB = 46.8
+PATRONI_MIB = 46.8  # of version 4.1, after its imports
 
 
 def cold_start(supervised: bool) -> float:
@@ -119,7 +119,7 @@ def is_khepri_only() -> bool:
     return [int(part) for part in version.split(".")[:2]] >= [4, 3]
 
 
-def measure(rounds: int, say: Say) -> list[str]:
+def measure(rounds: int, say: Say) -> list[Row]:
     """The rows of the report; every comparison comes from this one run, interleaved."""
     ours: list[float] = []
     theirs: list[float] = []
@@ -129,10 +129,10 @@ def measure(rounds: int, say: Say) -> list[str]:
         say(f"cold start {turn + 1}/{rounds}: {ours[-1]:.2f} s, classic_config {theirs[-1]:.2f} s")
     ratio = middle(ours) / middle(theirs)
     rows = [
-        row(
-            "cold start of 3 nodes to mutual membership",
+        Row(
+            "cold start until three nodes list each other",
             spread(ours),
-            f"classic_config {spread(theirs)}",
+            f"`classic_config` discovery: {spread(theirs)}",
             f"{ratio:.2f}",
             "≤ 0.90 on 4.3",
             ratio <= 0.9 if is_khepri_only() else None,
@@ -145,7 +145,7 @@ def measure(rounds: int, say: Say) -> list[str]:
     return rows
 
 
-def measure_rest(minutes: int, say: Say) -> list[str]:
+def measure_rest(minutes: int, say: Say) -> list[Row]:
     with laid_out() as cluster:
         cluster.form_supervised()
         rows = _rest(cluster, minutes, say, "") + _healthchecks(cluster)
@@ -155,7 +155,7 @@ def measure_rest(minutes: int, say: Say) -> list[str]:
         return rows + _rest(cluster, minutes, say, " with TLS")
 
 
-def _crashes(supervised: Cluster, plain: Cluster, rounds: int, say: Say) -> list[str]:
+def _crashes(supervised: Cluster, plain: Cluster, rounds: int, say: Say) -> list[Row]:
     noticed, ours, theirs = [], [], []
     for turn in range(rounds):
         number = turn % 3 + 1
@@ -166,35 +166,35 @@ def _crashes(supervised: Cluster, plain: Cluster, rounds: int, say: Say) -> list
         say(f"crash {turn + 1}/{rounds}: noticed {notice:.3f} s, back {again:.2f} s, plain {theirs[-1]:.2f} s")
     ratio = middle(ours) / middle(theirs)
     return [
-        row("kill -9 of a broker to registered and running again", spread(ours),
-            f"bare rabbitmq-server on the same data {spread(theirs)}", f"{ratio:.2f}", "≤ 1.15", ratio <= 1.15),
-        row("broker crash noticed (event written)", spread(noticed), "-", "-", "≤ 1 s", max(noticed) <= 1.0),
+        Row("SIGKILL of a broker until it runs and is registered", spread(ours),
+            f"`rabbitmq-server` restarted at once: {spread(theirs)}", f"{ratio:.2f}", "≤ 1.15", ratio <= 1.15),
+        Row("the same, until the crash is reported", spread(noticed), "-", "-", "≤ 1 s", max(noticed) <= 1.0),
     ]  # fmt: skip
 
 
-def _rest(cluster: Cluster, minutes: int, say: Say, how: str) -> list[str]:
+def _rest(cluster: Cluster, minutes: int, say: Say, how: str) -> list[Row]:
     rest = at_rest(cluster, 60.0 * minutes)
     say(f"at rest{how}: {rest}")
     idle = rest["children_ticks"] == 0
     return [
-        row(f"supervisor at rest{how}, memory (largest of 3)", f"{rest['rss_mib']:.1f} MiB",
-            f"Patroni 4.1 after its imports: {PATRONI_MIB} MiB", f"{rest['rss_mib'] / PATRONI_MIB:.2f}", "≤ 45 MiB",
+        Row(f"supervisor's memory{how}", f"{rest['rss_mib']:.1f} MiB",
+            f"Patroni: {PATRONI_MIB} MiB", f"{rest['rss_mib'] / PATRONI_MIB:.2f}", "≤ 45 MiB",
             rest["rss_mib"] <= 45),
-        row(f"supervisor at rest{how}, CPU (largest of 3)", f"{rest['cpu_percent']:.2f} % of a core", "-", "-",
+        Row(f"supervisor's CPU{how}", f"{rest['cpu_percent']:.2f} % of a core", "-", "-",
             f"≤ {CPU_PERCENT_MAX} %", rest["cpu_percent"] <= CPU_PERCENT_MAX),
-        row(f"processes started at rest{how}", "none" if idle else "some", "-", "-", "none", idle),
+        Row(f"processes started at rest{how}", "none" if idle else "some", "-", "-", "none", idle, in_report=False),
     ]  # fmt: skip
 
 
-def _healthchecks(cluster: Cluster) -> list[str]:
+def _healthchecks(cluster: Cluster) -> list[Row]:
     ours, theirs = healthchecks(cluster, 10)
     wall = middle([w for w, _ in ours]) / middle([w for w, _ in theirs])
     cpu = middle([c for _, c in ours]) / middle([c for _, c in theirs])
     return [
-        row("healthcheck, wall", f"{middle([w for w, _ in ours]) * 1000:.0f} ms",
-            f"rabbitmqctl status {middle([w for w, _ in theirs]) * 1000:.0f} ms", f"{wall:.2f}", "≤ 0.25",
+        Row("`healthcheck`, duration", f"{middle([w for w, _ in ours]) * 1000:.0f} ms",
+            f"`rabbitmqctl status`: {middle([w for w, _ in theirs]) * 1000:.0f} ms", f"{wall:.2f}", "≤ 0.25",
             wall <= 0.25),
-        row("healthcheck, CPU", f"{middle([c for _, c in ours]) * 1000:.0f} ms",
-            f"rabbitmqctl status {middle([c for _, c in theirs]) * 1000:.0f} ms", f"{cpu:.3f}", "≤ 0.125",
+        Row("`healthcheck`, CPU time", f"{middle([c for _, c in ours]) * 1000:.0f} ms",
+            f"`rabbitmqctl status`: {middle([c for _, c in theirs]) * 1000:.0f} ms", f"{cpu:.3f}", "≤ 0.125",
             cpu <= 0.125),
     ]  # fmt: skip

@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 from bench.mover import MESSAGE, RATIO_MIN, ROUNDS, admin_api
 from bench.rivals import LIMIT_SECONDS, Cluster, Say, laid_out, until
-from bench.table import middle, row
+from bench.table import Row, middle
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client.servers import Servers
 from rmqcluster.config.table import SOURCE_PASSWORD
@@ -26,7 +26,7 @@ VHOST, QUEUE = "moving", "backlog"
 SHOVEL = f"/api/parameters/shovel/{VHOST}/bench"
 
 
-def measure(messages: int, say: Say) -> list[str]:
+def measure(messages: int, say: Say) -> list[Row]:
     """The rows of the report."""
     ours, theirs = [], []
     with laid_out() as cluster, stock.stock_brokers(find_scripts(os.environ)) as source:
@@ -60,7 +60,7 @@ def measure(messages: int, say: Say) -> list[str]:
                 api.send("DELETE", SHOVEL)
                 say(f"round {turn + 1}/{ROUNDS}: {ours[-1]:,.0f}/s, shovel {theirs[-1]:,.0f}/s")
     ratio, rates = middle(ours) / middle(theirs), (f"{middle(ours):,.0f}/s", f"shovel: {middle(theirs):,.0f}/s")
-    return [row("forwarding a backlog", *rates, f"{ratio:.2f}", f"≥ {RATIO_MIN}", ratio >= RATIO_MIN)]
+    return [Row("forwarding a backlog", *rates, f"{ratio:.2f}", f"≥ {RATIO_MIN}", ratio >= RATIO_MIN)]
 
 
 def _run(cluster: Cluster, argv: list[str]) -> None:

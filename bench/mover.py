@@ -14,7 +14,7 @@ from functools import partial
 from itertools import repeat
 
 from bench.rivals import LIMIT_SECONDS, Cluster, Say, laid_out, until
-from bench.table import middle, row
+from bench.table import Row, middle
 from rmqcluster.broker.http import ManagementClient, StatusError
 from rmqcluster.client.servers import Servers
 from rmqcluster.config.settings import Secret
@@ -39,7 +39,7 @@ sys.exit(code)
 """
 
 
-def measure(messages: int, say: Say) -> list[str]:
+def measure(messages: int, say: Say) -> list[Row]:
     """The rows of the report."""
     ours, theirs, peaks = [], [], []
     with laid_out() as cluster:
@@ -60,10 +60,11 @@ def measure(messages: int, say: Say) -> list[str]:
     rates = f"{middle(ours):,.0f}/s", f"shovel: {middle(theirs):,.0f}/s"
     is_flat = large <= min(MIB_MAX, GROWTH_MAX * peak)
     return [
-        row("classic to quorum queue", *rates, f"{ratio:.2f}", f"≥ {RATIO_MIN}", ratio >= RATIO_MIN),
-        row("peak memory", f"{peak:.0f} MiB", "", "", f"≤ {MIB_MAX} MiB", peak <= MIB_MAX),
-        row("with ten times as many", f"{large:.0f} MiB", "", f"{large / peak:.2f}", f"≤ {GROWTH_MAX}", is_flat),
-    ]
+        Row("`messages move`, classic to quorum queue", *rates, f"{ratio:.2f}", f"≥ {RATIO_MIN}", ratio >= RATIO_MIN),
+        Row("its peak memory", f"{peak:.0f} MiB", "-", "-", f"≤ {MIB_MAX} MiB", peak <= MIB_MAX),
+        Row("the same, with ten times as many messages", f"{large:.0f} MiB", f"the row above: {peak:.0f} MiB",
+            f"{large / peak:.2f}", f"≤ {GROWTH_MAX}", is_flat),
+    ]  # fmt: skip
 
 
 def admin_api(cluster: Cluster) -> ManagementClient:

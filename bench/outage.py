@@ -18,7 +18,7 @@ from kombu.connection import Connection
 from bench.client import declare, url
 from bench.pause import await_calm
 from bench.rivals import Cluster, Say, laid_out, until
-from bench.table import middle, row, spread
+from bench.table import Row, middle, spread
 from rmqcluster.client import NotConfirmed, Publisher, Server, Servers
 from rmqcluster.demo import node, proc
 
@@ -47,7 +47,7 @@ class Pauses:
 Publish = Callable[[list[Server], Pauses], None]
 
 
-def measure(kills: int, say: Say) -> list[str]:
+def measure(kills: int, say: Say) -> list[Row]:
     """The rows of the report."""
     killed: dict[str, list[float]] = defaultdict(list)
     hung: dict[bool, dict[str, list[float]]] = {leads: defaultdict(list) for leads in (False, True)}
@@ -63,12 +63,12 @@ def measure(kills: int, say: Say) -> list[str]:
     ours, theirs = killed["ours"], killed["kombu"]
     ratio = middle(ours) / middle(theirs)
     return [
-        row(f"longest pause of a publisher whose member is killed, {kills} kills", spread(ours),
-            f"kombu with all members {spread(theirs)}", f"{ratio:.2f}",
+        Row("pause when its member is killed", spread(ours),
+            f"kombu: {spread(theirs)}", f"{ratio:.2f}",
             f"≤ {KILL_SLACK:g}, longest ≤ {KILL_SECONDS:g} s", ratio <= KILL_SLACK and max(ours) <= KILL_SECONDS),
         *(
-            row(f"the same, the member hangs for {HANG_SECONDS:g} s, the leader {'there' if leads else 'elsewhere'}",
-                spread(found["ours"]), f"kombu {spread(found['kombu'])}; aio-pika {spread(found['aio-pika'])}", "-",
+            Row(f"pause when its member hangs, and {'leads' if leads else 'does not lead'} the queue",
+                spread(found["ours"]), f"kombu: {spread(found['kombu'])}; aio-pika: {spread(found['aio-pika'])}", "-",
                 "-" if leads else f"≤ {HANG_REACH_SECONDS:g} s",
                 None if leads else max(found["ours"]) <= HANG_REACH_SECONDS)
             for leads, found in hung.items()

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from bench.rivals import LIMIT_SECONDS, POLL_SECONDS, Cluster, Say, TooSlow, laid_out, until
-from bench.table import middle, row
+from bench.table import Row, middle, spread
 
 QUEUES = 6
 WARM_UP_MESSAGES = 200
@@ -28,7 +28,7 @@ class Kill:
     lost: int
 
 
-def measure(kills: int, say: Say) -> list[str]:
+def measure(kills: int, say: Say) -> list[Row]:
     """The rows of the report."""
     ours: list[Kill] = []
     theirs: list[Kill] = []
@@ -79,18 +79,19 @@ def await_calm(longest: Callable[[], float], limit_seconds: float = LIMIT_SECOND
             seen, since = longest(), time.monotonic()
 
 
-def _rows(ours: list[Kill], theirs: list[Kill]) -> list[str]:
+def _rows(ours: list[Kill], theirs: list[Kill]) -> list[Row]:
     a, b = ([kill.pause_seconds for kill in side] for side in (ours, theirs))
-    rows = []
-    luck = {"p50": f"; by luck p = {chance_of(a, b):.2f}", "max": ""}
-    for what, of in (("p50", middle), ("max", max)):
-        ratio = of(a) / of(b)
-        rows.append(row(f"longest pause of a publisher when a leader's node is killed, {what} of {len(a)} kills",
-                        f"{of(a):.2f} s ({_all(a)})", f"the same kills without rmqcluster {of(b):.2f} s ({_all(b)})",
-                        f"{ratio:.2f}{luck[what]}", f"not worse (≤ {SLACK:g})", ratio <= SLACK))  # fmt: skip
-    rows.append(row("in these kills, messages lost", _counts(ours), _counts(theirs), "-", "none",
-                    not any(kill.lost for kill in ours)))  # fmt: skip
-    return rows
+    ratio, worst = middle(a) / middle(b), max(a) / max(b)
+    target = f"not worse (≤ {SLACK:g})"
+    return [
+        Row("pause of a publisher when a member is killed", spread(a), f"without rmqcluster: {spread(b)}",
+            f"{ratio:.2f} (p = {chance_of(a, b):.2f})", target, ratio <= SLACK),
+        Row("the longest of these", spread([max(a)]), spread([max(b)]), f"{worst:.2f}", target, worst <= SLACK,
+            in_report=False),
+        Row("queue leaders killed", str(sum(kill.led for kill in ours)), str(sum(kill.led for kill in theirs))),
+        Row("confirmed messages lost", _counts(ours), _counts(theirs), "-", "none",
+            not any(kill.lost for kill in ours)),
+    ]  # fmt: skip
 
 
 def chance_of(a: Sequence[float], b: Sequence[float]) -> float:
@@ -101,9 +102,4 @@ def chance_of(a: Sequence[float], b: Sequence[float]) -> float:
 
 
 def _counts(kills: list[Kill]) -> str:
-    lost, confirmed, led = (sum(getattr(kill, what) for kill in kills) for what in ("lost", "confirmed", "led"))
-    return f"{lost} of {confirmed} confirmed; the victims led {led} of the queues"
-
-
-def _all(pauses: list[float]) -> str:
-    return ", ".join(f"{seconds:.2f}" for seconds in pauses)
+    return f"{sum(kill.lost for kill in kills)} of {sum(kill.confirmed for kill in kills):,}"

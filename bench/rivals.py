@@ -193,15 +193,15 @@ class Cluster:
 
     def is_spread(self, asked: int) -> bool:
         """Do the leaders of the quorum queues stand evenly on all nodes?"""
-        numbers = self._leaders(asked)
+        numbers = self.leaders(asked)
         return bool(numbers) and max(numbers) - min(numbers) <= 1
 
     def is_spread_enough(self, asked: int) -> bool:
         """By RabbitMQ's own measure, beyond which its command moves nothing: nobody leads more than his share."""
-        numbers = self._leaders(asked)
+        numbers = self.leaders(asked)
         return bool(numbers) and max(numbers) <= math.ceil(sum(numbers) / len(numbers))
 
-    def _leaders(self, asked: int) -> list[int]:
+    def leaders(self, asked: int) -> list[int]:
         """How many quorum queues each node leads; nothing while one has no leader, or nobody answers."""
         rows = self.quorum_queues(asked)
         counts = Counter(str(row.get("leader")) for row in rows)

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from bench.pause import QUEUES, WARM_UP_MESSAGES, await_calm
 from bench.rivals import SPREAD_POLL_SECONDS, Cluster, Say, all_mutual, laid_out, until
-from bench.table import middle, row, spread
+from bench.table import Row, middle, spread
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.demo import node, proc, setups, state
 
@@ -32,7 +32,7 @@ class Round:
     lost: int
 
 
-def measure(rounds: int, say: Say) -> list[str]:
+def measure(rounds: int, say: Say) -> list[Row]:
     """The rows of the report."""
     ours: list[Round] = []
     theirs: list[Round] = []
@@ -117,28 +117,28 @@ def _run(argv: list[str], environment: dict[str, str] | None = None) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def _rows(ours: list[Round], theirs: list[Round]) -> list[str]:
+def _rows(ours: list[Round], theirs: list[Round]) -> list[Row]:
     a, b = ([one.pause_seconds for one in side] for side in (ours, theirs))
     c, d = ([one.seconds for one in side] for side in (ours, theirs))
     return [
-        row("longest pause of a publisher while `up` restarts three members", spread(a),
-            f"`rabbitmq-upgrade drain`, stop and start, without rmqcluster {spread(b)}",
+        Row("pause of a publisher while `up` restarts three members", spread(a),
+            f"by hand: {spread(b)}",
             f"{middle(a) / middle(b):.2f}", f"≤ {TARGET_SECONDS:g} s", middle(a) <= TARGET_SECONDS),
-        row("duration of these restarts", spread(c), spread(d), f"{middle(c) / middle(d):.2f}", "-", None),
-        row("in these restarts, messages lost", _counts(ours), _counts(theirs), "-", "none",
+        Row("duration of these restarts", spread(c), spread(d), f"{middle(c) / middle(d):.2f}", "-", None),
+        Row("confirmed messages lost", _counts(ours), _counts(theirs), "-", "none",
             not any(one.lost for one in ours)),
     ]  # fmt: skip
 
 
-def _rotation_rows(rotations: list[Round], theirs: list[Round]) -> list[str]:
+def _rotation_rows(rotations: list[Round], theirs: list[Round]) -> list[Row]:
     a, b = ([one.pause_seconds for one in side] for side in (rotations, theirs))
     return [
-        row(f"longest pause in each of {len(a)} cookie rotations in a row", spread(a), f"the plain restart {spread(b)}",
+        Row(f"pause in each of {len(a)} cookie rotations", spread(a), f"restart by hand: {spread(b)}",
             f"{middle(a) / middle(b):.2f}", f"≤ {TARGET_SECONDS:g} s in all", max(a) <= TARGET_SECONDS),
-        row("in these rotations, messages lost", _counts(rotations), "-", "-", "none",
+        Row("confirmed messages lost in the rotations", _counts(rotations), "-", "-", "none",
             not any(one.lost for one in rotations)),
     ]  # fmt: skip
 
 
 def _counts(rounds: list[Round]) -> str:
-    return f"{sum(one.lost for one in rounds)} of {sum(one.confirmed for one in rounds)} confirmed"
+    return f"{sum(one.lost for one in rounds)} of {sum(one.confirmed for one in rounds):,}"

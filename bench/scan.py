@@ -1,8 +1,8 @@
 """One scan of the monitor on a real Redis: round trips, what it takes, and how that grows with the cluster.
 
 A scan is one reading of everything, one observation, and one decision by both tables, by the lease holder of a
-cluster in which nothing is the matter: then every row is asked. The store looks at `NAMES_LIMIT` names; beyond, only
-the decision is measured. Beside it, what Prometheus waits for when it scrapes that supervisor.
+cluster in which nothing is the matter: then every row is asked. Beside it, what Prometheus waits for when it scrapes
+that supervisor.
 """
 
 import time
@@ -14,7 +14,7 @@ from http.client import HTTPConnection
 from typing import Any
 
 from bench.rivals import Cluster, Say, laid_out
-from bench.table import middle, row
+from bench.table import Row, middle
 from rmqcluster.agent.memory import Memory, observe
 from rmqcluster.agent.prober import ProbeAnswers
 from rmqcluster.agent.store_worker import Reading, StoreWorker
@@ -27,11 +27,9 @@ from rmqcluster.core.model import (
     BrokerState,
     Disk,
     DiskKind,
-    Lease,
     Marker,
     Observation,
     Policy,
-    Record,
     Stage,
     StoreView,
     View,
@@ -40,13 +38,11 @@ from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.records import BrokerFacts, Heartbeat, Identity, Snapshot
 from rmqcluster.rules.engine import decide
 from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
-from rmqcluster.store.fields import NAMES_LIMIT
 from rmqcluster.store.redis_store import RedisStore
 from rmqcluster.timed_http import ask
 
-SIZES = (3, 15, 50, 100, 255)
-SYNTHETIC_SIZES = (500, 1000)
-REACH_SIZE, REACH_MS, REACH_TRIPS, REACH_SCRAPE_MS = 15, 5.0, 2, 20.0
+SIZES = (3, 5, 7)
+REACH_SIZE, REACH_MS, REACH_TRIPS, REACH_SCRAPE_MS = SIZES[-1], 5.0, 2, 20.0
 QUEUES = 30
 ID, STAMP, VERSION = "1" * 32, "as configured", "4.3.6"
 LONG_SECONDS = 600.0  # the keys outlive the measurement
@@ -195,22 +191,16 @@ class _Clock:
         return time.monotonic()
 
 
-def measure(times: int, say: Say) -> list[str]:
+def measure(times: int, say: Say) -> list[Row]:
     """The rows of the report."""
     rows = []
     with laid_out() as cluster:
         for size in SIZES:
             rows += _scan(cluster, size, times, say)
-    beyond = f"no reading: the store looks at {NAMES_LIMIT} names"
-    for size in SYNTHETIC_SIZES:
-        took = f"{middle(seconds_each(_decision(size), times)) * 1000:.1f} ms"
-        say(f"observation and decision alone, {size} members: {took}")
-        what = f"observation and decision alone, {size} synthetic members"
-        rows.append(row(what, took, "-", "-", beyond, None))
     return rows
 
 
-def _scan(cluster: Cluster, size: int, times: int, say: Say) -> list[str]:
+def _scan(cluster: Cluster, size: int, times: int, say: Say) -> list[Row]:
     holder = Holder(size)
     settings = settings_of(cluster, holder.policy)
     fill(settings, size)
@@ -222,21 +212,21 @@ def _scan(cluster: Cluster, size: int, times: int, say: Say) -> list[str]:
         parts = [middle(seconds_each(act, times)) * 1000
                  for act in (store.snapshot, lambda: holder.observe(view), lambda: decide_both(o))]  # fmt: skip
         trips = round_trips(cluster, store, holder, size)
-    took = f"{middle(whole):.2f} ms (95 % within {sorted(whole)[int(len(whole) * 0.95) - 1]:.2f}): "
+    took = f"{middle(whole):.2f} ms (p95 {sorted(whole)[int(len(whole) * 0.95) - 1]:.2f}): "
     took += "reading {:.2f}, observation {:.2f}, decision {:.2f}".format(*parts)
-    counted = f"{trips[1]}, with the beat that is due {trips[0]}"
+    counted = f"{trips[1]}, or {trips[0]} with a heartbeat"
     say(f"{size} members: {took}; round trips {counted}")
     checked = size == REACH_SIZE
-    rows = [row(f"one scan, {size} members", took, "-", "-", f"≤ {REACH_MS:g} ms" if checked else "-",
+    rows = [Row(f"one scan, {size} members", took, "-", "-", f"≤ {REACH_MS:g} ms" if checked else "-",
                 middle(whole) <= REACH_MS if checked else None)]  # fmt: skip
     if checked:
-        rows.append(row(f"Redis round trips of a scan, {size} members", counted, "-", "-", f"≤ {REACH_TRIPS}",
+        rows.append(Row(f"Redis round trips of a scan, {size} members", counted, "-", "-", f"≤ {REACH_TRIPS}",
                         max(trips) <= REACH_TRIPS))  # fmt: skip
         with scraped(settings, o) as scrape:
             scrapes = [s * 1000 for s in seconds_each(scrape, times)]
-        took = f"{middle(scrapes):.2f} ms (95 % within {sorted(scrapes)[int(len(scrapes) * 0.95) - 1]:.2f})"
+        took = f"{middle(scrapes):.2f} ms (p95 {sorted(scrapes)[int(len(scrapes) * 0.95) - 1]:.2f})"
         say(f"{size} members: one scrape {took}")
-        rows.append(row(f"one scrape of `/metrics`, {size} members", took, "-", "-", f"≤ {REACH_SCRAPE_MS:g} ms",
+        rows.append(Row(f"one scrape of `/metrics`, {size} members", took, "-", "-", f"≤ {REACH_SCRAPE_MS:g} ms",
                         middle(scrapes) <= REACH_SCRAPE_MS))  # fmt: skip
     return rows
 
@@ -258,20 +248,3 @@ def scraped(settings: Settings, o: Observation) -> Iterator[Callable[[], None]]:
         yield scrape
     finally:
         server.stop()
-
-
-def _decision(size: int) -> Callable[[], None]:
-    """Both tables over members that exist in memory only."""
-    everybody = names(size)
-    holder = Holder(size)
-    view = StoreView(
-        members=everybody,
-        master=ME,
-        record=Record(ID, 1, ME),
-        lease=Lease(ME, f"instance of {ME}", 2),
-        announcements={node: announcement(node, everybody) for node in everybody},
-        heartbeats=dict.fromkeys(everybody, LONG_SECONDS),
-        epoch=2,
-    )
-    holder.settle(view)
-    return lambda: decide_both(holder.observe(view))

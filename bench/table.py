@@ -1,31 +1,54 @@
 """The report: a section for each RabbitMQ series, in it a table for each group of measurements.
 
 A run replaces the tables of the groups that it measured, and leaves the introduction, all others and all remarks.
+The report is for users, so targets and verdicts appear only in what a run prints.
 """
 
 import os
 import platform
 import statistics
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
+from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from rmqcluster.broker.version import find_scripts
 
 HEAD = "# Benchmarks\n"
-COLUMNS = ("| what | rmqcluster | against | ratio | target | |", "|---|---|---|---|---|---|")
+COLUMNS = ("| what | rmqcluster | peer | ratio |", "|---|---|---|---|")
 REMARKS = "\nRemarks: "
-Tables = dict[str, dict[str, str]]  # series -> title of the group -> what stands below it
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """One measurement. `met` is None where there is no target."""
+
+    what: str
+    ours: str
+    peer: str = "-"
+    ratio: str = "-"
+    target: str = "-"
+    met: bool | None = None
+    in_report: bool = True  # False for a check that tells a user nothing new
+
+    def for_report(self) -> str:
+        return f"| {self.what} | {self.ours} | {self.peer} | {self.ratio} |"
+
+    def with_verdict(self) -> str:
+        verdict = "measured" if self.met is None else ("met" if self.met else "MISSED")
+        return f"{self.for_report()} {self.target} | {verdict} |"
+
+
+@dataclass(slots=True)
+class Section:
+    """The part of the report for one series."""
+
+    preface: str
+    tables: dict[str, str]  # title of the group -> what stands below it
 
 
 def middle(values: Sequence[float]) -> float:
     return statistics.median(values)
-
-
-def row(what: str, ours: str, against: str, ratio: str, reach: str, met: bool | None) -> str:
-    """One line of a table; `met` None: there is nothing to reach."""
-    verdict = "measured" if met is None else ("met" if met else "**missed**")
-    return f"| {what} | {ours} | {against} | {ratio} | {reach} | {verdict} |"
 
 
 def spread(values: Sequence[float]) -> str:
@@ -39,42 +62,42 @@ def version() -> str:
     return find_scripts(os.environ).version or "unknown"
 
 
-def machine(how_often: str) -> str:
-    """When, how often and on what was measured."""
+def machine() -> str:
+    """What was measured on."""
     cores, memory = os.cpu_count(), os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30
     redis = subprocess.run(["redis-server", "--version"], capture_output=True, text=True, check=True).stdout.split()[2]
     return (
-        f"{datetime.now(UTC):%Y-%m-%d}, {how_often}: {platform.system()} {platform.release()}, {cores} cores, "
-        f"{memory:.0f} GiB, Python {platform.python_version()}, RabbitMQ {version()}, Redis {redis[2:]}."
+        f"{platform.system()} {platform.release()}, {cores} cores, {memory:.0f} GiB, "
+        f"Python {platform.python_version()}, RabbitMQ {version()}, Redis {redis[2:]}."
     )
 
 
-def parse(text: str) -> Tables:
-    """The tables of a report."""
-    found: Tables = {}
+def parse(text: str) -> dict[str, Section]:
+    """The sections of a report, by their headings."""
+    sections = {}
     for part in ("\n" + text).split("\n## ")[1:]:
-        series, *groups = part.split("\n### ")
-        found[series.strip()] = {
-            title.strip(): body.strip() for title, _, body in (group.partition("\n") for group in groups)
-        }
-    return found
+        head, *groups = part.split("\n### ")
+        series, _, preface = head.partition("\n")
+        tables = {title.strip(): body.strip() for title, _, body in (group.partition("\n") for group in groups)}
+        sections[series.strip()] = Section(preface.strip(), tables)
+    return sections
 
 
-def report(old: str, titles: Sequence[str], measured: Mapping[str, tuple[str, Sequence[str]]]) -> str:
-    """The document with what was measured now (title -> how often, rows) in the section of this series.
+def report(old: str, titles: Sequence[str], title: str, how: str, rows: Sequence[Row]) -> str:
+    """The document with these rows under `title`, in the section of this series.
 
-    `titles` is the order in which the groups stand.
+    `titles` is the order in which the groups stand; `how` is the command and how often it measured. The table names
+    its machine unless the section's preface does.
     """
-    tables = parse(old)
-    series = f"RabbitMQ {'.'.join(version().split('.')[:2])}"
-    section = tables.setdefault(series, {})
-    for title, (how_often, rows) in measured.items():
-        remarks = section.get(title, "").partition(REMARKS)[1:]
-        section[title] = "\n".join([machine(how_often), "", *COLUMNS, *rows]) + ("\n" if remarks[1] else "")
-        section[title] += "".join(remarks)
+    sections, measured_on = parse(old), machine()
+    section = sections.setdefault(f"RabbitMQ {'.'.join(version().split('.')[:2])}", Section("", {}))
+    caption = f"{how}, {datetime.now(UTC):%Y-%m-%d}" + ("." if measured_on in section.preface else f": {measured_on}")
+    _, has_remarks, remarks = section.tables.get(title, "").partition(REMARKS)
+    lines = [caption, "", *COLUMNS, *(row.for_report() for row in rows if row.in_report)]
+    section.tables[title] = "\n".join([*lines, REMARKS + remarks] if has_remarks else lines)
     text = old.partition("\n## ")[0] or HEAD
-    for name, groups in tables.items():
-        text += f"\n## {name}\n"
-        for title in sorted(groups, key=lambda t: titles.index(t) if t in titles else len(titles)):
-            text += f"\n### {title}\n\n{groups[title]}\n"
+    for series, section in sections.items():
+        text += f"\n## {series}\n" + (f"\n{section.preface}\n" if section.preface else "")
+        for group in sorted(section.tables, key=lambda t: titles.index(t) if t in titles else len(titles)):
+            text += f"\n### {group}\n\n{section.tables[group]}\n"
     return text

@@ -10,7 +10,7 @@ from typing import Any
 
 from bench import task_queues
 from bench.rivals import Say, laid_out, until
-from bench.table import middle, row
+from bench.table import Row, middle
 from bench.task_queues import SLOTS, TaskQueue
 from rmqcluster.demo import app, proc, tasks
 from rmqcluster.demo.layout import Owner
@@ -27,11 +27,12 @@ MEMORY_MIB, DISPATCH_SECONDS, TAKEN_SECONDS = 120, 5.0, 18.0
 OURS, RIVAL = "rmqcluster", "Celery, results in PostgreSQL"
 ONE_BY_ONE = f"{TASKS:,} tasks in {SLOTS} slots, submitted one by one"
 TOGETHER = "the same, submitted together (`map`, `group`, `batch_defer`)"
-COUNTED, AWAITED = "one task on an idle system, until it is counted", "the same, until the library returns its result"
+COUNTED = "one task on an idle system, until it is stored as done"
+AWAITED = "the same, until the library returns its result"
 Figures = dict[str, dict[str, list[float]]]  # what -> whose -> each measurement
 
 
-def measure(rounds: int, say: Say) -> list[str]:
+def measure(rounds: int, say: Say) -> list[Row]:
     """The rows of the report."""
     with laid_out() as cluster:
         cluster.form_supervised()
@@ -85,13 +86,13 @@ def _round(side: TaskQueue, name: str, figures: Figures) -> None:
             figures[AWAITED][name].append(1000 * (time.monotonic() - began))
 
 
-def _compared(what: str, found: Mapping[str, list[float]]) -> list[str]:
-    is_rate, rows = what in (ONE_BY_ONE, TOGETHER), list[str]()
+def _compared(what: str, found: Mapping[str, list[float]]) -> list[Row]:
+    is_rate, rows = what in (ONE_BY_ONE, TOGETHER), list[Row]()
 
     def shown(values: list[float]) -> str:
         if is_rate:
             return f"{middle(values):.0f}/s ({min(values):.0f} to {max(values):.0f})"
-        return f"{middle(values):.0f} ms (95 % within {statistics.quantiles(values, n=20)[-1]:.0f})"
+        return f"{middle(values):.0f} ms (p95 {statistics.quantiles(values, n=20)[-1]:.0f})"
 
     for name, theirs in found.items():
         if name != OURS and theirs:
@@ -99,12 +100,12 @@ def _compared(what: str, found: Mapping[str, list[float]]) -> list[str]:
             target = ("≥ 1.5", ratio >= 1.5) if is_rate else ("≤ 1.2", ratio <= 1.2)
             ours = ("", "") if rows else (what, shown(found[OURS]))
             rows.append(
-                row(*ours, f"{name}: {shown(theirs)}", f"{ratio:.2f}", *(target if name == RIVAL else ("-", None)))
+                Row(*ours, f"{name}: {shown(theirs)}", f"{ratio:.2f}", *(target if name == RIVAL else ("-", None)))
             )
     return rows
 
 
-def _very_many(demo: DemoState, ours: TaskQueue, say: Say) -> list[str]:
+def _very_many(demo: DemoState, ours: TaskQueue, say: Say) -> list[Row]:
     """They are submitted while none of them runs; then the workers begin."""
 
     def rate(submit: Callable[[range], Sequence[Any]], count: int) -> float:
@@ -127,12 +128,12 @@ def _very_many(demo: DemoState, ours: TaskQueue, say: Say) -> list[str]:
     memory = max(_peak_mib(one) for one in _schedulers(demo))
     say(f"submissions/s: {single:.0f}, map {many:.0f} and {very_many:.0f}; {worked:.0f}/s; scheduler {memory:.0f} MiB")
     return [
-        row(f"submission: `map` over {MANY:,} inputs", f"{many:.0f}/s", f"single submits: {single:.0f}/s",
+        Row(f"submitting {MANY:,} tasks with `map`", f"{many:,.0f}/s", f"one by one: {single:,.0f}/s",
             f"{many / single:.1f}", "≥ 5", many >= 5 * single),
-        row(f"submission: `map` over {VERY_MANY:,} inputs", f"{very_many:.0f}/s", f"over {MANY:,}: {many:.0f}/s",
+        Row(f"submitting {VERY_MANY:,} tasks with `map`", f"{very_many:,.0f}/s", f"{MANY:,} tasks: {many:,.0f}/s",
             f"{very_many / many:.2f}", "linear (≥ 0.8)", very_many >= 0.8 * many),
-        row("working these off: rate; peak memory of the scheduler", f"{worked:.0f}/s; {memory:.0f} MiB", "-", "-",
-            f"≤ {MEMORY_MIB} MiB", memory <= MEMORY_MIB),
+        Row("tasks completed while this backlog waits", f"{worked:.0f}/s"),
+        Row("scheduler's peak memory", f"{memory:.0f} MiB", "-", "-", f"≤ {MEMORY_MIB} MiB", memory <= MEMORY_MIB),
     ]  # fmt: skip
 
 
@@ -144,7 +145,7 @@ def _peak_mib(process: ProcessId) -> float:
     return int(Path(f"/proc/{process.pid}/status").read_text().partition("VmHWM:")[2].split()[0]) / 1024
 
 
-def _leader_lost(demo: DemoState, say: Say) -> str:
+def _leader_lost(demo: DemoState, say: Say) -> Row:
     """From the kill of the scheduler that leads until the next task is offered."""
     with Tasks(tasks.database(demo.directory), by="bench") as ours:
         leader = max(("scheduler", "scheduler2"), key=lambda name: _led_at(demo.directory / f"{name}.log"))
@@ -153,7 +154,7 @@ def _leader_lost(demo: DemoState, say: Say) -> str:
         ours.wait(ours.submit("hello"), 60)
     seconds = time.monotonic() - began
     say(f"the leader was lost for {seconds:.1f} s")
-    return row("SIGKILL of the leading scheduler until the next task has ended", f"{seconds:.1f} s", "-", "-",
+    return Row("SIGKILL of the leading scheduler until the next task has ended", f"{seconds:.1f} s", "-", "-",
                f"≤ {DISPATCH_SECONDS:g} s", seconds <= DISPATCH_SECONDS)  # fmt: skip
 
 
@@ -162,7 +163,7 @@ def _led_at(log: Path) -> str:
     return max((line for line in log.read_text().splitlines() if "leads now" in line), default="")
 
 
-def _worker_lost(demo: DemoState, owner: object, say: Say) -> str:
+def _worker_lost(demo: DemoState, owner: object, say: Say) -> Row:
     """From the kill of a worker until its tasks run elsewhere."""
     (tasks.programs(demo) / "slow").write_text("#!/bin/sh\nsleep 1\n")
     (tasks.programs(demo) / "slow").chmod(0o755)
@@ -178,5 +179,5 @@ def _worker_lost(demo: DemoState, owner: object, say: Say) -> str:
         until(lambda: ours.rows(again, (held,))[0]["again"] == SLOTS, "tasks that run elsewhere")
     seconds = time.monotonic() - began
     say(f"tasks of a lost worker ran elsewhere after {seconds:.1f} s")
-    return row("SIGKILL of a worker until its tasks run elsewhere", f"{seconds:.1f} s", "-", "-",
+    return Row("SIGKILL of a worker until its tasks run elsewhere", f"{seconds:.1f} s", "-", "-",
                f"≤ {TAKEN_SECONDS:g} s (lease + 3 s)", seconds <= TAKEN_SECONDS)  # fmt: skip
