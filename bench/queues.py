@@ -63,6 +63,7 @@ def _grow(cluster: Cluster, size: int) -> None:
     """To so many queues, the provisioned ones included."""
     cluster.make_whole()
     led, account, ends_at = cluster.leaders(1), cluster.account(), time.monotonic() + DECLARE_SECONDS
+    assert led, "every queue has a leader"
 
     def declare(number: int, count: int) -> None:
         port = cluster.demo.node(number).management_port
