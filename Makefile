@@ -18,7 +18,7 @@ export RABBITMQ ?= auto
 .PHONY: help setup client all plan up scale rotate finalize convert down render restart clean build env status health rabbitmq redis postgres rabbitmq-cli redis-cli \
 	postgres-cli logs logs-follow tasks workers submit debug monitor rabbitmq-ui rabbitmq-purge redis-flush redis-clear-cluster \
 	postgres-create-db postgres-drop-db backup restore demo demo-status demo-kill demo-start demo-down test test-slow test-failover test-swarm \
-	test-versions test-matrix test-page lint bench sim chaos mutants docs
+	test-versions test-matrix test-page test-all lint bench sim chaos mutants docs
 
 help: ## show this list
 	@printf 'usage: make TARGET\n'
@@ -189,6 +189,11 @@ test-page: ## the status page in a browser, while a cluster loses its parts (SCR
 test-swarm: setup ## deploy the stack to real Swarms in network namespaces and break it, as root (SMOKE=1 for a short one; ENGINE=sid)
 	@scripts/setup.sh swarm
 	@$(PYTHON) -m pytest tests/swarm $(if $(call is_on,$(SMOKE)),-m smoke) $(if $(ROW),-k '_$(ROW)_')
+
+test-all: setup ## every suite, for hours, as root; goes on where it stopped (LIST=1 only reports; ONLY=swarm or a path; SKIP_STALE=1; JOBS=2)
+	@$(if $(call is_on,$(LIST)),,scripts/setup.sh page swarm matrix && RABBITMQ=3.10 scripts/setup.sh packages)
+	@$(PYTHON) -m tests.suites $(foreach name,$(ONLY),'$(name)') $(if $(call is_on,$(LIST)),--list) \
+		$(if $(call is_on,$(SKIP_STALE)),--skip-stale) $(if $(JOBS),--jobs '$(JOBS)')
 
 chaos: setup ## random faults under load for MINUTES=10; exit 1 on a lost message (TARGET=demo|swarm SEED= TASKS=1)
 	@$(PYTHON) -m tests.chaos --target '$(or $(TARGET),demo)' --minutes '$(or $(MINUTES),10)' $(if $(SEED),--seed '$(SEED)') $(if $(call is_on,$(TASKS)),--tasks)

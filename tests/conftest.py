@@ -4,14 +4,21 @@ import os
 import signal
 
 import pytest
+from suites import results
+from suites.recorder import Recorder
 
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.demo import rabbitmq, tcp_ports
 from rmqcluster.errors import RmqclusterError
 
 
-def pytest_configure() -> None:
-    """`TEST_PORTS=first-last` keeps the clusters of this run apart from those of a run beside it."""
+def pytest_configure(config: pytest.Config) -> None:
+    """`TEST_PORTS=first-last` keeps the clusters of this run apart from those of a run beside it.
+
+    `TEST_RESULTS=directory` records how each file did, for `make test-all`.
+    """
+    if directory := os.environ.pop(results.VARIABLE, None):  # a pytest that a test starts records nothing
+        config.pluginmanager.register(Recorder(config.rootpath, config.rootpath / directory))
     if ports := os.environ.get("TEST_PORTS"):
         tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT = map(int, ports.split("-"))
     try:
