@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 import sys
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -46,6 +47,7 @@ FILES = {
     ".gitignore": "told\n.test-results\n__pycache__\n",
     "README.md": "",
     "product.py": "",
+    "tests/__init__.py": "",  # or `tests.sim` would be this checkout's, which is on the path
     "tests/conftest.py": CONFTEST,
     "tests/test_both.py": "import pytest\ndef test_fast(): pass\n@pytest.mark.slow\ndef test_slow(): pass\n",
     "tests/matrix/test_a.py": "def test_a1(): pass\ndef test_a2(): pass\n",
@@ -71,15 +73,20 @@ class Project:
         for words in (["init"], ["add", "."], ["-c", "user.name=t", "-c", "user.email=t@t", "commit", "-m", "t"]):
             subprocess.run(["git", *words], cwd=root, env=self.environment, capture_output=True, check=True)
 
+    @contextmanager
     def start(self, *words, **variables):
-        return subprocess.Popen(
+        with subprocess.Popen(
             [sys.executable, "-m", *words],
             cwd=self.root,
             env=self.environment | variables,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-        )
+        ) as process:
+            try:
+                yield process
+            finally:
+                process.terminate()
 
     def run(self, *words, program="suites", **variables):
         """Its exit code, and the tests that it ran."""

@@ -131,12 +131,13 @@ def rotate_cookie(hosts, step, restart):
 
 
 def test_install_rotate_upgrade_and_finalize_as_the_pages_say(hosts, network, top):
-    mask, install, configure, check, restart, prepare, upgrade, finalize = blocks("hosts.md")
+    mask, install, configure, check, provision, restart, prepare, upgrade, finalize = blocks("hosts.md")
     first = hosts[0]
     install_rmqcluster(first, install, top)
     for host in hosts:
         print(host.type("\n".join([mask, package_of("4.1"), configure])))
     print(first.type(check))
+    print(first.type(provision))
     assert {version[:3] for version in features(first)["versions"].values()} == {"4.1"}
 
     servers = Servers(Server(network.address(name), 5672, "admin", SECRETS["ADMIN_PASSWORD"], "/fog") for name in NAMES)
