@@ -4,6 +4,7 @@ import inspect
 import json
 import os
 import re
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import update_wrapper
 from importlib import import_module
@@ -90,13 +91,13 @@ class TaskFunction(Generic[P, R]):
         return payload_from(self, named)
 
 
-class ForeignTask:
+class ForeignTask(ABC):
     """A task of another framework, which `find` takes for its function."""
 
     __slots__ = ()
 
-    def as_function(self) -> TaskFunction[..., Any]:
-        raise NotImplementedError
+    @abstractmethod
+    def as_function(self) -> TaskFunction[..., Any]: ...
 
 
 @overload

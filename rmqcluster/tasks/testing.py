@@ -6,11 +6,12 @@ They encode and refuse what the real ones do, record each task, and run it in th
 import asyncio
 import inspect
 import math
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from datetime import UTC, datetime
-from typing import Any, NoReturn, Self
+from functools import wraps
+from typing import Any, Concatenate, NoReturn, ParamSpec, Self, TypeVar
 
 from rmqcluster.errors import OperationRefused
 from rmqcluster.protocol.functions import TaskFunction
@@ -23,6 +24,8 @@ from rmqcluster.tasks.recording import Recording, SubmittedTask
 from rmqcluster.tasks.storage.steps import drive, drive_async
 
 __all__ = ["FakeAsyncTasks", "FakeTasks", "SubmittedTask"]
+P = ParamSpec("P")
+R = TypeVar("R")
 
 
 class _Double:
@@ -105,29 +108,29 @@ class FakeTasks(_Double, Tasks):
         """What was recorded stays."""
 
 
+def _awaitable(method: Callable[Concatenate[Any, P], R]) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]:
+    @wraps(method)
+    async def awaited(self: _Double, /, *args: P.args, **kwargs: P.kwargs) -> R:
+        return method(self, *args, **kwargs)
+
+    return awaited
+
+
 class FakeAsyncTasks(_Double, AsyncTasks):
     """An `AsyncTasks` without servers. An `async` task runs on the caller's loop, and a plain one in a thread."""
+
+    # These run no task, so they have nothing to wait for.
+    submit = _awaitable(FakeTasks.submit)
+    map = _awaitable(FakeTasks.map)  # type: ignore[assignment]
+    outcome = _awaitable(FakeTasks.outcome)
+    cancel = _awaitable(FakeTasks.cancel)
+    retry = _awaitable(FakeTasks.retry)
+    now = _awaitable(FakeTasks.now)
+    close = _awaitable(FakeTasks.close)
 
     async def run(self, *, return_exceptions: bool = False) -> list[Any]:
         """As `FakeTasks.run`."""
         return await drive_async(self._recording.run_all(return_exceptions), _call_async)
-
-    @calls.signed_as_submit
-    async def submit(self, /, *args: Any, **kwargs: Any) -> Any:
-        return self._recording.submit(self._by, args, kwargs)
-
-    async def map(  # type: ignore[override]
-        self,
-        function: Callable[..., Any] | str,
-        /,
-        *iterables: Iterable[Any],
-        priority: str | None = None,
-        not_before: datetime | None = None,
-        deadline: datetime | None = None,
-        connection: Any = None,  # noqa: ARG002
-    ) -> list[Any]:
-        options = {"priority": priority, "not_before": not_before, "deadline": deadline}
-        return self._recording.map(self._by, function, iterables, options)
 
     async def gather(
         self, tasks: Iterable[str], timeout: float | None, *, return_exceptions: bool = False
@@ -144,21 +147,6 @@ class FakeAsyncTasks(_Double, AsyncTasks):
     async def wait(self, task: str, timeout: float | None) -> TaskOutcome:
         await drive_async(self._recording.finish(*self._ids([task], timeout)), _call_async)
         return self._recording.outcome(task)
-
-    async def outcome(self, task: str) -> TaskOutcome:
-        return self._recording.outcome(task)
-
-    async def cancel(self, task: str) -> None:
-        self._recording.cancel(task, self._by)
-
-    async def retry(self, task: str) -> str:
-        return self._recording.retry(task, self._by)
-
-    async def now(self) -> datetime:
-        return datetime.now(UTC)
-
-    async def close(self) -> None:
-        """What was recorded stays."""
 
     async def __aenter__(self) -> Self:
         return self
