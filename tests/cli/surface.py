@@ -30,11 +30,17 @@ from rmqcluster.tasks.storage import listings
 ROOT = Path(__file__).parents[2]
 REQUIRES = " requires "
 LIBRARIES = ("rmqcluster.client", "rmqcluster.tasks", "rmqcluster.tasks.testing")
-ALSO_PUBLIC = ("rmqcluster.tasks.definition.Definition", "rmqcluster.tasks.client.TaskOutcome")
-# Run or imported by name in a container or a script, which may be of another release than the caller.
-RUN_BY_NAME = (
-    *("swarm.purge", "swarm.contents", "swarm.volumes", "swarm.end_drain", "swarm.draining_tasks"),
-    *("swarm.build_settings", "swarm.app_image", "operate.backup.brokers"),
+ALSO_PUBLIC = (
+    "rmqcluster.tasks.definition.Definition",
+    "rmqcluster.tasks.client.TaskOutcome",
+    "rmqcluster.django.TaskBackend",
+)
+# In a container or a script, which may be of another release than the caller. The same holds for every program.
+IMPORTED_BY_NAME = (
+    "rmqcluster.broker.version.find_scripts",
+    "rmqcluster.config.app_env",
+    "rmqcluster.tasks.definition.FUNCTION",
+    "rmqcluster.tasks.definition.read",
 )
 PRINTS_JSON = {
     **{name: f"watch/{name}" for name in ("doctor", "logs", "bundle")},
@@ -53,6 +59,7 @@ MADE_BY_THE_LIBRARY = (
     "TaskOutcome",
     "TaskFunction",
 )
+DJANGOS_OWN = ("task_class",)  # its signature is that of the installed Django
 CALLED_BY_THE_LIBRARY = ("opened", "lost", "refused", "serve", "tick")  # a connection's callbacks
 PROTOCOLS = ("__enter__", "__exit__", "__iter__", "__len__", "__getitem__", "__contains__", "__call__")
 PROTOCOLS += ("__aenter__", "__aexit__", "__aiter__", "__anext__")
@@ -77,10 +84,9 @@ def modules() -> Iterator[str]:
         yield from (f"module {module.name}" for module in below if not is_private(module.name))
     yield from (f"module {path}" for path in _moved.PATHS if import_module(path))
     yield f"module {import_module('rmqcluster.errors').__name__}"
-    for name in RUN_BY_NAME:
-        if 'if __name__ == "__main__":' in inspect.getsource(import_module(f"rmqcluster.{name}")):
-            yield f"program rmqcluster.{name}"
-    yield from python(import_module("rmqcluster.broker.version").find_scripts, "python broker.version.find_scripts")
+    for file in (ROOT / "rmqcluster").rglob("*.py"):
+        if 'if __name__ == "__main__":' in file.read_text():
+            yield f"program {'.'.join(file.relative_to(ROOT).with_suffix('').parts)}"
 
 
 def is_private(module: str) -> bool:
@@ -179,7 +185,7 @@ def metrics() -> Iterator[str]:
 
 def library() -> Iterator[str]:
     exported = [f"{module}.{name}" for module in LIBRARIES for name in import_module(module).__all__]
-    for path in (*exported, *ALSO_PUBLIC):
+    for path in (*exported, *ALSO_PUBLIC, *IMPORTED_BY_NAME):
         module, _, name = path.rpartition(".")
         yield from python(getattr(import_module(module), name), f"python {path.removeprefix('rmqcluster.')}")
 
@@ -196,7 +202,7 @@ def python(thing: object, path: str) -> Iterator[str]:
     if inspect.isfunction(thing.__init__) and thing.__name__ not in MADE_BY_THE_LIBRARY:
         yield from _signature(thing.__init__, path)
     for name in _attributes(thing):
-        if name in PROTOCOLS or not (name.startswith("_") or name in CALLED_BY_THE_LIBRARY):
+        if name in PROTOCOLS or not (name.startswith("_") or name in (*CALLED_BY_THE_LIBRARY, *DJANGOS_OWN)):
             yield from python(None if name in PROTOCOLS else getattr(thing, name, None), f"{path}.{name}")
 
 
