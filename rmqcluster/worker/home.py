@@ -73,10 +73,13 @@ class Home:
 
 
 def python_argv(module: str, *arguments: str) -> list[str]:
-    """Calls the module's `main` in a new interpreter that finds modules where this one does, and nowhere else."""
+    """Calls the module's `main` in a new interpreter that finds modules where this one does, and nowhere else.
+
+    Its output is unbuffered, so that a task's log has all that it has printed, even if it hangs or is killed.
+    """
     places = [str(Path(one).absolute()) for one in sys.path]
     code = f"import sys; sys.path[:] = {places!a}; from {module} import main; main(*sys.argv[1:])"
-    return [sys.executable, "-P", "-c", code, *arguments]
+    return [sys.executable, "-P", "-u", "-c", code, *arguments]
 
 
 @cache

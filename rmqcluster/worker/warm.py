@@ -50,8 +50,8 @@ def main(descriptor: str, seconds: str, *modules: str) -> None:
     slot, answer = socket.socket(fileno=int(descriptor)), os.dup(1)
     slot.set_inheritable(False)
     os.dup2(2, 1)
-    for stream in (sys.stdout, sys.stderr):  # what was printed is in the log even if the task is killed
-        stream.reconfigure(line_buffering=True, errors="backslashreplace")  # type: ignore[union-attr]
+    for stream in (sys.stdout, sys.stderr):
+        stream.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
     loaded = _import(modules, float(seconds))
     threads = sys.modules["threading"].active_count() - 1 if "threading" in sys.modules else 0
     sockets = frameworks.open_connections()

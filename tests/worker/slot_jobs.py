@@ -52,6 +52,13 @@ async def nap(seconds):
 
 
 @task
+def stall():
+    print("working", end="")
+    print("...", end="", file=sys.stderr)
+    time.sleep(600)
+
+
+@task
 def about():
     SEEN.append(1)
     descriptors = []

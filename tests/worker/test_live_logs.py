@@ -28,6 +28,14 @@ def test_a_hung_task_shows_its_log_without_secrets_and_a_short_one_sends_none():
         assert caller.result().log.startswith("with ***\n")
 
 
+def test_a_hung_function_shows_its_unfinished_line_also_after_a_cancel():
+    with project() as place, closing((caller := Caller(place)).slots):
+        ticket = caller.start("stall")
+        assert live_log(caller.slots, ticket) == "working..."
+        caller.slots.end(ticket)
+        assert caller.result().log == "working..."
+
+
 def test_a_task_that_shares_its_slot_shows_its_log():
     with project() as place, closing((sharers := Sharers(place)).slots):
         ticket = sharers.start(others=2)
