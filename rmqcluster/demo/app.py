@@ -180,8 +180,9 @@ def _switch(
         demo = tasks.start(demo, owner, say, names)
         _await_workers(demo, client, [name for name in names if name in tasks.WORKERS], functions, earlier)
         for name in (row["name"] for row in client.rows(_OTHERS, (functions,))):
+            note = f"{name} is in none of these modules: its tasks wait until you add it again or cancel them"
             advice = f"To stop its schedule:  {Command('task definitions disable')} {name}"
-            say(f"{name} is in none of these modules: its tasks wait, until you add it again or cancel them. {advice}")
+            say(f"{note}. {advice}" if client.definition(name).schedule else note)
     say(f"the workers run {', '.join(one.name for one in definitions)}")
     return demo
 

@@ -243,6 +243,8 @@ def test_the_example_runs_and_follows_every_change(tmp_path):
         assert result(demo, "download_link", 1).state == "succeeded"
         shutil.copy(SHOP / "shop/jobs.py", jobs)
         with Tasks(tasks.url(demo.state)) as client:
-            client.apply([Definition("executable", "hello")])
-        assert re.findall(r"(\w+) is in none", demo.run("demo", "app", "shop.jobs")) == ["nap", "read"]
+            client.apply([Definition("executable", "hello"), replace(client.definition("nap"), schedule="0 0 1 1 *")])
+        said = demo.run("demo", "app", "shop.jobs")
+        assert re.findall(r"(\w+) is in none", said) == ["nap", "read"]
+        assert re.findall(r"To stop its schedule: .* (\w+)", said) == ["nap"]
         assert demo.json("demo", "up", "--plan")["steps"] == []
