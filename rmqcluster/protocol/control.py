@@ -1,6 +1,7 @@
 """What an application says to its worker, and asks of it: hooks, exceptions with a meaning, and the running task."""
 
 import inspect
+import os
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -64,6 +65,7 @@ class CurrentTask:
     try_number: int = 1
 
 
+SLOT_ID = os.urandom(7).hex()  # each slot imports this once, and forks its tasks from that process
 RUNNING: ContextVar[CurrentTask | None] = ContextVar("rmqcluster.task", default=None)
 PROCESS_START: list[Hook] = []
 TASK_START: list[Hook] = []

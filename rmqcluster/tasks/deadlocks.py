@@ -4,7 +4,7 @@ Whatever is in doubt counts as a way out: a wait that could still end is never i
 """
 
 import math
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -26,6 +26,7 @@ class WaitingTask:
     running: frozenset[str] = frozenset()  # the ids of the other awaited tasks
     ends_at: float = math.inf  # the first of its timeouts
     token: str = ""  # changes whenever it begins or ends a wait
+    slot: str = ""  # the same for tasks that share one; "" if its client has not named it
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,22 +81,29 @@ def _holders(
         return own
     holders = set[str]()
     for worker in (one for one in workers if one.suits(wanted)):
-        counts = Counter(task.name for task in by_worker[worker.id])
-        taken = sum(math.ceil(count / definitions[name].concurrency) for name, count in counts.items())
-        if taken < worker.slots or counts[wanted.name] % wanted.concurrency:
+        held = by_worker[worker.id]
+        taken = {name: _slots_held(held, definitions[name]) for name in {task.name for task in held}}
+        has_seat = sum(task.name == wanted.name for task in held) < taken.get(wanted.name, 0) * wanted.concurrency
+        if sum(taken.values()) < worker.slots or has_seat:
             return set()
-        holders.update(task.id for task in by_worker[worker.id])
+        holders.update(task.id for task in held)
     return holders
+
+
+def _slots_held(tasks: Iterable[WaitingTask], definition: Definition) -> int:
+    """By those of this definition. Tasks do not move between slots, so they may hold more than their number needs."""
+    slots = [task.slot for task in tasks if task.name == definition.name]
+    return max(math.ceil(len(slots) / definition.concurrency), len(set(slots) - {""}))
 
 
 def describe(tasks: Sequence[WaitingTask]) -> str:
     """Of what `deadlocked` has returned."""
     names, awaited = _listed({task.name for task in tasks}), {name for task in tasks for name in task.unstarted}
     if not awaited:
-        return f"deadlock: running tasks of {names} wait for each other, or for themselves"
+        return f"running tasks of {names} wait for each other, or for themselves"
     return (
-        f"deadlock: tasks of {names} wait for tasks of {_listed(awaited)}, and hold all the room that those could run "
-        f"in ({len(tasks)} running). Set most_at_once of the waiting tasks below the number of slots, or do not wait "
+        f"tasks of {names} wait for tasks of {_listed(awaited)}, and hold all the room that those could run in "
+        f"({len(tasks)} running). Set most_at_once of the waiting tasks below the number of slots, or do not wait "
         "in a task"
     )
 

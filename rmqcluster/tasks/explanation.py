@@ -32,7 +32,7 @@ def explain(task: str) -> Steps[str]:
     [last] = yield Statement(_LAST, (row.id,))
     stuck = [] if State(row.state).is_final else (yield from waits.deadlock())
     is_kept_out = row.state != State.RUNNING and any(row.definition in one.unstarted for one in stuck)
-    deadlock = describe(stuck) if is_kept_out or any(one.id == row.id.hex for one in stuck) else ""
+    deadlock = f"deadlock: {describe(stuck)}" if is_kept_out or any(one.id == row.id.hex for one in stuck) else ""
     if row.state == State.RUNNING and not deadlock and (awaited := (yield from waits.awaited_by(row.id.hex))):
         others = f" and {len(awaited) - 1} more" if len(awaited) > 1 else ""
         return f"running since {last.at:%H:%M:%S}: it holds its slot, and waits for the task {awaited[0]}{others}"

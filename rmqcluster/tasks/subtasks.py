@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from weakref import WeakValueDictionary
 
-from rmqcluster.protocol.control import current_task
+from rmqcluster.protocol.control import SLOT_ID, current_task
 from rmqcluster.tasks.deadlocks import describe
 from rmqcluster.tasks.errors import DatabaseUnavailable, Deadlock
 from rmqcluster.tasks.storage import waits
@@ -34,7 +34,8 @@ class _WaitsOfTask:
         self.begin_again()
 
     def begin_again(self) -> None:
-        self._token, self._repeat_at, self._look_at = uuid.uuid4().hex, time.monotonic() + REPEAT_SECONDS, 0.0
+        self._token = waits.new_token(SLOT_ID)
+        self._repeat_at, self._look_at = time.monotonic() + REPEAT_SECONDS, 0.0
         self._seen: tuple[frozenset[str], float] = frozenset(), 0.0  # the tokens of a deadlock, and since when
         self._first: object = None
 

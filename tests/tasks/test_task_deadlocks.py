@@ -43,6 +43,10 @@ def sharing(count, awaited):
     return [waiter(task, awaited, name="shared") for task in "abcd"[:count]]
 
 
+def spread(slots, awaited):
+    return [replace(task, slot=slot) for task, slot in zip(sharing(len(slots), awaited), slots, strict=True)]
+
+
 A, B = waiter("a", "child"), waiter("b", "child")
 CASES = {
     "every slot": ([A, B], [WORKER], "ab"),
@@ -61,8 +65,12 @@ CASES = {
         "ab",
     ),
     "most_at_once": ([waiter("a", "single", name="single")], [WORKER], "a"),
-    "two in one shared slot": (sharing(2, "child"), [WORKER], ""),
+    "two that would fit into one shared slot": (sharing(2, "child"), [WORKER], ""),
     "three in two shared slots": (sharing(3, "child"), [WORKER], "abc"),
+    "two in the same shared slot": (spread("11", "child"), [WORKER], ""),
+    "two in two shared slots": (spread("12", "child"), [WORKER], "ab"),
+    "one has not named its slot": (spread(["1", ""], "child"), [WORKER], ""),
+    "a free seat in each slot": (spread("12", "shared"), [WORKER], ""),
     "a free seat": (sharing(3, "shared"), [WORKER], ""),
     "no free seat": (sharing(4, "shared"), [WORKER], "abcd"),
 }
@@ -112,11 +120,24 @@ def test_the_wait_with_the_first_timeout_gives_way_and_the_other_goes_on(family,
             line = tasks.rows("select definition from task where state = 'waiting' order by ready_at")
             assert [row["definition"] for row in line] == ["child", "child", "parent"]
             monkeypatch.setattr(subtasks, "CONFIRM_SECONDS", 0.3)
-            with pytest.raises(Deadlock, match="wait for tasks of child") as raised:
+            with pytest.raises(Deadlock, match=r"^tasks of parent wait for tasks of child") as raised:
                 first.result()
         finally:
             finish(filled, children)
         assert (raised.value.tasks, patient.result()) == ([children[1]], b"")
+
+
+def test_tasks_that_would_fit_into_one_shared_slot_but_hold_two_are_in_a_deadlock(family, tasks, filled, monkeypatch):
+    parents, children = family
+    tasks.apply([replace(DEFINITIONS["shared"], name="parent")])
+    with ThreadPoolExecutor() as pool:
+        first = pool.submit(wait_in, parents[0], tasks, children[0], 5)
+        wait_until(lambda: "waits for the task" in tasks.explain(parents[0]), SECONDS, "the wait")
+        monkeypatch.setattr(subtasks, "SLOT_ID", "another", raising=False)
+        other = pool.submit(wait_in, parents[1], tasks, children[1], SECONDS)
+        error = first.exception()
+        finish(filled, children)
+        assert (type(error), other.result()) == (Deadlock, b"")
 
 
 def test_a_wait_that_could_end_lasts_until_its_timeout(family, tasks):

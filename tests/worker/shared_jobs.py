@@ -6,6 +6,7 @@ import os
 import time
 from pathlib import Path
 
+from rmqcluster.protocol.control import SLOT_ID
 from rmqcluster.tasks import DoNotRetry, Postpone, RetryIn, current_task, on_process_start, secret, task
 
 ARRIVED, STARTS, HELD = [], [], []
@@ -39,12 +40,19 @@ async def act(what="meet", others=1, record="", text=""):
     logging.getLogger("shop").warning("after %s", attempt)
     await asyncio.to_thread(print, "thread", attempt)
     where = {"pid": os.getpid(), "loop": id(asyncio.get_running_loop()), "starts": len(STARTS)}
-    return {"attempt": current_task().attempt, "size": len(text), **where}
+    return {"attempt": current_task().attempt, "size": len(text), "slot": SLOT_ID, **where}
 
 
 @task
 def plain():
     return os.getpid()
+
+
+@task
+async def third_time():
+    if (number := current_task().try_number) < 3:
+        raise ValueError(number)
+    return number
 
 
 def note(record, word):

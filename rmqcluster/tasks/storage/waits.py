@@ -1,6 +1,7 @@
 """Which running task waits for which tasks. Its own client writes that down, and repeats it while it is true."""
 
 from collections.abc import Collection
+from secrets import token_hex
 
 from rmqcluster.tasks.deadlocks import WaitingTask, WorkerSlots, deadlocked
 from rmqcluster.tasks.model import Abilities
@@ -47,6 +48,11 @@ PUT_AHEAD = f"""
     where task.id = behind.id"""  # noqa: S608
 
 
+def new_token(slot: str) -> str:
+    """It names the slot, for which the table has no column. Earlier releases write a token without one."""
+    return f"{slot}:{token_hex(8)}"
+
+
 def note(task: str, attempt: int, token: str, awaited: Collection[str], seconds: float) -> Steps[None]:
     """`seconds`: until its first timeout. The ids are sent once for each token."""
     if not (yield Statement(_REPEAT, (task, token))):
@@ -72,6 +78,7 @@ def deadlock() -> Steps[list[WaitingTask]]:
             frozenset(one.hex for one in row.running or ()),
             row.ends_at.timestamp(),
             row.token,
+            row.token.rpartition(":")[0],
         )
         for row in rows
     ]
