@@ -101,6 +101,8 @@ class _Process:
     def _start(self, held: ExitStack) -> tuple[Pipes, socket.socket]:
         offer, home, application = self._first, self._home, self._application
         application.prepare(kind_of(offer))
+        for run in self._runs.values():  # the imports do not count against its time
+            run.ends_at = time.monotonic() + offer.limits.wall_seconds + CLEANUP_SECONDS
         if offer.function not in application.functions:
             raise NotHere(f"this worker has no function {offer.function}")
         here = Path(tempfile.mkdtemp(dir=home.place))

@@ -18,6 +18,7 @@ from rmqcluster.protocol.messages import Limits, Offer, Ticket
 from rmqcluster.tasks import task
 from rmqcluster.worker.seats import SharedSlot
 from rmqcluster.worker.slots import Slots
+from rmqcluster.worker.watch import CLEANUP_SECONDS
 
 
 class Sharers:
@@ -193,6 +194,22 @@ def test_a_slot_that_is_killed_is_replaced_and_each_task_has_one_result(sharers)
     }
     wait_until(lambda: not identify(pid), 10, "the end of their process")
     assert len(sharers.results(*(sharers.start(others=3) for _ in range(3)))) == 3
+
+
+def test_the_tasks_of_a_slot_know_it_by_an_id_that_no_other_slot_has(sharers):
+    with project() as place, closing((other := Sharers(place)).slots):
+        assert sharers.value()["slot"] == sharers.value()["slot"] != other.value()["slot"]
+
+
+def test_a_slow_import_after_the_loss_of_a_slot_does_not_count_against_the_next_task():
+    with project() as place, closing((sharers := Sharers(place)).slots):
+        _, ticket = sharers.begin("hang")
+        with (place / "shared_jobs.py").open("a") as module:
+            module.write(f"time.sleep({CLEANUP_SECONDS + 1.2})\n")
+        with chdir(place):
+            os.kill(sharers.slots._running[ticket].process.pid, signal.SIGKILL)
+            sharers.results(ticket)
+        assert sharers.value(limits=Limits(wall_seconds=1))["starts"] == 1
 
 
 def test_closing_ends_the_tasks_in_order():
