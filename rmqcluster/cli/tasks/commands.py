@@ -136,9 +136,8 @@ def logs(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
         echo_json(plain(rows))
         return ExitCode.OK
     for row in rows:
-        error, seconds = printable(row["error"]) or "succeeded", f"{row['seconds']:.2f} s"
-        how = f"; its log as of {seconds}" if row["exit_code"] is None else f" after {seconds}"
-        click.echo(f"try {row['number']}: {error}{how}")
+        when = "log as of" if row["exit_code"] is None else "took"
+        click.echo(f"try {row['number']} ({when} {row['seconds']:.2f} s): {printable(row['error']) or 'succeeded'}")
         for line in row["log"].splitlines():
             click.echo(f"  {printable(line)}")
     return ExitCode.OK

@@ -130,9 +130,9 @@ def test_the_log_of_a_try_is_shown_while_it_runs_and_after_it_is_cancelled(tasks
         Upkeep(connection, 30).keep_logs([Heard(release, account, "")])
         return typed("logs", task.id)[1]
 
-    running = "try 1: still running; its log as of 2.00 s\n  hung\n"
+    running = "try 1 (log as of 2.00 s): still running\n  hung\n"
     assert shown_after(2.0, "hung\n") == shown_after(1.0, "older") == running
     assert shown_after(9.0, "x", account="worker2") == shown_after(9.0, "x", Ticket(task.id, 1, "guess")) == running
     assert shown_after(9.0, "x", Ticket("no id", 1, "token")) == running
     store.commit([Change(replace(task, state=State.CANCELLED), task.state, Transition(100, "cancelled"), "me")], [])
-    assert shown_after(3.0, "hung\nended\n") == "try 1: cancelled; its log as of 3.00 s\n  hung\n  ended\n"
+    assert shown_after(3.0, "hung\nended\n") == "try 1 (log as of 3.00 s): cancelled\n  hung\n  ended\n"

@@ -1,0 +1,62 @@
+"""A task's tries, from PostgreSQL through the leader and its messages to the function in a slot, and back."""
+# ruff: noqa: F811 - fixtures
+
+import re
+import time
+from contextlib import closing
+
+import pytest
+from application_rig import SECONDS, filled, server, tasks, typed  # noqa: F401
+from slot_rig import project
+from support import wait_until
+from test_slot_shared import Sharers
+
+from rmqcluster.protocol.messages import Offer, Release, TaskClaim, WorkerReport, decode, encode
+from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.scheduling.leader import Dispatch, Heard, Leader
+from rmqcluster.tasks.scheduling.scheduler import _offer_of
+from rmqcluster.tasks.scheduling.store import PostgresStore
+from rmqcluster.tasks.storage.database import connect
+from rmqcluster.worker.seats import SharedSlot
+from rmqcluster.worker.worker import ABILITIES
+
+FUNCTION = "shared_jobs:third_time"
+REPORT = WorkerReport("me", "me", "small", 1, (), (), 0.0, "", "scheduler", (FUNCTION,), abilities=ABILITIES)
+
+
+class Term:
+    def __init__(self, store):
+        self._store, self._leader = store, Leader(store, "scheduler", time.monotonic())
+
+    def hear(self, message):
+        return self._leader.work([Heard(message, "account", "address")], time.monotonic(), [], True)
+
+    def next_offer(self):
+        [act] = wait_until(lambda: [act for act in self.hear(REPORT) if isinstance(act, Dispatch)], SECONDS, "an offer")
+        task = act.task
+        offer = _offer_of(task, self._store.definition(task.name), *self._store.inputs([task.id])[task.id])
+        return decode(Offer.kind, encode(offer))
+
+
+@pytest.mark.parametrize("concurrency", [1, 2])
+def test_try_number_counts_the_failures_and_not_the_offers(tasks, filled, typed, concurrency):
+    tasks.apply([Definition("job", function=FUNCTION, retries=2, backoff_seconds=0, concurrency=concurrency)])
+    task = tasks.submit("job")
+    filled.query("update scheduler set until = '-infinity'")
+    with (
+        project() as place,
+        closing((sharers := Sharers(place)).slots),
+        closing(connect(filled.url, "leader")) as connection,
+    ):
+        store = PostgresStore(connection, "leader", "scheduler")
+        assert store.lead()
+        term = Term(store)
+        term.hear(Release("me", term.next_offer().ticket, "it was never started", False))
+        for _ in range(3):
+            offer = term.next_offer()
+            term.hear(TaskClaim("me", offer.ticket, 0.0))
+            sharers.slots.start(offer, SharedSlot("job", (), 2) if concurrency > 1 else None)
+            term.hear(*sharers.results(offer.ticket))
+    assert tasks.result(task, 0) == 3
+    tries = re.findall(r"^try (\d) \(took \d+\.\d\d s\): (.*)", typed("logs", task)[1], re.MULTILINE)
+    assert tries == [("2", "ValueError: 1"), ("3", "ValueError: 2"), ("4", "succeeded")]
