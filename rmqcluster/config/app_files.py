@@ -11,7 +11,6 @@ from rmqcluster.errors import ConfigurationError
 from rmqcluster.text import printable
 
 REQUIREMENTS = "requirements.txt"
-WARNING = "# warning: "  # begins a comment in the output of `print_command`
 _COMMENT = re.compile(r"(^|\s)#.*")
 _INCLUDE = re.compile(r"(-r|--requirement|-c|--constraint)[\s=]*(.+)")
 _EDITABLE = re.compile(r"^(-e|--editable)[\s=]*")

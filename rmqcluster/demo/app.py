@@ -151,9 +151,6 @@ def _definitions(demo: DemoState, app: DemoApp, say: Say) -> list["Definition"]:
     for task, (name, *_) in app_files.missing_secrets(done.out, available):
         file = f"{app.secrets}/{name}" if app.secrets else f"DIRECTORY/{name}, and give --secrets DIRECTORY"
         raise ConfigurationError(f"{task} needs the secret {name}: write it to {file}. Nothing was changed")
-    for line in done.out.splitlines():
-        if line.startswith(app_files.WARNING):
-            say(line.removeprefix("# "))
     return definitions
 
 

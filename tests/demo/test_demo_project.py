@@ -4,6 +4,7 @@ import os
 import socket
 import stat
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from test_demo_app import JOBS as TASK
@@ -13,6 +14,7 @@ from typed_demo import typed_demo
 from rmqcluster.cli.main import run
 from rmqcluster.demo import tasks
 from rmqcluster.demo.state import APP_ROLE
+from rmqcluster.errors import OperationRefused
 
 PYPROJECT = '[project]\nname = "shop"\nversion = "1.2"\ndependencies = ["itsdangerous", "rmqcluster[tasks]"]\n'
 PACKAGE_DATA = '[tool.setuptools.package-data]\nshop = ["*"]\n'
@@ -51,13 +53,15 @@ def test_a_project_that_does_not_build_is_imported_as_it_is(idle, capsys, module
     assert ("does not build" in said.out, "ValueError: is imported" in said.err) == (True, True)
 
 
-def test_a_connection_that_the_import_leaves_open_is_warned_of(idle, capsys):  # noqa: F811
+def test_a_connection_that_the_import_leaves_open_is_warned_of_once(idle, capsys, monkeypatch):  # noqa: F811
+    monkeypatch.setattr("rmqcluster.demo.app._switch", Mock(side_effect=OperationRefused("no servers here")))
     with socket.create_server(("127.0.0.1", 0)) as listener:
         connect = f"import socket\nKEPT = socket.create_connection({listener.getsockname()})\n"
-        Path("jobs.py").write_text(connect + TASK.format("secrets=['absent']"))  # which ends the deployment
+        Path("jobs.py").write_text(connect + TASK.format(""))
 
-        assert run(["demo", "app", "jobs"]) == 78
-        assert f"leave connections open (127.0.0.1 port {listener.getsockname()[1]})" in capsys.readouterr().out
+        assert run(["demo", "app", "jobs"]) == 1
+        warning = f"leave connections open (127.0.0.1 port {listener.getsockname()[1]})"
+        assert capsys.readouterr().out.count(warning) == 1
 
 
 @pytest.mark.broker

@@ -8,9 +8,8 @@ import click
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.tasks.imports import env_file_option, imported_tables
 from rmqcluster.cli.tasks.output import opened, show_table
-from rmqcluster.config import app_files, files
+from rmqcluster.config import files
 from rmqcluster.errors import ExitCode, WrongArgument
-from rmqcluster.protocol import frameworks
 from rmqcluster.tasks.modules import as_toml
 from rmqcluster.tasks.storage import listings
 
@@ -76,12 +75,7 @@ def apply(
 @env_file_option
 def print_definitions(modules: tuple[str, ...], env_file: IO[bytes] | None) -> int:
     """Print the definitions of modules as the TOML that `apply` reads. Needs no database."""
-    inherited = frameworks.open_connections()
-    text = as_toml(imported_tables(modules, env_file))
-    frameworks.release_connections()
-    if left := [peer for peer in frameworks.open_connections() if peer not in inherited]:
-        click.echo(f"{app_files.WARNING}{frameworks.warning_of(left)}")
-    click.echo(text, nl=False)
+    click.echo(as_toml(imported_tables(modules, env_file)), nl=False)
     return ExitCode.OK
 
 
