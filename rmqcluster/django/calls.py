@@ -53,7 +53,7 @@ def call_of(result: Any) -> dict[str, Any]:
 
 
 def result_of(task: Any, task_id: str, call: Mapping[str, Any]) -> Any:
-    """Before its first try. A call that was submitted by hand may lack any key."""
+    """Before its first try. A call that was submitted by hand may leave out any key."""
     chosen = {key: call[key] for key in ("priority", "queue_name") if key in call}
     result = new_result(task, call.get("args", []), call.get("kwargs", {}))
     copy = replace(task)

@@ -104,7 +104,7 @@ def _register(hooks: list[Hook], hook: H, decorator: str, *parameters: Any) -> H
     except TypeError:
         name = getattr(hook, "__name__", "hook")
         raise TypeError(f"@{decorator} needs a function like `def {name}({', '.join(parameters)})`") from None
-    except ValueError:  # a built-in that does not tell its signature
+    except ValueError:  # a built-in without a signature
         pass
     if hook not in hooks:
         hooks.append(hook)

@@ -205,5 +205,5 @@ def _is_dataclass(kind: type) -> bool:
 
 
 def _is_model(kind: type) -> bool:
-    """Whoever has a model has imported pydantic."""
+    """Imports nothing: a process that has a model has imported pydantic."""
     return issubclass(kind, getattr(sys.modules.get("pydantic.main"), "BaseModel", ())) and hasattr(kind, "model_dump")

@@ -1,4 +1,4 @@
-"""How a worker calls a function: with its hooks, Django's care, and its failure told to `logging`.
+"""How a worker calls a function: runs its hooks, checks Django's connections, and logs its failure.
 
 `call` is for one task at a time, and `call_async` for several on the loop of `event_loop.run`. Neither imports asyncio
 or logging unless the application needs them.
@@ -176,9 +176,9 @@ async def _despite_errors(finish: Finish, hook: control.Hook, *arguments: object
     with Caught() as caught:
         await finish(hook(*arguments))
     if (error := caught.error) is not None:
-        told = type(error), error, _users_frames(error)
+        exc_info = type(error), error, _users_frames(error)
         name = getattr(hook, "__qualname__", hook)
-        import_module("logging").getLogger(HOOK_LOGGER).error("%s failed after the task", name, exc_info=told)
+        import_module("logging").getLogger(HOOK_LOGGER).error("%s failed after the task", name, exc_info=exc_info)
 
 
 def _check_fit(function: TaskFunction[..., Any], args: Any, kwargs: Any) -> None:
@@ -208,13 +208,13 @@ def _log_failure(task: CurrentTask, error: BaseException) -> None:
         if getattr(handler, "stream", None) in (sys.stdout, sys.stderr):
             handler.addFilter(_is_no_failure)
     extra = {"task_id": task.id, "task_name": task.name, "task_attempt": task.attempt}
-    told = type(error), error, _users_frames(error)
+    exc_info = type(error), error, _users_frames(error)
     with suppress(Exception):  # of a handler
-        logger.error("task %s failed", task.name, exc_info=told, extra=extra)
+        logger.error("task %s failed", task.name, exc_info=exc_info, extra=extra)
     # From version 3 on, it makes no event of a log record unless it is asked to. It drops a duplicate.
     if (sentry := sys.modules.get("sentry_sdk")) is not None:
         with suppress(Exception):
-            sentry.capture_exception(told, extras=extra, tags={"task": task.name})
+            sentry.capture_exception(exc_info, extras=extra, tags={"task": task.name})
 
 
 def _is_no_failure(record: Any) -> bool:

@@ -1,4 +1,4 @@
-"""Single values that JSON lacks, as text that says its own type: `~uuid:…`, `~decimal:1.50`."""
+"""Single values that JSON has no type for, as text that names the type: `~uuid:…`, `~decimal:1.50`."""
 
 import base64
 from collections.abc import Callable
@@ -50,7 +50,7 @@ def _read_moment(kind: Any, text: str) -> Any:
     written, _, zone = text.removesuffix("[fold]").removesuffix("]").partition("[")
     value = kind.fromisoformat(written).replace(fold=int(text.endswith("[fold]")))
     if zone:
-        # Where this machine lacks the zone or has other rules for it, the offset keeps the instant.
+        # If the zone is unknown here or has other rules, the offset keeps the instant.
         with suppress(KeyError, ValueError, OSError):
             in_zone = value.replace(tzinfo=ZoneInfo(zone))
             return in_zone if value.tzinfo is None or in_zone.utcoffset() == value.utcoffset() else value

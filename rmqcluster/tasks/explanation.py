@@ -45,12 +45,12 @@ def explain(task: str) -> Steps[str]:
     needs, able = definition.needs_of(has_values=row.has_values) or Abilities(), {}
     if needs.words and (yield from may_read("worker_ability")):
         able = dict((yield Statement(_ABILITIES)))
-    slots, lack = _slots_for(definition, needs, workers, able, f"worker of tier {', '.join(tiers)}")
+    slots, blocker = _slots_for(definition, needs, workers, able, f"worker of tier {', '.join(tiers)}")
     for is_so, words in (
         (found.leader_silent, "no scheduler works: start one"),
         (not found.enabled, f"its definition is disabled: {Command('task definitions enable')} {row.definition}"),
         (found.is_early, f"not before {row.ready_at:%Y-%m-%d %H:%M:%S}: {last.reason}"),
-        (lack, lack),
+        (blocker, blocker),
         (deadlock, deadlock),
         (most and found.active >= most, f"{most} of its definition run already"),
     ):
@@ -76,16 +76,16 @@ def _slots_for(
         advice = f"start one with --app {module}, or add that module to `demo app` or `swarm app`"
         demands.append((lambda one: function in one.functions, f"no {worker} has the function {function}: {advice}"))
     for name in definition.secrets:
-        lack = f"no {worker} that could run it has the secret {name}: add that file to RMQCLUSTER_WORKER_SECRETS"
-        demands.append((lambda one, name=name: name in one.secrets, lack))  # type: ignore[misc]
+        blocker = f"no {worker} that could run it has the secret {name}: add that file to RMQCLUSTER_WORKER_SECRETS"
+        demands.append((lambda one, name=name: name in one.secrets, blocker))  # type: ignore[misc]
     for word in sorted(needs.words):
-        lack = f"no {worker} that has its function {_NEEDED[word]} ({word}): update the schedulers and the workers"
-        demands.append((lambda one, word=word: word in able.get(one.id, ()), lack))  # type: ignore[misc]
+        blocker = f"no {worker} that has its function {_NEEDED[word]} ({word}): update the schedulers and the workers"
+        demands.append((lambda one, word=word: word in able.get(one.id, ()), blocker))  # type: ignore[misc]
     if definition.needs is not None:
         advice = "set the workers' RMQCLUSTER_SCHEDULER_USER to the scheduler's RabbitMQ account"
-        lack = f"no {worker} that could run it takes this scheduler's direct offers: {advice}"
-        demands.append((lambda one: one.takes_direct_offers, lack))
-    for meets, lack in demands:
+        blocker = f"no {worker} that could run it takes this scheduler's direct offers: {advice}"
+        demands.append((lambda one: one.takes_direct_offers, blocker))
+    for meets, blocker in demands:
         if not (workers := [one for one in workers if meets(one)]):
-            return 0, lack
+            return 0, blocker
     return sum(one.slots for one in workers), ""

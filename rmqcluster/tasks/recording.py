@@ -182,7 +182,7 @@ def _run(task: SubmittedTask, function: TaskFunction[..., Any]) -> Steps[None]:
             elif failures < retries and is_called and not isinstance(error, control.DoNotRetry):
                 failures += 1
             elif task.state is State.RUNNING:
-                told = type_name(error), str(error), "".join(traceback.format_exception(error))
-                task.state, task._failure = State.FAILED, TaskFailed(task.id, State.FAILED, *told)
+                raised = type_name(error), str(error), "".join(traceback.format_exception(error))
+                task.state, task._failure = State.FAILED, TaskFailed(task.id, State.FAILED, *raised)
         finally:
             control.RUNNING.reset(token)

@@ -1,4 +1,4 @@
-"""A wait inside a task: tells the database of it, and ends it early if nothing but its timeout could."""
+"""A wait inside a task: records it in the database, and ends it early if it is part of a deadlock."""
 
 import math
 import os

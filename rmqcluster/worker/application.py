@@ -22,7 +22,7 @@ from rmqcluster.process.memory import resident
 from rmqcluster.process.pipes import Pipes
 from rmqcluster.protocol.messages import LIST_MAX, PAYLOAD_BYTES_MAX, TEXT_MAX, is_text
 from rmqcluster.strict_json import parse_json
-from rmqcluster.worker.call import FAREWELL, HIDE, RUN
+from rmqcluster.worker.call import EXIT_NOTICE, HIDE, RUN
 from rmqcluster.worker.disk import remove
 from rmqcluster.worker.home import Home, python_argv
 from rmqcluster.worker.leftovers import FIGURES
@@ -157,8 +157,8 @@ class Application:
             ending = _of_this_run(child, 0, microseconds / 1e6, peak, faults)
             child.spent_seconds, child.spent_faults, child.used_at = microseconds / 1e6, faults - held, now
             return ending
-        if len(said) == FAREWELL.size and child.code is None:
-            child.code, child.killed_at = FAREWELL.unpack(said)[0], now + END_SECONDS
+        if len(said) == EXIT_NOTICE.size and child.code is None:
+            child.code, child.killed_at = EXIT_NOTICE.unpack(said)[0], now + END_SECONDS
         if now >= child.killed_at + KILL_SECONDS:
             raise RunLost("its process did not end after the function had")
         if now >= child.killed_at:
@@ -259,8 +259,8 @@ class Application:
         if status == PARKED:
             self._parked.append(child)
         else:
-            if child.code is None and len(said := _waiting(child.channel) or b"") == FAREWELL.size:
-                [child.code] = FAREWELL.unpack(said)
+            if child.code is None and len(said := _waiting(child.channel) or b"") == EXIT_NOTICE.size:
+                [child.code] = EXIT_NOTICE.unpack(said)
             child.close()
             code = os.waitstatus_to_exitcode(status) if child.code is None else child.code
             ending = _of_this_run(child, code, cpu_seconds, peak, faults)

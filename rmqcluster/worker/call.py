@@ -33,7 +33,7 @@ RAISED, TRY_AGAIN, CANNOT_RUN = 1, 75, 126  # exit codes; as in sysexits.h and o
 CHUNK_BYTES = 65536
 RUN, HIDE = b"r", b"h"  # the latter before another definition runs in the slot
 SHARED_CALL = "rmqcluster.worker.shared_call"
-FAREWELL = struct.Struct("B")  # the exit code
+EXIT_NOTICE = struct.Struct("B")  # the exit code
 TIME_LIMIT = signal.SIGRTMAX - 1  # a signal that applications leave alone
 
 
@@ -46,7 +46,7 @@ class TimeLimit:
 
     def _handle(self, *_: object) -> None:
         if callable(own := signal.getsignal(signal.SIGTERM)) and own is not self._imported:
-            signal.raise_signal(signal.SIGTERM)  # the function has said how it wants to be told
+            signal.raise_signal(signal.SIGTERM)  # the function has installed its own handler
         else:
             lifecycle.interrupt(lifecycle.overdue(self.wall_seconds))
 
@@ -82,7 +82,7 @@ def run_child(
             del payload, outcome
             if code or not (figures := leftovers.settle(job["cpu_seconds"], job["memory_bytes"])):
                 with suppress(OSError):  # the function may have closed it
-                    slot.send(FAREWELL.pack(code))
+                    slot.send(EXIT_NOTICE.pack(code))
                 break
             slot.send(figures)
             code = CANNOT_RUN
@@ -105,9 +105,9 @@ def encoded(outcome: lifecycle.CallOutcome, masked: Iterable[str]) -> tuple[int,
     message = "(its message cannot be shown)"
     with suppress(Exception):
         message = str(error)
-    told = Masker(masked).exception(type_name(error), message, lifecycle.traceback_of(error))
+    raised = Masker(masked).exception(type_name(error), message, lifecycle.traceback_of(error))
     retry = {"is_final": outcome.is_final, "retry_seconds": outcome.retry_seconds}
-    return TRY_AGAIN if isinstance(error, Postpone) else RAISED, as_json({**told, **retry}, "the exception")
+    return TRY_AGAIN if isinstance(error, Postpone) else RAISED, as_json({**raised, **retry}, "the exception")
 
 
 def _next_task(slot: socket.socket) -> list[int]:

@@ -56,12 +56,14 @@ def read_exception(one: RunOutcome, masker: Masker) -> None:
     if one.code in (RAISED, TRY_AGAIN):
         with suppress(ValueError, TypeError, KeyError):
             given = parse_json(output)
-            told = masker.exception(*(str(given[name]) for name in ("type", "message", "traceback")))
+            masked = masker.exception(*(str(given[name]) for name in ("type", "message", "traceback")))
             if not one.again:  # at the time limit, it shows where the function was
-                one.log += ("\n" if one.log and not one.log.endswith("\n") else "") + shortened(told["traceback"], 6000)
+                one.log += ("\n" if one.log and not one.log.endswith("\n") else "") + shortened(
+                    masked["traceback"], 6000
+                )
             if not one.was_cut_short:
-                one.error = f"{told['type']}: {told['message']}".removesuffix(": ") or one.error
-                one.output, one.raised = as_json(told, "an exception"), True
+                one.error = f"{masked['type']}: {masked['message']}".removesuffix(": ") or one.error
+                one.output, one.raised = as_json(masked, "an exception"), True
                 one.is_final = given["is_final"] is True
                 if given["retry_seconds"] is not None:
                     one.retry_seconds = RetryIn(given["retry_seconds"]).seconds

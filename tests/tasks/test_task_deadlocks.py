@@ -54,7 +54,7 @@ CASES = {
     "a slot is free, or its task works": ([A], [WORKER], ""),
     "another worker": ([A, B], [WORKER, IDLE], ""),
     "no worker is known": ([A, B], [], ""),
-    "the other lacks the function": ([waiter(task, "function") for task in "ab"], [WORKER, IDLE], "ab"),
+    "the other does not have the function": ([waiter(task, "function") for task in "ab"], [WORKER, IDLE], "ab"),
     "a worker of its tier may come": ([A, waiter("b", "big")], [WORKER], ""),
     "one awaited task runs": ([A, waiter("b", "child", running="x")], [WORKER], ""),
     "a chain": ([waiter("a", running="b"), B], [WORKER], "ab"),
