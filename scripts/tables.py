@@ -235,14 +235,14 @@ def _function(function: Any, called: str, *, is_property: bool = False) -> list[
 
 
 def _signature(function: Any, called: str, is_property: bool) -> str:
-    function = inspect.unwrap(function)
-    [source] = ast.parse(textwrap.dedent(inspect.getsource(function))).body
+    inner = inspect.unwrap(function)
+    [source] = ast.parse(textwrap.dedent(inspect.getsource(inner))).body
     arguments = re.sub(r"^(self|cls)(, /)?(, |$)", "", ast.unparse(source.args))
     arguments = re.sub(r"=([A-Z_]{2,})\b", lambda name: f"={function.__globals__[name[1]]!r}", arguments)
     arguments = arguments.replace("=", " = ")
     returns = ast.unparse(source.returns)
     signature = f": {returns}" if is_property else f"({arguments}) -> {returns}".removesuffix(" -> None")
-    is_awaited = inspect.iscoroutinefunction(function)
+    is_awaited = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(inner)
     return f"{'await ' if is_awaited else ''}{called}{signature}"
 
 
