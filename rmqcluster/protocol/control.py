@@ -1,6 +1,7 @@
 """What an application says to its worker, and asks of it: hooks, exceptions with a meaning, and the running task."""
 
 import inspect
+import os
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -64,6 +65,7 @@ class CurrentTask:
     try_number: int = 1
 
 
+SLOT_ID = os.urandom(7).hex()  # each slot imports this once, and forks its tasks from that process
 RUNNING: ContextVar[CurrentTask | None] = ContextVar("rmqcluster.task", default=None)
 PROCESS_START: list[Hook] = []
 TASK_START: list[Hook] = []
@@ -102,7 +104,7 @@ def _register(hooks: list[Hook], hook: H, decorator: str, *parameters: Any) -> H
     except TypeError:
         name = getattr(hook, "__name__", "hook")
         raise TypeError(f"@{decorator} needs a function like `def {name}({', '.join(parameters)})`") from None
-    except ValueError:  # a built-in that does not tell its signature
+    except ValueError:  # a built-in without a signature
         pass
     if hook not in hooks:
         hooks.append(hook)
