@@ -20,7 +20,8 @@ from rmqcluster.config.sources import Reader
 from rmqcluster.config.table import SOURCE_PASSWORD
 from rmqcluster.errors import CommandFailed, ConfigurationError, ExitCode, WrongArgument
 from rmqcluster.operate.migration import addresses
-from rmqcluster.operate.migration.requests import MigrationRequest, answer
+from rmqcluster.operate.migration.requests import answer
+from rmqcluster.operate.migration.run import MigrationRequest
 from rmqcluster.text import Say
 
 Ask = Callable[[MigrationRequest, Say], dict[str, Any]]

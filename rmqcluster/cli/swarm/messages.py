@@ -15,6 +15,7 @@ from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.messages import piped
 from rmqcluster.operate.messages.files import Ask, LocalOperator
 from rmqcluster.operate.migration import requests
+from rmqcluster.operate.migration.run import MigrationRequest
 from rmqcluster.swarm.facts import MEMBERS
 from rmqcluster.text import Say
 
@@ -36,7 +37,7 @@ def _for_messages() -> Iterator[Ask]:
 
 @contextmanager
 def _for_migration() -> Iterator[migrate.Ask]:
-    def ask(request: requests.MigrationRequest, say: Say) -> dict[str, Any]:
+    def ask(request: MigrationRequest, say: Say) -> dict[str, Any]:
         def show(_: int) -> None:
             say(line.getvalue().decode())
             line.seek(line.truncate(0))

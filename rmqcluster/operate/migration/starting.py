@@ -1,0 +1,102 @@
+"""Plans a migration, copies its definitions, starts forwarding, and shows what remains."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from rmqcluster.broker.admin.admin_api import AdminApi
+from rmqcluster.broker.definitions.rows import in_words
+from rmqcluster.commands import MIGRATE, STATUS
+from rmqcluster.config.settings import Secret
+from rmqcluster.control.request import refuse
+from rmqcluster.core.upkeep import listed
+from rmqcluster.errors import BrokerUnavailable, OperationRefused, RmqclusterError
+from rmqcluster.operate.migration import addresses, journal
+from rmqcluster.operate.migration.journal import Migration
+from rmqcluster.operate.migration.plan import MigrationPlan
+from rmqcluster.operate.migration.run import POLL_SECONDS, MigrationRun, essence, result
+from rmqcluster.retry import Retry
+from rmqcluster.transfer.forwarding import CONNECTION_NAME, FAILED_SECONDS
+from rmqcluster.transfer.link import RawLink
+
+START_SECONDS = 45.0
+
+
+def plan(run: MigrationRun) -> dict[str, Any]:
+    planned, wanted = _prepare(run)
+    is_due = any(planned.additions.values()) or run.begun is None or essence(wanted) != essence(run.begun)
+    about = {"digest": planned.digest, "is_due": is_due, "file": planned.as_file()}
+    return {"plan": planned.as_json(), "text": "\n".join(planned.lines()), **about}
+
+
+def start(run: MigrationRun) -> dict[str, Any]:
+    planned, wanted = _prepare(run)
+    refuse(str(planned.refusals[0]) if planned.refusals else None)
+    if run.request.digest not in (None, planned.digest):
+        raise OperationRefused("the source has changed since this plan was made: run the command again")
+    with run.recorded(f"{listed(planned.vhosts)} copied from {run.address.endpoint}"):
+        _admit(run, wanted, planned.vhosts)
+        _copy(run, planned)
+        journal.write(run.admin, wanted)
+    run.begun = wanted
+    run.say("waiting for the forwarder")
+    Retry(START_SECONDS, POLL_SECONDS, (BrokerUnavailable,)).until(partial(run.has_started, planned.vhosts))
+    # The forwarder may have missed a queue that is here now.
+    Retry(FAILED_SECONDS + 3, POLL_SECONDS).until_gone(lambda: run.report().troubles)
+    return show(run)
+
+
+def show(run: MigrationRun) -> dict[str, Any]:
+    now = run.progress()
+    has_started = run.has_started(run.vhosts)
+    state = f"Forwarding goes on. When the clients have moved:  {MIGRATE} --finish"
+    state = state if has_started else f"The forwarder has not connected yet. See: {STATUS}"
+    return result("forwarding" if has_started and not now.troubles else "link_down", now, state)
+
+
+def _prepare(run: MigrationRun) -> tuple[MigrationPlan, Migration]:
+    """Without --from and --vhost, a migration under way keeps to its vhosts."""
+    begun, source = run.begun, run.source
+    under_way = dict(begun.vhosts) if begun else {}
+    planned = run.decided(run.request.vhosts, keeps_to_its_own=run.request.url is None)
+    listeners = [addresses.amqp_address(url) for url in run.request.amqp or (begun.amqp if begun else ())]
+    listeners = listeners or [addresses.listener(run.address, source.overview)]
+    if run.request.amqp or not under_way:
+        for listener in listeners:
+            source.check_listener(listener)
+    before = begun or Migration("", (), "")
+    wanted = replace(before, url=str(run.address), amqp=list(map(str, listeners)), ca=run.ca)
+    return planned, replace(wanted, vhosts=under_way | planned.routes, copied={**before.copied, **planned.copied})
+
+
+def _admit(run: MigrationRun, wanted: Migration, vhosts: Sequence[str]) -> None:
+    """The journal names the account before it exists. Its login proves that the listener is the source's."""
+    admin, is_first = run.admin, not (run.begun and run.begun.vhosts)
+    if is_first:
+        journal.write(admin, replace(wanted, vhosts={}, copied={}))
+    run.say(f"adding the account {wanted.user} to the source")
+    try:
+        run.source.admit(wanted.user, Secret(wanted.password), vhosts)
+        for vhost in vhosts:
+            RawLink(wanted.servers(vhost), CONNECTION_NAME).close()
+    except BrokerUnavailable as error:
+        if is_first:
+            with suppress(RmqclusterError):  # the journal stays for --abort
+                run.source.dismiss(wanted.user)
+                journal.remove(admin)
+        fix = "Check that --amqp names the source, and that it accepts accounts of its internal database"
+        raise BrokerUnavailable(f"the forwarder cannot log in: {error}. {fix}. Nothing was copied") from error
+
+
+def _copy(run: MigrationRun, planned: MigrationPlan) -> None:
+    api = AdminApi(run.session.settings, run.admin.address)
+    for section, rows in planned.additions.items():
+        if rows:
+            run.say(f"copying {section.replace('_', ' ')}: {len(rows):,}")
+            api.declare({section: rows})
+    present = {(row["vhost"], row["name"]) for row in api.queues()}
+    if absent := [row for row in planned.additions["queues"] if (row["vhost"], row["name"]) not in present]:
+        words = f"RabbitMQ has not declared the {in_words('queues', absent[0])}; its log says why. Run this again"
+        raise BrokerUnavailable(words)
