@@ -1,8 +1,9 @@
 """Reads a queue without fetching one message more than is wanted: each return counts towards a delivery limit.
 
-A subscription is for an exact number of messages, and ends before they are acknowledged. The messages in hand belong to
-one subscription, because a quorum queue keeps their order only then when it takes them back. Once all are acknowledged,
-the next has another tag: it may reach a classic queue before the acknowledgement, and would get that as credit.
+A subscription is for an exact number of messages, and ends before they are acknowledged. No tag is used twice: a
+classic queue would credit a late acknowledgement to the next subscription, and a quorum queue would debit what is still
+in hand. A quorum queue keeps the order of the messages that it takes back only within a subscription. So one whose
+messages stay keeps its channel, and the channels are closed in their order.
 """
 
 import math
@@ -22,6 +23,7 @@ BATCH, BATCH_BYTES = 1000, 16 * 1024 * 1024
 PREFETCH_MAX, HELD_BYTES = 65535, 64 * 1024 * 1024  # of one subscription that acknowledges nothing
 QUIET_SECONDS, STALL_SECONDS, RETURN_SECONDS, POLL_SECONDS = 1.0, 10.0, 2.0, 0.02
 ACKS_AT_ONCE = 16  # of many more in a row, a quorum queue drops some when the channel closes
+HELD_CHANNELS_MAX = 500  # RabbitMQ allows a connection 2,047. Further subscriptions share the last
 _TAG = "rmqcluster"
 
 
@@ -34,7 +36,9 @@ class QueueReader:
         self._channels = [self._channel]
         self._can_get = True
         self._acknowledged = self._single_acks = 0
-        self._tag = _TAG
+        self._subscriptions = 0
+        self._unacknowledged = 0  # on the present channel
+        self._held: list[tuple[int, int]] = []  # earlier channels, and how many messages stay on each
         self._received = self._size = 0  # of this batch: how many, and the largest
         self.is_empty = False  # the queue has said so, after the last batch
 
@@ -43,6 +47,12 @@ class QueueReader:
         if self._single_acks > ACKS_AT_ONCE:
             with suppress(RmqclusterError):
                 self._link.wait(ACK_SECONDS)  # AMQP does not confirm them
+        if self._held and self._link.is_usable:
+            with suppress(RmqclusterError):
+                self._change_channel()  # the broker may have closed it
+                for channel, messages in self._held:
+                    if not self._give_back(channel, messages):
+                        break  # consumers take them, so their order is not worth a wait
         for channel in self._channels:
             self._link.close_channel(channel)
 
@@ -65,6 +75,9 @@ class QueueReader:
             yield iter([first.pop()])
             while wanted := int(min(left, waiting, BATCH, max(1, BATCH_BYTES // (self._size or 1)))):
                 self._received = self._size = 0
+                if self._unacknowledged and not self._auto_delete and len(self._held) < HELD_CHANNELS_MAX:
+                    self._held.append((self._channel, self._unacknowledged))
+                    self._change_channel()
                 yield self._gets(wanted) if self._auto_delete else self._subscribe(self._channel, wanted)
                 left = max(left - self._received, 0)
                 waiting = max(waiting - self._received, 0) if self._received >= wanted else 0
@@ -75,11 +88,10 @@ class QueueReader:
         if run:
             self._acknowledged += run
             self._link.send(self._channel, spec.Basic.Ack(self._acknowledged, multiple=True))
-        if run == len(tags) == self._received:
-            self._tag = f"{_TAG}-{self._acknowledged}"
         for tag in tags[run:]:
             self._link.send(self._channel, spec.Basic.Ack(tag))
         self._single_acks += len(tags) - run
+        self._unacknowledged -= len(tags)
         self._link.flush()
 
     def browse(self, limit: int | None, mean_bytes: int) -> Generator[RawMessage, None, None]:
@@ -100,11 +112,16 @@ class QueueReader:
                 for channel, messages in () if self._auto_delete else held:
                     self._give_back(channel, messages)
 
-    def _give_back(self, channel: int, messages: int) -> None:
+    def _change_channel(self) -> None:
+        self._channel = self._link.open_channel()
+        self._channels.append(self._channel)
+        self._acknowledged = self._unacknowledged = 0
+
+    def _give_back(self, channel: int, messages: int) -> bool:
         """The broker takes them back only after the channel has closed; the next ones must come behind them."""
         expected = self.count() + messages
         self._link.close_channel(channel)
-        Retry(RETURN_SECONDS, POLL_SECONDS).until(lambda: self.count() >= expected)
+        return Retry(RETURN_SECONDS, POLL_SECONDS).until(lambda: self.count() >= expected)
 
     def stream(self, limit: int | None) -> Generator[RawMessage, None, None]:
         """From the start of a stream to what is its end now."""
@@ -139,8 +156,8 @@ class QueueReader:
             except TransferFailed as error:
                 if error.code != "locked":
                     raise
-            self._can_get, self._channel = False, self._link.open_channel()
-            self._channels.append(self._channel)
+            self._can_get = False
+            self._change_channel()
         yield from self._subscribe(self._channel, 1)
 
     def _gets(self, wanted: int) -> Iterator[Arrival]:
@@ -152,9 +169,10 @@ class QueueReader:
 
     def _subscribe(self, channel: int, wanted: int) -> Iterator[Arrival]:
         """Fewer if they have expired, or gone to other consumers."""
-        link = self._link
+        self._subscriptions += 1
+        link, tag = self._link, f"{_TAG}-{self._subscriptions}"
         link.call(channel, spec.Basic.Qos(0, wanted))
-        link.call(channel, spec.Basic.Consume(0, self._queue, self._tag))
+        link.call(channel, spec.Basic.Consume(0, self._queue, tag))
         stalls_at = time.monotonic() + STALL_SECONDS
         while self._received < wanted:
             if link.deliveries:
@@ -166,13 +184,14 @@ class QueueReader:
                 if time.monotonic() > stalls_at and not link.deliveries:
                     words = "messages wait, but the queue gives them to another consumer; stop that one first"
                     raise TransferFailed(words, "locked")
-        link.call(channel, spec.Basic.Cancel(self._tag))
+        link.call(channel, spec.Basic.Cancel(tag))
         while link.deliveries:
             yield self._next()
 
     def _next(self) -> Arrival:
         delivery = self._link.deliveries.popleft()
         self._received += 1
+        self._unacknowledged += 1
         self._size = max(self._size, len(delivery.message.body))
         return delivery
 

@@ -11,7 +11,7 @@ from pika import spec
 from transfer_rig import ODD, essence
 
 from rmqcluster.errors import OperationRefused
-from rmqcluster.transfer import export_format
+from rmqcluster.transfer import export_format, reading
 from rmqcluster.transfer.content import RawMessage, join_field, join_properties, without_headers
 from rmqcluster.transfer.export_format import first_line, message_line, read_export
 from rmqcluster.transfer.limits import drop_limits
@@ -151,37 +151,52 @@ def test_a_length_limit_counts_unless_it_refuses_publishers():
     assert limits({"x-max-length": 5}, [policy({"overflow": "reject-publish-dlx"})]).messages == 5
 
 
-def test_a_subscription_that_overtakes_an_acknowledgement_gets_no_more_than_its_batch():
-    class RemoteClassicQueue:
-        """It learns of each acknowledgement only after the next subscription, and credits it to the tag."""
+class RemoteClassicQueue:
+    """It learns of each acknowledgement only after the next subscription, and credits it to the consumer's tag."""
 
-        def __init__(self):
-            self.deliveries, self.tags, self.credit, self.late = deque(), [], 0, Counter()
+    def __init__(self, messages):
+        self.ready, self.deliveries, self.credit, self.late = messages, deque(), 0, Counter()
+        self.channels = []  # each has the consumer tags of its deliveries; None once acknowledged
 
-        def call(self, channel, method):
-            if isinstance(method, spec.Basic.Qos):
-                self.credit = method.prefetch_count
-            if isinstance(method, spec.Basic.Get | spec.Basic.Consume):
-                tag = getattr(method, "consumer_tag", None)
-                for _ in range(min(self.credit + self.late.pop(tag, 0) if tag else 1, 3500 - len(self.tags))):
-                    self.tags.append(tag)
-                    self.deliveries.append(
-                        Arrival(channel, len(self.tags), False, with_headers(), 3500 - len(self.tags))
-                    )
+    def open_channel(self):
+        self.channels.append([])
+        return len(self.channels) - 1
 
-        def send(self, _channel, ack):
-            self.late = Counter({self.tags[-1]: self.tags.count(self.tags[-1])})
+    def call(self, channel, method):
+        if isinstance(method, spec.Basic.Qos):
+            self.credit = method.prefetch_count
+        if isinstance(method, spec.Basic.Get | spec.Basic.Consume):
+            consumer, delivered = getattr(method, "consumer_tag", None), self.channels[channel]
+            for _ in range(min(self.credit + self.late[channel, consumer] if consumer else 1, self.ready)):
+                self.ready -= 1
+                delivered.append(consumer)
+                self.deliveries.append(Arrival(channel, len(delivered), False, with_headers(), self.ready))
+            self.late.clear()
 
-        def open_channel(self):
-            return 1
+    def send(self, channel, ack):
+        delivered = self.channels[channel]
+        for index in range(0 if ack.multiple else ack.delivery_tag - 1, ack.delivery_tag):
+            self.late[channel, delivered[index]] += 1
+            delivered[index] = None
 
-        def flush(self):
-            pass
+    def flush(self):
+        pass
 
-    reader, sizes = QueueReader(RemoteClassicQueue(), "q"), []
-    for batch in reader.batches(None):
+
+@pytest.mark.parametrize("channels_max", [1, 500])
+@pytest.mark.parametrize("staying", [0, 1], ids=["all leave", "one of each batch stays"])
+@pytest.mark.parametrize(("limit", "expected"), [(None, [1, 1000, 1000, 1000, 499]), (1200, [1, 1000, 199])])
+def test_a_subscription_that_overtakes_an_acknowledgement_gets_no_more_than_its_batch(
+    limit, expected, staying, channels_max, monkeypatch
+):
+    monkeypatch.setattr(reading, "HELD_CHANNELS_MAX", channels_max)
+    queue, sizes = RemoteClassicQueue(3500), []
+    reader = QueueReader(queue, "q")
+    for batch in reader.batches(limit):
         tags = [delivery.tag for delivery in batch]
-        reader.acknowledge(tags)
+        reader.acknowledge(tags[staying:])
         sizes.append(len(tags))
 
-    assert sizes == [1, 1000, 1000, 1000, 499]
+    assert sizes == expected
+    assert len(queue.channels) <= channels_max + 1
+    assert sum(tag is not None for channel in queue.channels for tag in channel) == staying * (len(sizes) - 1)
