@@ -7,13 +7,13 @@ import math
 import time
 from collections import Counter
 from collections.abc import Collection, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 
 from pika import spec
 
 from rmqcluster.client.servers import Servers
-from rmqcluster.transfer.link import RawLink, TransferFailed
+from rmqcluster.transfer.link import NoSuchQueue, RawLink, TransferFailed
 from rmqcluster.transfer.mover import MovedMessages, Mover, pump
 from rmqcluster.transfer.reading import BATCH, QueueReader
 from rmqcluster.transfer.writing import QueueWriter
@@ -44,7 +44,7 @@ class Backlog:
 def allowance(route: ForwardedQueue, target: Backlog, is_feeding: bool, full_at: float) -> int:
     """How many messages of a queue without consumers to forward now. Pure.
 
-    `is_feeding`: its dead letters have consumers at the source, as those of a delay queue do. They would miss them.
+    `is_feeding`: its dead letters have consumers at the source, or may, as a delay queue's do. They would miss them.
     `full_at`: the length at which the target has refused a message. Each refusal counts towards a delivery limit.
     """
     if (is_feeding and not target.consumers) or (route.is_bounded and 0 < full_at <= target.ready):
@@ -69,7 +69,7 @@ class Counts:
 
 
 class Forwarder(Mover):
-    """`forwarded` counts by queue. `troubles` has the queues that hold messages and cannot be forwarded, with why."""
+    """`forwarded` counts by queue. `troubles` has the queues that are down or cannot be forwarded, with why."""
 
     def __init__(self, source: Servers, target: Servers, forwarded: Counter[str]) -> None:
         super().__init__(source, target, name=CONNECTION_NAME)
@@ -77,7 +77,7 @@ class Forwarder(Mover):
         self.troubles: dict[str, str] = {}
         self._there, self._here = Counts(self._source), Counts(self._target)
         self._writer: QueueWriter | None = None
-        self._consumers: dict[str, int] = {}  # at the source, when each queue was last asked
+        self._consumers: dict[str, int | None] = {}  # at the source, when each queue was last asked; None: unknown
         self._full_at: dict[str, int] = {}
         self._due_at: dict[str, float] = {}
         self._busy_at: dict[str, float] = {}
@@ -93,7 +93,8 @@ class Forwarder(Mover):
             self._ping()
             self.troubles = {name: words for name, words in self.troubles.items() if name in routes}
         for name in routes.keys() - self._consumers.keys():
-            self._backlog(name)
+            with suppress(TransferFailed):  # reported when it is served
+                self._backlog(name)
         name = min(routes, key=lambda name: self._due_at.get(name, 0.0), default="")
         wait = self._due_at.get(name, 0.0) - time.monotonic() if routes else IDLE_SECONDS
         if wait > 0:
@@ -123,12 +124,11 @@ class Forwarder(Mover):
         self._pinged_at = time.monotonic()
 
     def _backlog(self, name: str) -> Backlog | None:
-        """None if the source no longer has the queue, or its node is down."""
+        """None if the source no longer has the queue. Raises TransferFailed if it is down."""
+        self._consumers[name] = None
         try:
             backlog = self._there.of(name)
-        except TransferFailed as error:
-            if error.code != "missing":
-                raise
+        except NoSuchQueue:
             backlog = None
         self._consumers[name] = backlog.consumers if backlog else 0
         return backlog
@@ -142,7 +142,8 @@ class Forwarder(Mover):
         if source.consumers or not source.ready:
             return BUSY_SECONDS if time.monotonic() < self._busy_at.get(name, -math.inf) + idle else idle
         target = self._here.of(name)
-        is_feeding = any(self._consumers.get(other) for other in (routes if route.feeds is None else route.feeds))
+        feeds = routes if route.feeds is None else route.feeds
+        is_feeding = any(self._consumers[other] != 0 for other in feeds if other in routes)
         limit = allowance(route, target, is_feeding, self._full_at.get(name, math.inf))
         if not limit:
             return idle

@@ -17,6 +17,7 @@ from pika import frame, spec
 
 from rmqcluster.client.server import Server
 from rmqcluster.client.servers import Servers
+from rmqcluster.client.topology import MISSING_QUEUE
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError
 from rmqcluster.retry import Retry
 from rmqcluster.text import printable
@@ -43,6 +44,10 @@ class TransferFailed(RmqclusterError):
     def __init__(self, words: str, code: str = "refused") -> None:
         super().__init__(words)
         self.code = code
+
+
+class NoSuchQueue(TransferFailed):
+    """It does not exist. One whose node is down has the code `missing` too."""
 
 
 class Arrival(NamedTuple):
@@ -213,7 +218,9 @@ class RawLink:
             if channel in self._channels:
                 self._channels.remove(channel)
                 code = {404: "missing", 405: "locked"}.get(method.reply_code, "refused")
-                raise TransferFailed(f"the broker says: {printable(str(method.reply_text))}", code)
+                reply = printable(str(method.reply_text))
+                failure = NoSuchQueue if reply.startswith(f"NOT_FOUND - {MISSING_QUEUE} ") else TransferFailed
+                raise failure(f"the broker says: {reply}", code)
         elif isinstance(method, spec.Connection.Blocked | spec.Connection.Unblocked):
             self._alarm = (time.monotonic(), method.reason) if isinstance(method, spec.Connection.Blocked) else None
         elif channel and channel not in self._channels:

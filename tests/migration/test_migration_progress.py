@@ -9,7 +9,7 @@ from rmqcluster.errors import WrongArgument
 from rmqcluster.operate.migration.addresses import api_address, listener
 from rmqcluster.operate.migration.journal import ForwarderReport
 from rmqcluster.operate.migration.progress import blockers, progress
-from rmqcluster.operate.migration.source import Activity
+from rmqcluster.operate.migration.source import Activity, _queue
 from rmqcluster.transfer.forwarding import TURN_MESSAGES, Backlog, ForwardedQueue, allowance
 
 IDLE = {"type": "classic", "durable": True, "arguments": {}, "messages_ready": 0, "messages_unacknowledged": 0}
@@ -64,6 +64,17 @@ def test_how_much_is_forwarded(route, target, is_feeding, full_at, allowed):
 )
 def test_each_of_these_keeps_it_from_finishing(state):
     assert len(blockers(look(**state), look())) == 1
+
+
+def test_a_queue_that_is_down_has_unknown_consumers_and_its_delay_queue_waits():
+    rows = {"delay": {"messages_ready": 3, "consumers": 0}, "work": {"state": "down", "consumers": 0}}
+    queues = {("shop", name): _queue({**IDLE, "name": name, **row}) for name, row in rows.items()}
+    routes = {"shop": {"delay": ForwardedQueue(feeds=["work"]), "work": ForwardedQueue()}}
+
+    delay, work = progress(routes, Activity(queues), {("shop", "delay"): Backlog(3, 0)}, ForwarderReport(), "4").queues
+
+    assert (work.ready, work.consumers) == (None, None)
+    assert "its dead letters" in delay.waits_for
 
 
 def test_only_a_shovel_that_reads_here_may_stay():

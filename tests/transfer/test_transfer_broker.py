@@ -7,7 +7,9 @@ import subprocess
 import sys
 import threading
 import tracemalloc
+from collections import Counter
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -17,13 +19,15 @@ from support import wait_until
 from transfer_rig import ODD, QUORUM, essence, numbered
 
 from rmqcluster.broker.http import api_path
+from rmqcluster.client import Servers
 from rmqcluster.client.dead_letters import QUEUE_HEADER
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused
 from rmqcluster.operate import vhost_access
 from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.messages import files, piped
 from rmqcluster.operate.messages.requests import MessageRequest
-from rmqcluster.transfer import link, reading
+from rmqcluster.transfer import forwarding, link, reading
+from rmqcluster.transfer.forwarding import ForwardedQueue, Forwarder
 from rmqcluster.transfer.link import TransferFailed
 from rmqcluster.transfer.mover import Mover
 
@@ -217,6 +221,49 @@ def test_dead_letters_go_back_to_their_own_queue(place, arguments):
     place.await_count("dead", 31)
     assert [(m.routing_key, int(m.body)) for m in place.as_delivered("a")] == [(b"first.key", n) for n in range(30)]
     assert sorted(place.numbers("b")) == [*range(31)]
+
+
+@pytest.mark.parametrize(
+    "arguments", [None, QUORUM, QUORUM | {"x-single-active-consumer": True}], ids=["classic", "quorum", "single"]
+)
+def test_dead_letters_that_stay_keep_their_order_and_count_towards_the_limit(place, arguments, monkeypatch):
+    monkeypatch.setattr(reading, "BATCH", 10)
+    place.queue("dead", arguments)
+    place.queue("a")
+    for number in range(60):
+        headers = {QUEUE_HEADER: "a"} if number % 2 else None
+        place.channel.basic_publish("", "dead", b"%d" % number, pika.BasicProperties(headers=headers))
+
+    moved = place.mover.send_back("dead", lambda *_: True, 46)
+
+    assert (moved.messages, moved.kept) == (23, 23)
+    place.await_count("dead", 37)
+    assert place.numbers("a") == [*range(1, 46, 2)]
+    assert place.numbers("dead") == [*range(0, 46, 2), *range(46, 60)]
+
+
+def test_a_source_queue_that_is_down_is_a_trouble_and_holds_back_its_delay_queue(place, monkeypatch):
+    """Unlike one that was deleted."""
+    monkeypatch.setattr(forwarding, "IDLE_SECONDS", 0.0)
+    place.add_vhost("new")
+    with closing(place.connect("new")) as connection:
+        for name in ("down.delay", "deleted.delay"):
+            connection.channel().queue_declare(name, durable=True)
+            place.queue(name, messages=numbered(3))
+    place.queue("down")
+    stop = f'{{ok, Q}} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"{place.vhost}">>, queue, <<"down">>)), '
+    place.cluster.ctl(1, "eval", stop + "sys:terminate(amqqueue:get_pid(Q), shutdown).")
+    routes = {f"{name}.delay": ForwardedQueue(feeds=[name]) for name in ("down", "deleted")}
+    routes |= dict.fromkeys(("down", "deleted"), ForwardedQueue())
+
+    with Forwarder(place.servers, Servers([replace(place.servers.listed[0], vhost="new")]), Counter()) as forwarder:
+        for _ in routes:
+            forwarder.step(routes)
+        assert (forwarder.forwarded, list(forwarder.troubles)) == ({"deleted.delay": 3}, ["down"])
+
+        del routes["down"]
+        wait_until(lambda: not forwarder.step(routes) and forwarder.forwarded["down.delay"] == 3, 20, "forwarding")
+    place.admin.send("DELETE", api_path("vhosts", "new"))
 
 
 def test_a_stream_is_read_to_its_end_and_cannot_be_moved(place):

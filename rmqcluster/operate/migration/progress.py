@@ -86,6 +86,11 @@ def progress(
     """
     queues, uncopied, not_moved = [], [], []
     consumed = {key for key, backlog in asked.items() if backlog.consumers}
+    consumed |= {  # or may be: the queue has not answered
+        (vhost, name)
+        for (vhost, name), row in activity.queues.items()
+        if name in routes.get(vhost, ()) and (vhost, name) not in asked and row.get("consumers") != 0
+    }
     for (vhost, name), row in sorted(activity.queues.items()):
         if vhost not in routes or name == LOCK_QUEUE:
             continue

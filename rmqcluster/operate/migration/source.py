@@ -179,7 +179,7 @@ def _queue(row: Row) -> Row:
     arguments = row.get("arguments") or {}
     known = {key: value for key, value in row.items() if value not in ("", None, [], {})}
     if row.get("state") in ("down", "stopped", "crashed", "minority"):  # its counts are those of some time ago
-        known = {key: value for key, value in known.items() if not key.startswith("messages_")}
+        known = {key: value for key, value in known.items() if not key.startswith(("messages_", "consumers"))}
     return known | {
         "name": row["name"],
         "arguments": arguments,
