@@ -18,7 +18,7 @@ from rmqcluster.client import Server, Servers
 from rmqcluster.transfer.content import RawMessage, join_properties
 from rmqcluster.transfer.mover import Mover
 
-VHOST, USER, PASSWORD = "shop", "ada", "her old password"
+VHOST, USER, PASSWORD = "shop", "grace", "her old password"  # a lived-in cluster has that vhost too
 MIRRORED = {"ha-mode": "all", "ha-sync-mode": "automatic"}
 PERSISTENT = join_properties({"delivery_mode": b"\2"})
 BULK = "bulk"
@@ -40,15 +40,15 @@ def furnish(source):
         ],
         "queues": [{"name": name, "durable": True, "auto_delete": False, "arguments": kinds[name]} for name in kinds],
         "exchanges": [
-            {"name": name, "type": "fanout", "durable": True, "auto_delete": False, "internal": name == "inner"}
-            for name in ("front", "inner")
+            {"name": name, "type": "fanout", "durable": True, "auto_delete": False, "internal": name == "hall"}
+            for name in ("entrance", "hall")
         ],
         "bindings": [
             {"source": start, "destination": end, "destination_type": kind, "routing_key": ""}
             for start, end, kind in [
-                ("front", "inner", "exchange"),
-                ("inner", "left", "queue"),
-                ("inner", "right", "queue"),
+                ("entrance", "hall", "exchange"),
+                ("hall", "left", "queue"),
+                ("hall", "right", "queue"),
             ]
         ],
     }
@@ -106,6 +106,10 @@ def own_definitions(source):
     return {name: sorted(map(json.dumps, rows)) for name, rows in export.items() if isinstance(rows, list)}
 
 
+def queue_types(site):
+    return {(row["vhost"], row["name"]): row["type"] for row in site.home.api("GET", "queues?disable_stats=true")}
+
+
 def assert_nothing_is_left(api):
     export = json.dumps(api("GET", "definitions"))
     assert not [word for word in ("mover", "migration", stock.PASSWORD) if word in export]
@@ -116,6 +120,7 @@ def moves_in(site, source, *options, backlog):
     filled, old = add_samples(source), source.servers(VHOST, USER, PASSWORD)
     fill(old, BULK, backlog)
     begin = ("--from", source.url, *options, "--yes")
+    own_queues = queue_types(site)
     with OrdinaryClients(source.addresses, VHOST, USER, PASSWORD, backlog=300) as clients:
         before = own_definitions(source)
         plan = json.loads(site.migrate(*begin[:-1], "--plan", "--json"))
@@ -153,7 +158,8 @@ def moves_in(site, source, *options, backlog):
     assert f"{VHOST} log: the contents of this stream" in finished["not_moved"]
     here = {(row["vhost"], row["name"]): row for row in site.home.api("GET", "queues")}
     assert [key for key in filled if here[key].get("messages") != 1] == []
-    assert {name for (_, name), row in here.items() if row["type"] == "classic"} == {"urgent"}
+    assert own_queues.items() <= queue_types(site).items()
+    assert {key for key, row in here.items() if row["type"] == "classic"} - own_queues.keys() == {(VHOST, "urgent")}
     assert all(len(row["members"]) == 3 for row in here.values() if row["type"] == "quorum")
     assert here[VHOST, "left"]["policy"] == "sides"
     assert own_definitions(source) == before

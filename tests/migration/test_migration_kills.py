@@ -10,7 +10,7 @@ from conversion_rig import SECONDS
 from demo_site import DemoSite
 from migration_rig import PASSWORD, USER, VHOST
 from support import rabbitmq_of, wait_until
-from typed_demo import typed_demo
+from typed_demo import lived_in_demo, typed_demo
 
 from rmqcluster.transfer.mover import Mover
 
@@ -25,7 +25,9 @@ def site_of(demo):
 
 @pytest.mark.parametrize(("series", "size"), [("3.10", 2), ("3.13", 1)])
 def test_a_broker_moves_in_under_traffic(series, size):
-    with stock.stock_brokers(rabbitmq_of(series), size) as source, typed_demo(3) as demo:
+    """The single node moves into a vhost that is in use here."""
+    target = lived_in_demo if size == 1 else typed_demo
+    with stock.stock_brokers(rabbitmq_of(series), size) as source, target(3) as demo:
         rig.moves_in(site_of(demo), source, backlog=100_000)
 
         logs = [*demo.directory.glob("node*/log/*.log"), *demo.top.glob("*.out")]

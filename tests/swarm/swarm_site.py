@@ -30,18 +30,23 @@ class SwarmSite:
     def run(self, *words):
         return swarm(self.stack, self.place, *words)
 
-    @contextmanager
     def running(self, *words):
         """In the container of a member that the test does not kill."""
         victim, host = rig.queues(self)[rig.BACKLOG].get("node"), self.stack.swarm.manager
         service = next(node for node in self.target.nodes() if node != victim).partition("@")[2]
         argv = ["docker", "exec", "-i", self.stack.container(service, host), "sh", "-c", KILLABLE, "sh", *words]
+        return self.in_background(argv, lambda command: command.stdin.close())
+
+    @contextmanager
+    def in_background(self, argv, kill):
+        """On the manager. Gives the process and a function for its output so far."""
         with tempfile.NamedTemporaryFile() as log:
-            environment = os.environ | host.environment()
+            environment = os.environ | self.stack.swarm.manager.environment()
             command = subprocess.Popen(argv, env=environment, stdin=subprocess.PIPE, stdout=log, stderr=log)
             try:
                 yield command, Path(log.name).read_text
             finally:
+                kill(command)
                 command.stdin.close()
                 command.wait(PATIENCE_SECONDS)
                 print(Path(log.name).read_text(), flush=True)

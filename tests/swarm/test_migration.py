@@ -1,13 +1,10 @@
 """A stock broker with TLS moves into a stack that has only TLS, while the command and a member are killed."""
 
-import os
 import socket
 import socketserver
 import subprocess
-import tempfile
 import threading
 from contextlib import ExitStack, contextmanager, suppress
-from pathlib import Path
 from selectors import EVENT_READ, DefaultSelector
 
 import migration_rig as rig
@@ -15,7 +12,7 @@ import pytest
 import stock
 from certificates import Authority
 from stack import NAME, Stack
-from support import PATIENCE_SECONDS, rabbitmq_of
+from support import rabbitmq_of
 from swarm_site import SwarmSite, swarm
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2400)]
@@ -34,17 +31,8 @@ class MigrationSite(SwarmSite):
         assert done.returncode == code
         return done.stdout
 
-    @contextmanager
     def migrating(self, *words):
-        argv, host = self.stack.swarm_command(["migrate", *words], self.place), self.stack.swarm.manager
-        with tempfile.NamedTemporaryFile() as log:
-            environment = os.environ | host.environment()
-            command = subprocess.Popen(argv, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-            try:
-                yield command, Path(log.name).read_text
-            finally:
-                command.kill()
-                command.wait(PATIENCE_SECONDS)
+        return self.in_background(self.stack.swarm_command(["migrate", *words], self.place), subprocess.Popen.kill)
 
     def status(self):
         return self.stack.run_swarm("status", directory=self.place).stdout
