@@ -4,12 +4,14 @@ import math
 
 import pytest
 
+from rmqcluster.broker.http import ManagementClient
+from rmqcluster.config.settings import Secret
 from rmqcluster.core.queues.migration import MigrationFacts, notes
-from rmqcluster.errors import WrongArgument
+from rmqcluster.errors import BrokerUnavailable, WrongArgument
 from rmqcluster.operate.migration.addresses import api_address, listener
 from rmqcluster.operate.migration.journal import ForwarderReport
 from rmqcluster.operate.migration.progress import blockers, progress
-from rmqcluster.operate.migration.source import Activity, _queue
+from rmqcluster.operate.migration.source import Activity, SourceBroker, _queue
 from rmqcluster.transfer.forwarding import TURN_MESSAGES, Backlog, ForwardedQueue, allowance
 
 IDLE = {"type": "classic", "durable": True, "arguments": {}, "messages_ready": 0, "messages_unacknowledged": 0}
@@ -122,6 +124,18 @@ def test_a_wrong_url_is_refused_and_not_repeated(url):
         api_address(url)
 
     assert "CRET" not in str(refusal.value)
+
+
+@pytest.mark.parametrize("url", ["http://u@old\r", " http://u@old \r\n"])
+def test_a_url_from_a_file_may_have_blanks_around_it(url):
+    assert str(api_address(url)) == "http://u@old:15672"
+
+
+def test_a_web_page_in_place_of_the_api_is_named(monkeypatch):
+    monkeypatch.setattr(ManagementClient, "_request", lambda *_: (200, b"<html>Sign in</html>"))
+
+    with pytest.raises(BrokerUnavailable, match=r"not JSON.*--from"):
+        SourceBroker(api_address("http://u@127.0.0.1"), Secret("p"), "")
 
 
 def test_the_listener_is_that_of_the_node_that_answered_and_never_less_secure():

@@ -54,7 +54,7 @@ def amqp_address(url: str) -> SourceAddress:
 
 
 def _parsed(url: str, option: str, form: str, schemes: Sequence[str]) -> SourceAddress:
-    wrong = WrongArgument(f"{option}: give {form}")
+    url, wrong = url.strip(), WrongArgument(f"{option}: give {form}")
     if len(url) > _LENGTH_MAX or not (url.isascii() and url.isprintable()) or " " in url:
         raise wrong
     if ":" in url.partition("://")[2].rpartition("@")[0]:

@@ -1,5 +1,6 @@
 """The source, by its management API. Listings are not paged unless that is asked for, in any release."""
 
+import json
 import ssl
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
@@ -153,6 +154,9 @@ class SourceBroker:
                 is_unverified = isinstance(cause, ssl.SSLCertVerificationError)
                 fix = "Name its CA with --ca" if is_unverified else "If that port has no TLS, write http:// in --from"
                 raise BrokerRefused(f"TLS with {where} failed: {cause}. {fix}") from error
+            if isinstance(cause, json.JSONDecodeError):
+                fix = "Check port and path in --from, and any proxy in between"
+                raise BrokerUnavailable(f"{where} answered with something that is not JSON. {fix}") from error
             if cause is None:
                 raise
             fix = "--from has to name its management API, not its AMQP port, as the members reach it"
