@@ -12,6 +12,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import IO
 
+sys.path.insert(0, str(Path(__file__).parent.parent))
+from tests.inherited_signals import reset_signals
+
 PYTEST = [sys.executable, "-m", "pytest", "-m", "not slow", "--durations=15"]
 # The output of these two parts is shown when they have ended.
 SIMULATED = ("tests/stack", "tests/sim", "tests/rollout", "tests/tasks/scheduling/test_task_world.py")
@@ -28,6 +31,7 @@ CLEAN_UP_SECONDS = 120.0
 
 
 def main() -> int:
+    reset_signals(pass_on_nohup=True)
     with ExitStack() as stack:
         elsewhere = {str(path) for path in Path(CLUSTERS).glob("test_*.py")} - set(IN_FRONT)
         parts = [_start(stack, _without(*SIMULATIONS, *elsewhere), FRONT_PORTS, None)]
@@ -64,7 +68,6 @@ def _start(stack: ExitStack, arguments: list[str], ports: str, output: IO[bytes]
         env={**os.environ, "TEST_PORTS": ports},
         stdout=output,
         stderr=subprocess.STDOUT,
-        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # a shell's `&` leaves it ignored
     )
     stack.callback(_end, part)
     return part

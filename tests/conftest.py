@@ -1,9 +1,9 @@
 """Makes `support` and `fakes` importable for the tests of every room, and puts the slow tests last."""
 
 import os
-import signal
 
 import pytest
+from inherited_signals import reset_signals
 
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.demo import rabbitmq, tcp_ports
@@ -25,8 +25,7 @@ def pytest_report_header() -> str:
 
 
 def pytest_sessionstart() -> None:
-    """A shell's `&` leaves SIGINT ignored, and every command that a test interrupts would inherit that."""
-    signal.signal(signal.SIGINT, signal.default_int_handler)
+    reset_signals()
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

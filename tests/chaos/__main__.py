@@ -17,6 +17,7 @@ from tests.chaos.tasks import on_demo
 from tests.failover.__main__ import TARGETS
 from tests.failover.scenario import Missed, await_whole
 from tests.failover.targets import Target
+from tests.inherited_signals import reset_signals
 
 QUEUES = 6
 AWAY_SECONDS_MAX = 40.0  # so that some faults end before the TTL and some long after
@@ -116,6 +117,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=None)
     parser.add_argument("--tasks", action="store_true", help="under a load of tasks; strikes their services, too")
     asked = parser.parse_args()
+    reset_signals()
     signal.signal(signal.SIGTERM, _interrupt)
     seed = asked.seed if asked.seed is not None else random.SystemRandom().randrange(10**6)
     try:

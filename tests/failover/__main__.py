@@ -7,6 +7,7 @@ from collections.abc import Callable
 from types import FrameType
 
 from rmqcluster.errors import RmqclusterError
+from tests.inherited_signals import reset_signals
 
 from .scenario import lines, run
 from .swarm import SwarmTarget
@@ -19,6 +20,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.failover", description=__doc__)
     parser.add_argument("--target", choices=sorted(TARGETS), default="demo")
     asked = parser.parse_args()
+    reset_signals()
     signal.signal(signal.SIGTERM, _interrupt)
 
     def say(words: str) -> None:
