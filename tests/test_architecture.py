@@ -9,7 +9,7 @@ import re
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import pytest
@@ -45,11 +45,16 @@ PURE_MODULES_ALLOWED = {
     "itertools",
     "typing",
     "re",
-    "datetime",
     "math",
     "json",
-    "uuid",
 }
+# The rest of these modules reads the clock, the time zone, the host's address or chance.
+PURE_NAMES_ALLOWED = {
+    *("datetime.UTC", "datetime.timedelta", "datetime.datetime"),
+    *("datetime.datetime.fromisoformat", "datetime.datetime.fromtimestamp"),
+    *("uuid.UUID", "uuid.uuid5", "uuid.NAMESPACE_OID"),
+}
+IMPURE_BUILTINS = {"open", "print", "input", "breakpoint", "exit", "quit", "hash", "__import__"}
 SUPERVISOR_MUST_NOT_LOAD = {"pika", "click", "rich", "docker", "requests"}
 
 
@@ -57,22 +62,71 @@ def room(path: Path) -> str:
     return path.relative_to(PACKAGE).with_suffix("").parts[0]
 
 
-def imports(path: Path) -> Iterator[tuple[str, int]]:
-    """Every imported module with its line; those for the type checker alone do not count."""
-    tree = ast.parse(path.read_text())
+def running_nodes(source: str) -> list[ast.AST]:
+    """All but those for the type checker alone."""
+    tree = ast.parse(source)
     skipped = {
         id(inner)
         for node in ast.walk(tree)
-        if isinstance(node, ast.If) and "TYPE_CHECKING" in ast.unparse(node.test)
-        for inner in ast.walk(node)
+        if isinstance(node, ast.If) and ast.unparse(node.test) in ("TYPE_CHECKING", "typing.TYPE_CHECKING")
+        for statement in node.body
+        for inner in ast.walk(statement)
     }
-    for node in ast.walk(tree):
-        if id(node) in skipped:
-            continue
+    return [node for node in ast.walk(tree) if id(node) not in skipped]
+
+
+def imports(path: Path) -> Iterator[tuple[str, int]]:
+    """Every imported module with its line; those for the type checker alone do not count."""
+    for node in running_nodes(path.read_text()):
         if isinstance(node, ast.Import):
             yield from ((alias.name, node.lineno) for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and node.module is not None:
             yield node.module, node.lineno
+
+
+def imported_names(path: Path) -> Iterator[tuple[str, str, int]]:
+    """What each import is called in the module, its full name, and its line."""
+    package = ".".join(path.parent.parts[len(PACKAGE.parent.parts) :])
+    for node in running_nodes(path.read_text()):
+        if isinstance(node, ast.Import):
+            yield from ((alias.asname or alias.name, alias.name, node.lineno) for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            module = importlib.util.resolve_name("." * node.level + (node.module or ""), package)
+            yield from ((alias.asname or alias.name, f"{module}.{alias.name}", node.lineno) for alias in node.names)
+
+
+def loaded_with(paths: Iterable[Path]) -> set[Path]:
+    """These modules and all of ours that they import, directly or not, with the `__init__.py` of their packages."""
+    loaded, waiting = set[Path](), set(paths)
+    while waiting:
+        loaded.add(path := waiting.pop())
+        for _, name, _ in imported_names(path):
+            target = Path(*name.split("."))
+            for part in (target, *target.parents[:-1]):
+                files = (PACKAGE.parent / part.with_suffix(".py"), PACKAGE.parent / part / "__init__.py")
+                waiting |= {file for file in files if file.is_file()} - loaded
+    return loaded
+
+
+def impurities(path: Path) -> Iterator[str]:
+    """A mention counts as a call: `default_factory=uuid4` is one."""
+    full_names, used = {}, []
+    for local, name, line in imported_names(path):
+        full_names[local] = name
+        used += [] if name in ("datetime", "uuid") else [(name, line)]
+    for node in running_nodes(path.read_text()):
+        if isinstance(node, ast.Name) and node.id in IMPURE_BUILTINS:
+            used.append((node.id, node.lineno))
+        elif isinstance(node, ast.Attribute):
+            first, _, rest = ast.unparse(node).partition(".")
+            if first in full_names and re.fullmatch(r"[\w.]+", rest):
+                used.append((f"{full_names[first]}.{rest}", node.lineno))
+        elif isinstance(node, ast.Call):
+            call = getattr(node.func, "attr", ""), len(node.args + node.keywords)
+            used += [("the local time zone", node.lineno)] if call in (("fromtimestamp", 1), ("astimezone", 0)) else []
+    for name, line in used:
+        if name not in PURE_NAMES_ALLOWED and name.split(".")[0] not in PURE_MODULES_ALLOWED | {"rmqcluster"}:
+            yield f"{path.relative_to(PACKAGE)}:{line} uses {name}"
 
 
 @pytest.mark.parametrize("path", MODULES, ids=lambda p: str(p.relative_to(PACKAGE)))
@@ -85,12 +139,12 @@ def test_one_client_per_room(path: Path) -> None:
 
 
 def test_core_is_pure() -> None:
-    """What decides imports nothing that could read a clock, a file, a network or chance."""
-    for path in (path for pure in ("core", "rules", "status") for path in (PACKAGE / pure).rglob("*.py")):
-        for module, line in imports(path):
-            top = module.split(".")[0]
+    """Neither what decides nor anything that it imports can use a clock, a file, a network or chance."""
+    deciding = {path for path in MODULES if room(path) in ("core", "rules", "status")}
+    loaded = loaded_with(deciding)
 
-            assert top in PURE_MODULES_ALLOWED | {"rmqcluster"}, f"{path}:{line} imports {module}"
+    assert {PACKAGE / "__init__.py", PACKAGE / "errors.py"} <= loaded - deciding
+    assert [impurity for path in sorted(loaded) for impurity in impurities(path)] == []
 
 
 BANNED = {
