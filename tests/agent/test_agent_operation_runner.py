@@ -1,11 +1,14 @@
 """An operation is carried out on a fresh inspection, by the rightful executor, and every end is reported once."""
 
+from collections import Counter
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 import pytest
+from monitor_builder import MY_LEASE, holder
+from rule_builder import NOW, POLICY
 
 from rmqcluster.agent.memory import Memory
 from rmqcluster.agent.operation_runner import OperationRunner
@@ -27,14 +30,15 @@ from rmqcluster.core.model import (
 )
 from rmqcluster.core.older_releases import with_code
 from rmqcluster.core.operations import LATE, UNFINISHED, Operation, OperationKind, executor_of
-from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport, rebalance_moves
 from rmqcluster.core.records import Event, Identity
 from rmqcluster.core.remarks import Code
 from rmqcluster.errors import CommandFailed, StoreUnavailable
+from rmqcluster.rules.engine import decide
+from rmqcluster.rules.tables import MONITOR_RULES
 
 A, B, C = "rabbit@a", "rabbit@b", "rabbit@c"
 ALL = frozenset({A, B, C})
-LOOKED_AT = 90.0
 RULE = 747
 LEASE = Lease(A, "instance of a", 3)
 UNKNOWN = CommandFailed("forget did not end in time", timed_out=True)
@@ -94,6 +98,7 @@ class Rig:
     markers: list[Marker] = field(default_factory=list)
     applied: list[Any] = field(default_factory=list)
     claimable: bool = True
+    now: float = 100.5
     silence: Silence | None = field(default_factory=lambda: Silence(frozenset({B, C}), 0.0, 100.0))
     announced: dict[str, Announcement] = field(default_factory=dict)
     beats: dict[str, float] = field(default_factory=dict)
@@ -103,18 +108,6 @@ class Rig:
 
     def run(self, part: int = 1, **seen: Any) -> None:
         self.announced = seen.get("announced", {})
-        by_lease = self.operation.executor == ""
-        runner = OperationRunner(
-            Identity(A, "instance of a", host="h"),
-            self.memory,
-            self,  # type: ignore[arg-type]
-            self,  # type: ignore[arg-type]
-            self,  # type: ignore[arg-type]
-            self.broker,  # type: ignore[arg-type]
-            self.submitted.append,
-            lambda kind, text, _id: self.told.append((kind, text)),
-            lambda: self.silence,
-        )
         store = StoreView(
             lease=LEASE,
             operation=self.operation,
@@ -131,12 +124,26 @@ class Rig:
             broker=BrokerState(BrokerPhase.READY),
             store=store,
             stop_asked_at=100.0,
-            queues_at=LOOKED_AT,
+        )
+        self.perform(o, part)
+
+    def perform(self, o: Observation, part: int = 1) -> None:
+        by_lease = self.operation.executor == ""
+        runner = OperationRunner(
+            Identity(A, "instance of a", host="h"),
+            self.memory,
+            self,  # type: ignore[arg-type]
+            self,  # type: ignore[arg-type]
+            self,  # type: ignore[arg-type]
+            self.broker,  # type: ignore[arg-type]
+            self.submitted.append,
+            lambda kind, text, _id: self.told.append((kind, text)),
+            lambda: self.silence,
         )
         runner.run(act.Perform(self.operation, LEASE.epoch if by_lease else 0, part), o, RULE)
 
     def monotonic(self) -> float:
-        return 100.5
+        return self.now
 
     def read_operation(self) -> Operation | None:
         if self.unreachable:
@@ -188,11 +195,30 @@ def test_one_command_and_one_end(kind: OperationKind, subject: str, command: str
     assert r.memory.ending in r.submitted
 
 
-def test_who_returns_during_a_rebalance_gets_leaders_by_the_next() -> None:
+@pytest.mark.parametrize("returned_at", [NOW - 0.5, NOW + 2.0], ids=["after the inspection", "while leaders move"])
+def test_who_returns_during_a_rebalance_gets_leaders_by_the_next(returned_at: float) -> None:
     """L2: leaders go to who was caught up; members that changed after the look that it was decided on need another."""
     r = rig(OperationKind.REBALANCE, "")
-    r.run()
-    assert r.memory.rebalanced_at == LOOKED_AT
+    leaders = {f"queue {number}": A for number in range(6)}
+
+    def seen(now: float, running: frozenset[str], changed_at: float) -> Observation:
+        queues = tuple(replace(queue(there=running), name=name, leader=at) for name, at in leaders.items())
+        times = {"queues_at": now - 1.0, "members_changed_at": changed_at, "rebalanced_at": r.memory.rebalanced_at}
+        return replace(holder(View(ALL, running)), now=now, queues=QueueReport(queues, ALL, running), **times)
+
+    def rebalance(report: QueueReport) -> None:
+        leaders.update({move.name: move.to for move in rebalance_moves(report, report.running)})
+        r.now += 3.0
+
+    r.broker.rebalance, r.now, r.lease = rebalance, NOW, MY_LEASE  # type: ignore[attr-defined]
+    r.perform(seen(NOW, ALL - {C}, NOW - 100.0))
+    assert Counter(leaders.values()) == {A: 3, B: 3}
+
+    r.now = returned_at + POLICY.settle_seconds
+    settled = seen(r.now, ALL, returned_at)
+    assert [start.kind for start in decide(MONITOR_RULES, settled).actions] == [OperationKind.REBALANCE]
+    r.perform(settled)
+    assert Counter(leaders.values()) == {A: 2, B: 2, C: 2}
 
 
 @pytest.mark.parametrize(

@@ -1,12 +1,14 @@
 """`backup` and `restore` with a real PostgreSQL and its programs."""
 
+import operator
 import os
 import shutil
 import subprocess
 import sys
 import threading
 import tracemalloc
-from contextlib import closing, suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import pytest
@@ -17,6 +19,7 @@ from rmqcluster.operate.backup import restoring
 from rmqcluster.tasks.client import Tasks
 from rmqcluster.tasks.scheduling.store import PostgresStore
 from rmqcluster.tasks.storage.database import DatabaseUnavailable, Deposed, connect, migrate
+from rmqcluster.tasks.storage.schema import TABLES
 
 pytestmark = pytest.mark.slow
 BACKUP, RESTORE = ("backup", "b.zip"), ("restore", "b.zip")
@@ -106,22 +109,41 @@ def test_a_task_that_arrives_after_the_plan_is_not_overwritten(database, run, mo
 
 
 def test_a_restore_gets_through_beside_busy_clients(database, run):
-    def busy():
+    """Some submit without a pause. One is in a transaction that the restore waits for, and then needs every table."""
+    waiting = "select 1 from pg_locks where not granted and mode = 'AccessExclusiveLock' and locktype = 'relation'"
+    ended, submitted = threading.Event(), [0, 0, 0]
+
+    def submit_without_pause(client):
         while not ended.is_set():
             with suppress(DatabaseUnavailable):
                 submit(database)
+                submitted[client] += 1
+
+    def await_every_client():
+        before = list(submitted)
+        wait_until(lambda: all(map(operator.gt, submitted, before)), 30, "every client submits")
+
+    def cross_the_restore(connection):
+        with closing(connection):
+            wait_until(lambda: database.query(waiting), 60, "the restore waits for a table")
+            connection.execute(f"lock table {', '.join(TABLES)} in row exclusive mode; commit")
 
     run(*BACKUP)
-    ended = threading.Event()
-    threads = [threading.Thread(target=busy) for _ in range(3)]
-    for thread in threads:
-        thread.start()
-    try:
-        assert [run(*RESTORE, "--yes")[0] for _ in range(3)] == [0] * 3
-    finally:
-        ended.set()
-        for thread in threads:
-            thread.join()
+    backed_up = database.query(TASKS)
+    with ThreadPoolExecutor(len(submitted) + 1) as pool, Tasks(database.url) as tasks, ExitStack() as stack:
+        stack.callback(ended.set)
+        clients = [pool.submit(submit_without_pause, client) for client in range(len(submitted))]
+        for _ in range(3):
+            await_every_client()
+            connection = connect(database.url, "client")
+            connection.execute("set idle_in_transaction_session_timeout = 0; begin")
+            tasks.submit("hello", b"overwritten", connection=connection)
+            crossing = pool.submit(cross_the_restore, connection)
+            code, said = run(*RESTORE, "--yes")
+            assert (code, crossing.exception(PATIENCE_SECONDS)) == (0, None), said
+            assert [row for row in database.query(TASKS) if row[1]] == backed_up
+        await_every_client()
+    assert [client.exception() for client in clients] == [None] * len(clients)
 
 
 def test_a_killed_restore_leaves_the_database_as_it_was(database, run, monkeypatch):

@@ -1,6 +1,8 @@
 """What a consumer does with a message whose handler fails, on a channel that only records."""
 
+import logging
 import math
+from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -164,14 +166,33 @@ def test_close_neither_waits_for_a_retry_nor_settles_it(rig):
     assert (rig.requeues(), rig.channel.basic_ack.call_count) == ([], 0)
 
 
-def test_a_runner_never_lets_go_of_a_failing_message(rig, monkeypatch):
+def test_a_runner_never_lets_go_of_a_failing_message(rig, monkeypatch, caplog):
+    """It is neither acknowledged, returned nor dead-lettered until its handler succeeds."""
+    caplog.set_level(logging.CRITICAL, "rmqcluster.client")
     monkeypatch.setattr("rmqcluster.client.slices.Bus", Mock())
-    rig = Rig(Slices("orders", 1, SERVERS).consume("a"))
-    rig.deliver()
-    for _ in range(50):
-        rig.fail()
+    runner = Slices("orders", 1, SERVERS).consume("a")
+    runner._steps_back = lambda _: False
+    rig, failures = Rig(runner), 1100  # more doublings of the delay than a float can take
+    handler = Mock(side_effect=[OSError("down")] * failures + [None])
+    rig.deliver(queue=runner._queue_name)
+
+    def settled_after(attempts):
+        with runner._settled:
+            assert runner._settled.wait_for(
+                lambda: handler.call_count == attempts and len(runner._in_work) == len(runner._delayed), 20
+            )
         rig.end_delays()
-    assert (rig.requeues(), rig.write.call_count) == ([], 0)
+        return rig.requeues(), rig.write.call_count, rig.channel.basic_ack.call_count
+
+    with ThreadPoolExecutor(1) as pool:
+        running = pool.submit(runner.run, handler)
+        try:
+            for attempt in range(1, failures + 1):
+                assert settled_after(attempt) == ([], 0, 0), f"attempt {attempt}"
+            assert settled_after(failures + 1) == ([], 0, 1)
+        finally:
+            runner.close(0)
+            running.result(20)
 
 
 def test_after_a_stall_messages_wait_in_order_until_the_broker_answers(rig):

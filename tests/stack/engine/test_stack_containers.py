@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from engine_server import EngineServer, frame
 
+from rmqcluster.config.load import OTHER_COOKIES_VARIABLE
 from rmqcluster.errors import CommandFailed, ExitCode
 from rmqcluster.swarm.deploy import acts, report
 from rmqcluster.swarm.deploy.inside import Inside
@@ -536,10 +537,39 @@ def test_the_program_asks_the_engine_that_the_sdk_asks(engine: Engine, given: di
     assert engine.program_environment()["DOCKER_HOST"] == "unix:///var/run/docker.sock"
 
 
-@pytest.mark.parametrize(("own", "count"), [("fog_rabbitmq_erlang_cookie_1", 2), ("the-operators", 1)])
-def test_a_visitor_gets_the_next_cookie_whatever_the_present_one_is_called(own, count):
-    spec = {"ContainerSpec": {"Secrets": [{"SecretName": own, "File": {"Name": containers.COOKIE_KEY}}]}}
-    cookies = [f"fog_rabbitmq_erlang_cookie_{number}" for number in range(1, count + 1)]
+@pytest.mark.parametrize(
+    ("present", "following"),
+    [
+        ("fog_rabbitmq_erlang_cookie_1", "fog_rabbitmq_erlang_cookie_2"),
+        ("fog_renamed_1", "fog_renamed_2"),
+        ("the-operators", "fog_rabbitmq_erlang_cookie_1"),
+    ],
+)
+def test_a_visitor_gets_the_next_cookie_whatever_the_present_one_is_called(server, engine, present, following):
+    """It is mounted beside the service's own, and named in the environment. No other secret is."""
+    own = {"SecretID": f"id-{present}", "SecretName": present, "File": {"Name": containers.COOKIE_KEY}}
+    template = {**SPEC, "ContainerSpec": {**SPEC["ContainerSpec"], "Secrets": [own]}}
+    server.answers |= {
+        "GET /services/fog_rabbitmq1": (200, service_of("rabbitmq1", template)),
+        "POST /services/create": (201, {"ID": "s1"}),
+        "GET /tasks": (200, [task_of("t1")]),
+        "DELETE /services/s1": (200, {}),
+    }
 
-    assert containers._cookies(spec, [*cookies[:-1], "fog_redis_pass_1"]) == []
-    assert containers._cookies(spec, [*cookies, "fog_redis_pass_1"]) == cookies
+    def visit(*secrets):
+        """The ids of its secrets by their files, and the files that it is told to read as cookies."""
+        of_stack = [name for name in (*secrets, "fog_redis_pass_1") if name.startswith("fog_")]
+        server.answers["GET /secrets"] = (200, [{"ID": f"id-{name}", "Spec": {"Name": name}} for name in of_stack])
+        with containers.one_shot(engine, "fog", "rabbitmq1"):
+            made = server.bodies[-1]["TaskTemplate"]["ContainerSpec"]
+        files = {f"/run/secrets/{secret['File']['Name']}": secret["SecretID"] for secret in made["Secrets"]}
+        variables = dict(line.split("=", 1) for line in made["Env"])
+        return files, variables.get(OTHER_COOKIES_VARIABLE, "").replace(":", " ").split()
+
+    usual = {f"/run/secrets/{containers.COOKIE_KEY}": f"id-{present}"}
+    assert visit(present) == (usual, [])
+
+    files, told = visit(present, following)
+    assert usual.items() <= files.items()
+    assert {files[path] for path in told} - {f"id-{present}"} == {f"id-{following}"}
+    assert set(files.values()) == {f"id-{present}", f"id-{following}"}
