@@ -1,7 +1,9 @@
 """Which server a client tries next, and how it is told which there are."""
 
 import json
+import socket
 from collections.abc import Iterator
+from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from threading import Thread
@@ -152,9 +154,20 @@ def test_a_supervisor_names_the_members_that_take_clients(asked: Server, monkeyp
     assert str(servers.choose()[0]) == "amqp://me@c:5672"
 
 
-def test_a_supervisor_that_does_not_answer_may_have_a_broker_beside_it(asked: Server) -> None:
+@pytest.mark.parametrize("listens", [False, True], ids=["refuses", "hangs"])
+def test_a_supervisor_that_does_not_answer_may_have_a_broker_beside_it(listens: bool) -> None:
     """So there is always a server to try."""
-    assert Servers([asked]).choose()[0].host == "127.0.0.1"
+    with socket.socket() as port:
+        port.bind(("127.0.0.1", 0))
+        if listens:
+            port.listen()
+        asked = parse_server(f"http://127.0.0.1:{port.getsockname()[1]}", Server("", user="me"))
+
+        assert Servers([asked], connect_seconds=0.2).choose() == (replace(asked, supervisor_port=0), 0.0)
+
+
+def test_a_supervisor_that_knows_no_member_may_have_a_broker_beside_it(asked: Server) -> None:
+    assert Servers([asked]).choose() == (replace(asked, supervisor_port=0), 0.0)
 
 
 def test_a_server_may_fail_for_days() -> None:

@@ -4,16 +4,17 @@ import json
 from dataclasses import asdict, replace
 
 import pytest
-from status_builder import C, status, store
+from status_builder import ALL, C, coordinator, status, store
 
 from rmqcluster.api.metrics import metrics_text
 from rmqcluster.core.certificates import TlsState
+from rmqcluster.status.model import Verdict
 from rmqcluster.status.text import status_text
 from rmqcluster.store import fields
 
 
 def with_tls(of_c):
-    said = store().announcements
+    said = coordinator(whole=frozenset(f"i-{node}" for node in ALL)).announcements
     return status(
         store(
             {node: replace(one, tls=of_c if node == C else TlsState("only", 700, 3000)) for node, one in said.items()}
@@ -38,9 +39,9 @@ def test_the_shortest_life_is_shown():
     ],
 )
 def test_a_short_one_is_a_warning_that_holds_up_no_rollout(of_c, words):
-    found, plain = with_tls(of_c), status(store())
+    found = with_tls(of_c)
     assert words in status_text(found)
-    assert (found.verdict, found.not_whole) == (plain.verdict, plain.not_whole)
+    assert (found.verdict, found.not_whole, found.lacking) == (Verdict.HEALTHY, "", "")
 
 
 def test_without_tls_nothing_is_claimed():

@@ -192,15 +192,17 @@ def test_heartbeat_that_ran_out_since_the_reading_is_gone() -> None:
     assert [row.heartbeat_age_seconds for row in found.members] == [6.0, 6.0, None]
 
 
-def test_text_from_redis_cannot_move_the_cursor() -> None:
+@pytest.mark.parametrize("character", ["\x1b", "\r", "\n", "\u202e"])
+def test_text_from_redis_cannot_move_the_cursor(character: str) -> None:
     """Control, escape and bidirectional characters from Redis are shown as escapes, in text and JSON alike."""
-    evil = "x\x1b[2J\r\n\u202egnp"
+    evil, escaped = f"x{character}gnp", ascii(f"x{character}gnp").strip("'")
     reading = store({A: said(A, state=evil, version=evil, held=evil), B: said(B), C: said(C)}, paused=evil, master=evil)
     found = status(reading)
 
-    assert all(line.isprintable() for line in status_text(found, 0.0).split("\n"))
-    assert all(line.isprintable() for line in health_text(found, "healthy").split("\n"))
-    assert "\\u001b" not in json.dumps(found.as_json())
+    for text in (status_text(found, 0.0), health_text(found, "healthy")):
+        assert text.count("gnp") == text.count(escaped) > 0
+    document = json.dumps(found.as_json())
+    assert document.count("gnp") == document.count(json.dumps(escaped).strip('"')) > 0
 
 
 def test_shown_limits_length() -> None:
