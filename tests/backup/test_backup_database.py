@@ -109,7 +109,7 @@ def test_a_task_that_arrives_after_the_plan_is_not_overwritten(database, run, mo
 
 
 def test_a_restore_gets_through_beside_busy_clients(database, run):
-    """Some submit without a pause. One is in a transaction that the restore waits for, and then needs every table."""
+    """Some submit without a pause. One holds a table that the restore waits for, and then needs all the others."""
     waiting = "select 1 from pg_locks where not granted and mode = 'AccessExclusiveLock' and locktype = 'relation'"
     ended, submitted = threading.Event(), [0, 0, 0]
 
@@ -130,14 +130,15 @@ def test_a_restore_gets_through_beside_busy_clients(database, run):
 
     run(*BACKUP)
     backed_up = database.query(TASKS)
-    with ThreadPoolExecutor(len(submitted) + 1) as pool, Tasks(database.url) as tasks, ExitStack() as stack:
+    with ThreadPoolExecutor(len(submitted) + 1) as pool, ExitStack() as stack:
         stack.callback(ended.set)
         clients = [pool.submit(submit_without_pause, client) for client in range(len(submitted))]
-        for _ in range(3):
+        for table in ("definition", "task", "audit"):
+            submit(database, b"overwritten")
             await_every_client()
             connection = connect(database.url, "client")
             connection.execute("set idle_in_transaction_session_timeout = 0; begin")
-            tasks.submit("hello", b"overwritten", connection=connection)
+            connection.execute(f"lock table {table} in row exclusive mode")
             crossing = pool.submit(cross_the_restore, connection)
             code, said = run(*RESTORE, "--yes")
             assert (code, crossing.exception(PATIENCE_SECONDS)) == (0, None), said
