@@ -1,9 +1,9 @@
 """Makes `support` and `fakes` importable for the tests of every room, and puts the slow tests last."""
 
 import os
-import signal
 
 import pytest
+from inherited_signals import reset_signals
 from suites import results
 from suites.recorder import Recorder
 
@@ -32,8 +32,7 @@ def pytest_report_header() -> str:
 
 
 def pytest_sessionstart() -> None:
-    """A shell's `&` leaves SIGINT ignored, and every command that a test interrupts would inherit that."""
-    signal.signal(signal.SIGINT, signal.default_int_handler)
+    reset_signals()
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
