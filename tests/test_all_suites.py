@@ -21,7 +21,7 @@ markers = ["slow"]
 """
 CONFTEST = """
 import os, pathlib, time, pytest
-from suites.recorder import Recorder
+from tests.suites.recorder import Recorder
 
 def pytest_configure(config):
     if directory := os.environ.get("TEST_RESULTS"):
@@ -63,13 +63,13 @@ class Project:
         self.root = root
         self.environment = {
             "PATH": os.environ["PATH"],
-            "PYTHONPATH": str(root / "told"),
             "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
         }
         for name, text in FILES.items():
             (root / name).parent.mkdir(parents=True, exist_ok=True)
             (root / name).write_text(text)
-        (root / "told/suites").symlink_to(TESTS / "suites")
+        for name in ("suites", "inherited_signals.py"):
+            (root / "tests" / name).symlink_to(TESTS / name)
         for words in (["init"], ["add", "."], ["-c", "user.name=t", "-c", "user.email=t@t", "commit", "-m", "t"]):
             subprocess.run(["git", *words], cwd=root, env=self.environment, capture_output=True, check=True)
 
@@ -88,7 +88,7 @@ class Project:
             finally:
                 process.terminate()
 
-    def run(self, *words, program="suites", **variables):
+    def run(self, *words, program="tests.suites", **variables):
         """Its exit code, and the tests that it ran."""
         (self.root / "told/ran").write_text("")
         with self.start(program, *words, **variables) as process:
@@ -135,7 +135,7 @@ def test_a_change_makes_stale_what_it_can_affect(project):
 def test_an_interrupted_run_cleans_up_and_continues_with_the_unfinished_file(project):
     hang = project.root / "told/hang-test_b"
     hang.touch()
-    with project.start("suites", "matrix") as runner:
+    with project.start("tests.suites", "matrix") as runner:
         try:
             wait_until(lambda: "test_b" in (project.root / "told/ran").read_text(), SECONDS, "the last test runs")
             runner.send_signal(signal.SIGTERM)

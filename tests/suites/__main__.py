@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from threading import Event
 
+from tests.inherited_signals import reset_signals
+
 from . import catalog, report
 from .catalog import PROGRAMS, SUITES, SuiteFile
 from .results import DEFAULT_DIRECTORY, VARIABLE, Checkout, Result, Results, Standing, standing
@@ -124,6 +126,7 @@ def main() -> int:
     parser.add_argument("--skip-stale", action="store_true", help="leave out what has passed on other code")
     parser.add_argument("--jobs", type=int, choices=(1, 2), default=1, help="so many clusters at a time")
     asked, root = parser.parse_args(), Path.cwd()
+    reset_signals(pass_on_nohup=True)
     results = Results(root / (os.environ.get(VARIABLE) or DEFAULT_DIRECTORY))
     files, run = _chosen(root, asked.only), Run(root, results)
     if not asked.list:
