@@ -78,11 +78,11 @@ TICK = ("rmqcluster_loop_tick_age_seconds", "Age of the loop's last tick.")
 VERDICT = ("rmqcluster_verdict", "1 for the current verdict on the cluster.")
 OPERATION = ("rmqcluster_operation_seconds_left", "Until the deadline of that operation.")
 BUILD = ("rmqcluster_build_info", "1 for the version of rmqcluster.")
-REFUSALS = ("rmqcluster_refusals_total", "Operations that I refused, by the rule that refused or had begun them.")
+REFUSALS = ("rmqcluster_refusals_total", "Operations that this member refused, by the rule that decided.")
 REDIS = ("rmqcluster_redis_read_seconds", "How long Redis took to answer a reading of the whole state.")
 RECOVERIES = (
     "rmqcluster_recovery_seconds",
-    "From a loss until all members served, fully replicated; told by the lease holder.",
+    "From a loss until all members served, fully replicated; reported by the lease holder.",
 )
 # fmt: off
 OF_CLUSTER: tuple[tuple[str, str, ReadOfCluster], ...] = (
@@ -107,28 +107,28 @@ OF_CLUSTER: tuple[tuple[str, str, ReadOfCluster], ...] = (
      _single_copy_messages),
 )
 SINGLE: tuple[tuple[str, str, Read], ...] = (
-    ("rmqcluster_broker_ready", "Is my own broker up?",
+    ("rmqcluster_broker_ready", "Is this member's broker up?",
      lambda _, mine: mine.observation.broker.phase is BrokerPhase.READY),
-    ("rmqcluster_broker_unexpected_exits", "Recent unexpected exits of my broker.",
+    ("rmqcluster_broker_unexpected_exits", "Recent unexpected exits of this member's broker.",
      lambda _, mine: len(mine.observation.broker.exits)),
-    ("rmqcluster_mutual", "Is my membership confirmed?", lambda _, mine: mine.said.mutual),
-    ("rmqcluster_registered", "Am I registered?", lambda _, mine: mine.registered),
-    ("rmqcluster_held", "Am I held for the operator?", lambda _, mine: mine.decision.held is not None),
+    ("rmqcluster_mutual", "Is this member confirmed?", lambda _, mine: mine.said.mutual),
+    ("rmqcluster_registered", "Is this member registered?", lambda _, mine: mine.registered),
+    ("rmqcluster_held", "Is this member held for the operator?", lambda _, mine: mine.decision.held is not None),
     ("rmqcluster_bugs", "Unexpected errors since the start.", lambda _, mine: mine.bugs),
     ("rmqcluster_decision_rule", "Number of the rule that decided last.", lambda _, mine: mine.decision.rule),
     ("rmqcluster_operation_age_seconds", "Since that operation was requested.", _operation_age),
-    ("rmqcluster_elections_total", "Times that I moved the master label.", _counted(Counted.ELECTIONS)),
-    ("rmqcluster_removals_total", "Members that I called lost.", _counted(Counted.REMOVALS)),
-    ("rmqcluster_rebalances_total", "Times that I spread the queue leaders.", _counted(Counted.REBALANCES)),
-    ("rmqcluster_broker_starts_total", "Times that I started my broker.", _counted(Counted.STARTS)),
+    ("rmqcluster_elections_total", "Master elections by this member.", _counted(Counted.ELECTIONS)),
+    ("rmqcluster_removals_total", "Members that this one declared lost.", _counted(Counted.REMOVALS)),
+    ("rmqcluster_rebalances_total", "Leader rebalances by this member.", _counted(Counted.REBALANCES)),
+    ("rmqcluster_broker_starts_total", "Starts of this member's broker.", _counted(Counted.STARTS)),
     ("rmqcluster_queues_short_of_replicas",
-     "Queues with fewer running replicas than their target; told by the lease holder.", _as_lease_holder(_short)),
+     "Queues with fewer running replicas than their target; reported by the lease holder.", _as_lease_holder(_short)),
     ("rmqcluster_queues_leaderless",
-     "Queues and streams without a leader; told by the lease holder.", _as_lease_holder(_leaderless)),
+     "Queues and streams without a leader; reported by the lease holder.", _as_lease_holder(_leaderless)),
     ("rmqcluster_queues_stuck",
-     "Queues that have a leader and confirm nothing; told by the lease holder.", _as_lease_holder(_stalled)),
+     "Queues that have a leader and confirm nothing; reported by the lease holder.", _as_lease_holder(_stalled)),
     ("rmqcluster_backup_age_seconds",
-     "Since the last backup, if there was one; told by the lease holder.", _as_lease_holder(_backup_age)),
+     "Since the last backup, if there was one; reported by the lease holder.", _as_lease_holder(_backup_age)),
 )
 # fmt: on
 OF_MEMBERS: tuple[tuple[str, str, Callable[[MemberStatus], Value]], ...] = (
