@@ -43,7 +43,7 @@ def choose(choice: str, say: Callable[[str], None]) -> Scripts:
 
 def activate() -> Scripts:
     """For tests and benchmarks: make the choice in `RABBITMQ` the installed one for this process and its children."""
-    scripts = choose(os.environ.get("RABBITMQ") or (SYSTEM if _installed() else AUTO), print)
+    scripts = choose(os.environ.get("RABBITMQ") or AUTO, print)
     os.environ.update(scripts.first_on_path(os.environ), RABBITMQ=SYSTEM)
     os.environ.pop(DIRECTORY_VARIABLE, None)
     return scripts

@@ -105,6 +105,27 @@ def test_choices(choice, found):
     assert rabbitmq.choose(choice, print).series == found
 
 
+@pytest.mark.parametrize(
+    ("given", "series"),
+    [
+        ({}, "4.2"),
+        ({"RABBITMQ": "auto"}, "4.2"),  # what make passes
+        ({"RABBITMQ": "4.1"}, "4.1"),
+        ({"RABBITMQ": "system"}, "3.10"),
+        ({DIRECTORY_VARIABLE: "channel/4.1"}, "4.1"),
+    ],
+)
+def test_a_plain_pytest_chooses_as_make_does_and_its_children_keep_the_choice(root, monkeypatch, given, series):
+    monkeypatch.chdir(root)
+    monkeypatch.setattr(os, "environ", {"PATH": os.environ["PATH"], **given})
+
+    chosen = rabbitmq.activate()
+
+    assert chosen.series == series
+    assert find_scripts(os.environ) == chosen  # as a supervisor looks for it
+    assert rabbitmq.activate() == chosen  # as a pytest that a test starts
+
+
 @pytest.mark.parametrize("choice", ["4", "4.2.5", "3.9", "../4.2", "latest"])
 def test_other_choices_are_usage_errors(choice):
     with pytest.raises(WrongArgument, match="system"):
