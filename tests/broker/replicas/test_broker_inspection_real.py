@@ -5,7 +5,7 @@ import os
 
 import pytest
 from broker_rig import rigs
-from support import PATIENCE_SECONDS, wait_until
+from support import PATIENCE_SECONDS, rabbitmq_of, wait_until
 from test_broker_upkeep_real import USER, channel, declare
 
 from rmqcluster.broker.version import as_numbers, find_scripts
@@ -52,9 +52,10 @@ def test_hanging_replicas_and_dead_letter_queues_are_found():
 
 
 @pytest.mark.slow
-def test_a_synchronised_mirror_is_a_second_copy():
+def test_a_synchronised_mirror_is_a_second_copy(monkeypatch):
+    """RabbitMQ 4 has no mirrored queues."""
     if as_numbers(find_scripts(os.environ).version) >= (4,):
-        pytest.skip("RabbitMQ 4 has no mirrored queues")
+        monkeypatch.setenv("PATH", rabbitmq_of("3.13").first_on_path(os.environ)["PATH"])
     with rigs(2) as [first, second]:
 
         def single():
