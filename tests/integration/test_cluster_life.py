@@ -128,6 +128,7 @@ def test_b7_a_crashed_broker_is_restarted_in_place(formed: Cluster) -> None:
     assert (formed.marker(number) or {})["cluster_id"] == (marker or {})["cluster_id"]
 
 
+@pytest.mark.slow
 def test_e8_confirmed_messages_survive_the_loss_of_the_master(formed: Cluster) -> None:
     """It is killed while messages are confirmed elsewhere: none is lost, labels move, and it comes back."""
     lost = formed.redis_dump()["master"]
@@ -154,6 +155,7 @@ def test_e8_confirmed_messages_survive_the_loss_of_the_master(formed: Cluster) -
         assert sorted(drain(channel, "tasks.normal")) == sorted(bodies)
 
 
+@pytest.mark.slow
 def test_a9_a_fast_restart_is_not_a_twin(formed: Cluster) -> None:
     """Killed and started again within the TTL, a node takes its own name back and is a member again."""
     before = formed.broker_pid(2)
@@ -177,6 +179,7 @@ def test_an_orderly_stop_leaves_and_returns(formed: Cluster) -> None:
     formed.await_members()
 
 
+@pytest.mark.slow
 def test_a_changed_password_is_applied_on_the_next_start(formed: Cluster) -> None:
     """A new password in the settings of all members is the one that works after they were started again."""
     old, told = formed.secret("worker"), len(formed.history("provision"))

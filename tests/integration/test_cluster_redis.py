@@ -97,6 +97,7 @@ def test_b4_power_loss_of_everything(formed: Cluster) -> None:
         assert channel.basic_get("tasks.normal", auto_ack=True)[2] == b"kept"
 
 
+@pytest.mark.slow
 def test_b5_two_of_three_return_and_serve(formed: Cluster) -> None:
     """The two that went last are enough; the verdict is degraded, and the third completes it."""
     for number in (1, 2, 3):  # one after another: a broker waits for those that it saw outlive it

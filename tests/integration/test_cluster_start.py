@@ -33,6 +33,7 @@ def test_a5_a_blank_node_gives_up_on_redis_with_the_reason(make_cluster: Callabl
     assert cluster.logged(1, "Redis did not answer")
 
 
+@pytest.mark.slow
 def test_a_cluster_of_one(make_cluster: Callable[..., Cluster]) -> None:
     """One node is a whole cluster where one is expected."""
     cluster = make_cluster(1)
