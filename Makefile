@@ -17,7 +17,7 @@ export RABBITMQ ?= auto
 .DEFAULT_GOAL := help
 .PHONY: help setup client all plan up scale rotate finalize convert down render restart clean build env status health rabbitmq redis postgres rabbitmq-cli redis-cli \
 	postgres-cli logs logs-follow tasks workers submit debug monitor rabbitmq-ui rabbitmq-purge redis-flush redis-clear-cluster \
-	postgres-create-db postgres-drop-db backup restore demo demo-status demo-kill demo-start demo-down test test-slow test-failover test-swarm \
+	postgres-create-db postgres-drop-db backup restore demo demo-status demo-kill demo-start demo-down test test-slow test-smoke test-failover test-swarm \
 	test-versions test-matrix test-page lint bench sim chaos mutants docs
 
 help: ## show this list
@@ -168,8 +168,10 @@ test: setup ## run the tests, those with real brokers beside the fast ones (TEST
 	@$(PYTHON) $(if $(TESTS),-m pytest $(TESTS),scripts/test.py)
 
 test-slow: setup ## what make test leaves out: more schedules, and variants that take long and rarely break
-	@RABBITMQ=3.10 scripts/setup.sh packages # earlier releases of rmqcluster run Debian's
 	@$(PYTHON) -m pytest -m slow
+
+test-smoke: setup ## of test-slow, one upgrade, rotation, restore, switch to TLS and conversion on three members
+	@$(PYTHON) -m pytest -m smoke --exitfirst --durations=5 tests/demo tests/integration
 
 test-versions: setup ## form, fail over, replace a disk, run client and tasks on each RabbitMQ (VERSIONS="3.10 3.13 4.1 4.2")
 	@$(if $(filter 3.10,$(or $(VERSIONS),3.10)),RABBITMQ=3.10 scripts/setup.sh packages)

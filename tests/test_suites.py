@@ -1,6 +1,7 @@
-"""How the tests are run: `scripts/test.py`, and the suites that it leaves out."""
+"""How the tests are run: `.ci/run`, `scripts/test.py`, and the suites that they leave out."""
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -27,6 +28,32 @@ def test_until_told_to_fail():
     finally:
         time.sleep(0.3)  # a clean-up that takes its time
         (here / "cleaned").touch()
+"""
+SHORT_TEST = """
+import os, pathlib
+
+def test_note_the_ports():
+    with open("runs", "a") as runs:
+        print(pathlib.Path(__file__).stem, os.environ["TEST_PORTS"], file=runs)
+"""
+WAITING_TEST = """
+import pathlib, time
+
+def test_until_the_others_have_run():
+    deadline, runs = time.monotonic() + 50, pathlib.Path("runs")
+    while not (runs.exists() and "test_cluster_ledger" in runs.read_text()):
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
+"""
+# The two last targets end only if they run side by side, and the one in the background ends last.
+MAKE = """#!/bin/sh
+await() { timeout 50 sh -c "until [ -e $1 ]; do sleep 0.02; done" || exit 9; }
+case $1 in
+  test-smoke) touch began; await swarm; sleep 0.3; touch ended ;;
+  test-swarm) await began; touch swarm ;;
+esac
+echo "ran $1"
+[ "$1" != "$FAILING" ]
 """
 
 
@@ -71,6 +98,39 @@ def test_ctrl_c_lets_every_part_clean_up(tmp_path: Path) -> None:
 
         assert runner.wait(SECONDS) == 128 + signal.SIGINT
         assert all_have(tmp_path, "cleaned")
+
+
+@pytest.mark.parametrize(
+    ("busy", "idle", "ports"), [("fast", "integration", "26000-32000"), ("integration", "fast", "20000-25999")]
+)
+def test_the_part_that_is_done_takes_the_files_with_their_own_clusters(tmp_path, busy, idle, ports):
+    """Each runs once, on ports that the busy part does not use."""
+    files = {f"{busy}/test_busy": WAITING_TEST, f"{idle}/test_idle": SHORT_TEST, "sim/test_sim": "def test_it(): pass"}
+    files |= {f"integration/test_cluster_{name}": SHORT_TEST for name in ("start", "ledger")}
+    for name, text in files.items():
+        (tmp_path / "tests" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "tests" / f"{name}.py").write_text(text)
+
+    runner, environment = [sys.executable, ROOT / "scripts/test.py"], {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    subprocess.run(runner, cwd=tmp_path, env=environment, timeout=2 * SECONDS, check=True)
+
+    names = ("test_idle", "test_cluster_start", "test_cluster_ledger")
+    assert (tmp_path / "runs").read_text().splitlines() == [f"{name} {ports}" for name in names]
+
+
+@pytest.mark.parametrize(("failing", "code"), [("", 0), ("test-smoke", 1), ("test-swarm", 1)])
+def test_ci_awaits_and_counts_both_smoke_tests(tmp_path, failing, code):
+    shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
+    (tmp_path / "scripts").mkdir()
+    for name, text in (("make", MAKE), ("setup.sh", "#!/bin/sh\n")):
+        (tmp_path / "scripts" / name).write_text(text)
+        (tmp_path / "scripts" / name).chmod(0o755)
+    environment = {"PATH": f"{tmp_path}/scripts:{os.defpath}", "FAILING": failing}
+
+    done = subprocess.run([tmp_path / ".ci/run"], env=environment, capture_output=True, timeout=SECONDS, check=False)
+
+    assert (done.returncode, (tmp_path / "ended").exists()) == (code, True), done.stderr
+    assert done.stdout.decode().splitlines() == ["ran lint", "ran test", "ran test-swarm", "ran test-smoke"]
 
 
 @pytest.mark.parametrize(

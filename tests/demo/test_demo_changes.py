@@ -1,17 +1,15 @@
 """Edit, then `up`: the real commands on real brokers."""
 
 import json
-from contextlib import contextmanager
 
 import pytest
 from support import PATIENCE_SECONDS, wait_until
-from typed_demo import goes_on, lived_in_demo, typed_demo
+from typed_demo import goes_on, lived_in_demo, typed_demo, under_ledger
 
-from rmqcluster.client.ledger import Ledger
 from rmqcluster.demo import clients, layout, tasks
 from rmqcluster.process.procfs import read_file
 
-pytestmark = pytest.mark.broker
+pytestmark = [pytest.mark.broker, pytest.mark.slow]
 UP = ("demo", "up")
 REFUSED = "refused, and nothing was changed"
 
@@ -30,21 +28,6 @@ def with_queue(text):
     return json.dumps(found)
 
 
-@contextmanager
-def under_ledger(demo):
-    ledger = Ledger(clients.servers(demo.state), queues=3, publishers=2)
-    ledger.declare()
-    ledger.start()
-    try:
-        yield ledger
-        goes_on(ledger)
-    finally:
-        ledger.stop()
-    summary = ledger.drain()
-    print(summary)
-    assert summary.is_clean
-
-
 def declare_stream(demo):
     with demo.connection(1) as connection:
         connection.channel().queue_declare("events", durable=True, arguments={"x-queue-type": "stream"})
@@ -61,7 +44,6 @@ def test_an_edited_file_is_rolled_out():
         assert demo.heartbeats() == [30]
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(2400)
 def test_two_upgrades_and_scaling_lose_nothing():
     with lived_in_demo(3, "3.13") as demo, under_ledger(demo) as ledger:
@@ -102,7 +84,6 @@ def test_two_upgrades_and_scaling_lose_nothing():
         assert demo.json(*UP, "--plan")["steps"] == []
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(2400)
 def test_what_would_fail_is_refused_or_rolled_back():
     with typed_demo(3, "4.2") as demo, under_ledger(demo):
@@ -149,19 +130,6 @@ def test_what_would_fail_is_refused_or_rolled_back():
         assert demo.heartbeats() == [30] * 3
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(2400)
-def test_members_return_over_their_old_data():
-    with typed_demo(3, "4.1") as demo, under_ledger(demo) as ledger:
-        declare_stream(demo)
-        for size in (5, 3, 5):
-            demo.run("demo", "scale", str(size), "--yes")
-            assert replicas(demo) == {f"rmq{number + 1}" for number in range(size)}
-            ledger.use(clients.servers(demo.state).listed)
-            goes_on(ledger)
-
-
-@pytest.mark.slow
 def test_a_skipped_series_is_refused_whether_or_not_the_demo_runs():
     with typed_demo(1, "3.10") as demo:
         before = demo.brokers()
@@ -173,7 +141,6 @@ def test_a_skipped_series_is_refused_whether_or_not_the_demo_runs():
         assert demo.series() == ["3.10"]
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(2400)
 def test_tasks_follow_the_size_and_keep_their_data_while_stopped():
     def servers_of_worker():

@@ -1,14 +1,13 @@
 """Secrets change while real brokers serve."""
 
 import subprocess
-from contextlib import contextmanager
 
 import pika
 import pytest
 import redis
-from typed_demo import goes_on, lived_in_demo, typed_demo
+from support import PATIENCE_SECONDS, wait_until
+from typed_demo import goes_on, lived_in_demo, typed_demo, under_ledger
 
-from rmqcluster.client.ledger import Ledger
 from rmqcluster.client.servers import configured
 from rmqcluster.demo import node, state, tasks
 from rmqcluster.demo.state import HOST
@@ -22,23 +21,12 @@ def secrets_of(demo):
     return {name: demo.state.secret_file(name).read_text().strip() for name in state.SECRETS}
 
 
-@contextmanager
-def under_ledger(demo):
-    """As an application that has its password in a file."""
+def with_password_file(demo):
+    """The servers of an application that has its password in a file."""
     places = ",".join(f"amqp://{HOST}:{one.amqp_port}" for one in demo.state.nodes)
     given = {"RMQCLUSTER_SERVERS": places, "RMQCLUSTER_USER": "admin"}
     given["RMQCLUSTER_PASSWORD_FILE"] = str(demo.state.secret_file("admin"))
-    ledger = Ledger(configured(given, None), queues=3, publishers=2)
-    ledger.declare()
-    ledger.start()
-    try:
-        yield ledger
-        goes_on(ledger)
-    finally:
-        ledger.stop()
-    summary = ledger.drain()
-    print(summary)
-    assert summary.is_clean
+    return configured(given, None)
 
 
 def accepts_cookie(demo, number, cookie, tmp_path):
@@ -54,8 +42,34 @@ def accepts_cookie(demo, number, cookie, tmp_path):
     return code == 0
 
 
-def test_all_secrets_rotate_and_the_old_ones_are_refused(tmp_path):
-    with lived_in_demo(3, "4.2", with_tasks=True) as demo, under_ledger(demo):
+def assert_rotated(demo, old, old_database, tmp_path):
+    """The new secrets work, and the old ones are refused."""
+    new = secrets_of(demo)
+    assert not set(old.values()) & set(new.values())
+    for one in demo.state.nodes:
+        assert [accepts_cookie(demo, one.number, each["cookie"], tmp_path) for each in (old, new)] == [False, True]
+        headers = {"Authorization": f"Bearer {old['http']}"}
+        assert ask(TimedConnection(HOST, one.http_port, timeout=30), "POST", "/rebalance", headers, 2**16)[0] == 401
+    with (
+        pytest.raises(redis.AuthenticationError),
+        redis.Redis(HOST, demo.state.redis.port, password=old["redis"]) as r,
+    ):
+        r.ping()
+    with pytest.raises(DatabaseUnavailable, match="password authentication failed"):
+        connect(old_database, "test")
+    for user, name in (("admin",) * 2, ("app1", "application"), ("scheduler",) * 2, ("worker1", "worker")):
+        place = (HOST, demo.state.node(1).amqp_port, "/fog")
+        pika.BlockingConnection(pika.ConnectionParameters(*place, pika.PlainCredentials(user, new[name]))).close()
+        with pytest.raises(pika.exceptions.ProbableAuthenticationError):
+            pika.BlockingConnection(pika.ConnectionParameters(*place, pika.PlainCredentials(user, old[name])))
+    assert "unsigned" not in demo.run("--demo", "history")
+    wait_until(lambda: demo.json("demo", "status")["verdict"] == "healthy", PATIENCE_SECONDS, "it is healthy")
+    assert "Hello, Ada" in demo.run("--demo", "task", "submit", "hello", "--payload", "Ada", "--wait")
+    assert demo.json("demo", "up", "--plan")["steps"] == []
+
+
+def test_a_rotation_continues_after_kills_of_the_command_and_a_member(tmp_path):
+    with lived_in_demo(3, "4.2", with_tasks=True) as demo, under_ledger(demo, with_password_file(demo)):
         old, old_database = secrets_of(demo), tasks.url(demo.state)
         demo.run("demo", "kill", "2")
         assert "rmq2 does not" in demo.run("demo", "rotate", "--all", code=1)
@@ -73,29 +87,8 @@ def test_all_secrets_rotate_and_the_old_ones_are_refused(tmp_path):
         demo.run("demo", "start", str(stale.number))
         assert "continuing" in demo.run("demo", "rotate", "--all")
 
-        new = secrets_of(demo)
-        assert new["cookie"] == new_cookie
-        assert not set(old.values()) & set(new.values())
-        for one in demo.state.nodes:
-            assert [accepts_cookie(demo, one.number, each["cookie"], tmp_path) for each in (old, new)] == [False, True]
-            headers = {"Authorization": f"Bearer {old['http']}"}
-            assert ask(TimedConnection(HOST, one.http_port, timeout=30), "POST", "/rebalance", headers, 2**16)[0] == 401
-        with (
-            pytest.raises(redis.AuthenticationError),
-            redis.Redis(HOST, demo.state.redis.port, password=old["redis"]) as r,
-        ):
-            r.ping()
-        with pytest.raises(DatabaseUnavailable, match="password authentication failed"):
-            connect(old_database, "test")
-        for user, name in (("admin",) * 2, ("app1", "application"), ("scheduler",) * 2, ("worker1", "worker")):
-            place = (HOST, demo.state.node(1).amqp_port, "/fog")
-            pika.BlockingConnection(pika.ConnectionParameters(*place, pika.PlainCredentials(user, new[name]))).close()
-            with pytest.raises(pika.exceptions.ProbableAuthenticationError):
-                pika.BlockingConnection(pika.ConnectionParameters(*place, pika.PlainCredentials(user, old[name])))
-        assert "unsigned" not in demo.run("--demo", "history")
-        assert demo.json("demo", "status")["verdict"] == "healthy"
-        assert "Hello, Ada" in demo.run("--demo", "task", "submit", "hello", "--payload", "Ada", "--wait")
-        assert demo.json("demo", "up", "--plan")["steps"] == []
+        assert secrets_of(demo)["cookie"] == new_cookie
+        assert_rotated(demo, old, old_database, tmp_path)
 
 
 def assert_one_lease(events):
@@ -111,7 +104,7 @@ def assert_one_lease(events):
 
 
 def test_five_cookie_rotations_in_a_row_lose_nothing():
-    with typed_demo(3, "4.2") as demo, under_ledger(demo) as ledger:
+    with typed_demo(3, "4.2") as demo, under_ledger(demo, with_password_file(demo)) as ledger:
         cookies = {secrets_of(demo)["cookie"]}
         for _ in range(5):
             demo.run("demo", "rotate", "cookie")

@@ -7,14 +7,12 @@ import ssl
 import subprocess
 import sys
 import urllib.request
-from contextlib import contextmanager
 
 import psycopg
 import pytest
-from typed_demo import goes_on, lived_in_demo, typed_demo
+from typed_demo import goes_on, lived_in_demo, typed_demo, under_ledger
 
 from rmqcluster.client import Publisher
-from rmqcluster.client.ledger import Ledger
 from rmqcluster.client.topology import through_any
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import clients, node, rabbitmq, tasks, tls
@@ -51,6 +49,10 @@ def tls_ports(found):
     return [found.redis_tls_port, found.node(1).amqps_port, found.node(1).management_tls_port]
 
 
+def certificates_of(found):
+    return {certificate(port, found.tls_file("ca")) for port in tls_ports(found)}
+
+
 def runs_a_task(demo):
     assert "Hello, world" in demo.run("--demo", "task", "submit", "hello", "--wait")
 
@@ -76,84 +78,77 @@ def replicates_a_stream(found):
         publisher.publish("", "events", b"x", timeout=120).result()
 
 
-@contextmanager
-def under_ledger(demo):
-    """It trusts the CA that the demo is about to use."""
-    servers = clients.servers(demo.state)
-    servers.tls = ssl.create_default_context(cafile=tls.certificates(demo.directory / "pki")["member"].ca)
-    ledger = Ledger(servers, queues=3, publishers=2)
-    ledger.declare()
-    ledger.start()
-    try:
-        yield ledger
-        goes_on(ledger)
-    finally:
-        ledger.stop()
-    summary = ledger.drain()
-    print(summary)
-    assert summary.is_clean
+def closes_plain_ports(demo):
+    before = demo.brokers()
+    assert "needs your consent" in demo.run(*UP, "--tls", code=1)
+    assert demo.brokers() == before
+    demo.run(*UP, "--tls", "--yes")
+    assert ports(demo.state) == ({False}, {True})
+    assert [row["tls"] for row in demo.json("demo", "status")["members"]] == ["only"] * 3
+    replicates_a_stream(demo.state)
 
 
 def test_a_running_demo_turns_tls_on_and_loses_nothing():
-    with lived_in_demo(3, "4.2") as demo, under_ledger(demo) as ledger:
-        assert "make demo TLS=1" in demo.run(*UP, "--tls")
-        assert ports(demo.state) == ({True}, {True})
-        ledger.use(clients.servers(demo.state).listed)
-        goes_on(ledger)
-
-        before = demo.brokers()
-        assert "needs your consent" in demo.run(*UP, "--tls", code=1)
-        assert demo.brokers() == before
-        demo.run(*UP, "--tls", "--yes")
-        assert ports(demo.state) == ({False}, {True})
-        assert [row["tls"] for row in demo.json("demo", "status")["members"]] == ["only"] * 3
-        replicates_a_stream(demo.state)
+    with lived_in_demo(3, "4.2") as demo:
+        servers = clients.servers(demo.state)  # they trust the CA that the demo is about to use
+        servers.tls = ssl.create_default_context(cafile=tls.certificates(demo.directory / "pki")["member"].ca)
+        with under_ledger(demo, servers) as ledger:
+            assert "make demo TLS=1" in demo.run(*UP, "--tls")
+            assert ports(demo.state) == ({True}, {True})
+            ledger.use(clients.servers(demo.state).listed)
+            goes_on(ledger)
+            closes_plain_ports(demo)
 
 
-def test_everything_works_without_plain_ports():
-    with typed_demo(1, "4.2", with_tasks=True, mode=TlsMode.ONLY) as demo:
-        found, said = demo.state, demo.run(*UP)
-        assert ports(found) == ({False}, {True})
-        works_as_printed(said, "connect:", WITH_PIKA)
-        works_as_printed(said, "client library:", WITH_LIBRARY)
-        runs_a_task(demo)
-        for command in (
-            "queues",
-            "doctor --connect",
-            "finalize --plan",
-            "task dead list",
-            "bus peers",
-            "drill --seconds 2",
-        ):
-            demo.run("--demo", *command.split())
-        for path in ("queues", "peers", "uptimes"):
-            with urllib.request.urlopen(f"http://{HOST}:{found.node(1).http_port}/{path}", timeout=30) as answer:
-                assert json.load(answer) is not None
-
-        other = tls.certificates(demo.top / "other")["member"]
-        for port in tls_ports(found):
-            with pytest.raises(ssl.SSLCertVerificationError, match=r"unable to get local issuer|self.signed"):
-                certificate(port, other.ca)
-            with pytest.raises(ssl.SSLCertVerificationError, match="Hostname mismatch"):
-                certificate(port, found.tls_file("ca"), "elsewhere")
-        with pytest.raises(psycopg.OperationalError, match="no encryption"):
-            psycopg.connect(tasks.url(found), sslmode="disable")
-        ours = node.environment(found, found.node(1))["RABBITMQ_CTL_ERL_ARGS"]
-        assert reaches_broker(found, ours)
-        assert not reaches_broker(found, ours.partition("-proto_dist")[0])
-        assert not reaches_broker(found, ours.replace(str(found.tls_file("member")), str(other.cert)))
+@pytest.fixture(scope="module")
+def demo():
+    """The last test turns its TLS off."""
+    with typed_demo(1, "4.2", with_tasks=True, mode=TlsMode.ONLY) as running:
+        yield running
 
 
-def test_certificates_are_renewed_and_tls_is_turned_off_again():
-    with typed_demo(1, "4.2", with_tasks=True, mode=TlsMode.ONLY) as demo:
-        found, ca = demo.state, demo.state.tls_file("ca")
-        before = {certificate(port, ca) for port in tls_ports(found)}
-        demo.run("demo", "rotate", "certificates", "cookie", "--yes")
-        assert before.isdisjoint(certificate(port, ca) for port in tls_ports(found))
-        assert demo.json(*UP, "--plan")["steps"] == []
+def test_everything_works_without_plain_ports(demo):
+    found, said = demo.state, demo.run(*UP)
+    assert ports(found) == ({False}, {True})
+    works_as_printed(said, "connect:", WITH_PIKA)
+    works_as_printed(said, "client library:", WITH_LIBRARY)
+    runs_a_task(demo)
+    for command in (
+        "queues",
+        "doctor --connect",
+        "finalize --plan",
+        "task dead list",
+        "bus peers",
+        "drill --seconds 2",
+    ):
+        demo.run("--demo", *command.split())
+    for path in ("queues", "peers", "uptimes"):
+        with urllib.request.urlopen(f"http://{HOST}:{found.node(1).http_port}/{path}", timeout=30) as answer:
+            assert json.load(answer) is not None
 
-        assert "make demo TLS=0" in demo.run(*UP, "--tls", "0", "--yes")
-        assert ports(found) == ({True}, {True})
-        demo.run(*UP, "--tls", "0", "--yes")
-        assert ports(found) == ({True}, {False})
-        runs_a_task(demo)
+    other = tls.certificates(demo.top / "other")["member"]
+    for port in tls_ports(found):
+        with pytest.raises(ssl.SSLCertVerificationError, match=r"unable to get local issuer|self.signed"):
+            certificate(port, other.ca)
+        with pytest.raises(ssl.SSLCertVerificationError, match="Hostname mismatch"):
+            certificate(port, found.tls_file("ca"), "elsewhere")
+    with pytest.raises(psycopg.OperationalError, match="no encryption"):
+        psycopg.connect(tasks.url(found), sslmode="disable")
+    ours = node.environment(found, found.node(1))["RABBITMQ_CTL_ERL_ARGS"]
+    assert reaches_broker(found, ours)
+    assert not reaches_broker(found, ours.partition("-proto_dist")[0])
+    assert not reaches_broker(found, ours.replace(str(found.tls_file("member")), str(other.cert)))
+
+
+def test_certificates_are_renewed_and_tls_is_turned_off_again(demo):
+    found = demo.state
+    before = certificates_of(found)
+    demo.run("demo", "rotate", "certificates", "cookie", "--yes")
+    assert before.isdisjoint(certificates_of(found))
+    assert demo.json(*UP, "--plan")["steps"] == []
+
+    assert "make demo TLS=0" in demo.run(*UP, "--tls", "0", "--yes")
+    assert ports(found) == ({True}, {True})
+    demo.run(*UP, "--tls", "0", "--yes")
+    assert ports(found) == ({True}, {False})
+    runs_a_task(demo)

@@ -16,6 +16,7 @@ import pytest
 import redis
 from support import PATIENCE_SECONDS, broker_of, wait_until
 
+from rmqcluster.client.ledger import Ledger
 from rmqcluster.demo import acts, clients, layout, setups, state, watch
 from rmqcluster.demo.state import HOST
 from rmqcluster.timed_http import TimedConnection, ask, login
@@ -86,6 +87,10 @@ class TypedDemo:
         assert done.stdout, done.stderr
         return json.loads(done.stdout)
 
+    def print_logs(self):
+        for log in sorted(self.directory.glob("node*/log/supervisor.log")):
+            print(f"--- {log} ---", *watch.telling_lines(log, 60), sep="\n")
+
     def series(self):
         """Of each member, by its own word."""
         rows = (watch.read_report(one).row for one in self.state.nodes)
@@ -147,8 +152,7 @@ def typed_demo(size, series=None, **more):
             acts.up(demo.directory, size, print, choice=series, **more)
             yield demo
         except BaseException:
-            for log in sorted(demo.directory.glob("node*/log/supervisor.log")):
-                print(f"--- {log} ---", *watch.telling_lines(log, 60), sep="\n")
+            demo.print_logs()
             raise
         finally:
             if acts.is_there(demo.directory):
@@ -165,6 +169,22 @@ def lived_in_demo(size, series=None, **more):
         demo.home.move_in()
         yield demo
         demo.home.assert_intact()
+
+
+@contextmanager
+def under_ledger(demo, servers=None):
+    ledger = Ledger(servers or clients.servers(demo.state), queues=3, publishers=2)
+    ledger.declare()
+    ledger.start()
+    try:
+        yield ledger
+        goes_on(ledger)
+    finally:
+        ledger.stop()
+    summary = ledger.drain()
+    print(summary)
+    assert summary.is_clean
+    ledger.delete()
 
 
 def goes_on(ledger):
