@@ -1,7 +1,6 @@
-"""How the tests are run: `.ci/run`, `scripts/test.py`, and the suites that they leave out."""
+"""How the tests are run: `scripts/test.py`, and the suites that it leaves out."""
 
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -44,16 +43,6 @@ def test_until_the_others_have_run():
     while not (runs.exists() and "test_cluster_ledger" in runs.read_text()):
         assert time.monotonic() < deadline
         time.sleep(0.02)
-"""
-# The two last targets end only if they run side by side, and the one in the background ends last.
-MAKE = """#!/bin/sh
-await() { timeout 50 sh -c "until [ -e $1 ]; do sleep 0.02; done" || exit 9; }
-case $1 in
-  test-smoke) touch began; await swarm; sleep 0.3; touch ended ;;
-  test-swarm) await began; touch swarm ;;
-esac
-echo "ran $1"
-[ "$1" != "$FAILING" ]
 """
 
 
@@ -116,21 +105,6 @@ def test_the_part_that_is_done_takes_the_files_with_their_own_clusters(tmp_path,
 
     names = ("test_idle", "test_cluster_start", "test_cluster_ledger")
     assert (tmp_path / "runs").read_text().splitlines() == [f"{name} {ports}" for name in names]
-
-
-@pytest.mark.parametrize(("failing", "code"), [("", 0), ("test-smoke", 1), ("test-swarm", 1)])
-def test_ci_awaits_and_counts_both_smoke_tests(tmp_path, failing, code):
-    shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
-    (tmp_path / "scripts").mkdir()
-    for name, text in (("make", MAKE), ("setup.sh", "#!/bin/sh\n")):
-        (tmp_path / "scripts" / name).write_text(text)
-        (tmp_path / "scripts" / name).chmod(0o755)
-    environment = {"PATH": f"{tmp_path}/scripts:{os.defpath}", "FAILING": failing}
-
-    done = subprocess.run([tmp_path / ".ci/run"], env=environment, capture_output=True, timeout=SECONDS, check=False)
-
-    assert (done.returncode, (tmp_path / "ended").exists()) == (code, True), done.stderr
-    assert done.stdout.decode().splitlines() == ["ran lint", "ran test", "ran test-swarm", "ran test-smoke"]
 
 
 @pytest.mark.parametrize(
