@@ -238,7 +238,7 @@ def _signature(function: Any, called: str, is_property: bool) -> str:
     inner = inspect.unwrap(function)
     [source] = ast.parse(textwrap.dedent(inspect.getsource(inner))).body
     arguments = re.sub(r"^(self|cls)(, /)?(, |$)", "", ast.unparse(source.args))
-    arguments = re.sub(r"=([A-Z_]{2,})\b", lambda name: f"={function.__globals__[name[1]]!r}", arguments)
+    arguments = re.sub(r"=([A-Z_]{2,})\b", lambda name: f"={inner.__globals__[name[1]]!r}", arguments)
     arguments = arguments.replace("=", " = ")
     returns = ast.unparse(source.returns)
     signature = f": {returns}" if is_property else f"({arguments}) -> {returns}".removesuffix(" -> None")

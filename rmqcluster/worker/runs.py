@@ -58,9 +58,8 @@ def read_exception(one: RunOutcome, masker: Masker) -> None:
             given = parse_json(output)
             masked = masker.exception(*(str(given[name]) for name in ("type", "message", "traceback")))
             if not one.again:  # at the time limit, it shows where the function was
-                one.log += ("\n" if one.log and not one.log.endswith("\n") else "") + shortened(
-                    masked["traceback"], 6000
-                )
+                line_end = "\n" if one.log and not one.log.endswith("\n") else ""
+                one.log += line_end + shortened(masked["traceback"], 6000)
             if not one.was_cut_short:
                 one.error = f"{masked['type']}: {masked['message']}".removesuffix(": ") or one.error
                 one.output, one.raised = as_json(masked, "an exception"), True

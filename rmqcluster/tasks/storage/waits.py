@@ -1,7 +1,7 @@
 """Which running task waits for which tasks. Its own client writes that down, and repeats it while it is true."""
 
+import os
 from collections.abc import Collection
-from secrets import token_hex
 
 from rmqcluster.tasks.deadlocks import WaitingTask, WorkerSlots, deadlocked
 from rmqcluster.tasks.model import Abilities
@@ -50,7 +50,7 @@ PUT_AHEAD = f"""
 
 def new_token(slot: str) -> str:
     """It names the slot, for which the table has no column. Earlier releases write a token without one."""
-    return f"{slot}:{token_hex(8)}"
+    return f"{slot}:{os.urandom(8).hex()}"
 
 
 def note(task: str, attempt: int, token: str, awaited: Collection[str], seconds: float) -> Steps[None]:
