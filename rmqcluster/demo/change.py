@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from rmqcluster import __version__
 from rmqcluster.broker.version import Scripts
 from rmqcluster.commands import DEMO, Make
 from rmqcluster.config.settings import TlsMode
@@ -141,9 +142,9 @@ def way_back(demo: DemoState) -> str:
 
 
 def _has(demo: DemoState, one: NodeState, wanted: WantedDemo) -> bool:
-    """Is it known to have been started with the wanted files, series and TLS mode?"""
+    """Is it known to have been started by this rmqcluster, with the wanted files, series and TLS mode?"""
     is_known = not setups.of_node(demo, one).unknown and (one.is_up or one.setup is not None)
-    is_known = is_known and one.tls.mode is wanted.tls
+    is_known = is_known and one.tls.mode is wanted.tls and one.release == __version__
     return is_known and not setups.edited(demo, one) and _series(demo, one) == _target(wanted)
 
 

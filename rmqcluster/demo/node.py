@@ -91,7 +91,7 @@ def start(state: DemoState, number: int, owner: Owner, extra: dict[str, str] | N
         state.node_directory(number),
         None,
     )
-    return state.with_node(replace(node, supervisor=process))
+    return state.with_node(replace(node, supervisor=process, release=rmqcluster.__version__))
 
 
 def processes(state: DemoState, number: int) -> list[ProcessId]:

@@ -276,7 +276,7 @@ class DemoPlatform:
     def _differences(self, one: NodeState, setup: Setup, wanted: WantedDemo) -> list[str]:
         used = self._scripts(setup).directory
         found = [f"{name}: edited since the start" for name in setup.unknown]
-        found += tls.differences(setup.tls, self._tls)
+        found += state.release_differences(one) + tls.differences(setup.tls, self._tls)
         if used != wanted.scripts.directory:
             found.append(f"installation: {used.parent} -> {wanted.scripts.directory.parent}")
         for name, content in setups.files_of(self.demo, one).items():

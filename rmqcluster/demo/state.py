@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any, TypeVar
 
+from rmqcluster import __version__
 from rmqcluster.atomic import write_file
 from rmqcluster.commands import DEMO
 from rmqcluster.config.load import OTHER_COOKIES_VARIABLE
@@ -68,6 +69,7 @@ class NodeState:
     previous: Setup | None = None  # what a rollback restores
     amqps_port: int = 0  # until the demo first has TLS
     management_tls_port: int = 0
+    release: str = ""  # the rmqcluster that started the supervisor; earlier releases did not record it
 
     @property
     def tls(self) -> TlsUse:
@@ -88,10 +90,11 @@ class NodeState:
 
 @dataclass(frozen=True, slots=True)
 class ServiceState:
-    """Redis or epmd."""
+    """Redis, epmd, PostgreSQL, a scheduler or a worker."""
 
     port: int
     process: ProcessId | None = None
+    release: str = ""  # as for a member
 
     @property
     def is_up(self) -> bool:
@@ -199,6 +202,12 @@ class DemoState:
     def marker(self, what: str = "") -> str:
         """Begins the environment entry of every process of `what` (`node2`, `redis`), or of the whole demo."""
         return f"{MARKER}={self.id}-{what}" + ("." if what else "")
+
+
+def release_differences(*parts: NodeState | ServiceState) -> list[str]:
+    """A process runs the rmqcluster that started it, whatever was installed since."""
+    others = {part.release for part in parts if part.is_up} - {__version__}
+    return [f"rmqcluster: {release or 'an earlier release'} -> {__version__}" for release in sorted(others)]
 
 
 def save(state: DemoState) -> None:
@@ -313,5 +322,6 @@ def _tls_use(record: dict[str, Any] | None) -> TlsUse:
 
 def _part(kind: type[T], record: dict[str, Any], process: str) -> T:
     """Fields that `kind` does not have are ignored: another version may have started the demo."""
+    record = {"release": "", **record}
     known = {field.name: record[field.name] for field in fields(kind)}  # type: ignore[arg-type]
     return kind(**known | {process: record[process] and ProcessId(**record[process])})

@@ -150,6 +150,7 @@ def outdated(demo: DemoState) -> list[str]:
     before = demo.worker_settings
     changed = {name: text for name, text in worker_settings(demo).items() if before.get(name) != text}
     found = [f"{name}: {before.get(name, 'not set')} -> {text}" for name, text in changed.items()]
+    found += state.release_differences(*(service for name, service in demo.tasks.items() if name != "postgres"))
     if demo.app is not None and _edited_env_file(demo) is not None:
         found.append(f"{demo.app.env_file}: changed")
     return found if demo.secret_file(APP_ROLE).exists() else [*found, f"PostgreSQL gets the role {APP_USER}"]
@@ -310,8 +311,8 @@ def _spawn(demo: DemoState, name: str, argv: list[str], variables: Mapping[str, 
     log = _log(demo, name)
     log.touch(0o640)
     process = services.spawn(argv, given, log, code(demo, app) if app else demo.directory, owner)
-    before = demo.tasks.get(name, ServiceState(0))
-    demo = replace(demo, tasks={**demo.tasks, name: replace(before, process=process)})
+    started = replace(demo.tasks.get(name, ServiceState(0)), process=process, release=rmqcluster.__version__)
+    demo = replace(demo, tasks={**demo.tasks, name: started})
     state.save(demo)
     return demo
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from support import wait_until
 
+from rmqcluster import __version__
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cli.main import run
 from rmqcluster.config.settings import TlsMode
@@ -97,20 +98,34 @@ def begin(platform, name):
     platform.remember(Intent(underway={name: Underway(seat.revision, seat.instance, reversible=True)}))
 
 
-def test_the_record_of_an_earlier_release_opens_and_its_members_stay(rig):
+def test_the_record_of_an_earlier_release_opens_and_only_the_release_differs(rig):
     file = rig.directory / layout.STATE_FILE
     record = json.loads(file.read_text())
     for name in ("removed", "intent", "tasks_stopped", "tasks_size", "tls", "redis_tls", "redis_tls_port", "tasks_tls"):
         del record[name]
     for one in record["nodes"]:
-        del one["setup"], one["previous"], one["amqps_port"], one["management_tls_port"]
+        del one["setup"], one["previous"], one["amqps_port"], one["management_tls_port"], one["release"]
+    del record["redis"]["release"], record["epmd"]["release"]
     file.write_text(json.dumps(record))
     before = rig.platform(agreed=False).observe()
 
-    assert [(one.deployed, one.differences, one.version) for one in before.seats[:3]] == [(True, (), "4.1.3")] * 3
+    expected = True, (f"rmqcluster: an earlier release -> {__version__}",), "4.1.3"
+    assert [(one.deployed, one.differences, one.version) for one in before.seats[:3]] == [expected] * 3
     assert rig.platform().observe() == before
     assert (rig.directory / setups.PLUGINS).read_text() == setups.DEFAULT_PLUGINS
     assert json.loads(file.read_text())["format"] == 1
+
+
+def test_a_member_of_another_release_differs_until_it_is_restarted(rig, monkeypatch):
+    monkeypatch.setattr(change, "_validated", lambda *_: (["refused by this release"], []))
+    assert change.checked(rig.demo, rig.wanted()).refusals == ()
+    state.save(rig.demo.with_node(replace(rig.demo.node(1), release="0.0.1")))
+    assert change.checked(rig.demo, rig.wanted()).refusals == ("refused by this release",)
+    platform = rig.platform()
+    differences = [one.differences for one in platform.observe().seats[:3]]
+    assert differences == [(f"rmqcluster: 0.0.1 -> {__version__}",), (), ()]
+    platform.deploy(["rmq1"])
+    assert rig.platform().observe().seat("rmq1").differences == ()
 
 
 def test_an_edit_since_an_earlier_release_started_is_rolled_out_with_no_way_back(rig):
@@ -254,6 +269,9 @@ def test_tasks_follow_the_size_and_the_wish(rig):
     assert companion(with_tasks=True) == [(True, "not running: postgres, scheduler, worker1, worker2")]
     running = state.ServiceState(0, rig.demo.node(1).supervisor)
     state.save(replace(rig.demo, tasks=dict.fromkeys(tasks.missing(rig.demo), running)))
+    assert companion(with_tasks=True) == [(True, f"rmqcluster: an earlier release -> {__version__}")]
+    updated = dict.fromkeys(("scheduler", *tasks.WORKERS), replace(running, release=__version__))
+    state.save(replace(rig.demo, tasks={"postgres": running, **updated}))
     assert companion(with_tasks=True) == []
     assert companion(with_tasks=True, size=5) == [(True, "servers of scheduler and workers: 3 -> 5")]
     assert companion() == [(False, "no longer wanted")]
