@@ -4,25 +4,22 @@ import json
 import os
 import random
 import signal
-import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from threading import Event
 
 import pytest
 from chaos.load import SCHEDULERS
 from chaos.tasks import Trial
 from cluster import FAST, Cluster
+from releases import ROOT, checked_out, python
 from scene import goes_on, identity, publish, take
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.broker.version import find_scripts
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.demo import acts, layout, proc, state, tasks, tcp_ports
 from rmqcluster.process.procfs import read_file
@@ -30,7 +27,6 @@ from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
 
 pytestmark = pytest.mark.timeout(1200)
-ROOT = Path(__file__).parents[2]
 WITHOUT_GENERATIONS, WITH_TASKS = "ec45033", "8181eb3"
 FORM = """
 from pathlib import Path
@@ -113,21 +109,6 @@ def test_k17_members_schedulers_and_workers_are_updated_one_by_one() -> None:
 
 
 @contextmanager
-def checked_out(commit: str) -> Iterator[Path]:
-    """A release from this repository's history, readable by every user."""
-    with TemporaryDirectory(prefix="rmqcluster-release-") as name:
-        place = Path(name)
-        place.chmod(0o755)
-        packed = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=True)
-        subprocess.run(["tar", "-x"], cwd=place, input=packed.stdout, check=True)
-        # These releases always prefer Debian's RabbitMQ; they have to run the one under test.
-        finder, debian = place / "rmqcluster/broker/version.py", '"/usr/lib/rabbitmq/bin"'
-        assert debian in finder.read_text()
-        finder.write_text(finder.read_text().replace(debian, repr(str(find_scripts(os.environ).directory))))
-        yield place
-
-
-@contextmanager
 def formed_by(release: Path, program: str, ports_module: str) -> Iterator[Cluster]:
     """A cluster whose files, records and processes all come from that release."""
     cluster = Cluster()
@@ -149,22 +130,6 @@ def formed_by(release: Path, program: str, ports_module: str) -> Iterator[Cluste
         raise
     finally:
         cluster.close()
-
-
-def python(release: Path, environment, *arguments: str) -> str:
-    """The output of a Python that imports this release. Fails the test when it fails."""
-    with TemporaryDirectory() as empty:  # no .env, and no other rmqcluster
-        done = subprocess.run(
-            [sys.executable, *arguments],
-            env={**environment, "PYTHONPATH": str(release)},
-            cwd=empty,
-            capture_output=True,
-            text=True,
-            timeout=2 * PATIENCE_SECONDS,
-            check=False,
-        )
-    assert done.returncode == 0, f"{release} {arguments}: {done.stdout}{done.stderr}"
-    return done.stdout
 
 
 def stop(process, release: Path) -> None:

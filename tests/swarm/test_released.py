@@ -1,13 +1,25 @@
 """A stack that an earlier release deployed, from that release's own files, is taken over by this one."""
 
-import subprocess
+import os
+import re
 import sys
+from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
+import engine_suite
 import pytest
-from images import IMAGE, PROJECT, Images, member_on, tag_member
-from stack import BROKERS, MAKE_SECONDS, Stack, restarted
+from failover.swarm import MANAGEMENT, SwarmTarget
+from hosts import Host
+from images import IMAGE, PROJECT, SCHEDULER_IMAGE, Images, member_on, tag_member
+from released_shop import WITH_FUNCTIONS, MadeByHand, Manual, Shop
+from releases import unpack
+from stack import BROKERS, MAKE_SECONDS, POSTGRES, Stack, loaded, restarted, settle
+from support import PATIENCE_SECONDS
 from swarms import Swarm
+
+from rmqcluster import __version__
+from rmqcluster.retry import Retry
 
 RELEASE, SERIES = "8181eb3", "4.2"
 ITS_IMAGE = f"""\
@@ -18,15 +30,30 @@ COPY rmqcluster /opt/rmqcluster/rmqcluster
 RUN python3 -m compileall -q /opt/rmqcluster/rmqcluster
 USER rabbitmq
 """
+# The hosts reach no mirror. So the release's `swarm app` finds pip in its base, and its apt-get has nothing to do.
+WITH_PACKAGE = """\
+FROM {base}
+USER root
+RUN rm -r /opt/rmqcluster/rmqcluster && ln -s /bin/true /usr/local/bin/apt-get
+COPY rmqcluster /opt/rmqcluster/rmqcluster
+RUN python3 -m compileall -q /opt/rmqcluster/rmqcluster
+USER rabbitmq
+"""
+BASES = {IMAGE: f"{SCHEDULER_IMAGE}:latest-build", SCHEDULER_IMAGE: SCHEDULER_IMAGE}
+DATABASE, START_SCRIPT = f"{POSTGRES}:5432", "image/postgres-start.sh"
 
 pytestmark = pytest.mark.timeout(1200)
 
 
+@pytest.fixture
+def single(images: Images) -> Iterator[Swarm]:
+    """Each test leaves a stack and its images behind."""
+    with Swarm(1, images) as swarm:
+        yield swarm
+
+
 def test_members_of_a_release_are_updated_one_by_one(upgrade_images: Images, single: Swarm, tmp_path: Path) -> None:
-    host, release = single.manager, tmp_path / "release"
-    release.mkdir()
-    packed = subprocess.run(["git", "archive", RELEASE], cwd=PROJECT, stdout=subprocess.PIPE, check=True)
-    subprocess.run(["tar", "-x"], cwd=release, input=packed.stdout, check=True)
+    host, release = single.manager, unpack(RELEASE, tmp_path / "release")
     (release / "Dockerfile").write_text(ITS_IMAGE)
     host.docker("build", "--network", "none", "--tag", IMAGE, str(release), seconds=MAKE_SECONDS)
     variables = {"ENV_FILE": str(tmp_path / "stack.env"), "SINGLE_HOST": "1", "TASKS": "no"}
@@ -53,3 +80,71 @@ def test_members_of_a_release_are_updated_one_by_one(upgrade_images: Images, sin
     assert stack.status()["cluster_id"] == identity
     assert "add rabbitmq5" in typed(PROJECT, "scale", "5", "--plan")
     assert "RABBITMQ_SERIES" not in stack.env_file.read_text()
+
+
+@pytest.mark.timeout(1800)
+@pytest.mark.skipif(bool(engine_suite.SUITE), reason="the hosts get pip only from the classic builder's cache")
+def test_a_stack_with_tasks_is_updated_and_its_backup_restores(images: Images, single: Swarm, tmp_path: Path) -> None:
+    host, release = single.manager, unpack(WITH_FUNCTIONS, tmp_path / "release")
+    place, backup = tmp_path / "fog", str(tmp_path / "fog.zip")
+    variables = {"ENV_FILE": str(place / ".env"), "SINGLE_HOST": "1", **images.names}
+
+    def typed(code: Path, *words: str) -> str:
+        """With that rmqcluster, in the stack's directory."""
+        command = ["env", "--chdir", str(place), sys.executable, "-P", "-m", "rmqcluster", "swarm", *words]
+        done = host.run(*command, environment={"PYTHONPATH": str(code), **variables}, seconds=MAKE_SECONDS)
+        print(f"$ {code.name}: swarm {' '.join(words)}\n{done.stdout}{done.stderr}", flush=True)
+        assert done.returncode == 0
+        return done.stdout
+
+    for tag, base in BASES.items():
+        (release / "Dockerfile.test").write_text(WITH_PACKAGE.format(base=base))
+        options = "--network", "none", "--tag", tag, "--file", str(release / "Dockerfile.test")
+        host.docker("build", *options, str(release), seconds=MAKE_SECONDS)
+    shop = Shop(release, Manual(release), tmp_path / "shop")
+    shop.install_from_wheels()
+    place.mkdir()
+    typed(release, "init", ".")
+    typed(release, "app", *shop.modules, "--from", "../shop", "--secrets", "../shop/secrets")
+    before = releases_in(host)
+    assert set(before.values()) == {"0.5.0"}
+
+    with closing(SwarmTarget(print, os.environ | host.environment() | variables, [DATABASE])) as target:
+        by_hand = MadeByHand(target.servers, lambda: target.connection(target.nodes()[0], MANAGEMENT, 60))
+        Retry(PATIENCE_SECONDS, 0.5, (OSError,)).call(lambda: by_hand.api("GET", "whoami"))  # the gate has to listen
+        by_hand.move_in()
+        shop.open(database_url(target, "app", "POSTGRES_APP_PASS"), database_url(target, "scheduler", "POSTGRES_PASS"))
+        typed(release, "backup", backup)
+
+        with loaded(target) as ledger:
+            with shop.taking_orders():
+                assert START_SCRIPT in typed(PROJECT, "init", ".").partition("kept")[2]
+                (place / START_SCRIPT).unlink()
+                typed(PROJECT, "init", ".")
+                typed(PROJECT, "build")
+                said = typed(PROJECT, "up")
+            settle(target, ledger)
+        assert sorted(restarted(said)) == list(BROKERS)
+        assert releases_in(host) == dict.fromkeys(before, __version__)
+        assert "the running stack is up to date" in typed(PROJECT, "up")
+        by_hand.assert_intact()
+        shop.assert_intact(PROJECT)
+
+        by_hand.remove()
+        typed(PROJECT, "restore", backup, "--yes")
+        by_hand.assert_restored()
+        shop.assert_restored(PROJECT)
+        shop.run_the_manuals_programs(PROJECT)
+
+
+def database_url(target: SwarmTarget, user: str, password_variable: str) -> str:
+    host, port = target.address(DATABASE)
+    return f"postgresql://{user}:{target.project.variables[password_variable]}@{host}:{port}/schedulerdb"
+
+
+def releases_in(host: Host) -> dict[str, str]:
+    """The version of rmqcluster in each container of a member, a scheduler or a worker, by service and slot."""
+    listed = host.docker("ps", "--format={{.Names}}")
+    names = re.findall(r"^fog_(?:rabbitmq\d|scheduler|worker-\w+)\.\S+", listed, re.MULTILINE)
+    assert len(names) == 3 + 2 + 3, listed
+    return {name.rpartition(".")[0]: host.docker("exec", name, "rmqcluster", "--version").split()[-1] for name in names}

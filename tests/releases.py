@@ -1,0 +1,51 @@
+"""Earlier releases, from this repository's history."""
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from support import PATIENCE_SECONDS
+
+from rmqcluster.broker.version import find_scripts
+
+ROOT = Path(__file__).parents[1]
+
+
+def unpack(commit: str, place: Path) -> Path:
+    place.mkdir(exist_ok=True)
+    packed = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=True)
+    subprocess.run(["tar", "-x"], cwd=place, input=packed.stdout, check=True)
+    return place
+
+
+@contextmanager
+def checked_out(commit: str) -> Iterator[Path]:
+    """A release that runs on this machine, readable by every user."""
+    with TemporaryDirectory(prefix="rmqcluster-release-") as name:
+        place = unpack(commit, Path(name))
+        place.chmod(0o755)
+        # These releases always prefer Debian's RabbitMQ; they have to run the one under test.
+        finder, debian = place / "rmqcluster/broker/version.py", '"/usr/lib/rabbitmq/bin"'
+        assert debian in finder.read_text()
+        finder.write_text(finder.read_text().replace(debian, repr(str(find_scripts(os.environ).directory))))
+        yield place
+
+
+def python(release: Path | str, environment, *arguments: str) -> str:
+    """The output of a Python that has this release as its PYTHONPATH. Fails the test when it fails."""
+    with TemporaryDirectory() as empty:  # no .env, and no other rmqcluster
+        done = subprocess.run(
+            [sys.executable, *arguments],
+            env={**environment, "PYTHONPATH": str(release)},
+            cwd=empty,
+            capture_output=True,
+            text=True,
+            timeout=2 * PATIENCE_SECONDS,
+            check=False,
+        )
+    assert done.returncode == 0, f"{release} {arguments}: {done.stdout}{done.stderr}"
+    return done.stdout
