@@ -20,6 +20,9 @@ pytestmark = pytest.mark.timeout(3000)
 TASK_SECONDS = 180.0
 ACCOUNTS = {"MQ_ADMIN_PASS": "admin", "MQ_SCHEDULER_PASS": "scheduler", "MQ_APP1_PASS": "app1"}
 ACCOUNTS |= {f"MQ_NODE{number}_PASS": f"worker{number}" for number in (1, 2, 3)}
+REDIS_USERS = {"REDIS_PASS": "rmqcluster", "REDIS_ADMIN_PASS": "admin"}
+POSTGRES_ROLES = {"POSTGRES_PASS": "scheduler", "POSTGRES_APP_PASS": "app"}
+TRIED = {*ACCOUNTS, *REDIS_USERS, *POSTGRES_ROLES, "RABBITMQ_ERLANG_COOKIE", "RMQCLUSTER_HTTP_TOKEN"}
 CONNECT_WITH_COOKIE = """
 import os, sys
 sys.path.insert(0, "/opt/rmqcluster")
@@ -33,6 +36,7 @@ CookieSwitch(load(os.environ, None, role="client"), os.environ, ()).has_keyring(
 def stack(three: Swarm, tmp_path_factory: pytest.TempPathFactory) -> Stack:
     found = Stack(three, tmp_path_factory.mktemp("stack"), TASKS="1")
     found.set(TLS="1", **{f"WORKER_{tier}_PLACEMENT": "node.role == manager" for tier in ("SMALL", "MEDIUM", "LARGE")})
+    assert set(found.secrets()) == TRIED, "`_accepted` has to try every secret of .env"
     print(found.make("up"))
     return found
 
@@ -125,10 +129,11 @@ def _accepted(stack: Stack, target, secrets: dict[str, str]) -> list[str]:
     ping = ("sh", "-c", 'REDISCLI_AUTH=$(cat) redis-cli --tls --cacert /run/secrets/tls_ca -p 6380 --user "$0" ping')
     select = postgres_tool("psql", "-c", "select 1")
     found = {name: _logs_in(target, user, secrets[name]) for name, user in ACCOUNTS.items()}
-    for name, user in (("REDIS_PASS", "rmqcluster"), ("REDIS_ADMIN_PASS", "admin")):
+    for name, user in REDIS_USERS.items():
         found[name] = "PONG" in _inside(stack, "redis", *ping, user, said=secrets[name]).stdout
-    said = _inside(stack, POSTGRES, *select, said=secrets["POSTGRES_PASS"], POSTGRES_PASSWORD_FILE="/dev/stdin")
-    found["POSTGRES_PASS"] = said.returncode == 0
+    for name, role in POSTGRES_ROLES.items():
+        account = {"POSTGRES_USER": role, "POSTGRES_PASSWORD_FILE": "/dev/stdin"}
+        found[name] = _inside(stack, POSTGRES, *select, said=secrets[name], **account).returncode == 0
     found["RABBITMQ_ERLANG_COOKIE"] = any(
         _inside(stack, BROKERS[0], "python3", "-c", CONNECT_WITH_COOKIE, node, said=cookie).returncode == 0
         for node in target.nodes()
