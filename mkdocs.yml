@@ -44,6 +44,7 @@ nav:
       - tls.md
       - rotate.md
       - maintenance.md
+      - patch-hosts.md
       - messages.md
       - backup.md
       - restore-volumes.md

@@ -13,6 +13,7 @@ import os
 import re
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -26,7 +27,7 @@ from support import wait_until
 from swarms import Swarm
 
 from rmqcluster.client.ledger import Ledger
-from rmqcluster.swarm.deploy.inside import BROKERS, POSTGRES, REDIS, redis_cli
+from rmqcluster.swarm.deploy.inside import BROKERS, POSTGRES, REDIS, postgres_tool, redis_cli
 from rmqcluster.swarm.facts import MEMBERS
 
 NAME = "fog"
@@ -190,6 +191,40 @@ class Stack:
         if host is None:
             return ""
         return host.run("docker", "exec", self.container(REDIS, host), *redis_cli(*words)).stdout.strip()
+
+    def exec(self, service: str, *argv: str, said: str = "", **variables: str) -> "subprocess.CompletedProcess[str]":
+        """A command in the container of a service, on whichever host that runs."""
+        host = self.host_of(service)
+        assert host is not None, f"{service} runs nowhere"
+        options = [f"--env={name}={value}" for name, value in variables.items()]
+        return host.run("docker", "exec", "-i", *options, self.container(service, host), *argv, said=said)
+
+    def sql(self, query: str) -> str:
+        done = self.exec(POSTGRES, *postgres_tool("psql", "-qAtc", query))
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    @contextmanager
+    def submitting(self, every_seconds: float) -> Iterator[list[str]]:
+        """The keys of the tasks that were accepted, whenever a scheduler's container is there."""
+        keys, stop = list[str](), threading.Event()
+
+        def submit() -> None:
+            while not stop.wait(every_seconds):
+                key = f"k{len(keys)}"
+                for host in self.swarm.hosts:
+                    if container := self.container("scheduler", host).partition("\n")[0]:
+                        words = "rmqcluster", "task", "submit", "hello", "--key", key
+                        keys.extend([key] if host.run("docker", "exec", container, *words).returncode == 0 else [])
+                        break
+
+        thread = threading.Thread(target=submit)
+        thread.start()
+        try:
+            yield keys
+        finally:
+            stop.set()
+            thread.join()
 
     def history(self, host: Host | None = None) -> list[str]:
         """What happened, as far as the coordinator remembers it."""

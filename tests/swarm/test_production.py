@@ -2,8 +2,7 @@
 
 import json
 import ssl
-import threading
-from contextlib import closing, contextmanager
+from contextlib import closing
 from dataclasses import replace
 
 import pika
@@ -44,7 +43,7 @@ def stack(three: Swarm, tmp_path_factory: pytest.TempPathFactory) -> Stack:
 def test_all_secrets_rotate_under_load(stack: Stack) -> None:
     one, two, three = stack.swarm.hosts
     old = stack.secrets()
-    with stack.target(one) as target, loaded(target) as ledger, _submitting(stack) as keys:
+    with stack.target(one) as target, loaded(target) as ledger, stack.submitting(every_seconds=8) as keys:
         certificate = _certificate(target)
         print(stack.killed("rotate", ALL="1", host=two, at=": restarted", after=15))
         new = stack.secrets()
@@ -62,7 +61,7 @@ def test_all_secrets_rotate_under_load(stack: Stack) -> None:
             assert _accepted(stack, again, new) == sorted(new)
     assert len(keys) >= 10
     query = "select key from task where state = 'succeeded'"
-    wait_until(lambda: set(keys) <= set(_sql(stack, query).split()), TASK_SECONDS, "every task has succeeded")
+    wait_until(lambda: set(keys) <= set(stack.sql(query).split()), TASK_SECONDS, "every task has succeeded")
     assert "the running stack is up to date" in stack.make("up")
     assert len([name for name in one.docker("secret", "ls", "--format", "{{.Name}}").split() if "cookie" in name]) == 1
 
@@ -74,53 +73,18 @@ def test_a_backup_outlives_the_stack(stack: Stack, tmp_path) -> None:
         _api(target, "PUT", "/api/users/by-hand", {"password": "kept-by-its-hash", "tags": "management"})
         _api(target, "PUT", "/api/permissions/%2Ffog/by-hand", {"configure": "", "write": "", "read": ".*"})
         _api(target, "PUT", "/api/queues/%2Ffog/by-hand", {"durable": True, "arguments": {"x-queue-type": "quorum"}})
-        before = _definitions(target), _sql(stack, tasks)
+        before = _definitions(target), stack.sql(tasks)
     print(stack.make("backup", FILE=file, host=stack.swarm.hosts[1]))
 
     stack.make("clean", STACK=NAME)
     stack.make("up")
-    assert _sql(stack, tasks) == ""
+    assert stack.sql(tasks) == ""
     print(stack.make("restore", FILE=file, host=stack.swarm.hosts[2]))
 
     with stack.target() as target:
-        assert (_definitions(target), _sql(stack, tasks)) == before
+        assert (_definitions(target), stack.sql(tasks)) == before
         assert _logs_in(target, "by-hand", "kept-by-its-hash")
     assert "Hello, Ada" in stack.make("submit", NAME="hello", PAYLOAD="Ada")
-
-
-@contextmanager
-def _submitting(stack: Stack):
-    """The keys of tasks that were accepted, one every few seconds, whenever a scheduler's container is there."""
-    keys, stop = [], threading.Event()
-
-    def submit() -> None:
-        while not stop.wait(8):
-            key = f"k{len(keys)}"
-            for host in stack.swarm.hosts:
-                if container := stack.container("scheduler", host).partition("\n")[0]:
-                    done = host.run("docker", "exec", container, "rmqcluster", "task", "submit", "hello", "--key", key)
-                    keys.extend([key] if done.returncode == 0 else [])
-                    break
-
-    thread = threading.Thread(target=submit)
-    thread.start()
-    try:
-        yield keys
-    finally:
-        stop.set()
-        thread.join()
-
-
-def _inside(stack: Stack, service: str, *argv: str, said: str = "", **variables: str):
-    host = stack.host_of(service)
-    options = [f"--env={name}={value}" for name, value in variables.items()]
-    return host.run("docker", "exec", "-i", *options, stack.container(service, host), *argv, said=said)
-
-
-def _sql(stack: Stack, query: str) -> str:
-    done = _inside(stack, POSTGRES, *postgres_tool("psql", "-qAtc", query))
-    assert done.returncode == 0, done.stderr
-    return done.stdout
 
 
 def _accepted(stack: Stack, target, secrets: dict[str, str]) -> list[str]:
@@ -130,12 +94,12 @@ def _accepted(stack: Stack, target, secrets: dict[str, str]) -> list[str]:
     select = postgres_tool("psql", "-c", "select 1")
     found = {name: _logs_in(target, user, secrets[name]) for name, user in ACCOUNTS.items()}
     for name, user in REDIS_USERS.items():
-        found[name] = "PONG" in _inside(stack, "redis", *ping, user, said=secrets[name]).stdout
+        found[name] = "PONG" in stack.exec("redis", *ping, user, said=secrets[name]).stdout
     for name, role in POSTGRES_ROLES.items():
         account = {"POSTGRES_USER": role, "POSTGRES_PASSWORD_FILE": "/dev/stdin"}
-        found[name] = _inside(stack, POSTGRES, *select, said=secrets[name], **account).returncode == 0
+        found[name] = stack.exec(POSTGRES, *select, said=secrets[name], **account).returncode == 0
     found["RABBITMQ_ERLANG_COOKIE"] = any(
-        _inside(stack, BROKERS[0], "python3", "-c", CONNECT_WITH_COOKIE, node, said=cookie).returncode == 0
+        stack.exec(BROKERS[0], "python3", "-c", CONNECT_WITH_COOKIE, node, said=cookie).returncode == 0
         for node in target.nodes()
     )
     supervisors = (TimedConnection(*target.address(f"{name}:{SUPERVISOR}"), timeout=30) for name in BROKERS)
