@@ -63,7 +63,7 @@ class Ledger:
 
     def __init__(self, servers: Servers, *, queues: int = 6, publishers: int = 3, prefix: str = "") -> None:
         self._servers, first = servers, servers.listed
-        name = self._exchange = (
+        name = self.exchange = (
             f"{first[0].user}.{prefix or 'ledger'}-{uuid.uuid4().hex[:6]}"  # one that an application may declare
         )
         self.queues = [f"{name}-{number}" for number in range(queues)]
@@ -83,10 +83,10 @@ class Ledger:
         """Declare the quorum queues, with the members that there are. Raises TimeoutError."""
 
         def all_queues(channel: BlockingChannel) -> None:
-            channel.exchange_declare(self._exchange, durable=True)  # few accounts may use the default one
+            channel.exchange_declare(self.exchange, durable=True)  # few accounts may use the default one
             for queue in self.queues:
                 channel.queue_declare(queue, durable=True, arguments={"x-queue-type": "quorum"})
-                channel.queue_bind(queue, self._exchange, queue)
+                channel.queue_bind(queue, self.exchange, queue)
 
         through_any(self._servers, all_queues, "the queues cannot be declared")
 
@@ -115,6 +115,10 @@ class Ledger:
     def confirmed(self) -> int:
         return sum(1 for outcome in list(self.published.values()) if outcome is PublishOutcome.OK)
 
+    def outcomes(self) -> dict[PublishOutcome, int]:
+        """How many messages have each outcome so far."""
+        return _counted(list(self.published.values()))
+
     def reset_pauses(self) -> None:
         """Count pauses from now on."""
         now = time.monotonic()
@@ -142,9 +146,8 @@ class Ledger:
             while messages_in(self._servers, queue):  # None: a deleted one; what was confirmed into it is lost
                 self._take_all(queue)
         confirmed = {i for i, outcome in published.items() if outcome is PublishOutcome.OK}
-        counts = Counter(published.values())
         return Summary(
-            outcomes={outcome: counts[outcome] for outcome in PublishOutcome},
+            outcomes=_counted(published.values()),
             delivered=len(self.deliveries),
             lost=tuple(sorted(confirmed - self.deliveries.keys())),
             duplicated=sum(1 for times in self.deliveries.values() if times > 1),
@@ -158,7 +161,7 @@ class Ledger:
         def all_queues(channel: BlockingChannel) -> None:
             for queue in self.queues:
                 channel.queue_delete(queue)
-            channel.exchange_delete(self._exchange)
+            channel.exchange_delete(self.exchange)
 
         through_any(self._servers, all_queues, "the queues cannot be deleted")
 
@@ -171,7 +174,7 @@ class Ledger:
                 self.published[message_id] = PublishOutcome.UNKNOWN
                 seconds = OUTCOME_SECONDS if number > index else FIRST_SECONDS
                 properties = pika.BasicProperties(message_id=message_id)
-                sent = publisher.publish(self._exchange, queue, b"", properties, timeout=seconds)
+                sent = publisher.publish(self.exchange, queue, b"", properties, timeout=seconds)
                 outcome = self.published[message_id] = _outcome(sent.exception())
                 if number == index:
                     servers.set(self._servers.listed)
@@ -200,6 +203,11 @@ class Ledger:
                 self.deliveries[delivery.message_id or ""] += 1
                 with suppress(DeliveryLost):  # it comes again, and is a repeat
                     delivery.ack()
+
+
+def _counted(outcomes: Iterable[PublishOutcome]) -> dict[PublishOutcome, int]:
+    counts = Counter(outcomes)
+    return {outcome: counts[outcome] for outcome in PublishOutcome}
 
 
 def _outcome(error: BaseException | None) -> PublishOutcome:

@@ -1,8 +1,11 @@
 """Which brokers a command speaks to as an application does: those of the demo, or of the environment."""
 
+import os
 from typing import TYPE_CHECKING
 
 from rmqcluster.cli.session import Session
+from rmqcluster.config.accounts import accounts_in
+from rmqcluster.config.sources import Reader
 from rmqcluster.demo import state
 from rmqcluster.demo.layout import default_directory
 
@@ -25,5 +28,14 @@ def bus_of(session: Session) -> "BusSettings":
 
 
 def _administrator(session: Session) -> tuple[str, str] | None:
-    found = next(iter(session.settings.accounts), None)
-    return (found.name, found.password.value) if found else None
+    """A password that comes from a file follows that file."""
+    from rmqcluster.client.password_file import FilePassword
+    from rmqcluster.client.servers import DOTENV
+
+    account = next(iter(session.settings.accounts), None)
+    if account is None:
+        return None
+    reader, password = Reader(os.environ, DOTENV, lenient=True), account.password.value
+    rows = (row for row in accounts_in(reader.values) if reader.optional(row.user) == account.name)
+    file = next((reader.file_of(row.password) for row in rows), None)
+    return account.name, FilePassword.of(password, file.absolute()) if file else password

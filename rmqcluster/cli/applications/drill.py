@@ -1,6 +1,7 @@
 """`drill`: counts every message while members are killed, and reports the outcome of each."""
 
 import time
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from threading import Event
 from typing import TYPE_CHECKING
@@ -9,14 +10,15 @@ import click
 
 from rmqcluster.cli.applications.brokers import servers_of
 from rmqcluster.cli.durations import Seconds
-from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.session import Session, command_options, echo_result, warn
 from rmqcluster.commands import STATUS
 from rmqcluster.errors import BrokerUnavailable, ExitCode
 
 if TYPE_CHECKING:
-    from rmqcluster.client.ledger import Ledger, Summary
+    from rmqcluster.client.ledger import Ledger, PublishOutcome, Summary
 
 PROGRESS_SECONDS = 5.0
+COUNTS = ("delivered", "lost", "duplicated", "unexpected")  # known only once the queues are read
 
 
 @click.command()
@@ -35,18 +37,41 @@ def drill(session: Session, seconds: float, queues: int, publishers: int, as_jso
     ledger = Ledger(servers_of(session), queues=queues, publishers=publishers, prefix="drill")
     try:
         ledger.declare()
-        try:
-            _publish(ledger, seconds, quiet=as_json)
-            summary = ledger.drain()
-        finally:
-            ledger.delete()
     except TimeoutError as error:
         raise BrokerUnavailable(f"{error}. See `{STATUS}`") from error
-    if as_json:
-        echo_json(_document(summary))
-    else:
-        click.echo("\n".join(account_lines(summary)))
-    return int(ExitCode.OK if summary.is_clean else ExitCode.DEGRADED)
+    try:
+        _publish(ledger, seconds, quiet=as_json)
+        summary = _count(ledger, as_json)
+    finally:
+        is_removed = _remove_queues(ledger)
+    if not summary.is_clean:
+        return int(ExitCode.DEGRADED)
+    return int(ExitCode.OK if is_removed else ExitCode.UNREACHABLE)
+
+
+def _count(ledger: "Ledger", as_json: bool) -> "Summary":
+    """Prints the account; if the queues cannot be read, the part of it that is known. Raises BrokerUnavailable."""
+    try:
+        summary = ledger.drain()
+    except (TimeoutError, BrokerUnavailable) as error:
+        outcomes, pause_seconds = ledger.outcomes(), ledger.longest_pause_seconds()
+        unread = dict.fromkeys(COUNTS)
+        document = {"published": outcomes, **unread, "longest_pause_seconds": round(pause_seconds, 3)}
+        echo_result(as_json, document, "\n".join(_lines(outcomes, ["unknown"] * len(COUNTS), pause_seconds)))
+        advice = f"See `{STATUS}`; a new password reaches a running drill only through the file that it was read from"
+        words = f"whether a message was lost is unknown, as the queues cannot be read: {error}. {advice}"
+        raise BrokerUnavailable(words) from error
+    echo_result(as_json, _document(summary), "\n".join(account_lines(summary)))
+    return summary
+
+
+def _remove_queues(ledger: "Ledger") -> bool:
+    try:
+        ledger.delete()
+    except (TimeoutError, BrokerUnavailable) as error:
+        warn(f"{error}. Delete the exchange {ledger.exchange} and the queues {', '.join(ledger.queues)} yourself")
+        return False
+    return True
 
 
 def _publish(ledger: "Ledger", seconds: float, quiet: bool) -> None:
@@ -68,14 +93,16 @@ def _publish(ledger: "Ledger", seconds: float, quiet: bool) -> None:
 
 def account_lines(summary: "Summary") -> list[str]:
     """The account for people."""
-    apart = ", ".join(f"{outcome} {count}" for outcome, count in summary.outcomes.items())
+    counts = summary.delivered, len(summary.lost), summary.duplicated, len(summary.unexpected)
+    return _lines(summary.outcomes, counts, summary.longest_pause_seconds)
+
+
+def _lines(outcomes: Mapping["PublishOutcome", int], counts: Sequence[int | str], pause_seconds: float) -> list[str]:
+    apart = ", ".join(f"{outcome} {count}" for outcome, count in outcomes.items())
     return [
-        f"published            {sum(summary.outcomes.values())} ({apart})",
-        f"delivered            {summary.delivered}",
-        f"lost                 {len(summary.lost)}",
-        f"duplicated           {summary.duplicated}",
-        f"unexpected           {len(summary.unexpected)}",
-        f"longest pause        {summary.longest_pause_seconds:6.2f} s without a confirm",
+        f"published            {sum(outcomes.values())} ({apart})",
+        *(f"{name:<21}{count}" for name, count in zip(COUNTS, counts, strict=True)),
+        f"longest pause        {pause_seconds:6.2f} s without a confirm",
     ]
 
 

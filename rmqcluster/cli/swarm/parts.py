@@ -5,6 +5,7 @@ import sys
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from operator import itemgetter
 from pathlib import Path
 
@@ -18,7 +19,7 @@ from rmqcluster.commands import UP, Make
 from rmqcluster.errors import ExitCode, OperationRefused
 from rmqcluster.operate.backup.site import of_stack
 from rmqcluster.process.programs import Completed
-from rmqcluster.swarm.deploy import inside, report
+from rmqcluster.swarm.deploy import drill, inside, report
 from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS, SCHEDULER, Inside
 from rmqcluster.swarm.facts import MEMBERS, EngineUnavailable, Service
 from rmqcluster.swarm.project.wanted import COMPOSE
@@ -122,6 +123,8 @@ def run(arguments: tuple[str, ...]) -> int:
     """Run a command of rmqcluster inside the stack: swarm run drain rabbitmq2 --wait."""
     with place() as here:
         terminal = sys.stdin.isatty() and sys.stdout.isatty()
+        if arguments[0] == "drill":
+            return drill.run(here, arguments[1:], partial(say, err=True), terminal=terminal)
         return here.attach(_names(here, "rabbitmq"), ["rmqcluster", *arguments], terminal=terminal)
 
 

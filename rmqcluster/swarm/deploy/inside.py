@@ -95,6 +95,9 @@ class Inside(ExitStack):
 
     def attach(self, services: Sequence[str], argv: Sequence[str], *, terminal: bool = False) -> int:
         """A command with this process' own input and output; its exit code."""
+        return self.attach_to(self.container(*services), argv, terminal=terminal)
+
+    def attach_to(self, container: str, argv: Sequence[str], *, terminal: bool) -> int:
         flags = ["-i", "-t"] if terminal else ["-i"]
-        command = [self.engine.program(), "exec", *flags, self.container(*services), *argv]
+        command = [self.engine.program(), "exec", *flags, container, *argv]
         return programs.attach(command, self.engine.program_environment())
