@@ -4,7 +4,7 @@ A container's secrets never change, so the drill reads the administrator's passw
 rotation. The password passes through this process, and is in no command line.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from threading import Event, Thread
 
@@ -39,7 +39,7 @@ def run(inside: Inside, arguments: Sequence[str], warn: Say, *, terminal: bool) 
         try:
             with _following_rotations(inside, container, secret, warn):
                 return inside.attach_to(container, ["sh", "-c", _DRILL, "drill", *arguments], terminal=terminal)
-        except BaseException:
+        except (KeyboardInterrupt, SystemExit):
             # Without a terminal, Docker passes no signal on, and the drill has yet to remove its queues.
             with suppress(EngineUnavailable):
                 containers.run(engine, container, ["sh", "-c", _INTERRUPT])
@@ -47,8 +47,7 @@ def run(inside: Inside, arguments: Sequence[str], warn: Say, *, terminal: bool) 
 
 
 @contextmanager
-def _following_rotations(inside: Inside, container: str, secret: str, warn: Say) -> Iterator[None]:
-    """The brokers keep the old password until the last member restarts, so the copy changes no earlier."""
+def _following_rotations(inside: Inside, container: str, first_secret: str, warn: Say) -> Iterator[None]:
     ended, tell = Event(), changes(warn)
 
     def follow(copied: str) -> None:
@@ -58,23 +57,28 @@ def _following_rotations(inside: Inside, container: str, secret: str, warn: Say)
             except EngineUnavailable:  # Swarm's managers may be electing: hosts are lost during a drill
                 continue
             members = [services[name] for name in MEMBERS if name in services]
-            secrets = set(map(_password_secret, members))
-            if len(secrets) != 1 or copied in secrets:
+            if (secret := common_secret(members)) in ("", copied):
                 continue
             try:
                 with containers.one_shot(inside.engine, inside.stack, members[0].name) as source:
                     _copy_password(inside, source, container)
-                copied = secrets.pop()
+                copied = secret
             except PlatformUnavailable as error:
                 tell(f"the drill has not got the new password yet; trying again: {error}")
 
-    thread = Thread(target=follow, args=(secret,), name="password", daemon=True)
+    thread = Thread(target=follow, args=(first_secret,), name="password", daemon=True)
     thread.start()
     try:
         yield
     finally:
         ended.set()
         thread.join(containers.START_SECONDS)
+
+
+def common_secret(members: Iterable[Service]) -> str:
+    """The password's secret; "" while the members differ, as the brokers keep the old one until the last restart."""
+    secrets = set(map(_password_secret, members))
+    return secrets.pop() if len(secrets) == 1 else ""
 
 
 def _password_secret(member: Service) -> str:
