@@ -1,4 +1,4 @@
-"""`drill` while the administrator's password changes, on one member, whose restart ends every connection."""
+"""`drill` while the administrator's password changes, on a demo of one member."""
 
 import json
 import re
@@ -60,10 +60,11 @@ def test_a_drill_counts_through_a_rotation_or_says_what_is_unknown():
         wait_until(lambda: all(drill.confirmed() for drill in (refused, *following)), PATIENCE_SECONDS, "all publish")
 
         demo.run("demo", "rotate", "MQ_ADMIN_PASS", "--yes")
+        demo.run("demo", "kill", "1")  # open connections would outlast the old password
+        demo.run("demo", "start", "1")
 
-        before = {drill: drill.confirmed() for drill in following}
         assert (refused.end(), refused_json.end()) == (69, 69)
-        assert f"(ok {refused.confirmed()}, " in refused.out()
+        assert int(re.search(r"^published +\d+ \(ok (\d+), ", refused.out(), re.M)[1]) >= refused.confirmed() > 0
         assert re.search(r"^lost +unknown$", refused.out(), re.M)
         assert "whether a message was lost is unknown" in refused.err()
         assert re.search(r"Delete the exchange admin\.drill-\w+ and the queues admin\.drill-\w+-0", refused.err())
@@ -71,6 +72,7 @@ def test_a_drill_counts_through_a_rotation_or_says_what_is_unknown():
         assert document["published"]["ok"] > 0
         assert [document[name] for name in ("delivered", "lost", "duplicated", "unexpected")] == [None] * 4
 
+        before = {drill: drill.confirmed() for drill in following}
         wait_until(lambda: all(drill.confirmed() > before[drill] for drill in before), PATIENCE_SECONDS, "they go on")
         for drill in following:
             assert drill.end() == 0

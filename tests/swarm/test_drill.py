@@ -1,4 +1,4 @@
-"""`swarm run drill` on one host with one member, which a rotation replaces with every connection that it has."""
+"""`swarm run drill` on one host with one member, whose container a rotation replaces."""
 
 import re
 import signal
