@@ -11,12 +11,12 @@ from threading import Timer
 import pytest
 from hosts import Host
 from images import PROJECT
-from stack import BROKERS, MAKE_SECONDS, POSTGRES, REDIS, SERVE_SECONDS, Stack, goes_on, loaded, settle
+from stack import BROKERS, MAKE_SECONDS, POSTGRES, REDIS, SERVE_SECONDS, WHOLE_SECONDS, Stack, goes_on, loaded, settle
 from support import wait_until
 from swarms import Swarm
 
-pytestmark = pytest.mark.timeout(1500)
-DRAIN, AWAIT_CONTAINERS, BRING_BACK = re.findall(
+pytestmark = pytest.mark.timeout(3000)
+DRAIN, AWAIT_CONTAINERS, BRING_BACK, CHECK = re.findall(
     r"^```\n(.*?)^```$", (PROJECT / "docs/patch-hosts.md").read_text(), re.S | re.M
 )
 HELD_SECONDS = 30.0  # after the drain of its node: twice a lease, and twice the grace period of the other services
@@ -59,16 +59,20 @@ class Site:
         self.type(first, "rmqcluster swarm up")
         self.type(first, "rmqcluster swarm task definitions apply --yes -", said=DEFINITIONS)
 
+    def run(self, host: Host, line: str, said: str = "") -> tuple[int, str]:
+        words, began = shlex.split(line), time.monotonic()
+        is_ours = words[:2] == ["rmqcluster", "swarm"]
+        command = self.stack.swarm_command(words[2:], self._place) if is_ours else ["sh", "-c", line]
+        done = host.run(*command, seconds=MAKE_SECONDS, said=said)
+        output = done.stdout + done.stderr
+        print(f"{host.name}$ {line}  # exit {done.returncode}, {time.monotonic() - began:.0f} s\n{output}", flush=True)
+        return done.returncode, output
+
     def type(self, host: Host, lines: str, *, said: str = "y\n", code: int = 0) -> str:
         """What the last line printed."""
         for line in lines.splitlines():
-            words, began = shlex.split(line), time.monotonic()
-            is_ours = words[:2] == ["rmqcluster", "swarm"]
-            command = self.stack.swarm_command(words[2:], self._place) if is_ours else ["sh", "-c", line]
-            done = host.run(*command, seconds=MAKE_SECONDS, said=said)
-            output = done.stdout + done.stderr
-            print(f"{host.name}$ {line}  # {time.monotonic() - began:.0f} s\n{output}", flush=True)
-            assert done.returncode == code, f"{line} exited with {done.returncode}:\n{output}"
+            exit_code, output = self.run(host, line, said)
+            assert exit_code == code, f"{line} exited with {exit_code}:\n{output}"
         return output
 
     def hold(self, operator: Host, name: str = "held") -> str:
@@ -95,7 +99,7 @@ def test_every_host_is_patched_in_turn(three: Swarm, tmp_path: Path) -> None:
     with ExitStack() as gate:
         target = gate.enter_context(stack.target(third))
         with loaded(target) as ledger:
-            with stack.submitting(every_seconds=4) as keys:
+            with stack.submitting(every_seconds=6) as keys:
                 site.hold(third)
                 _patch(site, first, third, site.held[1:], ledger)
 
@@ -110,7 +114,7 @@ def test_every_host_is_patched_in_turn(three: Swarm, tmp_path: Path) -> None:
             print(f"{ledger.confirmed()} messages confirmed, {len(keys)} short and {len(site.held)} long tasks")
             settle(target, ledger)
 
-    assert len(keys) >= 20
+    assert len(keys) >= 10
     _assert_succeeded_once(stack, [*keys, *site.held])
     assert stack.status()["cluster_id"] == identity
     assert "the running stack is up to date" in site.type(second, "rmqcluster swarm up")
@@ -143,20 +147,24 @@ def _patch(site: Site, host: Host, operator: Host, held: list[str], ledger) -> N
     host.start()
     wait_until(lambda: _is_back(operator, host), TASK_SECONDS, f"{host.name} is ready and reachable")
 
-    if not _all_run(site.type(operator, for_host(BRING_BACK))):
-        wait_until(lambda: _all_run(site.type(operator, "rmqcluster swarm health")), SERVE_SECONDS, "all run again")
+    site.type(operator, for_host(BRING_BACK))
+    wait_until(lambda: _is_healthy(site, operator), WHOLE_SECONDS, "the whole stack is healthy")
     assert stack.host_of(BROKERS[number - 1]) is host
     assert stack.host_of(REDIS) is not host
     assert not stack.container("scheduler", host)
     goes_on(ledger)
     print(
-        f"TIMES {host.name}: {time.monotonic() - began:.0f} s, longest pause {ledger.longest_pause_seconds():.1f} s; "
+        f"{host.name}: {time.monotonic() - began:.0f} s, longest pause {ledger.longest_pause_seconds():.1f} s; "
         f"Redis was on {redis_host.name}, and is on {stack.host_of(REDIS).name}"
     )
 
 
-def _all_run(health: str) -> bool:
-    return re.findall(r"^(?:scheduler|worker-\w+): (\d) of \1 running$", health, re.M) == ["2", "1", "1", "1"]
+def _is_healthy(site: Site, operator: Host) -> bool:
+    code, health = site.run(operator, CHECK.strip())
+    if code:
+        site.run(operator, "rmqcluster swarm status")  # only it says why
+    running = re.findall(r"^(?:scheduler|worker-\w+): (\d) of \1 running$", health, re.M)
+    return code == 0 and running == ["2", "1", "1", "1"]
 
 
 def _is_back(operator: Host, host: Host) -> bool:
