@@ -14,7 +14,7 @@ from rmqcluster.cli.swarm.group import ask, credentials, pages, place, say_healt
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.commands import UP, Make
 from rmqcluster.config.table import SIZE
-from rmqcluster.errors import ConfigurationError
+from rmqcluster.errors import ConfigurationError, ExitCode
 from rmqcluster.rollout.loop import request_restart
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
@@ -129,9 +129,17 @@ def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[]
                 app_definitions.apply(here, definitions, say)
             with waiting_for("the old workers", say) as tell:
                 drain.await_drained(here, tell)
-        code = say_health(here)
+        code = _say_outcome(here)
         _say_addresses(here, prepared.project, is_adopting)
         return code
+
+
+def _say_outcome(here: Inside) -> int:
+    """The health report has no line for queues or alarms, so alone it may not explain its exit code."""
+    code = say_health(here)
+    if code == ExitCode.DEGRADED and (reasons := (here.status() or {}).get("reasons")):
+        say(f"the cluster is degraded: {'; '.join(reasons)}. See: {Make('status')}")
+    return code
 
 
 @swarm.command("restart")
@@ -145,7 +153,7 @@ def restart(yes: bool) -> int:
         with stack_platform(here, None, str(RESTART), say) as platform:
             request_restart(platform)
             rollout.follow(platform, Observer(platform).plan(), str(RESTART), "the brokers", yes=True)
-        return say_health(here)
+        return _say_outcome(here)
 
 
 @swarm.command("finalize", context_settings={"ignore_unknown_options": True})

@@ -113,6 +113,18 @@ def stopped(swarm, tmp_path, monkeypatch):
     return swarm
 
 
+@pytest.mark.parametrize("words", [("up",), ("restart", "--yes")])
+def test_a_change_that_ends_degraded_says_why(running, run, monkeypatch, words):
+    """Every line of the health report may say healthy all the same."""
+    status = {"reasons": ["the queues were last inspected 1m01s ago"]}
+    monkeypatch.setattr(swarm_changes, "say_health", lambda _: 1)
+    monkeypatch.setattr(WholeSwarm, "status", lambda _: status, raising=False)
+
+    code, out, _ = run(*words)
+    assert code == 1
+    assert "the cluster is degraded: the queues were last inspected 1m01s ago. See: " in out
+
+
 def test_an_older_patch_release_after_down_needs_consent(stopped, run, monkeypatch):
     monkeypatch.setattr("sys.stdin", io.StringIO())
     stopped.version = "4.2.4"
