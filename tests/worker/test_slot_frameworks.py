@@ -14,7 +14,7 @@ import pytest
 from backup_rig import PASSWORD, postgres
 from slot_rig import Caller, project
 
-from rmqcluster.config.app_files import WARNING, print_command
+from rmqcluster.config.app_files import print_command
 
 SETTINGS = f"""
 import os
@@ -143,10 +143,13 @@ def plain():
         with running(source, PORT=str(port)) as caller:
             assert caller.value("plain") is False
             argv = [sys.executable, "-m", *print_command(["jobs"])]
-            printed = subprocess.check_output(argv, cwd=caller.place, env={"PORT": str(port)}, text=True, timeout=60)
+            variables = {"PORT": str(port)}
+            printed = subprocess.run(
+                argv, cwd=caller.place, env=variables, capture_output=True, text=True, timeout=60, check=True
+            )
     words = f"the imports leave connections open (127.0.0.1 port {port})"
     assert words in caplog.text
-    assert (printed.startswith(WARNING + words), list(tomllib.loads(printed))) == (True, ["plain"])
+    assert (printed.stderr.count(f"warning: {words}"), list(tomllib.loads(printed.stdout))) == (1, ["plain"])
 
 
 @pytest.mark.parametrize("through_logging", ["", pytest.param("yes", marks=pytest.mark.slow)])

@@ -29,6 +29,7 @@ from rmqcluster.swarm.project import wanted as project
 from rmqcluster.swarm.project.ports import AMQP_PORTS
 
 RESTART = Make("restart")
+SETTLE_SECONDS = 60.0  # containers that have just started can delay a heartbeat or a queue inspection
 DIRECTORY = click.Path(exists=True, file_okay=False)
 FILE = click.Path(exists=True, dir_okay=False)
 UP_TO_DATE = "the running stack is up to date"
@@ -129,14 +130,14 @@ def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[]
                 app_definitions.apply(here, definitions, say)
             with waiting_for("the old workers", say) as tell:
                 drain.await_drained(here, tell)
-        code = _say_outcome(here)
+        code = _say_outcome(here, SETTLE_SECONDS if plan.steps and not is_adopting else 0.0)
         _say_addresses(here, prepared.project, is_adopting)
         return code
 
 
-def _say_outcome(here: Inside) -> int:
+def _say_outcome(here: Inside, settle_seconds: float) -> int:
     """The health report has no line for queues or alarms, so alone it may not explain its exit code."""
-    code = say_health(here)
+    code = say_health(here, settle_seconds)
     if code == ExitCode.DEGRADED and (reasons := (here.status() or {}).get("reasons")):
         say(f"the cluster is degraded: {'; '.join(reasons)}. See: {Make('status')}")
     return code
@@ -153,7 +154,7 @@ def restart(yes: bool) -> int:
         with stack_platform(here, None, str(RESTART), say) as platform:
             request_restart(platform)
             rollout.follow(platform, Observer(platform).plan(), str(RESTART), "the brokers", yes=True)
-        return _say_outcome(here)
+        return _say_outcome(here, SETTLE_SECONDS)
 
 
 @swarm.command("finalize", context_settings={"ignore_unknown_options": True})

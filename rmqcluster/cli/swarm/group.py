@@ -2,16 +2,17 @@
 
 import os
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from rmqcluster.cli.terminal import ended_in_order, say, watch
+from rmqcluster.cli.terminal import ended_in_order, say, waiting_for, watch
 from rmqcluster.commands import BUILD_UP, UP, Make, names_command
 from rmqcluster.errors import ExitCode, OperationRefused
+from rmqcluster.retry import Retry
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.deploy import acts, report, rotation, up
 from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS, Inside
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part
 
 REFRESH_SECONDS = 5.0
+SETTLE_POLL_SECONDS = 2.0
 
 
 @contextmanager
@@ -189,8 +191,17 @@ def _secrets() -> str:
     return str(path) if path.exists() else ".env, where the stack was deployed"
 
 
-def say_health(here: Inside) -> int:
-    code, text = _report(here)
+def say_health(here: Inside, settle_seconds: float = 0.0) -> int:
+    """A degraded cluster gets `settle_seconds` to become healthy; only the last report is shown."""
+    reports: list[tuple[int, str]] = []
+
+    def is_degraded() -> bool:
+        reports.append(_report(here))
+        return reports[-1][0] == ExitCode.DEGRADED
+
+    with waiting_for("a healthy cluster", say) if settle_seconds else nullcontext():
+        Retry(settle_seconds, SETTLE_POLL_SECONDS).until_gone(is_degraded)
+    code, text = reports[-1]
     say(text)
     return code
 

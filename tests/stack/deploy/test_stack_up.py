@@ -13,6 +13,7 @@ from stack_swarm import Api, FakeSwarm
 
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.cli.swarm import changes as swarm_changes
+from rmqcluster.cli.swarm import group as swarm_group
 from rmqcluster.config.load import load
 from rmqcluster.core.model import Marker, Stage
 from rmqcluster.process.programs import Completed
@@ -72,7 +73,7 @@ def swarm(run, monkeypatch):
     for where, name, value in (
         (swarm_changes, "place", lambda: nullcontext(found)),
         (deployment, "alone", lambda *_: nullcontext(lambda: None)),
-        (swarm_changes, "say_health", lambda _: 0),
+        (swarm_group, "_report", lambda _: (0, "")),
         (swarm_changes, "_say_addresses", lambda *_: None),
         (Probe, "invoke", found.invoke),
         (Probe, "take_over", lambda _: None),
@@ -117,12 +118,28 @@ def stopped(swarm, tmp_path, monkeypatch):
 def test_a_change_that_ends_degraded_says_why(running, run, monkeypatch, words):
     """Every line of the health report may say healthy all the same."""
     status = {"reasons": ["the queues were last inspected 1m01s ago"]}
-    monkeypatch.setattr(swarm_changes, "say_health", lambda _: 1)
+    monkeypatch.setattr(swarm_group, "_report", lambda _: (1, ""))
+    monkeypatch.setattr(swarm_changes, "SETTLE_SECONDS", 0.01)
     monkeypatch.setattr(WholeSwarm, "status", lambda _: status, raising=False)
 
     code, out, _ = run(*words)
     assert code == 1
     assert "the cluster is degraded: the queues were last inspected 1m01s ago. See: " in out
+
+
+@pytest.mark.parametrize(("words", "code"), [(("restart", "--yes"), 0), (("up",), 1)])
+def test_a_change_outwaits_a_moment_of_degradation(running, run, monkeypatch, words, code):
+    """An `up` that has changed nothing reports at once."""
+    reports = [(1, "first report"), (1, "second report"), (0, "third report")]
+    monkeypatch.setattr(swarm_group, "_report", lambda _: reports.pop(0))
+    monkeypatch.setattr(swarm_group, "SETTLE_POLL_SECONDS", 0.001)
+    monkeypatch.setattr(WholeSwarm, "status", lambda _: None, raising=False)
+
+    ended, out, _ = run(*words)
+    assert ended == code
+    assert [line for line in out.splitlines() if line.endswith(" report")] == [
+        "first report" if code else "third report"
+    ]
 
 
 def test_an_older_patch_release_after_down_needs_consent(stopped, run, monkeypatch):
