@@ -155,6 +155,21 @@ def test_a_part_of_a_file_is_no_result(project, part):
     assert "tests/matrix/test_a.py" in project.listed("never run")
 
 
+def test_its_choice_of_files_does_not_reach_a_make_that_a_test_runs(project):
+    """ONLY is also a variable of `make restore`. Other variables, such as SUITE, are meant for the tests."""
+    (project.root / "Makefile").write_text(
+        f"outer:\n\t@{sys.executable} -m tests.suites $(ONLY)\ninner:\n\t@echo '[$(ONLY)] [$(SUITE)]' >told/variables\n"
+    )
+    (project.root / "tests/matrix/test_a.py").write_text(
+        "import os\ndef test_a(): assert not os.system('make inner')\n"
+    )
+    make = ["make", "outer", "ONLY=tests/matrix/test_a.py", "SUITE=trixie"]
+
+    subprocess.run(make, cwd=project.root, env=project.environment, timeout=SECONDS, check=True)
+
+    assert (project.root / "told/variables").read_text() == "[] [trixie]\n"
+
+
 def test_an_unknown_name_is_refused(project):
     assert project.run("tests/matrx") == (1, [])
     assert '"tests/matrx" is no suite' in project.said

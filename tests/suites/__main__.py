@@ -21,6 +21,8 @@ from .results import DEFAULT_DIRECTORY, VARIABLE, Checkout, Result, Results, Sta
 PORT_RANGES = ("20000-25999", "26000-32000")
 POLL_SECONDS = 0.5
 JOB_SECONDS, CLEAN_UP_SECONDS = 8 * 3600.0, 180.0
+# Tests run make themselves, and `make restore` has an ONLY of its own. MAKEFLAGS would bring it back.
+NOT_INHERITED = ("ONLY", "MAKEFLAGS")
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,11 +67,12 @@ class Run:
         print(f"running {len(files)} of {files[0].suite}; output in {log}", flush=True)
         # The mutants run pytest on code that they have broken, which is no result.
         recording = "" if files[0].suite in PROGRAMS else str(self._results.directory)
+        inherited = {name: text for name, text in os.environ.items() if name not in NOT_INHERITED}
         with log.open("wb") as output:
             process = subprocess.Popen(
                 catalog.command(files),
                 cwd=self._root,
-                env={**os.environ, "TEST_PORTS": ports, VARIABLE: recording},
+                env={**inherited, "TEST_PORTS": ports, VARIABLE: recording},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.STDOUT,
