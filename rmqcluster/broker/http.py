@@ -21,6 +21,7 @@ from rmqcluster.timed_http import Timed, TimedSocket, connect, login, secured
 
 LOOPBACK = "127.0.0.1"
 CONNECT_SECONDS_MAX = 15.0
+STATISTICS_SECONDS = 6.0  # the management API's are up to 5 s old
 DENIED = (401, 403)
 _REASON_CHARACTERS = 400
 _CUT = (ssl.SSLEOFError, ssl.SSLZeroReturnError)  # by a broker that stops

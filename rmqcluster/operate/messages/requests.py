@@ -14,13 +14,14 @@ from typing import Any, Protocol
 
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.definitions.support import UNSUPPORTED
-from rmqcluster.broker.http import ManagementClient, api_path
+from rmqcluster.broker.http import STATISTICS_SECONDS, ManagementClient, api_path
 from rmqcluster.broker.version import as_numbers
 from rmqcluster.commands import Command
 from rmqcluster.errors import OperationRefused, RmqclusterError, WrongArgument
 from rmqcluster.operate.doctor_queues import UNREACHED_LIMIT, named
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.vhost_access import administrator, vhost_access
+from rmqcluster.retry import Retry
 from rmqcluster.text import printable
 from rmqcluster.transfer import export_format
 from rmqcluster.transfer.content import RawMessage
@@ -28,6 +29,7 @@ from rmqcluster.transfer.limits import DropLimits, Row, drop_limits
 from rmqcluster.transfer.mover import MovedMessages, Mover
 from rmqcluster.transfer.reading import BATCH
 
+POLL_SECONDS = 0.5
 _QUEUES = "/api/queues?disable_stats=true&columns=vhost,name,type,auto_delete,exclusive,arguments,node,leader"
 
 
@@ -82,6 +84,17 @@ class _Queues:
     def limits(self, queue: Row) -> DropLimits:
         return drop_limits(queue, self._policies, self._major, UNSUPPORTED.get(queue["type"], set()))
 
+    def awaited_body_bytes(self, queue: Row, messages: int) -> float:
+        """As `body_bytes`, after giving the statistics time to catch up."""
+        sizes: list[float] = []
+
+        def is_known() -> bool:
+            sizes.append(self.body_bytes(queue, messages))
+            return sizes[-1] < math.inf
+
+        Retry(STATISTICS_SECONDS, POLL_SECONDS).until(is_known)
+        return sizes[-1]
+
     def body_bytes(self, queue: Row, messages: int) -> float:
         """Of the so many messages that wait there. Infinite while the statistics are not up to date."""
         with suppress(RmqclusterError, KeyError):
@@ -96,7 +109,7 @@ class _Queues:
         if limits.messages == limits.bytes == math.inf:
             return math.inf, math.inf
         waiting = count(queue["name"])
-        used = 0 if limits.bytes == math.inf else self.body_bytes(queue, waiting)
+        used = 0 if limits.bytes == math.inf else self.awaited_body_bytes(queue, waiting)
         return limits.messages - waiting, limits.bytes - used
 
 
@@ -168,7 +181,8 @@ def _move(
     if room != (math.inf, math.inf) and not request.force:
         waiting = mover.count(source["name"])
         limit = min(waiting, limit or waiting)  # later arrivals are not checked
-        _check_room(target, room, (limit, queues.body_bytes(source, waiting)), request)
+        size = 0 if room[1] == math.inf else queues.awaited_body_bytes(source, waiting)
+        _check_room(target, room, (limit, size), request)
     how = {"auto_delete": source["auto_delete"], "passes": 1}  # what fails again in the target may come back at once
     return mover.move(source["name"], target["name"], limit, operator.progress, **how)
 

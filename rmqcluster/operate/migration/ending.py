@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Any
 
 from rmqcluster.broker.definitions.rows import in_words
+from rmqcluster.broker.http import STATISTICS_SECONDS
 from rmqcluster.commands import MIGRATE
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, WrongArgument
@@ -16,7 +17,6 @@ from rmqcluster.operate.vhost_access import vhost_access
 from rmqcluster.retry import Retry
 from rmqcluster.text import printable
 
-STATISTICS_SECONDS = 6.0  # RabbitMQ's are up to 5 s old
 STOP_SECONDS = 20.0
 
 
