@@ -14,6 +14,7 @@ from cluster import Cluster
 from support import broker_of, wait_until
 
 from rmqcluster.client.ledger import Ledger
+from rmqcluster.core.operations import OperationKind
 
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 QUEUE = "tasks.normal"
@@ -155,6 +156,12 @@ def events(cluster: Cluster, after: str = "0-0") -> list[dict[str, Any]]:
     """What happened, oldest first."""
     with cluster.redis() as client:
         return [dict(fields) for _, fields in client.xrange("rabbitmq:events", min=f"({after}")]
+
+
+def rebalances(cluster: Cluster, after: str) -> list[dict[str, Any]]:
+    """The events with which one began. Only their text has the kind of operation."""
+    starts = [event for event in events(cluster, after) if event["kind"] == "operation"]
+    return [event for event in starts if event["text"].startswith(OperationKind.REBALANCE)]
 
 
 def reasons(cluster: Cluster, by: int, about: str = "") -> list[str]:

@@ -16,6 +16,7 @@ from scene import (
     lease_holder,
     listed,
     reasons,
+    rebalances,
     registered,
     under_load,
 )
@@ -126,7 +127,7 @@ def test_d7_flapping(networked: NetCluster) -> None:
     assert networked.redis_dump()["master"] == found["master"]
     assert networked.broker_pids() == before
     assert epoch(networked) <= first + 1
-    assert sum("rebalance" in one["kind"] for one in events(networked, began)) <= 1
+    assert len(rebalances(networked, began)) <= 1
 
 
 def test_e3_the_lease_holder_is_on_the_minority_side(networked: NetCluster, load: Ledger) -> None:

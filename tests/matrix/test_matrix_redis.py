@@ -13,6 +13,7 @@ from scene import (
     listed,
     master_number,
     reasons,
+    rebalances,
     registered,
     under_load,
 )
@@ -119,9 +120,11 @@ def test_g1_an_alarm_is_not_a_death(formed: Cluster, load: Ledger, kind: str) ->
     formed.ctl(2, *raise_it)
     try:
         wait_until(lambda: any("alarm" in one for one in reasons(formed, 1, formed.name(2))), 20, "the alarm is told")
+        alarmed = last_event(formed)  # until now, a member that an earlier test restarted may have got its leaders back
         never(lambda: len(registered(formed)) != 3, 2 * TTL_SECONDS, "somebody was taken out")
-        moves = [one for one in events(formed, began) if one["kind"] in ("RemoveMember", "SetMaster", "rebalance")]
+        moves = [one for one in events(formed, began) if one["kind"] in ("RemoveMember", "SetMaster")]
         assert not moves
+        assert not rebalances(formed, alarmed)
         assert formed.row(2, by=1)["running"] is True
     finally:
         formed.ctl(2, *end_it)
