@@ -22,7 +22,7 @@ POLL_SECONDS = 2.0
 LIFE_SECONDS = 90_000  # the longest drill, and an hour to count
 PASSWORD_KEY = "mq_admin_pass"  # noqa: S105 - the name of a secret
 _COPY, _PID = "/tmp/drill.password", "/tmp/drill.pid"  # noqa: S108 - in a container of its own
-_DRILL = f'echo $$ >{_PID}; exec rmqcluster drill "$@"'
+_RECORDING_PID = ("sh", "-c", f'echo $$ >{_PID}; exec "$@"', "sh")
 _REPLACE_COPY = f"umask 077 && cat >{_COPY}.new && mv {_COPY}.new {_COPY}"
 _INTERRUPT = f"pid=$(cat {_PID}) && kill -INT $pid && while kill -0 $pid; do sleep 1; done"
 
@@ -38,7 +38,8 @@ def run(inside: Inside, arguments: Sequence[str], warn: Say, *, terminal: bool) 
             _copy_password(inside, container, container)
         try:
             with _following_rotations(inside, container, secret, warn):
-                return inside.attach_to(container, ["sh", "-c", _DRILL, "drill", *arguments], terminal=terminal)
+                command = [*_RECORDING_PID, "rmqcluster", "drill", *arguments]
+                return inside.attach_to(container, command, terminal=terminal)
         except (KeyboardInterrupt, SystemExit):
             # Without a terminal, Docker passes no signal on, and the drill has yet to remove its queues.
             with suppress(EngineUnavailable):
