@@ -23,6 +23,7 @@ from typing import Any
 import pika
 from pika.adapters.blocking_connection import BlockingChannel
 
+from rmqcluster.client.bindings import bind
 from rmqcluster.client.errors import Closed, NotConfirmed, Refused, Returned
 from rmqcluster.client.pika_connection import UnreadProperties
 from rmqcluster.client.publisher import TRY_HEADER, Publisher, Receipt
@@ -345,7 +346,7 @@ def _declare_route(servers: Servers, exchange: str, queue: str) -> None:
 def _route(channel: BlockingChannel, exchange: str, queue: str) -> None:
     """An application may not use the default exchange, and a fanout lets a message keep its routing key."""
     channel.exchange_declare(exchange, "fanout", durable=True)
-    channel.queue_bind(queue, exchange)
+    bind(channel, queue, exchange)
 
 
 def _properties(letter: DeadLetter, servers: Servers, headers: Mapping[str, Any]) -> pika.BasicProperties:

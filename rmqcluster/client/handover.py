@@ -5,6 +5,7 @@ from threading import Lock
 
 from pika.adapters.blocking_connection import BlockingChannel
 
+from rmqcluster.client.bindings import bind
 from rmqcluster.client.consumer import HOPS_HEADER, Consumer, Delivery
 from rmqcluster.client.delivery import hops_of
 from rmqcluster.client.errors import Closed, NotHandedOver
@@ -60,7 +61,7 @@ class HandOver:
         def declare(channel: BlockingChannel) -> None:
             channel.exchange_declare(self._exchange, "direct", durable=True)
             channel.queue_declare(queue, durable=True, arguments={"x-queue-type": "quorum"})
-            channel.queue_bind(queue, self._exchange, self._name)
+            bind(channel, queue, self._exchange, self._name)
 
         through_any(self._servers, declare, f"{queue} cannot be declared")
         return Consumer(queue, self._servers, name=f"inbox of {self._name}")

@@ -16,6 +16,7 @@ from enum import StrEnum
 import pika
 from pika.adapters.blocking_connection import BlockingChannel
 
+from rmqcluster.client.bindings import bind
 from rmqcluster.client.consumer import Consumer
 from rmqcluster.client.errors import DeliveryLost, Nacked, Returned
 from rmqcluster.client.publisher import Publisher
@@ -86,7 +87,7 @@ class Ledger:
             channel.exchange_declare(self.exchange, durable=True)  # few accounts may use the default one
             for queue in self.queues:
                 channel.queue_declare(queue, durable=True, arguments={"x-queue-type": "quorum"})
-                channel.queue_bind(queue, self.exchange, queue)
+                bind(channel, queue, self.exchange, queue)
 
         through_any(self._servers, all_queues, "the queues cannot be declared")
 

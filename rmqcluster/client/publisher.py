@@ -18,12 +18,13 @@ from pika import spec
 from pika.channel import Channel
 from pika.exceptions import ChannelClosed
 
+from rmqcluster.client.bindings import may_be_spreading
 from rmqcluster.client.connection import NOT_FOUND, Connection
 from rmqcluster.client.errors import Closed, Full, Refused, Returned, Unknown
 from rmqcluster.client.lifecycle import PublishFuture, on_fork
 from rmqcluster.client.outgoing import Outgoing, upload_seconds
 from rmqcluster.client.refusals import REPLIES as REPLIES
-from rmqcluster.client.refusals import Objection, objection_in, why_invalid
+from rmqcluster.client.refusals import Objection, as_text, objection_in, why_invalid
 from rmqcluster.client.server import Server
 from rmqcluster.client.servers import SILENCE_SECONDS, Servers, configured
 
@@ -31,6 +32,7 @@ PERSISTENT = 2
 TIMEOUT_SECONDS = 30.0
 TRY_HEADER = "x-rmqcluster-try"  # from the second try on
 AGAIN_SECONDS, AGAIN_SECONDS_MAX = 0.05, 1.0  # after a nack
+BINDING_SECONDS = 0.2  # between the tries of a message that a new binding may yet route
 ANSWER_SECONDS = 8.0  # an election takes 6; a member may go on waiting for a leader that hangs
 WORD_SECONDS = 4.0  # without a word on any message, while some wait for theirs
 NACKED_SECONDS = 2.0  # without a confirm: 3.10 refuses all on a channel that was opened while a queue had no leader
@@ -190,10 +192,11 @@ class Publisher:
         again = []
         for message in sent:
             message.unanswered, message.returned = True, ""
-            if objection and (error := _blame(message, objection, is_alone)):
-                self._end(message, error)
-            else:
+            error = _blame(message, objection, is_alone) if objection else None
+            if error is None or (isinstance(error, Returned) and _waits_for_binding(message)):
                 again.append(message)
+            else:
+                self._end(message, error)
         self._waiting.extendleft(reversed(again))
         self._sent.clear()
 
@@ -303,6 +306,8 @@ class Publisher:
         if acked and not message.returned:
             self._nacked_since = math.inf
             self._end(message, Receipt(message.properties.message_id, message.tries))
+        elif acked and _waits_for_binding(message):
+            self._waiting.append(message)
         elif acked:
             self._end(message, Returned(message.properties.message_id, f"returned: {message.returned}"))
         else:
@@ -349,6 +354,15 @@ def settle(future: "Future[Receipt]", outcome: Receipt | BaseException) -> None:
         future.set_result(outcome)
     else:
         future.set_exception(outcome)
+
+
+def _waits_for_binding(message: Outgoing) -> bool:
+    """Postpones a returned message if its member may not know a new binding yet, and there is time for an answer."""
+    now = time.monotonic()
+    if not may_be_spreading(as_text(message.exchange), message.sent_at) or message.ends_at < now + AGAIN_SECONDS_MAX:
+        return False
+    message.returned, message.not_before = "", now + BINDING_SECONDS
+    return True
 
 
 def _blame(message: Outgoing, objection: Objection, is_alone: bool) -> Exception | None:

@@ -17,6 +17,7 @@ import pika
 from pika.adapters.blocking_connection import BlockingChannel
 
 from rmqcluster.client.backoff import Backoff
+from rmqcluster.client.bindings import bind
 from rmqcluster.client.bus import Bus
 from rmqcluster.client.consumer import CLOSE_SECONDS, Consumer
 from rmqcluster.client.dead_letters import DeadLetters
@@ -108,11 +109,11 @@ class Slices:
             given_up = {"x-dead-letter-exchange": self.exchange, "x-dead-letter-routing-key": DEAD}
             channel.exchange_declare(self.exchange, "direct", durable=True)
             channel.queue_declare(self.dead, durable=True, arguments=quorum)
-            channel.queue_bind(self.dead, self.exchange, DEAD)
+            bind(channel, self.dead, self.exchange, DEAD)
             for number in reversed(range(self.count)):  # so that the first one stands for all
                 arguments = {**quorum, **given_up, "x-single-active-consumer": True}
                 channel.queue_declare(self.queues[number], durable=True, arguments=arguments)
-                channel.queue_bind(self.queues[number], self.exchange, str(number))
+                bind(channel, self.queues[number], self.exchange, str(number))
 
         has_first, has_last, has_more = (self._exists(number) for number in (0, self.count - 1, self.count))
         if has_more or (has_first and not has_last):

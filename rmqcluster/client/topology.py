@@ -10,6 +10,7 @@ from pika import exceptions as amqp
 from pika.adapters.blocking_connection import BlockingChannel
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 
+from rmqcluster.client.bindings import bind
 from rmqcluster.client.connection import ACCESS_REFUSED, PRECONDITION_FAILED, blocking_parameters
 from rmqcluster.client.errors import Refused
 from rmqcluster.client.pika_connection import BriefConnection
@@ -66,7 +67,7 @@ def declare_queue(name: str, servers: Servers | None = None) -> None:
     def declare(channel: BlockingChannel) -> None:
         channel.queue_declare(name, durable=True, arguments={"x-queue-type": "quorum"})
         channel.exchange_declare(name, "fanout", durable=True)
-        channel.queue_bind(name, name)
+        bind(channel, name, name)
 
     through_any(servers or configured(), declare, f"{name} cannot be declared")
 

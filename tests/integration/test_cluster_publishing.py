@@ -4,6 +4,7 @@ import subprocess
 import sys
 import threading
 import uuid
+from concurrent.futures import wait
 from textwrap import dedent
 
 import pytest
@@ -12,8 +13,8 @@ from pika import BasicProperties
 from slow_link import SlowLink
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.client import Consumer, Publisher, Refused, Returned, Unknown
-from rmqcluster.client.topology import messages_in
+from rmqcluster.client import Consumer, Publisher, Refused, Returned, Unknown, bindings
+from rmqcluster.client.topology import declare_queue, messages_in
 
 PRELUDE = f"""
 import ctypes, multiprocessing, os, sys, threading
@@ -254,6 +255,27 @@ def test_a_message_that_crashes_the_connection_fails_alone(servers, queue):
         error = outcome_among_others(publisher, queue, kind=Malformed, headers={"when": 1})
     assert isinstance(error, Unknown)
     assert "the broker failed on it 3 times" in str(error)
+
+
+@pytest.mark.parametrize("unknown", ["binding", "exchange"])
+def test_a_publish_waits_for_a_member_to_learn_of_a_new_binding(formed, servers, queue, unknown, monkeypatch):
+    """No member can be made to lag at will, so what it would not know yet is taken away for a while."""
+    name = f"{queue}.new"
+    monkeypatch.setattr(bindings, "SPREAD_SECONDS", PATIENCE_SECONDS)
+    declare_queue(name, servers)
+    with formed.channel(1) as channel, Publisher(servers) as publisher:
+        channel.queue_unbind(name, name) if unknown == "binding" else channel.exchange_delete(name)
+        sent = publisher.publish(name, "", b"late", timeout=PATIENCE_SECONDS)
+        assert wait([sent], 1).not_done
+        declare_queue(name, servers)
+        sent.result()
+        assert drain(channel, name) == [b"late"]
+        channel.queue_delete(name)
+        assert isinstance(publisher.publish(name, "", b"hurried", timeout=0.9).exception(), Returned)
+        lost = publisher.publish(name, "", b"lost", timeout=PATIENCE_SECONDS)
+        monkeypatch.setattr(bindings, "SPREAD_SECONDS", 0)
+        assert isinstance(lost.exception(), Returned)
+        channel.exchange_delete(name)
 
 
 def test_many_refusals_do_not_use_up_the_time_of_the_others(servers, queue):
