@@ -29,9 +29,9 @@ class Retry:
         """The result of `act`; `failed` gets each error before the pause that follows it."""
         return self._run(act, lambda _: False, failed)
 
-    def until(self, poll: Callable[[], T]) -> T:
-        """The first answer that is not empty, else the last one."""
-        return self._run(poll, lambda answer: not answer, lambda _: None)
+    def until(self, poll: Callable[[], T], is_final: Callable[[T], bool] = bool) -> T:
+        """The first answer that is final, by default one that is not empty, else the last one."""
+        return self._run(poll, lambda answer: not is_final(answer), lambda _: None)
 
     def until_gone(self, poll: Callable[[], T], between: Callable[[T], object] = lambda _: None) -> T:
         """What `poll` still finds at the deadline; empty as soon as it finds nothing.

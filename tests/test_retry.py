@@ -41,6 +41,11 @@ def test_the_first_answer_that_is_something_ends_the_wait() -> None:
     assert clock.pauses == [1, 1]
 
 
+def test_the_caller_can_say_which_answer_is_final() -> None:
+    assert Retry(60, 0).until(iter([1, 0, 2]).__next__, lambda answer: answer == 0) == 0
+    assert Retry(0, 0).until(lambda: 1, lambda answer: answer == 0) == 1
+
+
 def test_what_is_left_at_the_deadline_is_the_answer() -> None:
     """The last look is at the deadline itself, however long a pause would be."""
     clock, seen = Clock(), list[int]()

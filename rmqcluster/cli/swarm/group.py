@@ -12,12 +12,12 @@ import click
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for, watch
 from rmqcluster.commands import BUILD_UP, UP, Make, names_command
 from rmqcluster.errors import ExitCode, OperationRefused
-from rmqcluster.retry import Retry
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.deploy import acts, report, rotation, up
-from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS, Inside
+from rmqcluster.swarm.deploy.health import health_report, settled_health
+from rmqcluster.swarm.deploy.inside import Inside
 from rmqcluster.swarm.engine.client import Engine
-from rmqcluster.swarm.facts import BROKERS, EngineUnavailable
+from rmqcluster.swarm.facts import EngineUnavailable
 from rmqcluster.swarm.project import environment, gitignore
 from rmqcluster.swarm.project import wanted as project
 from rmqcluster.swarm.project.wanted import Project
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part
 
 REFRESH_SECONDS = 5.0
-SETTLE_POLL_SECONDS = 2.0
 
 
 @contextmanager
@@ -167,7 +166,7 @@ def health(again: bool) -> int:
             return say_health(here)
 
         def refresh() -> tuple[int, list["Part"]]:
-            code, text = _report(here)
+            code, text = health_report(here, project_here().has_tasks)
             return code, [f"{datetime.now(UTC):%Y-%m-%d %H:%M:%SZ}", text]
 
         return watch(refresh, REFRESH_SECONDS)
@@ -193,27 +192,10 @@ def _secrets() -> str:
 
 def say_health(here: Inside, settle_seconds: float = 0.0) -> int:
     """A degraded cluster gets `settle_seconds` to become healthy; only the last report is shown."""
-    reports: list[tuple[int, str]] = []
-
-    def is_degraded() -> bool:
-        reports.append(_report(here))
-        return reports[-1][0] == ExitCode.DEGRADED
-
     with waiting_for("a healthy cluster", say) if settle_seconds else nullcontext():
-        Retry(settle_seconds, SETTLE_POLL_SECONDS).until_gone(is_degraded)
-    code, text = reports[-1]
+        code, text = settled_health(here, project_here().has_tasks, settle_seconds)
     say(text)
     return code
-
-
-def _report(here: Inside) -> tuple[int, str]:
-    try:
-        said = here.rmqcluster("health")
-    except EngineUnavailable as error:
-        lines = [f"{name}: unreachable" for name in (*BROKERS, REDIS, POSTGRES)]
-        return int(ExitCode.UNAVAILABLE), "\n".join(["Service Health", *lines, f"why: {error}"])
-    of_tasks = report.schedulers_and_workers(here.engine, here.stack) if project_here().has_tasks else []
-    return said.code, "\n".join([(said.out or said.err).rstrip(), *of_tasks])
 
 
 def swarms_view(here: Inside) -> str:

@@ -86,14 +86,7 @@ class _Queues:
 
     def awaited_body_bytes(self, queue: Row, messages: int) -> float:
         """As `body_bytes`, after giving the statistics time to catch up."""
-        sizes: list[float] = []
-
-        def is_known() -> bool:
-            sizes.append(self.body_bytes(queue, messages))
-            return sizes[-1] < math.inf
-
-        Retry(STATISTICS_SECONDS, POLL_SECONDS).until(is_known)
-        return sizes[-1]
+        return Retry(STATISTICS_SECONDS, POLL_SECONDS).until(lambda: self.body_bytes(queue, messages), math.isfinite)
 
     def body_bytes(self, queue: Row, messages: int) -> float:
         """Of the so many messages that wait there. Infinite while the statistics are not up to date."""

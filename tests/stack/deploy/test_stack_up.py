@@ -13,12 +13,11 @@ from stack_swarm import Api, FakeSwarm
 
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.cli.swarm import changes as swarm_changes
-from rmqcluster.cli.swarm import group as swarm_group
 from rmqcluster.config.load import load
 from rmqcluster.core.model import Marker, Stage
 from rmqcluster.process.programs import Completed
 from rmqcluster.rollout import loop
-from rmqcluster.swarm.deploy import deployment, validation
+from rmqcluster.swarm.deploy import deployment, health, validation
 from rmqcluster.swarm.deploy.platform import Probe
 from rmqcluster.swarm.engine import containers, service_progress, specs
 from rmqcluster.swarm.facts import Image
@@ -73,7 +72,7 @@ def swarm(run, monkeypatch):
     for where, name, value in (
         (swarm_changes, "place", lambda: nullcontext(found)),
         (deployment, "alone", lambda *_: nullcontext(lambda: None)),
-        (swarm_group, "_report", lambda _: (0, "")),
+        (health, "health_report", lambda *_: (0, "")),
         (swarm_changes, "_say_addresses", lambda *_: None),
         (Probe, "invoke", found.invoke),
         (Probe, "take_over", lambda _: None),
@@ -118,7 +117,7 @@ def stopped(swarm, tmp_path, monkeypatch):
 def test_a_change_that_ends_degraded_says_why(running, run, monkeypatch, words):
     """Every line of the health report may say healthy all the same."""
     status = {"reasons": ["the queues were last inspected 1m01s ago"]}
-    monkeypatch.setattr(swarm_group, "_report", lambda _: (1, ""))
+    monkeypatch.setattr(health, "health_report", lambda *_: (1, ""))
     monkeypatch.setattr(swarm_changes, "SETTLE_SECONDS", 0.01)
     monkeypatch.setattr(WholeSwarm, "status", lambda _: status, raising=False)
 
@@ -131,8 +130,8 @@ def test_a_change_that_ends_degraded_says_why(running, run, monkeypatch, words):
 def test_a_change_outwaits_a_moment_of_degradation(running, run, monkeypatch, words, code):
     """An `up` that has changed nothing reports at once."""
     reports = [(1, "first report"), (1, "second report"), (0, "third report")]
-    monkeypatch.setattr(swarm_group, "_report", lambda _: reports.pop(0))
-    monkeypatch.setattr(swarm_group, "SETTLE_POLL_SECONDS", 0.001)
+    monkeypatch.setattr(health, "health_report", lambda *_: reports.pop(0))
+    monkeypatch.setattr(health, "POLL_SECONDS", 0.001)
     monkeypatch.setattr(WholeSwarm, "status", lambda _: None, raising=False)
 
     ended, out, _ = run(*words)
