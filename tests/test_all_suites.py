@@ -11,6 +11,8 @@ import pytest
 from suites import catalog
 from support import wait_until
 
+from rmqcluster.demo import rabbitmq
+
 TESTS = Path(__file__).parent
 SECONDS = 120.0
 SETTINGS = """
@@ -130,6 +132,26 @@ def test_a_change_makes_stale_what_it_can_affect(project):
     (project.root / "product.py").write_text("# changed\n")
     assert project.run("matrix", "--skip-stale") == (0, [])
     assert project.listed("stale") == ["tests/matrix/test_a.py", "tests/matrix/test_b.py"]
+
+
+def test_a_file_is_stale_when_a_test_file_that_it_imports_changes(project):
+    for name, text in {"b": "from test_c import HELP", "c": "from test_d import HELP", "d": "HELP = 1"}.items():
+        (project.root / f"tests/matrix/test_{name}.py").write_text(f"{text}\ndef test_{name}(): pass\n")
+    assert project.run("matrix")[0] == 0
+
+    (project.root / "tests/matrix/test_d.py").write_text("HELP = 2\ndef test_d(): pass\n")
+
+    assert project.run("matrix") == (0, ["test_b", "test_c", "test_d"])
+
+
+def test_a_run_on_another_platform_has_records_of_its_own(project):
+    assert project.run("tests/matrix/test_b.py") == (0, ["test_b"])
+    (project.root / "told/fail-test_b").touch()
+
+    assert project.run("tests/matrix/test_b.py", RABBITMQ="3.13") == (1, ["test_b"])
+
+    assert (project.root / ".test-results/RABBITMQ=3.13/matrix/matrix/test_b.txt").exists()
+    assert project.run("tests/matrix/test_b.py", RABBITMQ=rabbitmq.DEFAULT_SERIES) == (0, [])
 
 
 def test_an_interrupted_run_cleans_up_and_continues_with_the_unfinished_file(project):

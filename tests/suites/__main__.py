@@ -66,7 +66,7 @@ class Run:
         log.parent.mkdir(parents=True, exist_ok=True)
         print(f"running {len(files)} of {files[0].suite}; output in {log}", flush=True)
         # The mutants run pytest on code that they have broken, which is no result.
-        recording = "" if files[0].suite in PROGRAMS else str(self._results.directory)
+        recording = "" if files[0].suite in PROGRAMS else str(self._results.top)
         inherited = {name: text for name, text in os.environ.items() if name not in NOT_INHERITED}
         with log.open("wb") as output:
             process = subprocess.Popen(
@@ -130,7 +130,7 @@ def main() -> int:
     parser.add_argument("--jobs", type=int, choices=(1, 2), default=1, help="so many clusters at a time")
     asked, root = parser.parse_args(), Path.cwd()
     reset_signals(pass_on_nohup=True)
-    results = Results(root / (os.environ.get(VARIABLE) or DEFAULT_DIRECTORY))
+    results = Results(root / (os.environ.get(VARIABLE) or DEFAULT_DIRECTORY), os.environ)
     files, run = _chosen(root, asked.only), Run(root, results)
     if not asked.list:
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):

@@ -1,5 +1,6 @@
 """A pytest plugin that records each file as soon as it has ended, so that an interrupted run keeps what it did."""
 
+import os
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -22,7 +23,7 @@ class Recorder:
     """Only a file that was selected whole is recorded: a part of it says nothing about the rest."""
 
     def __init__(self, root: Path, directory: Path) -> None:
-        self._checkout, self._results = Checkout(root), Results(directory)
+        self._checkout, self._results = Checkout(root), Results(directory, os.environ)
         self._files: dict[str, SuiteFile] = {}
         self._progress: dict[SuiteFile, Progress] = defaultdict(Progress)
 

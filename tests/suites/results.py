@@ -3,16 +3,23 @@
 import hashlib
 import json
 import os
+import re
 import subprocess
+from collections import defaultdict
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from enum import StrEnum
 from pathlib import Path
+from urllib.parse import quote
 
 from .catalog import SuiteFile
 
 VARIABLE = "TEST_RESULTS"
 DEFAULT_DIRECTORY = ".test-results"
 GIT_SECONDS = 60.0
+# The variables that choose what the tests run on, each with the values that mean its default.
+PLATFORM = {"RABBITMQ": ("auto", "4.2"), "SUITE": ("sid",), "ENGINE": (), "VERSIONS": ()}
+IMPORTED_TESTS = re.compile(rb"^\s*(?:from|import) [\w.]*\b(test_\w+)", re.MULTILINE)
 
 
 class Standing(StrEnum):
@@ -50,20 +57,30 @@ class Checkout:
         self.commit += "+" if self._git("status", "--porcelain") else ""
         names = self._git("ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0")
         self._tests: dict[str, bytes] = {}
+        self._by_module: dict[str, list[str]] = defaultdict(list)
         self._pages, self._code = hashlib.sha256(), hashlib.sha256()
         for name in sorted(name for name in names if (root / name).is_file()):
             content = (root / name).read_bytes()
             if Path(name).match("test_*.py"):
                 self._tests[name] = content
+                self._by_module[Path(name).stem].append(name)
             else:
                 digest = self._pages if name.endswith(".md") else self._code
                 digest.update(name.encode() + hashlib.sha256(content).digest())
 
     def fingerprint(self, file: SuiteFile) -> str:
-        """Changes with everything but other test files, and with the pages only if the file names one."""
-        own = self._tests.get(file.path, b"")
+        """Changes with everything but the test files that it does not import, and the pages if it names none."""
+        own = b"".join(self._tests[name] for name in sorted(self._with_imports(file.path)))
         pages = self._pages.digest() if b".md" in own else b""
         return hashlib.sha256(self._code.digest() + pages + own).hexdigest()
+
+    def _with_imports(self, path: str) -> set[str]:
+        names, unread = set(), {path} & self._tests.keys()
+        while unread:
+            names |= unread
+            modules = {module.decode() for name in unread for module in IMPORTED_TESTS.findall(self._tests[name])}
+            unread = {name for module in modules for name in self._by_module[module]} - names
+        return names
 
     def _git(self, *words: str) -> str:
         command = ["git", *words]
@@ -73,10 +90,15 @@ class Checkout:
 
 
 class Results:
-    """A directory with one record for each file, so that runs side by side need no lock."""
+    """A directory with one record for each file, so that runs side by side need no lock.
 
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
+    What ran on another platform than the default one is kept in a subdirectory, such as `SUITE=trixie`.
+    """
+
+    def __init__(self, top: Path, variables: Mapping[str, str]) -> None:
+        chosen = [name for name, defaults in PLATFORM.items() if variables.get(name, "") not in ("", *defaults)]
+        self.top = top
+        self.directory = top / ",".join(f"{name}={quote(variables[name], safe='')}" for name in chosen)
 
     def read(self, file: SuiteFile) -> Result | None:
         """A record that cannot be read counts as none, so the file runs again."""
