@@ -14,6 +14,7 @@ import lived_in
 import pika
 import pytest
 import redis
+from ledger_rig import counting
 from support import PATIENCE_SECONDS, broker_of, wait_until
 
 from rmqcluster.client.ledger import Ledger
@@ -173,17 +174,9 @@ def lived_in_demo(size, series=None, **more):
 
 @contextmanager
 def under_ledger(demo, servers=None):
-    ledger = Ledger(servers or clients.servers(demo.state), queues=3, publishers=2)
-    ledger.declare()
-    ledger.start()
-    try:
+    with counting(Ledger(servers or clients.servers(demo.state), queues=3, publishers=2)) as ledger:
         yield ledger
         goes_on(ledger)
-    finally:
-        ledger.stop()
-    summary = ledger.drain()
-    print(summary)
-    assert summary.is_clean
     ledger.delete()
 
 

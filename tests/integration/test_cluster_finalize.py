@@ -5,6 +5,7 @@ import subprocess
 import sys
 
 import pytest
+from ledger_rig import counting
 from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.core.versions import upgrade_refusals
@@ -63,10 +64,8 @@ def test_an_upgraded_cluster_migrates_to_khepri_and_loses_nothing(make_cluster):
     assert "requires Khepri" in refusals("4.3.6", plan(cluster))
     assert "rmqcluster finalize" in cluster.cli(1, "status").stdout
 
-    brokers, ledger = cluster.broker_pids(), cluster.ledger()
-    ledger.declare()
-    ledger.start()
-    try:
+    brokers = cluster.broker_pids()
+    with counting(cluster.ledger()) as ledger:
         cluster.ask(1, "finalize", "--yes", "--keep-mnesia")
         assert plan(cluster)["pending"] == ["khepri_db"]
         await_safety(cluster)
@@ -81,12 +80,7 @@ def test_an_upgraded_cluster_migrates_to_khepri_and_loses_nothing(make_cluster):
         wait_until(lambda: ledger.confirmed() > confirmed + 20, PATIENCE_SECONDS, "two members confirm")
         cluster.start(2)
         await_safety(cluster)
-    finally:
-        ledger.stop()
 
-    summary = ledger.drain()
-    print(summary)
-    assert summary.is_clean
     assert "true" in cluster.ctl(2, "eval", "rabbit_khepri:is_enabled().")
     cluster.assert_one()
 

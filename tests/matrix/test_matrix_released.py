@@ -12,8 +12,7 @@ from cluster import await_ready, drain, get_message
 from released_shop import WITH_FUNCTIONS, MadeByHand, Manual, Shop, running
 from releases import ROOT, checked_out, python
 from support import PATIENCE_SECONDS, wait_until
-from test_demo_changes import under_ledger
-from typed_demo import TypedDemo
+from typed_demo import TypedDemo, under_ledger
 
 from rmqcluster import __version__
 from rmqcluster.demo import acts, clients, layout, tasks, tcp_ports

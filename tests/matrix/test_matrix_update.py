@@ -16,6 +16,7 @@ import pytest
 from chaos.load import SCHEDULERS
 from chaos.tasks import Trial
 from cluster import FAST, Cluster
+from ledger_rig import counting
 from releases import ROOT, checked_out, python
 from scene import goes_on, identity, publish, take
 from support import PATIENCE_SECONDS, wait_until
@@ -183,17 +184,9 @@ def submitting(trial: Trial) -> Iterator[None]:
 
 @contextmanager
 def under_ledger(cluster: Cluster) -> Iterator[Ledger]:
-    ledger = cluster.ledger()
-    ledger.declare()
-    ledger.start()
-    try:
+    with counting(cluster.ledger()) as ledger:
         goes_on(ledger, PATIENCE_SECONDS)
         yield ledger
-    finally:
-        ledger.stop()
-    summary = ledger.drain()
-    print(summary)
-    assert (summary.lost, summary.unexpected) == ((), ())
 
 
 def announcements(cluster: Cluster) -> list[dict[str, object]]:
