@@ -72,7 +72,10 @@ def running(argv: list[str], **options: Any) -> Iterator[subprocess.Popen[str]]:
             yield process
         finally:
             process.terminate()
-            process.wait(30)
+            try:
+                process.wait(30)
+            finally:
+                process.kill()  # or leaving the block would wait for it without a deadline
 
 
 @pytest.mark.parametrize("library", ["pika", "aio-pika"])
