@@ -22,7 +22,7 @@ SIMULATIONS = [path for path in SIMULATED if Path(path).exists()]
 CLUSTERS = "tests/integration"
 # These do not use the shared cluster. Whichever part with brokers is done goes on with the next of them, longest first,
 # so that both end at about the same time.
-OWN_CLUSTER = ("cluster_start", "federation", "cluster_mnesia", "cluster_refusals", "cluster_growth", "cluster_ledger")
+OWN_CLUSTER = ("cluster_start", "federation", "cluster_refusals", "cluster_growth", "cluster_ledger")
 FOR_EITHER = [path for name in OWN_CLUSTER if Path(path := f"{CLUSTERS}/test_{name}.py").exists()]
 # The port of a killed member looks free, so parts that run at once must not draw from the same range.
 FRONT_PORTS, BACKGROUND_PORTS = "20000-25999", "26000-32000"

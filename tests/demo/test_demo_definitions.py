@@ -60,6 +60,7 @@ class Operator:
         wait_until(lambda: words in self.demo.run("--demo", "status"), DRIFT_SECONDS, f"a status with: {words}")
 
 
+@pytest.mark.slow
 def test_edits_need_no_restart_and_outlive_one():
     with typed_demo(1) as demo:
         operator, before = Operator(demo), demo.brokers()

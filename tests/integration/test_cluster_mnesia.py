@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+import pytest
 from cluster import Cluster
 from support import PATIENCE_SECONDS, series_with_mnesia, wait_until
 
@@ -9,6 +10,7 @@ RESUMES = "rabbit_outside_app_process"  # in a minority that RabbitMQ paused: st
 STANDS_BY = f"is_pid(whereis({RESUMES})) andalso whereis(rabbit) =:= undefined."
 
 
+@pytest.mark.slow
 def test_a_paused_broker_whose_start_failed_is_restarted(make_cluster: Callable[..., Cluster]) -> None:
     """Nothing in its VM would start RabbitMQ again, and its peers wait for its tables: it does not stay like that."""
     cluster = make_cluster(series=series_with_mnesia())

@@ -27,6 +27,7 @@ def test_a_wrong_key_is_told_in_the_brokers_words(make_cluster: Callable[..., Cl
     assert not cluster.has_broker(1)
 
 
+@pytest.mark.slow
 def test_a_taken_port_is_told_and_tried_again(make_cluster: Callable[..., Cluster]) -> None:
     """Somebody else has the AMQP port: the reason names it; when it is free the broker boots."""
     cluster = make_cluster(1)

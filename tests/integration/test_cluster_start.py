@@ -87,6 +87,7 @@ def test_a11_the_founder_hangs_while_founding_and_wakes_later(cluster: Cluster) 
     cluster.assert_one()
 
 
+@pytest.mark.slow
 def test_the_master_dies_while_another_joins(cluster: Cluster) -> None:
     """Two members, the third joins through the master, which is killed meanwhile and returns: three members."""
     cluster.redis_start()

@@ -5,6 +5,7 @@ from itertools import permutations
 from unittest.mock import patch
 
 import pytest
+from support import slow_after_first
 
 from rmqcluster.core.model import BrokerPhase, Stage
 
@@ -148,7 +149,7 @@ def test_founder_killed_at_each_port_call(every: bool) -> None:
     each(places_to_die(node, calls + 20, every), killed)
 
 
-@pytest.mark.parametrize("broker_too", [False, True])
+@pytest.mark.parametrize("broker_too", slow_after_first([True, False]))
 def test_founder_paused_at_each_port_call(broker_too: bool) -> None:
     """A founder paused at any step, who wakes after another took over, founds no second cluster (S1, S12)."""
     node, calls = founder_of_a_quiet_start()

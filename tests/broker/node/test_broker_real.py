@@ -12,7 +12,7 @@ from signal import SIGKILL
 import pika
 import pytest
 from broker_rig import REPOSITORY, Rig, rigs
-from support import PATIENCE_SECONDS, wait_until
+from support import PATIENCE_SECONDS, slow_after_first, wait_until
 
 from rmqcluster.broker.account import MONITOR_USER, monitor_password
 from rmqcluster.broker.admin.provision import Provisioner
@@ -167,6 +167,7 @@ def remove_leftovers(rig: Rig) -> None:
     assert queues == {*(str(row["name"]) for row in DEFINITIONS["queues"]), "by.hand", "log", "tasks.full"}
 
 
+@pytest.mark.slow
 def test_a_worker_has_a_limit_of_connections(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever has a worker's password cannot use up the connections; an existing account gets the limit."""
     with rigs() as [rig], ExitStack() as stack:
@@ -187,6 +188,7 @@ def test_a_worker_has_a_limit_of_connections(monkeypatch: pytest.MonkeyPatch) ->
             connect(WORKER)
 
 
+@pytest.mark.slow
 def test_clients_that_name_no_virtual_host_find_the_lasting_one() -> None:
     """Before the commit there is only the founding's; afterwards it is gone, also when a pause restarts RabbitMQ."""
     ask_default = "{ok, V} = application:get_env(rabbit, default_vhost), base64:encode(rabbit_json:encode(V))."
@@ -240,7 +242,7 @@ def test_second_node_joins_while_booting() -> None:
         assert {len(queue.members) for queue in grower.queues().queues} == {2}
 
 
-@pytest.mark.parametrize("host", ["localhost", "127.0.0.1"], ids=["short names", "long names"])
+@pytest.mark.parametrize("host", slow_after_first(["localhost", "127.0.0.1"]), ids=["short names", "long names"])
 def test_join_by_command(host: str) -> None:
     """A broker that booted alone becomes a member by stop_app, join_cluster, start_app."""
     with rigs(2, host=host) as [one, two]:

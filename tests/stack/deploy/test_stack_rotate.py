@@ -155,6 +155,7 @@ def test_the_old_secrets_are_kept_while_postgres_refuses_the_new_ones(stack, run
     assert PREVIOUS.exists()
 
 
+@pytest.mark.slow
 def test_a_repeated_command_does_not_advance_the_ca(with_tls, stack, run, killed):
     for words in ("Change 1 of 3 is done", "Change 2 of 3 is done", "Done."):
         killed(deployment, "finish", "rotate", "ca")

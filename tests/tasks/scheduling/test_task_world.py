@@ -4,6 +4,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
+from support import slow_after_first
 from task_world import World, run_seed
 from task_world_workers import Broken, OldAssignments
 
@@ -17,9 +18,10 @@ from rmqcluster.worker.assignments import Assignments, AssignmentStage
 SEEDS, BUSY_SEEDS = 1000, 120
 
 
-def test_every_task_ends_once() -> None:
+@pytest.mark.parametrize("seeds", slow_after_first([range(SEEDS // 4), range(SEEDS // 4, SEEDS)]))
+def test_every_task_ends_once(seeds: range) -> None:
     """Processes die: one final state, success only after a run that succeeded, and what may run once runs once."""
-    assert run_seeds(SEEDS) > 20 * SEEDS
+    assert sum(map(run_seed, seeds)) > 20 * len(seeds)
 
 
 def test_a_lost_worker_leaves_one_task_per_slot_in_doubt() -> None:
