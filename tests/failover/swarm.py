@@ -7,7 +7,7 @@ import os
 import ssl
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
@@ -87,6 +87,7 @@ class SwarmTarget:
                 raise OperationRefused(f"stack {self._stack} is not deployed. Type:  make up")
             await_whole(self._inside, say, "before the test", WELL_SECONDS)
             self._host, self._ports = self._open_gate(further)
+            Retry(WELL_SECONDS, POLL_SECONDS, (OSError, http.client.HTTPException)).call(self._pass_gate)
             unfinished.pop_all()
         variables = self.project.variables
         self.ttl_seconds = float(variables.get("RMQCLUSTER_TTL_SECONDS") or Policy().ttl_seconds)
@@ -97,7 +98,7 @@ class SwarmTarget:
 
     def _open_gate(self, further: Sequence[str]) -> tuple[str, dict[str, int]]:
         """Where the brokers' ports are found from here: `rabbitmq1:5672` -> port."""
-        targets = [f"{name}:{port}" for name in BROKERS for port in (*self._doors, SUPERVISOR)] + list(further)
+        targets = [*further, *(f"{name}:{port}" for name in BROKERS for port in (*self._doors, SUPERVISOR))]
         inner = [gate.FIRST_PORT + number for number in range(len(targets))]
         argv = ["python3", "-c", Path(gate.__file__).read_text(), *targets]
         container = self._ends.enter_context(
@@ -110,6 +111,12 @@ class SwarmTarget:
         address = next(node.address for node in self.engine.nodes() if node.id == me)
         host = address if address not in ("", "0.0.0.0") else "127.0.0.1"
         return host, {target: outer[port] for target, port in zip(targets, inner, strict=True)}
+
+    def _pass_gate(self) -> None:
+        """Through the port that it opens last. Docker's proxy accepts a connection before the gate listens."""
+        with closing(self.connection(self.nodes()[-1], SUPERVISOR)) as connection:
+            connection.request("GET", "/status")
+            connection.getresponse()
 
     def address(self, inside: str) -> tuple[str, int]:
         return self._host, self._ports[inside]

@@ -11,8 +11,6 @@ import lived_in
 from failover.swarm import HTTPS, MANAGEMENT
 from support import PATIENCE_SECONDS
 
-from rmqcluster.retry import Retry
-
 # `docker exec` passes no signal on, so the command gets its SIGKILL when its input ends.
 KILLABLE = """exec 3<&0; PYTHONUNBUFFERED=1 rmqcluster "$@" </dev/null & command=$!
 (read line <&3; kill -9 $command) >/dev/null 2>&1 & wait $command"""
@@ -65,7 +63,6 @@ class SwarmSite:
             self.stack.await_whole()
         finally:
             print(self.stack.run_swarm("status", directory=self.place).stdout, flush=True)
-        Retry(PATIENCE_SECONDS, 0.5, (OSError,)).call(lambda: self.home.api("GET", "whoami"))  # the gate has to listen
 
 
 def swarm(stack, place, *words):

@@ -7,10 +7,8 @@ import lived_in
 import pytest
 from failover.swarm import MANAGEMENT
 from stack import NAME, Stack
-from support import PATIENCE_SECONDS
 
 from rmqcluster.broker.version import as_numbers
-from rmqcluster.retry import Retry
 
 pytestmark = pytest.mark.timeout(2400)
 
@@ -43,7 +41,6 @@ def swarm(stack, place, *words):
 def home_of(stack):
     with stack.target() as target:
         home = lived_in.LivedIn(target.servers, lambda: target.connection(target.nodes()[0], MANAGEMENT, 60))
-        Retry(PATIENCE_SECONDS, 0.5, (OSError,)).call(lambda: home.api("GET", "whoami"))  # the gate has to listen
         yield home
 
 

@@ -15,11 +15,9 @@ from images import IMAGE, PROJECT, SCHEDULER_IMAGE, Images, member_on, tag_membe
 from released_shop import WITH_FUNCTIONS, MadeByHand, Manual, Shop
 from releases import unpack
 from stack import BROKERS, MAKE_SECONDS, POSTGRES, Stack, loaded, restarted, settle
-from support import PATIENCE_SECONDS
 from swarms import Swarm
 
 from rmqcluster import __version__
-from rmqcluster.retry import Retry
 
 RELEASE, SERIES = "8181eb3", "4.2"
 ITS_IMAGE = f"""\
@@ -111,7 +109,6 @@ def test_a_stack_with_tasks_is_updated_and_its_backup_restores(images: Images, s
 
     with closing(SwarmTarget(print, os.environ | host.environment() | variables, [DATABASE])) as target:
         by_hand = MadeByHand(target.servers, lambda: target.connection(target.nodes()[0], MANAGEMENT, 60))
-        Retry(PATIENCE_SECONDS, 0.5, (OSError,)).call(lambda: by_hand.api("GET", "whoami"))  # the gate has to listen
         by_hand.move_in()
         shop.open(database_url(target, "app", "POSTGRES_APP_PASS"), database_url(target, "scheduler", "POSTGRES_PASS"))
         typed(release, "backup", backup)
