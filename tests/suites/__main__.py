@@ -113,7 +113,8 @@ def _chosen(root: Path, names: Sequence[str]) -> list[SuiteFile]:
     """The files of the suites among `names`, and those at or below its paths; all when there are none."""
     paths = [name for name in names if name not in SUITES]
     suites = [suite for suite in SUITES if suite in names or paths or not names]
-    files = [file for suite in suites for file in catalog.files_of(root, suite)]
+    below = [path for path in paths if (root / path).exists()]
+    files = [file for suite in suites for file in catalog.files_of(root, suite, () if suite in names else below)]
     for path in paths:
         if not any(Path(file.path).is_relative_to(path) for file in files):
             raise SystemExit(f'"{path}" is no suite and holds no tests: give {", ".join(SUITES)}, or a path in tests/')
@@ -131,6 +132,7 @@ def main() -> int:
     asked, root = parser.parse_args(), Path.cwd()
     reset_signals(pass_on_nohup=True)
     results = Results(root / (os.environ.get(VARIABLE) or DEFAULT_DIRECTORY), os.environ)
+    print("collecting the tests", flush=True)
     files, run = _chosen(root, asked.only), Run(root, results)
     if not asked.list:
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
@@ -152,4 +154,7 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    try:
+        sys.exit(main())
+    except KeyboardInterrupt:  # while the tests are collected; later an interrupt ends the jobs in order
+        sys.exit(128 + signal.SIGINT)

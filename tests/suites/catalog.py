@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 PYTEST = (sys.executable, "-m", "pytest")
+NO_TESTS = 5  # an exit code of pytest
 COLLECT_SECONDS = 300.0
 BY_DIRECTORY = ("swarm", "matrix", "hosts", "versions", "page")
 BY_MARKER = {"slow": "slow", "fast": "not slow"}
@@ -29,15 +30,16 @@ def suite_file(path: str, is_slow: bool) -> SuiteFile:
     return SuiteFile(directory if directory in BY_DIRECTORY else "slow" if is_slow else "fast", path)
 
 
-def files_of(root: Path, suite: str) -> list[SuiteFile]:
+def files_of(root: Path, suite: str, below: Sequence[str] = ()) -> list[SuiteFile]:
+    """With `below`, it may leave out those that are elsewhere: collecting the whole tree takes long."""
     if suite in PROGRAMS:
         return [SuiteFile(suite, PROGRAMS[suite])]
     if suite in BY_DIRECTORY:
         paths = sorted((root / "tests" / suite).glob("test_*.py"))
         return [SuiteFile(suite, str(path.relative_to(root))) for path in paths]
-    collecting = [*PYTEST, "--collect-only", "-qq", "-m", BY_MARKER[suite]]
+    collecting = [*PYTEST, "--collect-only", "-qq", "-m", BY_MARKER[suite], *below]
     done = subprocess.run(collecting, cwd=root, capture_output=True, text=True, timeout=COLLECT_SECONDS, check=False)
-    if done.returncode != 0:
+    if done.returncode not in (0, NO_TESTS):
         raise SystemExit(f"the {suite} tests could not be collected:\n{done.stdout}{done.stderr}")
     files = [suite_file(path, suite == "slow") for path in re.findall(r"^(\S+\.py): \d+$", done.stdout, re.M)]
     return [file for file in files if file.suite == suite]
