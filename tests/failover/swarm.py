@@ -74,6 +74,7 @@ class SwarmTarget:
     ) -> None:
         """`further`: what is to be reached beside the brokers, like `postgres:5432`."""
         self._ends = ExitStack()
+        self._killed_on: dict[str, str] = {}  # hosts by member: Swarm soon forgets the tasks of a service at 0 replicas
         self.project = project.find(Path.cwd(), environ)
         self._stack = self.project.stack
         self.tls = ssl.create_default_context(cafile=self._ca()) if self.project.uses_tls else None
@@ -134,6 +135,7 @@ class SwarmTarget:
     def kill(self, node_name: str) -> None:
         """SIGKILL of its container; the service then waits without a task, so that the loss can be looked at."""
         service = self.engine.services(self._stack)[_host(node_name)]
+        self._killed_on[node_name] = self._running(service).node_id
         self._kill_container(service)
         self._scale(service, 0)
         deadline = time.monotonic() + KILL_SECONDS
@@ -180,8 +182,6 @@ class SwarmTarget:
     def wipe(self, node_name: str) -> None:
         """By a container of its own, on the host where the killed one was."""
         service = self.engine.services(self._stack)[_host(node_name)]
-        placed = [task for task in self.engine.tasks(service.id) if task.node_id]  # the last may never have been
-        last = max(placed, key=lambda task: task.since)
         volume, name = f"{self._stack}_{service.name}_data", f"{self._stack}_wipe"
         made = {
             "Image": service.image,
@@ -190,7 +190,7 @@ class SwarmTarget:
             "HostConfig": {"Binds": [f"{volume}:/disk"]},
         }
         self._ask_host(
-            last.node_id,
+            self._killed_on[node_name],
             ("POST", f"/containers/create?name={name}", made),
             ("POST", f"/containers/{name}/start", None),
             ("POST", f"/containers/{name}/wait", None),
