@@ -1,5 +1,6 @@
 """Real brokers: queues are inspected, grown, spread, handed over; members forgotten; the last one continues alone."""
 
+import os
 import shutil
 from collections import Counter
 from collections.abc import Iterator
@@ -9,7 +10,7 @@ from typing import Any
 import pika
 import pytest
 from broker_rig import Rig, rigs
-from support import PATIENCE_SECONDS, wait_until
+from support import PATIENCE_SECONDS, rabbitmq_of, series_with_mnesia, wait_until
 
 from rmqcluster.broker.replicas.mnesia import Tables
 from rmqcluster.broker.replicas.recovery import Recovery
@@ -183,8 +184,9 @@ class TestOnOneCluster:
 
 
 @pytest.mark.slow
-def test_a_stopped_application_is_told_from_one_that_waits_for_its_peers() -> None:
-    """Without a majority it stops and comes back by itself; stopped by a command, or a failed start, it does not."""
+def test_a_stopped_application_is_told_from_one_that_waits_for_its_peers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On Mnesia it stops without a majority and returns by itself; after a command or a failed start it does not."""
+    monkeypatch.setenv("PATH", rabbitmq_of(series_with_mnesia()).first_on_path(os.environ)["PATH"])
     with three() as (one, two, other):
         found = Tables(one.ctl, one.settings.node)
         assert found.load({}) != STANDING
