@@ -114,9 +114,9 @@ def test_dead_letters_are_listed_and_requeued(formed, servers, queue):
     """They come from another account, would expire, and were also routed to a second queue, which gets no copy."""
     with formed.channel(1) as channel:
         channel.queue_declare(f"{queue}.other", durable=True)
-        channel.queue_bind(f"{queue}.other", queue)
+        channel.queue_bind(f"{queue}.other", queue)  # the others may learn of it a moment later
     properties = pika.BasicProperties(user_id="admin", expiration="600000", headers={"shop": [7, 0.1]})
-    bodies, handler, dead = publish(formed.servers(), queue, 40, properties), Handler(), DeadLetters(queue, servers)
+    bodies, handler, dead = publish(formed.servers(1), queue, 40, properties), Handler(), DeadLetters(queue, servers)
     with running(Consumer(queue, servers), handler, backoff=QUICK):
         wait_until(lambda: dead.count() == 40, PATIENCE_SECONDS, "all are given up")
         assert sorted(handler.failed) == sorted(3 * bodies)
