@@ -12,7 +12,7 @@ from urllib.request import ProxyHandler, build_opener
 from chaos.account import ENDS
 from lived_in import CLASSIC, EVERYTHING, PASSWORD, PERSISTENT, POLICY, USER, VHOST, LivedIn
 from releases import python
-from support import PATIENCE_SECONDS, wait_until
+from support import PATIENCE_SECONDS, child_process, wait_until
 
 from rmqcluster.demo.state import HOST
 from rmqcluster.demo.tcp_ports import free_ports
@@ -101,15 +101,12 @@ def running(place, environment, *arguments):
             return reader.read().splitlines()
 
         options = {"cwd": place, "env": {**environment, "PYTHONUNBUFFERED": "1"}, "stdout": log, "stderr": log}
-        with subprocess.Popen([sys.executable, *arguments], stdin=subprocess.PIPE, text=True, **options) as process:
+        with child_process([sys.executable, *arguments], stdin=subprocess.PIPE, **options) as process:
             try:
                 yield process, lines
             except BaseException:
                 print(f"--- {' '.join(arguments)[:80]!r} ---", *lines()[-30:], sep="\n")
                 raise
-            finally:
-                process.terminate()
-                process.wait(PATIENCE_SECONDS)
 
 
 class Shop:

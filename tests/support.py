@@ -1,12 +1,13 @@
 """Help that tests of every room share."""
 
 import os
+import subprocess
 import time
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from itertools import pairwise
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import pytest
 
@@ -33,6 +34,20 @@ def wait_until(condition: Callable[[], T], seconds: float, what: str) -> T:
         # Most conditions ask a server, and take the processor from the very boot that they wait for.
         time.sleep(min(max(POLL_SECONDS, waited / 20), LONGEST_POLL_SECONDS))
     return answer
+
+
+@contextmanager
+def child_process(argv: list[str], **options: Any) -> Iterator[subprocess.Popen[str]]:
+    """A process that ends with the block. One that ignores SIGTERM is killed, and fails the test."""
+    with subprocess.Popen(argv, text=True, **options) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
+            try:
+                process.wait(PATIENCE_SECONDS)
+            finally:
+                process.kill()  # or leaving the block would wait for it without a deadline
 
 
 def rabbitmq_of(series: str) -> Scripts:

@@ -14,7 +14,7 @@ from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
-from support import PATIENCE_SECONDS, wait_until
+from support import PATIENCE_SECONDS, child_process, wait_until
 from typed_demo import typed_demo
 
 from rmqcluster.cli.main import run
@@ -160,12 +160,9 @@ def web_shop(demo, project, libraries):
         ) as got:
             return json.load(got)
 
-    with subprocess.Popen(["sh", "-c", script, sys.executable], cwd=project, env=environment) as server:
-        try:
-            assert Retry(PATIENCE_SECONDS, 0.2, (OSError,)).call(lambda: post([])) == []
-            yield post
-        finally:
-            server.terminate()
+    with child_process(["sh", "-c", script, sys.executable], cwd=project, env=environment):
+        assert Retry(PATIENCE_SECONDS, 0.2, (OSError,)).call(lambda: post([])) == []
+        yield post
 
 
 def orders_of(links, key, libraries):

@@ -4,15 +4,14 @@ import io
 import re
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 from cluster import HOST, Cluster, await_ready, drain, get_message
-from support import PATIENCE_SECONDS, wait_until
+from support import PATIENCE_SECONDS, child_process, wait_until
 
 from rmqcluster.client.topology import messages_in, through_any
 
@@ -64,20 +63,6 @@ def run(beginning: str, settings: dict[str, str]) -> str:
     return done.stdout
 
 
-@contextmanager
-def running(argv: list[str], **options: Any) -> Iterator[subprocess.Popen[str]]:
-    """A process that ends with the block."""
-    with subprocess.Popen(argv, text=True, **options) as process:
-        try:
-            yield process
-        finally:
-            process.terminate()
-            try:
-                process.wait(30)
-            finally:
-                process.kill()  # or leaving the block would wait for it without a deadline
-
-
 @pytest.mark.parametrize("library", ["pika", "aio-pika"])
 def test_a_worker(formed: Cluster, library: str) -> None:
     """One task is taken, its result is published, and nothing is left of the task."""
@@ -111,7 +96,7 @@ def test_an_application(formed: Cluster, monkeypatch: pytest.MonkeyPatch) -> Non
 def test_the_programs_of_the_readme_count_every_message(formed: Cluster) -> None:
     """Without the pause that leaves the reader time to kill members; `test_cluster_client.py` kills them."""
     told = formed.told()
-    with running([sys.executable, "-c", example("# Counts what")], env=told, stdout=subprocess.PIPE) as consumer:
+    with child_process([sys.executable, "-c", example("# Counts what")], env=told, stdout=subprocess.PIPE) as consumer:
         code = example("# Publishes for about").replace("sleep(0.1)", "sleep(0)")
         subprocess.run([sys.executable, "-c", code], env=told, timeout=PATIENCE_SECONDS, check=True)
         assert consumer.communicate(timeout=PATIENCE_SECONDS)[0] == "0 lost\n"
@@ -158,7 +143,9 @@ def test_flags_that_one_instance_changes_hold_in_all(formed: Cluster, tmp_path: 
         logs = [tmp_path / name for name in "abc"]
         instances = [
             ends.enter_context(
-                running([*code, log.name], stdin=subprocess.PIPE, stdout=ends.enter_context(log.open("w")), **place)
+                child_process(
+                    [*code, log.name], stdin=subprocess.PIPE, stdout=ends.enter_context(log.open("w")), **place
+                )
             )
             for log in logs
         ]
@@ -175,7 +162,7 @@ def test_instances_share_a_rate(formed: Cluster, tmp_path: Path) -> None:
     with ExitStack() as ends:
         for log in logs:
             said = ends.enter_context(log.open("w"))
-            ends.enter_context(running([*code, log.name], stdout=said, env=formed.told()))
+            ends.enter_context(child_process([*code, log.name], stdout=said, env=formed.told()))
         wait_until(lambda: all(log.read_text().count("\n") > 20 for log in logs), PATIENCE_SECONDS, "they make calls")
     calls = [[float(line) for line in log.read_text().splitlines()] for log in logs]
     until = min(one[-1] for one in calls)
@@ -188,7 +175,7 @@ def test_each_order_is_worked_on_by_one_of_the_runners(formed: Cluster, tmp_path
     run("# Publishes orders", told)
     runner = [sys.executable, "-c", example("# Works on them"), "a"]
     log = tmp_path / "log"
-    with log.open("w") as said, running(runner, stdout=said, env=told):
+    with log.open("w") as said, child_process(runner, stdout=said, env=told):
         wait_until(lambda: len(log.read_text().splitlines()) == 100, PATIENCE_SECONDS, "all are worked on")
     with formed.channel(1) as channel:
         for number in range(16):
@@ -209,8 +196,8 @@ def celery(formed, tmp_path):
     log = tmp_path / "log"
     with (
         log.open("w") as said,
-        running(worker, stdout=said, stderr=said, **place),
-        running([sys.executable, "-c", SENDER], stdin=subprocess.PIPE, **place) as sender,
+        child_process(worker, stdout=said, stderr=said, **place),
+        child_process([sys.executable, "-c", SENDER], stdin=subprocess.PIPE, **place) as sender,
     ):
         wait_until(lambda: " ready." in log.read_text(), 3 * PATIENCE_SECONDS, "the worker has declared its queues")
         yield partial(print, file=sender.stdin, flush=True), log.read_text

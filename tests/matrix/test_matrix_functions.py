@@ -8,7 +8,7 @@ from pathlib import Path
 import cluster_jobs
 import pytest
 from cluster import Cluster, never
-from support import PATIENCE_SECONDS, wait_until
+from support import PATIENCE_SECONDS, child_process, wait_until
 from test_matrix_update import WITH_TASKS, checked_out
 
 from rmqcluster.demo import app, layout, proc, tasks
@@ -38,13 +38,10 @@ def of_release(release, cluster, name, environment, *arguments):
     log, given = cluster.demo.directory / f"old-{name}.log", {**environment, "PYTHONPATH": str(release)}
     with log.open("a") as file:
         output = subprocess.PIPE if name == "client" else file
-        streams = {"stdin": subprocess.PIPE, "stdout": output, "stderr": file, "text": True}
-        with subprocess.Popen([sys.executable, *arguments], env=given, cwd=release, **streams) as process:
-            try:
-                yield process
-                assert process.poll() is None, f"the old {name} has exited"
-            finally:
-                process.terminate()
+        streams = {"stdin": subprocess.PIPE, "stdout": output, "stderr": file}
+        with child_process([sys.executable, *arguments], env=given, cwd=release, **streams) as process:
+            yield process
+            assert process.poll() is None, f"the old {name} has exited"
     assert "Traceback" not in log.read_text()
 
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pika
 import pytest
-from support import wait_until
+from support import child_process, wait_until
 from transfer_rig import ODD, QUORUM, essence, numbered
 
 from rmqcluster.broker.http import api_path
@@ -359,10 +359,9 @@ def test_a_killed_move_continues_and_its_leftovers_go(place, monkeypatch):
 def test_an_interrupted_move_duplicates_nothing(place):
     place.queue("a", messages=numbered(8000))
     place.queue("b")
-    with subprocess.Popen([sys.executable, "-m", "rmqcluster", "messages", "move", "a", "b"]) as command:
+    with child_process([sys.executable, "-m", "rmqcluster", "messages", "move", "a", "b"]) as command:
         while place.count("b") < 2 and command.poll() is None:
             pass
-        command.terminate()
 
     assert command.returncode == 1
     assert place.numbers("b") + place.numbers("a") == [*range(8000)]
