@@ -36,7 +36,7 @@ GUARDED: dict[str, tuple[str, ...]] = {  # module -> the tests that know its fun
     f"rmqcluster.store.{name}": IN_MEMORY
     for name in ("actor", "founding", "heartbeat", "membership", "operation_record")
 }
-ENDLESS_SECONDS = 20.0  # a loop without its guard may never end
+ENDLESS_SECONDS = 60.0  # of processor time, so that a busy machine catches no mutant: a loop may lose its guard
 SEEDS, TRIED = 60, 4  # seeds in which a difference is looked for; of those that have one, how many are played
 
 
@@ -185,6 +185,7 @@ class Hunt:
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
         """Without the long search for what an unknown answer destroys, then with it for those that still live."""
         if not self._watches:
+            self._require_passing(session.items)
             self.living = [m for m in self._mutants if self._lives(m, session.items)]
             return True
         from unknowns import ignorance
@@ -195,14 +196,21 @@ class Hunt:
             for item in (item for item in session.items if item not in long):
                 seen: set[str] = set()
                 with watched(seen):
-                    assert self._passes(item), f"{item.name} fails without any mutant"
+                    self._require_passing([item])
                 for name in seen or {m.name for m in self._mutants}:  # it looks at the tables themselves
                     tests[name].append(item)
             self.living = [m for m in self._mutants if self._lives(m, tests[m.name])]
         print(f"{len(self.living)} of {len(self._mutants)} live after the quick tests", flush=True)
-        if not self._only_quick:
+        if self.living and not self._only_quick:
+            self._require_passing(long)
             self.living = [m for m in self.living if self._lives(m, [*_of_its_row(m, session.items), *long])]
         return True
+
+    def _require_passing(self, items: list[pytest.Item]) -> None:
+        """A test that fails anyway would seem to catch every mutant."""
+        for item in items:
+            if not self._passes(item):
+                pytest.exit(f"{item.nodeid} fails without any mutant", returncode=pytest.ExitCode.TESTS_FAILED)
 
     def _lives(self, mutant: Mutant, items: list[pytest.Item]) -> bool:
         with mutant.alive():
@@ -211,15 +219,15 @@ class Hunt:
     def _passes(self, item: pytest.Item) -> bool:
         """Called directly where it needs no fixture: a report with its traceback takes longer than the test."""
         values = item.callspec.params if hasattr(item, "callspec") else {}
-        if not isinstance(item, pytest.Function) or set(item.fixturenames) - values.keys():
-            return not any(report.failed for report in runtestprotocol(item, log=False, nextitem=None))
-        signal.setitimer(signal.ITIMER_REAL, ENDLESS_SECONDS)
+        signal.setitimer(signal.ITIMER_PROF, ENDLESS_SECONDS)
         try:
+            if not isinstance(item, pytest.Function) or set(item.fixturenames) - values.keys():
+                return not any(report.failed for report in runtestprotocol(item, log=False, nextitem=None))
             item.obj(**values)
         except Exception:
             return False
         finally:
-            signal.setitimer(signal.ITIMER_REAL, 0.0)
+            signal.setitimer(signal.ITIMER_PROF, 0.0)
         return True
 
 
@@ -255,7 +263,7 @@ def main() -> int:
     parser.add_argument("--only", default="", help="those whose name contains this")
     parser.add_argument("--quick", action="store_true", help="neither the longest tests nor the simulation")
     asked = parser.parse_args()
-    signal.signal(signal.SIGALRM, _end)
+    signal.signal(signal.SIGPROF, _end)
     sys.path[:0] = [str(ROOT), str(ROOT / "tests"), str(ROOT / "tests" / "core")]
     from tests.sim.run import run_seed
 
@@ -265,7 +273,8 @@ def main() -> int:
     for all_mutants, tests in groups:
         mutants = [m for m in all_mutants if asked.only in m.name]
         hunt = Hunt(mutants, tests is RULE_TESTS, asked.quick)
-        pytest.main(["-qq", "-p", "no:cacheprovider", f"--timeout={ENDLESS_SECONDS}", *tests], plugins=[hunt])
+        if exit_code := pytest.main(["-qq", "-p", "no:cacheprovider", *tests], plugins=[hunt]):
+            return exit_code
         count, living = count + len(mutants), living + hunt.living
         print(f"{len(mutants)} mutants, {len(hunt.living)} not noticed by {' '.join(tests)}", flush=True)
     argued, unargued = ARGUED.read_text(), 0
