@@ -1,7 +1,7 @@
 """Binds queues, and remembers for a moment to which exchanges.
 
 With Khepri, a binding is confirmed before every member has applied it. Until then another member returns what is
-published to it, and nothing but time tells that from a message that no queue will ever take.
+published to it, and only time distinguishes that from a message that no queue will ever take.
 """
 
 import math

@@ -193,7 +193,10 @@ class Publisher:
         for message in sent:
             message.unanswered, message.returned = True, ""
             error = _blame(message, objection, is_alone) if objection else None
-            if error is None or (isinstance(error, Returned) and _waits_for_binding(message)):
+            if error is None:
+                again.append(message)
+            elif isinstance(error, Returned) and _may_have_missed_binding(message):
+                _postpone_for_binding(message)
                 again.append(message)
             else:
                 self._end(message, error)
@@ -306,7 +309,8 @@ class Publisher:
         if acked and not message.returned:
             self._nacked_since = math.inf
             self._end(message, Receipt(message.properties.message_id, message.tries))
-        elif acked and _waits_for_binding(message):
+        elif acked and _may_have_missed_binding(message):
+            _postpone_for_binding(message)
             self._waiting.append(message)
         elif acked:
             self._end(message, Returned(message.properties.message_id, f"returned: {message.returned}"))
@@ -356,13 +360,14 @@ def settle(future: "Future[Receipt]", outcome: Receipt | BaseException) -> None:
         future.set_exception(outcome)
 
 
-def _waits_for_binding(message: Outgoing) -> bool:
-    """Postpones a returned message if its member may not know a new binding yet, and there is time for an answer."""
-    now = time.monotonic()
-    if not may_be_spreading(as_text(message.exchange), message.sent_at) or message.ends_at < now + AGAIN_SECONDS_MAX:
-        return False
-    message.returned, message.not_before = "", now + BINDING_SECONDS
-    return True
+def _may_have_missed_binding(message: Outgoing) -> bool:
+    """May the member that returned it not know a new binding yet, with time left for another answer?"""
+    has_time = message.ends_at >= time.monotonic() + AGAIN_SECONDS_MAX
+    return has_time and may_be_spreading(as_text(message.exchange), message.sent_at)
+
+
+def _postpone_for_binding(message: Outgoing) -> None:
+    message.returned, message.not_before = "", time.monotonic() + BINDING_SECONDS
 
 
 def _blame(message: Outgoing, objection: Objection, is_alone: bool) -> Exception | None:
