@@ -111,7 +111,7 @@ class Swarm:
         wait_until(lambda: {self.states().get(name) for name in names} == {wanted}, seconds, f"{names} are {wanted}")
 
     def describe(self) -> str:
-        """For a failed test: what each host says of the swarm, and its engine's last output."""
+        """For a failed test: what each host says of the swarm, and the last output of its containers and engine."""
         return "\n".join(_describe(host) for host in self.hosts)
 
     # How it is made
@@ -161,6 +161,8 @@ def _remove_directory(directory: Path) -> None:
 
 
 def _describe(host: Host) -> str:
-    said = host.run("sh", "-c", "docker node ls; docker service ls; docker ps --all") if host.is_running() else None
+    logs = 'for name in $(docker ps --format "{{.Names}}"); do echo "--- $name"; docker logs -n 25 "$name" 2>&1; done'
+    script = f"docker node ls; docker service ls; docker ps --all; {logs}"
+    said = host.run("sh", "-c", script) if host.is_running() else None
     state = f"{'runs' if said else 'is off'}{', cut off' if host.is_cut else ''}"
     return "\n".join([f"--- {host.name} {state}", said.stdout + said.stderr if said else "", host.last_words()])
