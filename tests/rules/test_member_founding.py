@@ -128,6 +128,11 @@ def test_550_commits_with_a_mutual_majority() -> None:
     fires(550, founder(READY, view=PAIR, store=stored(JOINED, claim=MY_CLAIM, master=A)), act.CommitFounding)
 
 
+def test_550_counts_no_member_that_was_not_heard() -> None:
+    """550: the founder lists a joiner, but nothing says that the joiner lists the founder."""
+    fires(560, founder(READY, view=PAIR))
+
+
 def test_550_counts_no_broker_that_was_followed_by_another() -> None:
     """550: as 530, the joiner announces that it lists others, and what answered under its name before is gone (S1)."""
     elsewhere = replace(JOINED, view=View(frozenset({B, C}), frozenset({B, C})))

@@ -67,6 +67,16 @@ def test_271_a_retirement_that_failed_halfway_boots_again():
     assert not retired(replace(back, disk=replace(RETIRED, marker=marker_due(back))))
 
 
+@pytest.mark.parametrize("store", [joinable(None), committed(members=frozenset({B, C}))], ids=["unlisted", "listed"])
+def test_269_the_volume_of_another_member_is_not_taken_for_a_retirement(store):
+    """Its marker does not list this name either."""
+    fires(274, observe(replace(RETIRED, has_data=False, others=(D,)), store=store))
+
+
+def test_603_it_stays_registered_until_its_application_has_stopped():
+    fires(640, serving(disk=RETIRED, view=TOGETHER, busy="retire"))
+
+
 def test_603_its_stopped_broker_is_left_alone_while_it_is_forgotten():
     o = serving(disk=RETIRED, broker=broker(STARTING, Purpose.DATA, was_ready=True), view=None, busy="retire")
 

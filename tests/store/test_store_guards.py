@@ -25,6 +25,15 @@ def test_nobody_keeps_the_lease_of_another_alive(bench: Bench, a: Member, b: Mem
     assert (b.store.snapshot().next_expiry_seconds or 99) <= 1
 
 
+def test_a_lease_is_kept_only_while_its_holder_asks_for_it(bench: Bench, a: Member):
+    """A holder whose loop is silent must lose it, although its heartbeats go on."""
+    a.write_heartbeat()
+    assert a.store.apply(TakeLease(0))
+    bench.shorten_lease()
+    a.write_heartbeat(keep_lease=False)
+    assert (a.store.snapshot().next_expiry_seconds or 99) <= 1
+
+
 def test_a_claim_is_kept_by_its_holder_who_asks_for_it(bench: Bench, a: Member, b: Member):
     """Neither another's beat nor one that does not ask extends it."""
     a.write_heartbeat()

@@ -208,7 +208,8 @@ def test_an_operation_written_after_a_flush_is_kept(bench: Bench, a: Member, b: 
     bench.flush()
     b.write_heartbeat()
     new = started(b, replace(FORGET, subject="rabbit@c", seconds=50.0))
-    a.write_heartbeat(operation=old, operation_left_seconds=100.0)
+    bench.age_roll_call(10)
+    a.write_heartbeat(operation=replace(old, since=old.since - 1000), operation_left_seconds=100.0)
     view = a.store.snapshot()
     assert view.operation == new
     assert view.operation_left_seconds == pytest.approx(50, abs=2)
@@ -222,11 +223,10 @@ def test_an_ended_operation_does_not_come_back(bench: Bench, a: Member):
     a.write_heartbeat()
     found = started(a)
     assert a.store.apply(EndOperation(found, "done", ""))
-    a.write_heartbeat(operation=found)
-    assert a.store.read_operation() is None
-    bench.age_roll_call(1000)
-    a.write_heartbeat(operation=found)
-    assert a.store.read_operation() is None
+    for age in (10, 1000):
+        bench.age_roll_call(age)
+        a.write_heartbeat(operation=found)
+        assert a.store.read_operation() is None
 
 
 def test_nothing_begins_during_a_roll_call(bench: Bench, a: Member):
