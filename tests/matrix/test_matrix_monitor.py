@@ -18,6 +18,7 @@ from scene import (
     listed,
     master_number,
     operation,
+    rebalances,
     registered,
     under_load,
     whole,
@@ -25,6 +26,7 @@ from scene import (
 from support import wait_until
 
 from rmqcluster.client.ledger import Ledger
+from rmqcluster.rules.monitor_operations import HANG_SECONDS
 
 ENDS = ("done", "failed", "refused")  # what becomes of an operation that was begun before is told
 TAKEOVER_SECONDS = TTL_SECONDS + 3  # the lease ends, and the next heartbeat of another takes it
@@ -87,7 +89,14 @@ def test_e4_the_holder_dies_in_the_middle(formed: Cluster) -> None:
     name = formed.name(old)
     wait_until(lambda: lease_holder(formed) not in (name, None), TAKEOVER_SECONDS, "another takes the lease")
     wait_until(lambda: name not in registered(formed), TAKEOVER_SECONDS + TTL_SECONDS, "the dead one is taken out")
-    wait_until(lambda: operation(formed) is None, 60, "the operation ends")
+    requested = rebalances(formed, began)[0]["operation"]
+
+    def ends() -> list[str]:
+        return [e["kind"] for e in events(formed, began) if e["kind"] in ENDS and e.get("operation") == requested]
+
+    # If the holder had already begun it, the next one first has to rule out that it only hangs.
+    assert len(wait_until(ends, HANG_SECONDS + TAKEOVER_SECONDS + TTL_SECONDS, "the operation ends")) == 1
+    wait_until(lambda: operation(formed) is None, 60, "what follows it ends")
     assert sum(one["kind"] == "RemoveMember" for one in events(formed, began)) == 1
     assert len(listed(formed, asker)) == 3
 
