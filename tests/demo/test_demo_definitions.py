@@ -169,5 +169,7 @@ def test_a_new_cluster_begins_with_quorum_queues_and_takes_rows_of_every_kind():
 
         operator.write(vhosts=vhosts)
         demo.run("--demo", "provision", "--remove-leftovers", "--yes")
-        assert demo.json("--demo", "provision", "--plan")["definitions"]["rows"] == []
+        remaining = demo.json("--demo", "provision", "--plan")["definitions"]["rows"]
+        assert [row["name"] for row in remaining] == ["/fog log"], "only a stream is never removed"
+        assert operator.kind("log") == "stream"
         assert operator.api("/api/global-parameters/region") is operator.api("/api/users/shop") is None
