@@ -60,7 +60,7 @@ def spreading(report: QueueReport) -> Steps:
     steps, load, leaders = Steps(), _load(report), _leaders(report)
     complete = []
     for queue in _replicated(report):
-        extra = len(queue.members) - min(_target(queue), len(report.members))
+        extra = len(queue.members) - _spread_target(queue, len(report.members))
         if extra > 1:
             continue
         if queue.leader is None or not queue.members <= queue.caught_up:
@@ -137,6 +137,13 @@ def _remove(steps: Steps, queue: QueueFacts, node: str, heirs: frozenset[str], l
 
 def _target(queue: QueueFacts) -> int:
     return DEFAULT_TARGET if queue.declared_target is None else max(1, queue.declared_target)
+
+
+def _spread_target(queue: QueueFacts, members: int) -> int:
+    """An AMQP client can read a stream only through a member that has a replica, so by default all get one."""
+    if queue.kind is QueueKind.STREAM and queue.declared_target is None:
+        return members
+    return min(_target(queue), members)
 
 
 def _replicated(report: QueueReport) -> list[QueueFacts]:

@@ -60,7 +60,8 @@ def test_spreading_ends_even_and_at_each_target(before, after, seed):
     load = Counter(dict.fromkeys(found.members, 0))
     load.update(node for one in found.queues for node in one.members)
 
-    assert all(len(one.members) == min(one.declared_target or 3, after) for one in found.queues)
+    defaults = {QueueKind.QUORUM: 3, QueueKind.STREAM: after}
+    assert all(len(one.members) == min(one.declared_target or defaults[one.kind], after) for one in found.queues)
     assert max(load.values()) - min(load.values()) <= 1
 
 
@@ -81,6 +82,15 @@ def test_a_queue_that_was_grown_on_purpose_keeps_its_replicas():
     five = NODES[:5]
 
     assert placement.spreading(report(queue(leader=five[0], members=five), listed=NODES, running=NODES)).labels == ()
+
+
+@pytest.mark.parametrize("holders", [1, 3, 4, 5])
+def test_a_stream_can_be_read_through_every_member_after_spreading(holders):
+    five = NODES[:5]
+    stream = queue("log", five[0], five[:holders], kind=QueueKind.STREAM)
+    found = play(random.Random(0), report(stream, listed=five, running=five), placement.spreading, frozenset(five))
+
+    assert [one.members for one in found.queues] == [frozenset(five)]
 
 
 def test_a_queue_without_a_leader_is_waited_for():

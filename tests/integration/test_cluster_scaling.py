@@ -90,7 +90,8 @@ def spread(cluster: Cluster, size: int) -> None:
     cluster.ask(1, "rebalance", "--replicas", "--yes")
     found = replicas(cluster)
     load = Counter(node for members in found.values() for node in members)
-    assert {len(members) for members in found.values()} == {3}
+    assert {len(members) for name, members in found.items() if name != STREAM} == {3}
+    assert len(found[STREAM]) == size
     assert len(load) == size
     assert max(load.values()) - min(load.values()) <= 1
     cluster.ask(1, "rebalance", "--replicas", "--yes")
@@ -98,8 +99,11 @@ def spread(cluster: Cluster, size: int) -> None:
 
 
 @contextmanager
-def counted(cluster: Cluster) -> Iterator[None]:
-    """Quorum queues and a stream take messages meanwhile, and none that was confirmed may be missing afterwards."""
+def counted(cluster: Cluster, readers: tuple[int, ...] = (1,)) -> Iterator[None]:
+    """Quorum queues and a stream take messages meanwhile, and none that was confirmed may be missing afterwards.
+
+    The stream is read through each member in `readers`.
+    """
     ledger, confirmed, over = cluster.ledger(), set[bytes](), threading.Event()
     ledger.declare()
     with cluster.channel(1) as channel:
@@ -127,15 +131,20 @@ def counted(cluster: Cluster) -> Iterator[None]:
     publisher.join(30)
     summary = ledger.drain()
     assert (summary.lost, summary.unexpected) == ((), ())
+    for number in readers:
+        assert not missing_from_stream(cluster, number, confirmed), number
+
+
+def missing_from_stream(cluster: Cluster, number: int, confirmed: set[bytes]) -> set[bytes]:
     missing = set(confirmed)
-    with cluster.channel(1) as channel:
+    with cluster.channel(number) as channel:
         channel.basic_qos(prefetch_count=500)
         for method, _, body in channel.consume(STREAM, arguments={"x-stream-offset": "first"}, inactivity_timeout=10):
             if method is None or not missing:
                 break
             channel.basic_ack(method.delivery_tag)
             missing.discard(body)
-    assert not missing
+    return missing
 
 
 def test_three_five_three_five(make_cluster) -> None:
@@ -144,7 +153,7 @@ def test_three_five_three_five(make_cluster) -> None:
     cluster.redis_start()
     start(cluster, 3, 1, 2, 3)
     cluster.await_members(1, 2, 3)
-    with counted(cluster):
+    with counted(cluster, readers=(1, 2, 3, 4, 5)):
         for number in (4, 5):
             start(cluster, 5, number)
             joined(cluster, number)
