@@ -257,7 +257,8 @@ class Executor:
             except RmqclusterError as error:
                 self._failed(name)
                 self._memory.failed_because(name, self._clock.monotonic(), str(error))
-                self.event("failed", f"{name}: {error}", d.rule, epoch)
+                if not (quiet and self._memory.stop_signalled):  # stopping the broker cuts an inspection short
+                    self.event("failed", f"{name}: {error}", d.rule, epoch)
             except Exception:
                 self._failed(name)  # a bug is not retried at once, either
                 raise

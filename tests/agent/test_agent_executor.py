@@ -23,6 +23,7 @@ from rmqcluster.core.model import (
 )
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.records import Counted, Identity
+from rmqcluster.errors import CommandFailed
 from rmqcluster.rules.monitor_labels_and_queues import report_suspect
 from rmqcluster.store.acts import ACTS
 
@@ -178,3 +179,17 @@ def test_a_rule_that_ends_an_operation_is_named_in_its_end() -> None:
     rig.decide(act.EndOperation(REJOIN, "refused", "because"))
 
     assert submitted == [act.EndOperation(REJOIN, "refused", "because", 1)]
+
+
+@pytest.mark.parametrize(("is_stopped", "reported"), [(False, ["failed"]), (True, [])])
+def test_an_inspection_that_the_members_own_stop_cuts_short_is_no_failure(is_stopped, reported):
+    rig, kinds = Rig(100.0), []
+
+    def queues():
+        rig.memory.stop_signalled = is_stopped
+        raise CommandFailed("nodedown")
+
+    rig.queues, rig.submit = queues, lambda event: kinds.append(event.kind)
+    rig.decide(act.Inspect())
+
+    assert kinds == reported
