@@ -1,10 +1,10 @@
 """The policy keys and queue arguments that some releases of RabbitMQ import and others refuse. Pure."""
 
-import re
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from rmqcluster.broker.definitions.patterns import pattern_matches as pattern_matches
 from rmqcluster.broker.definitions.reading import lacking_plugin
 from rmqcluster.core.versions import is_older, series
 
@@ -26,14 +26,6 @@ UNSUPPORTED = {
 def unsupported_keys(queue_type: str, version: str) -> frozenset[str]:
     is_older_classic = queue_type == "classic" and is_older(version, "4.0.0")
     return UNSUPPORTED[queue_type] | {"queue-leader-locator"} if is_older_classic else UNSUPPORTED[queue_type]
-
-
-def pattern_matches(pattern: str, name: str) -> bool | None:
-    """As RabbitMQ matches a policy, byte by byte. None if only Erlang can read the pattern."""
-    try:
-        return None if "[:" in pattern else re.search(pattern.encode(), name.encode()) is not None
-    except (re.error, UnicodeError):
-        return None
 
 
 @dataclass(frozen=True, slots=True)
