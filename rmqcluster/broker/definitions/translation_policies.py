@@ -15,13 +15,14 @@ from typing import Any
 
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, Concern, ConcernKind, Row
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
+from rmqcluster.broker.definitions.name_patterns import exactly, fits
+from rmqcluster.broker.definitions.name_patterns import sparing as sparing
 from rmqcluster.broker.definitions.support import MIRRORING, unsupported_keys
 from rmqcluster.broker.definitions.translation import REJECT, REJECT_DLX
 from rmqcluster.core.upkeep import listed
 from rmqcluster.core.versions import is_older
 
 PREFIX = "rmqcluster-quorum"  # of the names of the policies that are made here
-_NAMES_MAX = 100  # in one pattern: RabbitMQ limits the size of a compiled one
 _LIMIT = "delivery-limit"
 _NO_LIMIT = {_LIMIT: DELIVERY_LIMIT}
 _OF_CLASSIC = frozenset({*MIRRORING, "max-priority", "queue-mode", "queue-version", "queue-master-locator"})
@@ -152,9 +153,9 @@ class PolicyTranslation:
             for name in source.names.intersection(existing)
             if all(policy.priority <= priority for policy in self.winners(name, QUORUM))
         )
-        if len(spared) > _NAMES_MAX:
-            return None
         pattern = sparing(source.pattern, spared)
+        if spared and not fits(pattern):
+            return None
         definition = self._wanted(source, {}) | (_NO_LIMIT if self.is_operator else {})
         return QueuePolicy(_name(source), pattern, "quorum_queues", priority, definition, source.names - set(spared))
 
@@ -172,11 +173,9 @@ class PolicyTranslation:
             _, names = groups.setdefault((json.dumps(definition, sort_keys=True), priority), (definition, []))
             names.append(queue["name"])
         for (_, priority), (shared, names) in groups.items():
-            for start in range(0, len(names), _NAMES_MAX):
-                part = sorted(names[start : start + _NAMES_MAX])
+            for pattern, part in exactly(names):
                 digest = hashlib.sha256(json.dumps(part).encode()).hexdigest()[:10]
-                scope = f"^{_any_of(part)}", "quorum_queues", priority
-                yield QueuePolicy(f"{PREFIX}.{digest}", *scope, shared, frozenset(part))
+                yield QueuePolicy(f"{PREFIX}.{digest}", pattern, "quorum_queues", priority, shared, frozenset(part))
 
     def _overridden(self, queues: Sequence[Row]) -> Iterator[Concern]:
         for queue in queues:
@@ -203,15 +202,5 @@ def merged(policy: QueuePolicy | None, operator_policy: QueuePolicy | None) -> d
     return {**own, **imposed, **{key: min(own[key], imposed[key]) for key in both}}
 
 
-def sparing(pattern: str, names: Collection[str]) -> str:
-    """A pattern that matches the same, but for these names."""
-    return rf"^(?!{_any_of(names)})[\s\S]*?(?:{pattern})" if names else pattern
-
-
 def _name(source: QueuePolicy) -> str:
     return f"{PREFIX}-{source.name}" if source.name else PREFIX
-
-
-def _any_of(names: Iterable[str]) -> str:
-    """`$` would also match before a final line break."""
-    return rf"(?:{'|'.join(map(re.escape, names))})(?![\s\S])"

@@ -2,6 +2,7 @@
 
 import json
 import re
+from hashlib import sha256
 
 import pytest
 
@@ -218,7 +219,7 @@ def test_queues_that_the_new_default_creates_get_policies_too_and_only_once():
 
 
 def test_many_queues_get_patterns_of_a_bounded_size():
-    existing = [queue(f"old{number}", QUORUM, type="quorum") for number in range(150)]
+    existing = [queue(sha256(b"%d" % number).hexdigest(), QUORUM, type="quorum") for number in range(1000)]
     plan = decide(facts(*existing, *(queue(f"q{number}") for number in range(150)), operator=[]), make_default=["v"])
 
     assert [row["pattern"].count("|") + 1 for row in plan.operator_policies] == [100, 50]
