@@ -57,7 +57,7 @@ def _factored(names: Sequence[str], depth: int) -> str:
     branches = []
     for _, group in groupby(names, key=lambda name: name[:1]):
         alike = list(group)
-        shared = commonprefix(alike)
+        shared = commonprefix(alike)  # noqa: RUF071 - these are no paths
         rest = _factored([name[len(shared) :] for name in alike], depth - 1) if len(alike) > 1 else ""
         branches.append(re.escape(shared) + rest)
     return f"(?:{'|'.join(branches)})"

@@ -8,7 +8,6 @@ that exist already. Queues that this does not help get a policy by their names.
 
 import hashlib
 import json
-import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -17,6 +16,7 @@ from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, Concern, C
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.definitions.name_patterns import exactly, fits
 from rmqcluster.broker.definitions.name_patterns import sparing as sparing
+from rmqcluster.broker.definitions.patterns import pattern_matches
 from rmqcluster.broker.definitions.support import MIRRORING, unsupported_keys
 from rmqcluster.broker.definitions.translation import REJECT, REJECT_DLX
 from rmqcluster.core.upkeep import listed
@@ -46,8 +46,9 @@ class QueuePolicy:
 
     @classmethod
     def of(cls, row: Row, queues: Iterable[str]) -> "QueuePolicy":
-        """A broker's own matches are in the row as "names". Without them, raises re.error if Python cannot match."""
-        names = row["names"] if "names" in row else filter(re.compile(row["pattern"]).search, queues)
+        """A broker's own matches are in the row as "names". Without them, what cannot be decided is a match."""
+        matching = (name for name in queues if pattern_matches(row["pattern"], name) is not False)
+        names = row.get("names", matching)
         scope, priority = row.get("apply-to", "all"), row.get("priority", 0)
         return cls(row["name"], row["pattern"], scope, priority, row["definition"], frozenset(names))
 
