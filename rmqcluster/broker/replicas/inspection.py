@@ -191,7 +191,7 @@ Row = fun(Q) ->
                 ++ case Reconciles andalso Own =/= null of
                     true -> [max(First_of(Initial, Own), Own), true]; false -> [First_of(Initial, Own), false] end];
         rabbit_stream_queue ->
-            Initial = First_of(Argument(Q, <<"x-initial-cluster-size">>), Policy(Q, <<"initial-cluster-size">>)),
+            Initial = First_of(Policy(Q, <<"initial-cluster-size">>), Argument(Q, <<"x-initial-cluster-size">>)),
             [[VHost, Name, stream, Durable] ++ Facts(Writers, Copies, amqqueue:get_name(Q), Nodes(Q))
                 ++ [Initial, false]];
         rabbit_classic_queue ->

@@ -84,6 +84,15 @@ class QueueFacts:
 
 
 @dataclass(frozen=True, slots=True)
+class MemberDisk:
+    """The disk of one member, measured before replicas are added."""
+
+    spare_bytes: int  # what is free above the limit of its alarm
+    machine: str = ""  # members on one machine may share their disk
+    replica_bytes: Mapping[tuple[str, str], int] = field(default_factory=dict)  # by virtual host and name
+
+
+@dataclass(frozen=True, slots=True)
 class QueueReport:
     """All queues but exclusive ones, and the members that the queried broker lists and sees running."""
 
@@ -101,6 +110,7 @@ class QueueReport:
     needs_provisioning: bool = False  # an exchange or a binding is missing, or the cluster's record is out of date
     backup_at: float | None = None  # Unix time of the last backup; None if there was none
     migration: MigrationFacts | None = None
+    disks: Mapping[str, MemberDisk] = field(default_factory=dict)  # of the members that were measured and answered
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,13 +133,18 @@ class Move:
     to: str
 
 
-def target(queue: QueueFacts, default: int = 3) -> int:
-    """How many replicas it should have; for a queue that is not replicated, what it has."""
+def target(queue: QueueFacts, default: int = 3, members: int = 0) -> int:
+    """How many replicas it should have among so many `members`; for a queue that is not replicated, what it has.
+
+    An AMQP client can read a stream only through a member that has a replica, so by default all get one.
+    """
     if not queue.is_replicated:
         return 1
     if queue.reconciled:
         return max(1, len(queue.members))
-    return queue.declared_target if queue.declared_target is not None else default
+    if queue.declared_target is not None:
+        return queue.declared_target
+    return max(default, members) if queue.kind is QueueKind.STREAM else default
 
 
 def missing(report: QueueReport, running: frozenset[str], default: int = 3) -> tuple[Growth, ...]:
@@ -252,7 +267,8 @@ def _needs(queue: QueueFacts, report: QueueReport, node: str, in_the_end: bool) 
 
 def wanted(queue: QueueFacts, report: QueueReport, default: int) -> int:
     """Its target, limited by the number of members; existing replicas are never too many."""
-    return max(min(target(queue, default), len(report.members)), len(queue.members))
+    members = len(report.members)
+    return max(min(target(queue, default, members), members), len(queue.members))
 
 
 class QueueHistory:
