@@ -43,6 +43,11 @@ class Command:
 
     words: str
 
+    @classmethod
+    def naming(cls, words: str, *names: str, **options: str) -> "Command":
+        """With users' names, as in `Command.naming("convert --yes", queue, vhost=vhost)`. Nothing may follow it."""
+        return cls(with_names(words, *names, **options))
+
     def __str__(self) -> str:
         shell = Here.shell
         option = "--demo " if shell.is_demo and not self.words.startswith(("demo ", "--demo ")) else ""
@@ -68,6 +73,29 @@ BUILD_UP, DOWN_UP = Make("build", "up"), Make("down", "up")
 STATUS, ADOPT, FINALIZE = Command("status"), Command("adopt"), Command("finalize")
 CONVERT, CONVERT_ALL = Command("convert"), Command("convert --all")
 MIGRATE = Command("migrate")
+
+
+def with_names(words: str, *names: str, **options: str) -> str:
+    """`WORDS --option VALUE -- NAME…` for any program: neither it nor the shell takes a name for anything else."""
+    parts = [words]
+    for option, value in options.items():
+        parts.append(f"--{option.replace('_', '-')}{'=' if value.startswith('-') else ' '}{shell_word(value)}")
+    return " ".join([*parts, *(["--"] if names else []), *map(shell_word, names)])
+
+
+def shell_word(text: str) -> str:
+    """One argument, on one line. What a terminal would act on is written in the $'…' of bash and zsh."""
+    if re.fullmatch(r"[\w@%+=:,./-]+", text, re.ASCII):
+        return text
+    if text.isprintable():
+        return "'" + text.replace("'", "'\"'\"'") + "'"
+    return "$'" + "".join(map(_escaped, text)) + "'"
+
+
+def _escaped(character: str) -> str:
+    if character.isprintable() and character not in "\\'!":
+        return character
+    return "".join(f"\\{byte:03o}" for byte in character.encode(errors="surrogatepass"))
 
 
 def _behind(target: str, variables: dict[str, object], shell: Shell) -> str:

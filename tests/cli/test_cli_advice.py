@@ -7,12 +7,13 @@ import subprocess
 import sys
 from pathlib import Path
 
+import click
 import pytest
 
 import rmqcluster
 from rmqcluster import commands
 from rmqcluster.cli import shell
-from rmqcluster.cli.main import MODULES
+from rmqcluster.cli.main import MODULES, cli
 from rmqcluster.commands import FINALIZE, Command, Here, Make, Shell, from_member
 
 PACKAGE = Path(rmqcluster.__file__).parent
@@ -100,3 +101,21 @@ for module in pkgutil.walk_packages(rmqcluster.__path__, "rmqcluster."):
         importlib.import_module(module.name)
 """
     subprocess.run([sys.executable, "-c", program], cwd=PACKAGE.parent, check=True)
+
+
+NAMES = ("orders", "--all", "-q", "--", "", "two words", "it's", "$(id)`id`;*", "a\nb", "\x1b[2J'\\7!", "é\u202e")
+
+
+def as_bash_reads(line):
+    done = subprocess.run(["bash", "-c", f"printf '%s\\0' {line}"], capture_output=True, check=True, timeout=20)
+    return done.stdout.decode().split("\0")[:-1]
+
+
+@pytest.mark.parametrize("name", NAMES, ids=ascii)
+def test_a_name_in_a_printed_command_arrives_as_that_name(name):
+    printed = str(Command.naming("convert --plan", name, vhost=name))
+    assert printed.isprintable()
+
+    _, verb, *arguments = as_bash_reads(printed)
+    given = cli.get_command(click.Context(cli), verb).make_context(verb, arguments).params
+    assert (given["queues"], given["vhost"], given["only_plan"]) == ((name,), name, True)
