@@ -2,12 +2,51 @@
 SHELL := /bin/bash
 PYTHON := .venv/bin/python
 RMQCLUSTER := $(PYTHON) -m rmqcluster
-SWARM := $(RMQCLUSTER) swarm
 is_on = $(filter 1 y yes true on,$(shell tr A-Z a-z <<<'$(1)'))
 ASKED := $(if $(call is_on,$(YES)),--yes)
 OF_DEMO := $(if $(NODES),--nodes '$(NODES)')
-CHANGED := $(if $(filter demo,$(TARGET)),$(RMQCLUSTER) demo,$(SWARM))
-UP := $(CHANGED) up $(if $(filter demo,$(TARGET)),$(OF_DEMO))$(if $(call is_on,$(REMOVE_LEFTOVERS)), --remove-leftovers)
+
+# A target acts on the cluster that was named, or on none. Recipes reach one only through SWARM, DEMO_COMMAND, CHANGED,
+# CLUSTER and TESTED, which stop make before the recipe's first line if another was meant.
+typed = $(strip $(foreach name,$(1),$(if $(and $(filter command,$(origin $(name))),$($(name))),$(name))))
+refuse = $(error make $@ $(1). Nothing was done)
+NAMED = $(strip $(if $(filter-out demo swarm,$(TARGET))$(word 2,$(TARGET)),\
+	$(call refuse,does not know TARGET=$(TARGET). Give TARGET=demo or TARGET=swarm))\
+	$(foreach name,$(call typed,target DEMO),$(call refuse,does not know $(name)=. Give TARGET=demo or TARGET=swarm))\
+	$(foreach name,$(call typed,$(filter-out $(NARROWED_$@),PLAN QUEUE VHOST)),\
+		$(if $(or $(filter-out PLAN,$(name)),$(call is_on,$(PLAN))),$(call refuse,has no $(name)=. $(or $(INSTEAD_$(name)_$@),See: make help))))\
+	$(TARGET))
+IS_DEMO = $(filter demo,$(NAMED))
+ONLY_SWARM = $(if $(IS_DEMO),$(call refuse,is for the Swarm stack and not for TARGET=demo. $(or $(INSTEAD_$@),For the demo see: make help)))$(if \
+	$(call typed,DEMO_DIR),$(call refuse,would act on the Swarm stack; DEMO_DIR= names a demo. Add TARGET=demo or leave it out))
+ONLY_DEMO = $(if $(filter swarm,$(NAMED)),$(call refuse,is for the demo and not for TARGET=swarm. $(or $(INSTEAD_$@),For the stack see: make help)))$(foreach \
+	name,$(call typed,STACK ENV_FILE),$(call refuse,would act on the demo; $(name)= names a Swarm stack. Leave it out or see: make help))
+SWARM = $(ONLY_SWARM)$(RMQCLUSTER) swarm
+DEMO_COMMAND = $(ONLY_DEMO)$(RMQCLUSTER) demo
+CHANGED = $(if $(IS_DEMO),$(DEMO_COMMAND),$(SWARM))
+CLUSTER = $(if $(IS_DEMO),$(ONLY_DEMO)$(RMQCLUSTER) --demo,$(SWARM))
+TESTED = $(if $(filter swarm,$(NAMED)),$(ONLY_SWARM)swarm,$(ONLY_DEMO)demo)
+unexport TARGET
+# A target that ignored one of these would do more than was asked for.
+NARROWED_convert := PLAN QUEUE VHOST
+NARROWED_restore := PLAN
+NARROWED_plan := PLAN
+INSTEAD_PLAN_up := Type: make plan
+INSTEAD_all := Type: make demo
+INSTEAD_down := To stop the demo and remove its data type: make demo-down
+INSTEAD_clean := Type: make demo-down
+INSTEAD_monitor := Type: $(RMQCLUSTER) --demo status --watch
+INSTEAD_logs := Type: $(RMQCLUSTER) --demo logs
+INSTEAD_logs-follow := Type: $(RMQCLUSTER) --demo logs --follow
+INSTEAD_debug := Type: $(RMQCLUSTER) --demo doctor
+INSTEAD_rabbitmq := Type: make demo-status
+INSTEAD_rabbitmq-purge := For an empty demo type: make demo-down demo
+INSTEAD_redis-clear-cluster := Type: $(RMQCLUSTER) --demo clear
+INSTEAD_demo := Type: make up
+INSTEAD_demo-status := Type: make status
+INSTEAD_demo-down := Type: make down
+
+UP = $(CHANGED) up $(if $(IS_DEMO),$(OF_DEMO))$(if $(call is_on,$(REMOVE_LEFTOVERS)), --remove-leftovers)
 SITE := NO_MKDOCS_2_WARNING=1 $(PYTHON) -m mkdocs build --strict
 SEEDS ?= 1000
 export RABBITMQ ?= auto
@@ -41,7 +80,7 @@ env: client ## write .env with strong random secrets, or add missing ones; chang
 	@$(SWARM) env
 
 build: ## build the image (RABBITMQ_BASE=, REGISTRY= pushes it); stand-ins where no official image can be pulled
-	@scripts/build.sh
+	@$(ONLY_SWARM)scripts/build.sh
 
 plan: client ## what up would change, in which steps, and what clients would notice (TARGET=demo)
 	@$(UP) --plan
@@ -56,17 +95,17 @@ rotate: client ## replace secrets while it serves (NAME=cookie|accounts|redis|po
 	@$(CHANGED) rotate $(if $(filter command,$(firstword $(origin NAME))),$(foreach one,$(NAME),'$(one)')) $(if $(call is_on,$(ALL)),--all) $(ASKED)
 
 finalize: client ## end an upgrade: enable the new feature flags and Khepri (asks; TARGET=demo)
-	@$(if $(filter demo,$(TARGET)),$(RMQCLUSTER) --demo,$(SWARM)) finalize $(ASKED)
+	@$(CLUSTER) finalize $(ASKED)
 
 convert: client ## turn all classic queues, or QUEUE=name, into quorum queues (asks; VHOST=; PLAN=1 only shows; TARGET=demo)
-	@$(if $(filter demo,$(TARGET)),$(RMQCLUSTER) --demo,$(SWARM)) convert $(if $(QUEUE),'$(QUEUE)',--all) $(if $(VHOST),--vhost '$(VHOST)') \
+	@$(CLUSTER) convert $(if $(QUEUE),'$(QUEUE)',--all) $(if $(VHOST),--vhost '$(VHOST)') \
 		$(if $(call is_on,$(PLAN)),--plan) $(ASKED)
 
 backup: client ## write accounts, queue definitions and tasks, but no messages, to FILE=backup.zip (TARGET=demo)
-	@$(if $(filter demo,$(TARGET)),$(RMQCLUSTER) --demo,$(SWARM)) backup '$(or $(FILE),backup.zip)'
+	@$(CLUSTER) backup '$(or $(FILE),backup.zip)'
 
 restore: client ## restore FILE=backup.zip into the running cluster; asks before it overwrites (PLAN=1 only shows; SKIP_REFUSED=1; ONLY=definitions or tasks; TARGET=demo)
-	@$(if $(filter demo,$(TARGET)),$(RMQCLUSTER) --demo,$(SWARM)) restore '$(or $(FILE),backup.zip)' $(if $(call is_on,$(PLAN)),--plan) $(ASKED) \
+	@$(CLUSTER) restore '$(or $(FILE),backup.zip)' $(if $(call is_on,$(PLAN)),--plan) $(ASKED) \
 		$(if $(call is_on,$(SKIP_REFUSED)),--skip-refused) $(if $(ONLY),--only '$(ONLY)')
 
 down: client ## stop and remove the stack; volumes stay (asks)
@@ -82,10 +121,10 @@ clean: client ## down, and remove all data on all hosts; asks for the stack's na
 	@$(SWARM) clean $(if $(filter command,$(firstword $(origin STACK))),--stack '$(STACK)')
 
 status: client ## services, members, verdict, NEXT and DO (TARGET=demo)
-	@$(if $(filter demo,$(TARGET)),$(RMQCLUSTER) --demo,$(SWARM)) status
+	@$(CLUSTER) status
 
 health: client ## the health report (TARGET=demo)
-	@$(if $(filter demo,$(TARGET)),$(RMQCLUSTER) --demo,$(SWARM)) health
+	@$(CLUSTER) health
 
 monitor: client ## the health report, refreshed
 	@$(SWARM) health --watch
@@ -114,14 +153,14 @@ logs: client ## the last lines of all services, in the order of time (NAME=rabbi
 logs-follow: client ## the logs as they come (NAME=rabbitmq1)
 	@$(SWARM) logs --follow $(NAME)
 
-tasks: client ## the tasks of each definition by their state
-	@$(SWARM) task summary
+tasks: client ## the tasks of each definition by their state (TARGET=demo)
+	@$(CLUSTER) task summary
 
-workers: client ## the workers that were heard of lately
-	@$(SWARM) task workers
+workers: client ## the workers that were heard of lately (TARGET=demo)
+	@$(CLUSTER) task workers
 
-submit: client ## submit a task and wait for its result (NAME=hello PAYLOAD=text or PAYLOAD=@FILE)
-	@$(SWARM) task submit '$(NAME)' --wait --payload $(if $(filter @%,$(PAYLOAD)),- < '$(patsubst @%,%,$(PAYLOAD))','$(PAYLOAD)')
+submit: client ## submit a task and wait for its result (NAME=hello PAYLOAD=text or PAYLOAD=@FILE; TARGET=demo)
+	@$(CLUSTER) task submit '$(NAME)' --wait --payload $(if $(filter @%,$(PAYLOAD)),- < '$(patsubst @%,%,$(PAYLOAD))','$(PAYLOAD)')
 
 debug: client ## all that helps to find a fault: tasks with errors, doctor, explain, last lines
 	@$(SWARM) debug
@@ -147,19 +186,19 @@ postgres-drop-db: client ## delete a database with everything in it (DB=schedule
 ##@ the demo: a real cluster on this machine, no Docker
 
 demo: setup ## form it, or roll out a change (NODES=1|3|5|7; RABBITMQ=3.13|4.1|4.2|system; TASKS=1 with a scheduler and workers; TLS=1|both|0)
-	@$(RMQCLUSTER) demo up $(OF_DEMO) $(if $(call is_on,$(TASKS)),--tasks) $(ASKED)
+	@$(DEMO_COMMAND) up $(OF_DEMO) $(if $(call is_on,$(TASKS)),--tasks) $(ASKED)
 
 demo-status: setup ## its members, master and verdict
-	@$(RMQCLUSTER) demo status
+	@$(DEMO_COMMAND) status
 
 demo-kill: setup ## SIGKILL one member's supervisor and broker (NODE=2)
-	@$(RMQCLUSTER) demo kill '$(NODE)'
+	@$(DEMO_COMMAND) kill '$(NODE)'
 
 demo-start: setup ## start a killed member again and wait until it is back (NODE=2)
-	@$(RMQCLUSTER) demo start '$(NODE)'
+	@$(DEMO_COMMAND) start '$(NODE)'
 
 demo-down: setup ## stop the demo and remove its data
-	@$(RMQCLUSTER) demo down
+	@$(DEMO_COMMAND) down
 
 ##@ tests and tools
 
@@ -178,7 +217,7 @@ test-versions: setup ## form, fail over, replace a disk, run client and tasks on
 	@$(PYTHON) -m pytest -v tests/versions
 
 test-failover: setup ## kill the master under load; exit 1 on a lost message or a missed deadline (TARGET=demo|swarm)
-	@$(PYTHON) -m tests.failover --target '$(or $(TARGET),demo)'
+	@$(PYTHON) -m tests.failover --target '$(TESTED)'
 
 test-matrix: setup $(if $(ROW),,test-slow) ## test-slow, then the failure matrix on real brokers; network partitions need root (ROW=d3)
 	@scripts/setup.sh matrix
@@ -198,7 +237,7 @@ test-all: setup ## every suite, for hours, as root; goes on where it stopped (LI
 		$(if $(call is_on,$(SKIP_STALE)),--skip-stale) $(if $(JOBS),--jobs '$(JOBS)')
 
 chaos: setup ## random faults under load for MINUTES=10; exit 1 on a lost message (TARGET=demo|swarm SEED= TASKS=1)
-	@$(PYTHON) -m tests.chaos --target '$(or $(TARGET),demo)' --minutes '$(or $(MINUTES),10)' $(if $(SEED),--seed '$(SEED)') $(if $(call is_on,$(TASKS)),--tasks)
+	@$(PYTHON) -m tests.chaos --target '$(TESTED)' --minutes '$(or $(MINUTES),10)' $(if $(SEED),--seed '$(SEED)') $(if $(call is_on,$(TASKS)),--tasks)
 
 lint: ## ruff, mypy, the import rules, the status page's JavaScript and CSS, and the links of the documentation
 	@scripts/setup.sh lint

@@ -10,6 +10,7 @@ from click.shell_completion import get_completion_class
 
 from rmqcluster import __version__
 from rmqcluster.cli.healthcheck import check
+from rmqcluster.cli.named_cluster import refuse_ignored
 from rmqcluster.cli.session import DEMO_KEY
 from rmqcluster.cli.shell import choose_shell
 from rmqcluster.cli.terminal import say
@@ -97,6 +98,13 @@ class _Commands(click.Group):
         command = _swarm() if name == "swarm" else getattr(import_module(module), function)
         _summarise_subcommands(command)
         return command
+
+    def resolve_command(
+        self, context: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        if not context.resilient_parsing:
+            refuse_ignored(context, args, use_demo=context.params["use_demo"])
+        return super().resolve_command(context, args)
 
     def format_commands(self, _context: click.Context, formatter: click.HelpFormatter) -> None:
         width = max(map(len, MODULES))

@@ -6,6 +6,7 @@ from typing import Any, TypeVar
 
 import click
 
+from rmqcluster.cli.named_cluster import refuse_other_env_file
 from rmqcluster.cli.shell import choose_shell
 from rmqcluster.cli.terminal import say
 from rmqcluster.errors import ExitCode
@@ -23,6 +24,8 @@ def command_options() -> Callable[[F], F]:
             root = click.get_current_context().find_root()
             session = Session(demo or bool((root.obj or {}).get(DEMO_KEY)))
             choose_shell(for_demo=session.demo)
+            if not session.demo:
+                refuse_other_env_file()
             return function(session, *args, **options)
 
         with_session.__name__, with_session.__doc__ = function.__name__, function.__doc__

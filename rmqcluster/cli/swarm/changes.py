@@ -11,6 +11,7 @@ from rmqcluster.cli import rollout
 from rmqcluster.cli.rollout import PlanOptions, plan_options
 from rmqcluster.cli.swarm import group
 from rmqcluster.cli.swarm.group import ask, credentials, pages, place, say_health, swarm, yes_option
+from rmqcluster.cli.swarm.passing import PassingCommand
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.commands import UP, Make
 from rmqcluster.config.table import SIZE
@@ -157,7 +158,7 @@ def restart(yes: bool) -> int:
         return _say_outcome(here, SETTLE_SECONDS)
 
 
-@swarm.command("finalize", context_settings={"ignore_unknown_options": True})
+@swarm.command("finalize", cls=PassingCommand)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def finalize(arguments: tuple[str, ...]) -> int:
     """End an upgrade: `rmqcluster finalize` with its options, inside the stack."""
@@ -166,7 +167,7 @@ def finalize(arguments: tuple[str, ...]) -> int:
         return here.attach(MEMBERS, ["rmqcluster", "finalize", *arguments])
 
 
-@swarm.command("convert", context_settings={"ignore_unknown_options": True})
+@swarm.command("convert", cls=PassingCommand)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def convert(arguments: tuple[str, ...]) -> int:
     """Turn classic queues into quorum queues: `rmqcluster convert` with its options, inside the stack."""
@@ -175,7 +176,7 @@ def convert(arguments: tuple[str, ...]) -> int:
         return here.attach(MEMBERS, ["rmqcluster", "convert", *arguments])
 
 
-@swarm.command("adopt", context_settings={"ignore_unknown_options": True})
+@swarm.command("adopt", cls=PassingCommand)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def adopt(arguments: tuple[str, ...]) -> int:
     """Take over a cluster that was made by hand: `rmqcluster adopt` with its options, inside the stack."""

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 import click
 
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for, watch
-from rmqcluster.commands import BUILD_UP, UP, Make, names_command
-from rmqcluster.errors import ExitCode, OperationRefused
+from rmqcluster.commands import BUILD_UP, UP, Make, names_command, shell_word
+from rmqcluster.errors import ConfigurationError, ExitCode, OperationRefused
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.deploy import acts, report, rotation, up
 from rmqcluster.swarm.deploy.health import health_report, settled_health
@@ -41,6 +41,13 @@ def place() -> Iterator[Inside]:
 
 
 def project_here() -> Project:
+    """Raises ConfigurationError if ENV_FILE names no file: the default stack is not the one that was meant."""
+    path = project.dotenv(Path.cwd(), os.environ)
+    if not (path.exists() or path == Path.cwd() / ".env" or os.environ.get("STACK")):
+        raise ConfigurationError(
+            f"{path} is missing, so the stack is unknown. Correct ENV_FILE, or set STACK. For a new stack, type:  "
+            f"{Make('env', ENV_FILE=shell_word(os.environ['ENV_FILE']))}"
+        )
     return Project(Path.cwd(), project.variables_here(Path.cwd(), os.environ))
 
 

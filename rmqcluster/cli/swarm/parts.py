@@ -14,6 +14,7 @@ import click
 from rmqcluster.cli.maintain.backup import backup_options, restore_options, run_backup, run_restore
 from rmqcluster.cli.swarm import group
 from rmqcluster.cli.swarm.group import ask, credentials, pages, place, say_status, swarm, yes_option
+from rmqcluster.cli.swarm.passing import PassingCommand
 from rmqcluster.cli.terminal import echo, say
 from rmqcluster.commands import UP, Make
 from rmqcluster.errors import ExitCode, OperationRefused
@@ -117,7 +118,7 @@ def shell(part: str, arguments: tuple[str, ...]) -> int:
         return here.attach(_names(here, part), argv, terminal=sys.stdin.isatty() and sys.stdout.isatty())
 
 
-@swarm.command("run", context_settings={"ignore_unknown_options": True})
+@swarm.command("run", cls=PassingCommand)
 @click.argument("arguments", nargs=-1, required=True, type=click.UNPROCESSED)
 def run(arguments: tuple[str, ...]) -> int:
     """Run a command of rmqcluster inside the stack: swarm run drain rabbitmq2 --wait."""
@@ -128,7 +129,7 @@ def run(arguments: tuple[str, ...]) -> int:
         return here.attach(_names(here, "rabbitmq"), ["rmqcluster", *arguments], terminal=terminal)
 
 
-@swarm.command("task", context_settings={"ignore_unknown_options": True})
+@swarm.command("task", cls=PassingCommand)
 @click.argument("arguments", nargs=-1, required=True, type=click.UNPROCESSED)
 def task(arguments: tuple[str, ...]) -> int:
     """Run a command of `rmqcluster task` where the schedulers are: swarm task submit hello --wait."""
