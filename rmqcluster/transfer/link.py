@@ -38,7 +38,7 @@ _CAPABILITIES = ("basic.nack", "connection.blocked", "consumer_cancel_notify", "
 class TransferFailed(RmqclusterError):
     """The broker did not take or give a message.
 
-    `code` tells programs why: full, missing, alarm, locked, too_large, silent or refused.
+    `code` tells programs why: full, missing, alarm, locked, too_large, shared, no_room, silent or refused.
     """
 
     def __init__(self, words: str, code: str = "refused") -> None:

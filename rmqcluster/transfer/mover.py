@@ -19,12 +19,12 @@ from rmqcluster.text import printable
 from rmqcluster.transfer.content import RawMessage, text_headers, without_headers
 from rmqcluster.transfer.link import RawLink, TransferFailed
 from rmqcluster.transfer.reading import BATCH, QueueReader, as_published
-from rmqcluster.transfer.writing import QueueWriter
+from rmqcluster.transfer.writing import ExchangeCheck, QueueWriter
 
 CONNECTION_NAME = "rmqcluster mover"
 PASSES = 4  # over a source that is still being published to
 NOT_KEPT = (
-    "the name of the exchange that a message was published to",
+    "the name of the exchange that it was published to, unless that is the default one and its key names the queue",
     "the time that it has spent of a TTL, which starts again",
     "its redelivered flag and its delivery count",
     "its BCC keys and, from RabbitMQ 4 on, the count in x-death, which starts again when it next dies",
@@ -50,7 +50,15 @@ class Mover:
     checks that (`limits.py`), and says if the source is `auto_delete`.
     """
 
-    def __init__(self, servers: Servers, target: Servers | None = None, *, name: str = CONNECTION_NAME) -> None:
+    def __init__(
+        self,
+        servers: Servers,
+        target: Servers | None = None,
+        *,
+        name: str = CONNECTION_NAME,
+        check: ExchangeCheck | None = None,
+    ) -> None:
+        self._check = check
         self._is_one_vhost = target is None or target.listed == servers.listed
         with ExitStack() as stack:
             self._source = stack.enter_context(closing(RawLink(servers, name)))
@@ -62,6 +70,9 @@ class Mover:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def writer(self) -> QueueWriter:
+        return QueueWriter(self._target, self._check)
 
     def count(self, queue: str, *, at_target: bool = False) -> int:
         """Of the messages that wait there. A 0 is no proof; `MovedMessages.is_empty` is."""
@@ -86,7 +97,7 @@ class Mover:
             raise OperationRefused(f"{printable(source_queue)} cannot be moved into itself", code="same_queue")
         with (
             _counted(f"moving {source_queue} to {target_queue}") as moved,
-            closing(QueueWriter(self._target)) as writer,
+            closing(self.writer()) as writer,
             closing(QueueReader(self._source, source_queue, auto_delete=auto_delete)) as reader,
         ):
             writer.route_to(target_queue)
@@ -104,21 +115,23 @@ class Mover:
     ) -> MovedMessages:
         """Move each dead letter to the queue that it last died in, if that `accepts` it, with its routing key of then.
 
-        Other messages stay. `limit` counts those too.
+        Its exchange of then decides the one that it is published to. Other messages stay. `limit` counts those too.
         """
 
         def target_of(message: RawMessage) -> str | None:
-            queue, key, _ = origin(text_headers(message.properties))
+            queue, key, death = origin(text_headers(message.properties))
             if not isinstance(queue, str) or queue == source_queue or not accepts(queue, message):
                 return None
             if isinstance(key, str) and len(raw := key.encode(errors="surrogateescape")) < 256:
                 message.routing_key = raw
+            if isinstance(exchange := death.get("exchange"), str):
+                message.exchange = exchange.encode(errors="surrogateescape")
             message.properties = without_headers(message.properties, DROPPED_HEADERS)
             return queue
 
         with (
             _counted(f"sending back the dead letters of {source_queue}") as moved,
-            closing(QueueWriter(self._target)) as writer,
+            closing(self.writer()) as writer,
             closing(QueueReader(self._source, source_queue, auto_delete=auto_delete)) as reader,
         ):
             pump(reader, writer, target_of, limit, 1, moved, progress)  # a second pass would meet them again
@@ -165,20 +178,23 @@ class Mover:
     def put(self, queue: str, messages: Iterable[RawMessage], progress: Progress | None = None) -> MovedMessages:
         """Publish them in order. An error counts only those before the first that is not confirmed."""
         rest = iter(messages)
-        with _counted(f"publishing to {queue}") as moved, closing(QueueWriter(self._target)) as writer:
+        with _counted(f"publishing to {queue}") as moved, closing(self.writer()) as writer:
             writer.route_to(queue)
-            while sizes := {
-                writer.publish(queue, message): len(message.body)
-                for message in islice(rest, BATCH if moved.messages else 1)
-            }:
-                safe, failure = writer.settle()
+            while True:
+                sizes, objection = {}, None
+                for message in islice(rest, BATCH if moved.messages else 1):
+                    if objection := writer.objection(queue, message):
+                        break
+                    sizes[writer.publish(queue, message)] = len(message.body)
+                safe, unsettled = writer.settle()
                 for number in takewhile(safe.__contains__, sizes):
                     moved.messages, moved.bytes = moved.messages + 1, moved.bytes + sizes[number]
-                if failure is not None:
+                if failure := unsettled or objection:
                     raise failure
+                if not sizes:
+                    return moved
                 if progress is not None:
                     progress(moved.messages)
-        return moved
 
 
 def pump(
@@ -198,7 +214,7 @@ def pump(
             message = as_published(delivery)
             if (queue := target_of(message)) is None:
                 moved.kept += 1
-            elif not (failure := failure or writer.objection(message)):
+            elif not (failure := failure or writer.objection(queue, message)):
                 sent[writer.publish(queue, message)] = delivery.tag, queue, len(message.body)
         safe, unsettled = writer.settle()
         done = [row for number, row in sent.items() if number in safe]
@@ -219,7 +235,7 @@ def _counted(doing: str) -> Iterator[MovedMessages]:
     try:
         yield moved
     except (TransferFailed, BrokerUnavailable) as error:
-        is_exact = isinstance(error, TransferFailed) and error.code in ("full", "locked", "too_large")
+        is_exact = isinstance(error, TransferFailed) and error.code in ("full", "locked", "too_large", "shared")
         doubt = "" if is_exact else f", but up to {BATCH if moved.messages else 1:,} more may have arrived too"
         error.args = (f"{printable(doing)} stopped after {moved.messages:,} messages: {error}. None is lost{doubt}",)
         raise

@@ -1,64 +1,81 @@
-"""Publishes to queues with confirms, each through a fanout exchange of its own.
+"""Publishes to queues with confirms. A message keeps its routing key, and reaches no other queue.
 
-So a message keeps its routing key, and reaches no other queue whatever its `CC` header says.
+`returning.py` chooses its exchange.
 """
 
-import secrets
 import time
-from contextlib import suppress
+from collections import Counter
+from collections.abc import Callable
 
 from pika import spec
 
-from rmqcluster.core.queues.helpers import MOVER_EXCHANGE
-from rmqcluster.errors import RmqclusterError
 from rmqcluster.text import printable
 from rmqcluster.transfer.content import RawMessage
 from rmqcluster.transfer.link import ANSWER_SECONDS, POLL_SECONDS, RawLink, TransferFailed
+from rmqcluster.transfer.returning import exchange_for, return_exchange
+
+EXCHANGES_MAX = 100  # return exchanges of one queue. Further messages share the one that is named after the queue
+# Federation does not pass a binding upstream that has used up its hops, so a policy that matches brings nothing in.
+_LOCAL_BINDING = {"x-bound-from": [{"hops": 1}]}
+# Gets the queue, the original exchange and the return exchange before that is first used. It may raise TransferFailed.
+ExchangeCheck = Callable[[str, str, str], object]
 
 
 class QueueWriter:
-    def __init__(self, link: RawLink) -> None:
-        self._link, self._channel = link, link.open_channel()
-        self._exchanges: dict[str, bytes] = {}
+    def __init__(self, link: RawLink, check: ExchangeCheck | None = None) -> None:
+        self._link, self._channel, self._check = link, link.open_channel(), check
+        self._queues: set[str] = set()  # seen to exist
+        self._exchanges: set[str] = set()  # declared, bound and checked
+        self._exchange_counts: Counter[str] = Counter()
         self._pending: dict[int, str] = {}  # sequence number -> queue
         self._published = 0
         link.confirms.clear()
         link.call(self._channel, spec.Confirm.Select())
 
     def close(self) -> None:
-        link = self._link
-        link.close_channel(self._channel)
-        if self._exchanges and link.is_usable:
-            with suppress(RmqclusterError):
-                channel = link.open_channel()  # the broker may have closed the other
-                for exchange in self._exchanges.values():
-                    link.call(channel, spec.Exchange.Delete(0, exchange))
-                link.close_channel(channel)
+        self._link.close_channel(self._channel)
 
-    def route_to(self, queue: str) -> bytes:
+    def route_to(self, queue: str) -> None:
         """Raises TransferFailed if there is no such queue."""
-        if queue not in self._exchanges:
-            name = f"{MOVER_EXCHANGE}{self._link.server.user[:100]}.{secrets.token_hex(6)}"
-            self._exchanges[queue] = name.encode()
-            own = {"alternate-exchange": name}  # one from a policy would take what has to be returned
-            self._link.call(self._channel, spec.Exchange.Declare(0, name, "fanout", auto_delete=True, arguments=own))
-            self._link.call(self._channel, spec.Queue.Bind(0, queue, name))
-        return self._exchanges[queue]
+        if queue not in self._queues:
+            self._link.call(self._channel, spec.Queue.Declare(0, queue, passive=True))
+            self._queues.add(queue)
 
-    def objection(self, message: RawMessage) -> TransferFailed | None:
-        """Other protocols allow more headers than fit in a frame, for which the broker would end the connection."""
+    def objection(self, queue: str, message: RawMessage) -> TransferFailed | None:
+        """Why it cannot be published. What was published before it can still be settled."""
         size, most = len(message.properties), self._link.properties_bytes_max
-        if size <= most:
-            return None
-        words = f"the next has {size} bytes of properties, and a frame takes {most}; raise frame_max, or consume it"
-        return TransferFailed(words, "too_large")
+        if size > most:  # other protocols allow that; the broker would end the connection
+            words = f"the next has {size} bytes of properties, and a frame takes {most}; raise frame_max, or consume it"
+            return TransferFailed(words, "too_large")
+        try:
+            self._exchange(queue, message)
+        except TransferFailed as error:
+            if error.code != "shared":
+                raise
+            return error
+        return None
 
     def publish(self, queue: str, message: RawMessage) -> int:
         """Returns its sequence number."""
-        self._link.publish(self._channel, self.route_to(queue), message)
+        self._link.publish(self._channel, self._exchange(queue, message).encode(), message)
         self._published += 1
         self._pending[self._published] = queue
         return self._published
+
+    def _exchange(self, queue: str, message: RawMessage) -> str:
+        name = exchange_for(queue, message)
+        if name and name not in self._exchanges and self._exchange_counts[queue] >= EXCHANGES_MAX:
+            name = return_exchange(queue, "amq.")
+        if name and name not in self._exchanges:
+            self.route_to(queue)
+            own = {"alternate-exchange": name}  # one from a policy would take what has to be returned
+            self._link.call(self._channel, spec.Exchange.Declare(0, name, "fanout", durable=True, arguments=own))
+            self._link.call(self._channel, spec.Queue.Bind(0, queue, name, arguments=_LOCAL_BINDING))
+            if self._check is not None:
+                self._check(queue, message.exchange.decode(errors="replace"), name)
+            self._exchanges.add(name)
+            self._exchange_counts[queue] += 1
+        return name
 
     def settle(self) -> tuple[set[int], TransferFailed | None]:
         """Waits for all confirms. Returns the numbers of the messages that are safe, and why others are not."""

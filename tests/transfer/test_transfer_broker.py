@@ -30,6 +30,7 @@ from rmqcluster.transfer import forwarding, link, reading
 from rmqcluster.transfer.forwarding import ForwardedQueue, Forwarder
 from rmqcluster.transfer.link import TransferFailed
 from rmqcluster.transfer.mover import Mover
+from rmqcluster.transfer.returning import return_exchange
 
 pytestmark = pytest.mark.broker
 TYPES = pytest.mark.parametrize("arguments", [None, QUORUM], ids=["classic", "quorum"])
@@ -41,10 +42,10 @@ def test_every_byte_survives_a_look_two_moves_and_a_file(place):
     place.queue("b", QUORUM)
     place.queue("c")
 
-    assert place.run("move", "a", "b") == (0, "moved 3 messages of a: 3 to b\n")
+    assert place.result("move", "a", "b") == (0, "moved 3 messages of a: 3 to b\n")
     code, shown = place.run("peek", "b")
     assert place.run("export", "b", "out.jsonl", "--remove")[0] == 0
-    assert place.run("import", "c", "out.jsonl") == (0, "published 3 messages to c\n")
+    assert place.result("import", "c", "out.jsonl") == (0, "published 3 messages to c\n")
 
     assert code == 0
     assert shown.replace("\n", "").isprintable()
@@ -128,15 +129,15 @@ def test_a_full_target_neither_loses_nor_duplicates(place, arguments):
     assert place.numbers("b") + place.numbers("a") == [*range(300)]
 
 
-@pytest.mark.parametrize(("is_returned", "words"), [(True, "deleted meanwhile"), (False, "no exchange")])
-def test_a_target_that_is_deleted_ends_it(place, is_returned, words):
+@pytest.mark.parametrize(("is_queue", "words"), [(True, "deleted meanwhile"), (False, "no exchange")])
+def test_a_target_that_is_deleted_ends_it(place, is_queue, words):
     place.queue("a", messages=numbered(50))
     place.queue("b")
     place.queue("c")
 
     def delete(_):
-        if is_returned:  # keeps the mover's exchange from going with the queue
-            place.channel.exchange_bind("amq.direct", place.leftovers()[0])
+        if not is_queue:
+            place.channel.exchange_delete(return_exchange("b", ""))
         place.channel.queue_delete("b")
 
     with pytest.raises(TransferFailed, match=words) as caught:
@@ -213,7 +214,7 @@ def test_dead_letters_go_back_to_their_own_queue(place, arguments):
     place.await_count("dead", 92)
     place.channel.queue_delete("gone")
 
-    assert place.run("move", "dead", "a", "--back") == (0, "moved 30 messages of dead: 30 to a; 62 left\n")
+    assert place.result("move", "dead", "a", "--back") == (0, "moved 30 messages of dead: 30 to a; 62 left\n")
     place.await_count("dead", 62)
     code, said = place.run("move", "dead", "--back")
 
@@ -343,7 +344,7 @@ def test_a_killed_move_continues_and_its_leftovers_go(place, monkeypatch):
             pass
         command.kill()
     left = place.leftovers()
-    assert len(left) == 2
+    assert len(left) == 1
     wait_until(lambda: not place.admin.get(api_path("connections", "username", left[0])), 20, "its connections end")
     monkeypatch.setattr(vhost_access, "CONNECT_SECONDS", 0)
 
@@ -386,8 +387,11 @@ def test_through_a_pipe_as_on_swarm(place, monkeypatch):
     files.export(ask, MessageRequest("export", "a", remove=True), Path("second"), print)
     Path("both").write_bytes(Path("first").read_bytes() + Path("second").read_bytes())
 
-    assert files.import_file(ask, MessageRequest("import", "a"), Path("both"), print)["messages"] == 1503
-    assert essence(place.as_delivered("a")) == essence([*numbered(1500), *ODD])
+    place.queue("b")
+    notes = []
+    assert files.import_file(ask, MessageRequest("import", "b"), Path("both"), print, notes.append)["messages"] == 1503
+    assert [return_exchange("b", "") in note for note in notes] == [True]
+    assert essence(place.as_delivered("b")) == essence([*numbered(1500), *ODD])
     with pytest.raises(CommandFailed, match="no queue none") as caught:
-        ask(MessageRequest("export", "none"), None)
+        ask(MessageRequest("export", "none"), files.LocalOperator(print))
     assert caught.value.exit_code == 64

@@ -79,8 +79,13 @@ class Place:
         self.admin.send("PUT", api_path("permissions", vhost, "tester"), rights)
         self.admin.send("DELETE", api_path("permissions", vhost, "admin"))
 
-    def connect(self, vhost=None):
-        login = pika.PlainCredentials("tester", "tester")
+    def account(self, user, *, read, write):
+        self.admin.send("PUT", api_path("users", user), {"password": user, "tags": ""})
+        rights = {"configure": "", "read": read, "write": write}
+        self.admin.send("PUT", api_path("permissions", self.vhost, user), rights)
+
+    def connect(self, vhost=None, user="tester"):
+        login = pika.PlainCredentials(user, user)
         port = self.cluster.demo.node(1).amqp_port
         return pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", port, vhost or self.vhost, login))
 
@@ -125,6 +130,11 @@ class Place:
         code = run(["messages", *words])
         said = self._capsys.readouterr()
         return code, said.out + said.err
+
+    def result(self, *words):
+        """As `run`, without the notes."""
+        code, said = self.run(*words)
+        return code, "".join(line for line in said.splitlines(keepends=True) if not line.startswith("note: "))
 
     def leftovers(self):
         rows = self.admin.rows("/api/users") + self.admin.rows("/api/exchanges?disable_stats=true")

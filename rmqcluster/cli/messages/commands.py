@@ -56,7 +56,7 @@ def move(ask: Ask, as_json: bool, **options: Any) -> int:
     if request.back and request.target_vhost is not None:
         raise click.UsageError("dead letters go back within their virtual host; leave out --to-vhost")
     with _progress(ends_batches=True) as report:
-        result = ask(request, files.LocalOperator(report))
+        result = ask(request, files.LocalOperator(report, say=_note))
     targets = [f"{number:,} to {printable(name)}" for name, number in sorted(result["targets"].items())]
     text = f"moved {_counted(result)} of {printable(result['queue'])}"
     text += f": {listed(tuple(targets), 20)}" if targets else ""
@@ -79,8 +79,12 @@ def export(ask: Ask, as_json: bool, file: Path, **options: Any) -> int:
 def import_(ask: Ask, as_json: bool, file: Path, **options: Any) -> int:
     """Publish the messages of FILE to QUEUE, and to no other. The whole file is checked first."""
     with _progress(ends_batches=True) as report:
-        result = files.import_file(ask, MessageRequest("import", **options), file, report)
+        result = files.import_file(ask, MessageRequest("import", **options), file, report, _note)
     return echo_result(as_json, result, f"published {_counted(result)} to {printable(result['queue'])}")
+
+
+def _note(text: str) -> None:
+    warn(f"note: {text}")
 
 
 @contextmanager

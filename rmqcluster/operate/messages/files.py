@@ -15,7 +15,7 @@ from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.operate.backup.streams import CHUNK_BYTES
 from rmqcluster.operate.messages.requests import MessageRequest, Operator
 from rmqcluster.strict_json import parse_json
-from rmqcluster.text import printable
+from rmqcluster.text import Say, printable
 from rmqcluster.transfer.export_format import read_export
 from rmqcluster.transfer.mover import Progress
 
@@ -23,9 +23,15 @@ Ask = Callable[[MessageRequest, Operator], dict[str, Any]]
 
 
 class LocalOperator:
-    def __init__(self, report: Progress, file: IO[bytes] | None = None, *, syncs: bool = False) -> None:
-        self._report, self._file, self._syncs = report, file, syncs
+    def __init__(
+        self, report: Progress, file: IO[bytes] | None = None, *, syncs: bool = False, say: Say | None = None
+    ) -> None:
+        self._report, self._file, self._syncs, self._say = report, file, syncs, say
         self.secured_bytes = 0
+
+    def note(self, text: str) -> None:
+        if self._say is not None:
+            self._say(text)
 
     def write(self, data: bytes) -> None:
         assert self._file is not None, "only an export writes"
@@ -92,7 +98,9 @@ def export(ask: Ask, request: MessageRequest, path: Path, report: Progress) -> d
     return result
 
 
-def import_file(ask: Ask, request: MessageRequest, path: Path, report: Progress) -> dict[str, Any]:
+def import_file(
+    ask: Ask, request: MessageRequest, path: Path, report: Progress, say: Say | None = None
+) -> dict[str, Any]:
     """Reads all of it before anything is published."""
     with _explained(path, "read"):
         if not stat.S_ISREG(path.stat().st_mode):
@@ -102,7 +110,7 @@ def import_file(ask: Ask, request: MessageRequest, path: Path, report: Progress)
             for message in islice(read_export(file.readline, str(path)), request.skip, None):
                 messages, size = messages + 1, size + len(message.body)
             file.seek(0)
-            return ask(replace(request, size=(messages, size)), LocalOperator(report, file))
+            return ask(replace(request, size=(messages, size)), LocalOperator(report, file, say=say))
 
 
 @contextmanager

@@ -19,9 +19,10 @@ from rmqcluster.operate.messages.requests import MessageRequest, answer
 from rmqcluster.operate.messages.requests import Operator as Operator
 from rmqcluster.operate.session import Session
 from rmqcluster.strict_json import parse_json
+from rmqcluster.text import printable
 
 PROGRAM = ("python3", "-m", "rmqcluster.operate.messages.piped")
-WRITE, READ, PROGRESS, REPLY = b"w", b"r", b"p", b"="
+WRITE, READ, PROGRESS, NOTE, REPLY = b"w", b"r", b"p", b"n", b"="
 _HEAD = struct.Struct(">cI")  # the kind of a call, and the length of what follows
 
 
@@ -45,7 +46,9 @@ def ask(program: Piped, request: Any, operator: Operator) -> dict[str, Any]:
                 replies.append(_framed(REPLY, operator.read()))
             elif kind == PROGRESS:
                 operator.progress(int(payload))
-                replies.append(_framed(REPLY, b""))
+                replies.append(_framed(REPLY, NOTE))
+            elif kind == NOTE:
+                operator.note(printable(payload.decode(errors="replace")))
             else:
                 result.update(parse_json(payload))
 
@@ -55,6 +58,10 @@ def ask(program: Piped, request: Any, operator: Operator) -> dict[str, Any]:
         if "No module named" in str(error):
             raise ConfigurationError(f"the stack runs an rmqcluster without this command. Type:  {BUILD_UP}") from error
         raise BrokerUnavailable(str(error)) from error
+    return _checked(result)
+
+
+def _checked(result: dict[str, Any]) -> dict[str, Any]:
     if "error" in result:
         failure = CommandFailed(from_member(result["error"]))
         failure.exit_code = ExitCode(result["exit_code"])
@@ -67,6 +74,7 @@ def ask(program: Piped, request: Any, operator: Operator) -> dict[str, Any]:
 class _DistantOperator:
     def __init__(self, replies: IO[bytes], calls: IO[bytes]) -> None:
         self._replies, self._calls = replies, calls
+        self._takes_notes: bool | None = None
 
     def write(self, data: bytes) -> None:
         for start in range(0, len(data), CHUNK_BYTES):
@@ -78,7 +86,15 @@ class _DistantOperator:
 
     def progress(self, messages: int) -> None:
         self._calls.write(_framed(PROGRESS, b"%d" % messages))
-        self.reply()
+        self._takes_notes = self.reply() == NOTE
+
+    def note(self, text: str) -> None:
+        """The command of an earlier release would take it for the answer. Its replies to progress are empty."""
+        if self._takes_notes is None:
+            self.progress(0)
+        if self._takes_notes:
+            self._calls.write(_framed(NOTE, text.encode()))
+            self._calls.flush()
 
     def reply(self) -> bytes:
         self._calls.flush()

@@ -9,6 +9,7 @@ import shlex
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 from typing import Any, Protocol
 
@@ -19,6 +20,7 @@ from rmqcluster.broker.version import as_numbers
 from rmqcluster.commands import Command
 from rmqcluster.errors import OperationRefused, RmqclusterError, WrongArgument
 from rmqcluster.operate.doctor_queues import UNREACHED_LIMIT, named
+from rmqcluster.operate.messages.notes import Notes
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.vhost_access import administrator, vhost_access
 from rmqcluster.retry import Retry
@@ -58,6 +60,9 @@ class Operator(Protocol):
 
     def progress(self, messages: int) -> None:
         """Returns when all that was written is safe."""
+
+    def note(self, text: str) -> None:
+        """Tells the operator what is about to change."""
 
 
 class _Queues:
@@ -109,7 +114,7 @@ class _Queues:
 def answer(session: Session, request: MessageRequest, operator: Operator) -> dict[str, Any]:
     queues = _Queues(administrator(session))
     queue = queues.find(request.queue, request.vhost)
-    target = queue
+    target, notes = queue, Notes(operator.note)
     if request.target is not None:
         target = queues.find(request.target, request.target_vhost or queue["vhost"])
         if target is queue:
@@ -120,7 +125,8 @@ def answer(session: Session, request: MessageRequest, operator: Operator) -> dic
         vhosts = dict.fromkeys((queue["vhost"], target["vhost"]))
         accesses = {vhost: stack.enter_context(vhost_access(session, vhost)) for vhost in vhosts}
         servers = [accesses[row["vhost"]].near(row.get("leader") or row.get("node")) for row in (queue, target)]
-        mover = stack.enter_context(Mover(*servers))
+        check = partial(notes.check_return_exchange, accesses[target["vhost"]], target["vhost"])
+        mover = stack.enter_context(Mover(*servers, check=check))
         if request.verb == "import":
             _check_room(queue, queues.room(queue, mover.count), request.size, request)
             lines = io.BufferedReader(_Upload(operator))
@@ -133,7 +139,7 @@ def answer(session: Session, request: MessageRequest, operator: Operator) -> dic
         else:
             moved = _move(mover, queues, (queue, target), request, operator)
         left = mover.count(request.queue) if request.verb == "move" else 0
-    counts = {"messages": moved.messages, "bytes": moved.bytes}
+    counts = {"messages": moved.messages, "bytes": moved.bytes, **notes.as_json()}
     of_move = {"targets": dict(moved.targets), "kept": moved.kept, "left": max(left, moved.kept)}
     return {"vhost": queue["vhost"], "queue": request.queue, **counts, **(of_move if request.verb == "move" else {})}
 
