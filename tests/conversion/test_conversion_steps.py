@@ -1,11 +1,12 @@
 """The order of a conversion's steps, against a model of the brokers in which each of them may be cut short."""
 
 import itertools
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 
 import pytest
 
 from rmqcluster.broker.node.conversion_steps import QueueState
+from rmqcluster.broker.node.mover import Slice
 from rmqcluster.core.queues.helpers import helper_name
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused
 from rmqcluster.operate.conversion.converting import PATIENCE_SECONDS, WAVE_QUEUES, VhostConversion, waves
@@ -20,7 +21,7 @@ class Killed(BaseException):
 
 
 class Brokers:
-    """Both the steps and the mover. `faults` maps the number of a point between two effects to what is raised there."""
+    """`faults` maps the number of a point between two effects to what is raised there."""
 
     def __init__(self, faults=None):
         self.queues = {name: list(messages) for name, messages in BACKLOGS.items()}
@@ -57,14 +58,20 @@ class Brokers:
         self.point()
         return self.states()
 
-    def move(self, source, target, progress):
-        assert {source, target} & set(self.wave)
-        for count in range(len(self.queues[source])):
+    def move(self, vhost, limits, *, is_back):
+        """A slice takes two messages of each queue."""
+        assert limits.keys() <= set(self.wave)
+        return {name: self.slice(name, limit, is_back) for name, limit in limits.items()}
+
+    def slice(self, name, limit, is_back):
+        source, target = (helper_name(name), name) if is_back else (name, helper_name(name))
+        count = min(limit, 2)
+        for _ in range(count):
             self.point()
             self.queues[target].append(self.queues[source][0])
             self.point()
             self.queues[source].pop(0)
-            progress(count + 1)
+        return Slice(count, 0, limit - count)
 
     def close(self, vhost):
         assert not self.old
@@ -84,9 +91,7 @@ class Brokers:
         self.now += seconds
 
     def convert(self):
-        conversion = VhostConversion(
-            self, "/", lambda _: nullcontext(self), lambda _: None, sleep=self.sleep, monotonic=lambda: self.now
-        )
+        conversion = VhostConversion(self, "/", lambda _: None, sleep=self.sleep, monotonic=lambda: self.now)
         conversion.run()
         return conversion
 
@@ -146,10 +151,10 @@ def test_a_message_that_passes_the_fence_is_moved_as_well():
 @pytest.mark.parametrize(("fault", "least", "most"), [("full", 0, 10), ("alarm", PATIENCE_SECONDS, 130)])
 def test_a_queue_that_takes_nothing_back_does_not_lock_clients_out(fault, least, most):
     class Refusing(Brokers):
-        def move(self, source, target, progress):
-            if target == "work":
-                raise TransferFailed("no", fault)
-            super().move(source, target, progress)
+        def slice(self, name, limit, is_back):
+            if is_back and name == "work":
+                return Slice(0, 0, limit, fault, "no")
+            return super().slice(name, limit, is_back)
 
     brokers = Refusing()
     with pytest.raises(CommandFailed, match="Messages of work wait in helper queues"):

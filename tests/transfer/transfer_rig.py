@@ -2,7 +2,7 @@
 
 import os
 import struct
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pika
 from support import wait_until
@@ -64,14 +64,24 @@ class Place:
         self.admin.send("PUT", "/api/users/tester", {"password": "tester", "tags": ""})
         self.add_vhost(vhost)
         self.servers = Servers([Server("127.0.0.1", node.amqp_port, "tester", "tester", vhost)])
-        self.connection = self.connect()
-        self.channel = self.connection.channel()
-        self.channel.confirm_delivery()
-        self.mover = Mover(self.servers)
+        self._open()
         for name in [name for name in os.environ if name.startswith(("RMQCLUSTER_", "RABBITMQ_", "MQ_", "REDIS_"))]:
             monkeypatch.delenv(name)
         for name, value in cluster.environment(1).items():
             monkeypatch.setenv(name, value)
+
+    def _open(self):
+        self.connection = self.connect()
+        self.channel = self.connection.channel()
+        self.channel.confirm_delivery()
+        self.mover = Mover(self.servers)
+
+    def reconnect(self):
+        """After a conversion has disconnected the clients."""
+        self.mover.close()
+        with suppress(pika.exceptions.AMQPError):
+            self.connection.close()
+        self._open()
 
     def add_vhost(self, vhost):
         self.admin.send("PUT", api_path("vhosts", vhost), {})

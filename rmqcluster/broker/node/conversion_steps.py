@@ -1,12 +1,13 @@
 """Runs the steps of a conversion inside the brokers. They are the Erlang modules in `conversion/`."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from importlib.resources import files
 from typing import Any
 
 from rmqcluster.broker.definitions.conversion import QUORUM, TYPE, ConversionPlan
-from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.node import broker_code
+from rmqcluster.broker.node.broker_code import Evaluate
+from rmqcluster.broker.node.mover import Slice
 from rmqcluster.core.queues.helpers import helper_name
 from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.text import printable
@@ -15,23 +16,6 @@ MOVER_NAME = "rmqcluster conversion"  # connections of this name pass the fence
 STEP_SECONDS = 120.0  # a step has several waits of 10 s, and a write to Khepri gives up after 30 s
 SECONDS_PER_QUEUE = 2.0
 RENEW_SECONDS = 10.0
-_MODULES = ("rmqcluster_tools", "rmqcluster_queues", "rmqcluster_fence", "rmqcluster_conversion")
-# A broker compiles them once, and passes them on to the others.
-_RUN = """
-[Sources, Step, Run, Given] = %s,
-Forms = fun Again([]) -> []; Again(Tokens) ->
-    {Form, [Dot | Rest]} = lists:splitwith(fun(Token) -> element(1, Token) =/= dot end, Tokens),
-    {ok, Parsed} = erl_parse:parse_form(Form ++ [Dot]), [Parsed | Again(Rest)] end,
-Load = fun(Source) ->
-    {ok, Tokens, _} = erl_scan:string(binary_to_list(Source)),
-    {ok, Module, Code} = compile:forms(Forms(Tokens), [return_errors, no_ssa_opt]),
-    {module, _} = code:load_binary(Module, "", Code), {Module, Code} end,
-global:trans({rmqcluster_code, self()}, fun() -> case persistent_term:get(rmqcluster_code, none) of
-    {Sources, _} -> ok;
-    _ -> persistent_term:put(rmqcluster_code, {Sources, lists:map(Load, Sources)}) end end, [node()]),
-base64:encode(iolist_to_binary(rabbit_json:encode(rmqcluster_conversion:run(binary_to_atom(Step), Run, Given))))."""
-
-Evaluate = Callable[[str, str, float], Any]  # node, expression, seconds
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +36,6 @@ class ConversionSteps:
 
     def __init__(self, evaluate: Evaluate, nodes: Sequence[str], run: str) -> None:
         self._evaluate, self._nodes, self._run = evaluate, tuple(nodes), run
-        self._sources = [(files(__package__) / "conversion" / f"{name}.erl").read_text() for name in _MODULES]
         self._queues = 0
 
     def start(self, plan: ConversionPlan) -> list[str]:
@@ -79,6 +62,11 @@ class ConversionSteps:
         """Keeps clients out of the vhost, and dead letters out of these queues."""
         return self._states("fence", vhost, wave)
 
+    def move(self, vhost: str, limits: Mapping[str, int], *, is_back: bool) -> dict[str, Slice]:
+        """For a few seconds, and at most so many messages of each queue: into its helper, or back from there."""
+        answers = self._step("move", {"vhost": vhost, "limits": limits, "is_back": is_back})
+        return {name: Slice.of(answer) for name, answer in answers.items()}
+
     def swap(self, vhost: str, wave: Sequence[str]) -> list[QueueState]:
         """Replaces each old queue that is empty with the new one."""
         return self._states("swap", vhost, wave)
@@ -100,7 +88,7 @@ class ConversionSteps:
 
     def _step(self, step: str, given: object, seconds: float | None = None) -> Any:
         """On the member that answered last; after a failure the next one is asked."""
-        nodes, expression = self._nodes, _RUN % as_json([self._sources, step, self._run, given])
+        nodes, expression = self._nodes, broker_code.call("rmqcluster_conversion", step, self._run, given)
         try:
             said = self._evaluate(nodes[0], expression, seconds or STEP_SECONDS + SECONDS_PER_QUEUE * self._queues)
             if "failed" in said:

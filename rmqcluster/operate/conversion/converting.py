@@ -3,23 +3,19 @@
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager
 
 from rmqcluster.broker.node.conversion_steps import ConversionSteps, QueueState
 from rmqcluster.commands import CONVERT, STATUS
-from rmqcluster.core.queues.helpers import helper_name
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused, RmqclusterError
 from rmqcluster.retry import Retry
 from rmqcluster.text import printable
 from rmqcluster.transfer.link import TransferFailed
-from rmqcluster.transfer.mover import Mover
 from rmqcluster.transfer.reading import BATCH
 
 WAVE_QUEUES = 20  # the backlogs of so many are away at a time
 PATIENCE_SECONDS, AGAIN_SECONDS = 120.0, 0.5  # enough for a member to restart
 FULL_ATTEMPTS = 3  # a queue that has just lost its leader refuses messages as a full one does
-PROGRESS_SECONDS = 2.0
 SWAPS = 2  # dead letters may arrive until the first, which stops them
 PASSING = (BrokerUnavailable, CommandFailed, TransferFailed)
 
@@ -42,13 +38,12 @@ class VhostConversion:
         self,
         steps: ConversionSteps,
         vhost: str,
-        connect: Callable[[str], AbstractContextManager[Mover]],
         say: Callable[[str], None],
         *,
         sleep: Callable[[float], None] = time.sleep,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._steps, self._vhost, self._connect, self._say = steps, vhost, connect, say
+        self._steps, self._vhost, self._say = steps, vhost, say
         self._sleep, self._now = sleep, monotonic
         self._progress_at = monotonic()
         self._fenced_at: float | None = None
@@ -72,54 +67,49 @@ class VhostConversion:
     def _attempt(self) -> None:
         self._tell("preparing helper queues")
         groups = waves(self._steps.prepare(self._vhost))
-        if not groups:
-            self._close()
-            return
-        with self._connect(self._vhost) as mover:
+        if groups:
             self._tell("disconnecting clients")
             self._fenced_at = self._fenced_at or self._now()
-            for wave in groups:
-                self._convert(mover, wave)
-            self._close()
+        for wave in groups:
+            self._convert(wave)
+        self._close()
 
-    def _convert(self, mover: Mover, wave: Sequence[str]) -> None:
+    def _convert(self, wave: Sequence[str]) -> None:
         states = self._steps.fence(self._vhost, wave)
         self.moved.update(dict.fromkeys(wave, 0))
         for _ in range(SWAPS):
             if not (old := [state for state in states if state.is_old]):
                 break
-            for state in old:
-                if state.messages:
-                    self._move(mover, state, is_back=False)
+            self._move({state.name: state.messages for state in old if state.messages}, is_back=False)
             self._tell(f"replacing {listed(tuple(state.name for state in old))}")
             states = self._steps.swap(self._vhost, wave)
             if sum(state.is_old for state in states) < len(old):
                 self._progress_at = self._now()
-        for state in states:
-            if state.in_helper and not state.is_old:
-                self._move(mover, state, is_back=True)
+        self._move(
+            {state.name: state.in_helper for state in states if state.in_helper and not state.is_old}, is_back=True
+        )
         if busy := tuple(state.name for state in states if state.is_old):
             raise CommandFailed(
                 printable(f"RabbitMQ has not deleted {listed(busy)}: not empty, or on a member that starts")
             )
 
-    def _move(self, mover: Mover, state: QueueState, *, is_back: bool) -> None:
-        name, helper = state.name, helper_name(state.name)
-        total, where = (state.in_helper, "back") if is_back else (state.messages, "aside")
-        before, told_at = self.moved[name], self._now()
-        self._tell(f"{name}: moving {total:,} message{'s' * (total != 1)} {where}")
-
-        def progress(count: int) -> None:
-            nonlocal told_at
+    def _move(self, totals: Mapping[str, int], *, is_back: bool) -> None:
+        where, limits = "back" if is_back else "aside", totals
+        for name, total in totals.items():
+            self._tell(f"{name}: moving {total:,} message{'s' * (total != 1)} {where}")
+        while limits:
+            slices = self._steps.move(self._vhost, limits, is_back=is_back)
             if is_back:
-                self.moved[name] = before + count
-            if count >= BATCH:  # a trickle from a client that passes the fence is no progress
+                self.moved.update({name: part.messages for name, part in slices.items()})
+            # A trickle from a client that passes the fence is no progress.
+            if any(part.messages >= BATCH or (part.messages and part.left) for part in slices.values()):
                 self._progress_at = self._now()
-            if self._now() > told_at + PROGRESS_SECONDS:
-                told_at = self._now()
-                self._tell(f"{name}: moved {count:,} of {total:,} {where}")
-
-        mover.move(*((helper, name) if is_back else (name, helper)), progress=progress)
+            for part in slices.values():
+                if part.stop_code:
+                    raise TransferFailed(part.stop_words, part.stop_code)
+            limits = {name: part.left for name, part in slices.items() if part.left}
+            for name, left in limits.items():
+                self._tell(f"{name}: moved {totals[name] - left:,} of {totals[name]:,} {where}")
 
     def _close(self) -> None:
         self._tell("letting clients in")

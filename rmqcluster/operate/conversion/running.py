@@ -1,13 +1,12 @@
 """Carries out a `ConversionPlan`, and finishes what an earlier run left."""
 
 import os
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
 from rmqcluster.broker.definitions.conversion import ConversionPlan
-from rmqcluster.broker.node.conversion_steps import MOVER_NAME, ConversionSteps
+from rmqcluster.broker.node.conversion_steps import ConversionSteps
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.commands import CONVERT
 from rmqcluster.control import guards, members
@@ -21,10 +20,9 @@ from rmqcluster.operate.command_record import CommandRecord
 from rmqcluster.operate.conversion.converting import VhostConversion
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
-from rmqcluster.operate.vhost_access import administrator, vhost_access
+from rmqcluster.operate.vhost_access import administrator
 from rmqcluster.retry import Retry
 from rmqcluster.rollout.background import repeating
-from rmqcluster.transfer.mover import Mover
 
 ASK_SECONDS = 10.0
 FENCE_RENEW_SECONDS = 6.0  # a fence lasts 30 s, and each attempt may meet another member that is away
@@ -89,7 +87,7 @@ def _convert(
     pause_seconds = 0.0
     for plan in plans:
         for vhost in Retry(ASK_SECONDS, 0.5, (CommandFailed,)).call(partial(steps.start, plan)):
-            conversion = VhostConversion(steps, vhost, partial(_mover, session), say)
+            conversion = VhostConversion(steps, vhost, say)
             conversion.run()
             queues += [Converted(vhost, name, messages) for name, messages in conversion.moved.items()]
             pause_seconds = max(pause_seconds, conversion.pause_seconds)
@@ -101,9 +99,3 @@ def _steps(session: Session, view: StoreView, run: str) -> ConversionSteps:
     remote = Remote(session.settings, os.environ, [cookie])
     nodes = sorted(members.listed(view), key=lambda node: (node not in serving, node))
     return ConversionSteps(lambda node, code, seconds: remote.evaluate(node, cookie, code, seconds), nodes, run)
-
-
-@contextmanager
-def _mover(session: Session, vhost: str) -> Iterator[Mover]:
-    with vhost_access(session, vhost) as access, Mover(access.servers, name=MOVER_NAME) as mover:
-        yield mover

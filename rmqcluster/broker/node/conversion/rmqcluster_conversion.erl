@@ -1,13 +1,14 @@
 %% The steps of a conversion. They run inside a broker, where the death of the command cannot cut them short.
-%% `conversion_steps.py` compiles these modules without the preprocessor, so they have no macros and no records.
+%% `broker_code.py` compiles these modules without the preprocessor, so they have no macros and no records.
 -module(rmqcluster_conversion).
--export([run/3, start/2, prepare/2, fence/2, swap/2, close/2, give_up/2, renew/2]).
+-export([run/3, start/2, prepare/2, fence/2, move/2, swap/2, close/2, give_up/2, renew/2]).
 -import(rmqcluster_fence, [feeders/1, hold_feeders/2]).
 -import(rmqcluster_queues, [journal/0, save/1, entries/1, wave/1, queue/1, helper/1, arguments/1]).
 -import(rmqcluster_queues, [lookup/1, exists/1, is_old/1, is_away/1, setting/2, declare/2, settled_count/1]).
 -import(rmqcluster_tools, [catch_up/0, everywhere/2, exclusively/1, in_parallel/2, user/0]).
 
-run(Step, Run, Given) ->
+run(StepName, Run, Given) ->
+    Step = binary_to_atom(StepName),
     try
         Step =:= renew orelse catch_up(),
         Step =:= start orelse maps:get(<<"run">>, journal(), Run) =:= Run
@@ -28,7 +29,8 @@ start(Run, #{<<"queues">> := Queues, <<"defaults">> := Defaults} = Plan) ->
     [set_policy(set, Row) || Row <- maps:get(<<"policies">>, Plan)],
     [set_policy(set_op, Row) || Row <- maps:get(<<"operator_policies">>, Plan)],
     #{<<"queues">> := Left, <<"defaults">> := DefaultsLeft} = journal(),
-    {Entries, VHosts} = {lists:uniq(Left ++ Queues), lists:uniq(DefaultsLeft ++ Defaults)},
+    Typed = lists:map(fun rmqcluster_arguments:with_table/1, Queues),
+    {Entries, VHosts} = {lists:uniq(Left ++ Typed), lists:uniq(DefaultsLeft ++ Defaults)},
     save(#{<<"run">> => Run, <<"queues">> => Entries, <<"defaults">> => VHosts}),
     [lists:uniq([VHost || #{<<"vhost">> := VHost} <- Entries] ++ VHosts), length(Entries)].
 
@@ -52,6 +54,16 @@ fence(Wave, #{<<"vhost">> := VHost, <<"mover">> := Mover}, Phase) ->
     exclusively(fun() -> in_parallel(fun rmqcluster_queues:repair/1, Wave) end),
     hold_feeders(Wave, Phase),
     in_parallel(fun rmqcluster_queues:state/1, Wave).
+
+%% One slice for each queue in `limits`, at the same time: into its helper, or back from there.
+move(_, #{<<"vhost">> := VHost, <<"limits">> := Limits, <<"is_back">> := IsBack}) ->
+    Move = fun(#{<<"name">> := Name} = Entry) ->
+        {Name, case IsBack of
+            true -> rmqcluster_mover:move(helper(Entry), queue(Entry), maps:get(Name, Limits), as_published);
+            false -> rmqcluster_mover:move(queue(Entry), helper(Entry), maps:get(Name, Limits), inert)
+        end}
+    end,
+    maps:from_list(in_parallel(Move, wave(#{<<"vhost">> => VHost, <<"names">> => maps:keys(Limits)}))).
 
 %% A queue that has got more dead letters stays, and its feeders stay held until those are aside too.
 swap(_, Given) ->
@@ -131,7 +143,8 @@ try_arguments(VHost, Arguments) ->
 trial(VHost) -> rabbit_misc:r(VHost, queue, <<"rmqcluster.convert.trial">>).
 delete_trial(VHost) -> [rabbit_amqqueue:delete(Q, false, false, user()) || Q <- lookup(trial(VHost))].
 
-%% A message's own TTL runs in any queue. If it ends in the helper, the message goes where it would have gone.
+%% The mover stops a message's own TTL. One that is routed here during the swap may expire, and then goes where it
+%% would have gone.
 declare_helper(Entry) ->
     [Old] = lookup(queue(Entry)),
     DeadLettering = [{<<"x-", Key/binary>>, longstr, Value}

@@ -2,7 +2,7 @@
 %% stored: it shows in the queue and its helper. So every step can be repeated.
 -module(rmqcluster_queues).
 -export([journal/0, save/1, entries/1, wave/1, queue/1, helper/1, arguments/1, replace/1, repair/1, retire_helper/1]).
--export([is_away/1, lookup/1, exists/1, is_old/1, setting/2, declare/2, state/1, settled_count/1]).
+-export([is_away/1, lookup/1, exists/1, is_old/1, setting/2, declare/2, state/1, settled_count/1, counts/1]).
 -import(rmqcluster_tools, [await/3, catch_up/0, user/0]).
 
 %% The journal

@@ -1,0 +1,231 @@
+%% Moves messages between two queues of this cluster in the form in which the broker stores them. So they keep what no
+%% client could publish again: the name of their exchange, their deaths, their protocol, and headers of any size.
+%% A message leaves its source only after the target has confirmed it.
+-module(rmqcluster_mover).
+-export([run/1, move/4, slice/4]).
+-import(rmqcluster_queues, [lookup/1, counts/1]).
+-import(rmqcluster_tools, [catch_up/0, now_ms/0, user/0]).
+
+slice_ms() -> 3000.
+answer_ms() -> 20000.
+batch_messages() -> 1000.
+batch_bytes() -> 8 * 1024 * 1024.
+
+%% For `messages move`.
+run(#{<<"vhost">> := VHost, <<"source">> := Source, <<"target">> := Target, <<"limit">> := Limit}) ->
+    catch_up(),
+    move(rabbit_misc:r(VHost, queue, Source), rabbit_misc:r(VHost, queue, Target), Limit, as_published).
+
+%% Moves for a few seconds, and at most `Limit` (null: all that wait now). `left` is the limit with which to go on, and
+%% `stop` says why that would be in vain. `Form` is `inert` for a helper queue, else `as_published`.
+move(Source, Target, Limit, Form) ->
+    case {lookup(Source), lookup(Target)} of
+        {[From], [To]} ->
+            Node = amqqueue:qnode(From),
+            rmqcluster_tools:install(Node),
+            %% A process of its own, at whose end the source takes back what was not acknowledged.
+            erpc:call(Node, rmqcluster_mover, slice, [From, To, Limit, Form], slice_ms() + 4 * answer_ms());
+        {[], _} -> #{messages => 0, bytes => 0, left => 0, stop => stop(missing, "~ts is gone", Source)};
+        {_, []} -> #{messages => 0, bytes => 0, left => 0, stop => stop(missing, "~ts is gone", Target)}
+    end.
+
+%% The lock keeps the order when a command begins while the last slice of a killed one still runs.
+slice(From, To, Limit, Form) ->
+    Name = amqqueue:get_name(From),
+    Mover = #{from => From, to => To, form => Form, queues => rabbit_queue_type:init(), arrived => [], sent => #{},
+        confirmed => [], number => 0, batch => 1, messages => 0, bytes => 0, left => 0, stop => null},
+    Batches = fun() ->
+        try ready(From) of
+            Ready -> batches(Mover#{left := min(Limit, Ready)}, now_ms() + slice_ms())  % any number is below null
+        catch throw:{stop, Stop} -> Mover#{stop := Stop} end
+    end,
+    Ended = case global:trans({{rmqcluster_mover, Name}, self()}, Batches, [node()], 6) of
+        aborted -> Mover#{stop := stop(locked, "another command is moving the messages of ~ts", Name)};
+        Result -> Result
+    end,
+    maps:with([messages, bytes, left, stop], Ended).
+
+batches(#{left := Left, stop := Stop} = Mover, _) when Left =:= 0; Stop =/= null -> Mover;
+batches(Mover, Until) ->
+    Next = try
+        await_room(now_ms() + answer_ms()),
+        acknowledge(await_confirms(send(take(Mover)), now_ms() + answer_ms()))
+    catch throw:{stop, Stop} -> Mover#{stop := Stop} end,
+    case now_ms() > Until of true -> Next; false -> batches(Next, Until) end.
+
+%% Reading. No message is fetched that is not wanted: each return counts towards a delivery limit.
+
+take(#{from := From, left := Left, batch := Batch, number := Number} = Mover) ->
+    Tagged = Mover#{tag => <<"rmqcluster-", (integer_to_binary(Number))/binary>>},
+    case amqqueue:get_type(From) of
+        rabbit_classic_queue -> dequeue(Tagged, min(Left, batch_messages()), batch_bytes());
+        rabbit_quorum_queue -> subscribe(Tagged, min(Left, Batch))
+    end.
+
+%% Unlike the end of a subscription, this deletes no auto-delete queue.
+dequeue(Mover, Messages, Bytes) when Messages =:= 0; Bytes =< 0 -> Mover;
+dequeue(#{from := From, tag := Tag, queues := Queues, arrived := Arrived} = Mover, Messages, Bytes) ->
+    case rabbit_queue_type:dequeue(From, false, none, Tag, Queues) of
+        {ok, _, {_, _, _, _, Message} = Delivery, Next} ->
+            dequeue(Mover#{queues := Next, arrived := [Delivery | Arrived]}, Messages - 1, Bytes - body_bytes(Message));
+        {empty, Next} -> Mover#{queues := Next};
+        _ -> give_up(missing, "~ts does not answer", From)
+    end.
+
+%% A quorum queue writes each single fetch to its log, so it is asked for a whole batch.
+subscribe(#{from := From, tag := Tag, queues := Queues} = Mover, Wanted) ->
+    Spec = #{no_ack => false, channel_pid => self(), limiter_pid => none, limiter_active => false, consumer_tag => Tag,
+        mode => {simple_prefetch, Wanted}, prefetch_count => Wanted, exclusive_consume => false, args => [],
+        ok_msg => undefined, acting_user => user()},
+    Subscribed = Mover#{queues := answered(rabbit_queue_type:consume(From, Spec, Queues), From)},
+    #{queues := Served} = Filled = await_deliveries(Subscribed, Wanted, now_ms() + answer_ms() div 2),
+    Cancelled = case erlang:function_exported(rabbit_queue_type, cancel, 3) of
+        true -> rabbit_queue_type:cancel(From, #{consumer_tag => Tag, user => user()}, Served);
+        false -> rabbit_queue_type:cancel(From, Tag, undefined, user(), Served)
+    end,
+    handle_waiting_events(Filled#{queues := answered(Cancelled, From)}).
+
+answered({ok, Queues}, _) -> Queues;
+answered(_, Q) -> give_up(missing, "~ts does not answer", Q).
+
+%% Fewer come if they have expired, or gone to other consumers.
+await_deliveries(#{arrived := Arrived} = Mover, Wanted, _) when length(Arrived) >= Wanted -> Mover;
+await_deliveries(#{from := From, arrived := Arrived} = Mover, Wanted, Until) ->
+    case handle_event(Mover, 1000) of
+        #{} = Next -> await_deliveries(Next, Wanted, Until);
+        timeout ->
+            case {ready(From), now_ms() > Until} of
+                {0, _} -> Mover;
+                {_, false} -> await_deliveries(Mover, Wanted, Until);
+                {_, true} when Arrived =/= [] -> Mover;
+                _ -> give_up(locked, "~ts gives its messages to another consumer; stop that one first", From)
+            end
+    end.
+
+%% Writing
+
+send(#{arrived := []} = Mover) -> Mover#{left := 0};
+send(#{arrived := Arrived} = Mover) ->
+    Largest = lists:max([1 | [body_bytes(Message) || {_, _, _, _, Message} <- Arrived]]),
+    Batch = max(1, min(batch_messages(), batch_bytes() div Largest)),
+    lists:foldr(fun send/2, Mover#{arrived := [], batch := Batch}, Arrived).
+
+%% What follows a refused message stays behind it.
+send(_, #{stop := Stop} = Mover) when Stop =/= null -> Mover;
+send({_, _, Id, IsRedelivered, Stored}, #{from := From, to := To, form := Form, number := Last} = Mover) ->
+    #{queues := Queues, sent := Sent} = Mover,
+    IsCounted = IsRedelivered andalso amqqueue:get_type(From) =:= rabbit_quorum_queue,
+    Message = in_form(Form, case IsCounted of true -> without_counts(Stored); false -> Stored end),
+    Number = Last + 1,
+    case rabbit_queue_type:deliver([To], Message, #{correlation => Number}, Queues) of
+        {ok, Next, Actions} ->
+            Pending = Sent#{Number => {Id, body_bytes(Stored)}},
+            apply_actions(Actions, Mover#{queues := Next, number := Number, sent := Pending});
+        _ -> Mover#{stop := stop(missing, "~ts does not answer", amqqueue:get_name(To))}
+    end.
+
+await_confirms(#{sent := Sent, to := To} = Mover, _) when map_size(Sent) =:= 0 ->
+    %% A classic queue that is deleted also confirms what was on its way to it.
+    amqqueue:get_type(To) =:= rabbit_classic_queue andalso ready(To),
+    Mover;
+await_confirms(#{to := To} = Mover, Until) ->
+    case handle_event(Mover, max(0, Until - now_ms())) of
+        timeout -> Mover#{stop := stop(silent, "~ts does not confirm messages", amqqueue:get_name(To))};
+        Next -> await_confirms(Next, Until)
+    end.
+
+acknowledge(#{confirmed := []} = Mover) -> Mover;
+acknowledge(#{from := From, tag := Tag, queues := Queues, confirmed := Confirmed} = Mover) ->
+    #{messages := Messages, bytes := Bytes, left := Left} = Mover,
+    {Ids, Sizes} = lists:unzip(lists:sort(Confirmed)),
+    {ok, Next, _} = rabbit_queue_type:settle(amqqueue:get_name(From), complete, Tag, Ids, Queues),
+    Mover#{queues := Next, confirmed := [], messages := Messages + length(Ids), bytes := Bytes + lists:sum(Sizes),
+        left := max(0, Left - length(Ids))}.
+
+%% Messages
+
+%% In a helper queue no message expires, and none overtakes another.
+in_form(inert, Message) ->
+    {Aside, Inert} = take_annotations([ttl, p], in_form(as_published, Message)),
+    case Aside of [] -> Inert; _ -> mc:set_annotation(rmqcluster, Aside, Inert) end;
+in_form(as_published, Message) ->
+    {Wrapped, Bare} = take_annotations([rmqcluster], Message),
+    Restore = fun({Key, Value}, Restored) -> mc:set_annotation(Key, Value, Restored) end,
+    lists:foldl(Restore, Bare, proplists:get_value(rmqcluster, Wrapped, [])).
+
+without_counts(Message) ->
+    element(2, take_annotations([<<"x-delivery-count">>, <<"x-acquired-count">>, delivery_count], Message)).
+
+%% One that is `undefined` stays: as a TTL, it hides the expiration of a dead letter.
+take_annotations(Keys, Message) ->
+    lists:foldl(fun(Key, {Taken, Rest}) ->
+        case mc:take_annotation(Key, Rest) of
+            {undefined, _} -> {Taken, Rest};
+            {Value, Without} -> {[{Key, Value} | Taken], Without}
+        end
+    end, {[], Message}, Keys).
+
+body_bytes(Message) -> element(2, mc:size(Message)).
+
+%% What the queues say
+
+handle_waiting_events(Mover) ->
+    case handle_event(Mover, 0) of timeout -> Mover; Next -> handle_waiting_events(Next) end.
+
+handle_event(#{queues := Queues} = Mover, Milliseconds) ->
+    receive
+        {'$gen_cast', {queue_event, Name, Event}} ->
+            case rabbit_queue_type:handle_event(Name, Event, Queues) of
+                {ok, Next, Actions} -> apply_actions(Actions, Mover#{queues := Next});
+                _ -> throw({stop, stop(missing, "~ts was deleted meanwhile", Name)})
+            end;
+        {{'DOWN', Name}, _, process, _, _} -> throw({stop, stop(missing, "~ts is gone, or down", Name)})
+    after Milliseconds -> timeout
+    end.
+
+apply_actions(Actions, Mover) -> lists:foldl(fun apply_action/2, Mover, Actions).
+
+apply_action({deliver, _, _, Deliveries}, #{arrived := Arrived} = Mover) ->
+    Mover#{arrived := lists:reverse(Deliveries, Arrived)};
+apply_action({settled, _, Numbers}, #{sent := Sent, confirmed := Confirmed} = Mover) ->
+    Mover#{sent := maps:without(Numbers, Sent), confirmed := maps:values(maps:with(Numbers, Sent)) ++ Confirmed};
+apply_action({rejected, Name, _, Numbers}, Mover) -> apply_action({rejected, Name, Numbers}, Mover);
+apply_action({rejected, Name, Numbers}, #{sent := Sent} = Mover) ->
+    Mover#{sent := maps:without(Numbers, Sent), stop := stop(full, "~ts is full, or has no majority", Name)};
+apply_action(_, Mover) -> Mover.
+
+ready(Q) ->
+    case catch counts(Q) of
+        {_, Ready, _} when is_integer(Ready) -> Ready;
+        _ -> give_up(missing, "~ts does not answer", Q)
+    end.
+
+%% Room. No alarm holds this process back, as it would a publisher, so it stops before there is one.
+
+await_room(Until) ->
+    case [{Node, Resource} || Node <- [node() | nodes()], Resource <- scarce_resources(Node)] of
+        [] -> ok;
+        [{Node, Resource} | _] = Scarce ->
+            Words = io_lib:format("~ts is at or close to its ~ts alarm", [Node, Resource]),
+            now_ms() > Until andalso throw({stop, #{code => alarm, words => unicode:characters_to_binary(Words)}}),
+            %% Quorum queues keep in memory what they have written to the shared log, until its file is full.
+            [rabbit_quorum_queue:wal_force_roll_over(Member) || {Member, memory} <- Scarce],
+            timer:sleep(1000),
+            await_room(Until)
+    end.
+
+%% A member that does not answer takes no messages either.
+scarce_resources(Node) ->
+    Ask = fun(Module, Function, Arguments) -> erpc:call(Node, Module, Function, Arguments, 2000) end,
+    try
+        {Used, Limit} = Ask(vm_memory_monitor, get_memory_use, [bytes]),
+        [Free, Needed] = [Ask(rabbit_disk_monitor, Function, []) || Function <- [get_disk_free, get_disk_free_limit]],
+        Margin = 8 * batch_bytes(),
+        [memory || is_number(Limit), Used + min(Margin, Limit div 10) > Limit]
+            ++ [disk || is_number(Free), Free - Margin < Needed]
+    catch _:_ -> [] end.
+
+give_up(Code, Format, Q) -> throw({stop, stop(Code, Format, amqqueue:get_name(Q))}).
+
+stop(Code, Format, {resource, _, _, Name}) ->
+    #{code => Code, words => unicode:characters_to_binary(io_lib:format(Format, [Name]))}.
