@@ -33,6 +33,7 @@ from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.config.secrets import verbatim
 from rmqcluster.config.settings import Account, Secret, Settings
+from rmqcluster.config.signatures import signer
 from rmqcluster.core.differences import MemberFiles, stamp_wanted
 from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.errors import CommandFailed, ConfigurationError, OperationRefused
@@ -54,6 +55,7 @@ class Compared:
     wanted: Wanted
     history: History
     differences: Sequence[RowDifference]
+    is_trusted: bool = True  # not if `source` is from an unsigned record
 
     @property
     def record(self) -> dict[str, Any]:
@@ -74,6 +76,17 @@ def compared(
     wanted = wanted_rows.wanted(replace(settings, accounts=accounts), definitions, source.quorum_vhosts)
     history = wanted_rows.history(record, wanted if record.get("stamp") == own_stamp else None)
     return Compared(broker, source, wanted, history, compare(wanted, broker, history))
+
+
+def _distrusted(recorded: Compared, own: Compared) -> Compared:
+    """What only an unsigned record asks for is drift, which only the operator's own file can correct."""
+    differences = [
+        replace(difference, cause=Cause.DRIFT)
+        if difference.is_due and recorded.wanted.rows[difference.key] != own.wanted.rows.get(difference.key)
+        else difference
+        for difference in recorded.differences
+    ]
+    return replace(recorded, differences=differences, is_trusted=False)
 
 
 class Provisioner:
@@ -189,9 +202,21 @@ class Provisioner:
     def _in_force(self) -> Compared:
         """Against the applied definitions, unless this member's file is newer."""
         broker = read_live(self._acts)
-        last = applied.read(broker.parameter(PARAMETER))
-        source = last.source if last and last.outranks(self._file, self.members()) else self._source
-        return compared(broker, source, self._settings, self._complete, self.stamp)
+        record = broker.parameter(PARAMETER)
+        last = applied.read(record)
+
+        def against(source: DefinitionsSource) -> Compared:
+            return compared(broker, source, self._settings, self._complete, self.stamp)
+
+        if last is None or not last.outranks(self._file, self.members()):
+            return against(self._source)
+        if applied.is_signed(record, signer(self._settings, PARAMETER)):
+            return against(last.source)
+        own = against(self._source)
+        try:
+            return _distrusted(against(last.source), own)
+        except (AttributeError, KeyError, TypeError, ValueError):  # no release has written such definitions
+            return own
 
     def _note(self, now: Compared) -> None:
         """Nothing is reported while the cluster has another configuration, which may still want what it has."""
@@ -240,7 +265,8 @@ class Provisioner:
         last = Applied(source, files, held, now.wanted.digests, pending, tuple(one.key for one in left))
         made = now.wanted.things.union(filter(None, (wanted_rows.thing(one.section, one.row) for one in left)))
         covers = [f"{self._accounts}-{file}" for file in files]
-        record = {**head, "made": sorted(map(list, made)), "covers": covers, "applied": last.as_text()}
+        fields = last.as_fields(signer(self._settings, PARAMETER) if now.is_trusted else None)
+        record = {**head, "made": sorted(map(list, made)), "covers": covers, **fields}
         if record != after.record:
             self._acts.set_global_parameter(PARAMETER, record)
         self._compared_at = -math.inf
@@ -263,8 +289,10 @@ class Provisioner:
                 last = replace(
                     last, pending=tuple(sorted(keys.union(last.pending))), left=tuple(sorted(keys.union(last.left)))
                 )
+                signing = signer(self._settings, PARAMETER)
+                fields = last.as_fields(signing if applied.is_signed(now.record, signing) else None)
                 with suppress(CommandFailed):
-                    self._acts.set_global_parameter(PARAMETER, now.record | {"applied": last.as_text()})
+                    self._acts.set_global_parameter(PARAMETER, now.record | fields)
             raise CommandFailed(_LOGIN.sub("://****@", str(error)), timed_out=error.timed_out) from None
 
     def _clear_founding(self, broker: Live) -> None:

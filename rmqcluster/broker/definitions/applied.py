@@ -2,6 +2,8 @@
 
 They outrank the files that members were started with, so a restart does not undo them. The record is exported with
 every backup and policy makers can read it, so it holds digests in place of passwords and of parameters' values.
+They can write it too, so it is signed. Earlier releases did not sign: such a record is read, and nothing is imported
+on its word alone.
 """
 
 import base64
@@ -15,10 +17,12 @@ from rmqcluster.broker.definitions import rows
 from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.config.derived import keyed_hash
 from rmqcluster.config.settings import Secret
+from rmqcluster.config.signatures import SIGNATURE, Signer
 from rmqcluster.core.differences import MemberFiles
 from rmqcluster.strict_json import parse_json
 
 FILES_MAX = 16
+_BYTES_MAX = 32 * 1024 * 1024  # unpacked; a definitions file has at most 1 MiB
 PASSWORD_DIGEST = "password_digest"  # noqa: S105 - a field: "COOKIE:PASSWORD", both hashed under the cookie
 
 
@@ -53,6 +57,11 @@ class Applied:
     def as_text(self) -> str:
         return base64.b64encode(zlib.compress(json.dumps(asdict(self)).encode())).decode()
 
+    def as_fields(self, signer: Signer | None) -> dict[str, str]:
+        """Its part of the record."""
+        text = self.as_text()
+        return {"applied": text, **({SIGNATURE: signer.sign(text)} if signer else {})}
+
     def outranks(self, fingerprint: str, members: MemberFiles) -> bool:
         """Do these definitions hold for a member with that file? Not once all members have gone back to it."""
         went_back = members.are_all and members.files == {fingerprint} and fingerprint not in self.held
@@ -63,14 +72,21 @@ class Applied:
 
 
 def read(record: Mapping[str, Any]) -> Applied | None:
-    """None if an earlier release wrote the record, or an administrator has changed it."""
+    """None if an earlier release wrote the record, or it is malformed. See also `is_signed`."""
     try:
-        kept = parse_json(zlib.decompress(base64.b64decode(record["applied"])))
+        kept = parse_json(zlib.decompressobj().decompress(base64.b64decode(record["applied"]), _BYTES_MAX))
         source = DefinitionsSource(kept["source"]["definitions"], tuple(kept["source"]["quorum_vhosts"]))
         files, held, pending, left = (tuple(kept[name]) for name in ("files", "held", "pending", "left"))
-        return Applied(source, files, held, dict(kept["digests"]), pending, left)
+        digests = dict(kept["digests"])
     except (KeyError, TypeError, ValueError, zlib.error):
         return None
+    texts = (*files, *held, *pending, *left, *digests, *digests.values(), *source.quorum_vhosts)
+    is_well_formed = bool(files) and all(isinstance(text, str) for text in texts)
+    return Applied(source, files, held, digests, pending, left) if is_well_formed else None
+
+
+def is_signed(record: Mapping[str, Any], signer: Signer) -> bool:
+    return signer.has_signed(record.get("applied"), record.get(SIGNATURE))
 
 
 def stamp_in(record: object) -> tuple[str, tuple[str, ...]]:

@@ -13,11 +13,12 @@ from broker_given import ADMIN, DEFINITIONS, SETTINGS
 
 from rmqcluster.broker.admin.provision import Provisioner
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST
-from rmqcluster.broker.definitions import live
+from rmqcluster.broker.definitions import applied, live
 from rmqcluster.broker.definitions.desired import wanted_stamp
 from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.definitions.rows import SECTIONS, in_words, key
 from rmqcluster.config.settings import Secret
+from rmqcluster.config.signatures import signer
 from rmqcluster.core.differences import MemberFiles, stamp_wanted
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed, OperationRefused
@@ -363,3 +364,65 @@ def test_a_leftover_queue_with_messages_is_kept_and_named(edited):
     agreed = [key("queues", DEFINITIONS["queues"][-1])]
     edited.request = {"name": "r", "definitions": definitions, "quorum_vhosts": [], "agreed": agreed}
     assert member(edited, with_ttl(1)).apply("r").endswith("are in use: queue /fog dlq")
+
+
+def rewrite_record(broker, change):
+    """As any policymaker may."""
+    kept = json.loads(zlib.decompress(base64.b64decode(broker.ours["applied"])))
+    change(kept)
+    broker.ours["applied"] = base64.b64encode(zlib.compress(json.dumps(kept).encode())).decode()
+
+
+@pytest.mark.parametrize("keeps_signature", [True, False])
+def test_nothing_is_imported_from_a_record_that_was_altered(edited, keeps_signature):
+    account = {"name": "added", "password": "secret", "tags": "administrator"}
+    rewrite_record(edited, lambda kept: kept["source"]["definitions"].update(users=[account]))
+    if not keeps_signature:
+        edited.ours.pop("signature", None)
+
+    for _ in range(2):  # the first run must not vouch for the record
+        holder = member(edited, with_ttl(1))
+        holder.provision("c1")
+        edited.drop("bindings", **DEFINITIONS["bindings"][0])
+
+        assert edited.get("users", name="added") is None
+    assert "account added" in holder.queues().drift
+
+
+def test_an_unsigned_record_of_an_earlier_release_undoes_nothing_and_is_signed_by_the_next_apply(edited):
+    added = {"vhost": "/fog", "name": "added", "type": "fanout", "durable": True, "auto_delete": False}
+    definitions = with_ttl(2, exchanges=[*DEFINITIONS["exchanges"], added])
+    holder = member(edited, with_ttl(1))
+    applied_by(holder, edited, definitions)
+    del edited.ours["signature"]
+    edited.drop("bindings", **DEFINITIONS["bindings"][0])
+    edited.drop("exchanges", **added)
+
+    holder.provision("c1")
+    assert (ttl_of(edited), len(edited.imported), holder.queues().drift) == (2, 1, ("exchange /fog added",))
+    assert not holder.queues().needs_provisioning
+
+    applied_by(holder, edited, definitions)
+    edited.drop("exchanges", **added)
+    holder.provision("c1")
+    assert edited.imported == ["exchange /fog added"]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda kept: kept.update(files=[]),
+        lambda kept: kept.update(left=[["nested"]]),
+        lambda kept: kept.update(digests=dict.fromkeys(kept["digests"], 1)),
+        lambda kept: kept.update(padding=" " * 40_000_000),
+        lambda kept: kept["source"].update(definitions="text"),
+        lambda kept: kept["source"]["definitions"].update(bindings=[{}]),
+    ],
+)
+def test_a_malformed_record_gives_way_to_the_member_s_own_file(edited, change):
+    rewrite_record(edited, change)
+
+    member(edited, with_ttl(1)).provision("c1")
+
+    assert applied.is_signed(edited.ours, signer(SETTINGS, "rmqcluster"))
+    assert applied.read(edited.ours).source.definitions["policies"] == with_ttl(1)["policies"]
