@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 import click
 
+from rmqcluster.cli import questions
 from rmqcluster.cli.session import echo_json
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.errors import ExitCode, OperationRefused, WrongArgument
@@ -87,9 +88,9 @@ def agree(plan: RolloutPlan, options: PlanOptions) -> RolloutPlan:
     """Ask if a step needs consent, and raise click.Abort for anything but yes. Drift stays without a yes of its own."""
     reasons = dict.fromkeys(str(step.consent) for step in plan.steps if step.consent not in (None, *options.agreed))
     if reasons and not options.yes:
-        click.confirm(f"This needs your consent ({'; '.join(reasons)}; --yes or YES=1 gives it). Continue?", abort=True)
+        questions.confirm(f"This needs your consent ({'; '.join(reasons)}; --yes or YES=1 gives it). Continue?")
     is_offered = options.offers_correction and plan.definitions is not None and plan.definitions.can_correct
-    if is_offered and (options.yes or (sys.stdin.isatty() and click.confirm("Correct the drift?"))):
+    if is_offered and (options.yes or (sys.stdin.isatty() and questions.confirm("Correct the drift?", abort=False))):
         return with_correction(plan)
     return plan
 

@@ -6,6 +6,7 @@ from typing import Any, TypeVar
 
 import click
 
+from rmqcluster.cli import questions
 from rmqcluster.cli.named_cluster import refuse_other_env_file
 from rmqcluster.cli.shell import choose_shell
 from rmqcluster.cli.terminal import say
@@ -26,6 +27,7 @@ def command_options() -> Callable[[F], F]:
             choose_shell(for_demo=session.demo)
             if not session.demo:
                 refuse_other_env_file()
+            questions.name_cluster(lambda: questions.session_name(session))
             return function(session, *args, **options)
 
         with_session.__name__, with_session.__doc__ = function.__name__, function.__doc__

@@ -6,6 +6,7 @@ _NAMED = re.compile(r"(?P<name>.+):(?P<id>[a-z0-9]{25})")  # the form of Swarm's
 # Names the members in a one-shot container, which has no disk to learn them from. Without our prefix, since earlier
 # releases refuse settings that they do not know.
 MEMBERS_VARIABLE = "STACK_MEMBERS"
+STACK_VARIABLE = "STACK_OPERATED"  # tells a command in a container the name of its stack, for its questions
 
 
 def is_same_host(one: str, other: str) -> bool:

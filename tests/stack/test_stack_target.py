@@ -1,5 +1,6 @@
 """Every make target and every command acts on the cluster that was named, or on none."""
 
+import io
 import re
 import shlex
 import subprocess
@@ -185,3 +186,22 @@ def test_a_printed_command_keeps_its_names_on_the_way_into_the_stack(passed, way
 )
 def test_a_separator_before_the_command_or_its_options_is_not_passed_on(passed, typed: str, inside: str) -> None:
     assert passed(typed) == inside.split()
+
+
+@pytest.mark.parametrize("command", ["restart", "purge", "down", "clean", "redis-flush", "postgres-drop-db"])
+def test_a_question_names_the_stack(deployed: EngineServer, run: Run, monkeypatch, command: str) -> None:
+    monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
+    monkeypatch.setattr(changes, "deployed_members", lambda _: ["rabbitmq1"])
+
+    code, out, _ = run(command, **deployed.environment)
+
+    assert (code, deployed.changes) == (1, [])
+    assert "Cluster: stack fog. " in out
+
+
+def test_a_command_inside_the_stack_learns_its_name(deployed: EngineServer, run: Run, monkeypatch, tmp_path) -> None:
+    (tmp_path / "docker").write_text(f'#!/bin/sh\necho "$@" >{tmp_path}/arguments\n')
+    (tmp_path / "docker").chmod(0o755)
+
+    assert run("run", "clear", PATH=str(tmp_path), STACK="staging", **deployed.environment)[0] == 0
+    assert (tmp_path / "arguments").read_text() == "exec -i --env=STACK_OPERATED=staging c1 rmqcluster clear\n"

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from rmqcluster.cli import questions
 from rmqcluster.cli.demo import app as demo_app
 from rmqcluster.cli.demo import changes as demo_rollout
 from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options, size_of, up_options
@@ -37,6 +38,7 @@ def demo(directory: Path | None) -> None:
     if directory is not None:
         os.environ[layout.DIRECTORY_VARIABLE] = str(directory)
     choose_shell(for_demo=True)
+    questions.name_cluster(questions.demo_name)
 
 
 demo.add_command(demo_app.app)

@@ -2,6 +2,7 @@
 
 import click
 
+from rmqcluster.cli import questions
 from rmqcluster.cli.session import Session, command_options, echo_result, warn
 from rmqcluster.core.model import StoreView
 from rmqcluster.errors import OperationRefused
@@ -32,7 +33,7 @@ def _clear_state(session: Session, view: StoreView, yes: bool) -> list[str]:
         f"(about {session.settings.policy.heartbeat_seconds:g} s); until then status says degraded.",
     )
     if not yes:
-        click.confirm("Continue?", abort=True, err=True)
+        questions.confirm("Continue?", err=True)
     session.store.clear()
     return ["members", "master", "heartbeats"]
 
@@ -52,7 +53,7 @@ def _clear_identity(session: Session, view: StoreView, given: str | None, yes: b
         f"This forgets cluster {shown(known)}: blank nodes that start afterwards may found a new one in its place.",
         "Data disks of the old cluster that come back later will be held. The epoch stays.",
     )
-    typed = given if yes else click.prompt("Type the cluster id to continue", err=True)
+    typed = given if yes else questions.prompt("Type the cluster id to continue", err=True)
     if typed != known:
         raise OperationRefused(f"{shown(str(typed))} is not the id of this cluster. Nothing was changed")
     session.store.clear()

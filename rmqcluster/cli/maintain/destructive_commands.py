@@ -2,6 +2,7 @@
 
 import click
 
+from rmqcluster.cli import questions
 from rmqcluster.cli.maintain.operation_commands import Mode, carry_out, operation_options
 from rmqcluster.cli.session import Session, warn
 from rmqcluster.control import guards, members
@@ -86,7 +87,7 @@ def recover(
 def _named_each(given_up: frozenset[str], lost: tuple[str, ...]) -> None:
     """Raises OperationRefused unless exactly those were named: silence alone may be a network partition."""
     asked = "Type the full name of each member that is lost for good"
-    named = set(lost or str(click.prompt(asked, err=True)).replace(",", " ").split())
+    named = set(lost or questions.prompt(asked, err=True).replace(",", " ").split())
     if named != given_up:
         wanted = " ".join(f"--lost {name(node)}" for node in sorted(given_up))
         raise OperationRefused(f"refused: these would be given up; name each of them: {wanted}. Nothing was changed")
@@ -94,6 +95,6 @@ def _named_each(given_up: frozenset[str], lost: tuple[str, ...]) -> None:
 
 def _typed_exactly(node: str, typed: str | None) -> None:
     """Raises OperationRefused unless the full name was typed."""
-    given = typed if typed is not None else click.prompt("Type the full node name to continue", err=True)
+    given = typed if typed is not None else questions.prompt("Type the full node name to continue", err=True)
     if given != node:
         raise OperationRefused(f"refused: {name(str(given))!r} is not {name(node)}. Nothing was changed")

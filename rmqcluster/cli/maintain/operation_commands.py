@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 import click
 
+from rmqcluster.cli import questions
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.terminal import waiting_for
@@ -172,7 +173,7 @@ def confirm(mode: Mode, follows: tuple[str, ...]) -> None:
         return
     click.echo("\n".join(follows), err=True)
     if not mode.yes:
-        click.confirm("Continue?", abort=True, err=True)
+        questions.confirm("Continue?", err=True)
 
 
 def show(outcome: OperationOutcome, mode: Mode) -> int:

@@ -8,6 +8,7 @@ import click
 
 from rmqcluster.broker.definitions import reading
 from rmqcluster.broker.definitions.applied import DefinitionsSource
+from rmqcluster.cli import questions
 from rmqcluster.cli.maintain.operation_commands import Mode, carry_out, nothing_to_do, operation_options, say, show
 from rmqcluster.cli.session import Session, echo_json, warn
 from rmqcluster.cli.terminal import ended_in_order, waiting_for
@@ -84,8 +85,8 @@ def provision(session: Session, mode: Mode, prune: bool, **options: object) -> i
         raise OperationRefused("\n".join(["refused, and nothing was changed:", *plan.refusals]))
     if not mode.yes:
         if plan.is_due:
-            click.confirm("Continue?", abort=True, err=True)
-        corrects = corrects and click.confirm("Correct the drift?", abort=not plan.is_due, err=True)
+            questions.confirm("Continue?", err=True)
+        corrects = corrects and questions.confirm("Correct the drift?", abort=not plan.is_due, err=True)
     agreed = Agreed(not asked.no_conversion, corrects, plan.removes)
     with ended_in_order(), waiting_for("the definitions", say) as tell:
         return show(applying.apply(session, examined, agreed, tell), mode)

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import click
 
+from rmqcluster.cli import questions
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.config.secrets import read_secret_file
 from rmqcluster.config.settings import Secret
@@ -28,7 +29,7 @@ def switch_cookie(session: Session, file: Path | None, plan: bool, yes: bool, as
         raise click.UsageError("name the FILE with the new cookie")
     with closing(CookieRotation(session, _read(file) if file else None)) as rotation:
         if not (plan or yes):
-            click.confirm("Each member has to be configured with the new cookie afterwards. Continue?", abort=True)
+            questions.confirm("Each member has to be configured with the new cookie afterwards. Continue?")
         try:
             nodes = list(rotation.check()) if plan else rotation.run()
         except OperationRefused as refusal:

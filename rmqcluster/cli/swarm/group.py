@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from rmqcluster.cli import questions
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for, watch
 from rmqcluster.commands import BUILD_UP, UP, Make, names_command, shell_word
 from rmqcluster.errors import ConfigurationError, ExitCode, OperationRefused
@@ -36,6 +37,7 @@ def place() -> Iterator[Inside]:
     Works without a `.env`: a running stack is inspected and stopped by its name alone.
     """
     stack = project_here().stack
+    questions.name_cluster(lambda: f"stack {stack}")
     with closing(Engine(os.environ)) as engine, ended_in_order(), Inside(engine, stack) as here:
         yield here
 
@@ -62,7 +64,7 @@ def project_to_deploy(directory: Path | None = None) -> Project:
 def ask(question: str, *, yes: bool) -> None:
     """Raises click.Abort for anything but yes."""
     if not yes:
-        click.confirm(question, abort=True)
+        questions.confirm(question)
 
 
 yes_option = click.option("--yes", is_flag=True, help="Do not ask.")
@@ -133,7 +135,7 @@ def clean(typed: str | None) -> int:
     with place() as here:
         if typed is None:
             say(f"This removes stack {here.stack} and ALL ITS DATA on all hosts: queues, messages, Redis, PostgreSQL.")
-            typed = click.prompt("Type the stack's name to continue", default="", show_default=False)
+            typed = questions.prompt("Type the stack's name to continue", default="")
         if typed != here.stack:
             raise OperationRefused(f"{typed!r} is not the name of this stack. Nothing was changed")
         image = up.broker_image(project_here(), here.engine)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from rmqcluster.cli import questions
 from rmqcluster.cli.durations import Seconds, point_in_time
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.tasks.definitions import dead, definitions
@@ -208,7 +209,7 @@ def accept_empty(session: Session, yes: bool, as_json: bool) -> int:
     """Go on with a PostgreSQL that has started empty, instead of restoring a backup."""
     with opened(session) as tasks:
         if not yes:
-            click.confirm("Keep this database, and let backups of it replace earlier ones?", abort=True, err=True)
+            questions.confirm("Keep this database, and let backups of it replace earlier ones?", err=True)
         tasks.accept_empty()
     return echo_result(as_json, {"outcome": "done"}, "this is the cluster's task database from now on")
 

@@ -5,6 +5,7 @@ from typing import IO
 
 import click
 
+from rmqcluster.cli import questions
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.tasks.imports import env_file_option, imported_tables
 from rmqcluster.cli.tasks.output import opened, show_table
@@ -63,7 +64,7 @@ def apply(
         if not (as_json and yes):
             click.echo("\n".join(differences) or "nothing differs", err=as_json)
         if differences and not yes:
-            click.confirm("Apply this?", abort=True, err=True)
+            questions.confirm("Apply this?", err=True)
         tasks.apply(wanted)
     if as_json:
         echo_json({"changed": differences})

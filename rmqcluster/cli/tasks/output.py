@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
+from rmqcluster.cli import questions
 from rmqcluster.cli.session import Session, echo_json, warn
 from rmqcluster.cli.terminal import echo
 from rmqcluster.errors import ExitCode
@@ -20,7 +21,12 @@ def opened(session: Session) -> Iterator["Tasks"]:
     """Where the settings say, or those of the demo."""
     from rmqcluster.demo.tasks import database
     from rmqcluster.tasks.client import Tasks
+    from rmqcluster.tasks.storage.database import configured_database, described
 
+    def of_settings() -> str:
+        return f"the one with {described(configured_database())}"
+
+    questions.name_cluster(lambda: questions.session_name(session, of_settings))
     logging.getLogger("psycopg.pool").setLevel(logging.ERROR)  # the command says what went wrong, once
     with Tasks(database() if session.demo else None) as found:
         if loss := found.loss():

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 from typing import Any
 
 from rmqcluster.commands import UP
-from rmqcluster.core.hosts import MEMBERS_VARIABLE
+from rmqcluster.core.hosts import MEMBERS_VARIABLE, STACK_VARIABLE
 from rmqcluster.process import programs
 from rmqcluster.process.programs import Completed
 from rmqcluster.strict_json import parse_json
@@ -99,5 +99,5 @@ class Inside(ExitStack):
 
     def attach_to(self, container: str, argv: Sequence[str], *, terminal: bool) -> int:
         flags = ["-i", "-t"] if terminal else ["-i"]
-        command = [self.engine.program(), "exec", *flags, container, *argv]
+        command = [self.engine.program(), "exec", *flags, f"--env={STACK_VARIABLE}={self.stack}", container, *argv]
         return programs.attach(command, self.engine.program_environment())

@@ -134,6 +134,13 @@ def for_programs(where: str) -> tuple[str, str]:
     return make_conninfo("", **{**given, "connect_timeout": NETWORK["connect_timeout"]}), password
 
 
+def described(where: str) -> str:
+    """For people, without the login."""
+    given = _parameters(where)
+    host = given.get("host") or given.get("hostaddr") or "libpq's default host"
+    return f"the database {given.get('dbname') or 'of its user'} at {host}:{given.get('port') or 5432}"
+
+
 def _parameters(where: str) -> dict[str, Any]:
     """Of several hosts, libpq takes the first that answers unless it is told otherwise, and that may be a standby."""
     given: dict[str, Any] = dict(conninfo_to_dict(where))
