@@ -96,7 +96,7 @@ class Mover:
         if self._is_one_vhost and source_queue == target_queue:
             raise OperationRefused(f"{printable(source_queue)} cannot be moved into itself", code="same_queue")
         with (
-            _counted(f"moving {source_queue} to {target_queue}") as moved,
+            counted(f"moving {source_queue} to {target_queue}") as moved,
             closing(self.writer()) as writer,
             closing(QueueReader(self._source, source_queue, auto_delete=auto_delete)) as reader,
         ):
@@ -130,7 +130,7 @@ class Mover:
             return queue
 
         with (
-            _counted(f"sending back the dead letters of {source_queue}") as moved,
+            counted(f"sending back the dead letters of {source_queue}") as moved,
             closing(self.writer()) as writer,
             closing(QueueReader(self._source, source_queue, auto_delete=auto_delete)) as reader,
         ):
@@ -161,7 +161,7 @@ class Mover:
     ) -> MovedMessages:
         """Remove what waits now. A batch is acknowledged when `secure` has returned."""
         with (
-            _counted(f"taking the messages of {queue}") as moved,
+            counted(f"taking the messages of {queue}") as moved,
             closing(QueueReader(self._source, queue, auto_delete=auto_delete)) as reader,
         ):
             for batch in reader.batches(limit):
@@ -178,7 +178,7 @@ class Mover:
     def put(self, queue: str, messages: Iterable[RawMessage], progress: Progress | None = None) -> MovedMessages:
         """Publish them in order. An error counts only those before the first that is not confirmed."""
         rest = iter(messages)
-        with _counted(f"publishing to {queue}") as moved, closing(self.writer()) as writer:
+        with counted(f"publishing to {queue}") as moved, closing(self.writer()) as writer:
             writer.route_to(queue)
             while True:
                 sizes, objection = {}, None
@@ -229,7 +229,7 @@ def pump(
 
 
 @contextmanager
-def _counted(doing: str) -> Iterator[MovedMessages]:
+def counted(doing: str) -> Iterator[MovedMessages]:
     """Adds to an error what was being done, and how far it came."""
     moved = MovedMessages()
     try:

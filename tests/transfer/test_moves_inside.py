@@ -1,13 +1,20 @@
 """What consumers receive after the mover inside the broker has moved their messages."""
 
 import json
+import os
+import subprocess
+import sys
 
 import pika
 import pytest
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
+from transfer_rig import QUORUM, numbered
 
+from rmqcluster.broker.http import api_path
+from rmqcluster.broker.node.remote import Remote
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cli.main import run
+from rmqcluster.config.load import load
 from rmqcluster.core.versions import is_older
 
 pytestmark = pytest.mark.broker
@@ -39,6 +46,16 @@ def publish_by_three_ways(place, queue):
 
 def ways_of(messages):
     return [(message.exchange, message.routing_key) for message in messages]
+
+
+def exchanges(place):
+    return {row["name"] for row in place.admin.rows(api_path("exchanges", place.vhost) + "?disable_stats=true")}
+
+
+def evaluate(place, expression):
+    settings = load(os.environ, None, role="client")
+    encoded = f"base64:encode(iolist_to_binary(rabbit_json:encode({expression})))."
+    return Remote(settings, os.environ, []).evaluate(settings.node, settings.cookie, encoded, PATIENCE_SECONDS)
 
 
 def reject_first(place, queue):
@@ -79,3 +96,62 @@ def test_priorities_do_not_reorder_a_classic_queue_that_gets_other_arguments(pla
     assert [(int(body), got.priority, got.expiration) for _, got, body in received] == [
         (number, number % 10, "600000") for number in range(30)
     ]
+
+
+@pytest.mark.parametrize("kind", [{}, QUORUM], ids=["classic", "quorum"])
+def test_a_move_keeps_the_exchanges_and_adds_none(place, kind):
+    place.queue("source", kind)
+    place.queue("target", kind)
+    ways = publish_by_three_ways(place, "source")
+    before = exchanges(place)
+
+    code, said = place.run("move", "source", "target")
+
+    assert (code, ways_of(place.as_delivered("target")), exchanges(place)) == (0, ways, before)
+    assert "To have retries reach target instead" in said
+
+
+@pytest.mark.parametrize("reason", ["asked", "wrong cookie"])
+def test_a_move_over_amqp_gives_retries_a_way_to_the_target(place, monkeypatch, reason):
+    place.queue("source")
+    place.queue("target")
+    publish_by_three_ways(place, "source")
+    if reason == "wrong cookie":
+        monkeypatch.setenv("RABBITMQ_ERLANG_COOKIE", "ANOTHERCOOKIEOFSUFFICIENTLENGTH")
+
+    code, said = place.run("move", "source", "target", *["--return-exchange"] * (reason == "asked"))
+
+    assert (code, "cannot be moved inside the broker" in said) == (0, reason == "wrong cookie"), said
+    for exchange, key in ways_of(place.as_delivered("target")):
+        place.channel.basic_publish(exchange, key, b"again", mandatory=True)
+    assert (place.count("source"), place.count("target")) == (0, 3)
+
+
+@pytest.mark.slow
+def test_a_move_stops_before_the_disk_alarm(place):
+    place.queue("source", messages=numbered(3))
+    place.queue("target")
+    limit = evaluate(place, "rabbit_disk_monitor:get_disk_free_limit()")
+    close_to_free = "rabbit_disk_monitor:get_disk_free() - (1 bsl 20)"
+    evaluate(place, f"rabbit_disk_monitor:set_disk_free_limit({close_to_free})")
+    try:
+        code, said = place.run("move", "source", "target")
+    finally:
+        evaluate(place, f"rabbit_disk_monitor:set_disk_free_limit({limit})")
+
+    assert code != 0
+    assert "close to its disk alarm" in said
+    assert place.numbers("source") == [0, 1, 2]
+
+
+def test_a_killed_move_continues_without_a_duplicate(place):
+    place.queue("a", QUORUM, numbered(8000))
+    place.queue("b", QUORUM)
+    with subprocess.Popen([sys.executable, "-m", "rmqcluster", "messages", "move", "a", "b"]) as command:
+        wait_until(lambda: place.count("b") or command.poll() is not None, PATIENCE_SECONDS, "the move has begun")
+        command.kill()
+
+    assert place.run("move", "a", "b")[0] == 0
+    assert place.numbers("b") == [*range(8000)]
+    for account in place.leftovers():  # too young for the next command to remove
+        place.admin.send("DELETE", api_path("users", account))

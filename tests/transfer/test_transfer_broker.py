@@ -33,6 +33,7 @@ from rmqcluster.transfer.mover import Mover
 from rmqcluster.transfer.returning import return_exchange
 
 pytestmark = pytest.mark.broker
+MOVE_OVER_AMQP = [sys.executable, "-m", "rmqcluster", "messages", "move", "a", "b", "--return-exchange"]
 TYPES = pytest.mark.parametrize("arguments", [None, QUORUM], ids=["classic", "quorum"])
 
 
@@ -339,7 +340,7 @@ def test_a_bad_line_publishes_nothing(place):
 def test_a_killed_move_continues_and_its_leftovers_go(place, monkeypatch):
     place.queue("a", messages=numbered(8000))
     place.queue("b")
-    with subprocess.Popen([sys.executable, "-m", "rmqcluster", "messages", "move", "a", "b"]) as command:
+    with subprocess.Popen(MOVE_OVER_AMQP) as command:
         while place.count("b") < 2 and command.poll() is None:
             pass
         command.kill()
@@ -360,7 +361,7 @@ def test_a_killed_move_continues_and_its_leftovers_go(place, monkeypatch):
 def test_an_interrupted_move_duplicates_nothing(place):
     place.queue("a", messages=numbered(8000))
     place.queue("b")
-    with child_process([sys.executable, "-m", "rmqcluster", "messages", "move", "a", "b"]) as command:
+    with child_process(MOVE_OVER_AMQP) as command:
         while place.count("b") < 2 and command.poll() is None:
             pass
 

@@ -156,6 +156,9 @@ PARAMETERS: dict[Callable[..., int], tuple[Decorator, ...]] = {
         *(QUEUE, click.argument("target", required=False), VHOST),
         click.option("--to-vhost", "target_vhost", help="The virtual host of TARGET, if it is another."),
         click.option("--back", is_flag=True, help="Send dead letters back."),
+        click.option(
+            "--return-exchange", is_flag=True, help="Give them an exchange that leads to TARGET, for retries."
+        ),
         *(LIMIT, FORCE),
     ),
     export: (

@@ -9,7 +9,7 @@ import struct
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator
-from dataclasses import asdict
+from dataclasses import asdict, fields
 from typing import IO, Any
 
 from rmqcluster.commands import BUILD_UP, from_member
@@ -28,7 +28,7 @@ _HEAD = struct.Struct(">cI")  # the kind of a call, and the length of what follo
 
 def ask(program: Piped, request: Any, operator: Operator) -> dict[str, Any]:
     """`program` runs `serve`, and `request` is a dataclass. Raises what the answer raises there."""
-    received, replies = bytearray(), deque([_framed(REPLY, json.dumps(asdict(request)).encode())])
+    received, replies = bytearray(), deque([_framed(REPLY, json.dumps(_given(request)).encode())])
     result: dict[str, Any] = {}
 
     def feed() -> Iterator[bytes | None]:
@@ -59,6 +59,12 @@ def ask(program: Piped, request: Any, operator: Operator) -> dict[str, Any]:
             raise ConfigurationError(f"the stack runs an rmqcluster without this command. Type:  {BUILD_UP}") from error
         raise BrokerUnavailable(str(error)) from error
     return _checked(result)
+
+
+def _given(request: Any) -> dict[str, Any]:
+    """Without the defaults: the stack may run an earlier release, which refuses a field that it does not know."""
+    defaults = {field.name: field.default for field in fields(request)}
+    return {name: value for name, value in asdict(request).items() if value != defaults[name]}
 
 
 def _checked(result: dict[str, Any]) -> dict[str, Any]:

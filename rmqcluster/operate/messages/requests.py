@@ -20,6 +20,7 @@ from rmqcluster.broker.version import as_numbers
 from rmqcluster.commands import Command
 from rmqcluster.errors import OperationRefused, RmqclusterError, WrongArgument
 from rmqcluster.operate.doctor_queues import UNREACHED_LIMIT, named
+from rmqcluster.operate.messages import broker_mover
 from rmqcluster.operate.messages.notes import Notes
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.vhost_access import administrator, vhost_access
@@ -48,6 +49,7 @@ class MessageRequest:
     remove: bool = False
     skip: int = 0
     size: tuple[int, int] = (0, 0)  # the messages to import, and their bytes
+    return_exchange: bool = False  # move through one even where the exchange's name could be kept
 
 
 class Operator(Protocol):
@@ -73,6 +75,7 @@ class _Queues:
         self.rows = {(row["vhost"], row["name"]): row for row in admin.rows(_QUEUES)}
         self._policies = admin.rows("/api/policies"), admin.rows("/api/operator-policies")
         version = admin.get("/api/overview?disable_stats=true&columns=rabbitmq_version").get("rabbitmq_version")
+        self.version = str(version)
         self._major = (as_numbers(str(version)) or (4,))[0]
 
     def find(self, name: str, vhost: str | None) -> Row:
@@ -137,7 +140,11 @@ def answer(session: Session, request: MessageRequest, operator: Operator) -> dic
         elif request.back:
             moved = _send_back(mover, queues, queue, request, operator)
         else:
-            moved = _move(mover, queues, (queue, target), request, operator)
+            limit = _checked_limit(mover, queues, (queue, target), request)
+            moved = _move_inside(session, queues, (queue, target), request, limit, operator, notes)
+            if moved is None:  # one pass: what fails again in the target may come back at once
+                how = {"auto_delete": queue["auto_delete"], "passes": 1}
+                moved = mover.move(queue["name"], target["name"], limit, operator.progress, **how)
         left = mover.count(request.queue) if request.verb == "move" else 0
     counts = {"messages": moved.messages, "bytes": moved.bytes, **notes.as_json()}
     of_move = {"targets": dict(moved.targets), "kept": moved.kept, "left": max(left, moved.kept)}
@@ -172,9 +179,8 @@ def _check_room(queue: Row, room: tuple[float, float], size: tuple[float, float]
         )
 
 
-def _move(
-    mover: Mover, queues: _Queues, ends: tuple[Row, Row], request: MessageRequest, operator: Operator
-) -> MovedMessages:
+def _checked_limit(mover: Mover, queues: _Queues, ends: tuple[Row, Row], request: MessageRequest) -> int | None:
+    """How many messages to move, once they are known to fit."""
     (source, target), limit = ends, request.limit
     room = queues.room(target, lambda name: mover.count(name, at_target=True))
     if room != (math.inf, math.inf) and not request.force:
@@ -182,8 +188,33 @@ def _move(
         limit = min(waiting, limit or waiting)  # later arrivals are not checked
         size = 0 if room[1] == math.inf else queues.awaited_body_bytes(source, waiting)
         _check_room(target, room, (limit, size), request)
-    how = {"auto_delete": source["auto_delete"], "passes": 1}  # what fails again in the target may come back at once
-    return mover.move(source["name"], target["name"], limit, operator.progress, **how)
+    return limit
+
+
+def _move_inside(
+    session: Session,
+    queues: _Queues,
+    ends: tuple[Row, Row],
+    request: MessageRequest,
+    limit: int | None,
+    operator: Operator,
+    notes: Notes,
+) -> MovedMessages | None:
+    """None if they have to go over AMQP. In another virtual host, their exchanges may not exist."""
+    source, target = ends
+    if request.return_exchange or source["vhost"] != target["vhost"]:
+        return None
+    node, names = source.get("leader") or source["node"], (source["name"], target["name"])
+    try:
+        next_slice = broker_mover.connect(session, queues.version, node, source["vhost"], *names)
+    except broker_mover.CannotMoveInside as error:
+        notes.add(f"the messages go over AMQP, since they cannot be moved inside the broker: {error}")
+        return None
+    notes.add(
+        "the messages keep their exchange and routing key, so a retry that is published to those (as Celery's is) goes "
+        f"where they lead. To have retries reach {printable(target['name'])} instead, move with --return-exchange"
+    )
+    return broker_mover.move(next_slice, *names, limit, operator.progress)
 
 
 def _send_back(
