@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Mapping
 
 from rmqcluster.core.generations import is_current
-from rmqcluster.core.model import Announcement, BrokerPhase, Claim, DiskKind, Observation, Stage, View, once
+from rmqcluster.core.model import Announcement, BrokerPhase, Claim, DiskKind, Observation, Purpose, Stage, View, once
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.remarks import Blocker, BlockerKind
 from rmqcluster.core.retirement import is_outside, retired
@@ -341,16 +341,19 @@ def stands_alone(o: Observation) -> bool:
 
 
 def strayed(o: Observation) -> bool:
-    """My broker is up, but outside the cluster that it was to join: it is alone, or its target does not list it.
+    """My broker is outside the cluster that it was to join: it is alone, or its target does not list it.
 
+    One that boots with its data counts too: it runs no discovery, and would wait for ever for another founding.
     The target's list counts once it must be newer than my boot: an announcement is never older than a TTL.
     """
-    if stage(o) is not Stage.JOINING or o.broker.phase is not BrokerPhase.READY:
+    if stage(o) is not Stage.JOINING:
         return False
     if stands_alone(o):
         return True
-    target = join_target(o)
-    if target is None or target.view is None or o.view is None or o.busy is not None:
+    is_up = o.broker.phase is BrokerPhase.READY and o.view is not None
+    boots_with_data = o.broker.phase is BrokerPhase.STARTING and o.broker.purpose is Purpose.DATA
+    target = join_target(o) if is_up or boots_with_data else None
+    if target is None or target.view is None or o.busy is not None:
         return False
     settled = o.waited(o.broker.since, o.policy.ttl_seconds + o.policy.heartbeat_seconds)
     return settled and o.me not in target.view.members

@@ -67,6 +67,23 @@ def missed_by(o: Observation) -> Missed:
     return {n: missed if is_current(o, n) else None for n, missed in said.items()}
 
 
+def missed_with_joiners(o: Observation) -> Missed:
+    """As `missed_by`, and I have outlived each member that I saw join and that never finished a boot.
+
+    Its disk records nothing, which must not keep a majority waiting. Its copy may be partial, so it never loads.
+    """
+    missed, seen = missed_by(o), o.disk.marker.members if o.disk.marker is not None else ()
+    if (mine := missed[o.me]) is None:
+        return missed
+    joiners = {
+        node
+        for node, said in e.others(o).items()
+        if node in seen and said.disk is DiskKind.UNCOMMITTED and said.cluster_id == o.disk.cluster_id
+        if not said.listed and is_current(o, node)
+    }
+    return {**missed, **dict.fromkeys(joiners, frozenset[str]()), o.me: mine | joiners}
+
+
 def why_not_load(facts: TableFacts, missed: Missed, me: str) -> str:
     """Why I may not load the tables from my own disk; "" if I should. No member loads if the newest disk is unknown."""
     if facts.stands:

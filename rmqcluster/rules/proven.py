@@ -2,7 +2,7 @@
 
 from rmqcluster.core import evidence as e
 from rmqcluster.core.actions import EndOperation, KillBroker, LoadTables, RaiseEpoch, StopBroker, WriteMarker
-from rmqcluster.core.mnesia import APART, STANDING, have_waited, missed_by, patience_seconds
+from rmqcluster.core.mnesia import APART, STANDING, have_waited, missed_with_joiners, patience_seconds
 from rmqcluster.core.model import Observation, Purpose, Stage
 from rmqcluster.core.operations import LATE, ON_A_SERVING_BROKER, OperationKind
 from rmqcluster.core.records import NO_MAJORITY
@@ -127,7 +127,7 @@ def report_duplicate(o: Observation) -> Outcome:
 def load_tables(o: Observation) -> Outcome:
     """Check the tables, and load those that have waited for a minute."""
     waits = wait_for_boot(o)
-    return Outcome((LoadTables(missed_by(o) if have_waited(o) else {}),), waits.text, waits.state)
+    return Outcome((LoadTables(missed_with_joiners(o) if have_waited(o) else {}),), waits.text, waits.state)
 
 
 def wait_for_boot(o: Observation) -> Outcome:

@@ -114,7 +114,7 @@ MEMBER = {
     "593 boots": (609, joiner(STARTING, broker=replace(broker(STARTING, Purpose.DATA), since=NOW - 181.0))),
     "606 a founding": (610, observe(STRANGE, broker=broker(STARTING, Purpose.DATA), **NOT_KNOWN)),
     "641 a founding": (690, observe(STRANGE, broker=broker(READY, Purpose.DATA), view=TOGETHER, **NOT_KNOWN)),
-    "608 a join": (610, observe(JOINED, broker=broker(STARTING, Purpose.DATA), **FORGOTTEN_JOIN)),
+    "608 a join": (610, observe(JOINED, broker=broker(STARTING, Purpose.DATA, since=NOW - 5.0), **FORGOTTEN_JOIN)),
     "608 Redis knows it": (
         610,
         observe(KNOWS_ALL, broker=broker(STARTING), store=committed(), peer_views=FORGOTTEN["peer_views"]),

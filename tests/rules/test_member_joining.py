@@ -98,6 +98,18 @@ def test_590_not_while_a_join_by_command_is_under_way() -> None:
     fires(590, observe(JOINING, broker=long_ago, store=elsewhere, view=apart), act.KillBroker)
 
 
+def test_590_kills_who_boots_with_the_data_of_another_founding() -> None:
+    """590: the members that this disk waits for have founded again without it, so its boot would never end."""
+    unaware = committed(member(B, {B, C}), member(C, {B, C}))
+    booting = broker(STARTING, Purpose.DATA, since=NOW - 20.0)
+
+    fires(590, joiner(STARTING, broker=booting, store=unaware), act.KillBroker)
+    fires(610, joiner(STARTING, broker=replace(booting, since=NOW - 19.0), store=unaware))
+    fires(610, joiner(STARTING, broker=booting, store=committed()))
+    fires(610, joiner(STARTING, broker=booting, store=None))
+    fires(610, joiner(STARTING, store=unaware))
+
+
 def test_593_holds_a_joiner_without_proof() -> None:
     """593: it may be a member that nobody can hear; the status reports it, and a proof still promotes it."""
     late = replace(joiner(READY).broker, since=NOW - Policy().master_wait_seconds)

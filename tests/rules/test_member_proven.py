@@ -34,7 +34,19 @@ from rule_checks import fires
 
 from rmqcluster.core import actions as act
 from rmqcluster.core.mnesia import APART, STANDING
-from rmqcluster.core.model import Marker, NameOwner, Observation, Policy, Purpose, Stage, TablesCheck, View
+from rmqcluster.core.model import (
+    Announcement,
+    Disk,
+    DiskKind,
+    Marker,
+    NameOwner,
+    Observation,
+    Policy,
+    Purpose,
+    Stage,
+    TablesCheck,
+    View,
+)
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.rules.engine import decide
 from rmqcluster.rules.tables import MEMBER_RULES
@@ -143,6 +155,23 @@ def test_609_waits_briefly_when_no_other_disk_can_come() -> None:
         (starts, member(C, ALL, broker=DOWN)),
     ):
         fires(610, observe(disk, broker=booting, store=stored(*others)))
+
+
+def test_609_a_member_outlives_a_joiner_that_never_finished_its_boot() -> None:
+    """609: such a disk has no record of whom it missed. It counts for the majority, and never loads the tables."""
+    marker = Marker(ID, Stage.MEMBER, 1, members=(A, B, C), missed=(), generations=((B, 3),))
+    joiner = says(B, disk=DiskKind.UNCOMMITTED, broker=STARTING, cluster_id=ID, generation=3, generations=((A, 5),))
+
+    def asked(said: Announcement, mine: Marker = marker) -> object:
+        booting = broker(STARTING, Purpose.DATA, since=NOW - 61.0)
+        o = observe(Disk(True, mine, 1, generation=5), broker=booting, store=stored(said))
+        return fires(609, o, act.LoadTables).actions[0].missed
+
+    assert asked(joiner) == {A: {B}, B: frozenset()}
+    for unknown in ({"disk": DiskKind.DATA}, {"listed": ALL}, {"generation": 2}, {"cluster_id": "another"}):
+        assert asked(replace(joiner, **unknown))[B] is None, unknown
+    assert asked(joiner, replace(marker, members=(A, C))) == {A: frozenset(), B: None}, "it joined after my end"
+    assert asked(joiner, replace(marker, missed=None)) == {A: None, B: None}
 
 
 def test_609_looks_whether_a_stopped_application_resumes() -> None:

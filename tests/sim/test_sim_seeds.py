@@ -14,3 +14,16 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
     failed = [result for result in map(run_seed, range(first, first + BLOCK)) if result.failure]
 
     assert not failed, "\n".join(f"{r}\n  replay: python -m tests.sim --seed {r.seed}" for r in failed)
+
+
+@pytest.mark.parametrize(
+    ("seed", "ways_out"),
+    [(930020, ("n2#7", "kill [590]")), (941702, ("n2#9", "load tables"))],
+    ids=["a joiner restarts with the data of an abandoned founding", "a joiner never finished its first boot"],
+)
+def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:
+    """The trace has to show the way out, or the seed no longer leads into that scene."""
+    result = run_seed(seed, tracing=True)
+
+    assert not result.failure, result
+    assert any(all(words in line for words in ways_out) for line in result.lines), result
