@@ -1,8 +1,9 @@
 """The one reader and editor of `.env` files. Values are literal: a `$` means nothing. The last line for a name wins."""
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from io import StringIO
 
 from rmqcluster.config import files
@@ -14,6 +15,11 @@ _LINE = re.compile(r"[^\r\n]*(?:\r\n|\r|\n)|[^\r\n]+")
 _LINE_END = re.compile(r"\r\n?|\n")
 # Joining files leaves byte order marks at the start of lines; copying from a web page leaves the others.
 _INVISIBLE = "\ufeff\u200b\u200e\u2060"
+# dotenv takes quadratic time over a run of spaces, so it gets a long one as its number, written in rare white space.
+_SPACES = re.compile(r"[^\S\n]+")
+_SPACES_MAX = 32
+_NUMBERED = re.compile("\x1c[\x1d\x1e]+\x1f")
+_DIGITS = str.maketrans("01", "\x1d\x1e")
 _NAME = re.compile(r"[\w.\[\]/-]+")
 _MEANT = re.compile(r"""\W*(?:(?i:export|setx?|env|declare -x)[\s:]+["']?)?([A-Z][A-Z0-9_]*)(?!\w)""", re.ASCII)
 _ASSIGNMENT = re.compile(
@@ -72,8 +78,10 @@ def _entries(text: str, number: int) -> Iterator[Assignment | BadLine]:
     # Imported here: most members have no .env and need not carry the parser in memory.
     from dotenv.parser import parse_stream
 
-    for binding in parse_stream(StringIO(text)):
-        whole, key, value = binding.original.string, binding.key, binding.value
+    short, restored = _shortened(text)
+    for binding in parse_stream(StringIO(short)):
+        whole, key, value = restored(binding.original.string), binding.key, binding.value
+        key, value = key and restored(key), value and restored(value)
         own = whole.strip()
         first = number + whole[: len(whole) - len(whole.lstrip())].count("\n")
         number += whole.count("\n")
@@ -96,6 +104,20 @@ def _entries(text: str, number: int) -> Iterator[Assignment | BadLine]:
             written = own.partition("=")[2].strip()
             is_cut = bool(value) and written != value and written.startswith(value)
             yield Assignment(key, value, first, first + own.count("\n"), is_cut)
+
+
+def _shortened(text: str) -> tuple[str, Callable[[str], str]]:
+    """The text without long runs of spaces, and what puts them back into any part of it."""
+    runs: dict[str, str] = {}
+
+    def numbered(run: re.Match[str]) -> str:
+        if len(run[0]) <= _SPACES_MAX and "\x1c" not in run[0]:
+            return run[0]
+        number = f"\x1c{len(runs):b}\x1f".translate(_DIGITS)
+        runs[number] = run[0]
+        return number
+
+    return _SPACES.sub(numbered, text), partial(_NUMBERED.sub, lambda number: runs[number[0]])
 
 
 def _bad(number: int, line: str) -> BadLine:

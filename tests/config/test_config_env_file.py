@@ -4,6 +4,7 @@ import codecs
 import os
 import random
 import stat
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -215,3 +216,15 @@ def test_a_secret_in_the_file_is_never_replaced(path: Path):
     path.write_text("A_PASS=in-use\n")
     assert environment.complete(path, ["A_PASS"]) == []
     assert path.read_text() == "A_PASS=in-use\n"
+
+
+@pytest.mark.parametrize("space", [" ", "\t", "\xa0", "\x1c"], ids=ascii)
+def test_a_long_run_of_spaces_is_read_at_once_and_kept(space):
+    run = space * 60_000
+    content = f"A=x{run}y\nB=x{run}\nC='{run}'{run}# c\n".encode()
+    began = time.process_time()
+
+    edited = env_file.with_values(content, ".env", {"B": "2"})
+
+    assert env_file.parse(edited, ".env").values == {"A": f"x{run}y", "B": "2", "C": run}
+    assert time.process_time() - began < 2
