@@ -5,7 +5,7 @@ import re
 from dataclasses import dataclass, field, replace
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-from rmqcluster.config.parse import whole_number
+from rmqcluster.config.parse import has_cut_password, whole_number
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.strict_json import parse_json
 from rmqcluster.timed_http import TimedConnection, ask, resolved
@@ -101,7 +101,7 @@ def parse_server(url: str, fallback: Server, what: str = "this") -> Server:
         asks = parts.scheme == "http"
         if (scheme not in PORTS and not asks) or not parts.hostname or parts.fragment:
             raise ValueError
-        if re.search(r"""[\s,;"']""", parts.hostname):
+        if re.search(r"""[\s,;"']""", parts.hostname) or has_cut_password(url):
             raise ValueError
         port, fallback = parts.port, _with_options(fallback, parts.query)
     except ValueError:

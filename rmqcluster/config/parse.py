@@ -237,6 +237,17 @@ def redis_url(text: str) -> str:
     return text
 
 
+def has_cut_password(url: str) -> bool:
+    """Does a / seem to be part of a password, so that a piece of the login would be taken for the host?
+
+    An @ in the name of a vhost or database is told apart where the rest allows it: `amqp://u:p@host/team@corp`.
+    """
+    authority, _, path = url.partition("://")[2].partition("/")
+    _, has_at, after_at = path.partition("?")[0].rpartition("@")
+    is_login = ":" in authority and "@" not in authority and not authority.startswith("[")
+    return bool(has_at) and (is_login or (":" in authority and (":" in after_at or "/" in after_at)))
+
+
 def _is_place(text: str) -> bool:
     """`host`, `host:port`, `[v6]` or `[v6]:port`; a Sentinel URL lists several."""
     match = re.fullmatch(r"(\[[0-9a-fA-F:.]+\]|[^:\[\]]+)(?::([0-9]{1,5}))?", text)

@@ -14,6 +14,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg.rows import namedtuple_row
 
 from rmqcluster.config import table
+from rmqcluster.config.parse import has_cut_password
 from rmqcluster.config.secrets import cleaned, spellings, verbatim
 from rmqcluster.config.sources import Reader
 from rmqcluster.errors import ConfigurationError, RmqclusterError
@@ -105,12 +106,26 @@ def dial(address: str) -> Connection:
 
 
 def _address(where: str, name: str) -> str:
-    try:  # PgBouncer refuses `options`
-        return make_conninfo("", **{**_parameters(where), "application_name": name, "options": "", **NETWORK})
+    wrong = ConfigurationError(
+        "RMQCLUSTER_DATABASE_URL: give postgresql://USER:PASSWORD@HOST:PORT/DATABASE; "
+        "percent-encode user and password, as %2F for / and %40 for @"
+    )
+    try:
+        given = _parameters(where)
     except psycopg.ProgrammingError:  # its words hold the password
-        raise ConfigurationError(
-            "RMQCLUSTER_DATABASE_URL: give postgresql://USER:PASSWORD@HOST:PORT/DATABASE"
-        ) from None
+        raise wrong from None
+    if _is_misread(where):
+        raise wrong
+    # PgBouncer refuses `options`.
+    return make_conninfo("", **{**given, "application_name": name, "options": "", **NETWORK})
+
+
+def _is_misread(where: str) -> bool:
+    """libpq ends a login at the first @ or /. It would look the rest of the password up as a host, and show it."""
+    if not where.startswith(("postgresql://", "postgres://")):
+        return False
+    hosts = where.partition("://")[2].partition("/")[0].partition("@")[2].partition("?")[0]
+    return "@" in hosts or has_cut_password(where)
 
 
 def execute(
