@@ -1,9 +1,11 @@
 """What a conversion is asked to do, and its plan: as records, as JSON and as text. Pure."""
 
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from enum import StrEnum
+from itertools import groupby
+from operator import itemgetter
 from typing import Any
 
 from rmqcluster.text import printable
@@ -11,6 +13,7 @@ from rmqcluster.text import printable
 Row = Mapping[str, Any]  # as in a definitions file
 TYPE = "x-queue-type"
 CLASSIC, QUORUM = "classic", "quorum"
+_LINE_CHARACTERS = 110  # of a list of names
 
 
 class ConcernKind(StrEnum):
@@ -34,13 +37,26 @@ class ConcernKind(StrEnum):
     EXCHANGE_NAME = "exchange_name"
     DELETED = "deleted"
     FILE = "file"
+    CONDITIONAL_DELETE = "conditional_delete"
+    DELIVERY_COUNT = "delivery_count"
+    REQUEUE_ORDER = "requeue_order"
+    REDELIVERED = "redelivered"
+    TRANSIENT = "transient"
+    PREFETCH = "prefetch"
+    SINGLE_ACTIVE_CONSUMER = "single_active_consumer"
+    EXPIRES = "expires"
+    EXCHANGE_TYPE = "exchange_type"
+    BINDING = "binding"
+    ROUTING = "routing"
+    UNFENCED = "unfenced"
+    PLUGIN = "plugin"
     # Of a vhost
     POLICY = "policy"
     MIRRORING = "mirroring"
     LINK = "link"
     NEW_DEFAULT = "new_default"
+    QUEUE_LIMIT = "queue_limit"
     # Of a migration
-    PLUGIN = "plugin"
     CLASH = "clash"
     # Of the cluster
     VERSION = "version"
@@ -48,6 +64,7 @@ class ConcernKind(StrEnum):
     OLDER_RELEASE = "older_release"
     ALARM = "alarm"
     DISK = "disk"
+    SETTING = "setting"
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +127,7 @@ class ConversionPlan:
     # Vhost -> the default that it has in effect, to be stored in it. Relaxed checks need a declaration that says
     # "classic", and before RabbitMQ 4.0 only a stored default adds that to one without a type.
     pinned_defaults: Mapping[str, str] = field(default_factory=dict)
-    grants: tuple[str, ...] = ()  # vhosts in which a temporary account gets the rights to move messages
+    grants: tuple[str, ...] = ()  # always empty, and kept for readers of the JSON: no account is needed
     stays_classic: tuple[Concern, ...] = ()
     caveats: tuple[Concern, ...] = ()  # besides those of `queues`
     refusals: tuple[Concern, ...] = ()  # with any, nothing may be carried out
@@ -134,11 +151,11 @@ class ConversionPlan:
         defaults += [f"{vhost}: {kind}, as now, but stored" for vhost, kind in self.pinned_defaults.items()]
         pause = f"Clients of {', '.join(sorted({queue.vhost for queue in self.queues}))} are disconnected"
         return [
-            *section("Convert", (line for queue in self.queues for line in _queue_lines(queue))),
+            *section("Convert", map(_queue_line, self.queues)),
+            *section("What changes", grouped(caveat for queue in self.queues for caveat in queue.caveats)),
             *section("Add policies", map(_policy_line, self.policies)),
             *section("Add operator policies", map(_policy_line, self.operator_policies)),
             *section("Set the default queue type", defaults),
-            *section("Give a temporary account rights in", self.grants),
             *section("Stay classic", map(str, self.stays_classic)),
             *section("Note", map(str, self.caveats)),
             *([printable(f"{pause}, and kept out for about {self.pause_seconds:.0f} s.")] if self.queues else []),
@@ -154,14 +171,38 @@ def section(title: str, lines: Iterable[str]) -> list[str]:
     return [f"{title}:", *indented] if indented else []
 
 
-def _queue_lines(queue: QueueConversion) -> Iterator[str]:
+def grouped(concerns: Iterable[Concern]) -> Iterator[str]:
+    """Each sentence once, below the names of all queues that it is about. The largest group comes first."""
+    subjects: dict[str, dict[tuple[str, str], None]] = {}
+    for concern in concerns:
+        subjects.setdefault(concern.advice, {})[concern.vhost, concern.queue] = None
+    sentences: dict[tuple[tuple[str, str], ...], list[str]] = {}
+    for advice, queues in subjects.items():
+        sentences.setdefault(tuple(queues), []).append(advice)
+    for group in sorted(sentences, key=len, reverse=True):
+        for vhost, in_vhost in groupby(group, key=itemgetter(0)):
+            yield from _name_lines(vhost, [name for _, name in in_vhost])
+        yield from (f"  {advice}" for advice in sentences[group])
+
+
+def _name_lines(vhost: str, names: Sequence[str]) -> Iterator[str]:
+    line = f"{vhost} {names[0]}"
+    for name in names[1:]:
+        if len(line) + len(name) > _LINE_CHARACTERS:
+            yield f"{line},"
+            line = f"{vhost} {name}"
+        else:
+            line += f", {name}"
+    yield f"{line}:"
+
+
+def _queue_line(queue: QueueConversion) -> str:
     old, new = queue.old_arguments, queue.arguments
     changes = [f"{queue.old_type} -> {new[TYPE]}" if new[TYPE] != queue.old_type else f"stays {queue.old_type}"]
     changes += [f"set {key}={as_text(value)}" for key, value in new.items() if key != TYPE and old.get(key) != value]
     changes += [f"remove {key}" for key in old if key not in new]
     backlog = f"{queue.messages:,} message{'' if queue.messages == 1 else 's'}"
-    yield f"{queue.vhost} {queue.name}: {', '.join(changes)} ({backlog}, {queue.bytes / 2**20:,.1f} MiB)"
-    yield from (f"  {caveat.advice}" for caveat in queue.caveats)
+    return f"{queue.vhost} {queue.name}: {', '.join(changes)} ({backlog}, {queue.bytes / 2**20:,.1f} MiB)"
 
 
 def _policy_line(row: Row) -> str:

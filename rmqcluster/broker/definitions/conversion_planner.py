@@ -1,7 +1,6 @@
 """Decides a conversion from the facts of a cluster. Pure."""
 
 import math
-import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields, replace
 
@@ -19,8 +18,10 @@ from rmqcluster.broker.definitions.conversion import (
     as_text,
 )
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, VhostFacts
+from rmqcluster.broker.definitions.conversion_routing import VhostRouting
+from rmqcluster.broker.definitions.exchange_types import unknown_plugins
 from rmqcluster.broker.definitions.support import MIRRORING
-from rmqcluster.broker.definitions.translation import quorum_arguments
+from rmqcluster.broker.definitions.translation import observed, quorum_arguments
 from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy, merged
 from rmqcluster.commands import STATUS, Command
 from rmqcluster.core.queues import on_purpose
@@ -30,6 +31,8 @@ from rmqcluster.core.versions import NEWEST, is_older, series
 # For the estimate of the pause. Every message is moved twice.
 _FENCE_SECONDS, _QUEUE_SECONDS = 1.5, 0.5
 _MESSAGES_PER_SECOND, _BYTES_PER_SECOND = 5000, 20 * 2**20
+_FEWER = "convert fewer queues at once"
+_RELAXED = "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration"
 _MARK = f"mark it as classic on purpose (the global parameter {on_purpose.PARAMETER})"
 
 
@@ -55,8 +58,9 @@ def decide(
     asked: dict[str, dict[str, Row | None]] = {vhost: {} for vhost in (*all_in, *make_default)}
     for queue in wanted:
         asked.setdefault(queue.vhost, {})[queue.name] = queue.arguments
+    whole, safe = set(all_in), set(make_default)
     parts = [
-        _VhostPlanner(facts, vhost, version, vhost.name in make_default).plan(asked[vhost.name], vhost.name in all_in)
+        _VhostPlanner(facts, vhost, version, vhost.name in safe).plan(asked[vhost.name], vhost.name in whole)
         for vhost in facts.vhosts
         if vhost.name in asked
     ]
@@ -65,9 +69,8 @@ def decide(
     plan = _joined([*parts, ConversionPlan(refusals=missing)])
     if plan.is_empty:
         return plan
-    caveats = tuple(_general_caveats(facts, plan, version))
-    refusals = tuple(cluster_refusals(facts, _disk_bytes(plan), "convert fewer queues at once"))
-    return replace(plan, caveats=plan.caveats + caveats, refusals=refusals + plan.refusals)
+    refusals = (*cluster_refusals(facts, _disk_bytes(plan), _FEWER), *_failing_declarations(facts, plan))
+    return replace(plan, caveats=(*plan.caveats, *_unknown_disks(facts, plan)), refusals=refusals + plan.refusals)
 
 
 def with_file_edits(plan: ConversionPlan, rows: Iterable[Row]) -> ConversionPlan:
@@ -94,6 +97,7 @@ class _VhostPlanner:
         self._default_now = vhost.default or facts.default
         self._default = QUORUM if wants_default else self._default_now
         self._changes_default = wants_default and vhost.default != QUORUM
+        self._facts, self._routing = facts, VhostRouting(vhost, version, facts.has_khepri)
         self._queues = {queue["name"]: queue for queue in vhost.queues}
         self._policies, self._operator_policies = (
             PolicyTranslation([QueuePolicy.of(row, self._queues) for row in rows], version, is_operator)
@@ -115,6 +119,7 @@ class _VhostPlanner:
         policies, operator_policies = (self._added(kind, new) for kind in (self._policies, self._operator_policies))
         if self._converted:
             self._caveats += self._side_effects()
+            self._refusals += self._queue_limits()
         if self._changes_default:
             words = (
                 "new durable queues become quorum queues: declaring one with x-max-priority or x-queue-mode, or "
@@ -130,7 +135,6 @@ class _VhostPlanner:
             operator_policies,
             (name,) if self._changes_default else (),
             {name: self._default_now} if is_pinned else {},
-            (name,) if self._converted else (),
             stays_classic=tuple(self._stays),
             caveats=tuple(self._placed(self._caveats)),
             refusals=tuple(self._placed(self._refusals)),
@@ -149,7 +153,7 @@ class _VhostPlanner:
             self._meets_default(queue, is_on_purpose=True)
         if "arguments" in queue and arguments == {**queue["arguments"], TYPE: queue["type"]}:
             return
-        if obstacle := queues.obstacle(queue):
+        if obstacle := self._obstacle(queue):
             self._refusals += self._placed([obstacle], name)
             return
         refusals = [*queues.refusals(queue, arguments, self._effective(queue), self._version)]
@@ -163,7 +167,7 @@ class _VhostPlanner:
         name = queue["name"]
         if self._is_marked(name):
             reasons = [Concern(ConcernKind.MARKED, "it is marked as classic on purpose")]
-        elif obstacle := queues.obstacle(queue):
+        elif obstacle := self._obstacle(queue):
             reasons = [obstacle]
         else:
             arguments, policy = queues.new_arguments(queue, None, True), self._effective(queue)
@@ -171,7 +175,7 @@ class _VhostPlanner:
                 *queues.refusals(queue, arguments, policy, self._version),
                 *queues.locked_out(queue, self._default),
             ]
-            anyway = Command(f"convert --vhost {shlex.quote(self._vhost.name)} {shlex.quote(name)}")
+            anyway = Command.naming("convert", name, vhost=self._vhost.name)
             losses = queues.losses(queue, policy, self._version)
             reasons = reasons or [replace(loss, fix=f"to accept that: {anyway}") for loss in losses]
             if not reasons:
@@ -179,6 +183,9 @@ class _VhostPlanner:
                 return
         self._stays += self._placed(reasons, name)
         self._meets_default(queue, self._is_marked(name) or "x-internal-purpose" in queue.get("arguments", {}))
+
+    def _obstacle(self, queue: Row) -> Concern | None:
+        return queues.obstacle(queue) or self._routing.obstacle(queue["name"])
 
     def _meets_default(self, queue: Row, is_on_purpose: bool) -> None:
         """For a queue that stays classic. Whether its clients name that type cannot be seen."""
@@ -194,10 +201,35 @@ class _VhostPlanner:
 
     def _convert(self, queue: Row, arguments: Row) -> None:
         name, backlog = queue["name"], (queue["messages"], queue["bytes"])
-        caveats = queues.caveats(queue, arguments, self._effective(queue), self._version, self._default)
         old = queue["type"], queue["arguments"]
-        placed = tuple(self._placed(caveats, name))
-        self._converted.append(QueueConversion(self._vhost.name, name, arguments, *backlog, placed, *old))
+        caveats = tuple(self._placed(self._queue_caveats(queue, arguments), name))
+        self._converted.append(QueueConversion(self._vhost.name, name, arguments, *backlog, caveats, *old))
+
+    def _queue_caveats(self, queue: Row, arguments: Row) -> Iterator[Concern]:
+        policy = self._effective(queue)
+        yield from queues.caveats(queue, arguments, policy, self._version, self._default)
+        yield from queues.of_backlog(queue)
+        yield from self._routing.caveats(queue["name"])
+        if self._facts.plugins is None:
+            yield Concern(ConcernKind.PLUGIN, "the enabled plugins could not be read, and one may act on it")
+        for plugin in unknown_plugins(self._facts.plugins or ()):
+            words = f"rmqcluster does not know the plugin {plugin}, which may act on it or keep data about it"
+            yield Concern(ConcernKind.PLUGIN, words, "check that it works with quorum queues")
+        if queue["type"] != arguments[TYPE]:
+            yield from observed({**queue["arguments"], **arguments}, policy, self._version)
+
+    def _queue_limits(self) -> Iterator[Concern]:
+        """All helpers of a vhost exist at once. The trial queue is gone before the first, and needs no further room."""
+        helpers = len(self._converted)
+        of_cluster = [member.queue_limit for member in self._facts.members if member.queue_limit is not None]
+        for name, most, present in (
+            ("the vhost's max-queues", self._vhost.queue_limit, len(self._queues)),
+            ("cluster_queue_limit", min(of_cluster, default=None), self._facts.queue_count),
+        ):
+            if most is not None and present + helpers > most:
+                words = f"{name} is {most:,}, and there are {present:,} queues, but each converted one needs a helper"
+                fewer = f", or convert at most {most - present:,} at once" if most > present else ""
+                yield Concern(ConcernKind.QUEUE_LIMIT, words, f"raise it to {present + helpers:,} meanwhile{fewer}")
 
     def _added(self, translation: PolicyTranslation, new: Sequence[Row]) -> tuple[Row, ...]:
         existing = {name for name, queue in self._queues.items() if queue["type"] == QUORUM}
@@ -214,6 +246,7 @@ class _VhostPlanner:
         for name, queue in self._queues.items():
             if name not in converted and (deleted := queues.deletion(queue)):
                 yield deleted
+        yield from self._routing.bystanders(converted)
         for link in self._vhost.links:
             yield Concern(ConcernKind.LINK, f"the {link} restarts, and may repeat messages that were not confirmed")
 
@@ -243,21 +276,24 @@ def _joined(parts: Sequence[ConversionPlan]) -> ConversionPlan:
     )
 
 
-def _general_caveats(facts: ConversionFacts, plan: ConversionPlan, version: str) -> Iterator[Concern]:
-    if plan.policies or plan.operator_policies:
-        words = "no policy of yours is changed, and later edits of one do not reach an added policy that stands for it"
-        yield Concern(ConcernKind.POLICY, words)
+def _failing_declarations(facts: ConversionFacts, plan: ConversionPlan) -> Iterator[Concern]:
+    quorum = {(queue.vhost, queue.name) for queue in plan.queues if queue.arguments[TYPE] == QUORUM}
+    if quorum and (strict := tuple(member.name for member in facts.members if member.is_strict)):
+        words = f"clients could not declare a converted queue, since {listed(strict)} has {_RELAXED} = false"
+        yield Concern(ConcernKind.SETTING, words, "remove that setting, and restart")
+    for vhost in facts.vhosts:
+        for queue in (queue for queue in vhost.queues if (vhost.name, queue["name"]) in quorum):
+            for other in queue.get("namesakes", ()):
+                if other["type"] == QUORUM or (other["vhost"], other["name"]) in quorum:
+                    words = (
+                        f"as a quorum queue it would have the same internal name as {other['vhost']} {other['name']}"
+                    )
+                    yield Concern(ConcernKind.CLASH, words, f"rename one, or {_MARK}", vhost.name, queue["name"])
+
+
+def _unknown_disks(facts: ConversionFacts, plan: ConversionPlan) -> Iterator[Concern]:
     if not plan.queues:
         return
-    words = "messages that are moved keep their routing key, but not the name of the exchange that they came from"
-    yield Concern(ConcernKind.EXCHANGE_NAME, words)
-    yield Concern(ConcernKind.TTL, "a moved message's own expiration starts again")
-    if any(queue.old_type != queue.arguments[TYPE] for queue in plan.queues):
-        words = "clients that are not connected now were not checked for global QoS and exclusive consumers"
-        yield Concern(ConcernKind.GLOBAL_QOS, words)
-        if not is_older(version, "4.3.0"):
-            words = "unlike a classic queue, a quorum queue takes back a message that is unacknowledged for too long"
-            yield Concern(ConcernKind.CONSUMER_TIMEOUT, words, "the policy key consumer-timeout sets how long")
     if unknown := [member.name for member in facts.members if member.version and member.disk_bytes is None]:
         words = f"the free disk space of {listed(tuple(unknown))} is unknown"
         yield Concern(ConcernKind.DISK, words, f"check that each has {_mib(_disk_bytes(plan))} to spare")

@@ -15,6 +15,7 @@ from rmqcluster.broker.definitions.translation import (
     setting,
 )
 from rmqcluster.commands import STATUS
+from rmqcluster.core.versions import is_older
 
 PROPERTIES_BYTES = 256  # assumed of a message, where only the size of its body is known
 _OF_QUORUM = ("x-delivery-limit", "x-dead-letter-strategy", "x-quorum-initial-group-size", "x-max-in-memory-length")
@@ -41,6 +42,8 @@ def obstacle(queue: Row) -> Concern | None:
         return Concern(ConcernKind.TEMPORARY, f"it is {trait}, which a quorum queue cannot be")
     if queue["name"].startswith("amq.") or "x-internal-purpose" in queue.get("arguments", {}):
         return Concern(ConcernKind.RESERVED, "RabbitMQ or one of its plugins named it, and only they can declare it")
+    if queue.get("is_shard"):
+        return Concern(ConcernKind.RESERVED, "it is a shard, which the sharding plugin declares as a classic queue")
     if "messages" not in queue:
         return Concern(ConcernKind.UNKNOWN, "its arguments, messages or consumers could not be read", f"see: {STATUS}")
     return None
@@ -72,6 +75,9 @@ def refusals(queue: Row, arguments: Row, policy: Row, version: str) -> Iterator[
         words = "a consumer uses global QoS, for which a quorum queue closes its connection (540)"
         fix = "stop it, convert, and start it with a prefetch per consumer (Celery: with quorum as its queue type)"
         yield Concern(ConcernKind.GLOBAL_QOS, words, fix)
+    if becomes_quorum and queue.get("cancels_on_failover") and is_older(version, "4.0.0"):
+        words = "a consumer sets x-cancel-on-ha-failover, for which a quorum queue closes its channel (406)"
+        yield Concern(ConcernKind.ARGUMENTS, words, "remove that argument from the consumer")
     is_counted = kind == QUORUM and becomes_quorum and translation.counts_properties(version)
     size = queue["bytes"] + (queue["messages"] * PROPERTIES_BYTES if is_counted else 0)
     for key, held in (("max-length", queue["messages"]), ("max-length-bytes", size)):
@@ -95,7 +101,7 @@ def losses(queue: Row, policy: Row, version: str) -> Iterator[Concern]:
         words = "it has an exclusive consumer, and a quorum queue lets others consume beside that"
         yield Concern(ConcernKind.EXCLUSIVE_CONSUMER, words, "x-single-active-consumer does the same job")
     if queue["name"].startswith("mqtt-subscription-"):
-        yield Concern(ConcernKind.RESERVED, "it holds an MQTT session, whose messages are moved as AMQP 0-9-1")
+        yield Concern(ConcernKind.RESERVED, "it holds an MQTT session, which the MQTT plugin declares by itself")
 
 
 def caveats(queue: Row, arguments: Row, policy: Row, version: str, default: str) -> Iterator[Concern]:
@@ -114,6 +120,14 @@ def caveats(queue: Row, arguments: Row, policy: Row, version: str, default: str)
         has_exchange = setting(arguments, policy, "dead-letter-exchange") is not None
         fate = "are dead-lettered" if has_exchange else "are dropped"
         yield Concern(ConcernKind.TTL, f"the TTL of its waiting messages starts again: they {fate} after {ttl:,} ms")
+
+
+def of_backlog(queue: Row) -> Iterator[Concern]:
+    """What moving does to the messages that it holds, besides the queue's own TTL."""
+    if queue["messages"]:
+        yield Concern(ConcernKind.TTL, "a waiting message's own expiration starts again")
+        words = "a waiting message that was delivered before is no longer marked as redelivered"
+        yield Concern(ConcernKind.REDELIVERED, words)
 
 
 def deletion(queue: Row) -> Concern | None:

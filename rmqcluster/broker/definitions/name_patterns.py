@@ -9,6 +9,7 @@ NAMES_MAX = 100  # so many fit into one pattern, however long they are
 _COMPILED_BYTES_MAX = 56_000  # of PCRE's 65,535; the rest is for what `_compiled_bytes` cannot foresee
 _DEPTH_MAX = 20  # of groups in groups; PCRE allows 250
 _END = r"(?![\s\S])"  # `$` would also match before a final line break
+_ESCAPED = re.compile(r"\\(.)", re.DOTALL)
 _SPARING = re.compile(r"\^\(\?!\(\?:(?:\\.|[^\\])*?\)\(\?!\[\\s\\S\]\)\)\[\\s\\S\]\*\?\(\?:", re.DOTALL)
 
 
@@ -29,10 +30,17 @@ def sparing(pattern: str, names: Collection[str]) -> str:
     return rf"^(?!{any_name}{_END})[\s\S]*?(?:{pattern})"
 
 
-def unspared(pattern: str) -> str:
-    """What `sparing` was given."""
-    prefix = _SPARING.match(pattern)
-    return pattern[prefix.end() : -1] if prefix else pattern
+def respared(old: str, pattern: str) -> str:
+    """`pattern`, but for the names that `old` spares."""
+    prefix = _SPARING.match(old)
+    return f"{prefix[0]}{pattern})" if prefix else pattern
+
+
+def listed_in(pattern: str) -> list[str] | None:
+    """The names in a pattern from `exactly`; None for any other."""
+    inner = pattern.removeprefix("^(?:").removesuffix(f"){_END}")
+    names = [_ESCAPED.sub(r"\1", name) for name in re.findall(r"(?:\\.|[^\\|])+", inner, re.DOTALL)]
+    return names if pattern == f"^{_listed(names)}{_END}" else None
 
 
 def fits(pattern: str) -> bool:
@@ -42,7 +50,7 @@ def fits(pattern: str) -> bool:
 
 def _compiled_bytes(pattern: str) -> int:
     """Two for each byte, three for an alternative, and a bitmap for a class. An escape itself takes none."""
-    bare = re.sub(r"\\(.)", lambda escape: "x" if escape[1].isascii() else escape[1], pattern, flags=re.DOTALL)
+    bare = _ESCAPED.sub("x", pattern)
     return 2 * len(bare.encode(errors="replace")) + bare.count("|") + 32 * bare.count("[")
 
 

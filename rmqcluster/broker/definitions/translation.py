@@ -60,6 +60,44 @@ def differences(arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
         yield Concern(ConcernKind.LENGTH_LIMIT, "max-length-bytes also counts properties and headers afterwards")
 
 
+def observed(arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
+    """What else an application sees once its classic queue is a quorum queue. No broker can tell who relies on it."""
+    words = "deleting it with if-empty or if-unused is refused, and closes the client's connection (540)"
+    yield Concern(ConcernKind.CONDITIONAL_DELETE, words, "delete it without them")
+    headers = "the header x-delivery-count" + ("" if is_older(version, "4.3.0") else " or x-acquired-count")
+    yield Concern(ConcernKind.DELIVERY_COUNT, f"a redelivered message, and one from basic.get, gains {headers}")
+    words = "requeued messages are delivered in the order in which they came back, not in their original order"
+    yield Concern(ConcernKind.REQUEUE_ORDER, words)
+    yield Concern(ConcernKind.TRANSIENT, "transient messages are written to disk too, and outlast a restart")
+    yield Concern(ConcernKind.PREFETCH, "a consumer without a prefetch limit holds at most 2,000 messages")
+    words = "a consumer that asks to be exclusive no longer keeps others out"
+    yield Concern(ConcernKind.EXCLUSIVE_CONSUMER, words, "x-single-active-consumer does that job")
+    if is_older(version, "4.3.0"):
+        words = "a consumer with global QoS loses its connection (540); only those connected now were checked"
+        yield Concern(ConcernKind.GLOBAL_QOS, words)
+    else:
+        words = "a message that stays unacknowledged for too long is taken back"
+        yield Concern(ConcernKind.CONSUMER_TIMEOUT, words, "the policy key consumer-timeout sets how long")
+    if not arguments.get("x-max-priority") and not is_older(version, "4.0.0"):
+        ahead = "above 4" if is_older(version, "4.3.0") else "higher (none counts as 4)"
+        words = f"priorities are no longer ignored: a message overtakes others if its priority is {ahead}"
+        yield Concern(ConcernKind.PRIORITIES, words)
+    yield from _of_settings(arguments, policy, version)
+
+
+def _of_settings(arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
+    is_limited = any(limit(arguments, policy, key) is not None for key in ("max-length", "max-length-bytes"))
+    if is_limited and setting(arguments, policy, "overflow") in (REJECT, REJECT_DLX):
+        words = "when full, it accepts a few messages beyond its limit, and then rejects until it is a fifth below it"
+        yield Concern(ConcernKind.OVERFLOW, words)
+    if limit(arguments, policy, "expires") is not None:
+        words = "declaring it again no longer postpones its expiry, which deletes it with its messages"
+        yield Concern(ConcernKind.EXPIRES, words, "only consuming does")
+    if arguments.get("x-single-active-consumer"):
+        takes_over = "" if is_older(version, "4.0.0") else ", and a consumer with a higher x-priority takes over"
+        yield Concern(ConcernKind.SINGLE_ACTIVE_CONSUMER, f"basic.get is refused (405){takes_over}")
+
+
 def counts_properties(version: str) -> bool:
     """Does a quorum queue count them towards a message's size? A classic queue counts only the body."""
     return not is_older(version, "4.3.0")

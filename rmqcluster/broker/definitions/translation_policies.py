@@ -9,12 +9,13 @@ that exist already. Queues that this does not help get a policy by their names.
 import hashlib
 import json
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Any
 
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, Concern, ConcernKind, Row
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
-from rmqcluster.broker.definitions.name_patterns import exactly, fits
+from rmqcluster.broker.definitions.name_patterns import exactly, fits, respared
 from rmqcluster.broker.definitions.name_patterns import sparing as sparing
 from rmqcluster.broker.definitions.patterns import pattern_matches
 from rmqcluster.broker.definitions.support import MIRRORING, unsupported_keys
@@ -61,7 +62,7 @@ class QueuePolicy:
         return {"vhost": vhost, "name": self.name, **scope, "definition": dict(self.definition)}
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class PolicyTranslation:
     """For the policies of one vhost, or for its operator policies."""
 
@@ -69,11 +70,19 @@ class PolicyTranslation:
     version: str
     is_operator: bool = False
 
+    @cached_property
+    def _matching(self) -> Mapping[str, Sequence[QueuePolicy]]:
+        """By the name of a queue."""
+        matching: dict[str, list[QueuePolicy]] = {}
+        for policy in self.given:
+            for name in policy.names:
+                matching.setdefault(name, []).append(policy)
+        return matching
+
     def winners(self, name: str, kind: str, more: Iterable[QueuePolicy] = ()) -> list[QueuePolicy]:
         """Several if their priorities are equal: RabbitMQ does not define which of them applies."""
-        fitting = [
-            policy for policy in (*self.given, *more) if name in policy.names and policy.fits(kind, self.version)
-        ]
+        matching = (*self._matching.get(name, ()), *(policy for policy in more if name in policy.names))
+        fitting = [policy for policy in matching if policy.fits(kind, self.version)]
         highest = max((policy.priority for policy in fitting), default=0)
         return [policy for policy in fitting if policy.priority == highest]
 
@@ -92,12 +101,12 @@ class PolicyTranslation:
         everything = frozenset({*existing, *(queue["name"] for queue in converted)})
         # What a queue without an operator policy needs is the copy of an empty one.
         nothing = QueuePolicy("", ".*", "all", -1, {}, everything)
-        in_use = [self.applied(queue, CLASSIC) or nothing for queue in converted if not self._is_kept(queue, ())]
+        in_use = [self.applied(queue, CLASSIC) or nothing for queue in converted if not self._is_kept(queue, self)]
         has_fallback = any(policy.pattern == ".*" and self._is_lifted(policy) for policy in self._fitting(QUORUM))
         future = [*self._fitting(CLASSIC), *([] if has_fallback else [nothing])] if for_new_queues else []
-        added, concerns = [], []
+        added, concerns, taken = [], [], {policy.name for policy in self.given}
         for source in {policy.name: policy for policy in (*in_use, *future)}.values():
-            if not self._needs_copy(source):
+            if copy_name(source.name) in taken or not self._needs_copy(source):
                 continue
             if copy := self._copy(source, existing):
                 added.append(copy)
@@ -105,11 +114,40 @@ class PolicyTranslation:
                 lacking = f"the policy {source.name}" if source.name else "an unlimited delivery-limit"
                 words = f"new quorum queues do not get {lacking}, since a copy would change too many existing ones"
                 concerns.append(Concern(ConcernKind.POLICY, words, "give them a policy of their own"))
-        rest = [queue for queue in converted if not self._is_kept(queue, added)]
+        with_copies = replace(self, given=[*self.given, *added])
+        rest = [queue for queue in converted if not self._is_kept(queue, with_copies)]
         concerns += self._overridden(rest)
         if for_new_queues:
             concerns += self._limiting()
-        return [*added, *self._by_names(rest, added)], concerns
+        return [*added, *self._by_names(rest, with_copies)], concerns
+
+    def updated(self, copy: QueuePolicy, source: QueuePolicy) -> QueuePolicy | None:
+        """A copy as its source asks for it now, or None if there should be none. Its `names` are not updated."""
+        own, is_shared = self._only_of_quorum(copy), source.fits(QUORUM, self.version)
+        if not source.fits(CLASSIC, self.version) or (is_shared and not own and not self._needs_copy(source)):
+            return None
+        wanted = self._wanted(source, {})
+        definition = wanted | (_NO_LIMIT if self.is_operator or not (wanted or own) else {}) | own
+        pattern = copy.pattern if copy.pattern == source.pattern else respared(copy.pattern, source.pattern)
+        return QueuePolicy(copy.name, pattern, "quorum_queues", source.priority + is_shared, definition, copy.names)
+
+    def serves(self, ours: QueuePolicy, queue: Row) -> bool:
+        """Does an added policy still give a converted queue what it would get as a classic queue?"""
+        arguments, own = queue["arguments"], self._only_of_quorum(ours)
+
+        def deciding(effect: Row) -> Row:
+            """Without what the queue's arguments say anyway."""
+            idle = {"overflow"} if effect.get("overflow") == arguments.get("x-overflow") else set()
+            idle |= {"expires"} if 0 < arguments.get("x-expires", 0) <= effect.get("expires", 0) else set()
+            return {key: value for key, value in effect.items() if key not in idle and key not in own}
+
+        sources: Sequence[QueuePolicy | None] = self.winners(queue["name"], CLASSIC) or [None]
+        return any(deciding(self._wanted(source, arguments)) == deciding(self._effect(ours)) for source in sources)
+
+    def _only_of_quorum(self, policy: QueuePolicy) -> dict[str, Any]:
+        """Keys that no source can have, and that an operator has therefore added to one of ours."""
+        keys = unsupported_keys(CLASSIC, self.version) | _HARMLESS
+        return {key: value for key, value in policy.definition.items() if key in keys and {key: value} != _NO_LIMIT}
 
     def _fitting(self, kind: str) -> list[QueuePolicy]:
         return [policy for policy in self.given if policy.fits(kind, self.version)]
@@ -133,9 +171,9 @@ class PolicyTranslation:
             del wanted["expires"]
         return wanted
 
-    def _is_kept(self, queue: Row, added: Iterable[QueuePolicy]) -> bool:
+    def _is_kept(self, queue: Row, after: "PolicyTranslation") -> bool:
         wanted = self._wanted(self.applied(queue, CLASSIC), queue.get("arguments", {}))
-        winners = self.winners(queue["name"], QUORUM, added)
+        winners = after.winners(queue["name"], QUORUM)
         return all(self._gives(policy, wanted) for policy in winners) if winners else not (wanted or self.is_operator)
 
     def _gives(self, policy: QueuePolicy, wanted: Row) -> bool:
@@ -143,7 +181,7 @@ class PolicyTranslation:
 
     def _needs_copy(self, source: QueuePolicy) -> bool:
         wanted = self._wanted(source, {})
-        if any(policy.name == _name(source) for policy in self.given) or not (wanted or self.is_operator):
+        if not (wanted or self.is_operator):
             return False
         return not (source.fits(QUORUM, self.version) and self._gives(source, wanted))
 
@@ -158,12 +196,13 @@ class PolicyTranslation:
         if spared and not fits(pattern):
             return None
         definition = self._wanted(source, {}) | (_NO_LIMIT if self.is_operator else {})
-        return QueuePolicy(_name(source), pattern, "quorum_queues", priority, definition, source.names - set(spared))
+        names = source.names - set(spared)
+        return QueuePolicy(copy_name(source.name), pattern, "quorum_queues", priority, definition, names)
 
-    def _by_names(self, queues: Sequence[Row], added: Sequence[QueuePolicy]) -> Iterator[QueuePolicy]:
+    def _by_names(self, queues: Sequence[Row], after: "PolicyTranslation") -> Iterator[QueuePolicy]:
         groups: dict[tuple[str, int], tuple[Row, list[str]]] = {}
         for queue in queues:
-            rivals = self.winners(queue["name"], QUORUM, added)
+            rivals = after.winners(queue["name"], QUORUM)
             definition = self._wanted(self.applied(queue, CLASSIC), queue.get("arguments", {}))
             definition |= {
                 key: value for rival in rivals for key, value in rival.definition.items() if key in _HARMLESS
@@ -203,5 +242,5 @@ def merged(policy: QueuePolicy | None, operator_policy: QueuePolicy | None) -> d
     return {**own, **imposed, **{key: min(own[key], imposed[key]) for key in both}}
 
 
-def _name(source: QueuePolicy) -> str:
-    return f"{PREFIX}-{source.name}" if source.name else PREFIX
+def copy_name(source: str) -> str:
+    return f"{PREFIX}-{source}" if source else PREFIX

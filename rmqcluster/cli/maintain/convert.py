@@ -5,6 +5,7 @@ from collections.abc import Sequence
 import click
 
 from rmqcluster.broker.definitions.conversion import ConversionPlan
+from rmqcluster.cli import questions
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
 from rmqcluster.commands import CONVERT
@@ -86,7 +87,7 @@ def convert(
     _show_or_refuse(plan, as_json)
     if not plan.is_empty:
         if not yes:
-            click.confirm("Continue?", abort=True, err=as_json)
+            questions.confirm("Continue?", err=as_json)
             plan = _checked_again(session, selection, plan, as_json)
         results.append(_carry_out(session, plan, as_json))
     converted = tuple(queue for result in results for queue in result.queues)

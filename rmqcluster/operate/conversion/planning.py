@@ -1,7 +1,7 @@
 """Plans a conversion on the running cluster, with this machine's RabbitMQ tools. It changes nothing."""
 
 import os
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from rmqcluster.broker.definitions import conversion_facts
@@ -49,7 +49,8 @@ def plan_selection(session: Session, selection: Selection) -> ConversionPlan:
         return decide(facts)
     if selection.vhost is not None and not facts.vhosts:
         raise WrongArgument(f"there is no vhost {printable(selection.vhost)}")
-    wanted = [wanted_queue(facts, selection, name) for name in selection.names]
+    places = _by_name(facts)
+    wanted = [_wanted(places.get(name, {}), selection, name) for name in selection.names]
     plan = decide(facts, wanted, all_in=() if wanted else [vhost.name for vhost in facts.vhosts])
     return with_file_edits(plan, _defined_queues(session))
 
@@ -64,7 +65,19 @@ def _defined_queues(session: Session) -> Sequence[Row]:
 
 def wanted_queue(facts: ConversionFacts, selection: Selection, name: str) -> WantedQueue:
     """Raises WrongArgument unless the name is that of exactly one queue. Pure."""
-    rows = {vhost.name: queue for vhost in facts.vhosts for queue in vhost.queues if queue["name"] == name}
+    return _wanted(_by_name(facts).get(name, {}), selection, name)
+
+
+def _by_name(facts: ConversionFacts) -> Mapping[str, Mapping[str, Row]]:
+    """The queues of each name, by their vhost."""
+    places: dict[str, dict[str, Row]] = {}
+    for vhost in facts.vhosts:
+        for queue in vhost.queues:
+            places.setdefault(queue["name"], {})[vhost.name] = queue
+    return places
+
+
+def _wanted(rows: Mapping[str, Row], selection: Selection, name: str) -> WantedQueue:
     if not rows:
         raise WrongArgument(printable(f"there is no queue {name} in {selection.vhost or 'any vhost'}"))
     if len(rows) > 1:

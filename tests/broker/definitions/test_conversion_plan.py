@@ -63,7 +63,7 @@ def test_a_plain_queue_keeps_the_arguments_that_declarations_compare():
 
     [converted] = plan.queues
     assert (converted.arguments, converted.messages, converted.bytes) == (kept | QUORUM, 4, 40)
-    assert kinds(converted.caveats) == [("q", "lazy"), ("q", "ttl")]
+    assert kinds(converted.caveats)[:2] == [("q", "lazy"), ("q", "ttl")]
     assert not any((plan.refusals, plan.policies, plan.operator_policies, plan.make_default, plan.pinned_defaults))
     assert json.loads(json.dumps(plan.as_json()))["queues"][0]["caveats"][0]["kind"] == "lazy"
     assert "v q: classic -> quorum, remove x-queue-mode, remove x-queue-version (4 messages" in str(plan)
@@ -103,14 +103,15 @@ def test_a_queue_that_loses_a_feature_is_converted_only_by_name(row, version, ki
     everything, named = of_all(row, version=version), of_named(row, version=version)
 
     assert kinds(everything.stays_classic) == [("q", kind)]
-    assert "convert --vhost v q" in str(everything)
+    assert "convert --vhost v -- q" in str(everything)
     assert ("q", kind) in kinds(named.queues[0].caveats)
     assert named.queues[0].arguments in (QUORUM, QUORUM | {"x-overflow": "reject-publish"})
 
 
 def test_priorities_carry_over_from_4_3_on():
     [converted] = of_all(queue(arguments={"x-max-priority": 10}), version="4.3.6").queues
-    assert kinds(converted.caveats) == [("q", "priorities")]
+    [priorities] = (caveat for caveat in converted.caveats if caveat.kind == "priorities")
+    assert "no longer capped" in priorities.what
 
 
 def test_all_leaves_alone_what_is_replicated_or_marked():
@@ -133,9 +134,8 @@ def test_the_disconnection_names_what_it_deletes_and_restarts():
     others = queue("mine", exclusive=True, messages=2), queue("auto", auto_delete=True)
     plan = of_named(queue(), *others, queue("lasting"), vhost={"links": ["shovel out"]})
 
-    assert kinds(plan.caveats)[:3] == [("mine", "deleted"), ("auto", "deleted"), ("", "link")]
+    assert kinds(plan.caveats) == [("mine", "deleted"), ("auto", "deleted"), ("", "link")]
     assert "v mine: this exclusive queue is deleted when its clients are disconnected, with 2 messages" in str(plan)
-    assert plan.grants == ("v",)
 
 
 @pytest.mark.parametrize(

@@ -6,9 +6,10 @@ from hashlib import sha256
 
 import pytest
 
-from rmqcluster.broker.definitions.name_patterns import exactly, fits, sparing, unspared
+from rmqcluster.broker.definitions.name_patterns import exactly, fits, listed_in, respared, sparing
 
-ODD = ["", "a", "ab", "a.b", "a|b", "a\n", "ü", "üb", r")(?![\s\S]))[\s\S]*?(?:", "\\", *("b" * n for n in range(255))]
+ODD = ["", "a", "ab", "a.b", "a|b", "a\n", "ü", "üb", r")(?![\s\S]))[\s\S]*?(?:", "\\"]
+ODD += ["b" * length for length in range(1, 255)]
 
 
 @pytest.mark.parametrize("count", [1, 20, 200])
@@ -17,11 +18,16 @@ def test_sparing_leaves_out_exactly_the_names(count):
     pattern = sparing("a|b|^$", names)
 
     assert {name for name in ODD if re.search(pattern, name)} == {n for n in ODD if re.search("a|b|^$", n)} - names
-    assert unspared(pattern) == "a|b|^$"
+    assert respared(pattern, "c") == sparing("c", names)
 
 
 def test_a_pattern_that_spares_nothing_is_its_own():
-    assert unspared("^(?!x)y") == sparing("^(?!x)y", []) == "^(?!x)y"
+    assert respared("^(?!a)b", "^(?!x)y") == sparing("^(?!x)y", []) == "^(?!x)y"
+
+
+def test_the_names_of_a_list_can_be_read_back():
+    assert all(listed_in(pattern) == names for pattern, names in exactly(ODD[1:]))
+    assert listed_in("^(?:a.b)") is listed_in(".*") is None
 
 
 def test_thousands_of_related_names_fit_and_unrelated_ones_do_not():
