@@ -240,8 +240,12 @@ def dies_with(report: QueueReport, node: str) -> tuple[str, ...]:
 
 
 def short(report: QueueReport, default: int = 3) -> tuple[QueueFacts, ...]:
-    """Queues with fewer running replicas than they should have on the present members."""
-    return tuple(q for q in report.queues if q.is_replicated and len(q.online) < wanted(q, report, default))
+    """Queues with fewer running replicas than they should have on the present members.
+
+    A stream is not short of further replicas that it never got: they serve its readers, not its redundancy.
+    """
+    size, replicated = len(report.members), (q for q in report.queues if q.is_replicated)
+    return tuple(q for q in replicated if len(q.online) < max(min(target(q, default), size), len(q.members)))
 
 
 def leaderless(report: QueueReport) -> tuple[QueueFacts, ...]:
