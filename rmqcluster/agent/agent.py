@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from rmqcluster.agent.act import Executor, Parts
+from rmqcluster.agent.conversion_watch import ConversionWatch
 from rmqcluster.agent.memory import Memory, observe
 from rmqcluster.core import evidence as e
 from rmqcluster.core.actions import ExitProcess
@@ -38,6 +39,7 @@ class Agent:
         self._new_trouble: tuple[str, ...] = ()
         self._found: tuple[QueueNote, ...] = ()  # by the last queue inspection
         self._single_copies: single_copies.SingleCopies | None = None
+        self._conversions = ConversionWatch()
         self._found_in: tuple[float, tuple[str, ...]] = (0.0, ())  # time of that inspection, and the alarms since
         self._full: frozenset[str] = frozenset()
         self.snapshot: Snapshot | None = None
@@ -176,7 +178,7 @@ class Agent:
             self._full = queue_notes.full(o.queues, self._full)
             self._found = queue_notes.in_words(o.queues, o.policy.replicas, self._full, alarms)
             self._single_copies = single_copies.count(o.queues)
-        return self._found
+        return self._conversions.notes(o, self._found)
 
     def _remember_peers(self, o: Observation) -> Observation:
         """Keep on disk what is known of the others, and ask them directly for what Redis does not hold.
