@@ -27,6 +27,7 @@ from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifferenc
 from rmqcluster.broker.definitions.desired import PARAMETER, wanted_stamp, with_hash
 from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.definitions.live import Live
+from rmqcluster.broker.definitions.policy_copies import is_copy
 from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.broker.definitions.wanted_rows import History, Wanted
 from rmqcluster.broker.erlang import as_json
@@ -80,10 +81,14 @@ def compared(
 
 def _distrusted(recorded: Compared, own: Compared) -> Compared:
     """What only an unsigned record asks for is drift, which only the operator's own file can correct."""
+
+    def is_only_recorded(difference: RowDifference) -> bool:
+        if difference.key not in recorded.wanted.rows:  # such as the copy of a policy
+            return difference.cause is Cause.EDIT and difference not in own.differences
+        return difference.is_due and recorded.wanted.rows[difference.key] != own.wanted.rows.get(difference.key)
+
     differences = [
-        replace(difference, cause=Cause.DRIFT)
-        if difference.is_due and recorded.wanted.rows[difference.key] != own.wanted.rows.get(difference.key)
-        else difference
+        replace(difference, cause=Cause.DRIFT) if is_only_recorded(difference) else difference
         for difference in recorded.differences
     ]
     return replace(recorded, differences=differences, is_trusted=False)
@@ -255,8 +260,11 @@ class Provisioner:
         due = [one for one in now.differences if one.is_due or (one.is_importable and one.key in agreed)]
         self._import(now, due)
         self._clear_founding(now.broker)
-        self._remove([one for one in now.differences if one.action is Action.REMOVE and one.key in agreed])
-        after = self._await_queues(now, due) if due or agreed else now
+        removals = (one for one in now.differences if one.action is Action.REMOVE)
+        gone = [one for one in removals if one.key in agreed or one.cause is Cause.EDIT]
+        self._remove(gone)
+        after = self._await_queues(now, due) if due or agreed or gone else now
+        after = self._follow_removals(now, after) if gone else after
         self._stubborn = frozenset(one.key for one in after.differences if one.action is Action.ADD and one.is_due)
         unmet = (one for one in after.differences if one.action in (Action.CONVERT, Action.CONFLICT))
         left = [one for one in after.differences if one.cause is Cause.LEFTOVER]
@@ -271,6 +279,13 @@ class Provisioner:
             self._acts.set_global_parameter(PARAMETER, record)
         self._compared_at = -math.inf
         return after
+
+    def _follow_removals(self, before: Compared, after: Compared) -> Compared:
+        """The copies of a policy go with it."""
+        copies = [one for one in after.differences if is_copy(one.section, one.row) and one not in before.differences]
+        self._import(after, [copy for copy in copies if copy.is_importable])
+        self._remove([copy for copy in copies if copy.action is Action.REMOVE])
+        return self._await_queues(after, ()) if copies else after
 
     def _import(self, now: Compared, due: Sequence[RowDifference]) -> None:
         content: dict[str, list[Any]] = {}

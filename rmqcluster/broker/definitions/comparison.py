@@ -12,7 +12,7 @@ from enum import StrEnum
 from typing import Any
 
 from rmqcluster.broker.account import HASHING_ALGORITHM, password_hash
-from rmqcluster.broker.definitions import rows
+from rmqcluster.broker.definitions import policy_copies, rows
 from rmqcluster.broker.definitions.applied import PASSWORD_DIGEST
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE
 from rmqcluster.broker.definitions.leftovers import TAG
@@ -83,7 +83,7 @@ class RowDifference:
 def compare(wanted: Wanted, live: Live, history: History) -> list[RowDifference]:
     """In the order in which they can be imported; the leftovers come last."""
     comparison = _Comparison(wanted, live, history)
-    return [*comparison.of_rows(), *comparison.of_quorum_vhosts(), *comparison.leftovers()]
+    return [*comparison.of_rows(), *comparison.of_copies(), *comparison.of_quorum_vhosts(), *comparison.leftovers()]
 
 
 def is_lasting(row: Row) -> bool:
@@ -114,6 +114,19 @@ class _Comparison:
                 self._coming.add(key)
             yield difference
 
+    def of_copies(self) -> Iterator[RowDifference]:
+        """Of the policies that conversions have added."""
+        for change in policy_copies.changes(self._wanted, self._live, self._history):
+            section, row = change.section, change.wanted or change.present or {}
+            if change.present and change.wanted:
+                action, detail = Action.CHANGE, _changes(section, row, change.present)
+            elif change.wanted:
+                action, detail = Action.ADD, "converted queues need it"
+            else:
+                action, detail = Action.REMOVE, "the policy that it stands for has changed, or is gone"
+            cause = Cause.EDIT if change.is_edit else Cause.DRIFT
+            yield RowDifference(action, cause, section, rows.key(section, row), row, detail)
+
     def of_quorum_vhosts(self) -> Iterator[RowDifference]:
         """Their default changes last in a conversion: before it, clients could not declare their classic queues."""
         present = [str(row["name"]) for row in self._live.definitions["vhosts"]]
@@ -142,6 +155,8 @@ class _Comparison:
             section, row = key.partition(" ")[0], self._there[key]
             if is_ours(section, row) or ("user" in row and rows.key("users", {"name": row["user"]}) in left):
                 continue  # the queues that stay need our policies, and permissions go with their account
+            if policy_copies.is_copy(section, row):
+                continue  # it goes with the policy that it stands for
             leftover = RowDifference(Action.REMOVE, Cause.LEFTOVER, section, key, row)
             if section == "vhosts":
                 yield replace(leftover, action=Action.KEEP, detail="a vhost is never removed; delete it by hand")
