@@ -74,6 +74,18 @@ class AdminApi:
         ]
         return sorted(set.intersection(*known)) if known else None
 
+    def enabled_plugins(self) -> list[str]:
+        """Those that some member's enabled_plugins names; none if statistics are off or not there yet."""
+        rows = self._rows("/api/nodes?columns=name,enabled_plugins")
+        return sorted({str(plugin) for row in rows for plugin in row.get("enabled_plugins") or ()})
+
+    def exchange_types(self) -> list[str] | None:
+        """Those that this broker has; None if it does not say."""
+        with explained(self._address):
+            overview = self._client.get("/api/overview?disable_stats=true")
+        types = overview.get("exchange_types") if isinstance(overview, dict) else None
+        return [str(row.get("name")) for row in types if isinstance(row, dict)] if isinstance(types, list) else None
+
     def queues(self) -> list[dict[str, Any]]:
         """Type and replicas of each. Without statistics, these come from the metadata and are never late."""
         rows = self._rows("/api/queues?disable_stats=true&columns=vhost,name,type,members")

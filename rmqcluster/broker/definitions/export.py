@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from rmqcluster.broker.definitions.reading import BUILT_IN
-from rmqcluster.core.queues.helpers import MIGRATION, MOVER_ACCOUNT, MOVER_EXCHANGE
+from rmqcluster.core.queues.helpers import JOURNAL, MIGRATION, MOVER_ACCOUNT, MOVER_EXCHANGE, PREFIX
 from rmqcluster.core.versions import is_older, series
 
 BYTES_MAX = 256 * 1024 * 1024
@@ -45,6 +45,17 @@ def without_helpers(export: Mapping[str, Any]) -> dict[str, Any]:
         "exchanges": ("name", MOVER_EXCHANGE),
         "bindings": ("source", MOVER_EXCHANGE),
     }
+    return _without(export, marks)
+
+
+def without_conversion(export: Mapping[str, Any]) -> dict[str, Any]:
+    """Without a conversion's journal and helpers. An export is no snapshot, so it may have only some of them."""
+    shield = ("name", PREFIX.removesuffix("."))
+    marks = {"global_parameters": ("name", JOURNAL), "queues": ("name", PREFIX), "bindings": ("destination", PREFIX)}
+    return _without(export, marks | {"policies": shield, "parameters": shield})
+
+
+def _without(export: Mapping[str, Any], marks: Mapping[str, tuple[str, str]]) -> dict[str, Any]:
     kept = {
         section: [row for row in export[section] if not str(row.get(field)).startswith(prefix)]
         for section, (field, prefix) in marks.items()

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from rmqcluster.broker.argument_types import SHOWN
 from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.broker.definitions.rows import SECTIONS, key
 from rmqcluster.core.queues.helpers import JOURNAL
@@ -14,7 +15,7 @@ SECONDS = 30.0
 # RabbitMQ's own export leaves out some exchanges, global parameters and queues that are down, and before 4.0 it fails
 # on a parameter that is a list. Clients choose names and arguments that JSON cannot hold; no file can, so such rows are
 # passed over.
-EXPRESSION = """
+_EXPRESSION = """
 true = is_pid(whereis(rabbit)),
 Types = #{rabbit_classic_queue => classic, rabbit_quorum_queue => quorum, rabbit_stream_queue => stream},
 Queues = fun(List) -> [#{vhost => VHost, name => element(4, amqqueue:get_name(Q)), down => List =:= list_down,
@@ -30,15 +31,16 @@ Export = [{queues, Queues(list) ++ Queues(list_down)},
     {global_parameters, [maps:from_list(Row) || Row <- rabbit_runtime_parameters:list_global()]},
     {users, rabbit_definitions:list_users()}, {vhosts, rabbit_definitions:list_vhosts()},
     {permissions, rabbit_definitions:list_permissions()}, {policies, rabbit_definitions:list_policies()},
-    {topic_permissions, rabbit_definitions:list_topic_permissions()}, {bindings, rabbit_definitions:list_bindings()}],
+    {topic_permissions, rabbit_definitions:list_topic_permissions()}, {bindings, Bindings()}],
 Encoded = fun(Rows) -> lists:join(",",
     [Text || Row <- Rows, Text <- [catch iolist_to_binary(rabbit_json:encode(Row))], is_binary(Text)]) end,
 {ok, Version} = application:get_key(rabbit, vsn),
 base64:encode(iolist_to_binary(["{", [[rabbit_json:encode(Name), ":[", Encoded(Rows), "],"] || {Name, Rows} <- Export],
     rabbit_json:encode(version), ":", rabbit_json:encode(list_to_binary(Version)), "}"]))."""
+EXPRESSION = SHOWN + _EXPRESSION
 
 # Takes [section, row] pairs. An exchange stays if something was bound to it in the meantime.
-REMOVE = """
+_REMOVE = """
 By = <<"rmqcluster">>,
 Plain = fun(Table) -> case rabbit_json:decode(iolist_to_binary(rabbit_json:encode(Table))) of
     [] -> #{}; Map -> Map end end,
@@ -47,7 +49,7 @@ Remove = fun
             <<"destination_type">> := Kind, <<"routing_key">> := Key, <<"arguments">> := Arguments}) ->
         [rabbit_binding:remove(B, By) || B <- rabbit_binding:list_for_source(rabbit_misc:r(VHost, exchange, Source)),
             element(3, B) =:= Key, element(4, B) =:= rabbit_misc:r(VHost, binary_to_atom(Kind, utf8), To),
-            Plain(rabbit_misc:amqp_table(element(5, B))) =:= Plain(Arguments)];
+            Plain(Shown(element(5, B))) =:= Plain(Arguments)];
     (<<"exchanges">>, #{<<"vhost">> := VHost, <<"name">> := Name}) ->
         [] = rabbit_binding:list_for_destination(rabbit_misc:r(VHost, exchange, Name)),
         rabbit_exchange:delete(rabbit_misc:r(VHost, exchange, Name), true, By);
@@ -59,6 +61,7 @@ Remove = fun
         rabbit_auth_backend_internal:clear_topic_permissions(User, VHost, Name, By) end,
 _ = [catch Remove(Section, Row) || [Section, Row] <- %s],
 base64:encode(<<"null">>)."""
+REMOVE = SHOWN + _REMOVE
 
 # A request holds the file's secrets, so it travels in the brokers' memory: no export, listing or disk has it.
 HAND_OVER = """

@@ -183,6 +183,15 @@ def _of_arguments(section: str, row: Row) -> Iterator[str]:
         # The arguments of a binding are the operator's own headers.
         named = {name: value for name, value in arguments.items() if section != "bindings" or name == "x-match"}
         yield from _of_values(named, _ARGUMENTS[section])
+        for name, value in arguments.items():
+            is_void = value is None and section == "bindings"  # it asks only that the header exists
+            if not is_void and name not in _ARGUMENTS[section] and _has_null(value):
+                yield f"{_shown(name)} has a null, which RabbitMQ does not import; give a value, or remove it"
+
+
+def _has_null(value: object) -> bool:
+    inner = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
+    return value is None or any(map(_has_null, inner))
 
 
 def _of_values(given: Row, shapes: Mapping[str, _Shape]) -> Iterator[str]:

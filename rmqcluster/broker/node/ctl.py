@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from rmqcluster.broker.account import MONITOR_USER
+from rmqcluster.broker.argument_types import TYPED
 from rmqcluster.broker.conf.env import tool_environment
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST
 from rmqcluster.broker.definitions import leftovers
@@ -69,7 +70,7 @@ base64:encode(iolist_to_binary(rabbit_json:encode(#{
 
 # As the broker's own `load_definitions` and its HTTP API read it, but a vhost's row without a default queue type keeps
 # the one that it has: RabbitMQ would reset it, and so undo a conversion.
-_IMPORT = """
+_IMPORT_CONTENT = """
 KeepType = fun(#{<<"name">> := Name} = Row) ->
     Metadata = maps:get(<<"metadata">>, Row, #{}),
     case catch {maps:get(<<"default_queue_type">>, Metadata, null), vhost:get_metadata(rabbit_vhost:lookup(Name))} of
@@ -77,10 +78,11 @@ KeepType = fun(#{<<"name">> := Name} = Row) ->
             Row#{<<"metadata">> => Metadata#{<<"default_queue_type">> => Type}};
         _ -> Row end end,
 Said = (catch begin {ok, Content} = rabbit_json:try_decode(base64:decode(<<"%s">>)),
-    rabbit_definitions:import_parsed(case Content of
-        #{<<"vhosts">> := Rows} -> Content#{<<"vhosts">> := lists:map(KeepType, Rows)}; _ -> Content end) end),
+    rabbit_definitions:import_parsed(Typed(case Content of
+        #{<<"vhosts">> := Rows} -> Content#{<<"vhosts">> := lists:map(KeepType, Rows)}; _ -> Content end)) end),
 base64:encode(iolist_to_binary(rabbit_json:encode(
     case Said of ok -> <<>>; _ -> unicode:characters_to_binary(io_lib:format("~0tp", [Said])) end)))."""
+_IMPORT = TYPED + _IMPORT_CONTENT
 _DEFAULT_VHOST = """
 _ = [rpc:call(Node, application, set_env, [rabbit, default_vhost, %s]) || Node <- [node() | nodes()]],
 base64:encode(<<"null">>)."""

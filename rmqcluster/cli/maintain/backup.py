@@ -4,6 +4,7 @@ from pathlib import Path
 
 import click
 
+from rmqcluster.cli import questions
 from rmqcluster.cli.session import F, Session, command_options, echo_json, warn
 from rmqcluster.cli.terminal import ended_in_order, waiting_for
 from rmqcluster.errors import ExitCode
@@ -77,8 +78,9 @@ def run_restore(
             if error := restoring.unfinished(found, restoring.Restored()):
                 raise error
             return int(ExitCode.OK)
-        if found.overwrites and not yes:
-            click.confirm("This overwrites data. Continue?", abort=True, err=True)
+        if (found.overwrites or found.may_harm) and not yes:
+            why = "This overwrites data" if found.overwrites else "This affects queues that are in use, as noted above"
+            questions.confirm(f"{why}. Continue?", err=True)
         with waiting_for("the restore", warn) as say:
             done = restoring.carry_out(site, saved, found, say)
     for words in (*map(reports.refused_text, done.refused), *map(reports.left_text, done.replicas)):

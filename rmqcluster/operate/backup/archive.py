@@ -56,6 +56,7 @@ class Manifest:
     rabbitmq: str
     database: Dumped | None
     internal_exchanges_included: bool = False  # False also where an earlier release does not say
+    is_exact: bool = False  # as `Inventory.is_exact`
 
     def as_json(self) -> dict[str, object]:
         return asdict(self) | {"at": self.at.isoformat(timespec="seconds"), "messages_included": False}
@@ -205,7 +206,8 @@ def _parse(file: IO[bytes]) -> Archive:
     packed = ZipFile(file)
     manifest = _manifest(packed)
     documents = {"definitions": _json(packed, DEFINITIONS, BYTES_MAX), "queues": _json(packed, REPLICAS, BYTES_MAX)}
-    contents = parse_contents(documents | {"internal_exchanges_included": manifest.internal_exchanges_included})
+    included = {"internal_exchanges_included": manifest.internal_exchanges_included, "is_exact": manifest.is_exact}
+    contents = parse_contents(documents | included)
     if manifest.database:
         next(_unpacked(packed, TASKS), None)
     return Archive(manifest, contents, packed)
@@ -242,7 +244,9 @@ def _manifest(packed: ZipFile) -> Manifest:
     if database is not None:
         database = Dumped(int(database["postgres"]), printable(str(database["schema"]), 40), int(database["tasks"]))
     included = found.get("internal_exchanges_included") is True
-    return Manifest(at.astimezone(UTC), cluster_id, version, rabbitmq, database, included)
+    return Manifest(
+        at.astimezone(UTC), cluster_id, version, rabbitmq, database, included, found.get("is_exact") is True
+    )
 
 
 def _refusal(path: Path, words: str) -> OperationRefused:

@@ -4,27 +4,56 @@ There, `python3 -m rmqcluster.operate.backup.brokers REQUEST` reads the argument
 """
 
 import json
+import os
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
 from rmqcluster.broker.admin.admin_api import AdminApi
+from rmqcluster.broker.argument_types import EXACT
 from rmqcluster.broker.definitions.export import without_helpers
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.node.remote import Remote
 from rmqcluster.commands import STATUS
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, RmqclusterError
+from rmqcluster.operate.backup import exact
+from rmqcluster.operate.backup.contents import Row
+from rmqcluster.operate.backup.rings import IN_TURN
 from rmqcluster.operate.session import Session
 from rmqcluster.retry import Retry
 from rmqcluster.strict_json import parse_json
+from rmqcluster.text import printable
 
 GROW_SECONDS, GROW_POLL_SECONDS = 30.0, 1.0  # a queue takes one new replica at a time
+EXACT_ROWS, EXCHANGE_TYPES = "exact rows", "exchange types"  # what "read" adds on request
 _ERRORS = (BrokerUnavailable, ConfigurationError, CommandFailed)
+_TYPED_AT_ONCE = 100
+
+
+@dataclass(frozen=True, slots=True)
+class _Broker:
+    session: Session
+    node: str
+    api: AdminApi
+
+    def evaluate(self, expression: str) -> Any:
+        """Raises ConfigurationError without the cookie or RabbitMQ's tools, and BrokerUnavailable."""
+        settings = self.session.settings
+        if not settings.cookie:
+            raise ConfigurationError("RABBITMQ_ERLANG_COOKIE is not set: give the members' cookie")
+        remote = Remote(settings, os.environ, [settings.cookie])
+        try:
+            return remote.evaluate(self.node, settings.cookie, expression, exact.SECONDS)
+        except CommandFailed as error:
+            raise BrokerUnavailable(str(error)) from error  # CommandFailed is for what RabbitMQ refuses
 
 
 def answer(session: Session, request: str, argument: Any) -> Any:
     """By a broker that sees a majority: another may know less than its cluster. Raises BrokerUnavailable."""
     trouble = "none is known here"
-    for _, address in sorted(session.brokers.items(), key=lambda one: one[0] != session.settings.node):
+    for node, address in sorted(session.brokers.items(), key=lambda one: one[0] != session.settings.node):
         api = AdminApi(session.settings, address)
         try:
             nodes = api.nodes()
@@ -32,31 +61,58 @@ def answer(session: Session, request: str, argument: Any) -> Any:
             trouble = str(error)
             continue
         if sum(nodes.values()) > len(nodes) // 2:
-            return REQUESTS[request](session, api, argument)
+            return REQUESTS[request](_Broker(session, node, api), argument)
         trouble = f"the broker at {address} sees no majority of the members"
     raise BrokerUnavailable(f"no broker can be asked: {trouble}. See: {STATUS}")
 
 
-def _read(session: Session, api: AdminApi, _: None) -> dict[str, object]:
-    return {
-        "definitions": without_helpers(api.definitions()),
+def _read(broker: _Broker, extras: Collection[str] | None) -> dict[str, object]:
+    api = broker.api
+    definitions = without_helpers(api.definitions())
+    contents: dict[str, object] = {
+        "definitions": definitions,
         "queues": api.queues(),
         "nodes": api.nodes(),
-        "accounts": [one.name for one in session.settings.accounts],
+        "accounts": [one.name for one in broker.session.settings.accounts],
         "internal_exchanges_included": True,
     }
+    if EXCHANGE_TYPES in (extras or ()):
+        contents["exchange_types"] = api.exchange_types()
+    if EXACT_ROWS not in (extras or ()):
+        return contents
+    contents["enabled_plugins"] = api.enabled_plugins()
+    try:
+        return contents | {"definitions": exact.completed(definitions, broker.evaluate(exact.READ)), "is_exact": True}
+    except (BrokerUnavailable, ConfigurationError, ValueError) as error:  # an administrator's password is enough
+        return contents | {"why_inexact": str(error)}
 
 
-def _grow(_: Session, api: AdminApi, replicas: list[dict[str, str]]) -> None:
+def _declare(broker: _Broker, definitions: Mapping[str, list[Row]]) -> None:
+    for section, rows in definitions.items():
+        for row in (row for row in rows if IN_TURN in row):
+            _import(broker, section, [row])
+        _import(broker, section, [row for row in rows if IN_TURN not in row])
+
+
+def _import(broker: _Broker, section: str, rows: list[Row]) -> None:
+    broker.api.declare({section: [row for row in rows if EXACT not in row]})
+    typed = [row for row in rows if EXACT in row]
+    for start in range(0, len(typed), _TYPED_AT_ONCE):
+        if reason := broker.evaluate(exact.IMPORT % as_json({section: typed[start : start + _TYPED_AT_ONCE]})):
+            raise CommandFailed(f"RabbitMQ refused the {section}: {printable(str(reason), 300)}")
+
+
+def _grow(broker: _Broker, replicas: list[dict[str, str]]) -> None:
     for one in replicas:
-        add = partial(api.add_replica, one["vhost"], one["name"], one["node"])
+        add = partial(broker.api.add_replica, one["vhost"], one["name"], one["node"])
         Retry(GROW_SECONDS, GROW_POLL_SECONDS, (CommandFailed,)).call(add)
 
 
-REQUESTS: Mapping[str, Callable[[Session, AdminApi, Any], Any]] = {
+REQUESTS: Mapping[str, Callable[[_Broker, Any], Any]] = {
     "read": _read,
-    "plugins": lambda _session, api, _: api.plugins(),
-    "declare": lambda _, api, definitions: api.declare(definitions),
+    "plugins": lambda broker, _: broker.api.plugins(),
+    "backlogs": lambda broker, queues: broker.evaluate(exact.BACKLOGS % as_json(queues)),
+    "declare": _declare,
     "grow": _grow,
 }
 

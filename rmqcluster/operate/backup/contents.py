@@ -2,16 +2,26 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
+from rmqcluster.broker.argument_types import EXACT
 from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.definitions.export import omits_internal_exchanges
 from rmqcluster.broker.definitions.rows import SECTIONS as SECTIONS
+from rmqcluster.operate.backup.exact import RING
 
 BACKUP_PARAMETER = "rmqcluster_backup"  # {"at": Unix time, "continues": id of the cluster that was restored here}
 _NAMING = ("vhost", "name", "user", "exchange", "source", "destination", "destination_type")
 Row = dict[str, Any]
 QueueName = tuple[str, str]  # virtual host, name
+
+
+class Backlog(NamedTuple):
+    """What waits in a queue."""
+
+    messages: int
+    size_bytes: int
+    consumers: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +39,10 @@ class Inventory:
     nodes: Mapping[str, bool] = field(default_factory=dict)  # does it run?
     accounts: frozenset[str] = frozenset()  # those that the settings define
     internal_exchanges_included: bool = False  # earlier releases took the export as it came
+    is_exact: bool = False  # its rows have the types of their arguments, and the rings of consistent-hash exchanges
+    why_inexact: str = ""  # these last three are known of a running cluster only
+    exchange_types: frozenset[str] | None = None
+    enabled_plugins: tuple[str, ...] = ()
 
     def rows(self, section: str) -> list[Row]:
         return list(self.definitions.get(section, ()))
@@ -71,12 +85,31 @@ def parse_contents(found: Any) -> Inventory:
         for row in found["queues"]
     }
     nodes, accounts = dict(found.get("nodes", {})), frozenset(found.get("accounts", ()))
-    return Inventory(definitions, queues, nodes, accounts, found.get("internal_exchanges_included") is True)
+    types = found.get("exchange_types")
+    return Inventory(
+        definitions,
+        queues,
+        nodes,
+        accounts,
+        found.get("internal_exchanges_included") is True,
+        found.get("is_exact") is True,
+        str(found.get("why_inexact", "")),
+        frozenset(types) if types else None,
+        tuple(found.get("enabled_plugins", ())),
+    )
 
 
 def _is_row(section: str, row: object) -> bool:
     if not isinstance(row, dict) or (section == "users" and "name" not in row):
         return False
+    if not isinstance(row.get(EXACT, ""), str) or not _is_ring(row.get(RING, [])):
+        return False
     # The name of a global parameter is an Erlang atom, and JSON has its own words for some of those.
     has_names = section == "global_parameters" or all(isinstance(row.get(key, ""), str) for key in _NAMING)
     return has_names and all(isinstance(row.get(key) or {}, dict) for key in ("arguments", "metadata"))
+
+
+def _is_ring(ring: object) -> bool:
+    return isinstance(ring, list) and all(
+        isinstance(entry, list) and list(map(type, entry)) == [str, str, int] for entry in ring
+    )

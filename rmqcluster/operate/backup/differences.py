@@ -3,6 +3,7 @@
 Nothing is ever deleted, and what identifies the running cluster stays its own.
 """
 
+import math
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -10,11 +11,16 @@ from enum import StrEnum
 from typing import Any
 
 from rmqcluster.broker.account import MONITOR_USER
+from rmqcluster.broker.admin.policy_effects import queue_limits
+from rmqcluster.broker.argument_types import EXACT, is_ambiguous
 from rmqcluster.broker.definitions.desired import PARAMETER
+from rmqcluster.broker.definitions.exchange_types import DELAYED
+from rmqcluster.broker.definitions.export import without_conversion, without_helpers
 from rmqcluster.broker.definitions.leftovers import TAG
 from rmqcluster.broker.definitions.reading import identity
 from rmqcluster.broker.definitions.rows import SECTIONS, essence, label, tags
 from rmqcluster.broker.definitions.support import Target
+from rmqcluster.operate.backup import rings
 from rmqcluster.operate.backup.contents import Inventory, Row
 from rmqcluster.operate.backup.references import Reference, all_defined, defined, is_built_in, needed
 
@@ -29,7 +35,7 @@ class Effect(StrEnum):
     KEEP = "keep"  # configured by the running cluster's settings
     CONFLICT = "conflict"  # it exists with other properties, which only deleting it could change
     SKIP = "skip"  # it needs something that neither the cluster has nor the backup can give
-    REFUSE = "refuse"  # RabbitMQ does not import it
+    REFUSE = "refuse"  # RabbitMQ does not import it, or it would do harm
 
 
 WRITTEN = (Effect.ADD, Effect.OVERWRITE)
@@ -67,13 +73,48 @@ def deviations(saved: Inventory, running: Inventory, plugins: Collection[str] | 
     """In the order in which they can be imported. `plugins` are those that run, if that is known."""
     target, present = Target(running.version, plugins), all_defined(running)
     refused: set[Reference | None] = set()
+    saved = replace(saved, definitions=without_conversion(without_helpers(saved.definitions)))
+    planned, limits = _raising_first(list(_differing(saved, running, target)), running)
+    queues = Counter(vhost for vhost, _ in running.queues)
     found = []
-    for differing in _differing(saved, running, target):
+    for differing in planned:
         deviation = _given(differing, present, refused, target) if differing.effect in WRITTEN else differing
+        if deviation.effect is Effect.ADD and (reason := _impossible(deviation, running, queues, limits)):
+            deviation = replace(deviation, effect=Effect.REFUSE, reason=reason)
+        if (deviation.effect, deviation.section) == (Effect.ADD, "queues"):
+            queues[deviation.row.get("vhost", "")] += 1
         if deviation.effect in (Effect.ADD, Effect.REFUSE):
             (present if deviation.effect is Effect.ADD else refused).add(defined(deviation.section, deviation.row))
         found.append(deviation)
     return found
+
+
+def _raising_first(planned: list[Deviation], running: Inventory) -> tuple[list[Deviation], dict[str, float]]:
+    """Parameters come last, but for those that make room for queues. Also returns the limits that queues then meet."""
+    limits = queue_limits(running.rows("parameters"))
+    first, others = list[Deviation](), list[Deviation]()
+    for deviation in planned:
+        restored = queue_limits([deviation.row] if deviation.effect is Effect.OVERWRITE else [])
+        raised = {vhost: limit for vhost, limit in restored.items() if limit > limits.get(vhost, math.inf)}
+        limits |= raised
+        (first if raised else others).append(deviation)
+    return [*first, *others], limits
+
+
+def _impossible(added: Deviation, running: Inventory, queues: Mapping[str, int], limits: Mapping[str, float]) -> str:
+    """Why this cluster cannot take the row as it is; "" if it can."""
+    row, vhost, types = added.row, added.row.get("vhost", ""), running.exchange_types
+    if added.section == "queues" and queues[vhost] >= limits.get(vhost, math.inf):
+        return f"the vhost's max-queues is {limits[vhost]}; raise it, then restore again"
+    if added.section == "exchanges" and types is not None:
+        routes_like = [(row.get("arguments") or {}).get("x-delayed-type")] if row.get("type") == DELAYED else []
+        for kind in (row.get("type"), *routes_like):
+            if str(kind) not in types:
+                return f"this cluster has no exchange type {kind}; enable its plugin on all members"
+    if EXACT in row and is_ambiguous(row) and not running.is_exact:
+        why = running.why_inexact or "the members run an earlier rmqcluster"
+        return f"its arguments have types that only RabbitMQ's own tools can write: {why}"
+    return ""
 
 
 def needs_refused(lacking: Reference) -> str:
@@ -85,10 +126,16 @@ def _differing(saved: Inventory, running: Inventory, target: Target) -> Iterator
     configured |= {row["name"] for row in running.rows("users") if TAG in tags(row)}
     made = running.parameter(PARAMETER).get("made")
     provisioned = {one[1] for one in made if isinstance(one, list) and one[1:]} if isinstance(made, list) else set()
+
+    def key(section: str, row: Row) -> tuple[str, str | None]:
+        """Bindings whose arguments differ only in their types are different bindings."""
+        has_types = section == "bindings" and saved.is_exact and running.is_exact
+        return identity(section, row), row.get(EXACT) if has_types else None
+
     for section in SECTIONS:
-        there = {identity(section, row): row for row in running.rows(section)}
+        there = {key(section, row): row for row in running.rows(section)}
         for row in _restorable(saved, section):
-            now, refusal = there.get(identity(section, row)), foreseen(section, row, target)
+            now, refusal = there.get(key(section, row)), foreseen(section, row, target)
             rest = refusal.rest if refusal and refusal.rest else row
             as_good = (_essence(section, form, saved) for form in (row, rest))
             if now is not None and _essence(section, now, running) in as_good:
@@ -161,7 +208,7 @@ def _is_configured(section: str, row: Row, accounts: frozenset[str]) -> bool:
 def _restorable(saved: Inventory, section: str) -> Iterator[Row]:
     """Without what belongs to that cluster or its version, and without queues that would not outlive a restart."""
     lasting = {(row.get("vhost"), row.get("name")) for row in saved.rows("queues") if row.get("durable")}
-    for row in saved.rows(section):
+    for row in rings.in_order(saved) if section == "bindings" else saved.rows(section):
         name = str(row.get("name"))
         if section == "users":  # unless the settings define it, it is the operator's from now on
             yield {**row, "tags": sorted(tags(row) - {TAG})}

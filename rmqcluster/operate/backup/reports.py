@@ -1,13 +1,14 @@
 """A backup and the plan of a restore, as text and as JSON. Only names are shown, never a value. Pure."""
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from dataclasses import asdict
 from datetime import UTC
 from pathlib import Path
-from shlex import quote
 
-from rmqcluster.commands import BUILD_UP
+from rmqcluster.commands import BUILD_UP, shell_word, with_names
 from rmqcluster.operate.backup.archive import Archive
+from rmqcluster.operate.backup.consequences import Consequence, not_saved
 from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect, NewReplica
 from rmqcluster.operate.backup.restoring import TASKS, RestorePlan
 from rmqcluster.operate.backup.taking import Taken
@@ -24,6 +25,7 @@ _WHY = {
 
 def taken_json(file: Path, taken: Taken) -> dict[str, object]:
     about = {"file": str(taken.set_aside or file), "bytes": taken.size_bytes, **taken.manifest.as_json()}
+    about |= {"not_saved": [asdict(consequence) for consequence in not_saved(taken.contents)]}
     return about | {"definitions": _counts(taken), "lacking": [str(reference) for reference in taken.lacking]}
 
 
@@ -45,6 +47,7 @@ def taken_text(file: Path, taken: Taken) -> str:
             f"{file} is written: {taken.size_bytes:,} bytes, mode 600. It holds password hashes: keep it secret.",
             f"definitions: {counts}",
             f"task database: {f'tasks {dumped.tasks}' if dumped else f'not included ({taken.no_database})'}",
+            *_notes(not_saved(taken.contents)),
             NO_MESSAGES,
         ]
     )
@@ -58,6 +61,7 @@ def plan_json(backup: Archive, plan: RestorePlan) -> dict[str, object]:
         "replicas": [asdict(one) for one in plan.replicas],
         "database": plan.found and {"empty": plan.found.is_empty, "tasks": plan.found.tasks},
         "overwrites": plan.overwrites,
+        "consequences": [asdict(consequence) for consequence in plan.consequences],
     }
 
 
@@ -74,7 +78,7 @@ def plan_text(backup: Archive, plan: RestorePlan) -> str:
     manifest = backup.manifest
     lines = [f"Backup of {manifest.at.astimezone(UTC):%Y-%m-%d %H:%M:%SZ}, RabbitMQ {manifest.rabbitmq}"]
     if plan.only != TASKS:
-        lines += _of_brokers(plan)
+        lines += [*_of_brokers(plan), *_notes(plan.consequences)]
     if plan.found is not None and manifest.database is not None:
         saved, now = f"the backup's (tasks: {manifest.database.tasks})", plan.found
         if now.is_empty:
@@ -100,7 +104,8 @@ def plan_text(backup: Archive, plan: RestorePlan) -> str:
 
 
 def left_text(replica: NewReplica) -> str:
-    command = f"rabbitmq-streams add_replica --vhost {quote(replica.vhost)} {quote(replica.name)} {replica.node}"
+    words = with_names("rabbitmq-streams add_replica", vhost=replica.vhost)
+    command = f"{words} {'-- ' * replica.name.startswith('-')}{shell_word(replica.name)} {replica.node}"
     return printable(f"a stream has fewer replicas than it had. On a member, type: {command}")
 
 
@@ -117,6 +122,18 @@ def _of_brokers(plan: RestorePlan) -> Iterator[str]:
         yield f"  add        replicas: {_listed([f'{one.vhost} {one.name}' for one in plan.replicas])}"
     if not plan.replicas and not plan.refused and not any(one.effect in WRITTEN for one in plan.deviations):
         yield "  no definition has to be restored"
+
+
+def _notes(consequences: Iterable[Consequence]) -> Iterator[str]:
+    """The first few of each kind, and all that need consent."""
+    counts: Counter[str] = Counter()
+    for note in consequences:
+        counts[note.kind] += not note.asks
+        if note.asks or counts[note.kind] <= NAMED_MAX:
+            queues = f"{printable(note.vhost, 80)} {_listed(list(note.queues))}: " if note.queues else ""
+            yield f"note: {queues}{printable(note.text, 600)}"
+    if more := sum(max(0, count - NAMED_MAX) for count in counts.values()):
+        yield f"note: there are {more} more like these (all: --json)"
 
 
 def _listed(labels: list[str]) -> str:

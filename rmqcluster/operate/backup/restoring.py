@@ -10,16 +10,20 @@ from datetime import UTC
 from functools import partial
 from pathlib import Path
 
+from rmqcluster.broker.argument_types import EXACT
 from rmqcluster.broker.definitions.reading import identity
+from rmqcluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused, RmqclusterError
-from rmqcluster.operate.backup import differences
+from rmqcluster.operate.backup import consequences, differences
 from rmqcluster.operate.backup.archive import Archive, Dumped
+from rmqcluster.operate.backup.brokers import EXACT_ROWS, EXCHANGE_TYPES
+from rmqcluster.operate.backup.consequences import Consequence
 from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory, Row
 from rmqcluster.operate.backup.database import DatabaseFacts, TaskDatabase
 from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect, NewReplica, deviations, missing_replicas
 from rmqcluster.operate.backup.references import Reference, defined, needed
 from rmqcluster.operate.backup.site import BackupSite
-from rmqcluster.operate.backup.taking import record
+from rmqcluster.operate.backup.taking import CONVERTING, record
 from rmqcluster.retry import Retry
 from rmqcluster.tasks.storage.schema import revisions
 from rmqcluster.text import printable
@@ -42,6 +46,7 @@ class RestorePlan:
     database: TaskDatabase | None
     found: DatabaseFacts | None
     skip_refused: bool = False
+    consequences: Sequence[Consequence] = ()
 
     @property
     def refused(self) -> list[Deviation]:
@@ -65,6 +70,10 @@ class RestorePlan:
         has_data = self.found is not None and not self.found.is_empty
         return has_data or (self.changes_brokers and any(one.effect is Effect.OVERWRITE for one in self.deviations))
 
+    @property
+    def may_harm(self) -> bool:
+        return self.changes_brokers and any(consequence.asks for consequence in self.consequences)
+
 
 @dataclass(slots=True)
 class Restored:
@@ -82,16 +91,17 @@ def plan(site: BackupSite, file: Path, backup: Archive, only: str | None, *, ski
     """Changes nothing. Raises for all that can be known to fail, except for refused definitions."""
     found: list[Deviation] = []
     replicas: list[NewReplica] = []
+    follows: list[Consequence] = []
     dumped = backup.manifest.database
     if only == TASKS and dumped is None:
         raise _refusal(f"{file} has no task database")
     if only != TASKS:
-        running = site.contents()
-        found = deviations(backup.contents, running, site.ask("plugins", None))
+        running = site.contents(EXACT_ROWS, EXCHANGE_TYPES)
+        found, follows = _of_brokers(site, backup.contents, running)
         replicas = missing_replicas(backup.contents, running)
         _check_members(running, {one.section for one in found if one.effect in WRITTEN}, grows=bool(replicas))
     if only == DEFINITIONS or dumped is None:
-        return RestorePlan(only, found, replicas, None, None, skip_refused)
+        return RestorePlan(only, found, replicas, None, None, skip_refused, follows)
     database = site.database()
     if isinstance(database, str):
         besides = next((f" (some are refused: {printable(one.reason)})" for one in found if one.is_refused), "")
@@ -100,7 +110,24 @@ def plan(site: BackupSite, file: Path, backup: Archive, only: str | None, *, ski
         )
     facts = database.facts()
     _check_database(file, dumped, facts)
-    return RestorePlan(only, found, replicas, database, facts, skip_refused)
+    return RestorePlan(only, found, replicas, database, facts, skip_refused, follows)
+
+
+def _of_brokers(site: BackupSite, saved: Inventory, running: Inventory) -> tuple[list[Deviation], list[Consequence]]:
+    if running.parameter(JOURNAL):  # a queue may be absent for a moment, and only the conversion may declare it
+        raise _refusal(CONVERTING)
+    planned = deviations(saved, running, site.ask("plugins", None))
+    vhosts = {limit.vhost for limit in consequences.new_limits(running, planned)}
+    queues = [(vhost, name) for vhost, name in running.queues if vhost in vhosts]
+    backlogs = site.backlogs(queues) if queues and running.is_exact else {}
+    planned = consequences.without_losses(running, planned, backlogs)
+    follows = consequences.of_restore(saved, running, planned, backlogs)
+    if not running.is_exact:  # the management API has to do
+        planned = [
+            replace(deviation, row={name: value for name, value in deviation.row.items() if name != EXACT})
+            for deviation in planned
+        ]
+    return planned, follows
 
 
 def carry_out(site: BackupSite, backup: Archive, agreed: RestorePlan, say: Callable[[str], None]) -> Restored:

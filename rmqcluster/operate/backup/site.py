@@ -3,7 +3,7 @@
 import json
 import os
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -16,7 +16,7 @@ from rmqcluster.demo import state, tasks
 from rmqcluster.demo.layout import default_directory
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
 from rmqcluster.operate.backup import brokers
-from rmqcluster.operate.backup.contents import Inventory, parse_contents
+from rmqcluster.operate.backup.contents import Backlog, Inventory, QueueName, parse_contents
 from rmqcluster.operate.backup.database import TaskDatabase
 from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.session import Session
@@ -35,11 +35,16 @@ class BackupSite:
     ask: Callable[[str, Any], Any]
     database: Callable[[], TaskDatabase | str]
 
-    def contents(self) -> Inventory:
+    def contents(self, *extras: str) -> Inventory:
+        """`extras`: `brokers.EXACT_ROWS` or `brokers.EXCHANGE_TYPES`. Containers of an earlier release ignore them."""
         try:
-            return parse_contents(self.ask("read", None))
+            return parse_contents(self.ask("read", extras))
         except (KeyError, TypeError, ValueError) as error:
             raise BrokerUnavailable(f"the brokers reported their definitions in an unknown form: {error}") from error
+
+    def backlogs(self, queues: Collection[QueueName]) -> dict[QueueName, Backlog]:
+        """Of those that answer. Only for a cluster whose contents are exact."""
+        return {(vhost, name): Backlog(*counts) for vhost, name, *counts in self.ask("backlogs", sorted(queues))}
 
 
 def of_session(session: Session) -> BackupSite:

@@ -1,17 +1,19 @@
 """Takes a backup. The previous file is replaced only by a whole one, and never by that of a blank cluster."""
 
 import os
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from itertools import count
 from pathlib import Path
 
 from rmqcluster import __version__
+from rmqcluster.broker.definitions.export import without_conversion
 from rmqcluster.commands import CONVERT
 from rmqcluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import OperationRefused, RmqclusterError
 from rmqcluster.operate.backup import archive
 from rmqcluster.operate.backup.archive import Dumped, Manifest
+from rmqcluster.operate.backup.brokers import EXACT_ROWS
 from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory
 from rmqcluster.operate.backup.database import TaskDatabase
 from rmqcluster.operate.backup.references import Reference, dangling
@@ -19,6 +21,7 @@ from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.tasks.storage.schema import LANDMARK
 
 WITHOUT = "For the brokers alone, add: --only definitions"
+CONVERTING = f"queues are being converted. Wait for the end, or if it was interrupted finish it: {CONVERT}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +50,7 @@ def take(site: BackupSite, file: Path, *, with_tasks: bool) -> Taken:
         found = _database(site, before, contents) if with_tasks else "left out by --only definitions"
         database, dumped = (None, None) if isinstance(found, str) else found
         included = not contents.omits_internal_exchanges
-        manifest = Manifest(at, contents.cluster_id, __version__, contents.version, dumped, included)
+        manifest = Manifest(at, contents.cluster_id, __version__, contents.version, dumped, included, contents.is_exact)
         archive.write(stream, manifest, contents, database.dump if database else None)
         size_bytes = stream.tell()
         archive.read_back(stream, file)
@@ -66,13 +69,18 @@ def take(site: BackupSite, file: Path, *, with_tasks: bool) -> Taken:
 
 def _read_brokers(site: BackupSite) -> tuple[Inventory, list[Reference]]:
     """An export is no snapshot. What only one of two lacks was being created or deleted, and is no fault."""
-    contents = site.contents()
-    if contents.parameter(JOURNAL):  # a queue may be absent, and helper queues are not the user's
-        raise _refusal(f"queues are being converted. Wait for the end, or if it was interrupted finish it: {CONVERT}")
+    contents = _outside_conversion(site)
     if lacking := dangling(contents):
-        contents = site.contents()
+        contents = _outside_conversion(site)
         lacking &= dangling(contents)
     return contents, sorted(lacking)
+
+
+def _outside_conversion(site: BackupSite) -> Inventory:
+    contents = site.contents(EXACT_ROWS)
+    if contents.parameter(JOURNAL):  # a queue may be absent, and helper queues are not the user's
+        raise _refusal(CONVERTING)
+    return replace(contents, definitions=without_conversion(contents.definitions))
 
 
 def record(site: BackupSite, value: dict[str, object]) -> None:
