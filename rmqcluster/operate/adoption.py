@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
+from rmqcluster.broker.admin.adoption_effects import REFUSE
 from rmqcluster.broker.admin.adoption_plan import Intended, PlanItem, compare
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf import operator_files, overrides, plugins, review
@@ -19,6 +20,7 @@ from rmqcluster.core.model import Announcement, Purpose
 from rmqcluster.core.records import Boot
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
 from rmqcluster.process.children import Children
+from rmqcluster.text import printable
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +31,7 @@ class AdoptionPlan:
     warnings: Sequence[str] = ()  # about the configuration files, such as a port that would move
 
     def refusal(self, announced: Sequence[Announcement], asked: str) -> str | None:
-        """Why this plan does not show what adopting the members in Redis would change."""
+        """Why this plan does not show what adopting the members in Redis would change, or may not be carried out."""
         members = [member for member in announced if member.mutual]
         if self.versions.keys() != {member.node for member in members}:
             return f"{asked} does not list the members that report to Redis: name one of them with --node"
@@ -38,7 +40,8 @@ class AdoptionPlan:
                 f"the accounts, definitions, size or RabbitMQ here differ from those of {others}, so what would change "
                 "is unknown: configure all members alike, and run this with their settings"
             )
-        return None
+        refused = [printable(f"{item.name}: {item.detail}") for item in self.items if item.action == REFUSE]
+        return "\n".join(["the definitions cannot be imported without harm:", *refused]) if refused else None
 
     def as_json(self) -> dict[str, object]:
         return {"members": self.versions, "differences": [asdict(one) for one in self.items], "warnings": self.warnings}

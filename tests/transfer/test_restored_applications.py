@@ -83,6 +83,19 @@ def test_arguments_keep_their_types(place, command):
     assert routed(place) == before
 
 
+@pytest.mark.slow
+def test_the_plan_of_an_adoption_names_a_queue_that_would_lose_messages(place, command, monkeypatch, tmp_path):
+    policy = {"vhost": place.vhost, "name": "short", "pattern": ".*", "definition": {"max-length": 2}}
+    (tmp_path / "file.json").write_text(json.dumps({"vhosts": [{"name": place.vhost}], "policies": [policy]}))
+    monkeypatch.setenv("RMQCLUSTER_DEFINITIONS", str(tmp_path / "file.json"))
+    place.queue("orders", messages=numbered(5))
+
+    def said():
+        return command("adopt", "--plan")[1]
+
+    wait_until(lambda: f"refuse {place.vhost} orders: it has 5 messages" in said(), PATIENCE_SECONDS, "the refusal")
+
+
 def test_a_policy_that_would_drop_waiting_messages_is_refused(place, command):
     place.policy({"max-length": 2})
     assert command("backup", "b.zip", "--only", "definitions")[0] == 0

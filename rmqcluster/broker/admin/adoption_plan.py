@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from rmqcluster.broker.account import HASHING_ALGORITHM, MONITOR_USER, monitor_password, password_hash
+from rmqcluster.broker.admin import adoption_effects
 from rmqcluster.broker.definitions.desired import document
 from rmqcluster.broker.definitions.reading import Definitions, identity
 from rmqcluster.broker.node.existing import ExistingCluster
@@ -34,7 +35,7 @@ _WHY = {
 class PlanItem:
     when: str  # at the conversion of a member, or after consent
     section: str
-    action: str  # create, change, delete; or check, for what stays and needs the operator's attention
+    action: str  # create, change, delete; check, for what stays and needs attention; refuse, for an obstacle
     name: str
     detail: str = ""
 
@@ -55,10 +56,12 @@ def compare(found: ExistingCluster, intended: Intended) -> list[PlanItem]:
     wanted: Mapping[str, Any] = document(intended.settings, intended.definitions)
     return [
         *_members(found, intended),
+        *(PlanItem(CONVERSION, *effect) for effect in adoption_effects.of_plugins(found, intended.plugins)),
         *_settings(found, intended),
         *_copies(found),
         *_accounts(found.definitions.get("users", ()), wanted["users"], intended.settings),
         *_topology(found.definitions, wanted),
+        *(PlanItem(CONSENT, *effect) for effect in adoption_effects.of_import(found, wanted)),
         *_replicas(found.queues, intended.settings.policy.replicas),
     ]
 

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from rmqcluster.broker.argument_types import SHOWN
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.errors import CommandFailed
@@ -39,7 +40,7 @@ Mirrored = [[VHost, element(4, amqqueue:get_name(Q))] || VHost <- rabbit_vhost:l
 Internal = [#{vhost => element(2, Name), name => element(4, Name), internal => true} || X <- rabbit_exchange:list(),
     [{name, Name}, {internal, true}] <- [rabbit_exchange:info(X, [name, internal])]],
 Definitions = maps:update_with(exchanges, fun(Listed) -> Listed ++ Internal end, rabbit_definitions:all_definitions()),
-base64:encode(iolist_to_binary(rabbit_json:encode(#{definitions => Definitions,
+base64:encode(iolist_to_binary(rabbit_json:encode(#{definitions => Definitions#{bindings => Bindings()},
     nodes => maps:from_list([One || {_, Found} = One <- Nodes, is_map(Found)]), mirrored => Mirrored})))."""
 
 
@@ -61,7 +62,7 @@ class ExistingCluster:
 
 def read_existing(ctl: Ctl) -> ExistingCluster:
     """Changes nothing. Raises CommandFailed."""
-    answer, queues = ctl.read_json(_EXPRESSION, deadline_seconds=READ_SECONDS), ctl.replicas.queues()
+    answer, queues = ctl.read_json(SHOWN + _EXPRESSION, deadline_seconds=READ_SECONDS), ctl.replicas.queues()
     try:
         nodes = {
             name: ExistingNode(one["version"], one["directory"], frozenset(one["plugins"]), dict(one["settings"]))

@@ -7,13 +7,14 @@ from rule_builder import ALL, A, B, C, queue, report
 
 from rmqcluster.broker.admin.adoption_plan import Intended, compare
 from rmqcluster.broker.conf import generated as conf
-from rmqcluster.broker.definitions.desired import document
+from rmqcluster.broker.definitions.desired import document, with_policies
 from rmqcluster.broker.node.existing import ExistingCluster, ExistingNode, read_existing
 from rmqcluster.config.settings import Account, Rights, Secret, Settings
 from rmqcluster.core.model import Purpose
 from rmqcluster.core.queues.facts import QueueKind
 from rmqcluster.core.records import Boot
 from rmqcluster.errors import CommandFailed
+from rmqcluster.operate.adoption import AdoptionPlan
 
 SETTINGS = Settings(A, Secret("cookie"), accounts=(Account("scheduler", Secret("new"), Rights.SCHEDULER),))
 POLICY = {"vhost": "/", "name": "limits", "pattern": ".*", "definition": {"max-length": 5}}
@@ -104,3 +105,61 @@ def test_an_answer_of_another_shape_is_an_error(answer):
 
     with pytest.raises(CommandFailed, match="unknown form"):
         read_existing(Tools())
+
+
+def test_plugins_and_exchange_types_that_are_unknown_or_would_be_lost_are_named():
+    node = replace(NODE, plugins=frozenset({"of_a_vendor", "rabbitmq_consistent_hash_exchange"}))
+    kinds = {"last": "x-lvc", "ring": "x-consistent-hash", "plain": "topic"}
+    exchanges = [{"vhost": "/", "name": name, "type": kind} for name, kind in kinds.items()]
+    intended = replace(INTENDED, plugins={"of_a_vendor"})
+
+    found = listed(intended, nodes=dict.fromkeys(ALL, node), definitions={"exchanges": exchanges})
+
+    assert "is unknown to rmqcluster" in found["check plugins of_a_vendor"]
+    assert "x-lvc is unknown" in found["check exchanges / last"]
+    assert "stops working without rabbitmq_consistent_hash_exchange" in found["check exchanges / ring"]
+    assert "check exchanges / plain" not in found
+
+
+def test_a_policy_that_would_drop_waiting_messages_is_refused():
+    queues = report(*(replace(queue(name), vhost="/", messages=count) for name, count in (("full", 6), ("short", 5))))
+    items = compare(replace(ALIKE, definitions={}, queues=queues), INTENDED)
+
+    assert [(item.action, item.name) for item in items if item.section == "existing_queues"] == [
+        ("refuse", "/ full"),
+        ("change", "/ short"),
+    ]
+    assert "/ full: it has 6 messages, and the policy limits lowers max-length" in AdoptionPlan({}, items, "").refusal(
+        [], A
+    )
+
+
+def test_queues_that_lose_the_default_delivery_limit_are_named():
+    intended = replace(INTENDED, definitions=with_policies(None, "4.2.5"))
+    own = {"vhost": "/fog", "name": "own", "arguments": {"x-delivery-limit": 3}}
+    nodes = dict.fromkeys(ALL, replace(NODE, version="4.2.5"))
+
+    found = listed(intended, nodes=nodes, queues=report(queue("a"), queue("own")), definitions={"queues": [own]})
+
+    assert "delivery-limit: RabbitMQ's default of 20 -> " in found["change existing_queues /fog a"]
+    assert "change existing_queues /fog own" not in found
+
+
+def test_a_full_vhost_a_new_default_type_and_a_longer_ring():
+    def bound(name):
+        return {"vhost": "/fog", "source": "ring", "destination": name, "destination_type": "queue", "routing_key": "1"}
+
+    vhost = {"name": "/fog", "metadata": {"default_queue_type": "quorum"}}
+    file = {"vhosts": [vhost], "queues": [{"vhost": "/fog", "name": "new"}], "bindings": [bound("new")]}
+    present = {
+        "parameters": [{"vhost": "/fog", "component": "vhost-limits", "name": "limits", "value": {"max-queues": 1}}],
+        "exchanges": [{"vhost": "/fog", "name": "ring", "type": "x-consistent-hash"}],
+        "bindings": [bound("old")],
+    }
+    queues = report(queue("old", B, (), kind=QueueKind.CLASSIC))
+
+    found = listed(replace(INTENDED, definitions=file), definitions=present, queues=queues)
+
+    assert found["refuse vhosts /fog"] == "its max-queues is 1; raise it to 2 or more"
+    assert "declaring it without its type fails" in found["change existing_queues /fog old"]
+    assert "some keys leave old" in found["change exchanges /fog ring"]
