@@ -7,6 +7,7 @@ from contextlib import contextmanager, suppress
 from rmqcluster.control import guards
 from rmqcluster.control.request import ID_DIGITS, JUST_NOW
 from rmqcluster.core.actions import EndOperation, RenewOperation, StartOperation
+from rmqcluster.core.model import StoreView
 from rmqcluster.core.operations import KINDS, By, Operation, OperationKind
 from rmqcluster.core.queues.helpers import PASSING_NOTES
 from rmqcluster.errors import Busy, OperationRefused, RmqclusterError, StoreUnavailable
@@ -19,6 +20,14 @@ RENEW_SECONDS = 1.0
 SILENT_SECONDS = 5.0  # without a renewal: its command is taken for dead
 WAIT_SECONDS = 30.0  # for an operation that the monitor has begun, often because a conversion has just ended
 INSPECTION_SECONDS = 15.0
+
+
+def is_taken_over(view: StoreView) -> bool:
+    """Is a member finishing the operation of a command that has died?"""
+    operation = view.operation
+    if operation is None or KINDS[operation.kind].by is not By.COMMAND:
+        return False
+    return operation.by in view.announcements and view.operation_left_seconds >= SECONDS - SILENT_SECONDS
 
 
 class CommandRecord:
@@ -50,7 +59,7 @@ class CommandRecord:
             if (other := view.operation) is not None and other.id != self.id and KINDS[other.kind].by is By.COMMAND:
                 if view.operation_left_seconds < SECONDS - SILENT_SECONDS:
                     self._store.apply(EndOperation(other, "failed", "its command has died; another one continues"))
-                elif other != first:  # it was renewed
+                elif other != first and not is_taken_over(view):  # it was renewed
                     raise Busy(guards.busy(view))
             return None if self._store.apply(self._start) else guards.busy(view) or JUST_NOW
 

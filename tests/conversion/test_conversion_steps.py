@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import pytest
 
-from rmqcluster.broker.node.conversion_steps import QueueState
+from rmqcluster.broker.node.conversion_steps import QueueState, QueueSurvey, StepFailed, Survey
 from rmqcluster.broker.node.mover import Slice
 from rmqcluster.core.queues.helpers import helper_name
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused
@@ -39,6 +39,10 @@ class Brokers:
             if name in self.old:
                 self.queues.setdefault(helper_name(name), [])
         return {name: FEEDERS[name] for name in self.journal if name in self.old or self.queues.get(helper_name(name))}
+
+    def survey(self, vhost, names, away_seconds):
+        self.point()
+        return Survey(vhost)
 
     def fence(self, vhost, wave):
         self.point()
@@ -183,3 +187,30 @@ def test_the_helpers_of_long_names_differ_and_fit():
 
     assert len(names) == 2
     assert all(len(name.encode()) <= 255 for name in names)
+
+
+def test_messages_that_would_expire_stop_it_before_the_fence():
+    class Holding(Brokers):
+        def survey(self, vhost, names, away_seconds):
+            return Survey(vhost, [QueueSurvey("other", doomed=20)])
+
+    brokers = Holding()
+    with pytest.raises(CommandFailed, match="/ other: 20 unacknowledged messages"):
+        brokers.convert()
+
+    assert (brokers.queues, brokers.journal, brokers.fences) == (BACKLOGS, [], 0)
+
+
+@pytest.mark.parametrize(("all_serve", "least", "most"), [(True, 10, 20), (False, PATIENCE_SECONDS, 130)])
+def test_a_step_that_keeps_failing_is_waited_for_only_while_a_member_is_away(all_serve, least, most):
+    class Failing(Brokers):
+        def fence(self, vhost, wave):
+            super().fence(vhost, wave)
+            raise StepFailed("badarg", all_serve=all_serve)
+
+    brokers = Failing()
+    with pytest.raises(CommandFailed, match="Clients are let in"):
+        brokers.convert()
+
+    assert (brokers.wave, brokers.queues) == (None, BACKLOGS)
+    assert least <= brokers.now <= most

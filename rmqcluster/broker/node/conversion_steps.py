@@ -12,7 +12,6 @@ from rmqcluster.core.queues.helpers import helper_name
 from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.text import printable
 
-MOVER_NAME = "rmqcluster conversion"  # connections of this name pass the fence
 STEP_SECONDS = 120.0  # a step has several waits of 10 s, and a write to Khepri gives up after 30 s
 SECONDS_PER_QUEUE = 2.0
 RENEW_SECONDS = 10.0
@@ -28,6 +27,41 @@ class QueueState:
     in_helper: int
 
 
+@dataclass(frozen=True, slots=True)
+class QueueSurvey:
+    name: str
+    answers: bool = True
+    doomed: int = 0  # unacknowledged messages that would expire if their consumer were disconnected
+    expires_ms: int | None = None  # its TTL, or the least time that one of its next messages has left
+    is_delay: bool = False  # it dead-letters, and has no consumer
+    strangers: Sequence[str] = ()  # of a queue to convert: the consumers that the fence cannot stop
+
+
+@dataclass(frozen=True, slots=True)
+class Shovel:
+    name: str
+    is_local: bool
+    restarts: bool | None
+    counts: bool  # it ends after a number of messages
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """Of a vhost before its fence: all queues that outlive their clients, and the shovels that are known to use it."""
+
+    vhost: str
+    queues: Sequence[QueueSurvey] = ()
+    shovels: Sequence[Shovel] = ()
+
+
+class StepFailed(CommandFailed):
+    """`all_serve`: no member was away, so the return of one will not help."""
+
+    def __init__(self, words: str, *, all_serve: bool) -> None:
+        super().__init__(words)
+        self.all_serve = all_serve
+
+
 class ConversionSteps:
     """Each step may be repeated. It raises OperationRefused if that would not help, else CommandFailed.
 
@@ -37,6 +71,28 @@ class ConversionSteps:
     def __init__(self, evaluate: Evaluate, nodes: Sequence[str], run: str) -> None:
         self._evaluate, self._nodes, self._run = evaluate, tuple(nodes), run
         self._queues = 0
+
+    def survey(self, vhost: str, names: Sequence[str], away_seconds: float) -> Survey:
+        """Gives consumers a few seconds to acknowledge what would expire. Empty if the fence is up already."""
+        answer = self._step("survey", {"vhost": vhost, "names": names, "pause_ms": round(1000 * away_seconds)})
+        if answer is None:
+            return Survey(vhost)
+        return Survey(
+            vhost, [QueueSurvey(**row) for row in answer["queues"]], [Shovel(**row) for row in answer["shovels"]]
+        )
+
+    def is_mandated(self) -> bool:
+        """Has a holder of the cookie started a conversion, and neither finished it nor given it up?"""
+        return bool(self._step("is_mandated", None))
+
+    def take_over(self) -> tuple[list[str], int]:
+        """Continues only what `start` was given. Returns the vhosts, and the number of this takeover since then."""
+        vhosts, self._queues, takeovers = self._step("take_over", None)
+        return list(vhosts), takeovers
+
+    def stop(self) -> None:
+        """No member takes over after this, unless a fence is still up."""
+        self._step("stop", None)
 
     def start(self, plan: ConversionPlan) -> list[str]:
         """Writes the plan's policies, and adds its queues to the journal. Returns the vhosts that are in it."""
@@ -84,7 +140,7 @@ class ConversionSteps:
         self._step("renew", None, RENEW_SECONDS)
 
     def _states(self, step: str, vhost: str, wave: Sequence[str]) -> list[QueueState]:
-        return [QueueState(*row) for row in self._step(step, {"vhost": vhost, "names": wave, "mover": MOVER_NAME})]
+        return [QueueState(*row) for row in self._step(step, {"vhost": vhost, "names": wave})]
 
     def _step(self, step: str, given: object, seconds: float | None = None) -> Any:
         """On the member that answered last; after a failure the next one is asked."""
@@ -92,7 +148,7 @@ class ConversionSteps:
         try:
             said = self._evaluate(nodes[0], expression, seconds or STEP_SECONDS + SECONDS_PER_QUEUE * self._queues)
             if "failed" in said:
-                raise CommandFailed(printable(said["failed"]))
+                raise StepFailed(printable(said["failed"]), all_serve=said["all_serve"])
         except CommandFailed:
             self._nodes = (*nodes[1:], nodes[0])
             raise

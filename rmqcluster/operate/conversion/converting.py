@@ -4,10 +4,11 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 
-from rmqcluster.broker.node.conversion_steps import ConversionSteps, QueueState
+from rmqcluster.broker.node.conversion_steps import ConversionSteps, StepFailed
 from rmqcluster.commands import CONVERT, STATUS
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused, RmqclusterError
+from rmqcluster.operate.conversion import survey
 from rmqcluster.retry import Retry
 from rmqcluster.text import printable
 from rmqcluster.transfer.link import TransferFailed
@@ -15,7 +16,9 @@ from rmqcluster.transfer.reading import BATCH
 
 WAVE_QUEUES = 20  # the backlogs of so many are away at a time
 PATIENCE_SECONDS, AGAIN_SECONDS = 120.0, 0.5  # enough for a member to restart
+UNEXPLAINED_SECONDS, UNEXPLAINED_ATTEMPTS = 15.0, 3  # while all members serve: enough for an election
 FULL_ATTEMPTS = 3  # a queue that has just lost its leader refuses messages as a full one does
+REFUSALS_SHOWN = 4
 SWAPS = 2  # dead letters may arrive until the first, which stops them
 PASSING = (BrokerUnavailable, CommandFailed, TransferFailed)
 
@@ -40,12 +43,15 @@ class VhostConversion:
         vhost: str,
         say: Callable[[str], None],
         *,
+        expected_seconds: float = 0.0,
         sleep: Callable[[float], None] = time.sleep,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
         self._steps, self._vhost, self._say = steps, vhost, say
         self._sleep, self._now = sleep, monotonic
+        self._expected_seconds = expected_seconds
         self._progress_at = monotonic()
+        self._unexplained: list[float] = []  # times of the latest failures, if no member was away
         self._fenced_at: float | None = None
         self.moved: Counter[str] = Counter()  # into each new queue
         self.pause_seconds = 0.0
@@ -58,21 +64,33 @@ class VhostConversion:
                 return self._attempt()
             except (*PASSING, OperationRefused) as error:
                 refusals += isinstance(error, TransferFailed) and error.code == "full"
-                is_late = self._now() > self._progress_at + PATIENCE_SECONDS
+                is_late = self._is_lasting(error) or self._now() > self._progress_at + PATIENCE_SECONDS
                 if isinstance(error, OperationRefused) or refusals >= FULL_ATTEMPTS or is_late:
                     raise self._give_up(error) from error
                 self._tell(f"trying again: {error}")
                 self._sleep(AGAIN_SECONDS * (1 + refusals))
 
+    def _is_lasting(self, error: RmqclusterError) -> bool:
+        is_unexplained = isinstance(error, StepFailed) and error.all_serve
+        times = [at for at in (*self._unexplained, self._now()) if is_unexplained and at >= self._progress_at]
+        self._unexplained = times
+        return len(times) >= UNEXPLAINED_ATTEMPTS and times[-1] - times[0] >= UNEXPLAINED_SECONDS
+
     def _attempt(self) -> None:
         self._tell("preparing helper queues")
         groups = waves(self._steps.prepare(self._vhost))
         if groups:
+            self._check_fence([name for wave in groups for name in wave])
             self._tell("disconnecting clients")
             self._fenced_at = self._fenced_at or self._now()
         for wave in groups:
             self._convert(wave)
         self._close()
+
+    def _check_fence(self, names: Sequence[str]) -> None:
+        present = self._steps.survey(self._vhost, names, survey.away_seconds(self._expected_seconds))
+        if refusals := tuple(map(str, survey.refusals(present))):
+            raise OperationRefused(". ".join(refusals[:REFUSALS_SHOWN]))
 
     def _convert(self, wave: Sequence[str]) -> None:
         states = self._steps.fence(self._vhost, wave)

@@ -1,30 +1,31 @@
 """Carries out a `ConversionPlan`, and finishes what an earlier run left."""
 
-import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 
 from rmqcluster.broker.definitions.conversion import ConversionPlan
 from rmqcluster.broker.node.conversion_steps import ConversionSteps
-from rmqcluster.broker.node.remote import Remote
-from rmqcluster.commands import CONVERT
-from rmqcluster.control import guards, members
+from rmqcluster.commands import CONVERT, STATUS
+from rmqcluster.control import guards
 from rmqcluster.control.request import refuse
-from rmqcluster.core.model import StoreView
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues.helpers import JOURNAL
 from rmqcluster.core.upkeep import listed
-from rmqcluster.errors import BrokerUnavailable, CommandFailed
-from rmqcluster.operate.command_record import CommandRecord
+from rmqcluster.errors import BrokerUnavailable, Busy, CommandFailed, RmqclusterError
+from rmqcluster.operate.command_record import CommandRecord, is_taken_over
 from rmqcluster.operate.conversion.converting import VhostConversion
+from rmqcluster.operate.conversion.survey import steps_on
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.vhost_access import administrator
 from rmqcluster.retry import Retry
 from rmqcluster.rollout.background import repeating
 
-ASK_SECONDS = 10.0
+FINISHER_SECONDS = 900.0
+TAKEOVERS = 3  # if so many have died, the next would too
+_PATIENTLY = Retry(10.0, 0.5, (CommandFailed,))
 FENCE_RENEW_SECONDS = 6.0  # a fence lasts 30 s, and each attempt may meet another member that is away
 
 
@@ -63,39 +64,73 @@ def carry_out(session: Session, plan: ConversionPlan, say: Callable[[str], None]
     """
     view = session.store.snapshot()
     refuse(str(plan.refusals[0]) if plan.refusals else guards.by_command(view, OperationKind.CONVERT))
+    if is_taken_over(view):
+        say("the lease holder is finishing the conversion; waiting for it")
+        if Retry(FINISHER_SECONDS, 0.5).until_gone(lambda: is_taken_over(session.store.snapshot())):
+            raise Busy(
+                f"the lease holder is still finishing the conversion. Its log shows how far it is. See: {STATUS}"
+            )
     labels = tuple(f"{queue.vhost} {queue.name}" for queue in plan.queues)
     record = CommandRecord(session.store, OperationKind.CONVERT, operator(), listed(labels))
-    steps = _steps(session, view, record.id)
+    steps = steps_on(session, view, record.id)
+    results: list[ConversionResult] = []
     try:
-        with record.held(), repeating(FENCE_RENEW_SECONDS, steps.renew):
+        with _running(record, steps):
             # The plan may name a queue that is half converted, so it has to wait for that.
-            plans = [ConversionPlan(), plan] if not plan.is_empty and unfinished(session) else [plan]
-            result = _convert(session, steps, plans, say)
+            for part in [ConversionPlan(), plan] if not plan.is_empty and unfinished(session) else [plan]:
+                vhosts = _PATIENTLY.call(partial(steps.start, part))
+                results += _convert(steps, vhosts, part.pause_seconds, say)
     except (KeyboardInterrupt, SystemExit):
-        say(f"interrupted: clients may be kept out until the conversion is finished with: {CONVERT}")
+        say(f"interrupted: the lease holder finishes what was begun. See: {STATUS}")
         raise
-    converted = tuple(f"{queue.vhost} {queue.name}" for queue in result.queues)
-    record.end("done", f"converted {listed(converted) or 'no queue'}")
+    result = _end(record, results)
     record.await_inspection()
     return result
 
 
+def finish_abandoned(session: Session, say: Callable[[str], None]) -> None:
+    """On a member: finishes what a dead command has started, if anything. Raises Busy if that command lives."""
+    record = CommandRecord(session.store, OperationKind.CONVERT, session.settings.node, "its command has died")
+    steps = steps_on(session, session.store.snapshot(), record.id)
+    if not _PATIENTLY.call(steps.is_mandated):
+        return
+    with _running(record, steps):
+        vhosts, takeovers = _PATIENTLY.call(steps.take_over)
+        if takeovers > TAKEOVERS:
+            for vhost in vhosts:
+                _PATIENTLY.call(partial(steps.give_up, vhost))
+            raise CommandFailed(f"it was cut short {takeovers} times, so clients are let in. Finish it: {CONVERT}")
+        results = _convert(steps, vhosts, 0.0, say)
+    _end(record, results)
+
+
+@contextmanager
+def _running(record: CommandRecord, steps: ConversionSteps) -> Iterator[None]:
+    """The lease holder takes over after a kill or an interruption, but does not repeat what has failed."""
+    with record.held(), repeating(FENCE_RENEW_SECONDS, steps.renew):
+        try:
+            yield
+        except RmqclusterError:
+            with suppress(RmqclusterError):
+                steps.stop()
+            raise
+        with suppress(RmqclusterError):  # the lease holder would find nothing left
+            steps.stop()
+
+
 def _convert(
-    session: Session, steps: ConversionSteps, plans: list[ConversionPlan], say: Callable[[str], None]
-) -> ConversionResult:
-    queues: list[Converted] = []
-    pause_seconds = 0.0
-    for plan in plans:
-        for vhost in Retry(ASK_SECONDS, 0.5, (CommandFailed,)).call(partial(steps.start, plan)):
-            conversion = VhostConversion(steps, vhost, say)
-            conversion.run()
-            queues += [Converted(vhost, name, messages) for name, messages in conversion.moved.items()]
-            pause_seconds = max(pause_seconds, conversion.pause_seconds)
-    return ConversionResult(tuple(queues), pause_seconds)
+    steps: ConversionSteps, vhosts: Sequence[str], expected_seconds: float, say: Callable[[str], None]
+) -> list[ConversionResult]:
+    results = []
+    for vhost in vhosts:
+        conversion = VhostConversion(steps, vhost, say, expected_seconds=expected_seconds)
+        conversion.run()
+        queues = tuple(Converted(vhost, name, messages) for name, messages in conversion.moved.items())
+        results.append(ConversionResult(queues, conversion.pause_seconds))
+    return results
 
 
-def _steps(session: Session, view: StoreView, run: str) -> ConversionSteps:
-    cookie, serving = session.settings.cookie, members.serving(view)
-    remote = Remote(session.settings, os.environ, [cookie])
-    nodes = sorted(members.listed(view), key=lambda node: (node not in serving, node))
-    return ConversionSteps(lambda node, code, seconds: remote.evaluate(node, cookie, code, seconds), nodes, run)
+def _end(record: CommandRecord, results: Sequence[ConversionResult]) -> ConversionResult:
+    queues = tuple(queue for result in results for queue in result.queues)
+    record.end("done", f"converted {listed(tuple(f'{queue.vhost} {queue.name}' for queue in queues)) or 'no queue'}")
+    return ConversionResult(queues, max((result.pause_seconds for result in results), default=0.0))

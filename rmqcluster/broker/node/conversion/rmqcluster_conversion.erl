@@ -2,6 +2,7 @@
 %% `broker_code.py` compiles these modules without the preprocessor, so they have no macros and no records.
 -module(rmqcluster_conversion).
 -export([run/3, start/2, prepare/2, fence/2, move/2, swap/2, close/2, give_up/2, renew/2]).
+-export([survey/2, is_mandated/2, take_over/2, stop/2]).
 -import(rmqcluster_fence, [feeders/1, hold_feeders/2]).
 -import(rmqcluster_queues, [journal/0, save/1, entries/1, wave/1, queue/1, helper/1, arguments/1]).
 -import(rmqcluster_queues, [lookup/1, exists/1, is_old/1, is_away/1, setting/2, declare/2, settled_count/1]).
@@ -11,16 +12,25 @@ run(StepName, Run, Given) ->
     Step = binary_to_atom(StepName),
     try
         Step =:= renew orelse catch_up(),
-        Step =:= start orelse maps:get(<<"run">>, journal(), Run) =:= Run
+        lists:member(Step, [survey, is_mandated, start, take_over]) orelse maps:get(<<"run">>, journal(), Run) =:= Run
             orelse throw({refused, "another command has taken the conversion over", []}),
         lists:foreach(fun rmqcluster_tools:install/1, nodes()),
+        lists:member(Step, [survey, is_mandated, renew]) orelse rmqcluster_mandate:obey(),
         #{answer => apply(rmqcluster_conversion, Step, [Run, Given])}
     catch
-        throw:{Kind, Format, Values} when Kind =:= refused; Kind =:= failed -> #{Kind => text(Format, Values)};
-        _:Reason -> #{failed => text("~0tP", [Reason, 20])}
+        throw:{refused, Format, Values} -> #{refused => text(Format, Values)};
+        throw:{failed, Format, Values} -> failure(text(Format, Values));
+        _:Reason -> failure(text("~0tP", [Reason, 20]))
     end.
 
+failure(Words) ->
+    Serves = fun(Answer) -> Answer =:= {ok, true} end,
+    AllServe = catch lists:all(Serves, erpc:multicall(rabbit_nodes:list_members(), rabbit, is_serving, [], 2000)),
+    #{failed => Words, all_serve => AllServe =:= true}.
+
 %% Steps
+
+survey(_, Given) -> rmqcluster_survey:survey(Given).
 
 %% Declarations and policies are ready before a queue is converted. Returns the vhosts, and the number of queues.
 start(Run, #{<<"queues">> := Queues, <<"defaults">> := Defaults} = Plan) ->
@@ -31,8 +41,33 @@ start(Run, #{<<"queues">> := Queues, <<"defaults">> := Defaults} = Plan) ->
     #{<<"queues">> := Left, <<"defaults">> := DefaultsLeft} = journal(),
     Typed = lists:map(fun rmqcluster_arguments:with_table/1, Queues),
     {Entries, VHosts} = {lists:uniq(Left ++ Typed), lists:uniq(DefaultsLeft ++ Defaults)},
-    save(#{<<"run">> => Run, <<"queues">> => Entries, <<"defaults">> => VHosts}),
-    [lists:uniq([VHost || #{<<"vhost">> := VHost} <- Entries] ++ VHosts), length(Entries)].
+    Journal = #{<<"run">> => Run, <<"queues">> => Entries, <<"defaults">> => VHosts},
+    rmqcluster_mandate:grant(Journal),
+    save(Journal),
+    [vhosts(Entries, VHosts), length(Entries)].
+
+vhosts(Entries, Defaults) -> lists:uniq([VHost || #{<<"vhost">> := VHost} <- Entries] ++ Defaults).
+
+is_mandated(_, _) -> rmqcluster_mandate:read() =/= none.
+
+%% In the place of `start`, for a member. Returns the same, and how often that has been done.
+take_over(Run, _) ->
+    Journal = journal(),
+    [Entries, Defaults] = [rmqcluster_mandate:agreed(Kind, Journal) || Kind <- [<<"queues">>, <<"defaults">>]],
+    case vhosts(Entries, Defaults) of
+        [] ->
+            rmqcluster_mandate:withdraw(),
+            [[], 0, 0];
+        VHosts ->
+            Takeovers = rmqcluster_mandate:take_over(),
+            save(Journal#{<<"run">> => Run}),
+            [VHosts, length(Entries), Takeovers]
+    end.
+
+%% Leaves the rest of the journal to the operator, unless clients are still kept out.
+stop(_, _) ->
+    lists:append(everywhere(fenced, [])) =:= [] andalso rmqcluster_mandate:withdraw(),
+    null.
 
 %% All that takes time and needs no fence. Returns each queue that has work left, with those that dead-letter into it.
 prepare(_, VHost) ->
@@ -49,8 +84,8 @@ prepare(_, VHost) ->
 %% Keeps clients out of the vhost, and dead letters out of the queues of this wave.
 fence(_, Given) -> fence(wave(Given), Given, moving).
 
-fence(Wave, #{<<"vhost">> := VHost, <<"mover">> := Mover}, Phase) ->
-    everywhere(raise_gate, [#{vhost => VHost, mover => Mover, wave => Wave}]),
+fence(Wave, #{<<"vhost">> := VHost}, Phase) ->
+    everywhere(raise_gate, [#{vhost => VHost, wave => Wave}]),
     exclusively(fun() -> in_parallel(fun rmqcluster_queues:repair/1, Wave) end),
     hold_feeders(Wave, Phase),
     in_parallel(fun rmqcluster_queues:state/1, Wave).
@@ -79,7 +114,8 @@ close(Run, VHost) ->
     [throw({failed, "~ts was declared again", [rabbit_misc:rs(queue(Entry))]}) || Entry <- Open, is_old(Entry)],
     tell_gates({hold, []}),
     in_parallel(fun(Entry) -> 0 = settled_count(helper(Entry)) end, Open),
-    lists:member(VHost, maps:get(<<"defaults">>, journal())) andalso set_default_type(VHost, <<"quorum">>),
+    Defaults = rmqcluster_mandate:agreed(<<"defaults">>, journal()),
+    lists:member(VHost, Defaults) andalso set_default_type(VHost, <<"quorum">>),
     [] = give_up(Run, VHost).
 
 %% Lets clients in, and forgets all but the queues that have messages in their helpers. Returns the names of those.

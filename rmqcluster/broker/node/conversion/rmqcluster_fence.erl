@@ -2,7 +2,7 @@
 %% connections would answer them with 530, which libraries take for final. Nothing of it is stored.
 -module(rmqcluster_fence).
 -behaviour(rabbit_channel_interceptor).
--export([raise_gate/1, lift/0, gate/1, feeders/1, hold_feeders/2, hold/1, parked/2]).
+-export([raise_gate/1, lift/0, fenced/0, gate/1, feeders/1, hold_feeders/2, hold/1, parked/2]).
 -export([description/0, applies_to/0, init/1, intercept/3]).
 -import(rmqcluster_queues, [entries/1, helper/1, repair/1, lookup/1, exists/1, setting/2]).
 -import(rmqcluster_tools, [install/1, everywhere/2, exclusively/1, has_majority/0, await/3, aside/1, now_ms/0]).
@@ -10,16 +10,18 @@
 raise_gate(#{vhost := VHost} = Fence) ->
     [lift() || {_, #{vhost := Other}} <- gates(), Other =/= VHost],
     gates() =:= [] andalso proc_lib:spawn(rmqcluster_fence, gate, [Fence]),
-    await(fun() -> (catch ets:member(rmqcluster_gate, closed)) =:= true end, "clients of ~ts stay connected", [node()]),
+    Marks = fun() -> [catch ets:member(rmqcluster_gate, Mark) || Mark <- [closed, stopping_shovels]] end,
+    await(fun() -> Marks() =:= [true, false] end, "clients of ~ts stay connected", [node()]),
     rmqcluster_gate ! {renew, Fence}.
 
 lift() ->
     [exit(Gate, shutdown) || {Gate, _} <- gates()],
     await(fun() -> gates() =:= [] end, "the fence on ~ts does not end", [node()]).
 
+fenced() -> [VHost || {_, #{vhost := VHost}} <- gates()].
 gates() -> try [{Gate, Fence} || {_, Gate, Fence} <- ets:lookup(rmqcluster_gate, fence)] catch error:badarg -> [] end.
 
-gate(Fence) ->
+gate(#{vhost := VHost} = Fence) ->
     group_leader(whereis(init), self()),
     (catch register(rmqcluster_gate, self())) =:= true orelse exit(normal),
     ets:insert(ets:new(rmqcluster_gate, [named_table, public]), {fence, self(), Fence}),
@@ -27,6 +29,8 @@ gate(Fence) ->
     timer:send_interval(100, sweep),
     timer:send_interval(1000, check),
     self() ! sweep,
+    ets:insert(rmqcluster_gate, {stopping_shovels}),
+    spawn_link(rmqcluster_shovels, keep_stopped, [VHost]),
     guard(Fence, #{}, now_ms() + lease_ms()).
 
 lease_ms() -> 30000.
@@ -68,7 +72,7 @@ pass_on(Fence, Node) ->
     proc_lib:spawn(Node, rmqcluster_fence, gate, [Fence]).
 
 %% Closes all connections once, and again and again those of protocols without channels.
-sweep(#{vhost := VHost, mover := Mover}) ->
+sweep(#{vhost := VHost}) ->
     case rabbit_registry:lookup_module(channel_interceptor, rmqcluster) of
         {ok, _} -> ok;
         _ ->  % a module that the registry rejects would crash it, and the broker with it
@@ -78,7 +82,7 @@ sweep(#{vhost := VHost, mover := Mover}) ->
     IsFirst = not ets:member(rmqcluster_gate, closing),
     Clients = [{Pid, Infos} || {Pid, Infos} <- ets:tab2list(connection_created),
         proplists:get_value(vhost, Infos) =:= VHost, IsFirst orelse kind(Infos) =:= other,
-        kind(Infos) =/= stream, not is_mover(Infos, Mover)],
+        kind(Infos) =/= stream],
     ets:insert(rmqcluster_gate, {closing}),
     Closers = [aside(fun() -> disconnect(Pid, Infos) end) || {Pid, Infos} <- Clients],
     IsFirst andalso aside(fun() ->
@@ -99,15 +103,12 @@ disconnect(Pid, Infos) ->
     Why = "queues of this virtual host are being converted; connect again",
     Monitor = monitor(process, Pid),
     case {kind(Infos), proplists:get_value(protocol, Infos)} of
-        {direct, _} ->
-            amqp_direct_connection:server_close(Pid, 320, Why),
-            receive {'DOWN', Monitor, _, _, _} -> ok after 5000 -> ok end;
-        {_, {_, _, _}} -> rabbit_networking:close_connection(Pid, Why);
-        _ -> Pid ! {shutdown, Why}
-    end.
-
-is_mover(Infos, Mover) ->
-    lists:member({<<"connection_name">>, longstr, Mover}, proplists:get_value(client_properties, Infos, [])).
+        {direct, _} -> amqp_direct_connection:server_close(Pid, 320, Why);
+        {amqp, _} -> rabbit_networking:close_connection(Pid, Why);
+        {_, Protocol} when Protocol =:= {1, 0}; Protocol =:= {'Web AMQP', {1, 0}} -> rabbit_reader:shutdown(Pid, Why);
+        _ -> Pid ! {shutdown, Why}  % MQTT
+    end,
+    kind(Infos) =:= amqp orelse receive {'DOWN', Monitor, _, _, _} -> ok after 5000 -> ok end.
 
 %% A queue with `x-expires` must not count the time in which nobody can use it. A change of policy restarts that clock.
 postpone_expiry(VHost) ->
@@ -121,9 +122,8 @@ applies_to() -> ['channel.open'].
 init(Channel) -> {rabbit_channel:get_vhost(Channel), lists:filter(fun is_pid/1, tuple_to_list(element(2, Channel)))}.
 
 intercept(Method, Content, {VHost, Pids}) ->
-    [wait_at(Gate, Infos) || {Gate, #{vhost := Fenced, mover := Mover}} <- gates(), Fenced =:= VHost,
-        Infos <- [lists:append([Row || Pid <- Pids, {_, Row} <- ets:lookup(connection_created, Pid)])],
-        not is_mover(Infos, Mover)],
+    [wait_at(Gate, Infos) || {Gate, #{vhost := Fenced}} <- gates(), Fenced =:= VHost,
+        Infos <- [lists:append([Row || Pid <- Pids, {_, Row} <- ets:lookup(connection_created, Pid)])]],
     {Method, Content}.
 
 %% Shovels and federation links try again by themselves, and deleting a queue waits for its link.

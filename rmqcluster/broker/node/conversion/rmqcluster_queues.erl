@@ -19,12 +19,13 @@ save(Journal) ->
     ok = rabbit_runtime_parameters:set_global(rmqcluster_conversion, Journal, user()),
     Journal = journal().
 
-entries(VHost) -> [Entry || Entry <- maps:get(<<"queues">>, journal()), maps:get(<<"vhost">>, Entry) =:= VHost].
+entries(VHost) ->
+    [Entry || #{<<"vhost">> := In} = Entry <- rmqcluster_mandate:agreed(<<"queues">>, journal()), In =:= VHost].
 wave(#{<<"vhost">> := VHost, <<"names">> := Names}) ->
     [Entry || #{<<"name">> := Name} = Entry <- entries(VHost), lists:member(Name, Names)].
 queue(#{<<"vhost">> := VHost, <<"name">> := Name}) -> rabbit_misc:r(VHost, queue, Name).
 helper(#{<<"vhost">> := VHost, <<"helper">> := Name}) -> rabbit_misc:r(VHost, queue, Name).
-arguments(#{<<"arguments">> := Arguments}) -> lists:sort(rabbit_misc:to_amqp_table(Arguments)).
+arguments(Entry) -> rmqcluster_arguments:table(Entry).
 
 %% The swap
 
@@ -54,7 +55,7 @@ repair(Entry) ->
 copy_bindings(From, To) ->
     Bindings = [Binding || {binding, {resource, _, _, Source}, _, _, _} = Binding
         <- rabbit_binding:list_for_destination(From), is_users(Source)],
-    [ok = rabbit_binding:add(setelement(4, Binding, To), user()) || Binding <- Bindings],
+    rmqcluster_bindings:hand_over(Bindings, To),
     Bindings.
 
 is_users(<<>>) -> false;
@@ -117,9 +118,15 @@ state(#{<<"name">> := Name} = Entry) ->
 
 %% Its messages, once none is with a consumer: those would return later, and out of order.
 settled_count(Name) ->
-    await(fun() ->
+    Settled = fun() ->
         case catch counts(hd(lookup(Name))) of {Count, Count, 0} when is_integer(Count) -> Count; _ -> false end
-    end, "~ts does not answer, or is still in use", [rabbit_misc:rs(Name)]).
+    end,
+    try await(Settled, "~ts does not answer, or is still in use", [rabbit_misc:rs(Name)])
+    catch throw:Failure ->
+        [throw({refused, "~ts has a consumer that cannot be disconnected (~ts)", [rabbit_misc:rs(Name), Stranger]})
+            || Q <- lookup(Name), Stranger <- rmqcluster_survey:strangers(Q)],
+        throw(Failure)
+    end.
 
 %% All messages, the ready ones, and consumers. RabbitMQ's own count of a quorum queue is 0 if no leader answers.
 counts(Q) ->

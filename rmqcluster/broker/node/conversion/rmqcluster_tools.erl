@@ -1,7 +1,7 @@
 %% Processes, members and deadlines, for the other modules of a conversion.
 -module(rmqcluster_tools).
 -export([install/1, everywhere/2, exclusively/1, has_majority/0, in_parallel/2, await/3, aside/1, now_ms/0, user/0]).
--export([catch_up/0]).
+-export([catch_up/0, find/2]).
 
 %% Loads these modules there.
 install(Node) ->
@@ -19,8 +19,23 @@ everywhere(Function, Arguments) ->
 
 %% Reads from Khepri are local, and may miss what another member has just written.
 catch_up() ->
-    erlang:function_exported(rabbit_khepri, fence, 1) andalso rabbit_khepri:is_enabled()
-        andalso (ok = rabbit_khepri:fence(10000)).
+    rabbit_khepri:is_enabled()
+        andalso catch_up(rabbit_khepri:get_store_id(), erlang:function_exported(khepri, fence, 2)).
+
+catch_up(Store, true) ->
+    ok = khepri:fence(Store, 10000);
+catch_up(Store, false) ->  % RabbitMQ 3.13
+    Query = {erlang, is_tuple, []},
+    {ok, _, Leader} = ra:consistent_query({Store, node()}, Query, 10000),
+    Applied = fun(Server) -> {ok, {{Index, _}, _}, _} = ra:local_query(Server, Query, 10000), Index end,
+    Goal = Applied(Leader),
+    await(fun() -> Applied({Store, node()}) >= Goal end, "the metadata of ~ts lags behind", [node()]).
+
+%% The outermost records of this name in a process's state. Their places differ between releases.
+find(Name, Record) when element(1, Record) =:= Name -> [Record];
+find(Name, Tuple) when is_tuple(Tuple) -> find(Name, tuple_to_list(Tuple));
+find(Name, [Head | Tail]) -> find(Name, Head) ++ find(Name, Tail);
+find(_, _) -> [].
 
 exclusively(Fun) -> global:trans({rmqcluster_swap, self()}, Fun).
 has_majority() -> 2 * (1 + length(nodes())) > length(rabbit_nodes:list_members()).

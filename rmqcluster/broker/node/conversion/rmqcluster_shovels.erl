@@ -1,0 +1,71 @@
+%% Shovels of this member. With the protocol `local` they have neither connection nor channel, so the gate stops them.
+-module(rmqcluster_shovels).
+-export([keep_stopped/1, describe/1]).
+-import(rmqcluster_tools, [find/2, in_parallel/2]).
+
+%% For a process that is linked to the gate.
+keep_stopped(VHost) -> keep_stopped(VHost, []).
+
+keep_stopped(VHost, Seen) ->
+    New = [{Worker, Config} || {Worker, #{} = Config} <- configs(workers() -- Seen)],
+    Stopping = [stop(Worker) || {Worker, Config} <- New, local_ends(VHost, Config) =/= []],
+    [receive {'DOWN', Monitor, _, _, _} -> ok after 5000 -> ok end || Monitor <- Stopping],
+    ets:delete(rmqcluster_gate, stopping_shovels),
+    timer:sleep(100),
+    keep_stopped(VHost, [Worker || {Worker, _} <- New] ++ lists:filter(fun is_process_alive/1, Seen)).
+
+%% Its supervisor is held still, and so restarts it when the gate ends, however that happens.
+stop({Supervisor, Worker}) ->
+    spawn_link(fun() ->
+        Holder = self(),
+        Stop = fun(State) ->
+            catch sys:terminate(Worker, {shutdown, restart}, 5000),
+            rmqcluster_fence:parked(Holder, State)
+        end,
+        catch sys:replace_state(Supervisor, Stop, infinity)
+    end),
+    monitor(process, Worker).
+
+%% Those that are known to use this vhost: a network address does not show which cluster it is.
+describe(VHost) ->
+    [#{name => name(Name), is_local => local_ends(VHost, Config) =/= [], restarts => restarts(Supervisor, Worker),
+        counts => maps:get(delete_after, Source, never) =/= never}
+        || {{Supervisor, Worker}, #{name := Name, source := Source} = Config} <- configs(workers()),
+        local_ends(VHost, Config) ++ direct_ends(VHost, Config) =/= []].
+
+name({VHost, Name}) -> <<Name/binary, " of ", VHost/binary>>;
+name(Static) -> atom_to_binary(Static).
+
+restarts(Supervisor, Worker) ->
+    case catch find(child, sys:get_state(Supervisor, 1000)) of
+        [Child] -> not (element(2, Child) =:= Worker andalso lists:member(temporary, tuple_to_list(Child)));
+        _ -> null
+    end.
+
+local_ends(VHost, Config) -> [End || {rabbit_local_shovel, _, Used} = End <- ends(Config), Used =:= VHost].
+direct_ends(VHost, Config) -> [End || {_, amqp_params_direct, Used} = End <- ends(Config), Used =:= VHost].
+
+ends(Config) ->
+    [{Module, element(1, Parameters), element(4, Parameters)}
+        || #{module := Module, uris := Uris} <- maps:values(Config), Uri <- Uris,
+        {ok, Parameters} <- [catch amqp_uri:parse(Uri)]].
+
+%% One that is still connecting does not answer.
+configs(Workers) ->
+    Ask = fun({_, Worker}) ->
+        [State] = find(state, sys:get_state(Worker, 500)),
+        rabbit_shovel_worker:get_internal_config(State)
+    end,
+    lists:zip(Workers, in_parallel(fun(Worker) -> catch Ask(Worker) end, Workers)).
+
+%% Each with its supervisor. By their links, since a supervisor that is held still answers no question.
+workers() -> lists:append([below(Top) || Top <- [whereis(rabbit_shovel_sup)], is_pid(Top)]).
+
+below(Parent) ->
+    Children = [Pid || {links, Links} <- [process_info(Parent, links)], Pid <- Links, is_pid(Pid), node(Pid) =:= node(),
+        parent(Pid) =:= Parent],
+    lists:append([case is_worker(Child) of true -> [{Parent, Child}]; false -> below(Child) end || Child <- Children]).
+
+parent(Pid) -> case process_info(Pid, parent) of {parent, Parent} -> Parent; undefined -> none end.
+
+is_worker(Pid) -> element(1, proc_lib:translate_initial_call(Pid)) =:= rabbit_shovel_worker.
