@@ -25,6 +25,8 @@ STEPS = (
     f"{BACKLOG}: moving .* back",
     f"{VHOST}: letting clients in",
 )
+# If the next command is slow to start, the lease holder gets there first, and leaves it no step to take.
+FINISHED = "the lease holder is finishing|nothing to convert|done: converted 0 "
 
 
 def ordinary_clients(site, **more):
@@ -34,6 +36,10 @@ def ordinary_clients(site, **more):
 def queues(site):
     rows = site.home.api("GET", f"queues/{VHOST}?disable_stats=true")
     return {row["name"]: row for row in rows}
+
+
+def helpers(site):
+    return [name for name in queues(site) if name.startswith("rmqcluster.convert.")]
 
 
 def await_line(command, output, pattern):
@@ -56,15 +62,16 @@ def survives_kills(site):
     """The member that is killed holds the backlog's classic queue, and half of the backlog may have left it."""
     with ordinary_clients(site, api=site.home.api, backlog=1500) as clients:
         holder = queues(site)[BACKLOG]["node"]
-        for step in STEPS[:3]:
-            kill_at(site, step, *CONVERT)
+        kill_at(site, STEPS[0], *CONVERT)
+        for step in STEPS[1:3]:
+            kill_at(site, f"{step}|{FINISHED}", *CONVERT)
         with ThreadPoolExecutor() as pool, site.running(*CONVERT) as (command, output):
-            await_line(command, output, STEPS[1])
+            await_line(command, output, f"{STEPS[1]}|{FINISHED}")
             restart = pool.submit(site.kill_member, holder)
-            await_line(command, output, STEPS[3])
+            await_line(command, output, f"{STEPS[3]}|{FINISHED}")
         restart.result()
         for step in STEPS[4:]:
-            kill_at(site, step, *CONVERT)
+            kill_at(site, f"{step}|{FINISHED}", *CONVERT)
         site.run(*CONVERT)
         clients.wait_for_traffic()
 

@@ -24,8 +24,8 @@ from rmqcluster.agent.act import Parts
 from rmqcluster.agent.agent import Agent
 from rmqcluster.agent.budget import StopBudget
 from rmqcluster.agent.certificate_watch import CertificateWatch
-from rmqcluster.agent.forwarder_keeper import ForwarderKeeper
 from rmqcluster.agent.journal import Journal
+from rmqcluster.agent.keeper import Keeper, finisher, forwarder
 from rmqcluster.agent.name_check import NameCheck
 from rmqcluster.agent.prober import Prober
 from rmqcluster.agent.store_worker import StoreWorker
@@ -230,7 +230,10 @@ def _run(site: Site, python: Interpreter) -> int:
         return replace(found, past=watcher.past(), events=watcher.events) if found is not None else None
 
     site.http.attach(snapshot, store, lookups(api.ask_own, _scheduler(settings.scheduler)))
-    _report_turns(agent, site, ForwarderKeeper(settings, site.environment, python, site.children, site.journal))
+    jobs = (forwarder(), finisher())
+    _report_turns(
+        agent, site, [Keeper(job, settings, site.environment, python, site.children, site.journal) for job in jobs]
+    )
     raise_if_stopped(site.wakeup, "before its broker was started")
     budget = StopBudget(policy.stop_seconds, time.monotonic)
     supervisor = Supervisor(
@@ -239,8 +242,8 @@ def _run(site: Site, python: Interpreter) -> int:
     return supervisor.run()
 
 
-def _report_turns(agent: Agent, site: Site, forwarder: ForwarderKeeper) -> None:
-    """The health check, systemd's watchdog and a migration's forwarder follow the same signs."""
+def _report_turns(agent: Agent, site: Site, keepers: list[Keeper]) -> None:
+    """The health check, systemd's watchdog and the lease holder's processes follow the same signs."""
 
     def starting(words: str) -> None:
         site.http.starting(words)
@@ -249,7 +252,8 @@ def _report_turns(agent: Agent, site: Site, forwarder: ForwarderKeeper) -> None:
     def decided(snapshot: Snapshot) -> None:
         site.http.wake()
         site.systemd.alive(": ".join(filter(None, (snapshot.decision.state, snapshot.decision.reason))))
-        forwarder.follow(snapshot.observation)
+        for keeper in keepers:
+            keeper.follow(snapshot.observation)
 
     agent.sign_of_life, agent.on_snapshot = starting, decided
 

@@ -28,7 +28,7 @@ def paused(picture: Picture) -> Iterator[Note]:
 
 
 def operation(picture: Picture) -> Iterator[Note]:
-    """An operation under way is not a trouble by itself."""
+    """An operation under way is not a trouble by itself, unless it keeps clients out."""
     found = picture.operation
     if found is None:
         return
@@ -37,7 +37,7 @@ def operation(picture: Picture) -> Iterator[Note]:
     yield Note(
         f"OPERATION {shown(in_words(found), 200)} since {clock(found.since)}: {KINDS[found.kind].words}{left}",
         f"the {found.kind} ends by itself, other operations wait for it",
-        harmless=True,
+        harmless=found.kind is not OperationKind.CONVERT,
     )
 
 

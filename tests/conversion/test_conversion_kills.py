@@ -6,7 +6,7 @@ import pytest
 from conversion_rig import VHOST
 from demo_site import DemoSite
 from ordinary_flows import FLOWS
-from support import PATIENCE_SECONDS, broker_of, wait_until
+from support import broker_of, wait_until
 from typed_demo import lived_in_demo
 
 pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(1500)]
@@ -74,30 +74,26 @@ def test_the_member_that_swaps_dies_in_the_swap(site, module, function):
     rig.assert_nothing_is_left(site)
 
 
-def test_a_dead_commands_fence_stays_only_while_messages_are_aside(site):
-    """Also in a pause, after a flush of Redis, and on a member that restarts."""
+def test_the_cluster_finishes_what_a_dead_command_began(site):
+    """Also in a pause, after a flush of Redis, and while a member restarts."""
     site.await_healthy()
     declare(site, "left", 3000)
     with rig.ordinary_clients(site, flows=FLOWS[:1], backlog=0) as clients:
-        with site.running("convert", "left", "--yes") as (command, output):
-            rig.await_line(command, output, "left: moving .* back")
+        rig.kill_at(site, "replacing", "convert", "left", "--yes")
         site.demo.flush_redis()
-        wait_until(lambda: "rmqcluster --demo convert" in site.status(), PATIENCE_SECONDS, "the advice")
-        confirmed = len(clients.ledger.confirmed[FLOWS[0].name])
+        assert "HEALTHY" not in site.status()
         site.demo.run("demo", "kill", "2")
         site.run("pause")
         site.demo.run("demo", "start", "2")
-        wait_until(lambda: "helper queues hold" in site.status(), PATIENCE_SECONDS, "the reason")
-        assert len(clients.ledger.confirmed[FLOWS[0].name]) == confirmed
-        site.run("resume")
-
-        site.run("convert")
+        wait_until(lambda: not rig.helpers(site), rig.SECONDS, "the end of the conversion")
         clients.wait_for_traffic()
+        site.run("resume")
         assert take_all(site, "left") == [*range(3000), -1]
 
         site.await_healthy()
         declare(site, "empty", 0)
-        rig.kill_at(site, "replacing", "convert", "empty", "--yes")
-        clients.wait_for_traffic(60)
-        site.run("convert", "empty", "--yes")
+        rig.kill_at(site, "disconnecting", "convert", "empty", "--yes")
+        site.await_healthy()
+        assert rig.queues(site)["empty"]["type"] == "quorum"
+        rig.assert_nothing_is_left(site)
         clients.finish().assert_intact()

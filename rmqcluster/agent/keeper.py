@@ -1,0 +1,122 @@
+"""Keeps the lease holder's own processes running: a migration's forwarder, and the finisher of a conversion.
+
+They are processes so that no supervisor imports pika, or waits for them.
+"""
+
+import json
+import math
+import os
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from signal import SIGTERM
+
+from rmqcluster.agent.conversion_watch import ConversionWatch
+from rmqcluster.agent.journal import Journal
+from rmqcluster.config import table
+from rmqcluster.config.settings import Rights, Settings
+from rmqcluster.core import upkeep
+from rmqcluster.core.model import Observation
+from rmqcluster.errors import CommandFailed
+from rmqcluster.process.children import Child, Children
+from rmqcluster.process.interpreter import Interpreter
+
+RESTART_SECONDS = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """`is_wanted` also gets the time at which the last process that exited with 0 was started.
+
+    True starts a process, False ends it, and None leaves it as it is.
+    """
+
+    title: str
+    module: str
+    is_wanted: Callable[[Observation, float | None], bool | None]
+    secrets: Callable[[Settings], Mapping[str, str]]  # the only ones that it gets, by their variables
+
+
+def is_wanted(o: Observation) -> bool | None:
+    """None if that is unknown: a forwarder goes on while Redis is away, and the source admits only one at a time."""
+    if o.stop_asked_at is not None:
+        return False
+    if o.store is None or o.store.lease is None:
+        return None
+    if not upkeep.holds_lease(o):
+        return False
+    return None if o.queues is None else bool(o.queues.migration and o.queues.migration.vhosts)
+
+
+def forwarder() -> Job:
+    module = "rmqcluster.operate.migration.forwarder"
+    return Job("the forwarder of the migration", module, lambda o, _: is_wanted(o), _administrator)
+
+
+def finisher() -> Job:
+    """Once started, it goes on without the lease: its record in Redis keeps a second one out."""
+    watch = ConversionWatch()
+
+    def is_needed(o: Observation, checked_at: float | None) -> bool | None:
+        return False if o.stop_asked_at is not None else watch.may_be_abandoned(o, checked_at) or None
+
+    return Job("the finisher of the conversion", "rmqcluster.operate.conversion.finisher", is_needed, _cookie_and_redis)
+
+
+def _administrator(settings: Settings) -> dict[str, str]:
+    admin = next((account for account in settings.accounts if account.rights is Rights.ADMINISTRATOR), None)
+    return {"MQ_ADMIN_USER": admin.name, "MQ_ADMIN_PASS": admin.password.value} if admin else {}
+
+
+def _cookie_and_redis(settings: Settings) -> dict[str, str]:
+    redis = settings.redis
+    secrets = ((table.ERLANG_COOKIE, settings.cookie), (table.REDIS_URL, redis.url))
+    given = {row.name: secret.value for row, secret in secrets if secret}
+    if redis.password_file is not None and os.access(redis.password_file, os.R_OK):  # it may have been rotated
+        return {**given, f"{table.REDIS_PASS.name}_FILE": str(redis.password_file)}
+    return {**given, table.REDIS_PASS.name: redis.password.value} if redis.password else given
+
+
+class Keeper:
+    def __init__(
+        self,
+        job: Job,
+        settings: Settings,
+        environment: Mapping[str, str],
+        python: Interpreter,
+        children: Children,
+        log: Journal,
+    ) -> None:
+        self._settings, self._environment, self._children, self._log = settings, environment, children, log
+        self._job, self._python = job, python
+        self._child: Child | None = None
+        self._started_at = -math.inf
+        self._done_as_of: float | None = None
+
+    def follow(self, o: Observation) -> None:
+        """On the main thread. Never blocks."""
+        if self._child is not None and self._child.exit_status is not None:
+            if self._child.exit_status == 0:
+                self._done_as_of = self._started_at
+            self._child = None
+        wanted = self._job.is_wanted(o, self._done_as_of)
+        if self._child is not None:
+            if wanted is False:
+                self._child.signal(SIGTERM)  # a forwarder ends its batch first
+        elif wanted and o.now > self._started_at + RESTART_SECONDS:
+            self._started_at = o.now
+            try:
+                self._child = self._start()
+            except (CommandFailed, OSError) as error:
+                self._log.say(f"{self._job.title} cannot be started: {error}", kind="trouble")
+
+    def _start(self) -> Child:
+        """It gets its secrets as they were read: their files may be root's alone."""
+        hidden = {name for row in table.ROWS.values() if row.secret for name in row.names}
+        hidden |= {name for name in (*table.ROWS, *self._environment) if name.startswith("MQ_")}
+        environment = {**self._environment, **dict.fromkeys(hidden, "")}  # an empty one also hides that in `.env`
+        with os.fdopen(os.memfd_create("secrets"), "w+") as given:
+            json.dump(self._job.secrets(self._settings), given)
+            given.seek(0)
+            python = self._python
+            argv, variables = [*python.argv, "-m", self._job.module], python.environment(environment)
+            return self._children.spawn(argv, env=variables, stdin=given.fileno(), pass_fds=python.descriptors)

@@ -1,0 +1,444 @@
+"""The fence on a real member with the plugins for other protocols: whom it stops, what it refuses, and who ends it."""
+
+import itertools
+import json
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from threading import Event
+
+import other_protocols
+import pika
+import pytest
+from support import PATIENCE_SECONDS, wait_until
+
+sys.path.append(str(Path(__file__).parents[1] / "integration"))
+
+from cluster import Cluster
+
+from rmqcluster.broker.http import ManagementClient, api_path
+from rmqcluster.broker.node.remote import Remote
+from rmqcluster.broker.version import find_scripts
+from rmqcluster.config.load import load
+from rmqcluster.config.settings import Secret
+from rmqcluster.core.queues.helpers import JOURNAL, helper_name
+from rmqcluster.core.versions import is_older
+from rmqcluster.demo import layout, tcp_ports
+from rmqcluster.demo.state import HOST
+from rmqcluster.operate.conversion.survey import steps_on
+from rmqcluster.operate.session import Session
+
+pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(600)]
+USER = "shopper"
+NUMBERS = itertools.count()
+LISTENERS = {
+    "mqtt": "mqtt.listeners.tcp.1 = {host}:{port}",
+    "stomp": "stomp.listeners.tcp.1 = {host}:{port}",
+    "web_mqtt": "web_mqtt.tcp.ip = {host}\nweb_mqtt.tcp.port = {port}",
+    "web_stomp": "web_stomp.tcp.ip = {host}\nweb_stomp.tcp.port = {port}",
+}
+QUORUM, CLASSIC = {"x-queue-type": "quorum"}, {"x-queue-type": "classic"}
+BACKLOG = 1500
+
+
+class Member:
+    def __init__(self, cluster):
+        self.cluster, self.node = cluster, cluster.demo.node(1)
+        self.ports = dict(zip(LISTENERS, tcp_ports.free_ports(len(LISTENERS)), strict=True))
+        home = layout.make_directory(cluster.demo.node_directory(1), cluster.owner)
+        layout.make_directory(home / "conf.d", cluster.owner)
+        lines = [line.format(host=HOST, port=self.ports[name]) for name, line in LISTENERS.items()]
+        layout.write(home / "conf.d" / "70-protocols.conf", "\n".join([*lines, ""]), cluster.owner)
+        names = ",".join(f"rabbitmq_{name}" for name in (*LISTENERS, "management", "shovel", "amqp1_0"))
+        self._plugins = {"RABBITMQ_ENABLED_PLUGINS_FILE": str(layout.write(home / "all", f"[{names}].", cluster.owner))}
+        cluster.redis_start()
+        self.start()
+        self.version = find_scripts(cluster.environment(1)).version
+        self.settings = load(cluster.environment(1), None, role="client")
+        self.admin = ManagementClient(f"{HOST}:{self.node.management_port}", "admin", Secret(cluster.secret("admin")))
+        self.admin.send("PUT", api_path("users", USER), {"password": USER, "tags": ""})
+
+    def start(self):
+        self.cluster.start(1, extra=self._plugins)
+        self.cluster.await_members()
+
+    def evaluate(self, statements):
+        """The value of the last one, as text."""
+        code = f'base64:encode(rabbit_json:encode(list_to_binary(io_lib:format("~0p", [begin {statements} end])))).'
+        remote = Remote(self.settings, self.cluster.environment(1), [])
+        return remote.evaluate(self.settings.node, self.settings.cookie, code, PATIENCE_SECONDS)
+
+    def steps(self, run):
+        session = Session()
+        vars(session)["settings"] = self.settings
+        return steps_on(session, session.store.snapshot(), run)
+
+    def status(self):
+        return self.cluster.cli(1, "status").stdout
+
+    def journal(self):
+        return [row["value"] for row in self.admin.rows("/api/global-parameters") if row["name"] == JOURNAL]
+
+
+class Shop:
+    """A vhost, as an application sees it."""
+
+    def __init__(self, member):
+        self.member, self.vhost = member, f"shop{next(NUMBERS)}"
+        member.admin.send("PUT", api_path("vhosts", self.vhost), {})
+        rights = dict.fromkeys(("configure", "write", "read"), ".*")
+        member.admin.send("PUT", api_path("permissions", self.vhost, USER), rights)
+        self.uri = f"amqp://{USER}:{USER}@/{self.vhost}"
+
+    @contextmanager
+    def channel(self):
+        login = pika.PlainCredentials(USER, USER)
+        connection = pika.BlockingConnection(
+            pika.ConnectionParameters(HOST, self.member.node.amqp_port, self.vhost, login)
+        )
+        try:
+            yield connection.channel()
+        finally:
+            with suppress(pika.exceptions.AMQPError):
+                connection.close()
+
+    def fill(self, queue, count, arguments=None, expiration=None):
+        with self.channel() as channel:
+            channel.queue_declare(queue, durable=True, arguments=arguments)
+            properties = pika.BasicProperties(delivery_mode=2, expiration=expiration)
+            for number in range(count):
+                channel.basic_publish("", queue, b"%d" % number, properties)
+
+    def count(self, queue):
+        with self.channel() as channel:
+            return channel.queue_declare(queue, passive=True).method.message_count
+
+    def take(self, queue):
+        """Without duplicates."""
+        total = self.count(queue)
+        with self.channel() as channel:
+            deliveries = channel.consume(queue, auto_ack=True, inactivity_timeout=PATIENCE_SECONDS)
+            return list(dict.fromkeys(int(next(deliveries)[2]) for _ in range(total)))
+
+    def types(self):
+        rows = self.member.admin.rows(api_path("queues", self.vhost) + "?disable_stats=true")
+        return {row["name"]: row["type"] for row in rows}
+
+    def convert(self, *words):
+        return self.member.cluster.asked(1, "convert", "--vhost", self.vhost, *words)
+
+    def kill_convert_at(self, words, queue):
+        argv = [sys.executable, "-m", "rmqcluster", "convert", "--vhost", self.vhost, queue, "--yes"]
+        environment = self.member.cluster.environment(1)
+        with subprocess.Popen(argv, env=environment, stdout=subprocess.PIPE, text=True) as command:
+            is_reached = any(words in line for line in command.stdout)
+            command.kill()
+        assert is_reached
+
+
+@pytest.fixture(scope="module")
+def member():
+    cluster = Cluster(1)
+    try:
+        yield Member(cluster)
+    finally:
+        cluster.close()
+
+
+@pytest.fixture
+def shop(member):
+    made = Shop(member)
+    yield made
+    member.admin.send("DELETE", api_path("vhosts", made.vhost))
+
+
+def succeeded(done):
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def hold(channel, queue, count):
+    deliveries = channel.consume(queue, inactivity_timeout=PATIENCE_SECONDS)
+    return [next(deliveries)[0].delivery_tag for _ in range(count)]
+
+
+# A command that dies
+
+
+def test_the_lease_holder_finishes_and_status_is_not_healthy_meanwhile(member, shop):
+    shop.fill("orders", BACKLOG)
+    wait_until(lambda: "HEALTHY" in member.status(), PATIENCE_SECONDS, "a healthy cluster")
+
+    shop.kill_convert_at("replacing", "orders")
+
+    wait_until(lambda: "HEALTHY" in member.status(), 120, "the end of the conversion")
+    assert member.evaluate("whereis(rmqcluster_gate)") == "undefined"
+    assert (shop.types(), member.journal()) == ({"orders": "quorum"}, [])
+    assert shop.take("orders") == list(range(BACKLOG))
+
+
+def test_a_second_command_waits_for_the_lease_holder(member, shop):
+    shop.fill("orders", 10 * BACKLOG)
+    shop.kill_convert_at("replacing", "orders")
+    wait_until(lambda: member.cluster.logged(1, f"conversion: {shop.vhost}"), PATIENCE_SECONDS, "the takeover")
+
+    assert "waiting for it" in succeeded(member.cluster.cli(1, "convert", "--vhost", shop.vhost, "orders", "--yes"))
+    assert shop.take("orders") == list(range(10 * BACKLOG))
+
+
+def test_it_is_finished_after_all_members_have_died_too(member, shop):
+    shop.fill("orders", BACKLOG)
+    shop.kill_convert_at("replacing", "orders")
+    member.cluster.kill(1)
+    member.start()
+
+    wait_until(lambda: not member.journal(), 120, "the end of the conversion")
+    assert shop.take("orders") == list(range(BACKLOG))
+
+
+def test_goals_that_a_policymaker_adds_or_puts_back_are_not_pursued(member, shop):
+    shop.fill("orders", BACKLOG)
+    bystander = Shop(member)
+    bystander.fill("mail", 1)
+    bystander.fill(helper_name("mail"), 1, QUORUM)
+    forged = {"vhost": bystander.vhost, "name": "mail", "helper": helper_name("mail"), "arguments": QUORUM}
+    path = api_path("global-parameters", JOURNAL)
+
+    with bystander.channel() as channel:
+        shop.kill_convert_at("replacing", "orders")
+        [journal] = member.journal()
+        member.admin.send("PUT", path, {"value": journal | {"queues": [forged, *journal["queues"]]}})
+        wait_until(lambda: not member.steps("").is_mandated(), 120, "the end of the conversion")
+        assert (shop.types(), member.journal()[0]["queues"]) == ({"orders": "quorum"}, [forged])
+
+        member.admin.send("PUT", path, {"value": journal})
+        assert member.steps("replayed").take_over() == ([], 0)
+        assert channel.queue_declare("mail", passive=True).method.message_count == 1
+    assert bystander.types()["mail"] == "classic"
+
+    # As an earlier release leaves it, an operator can finish it.
+    member.admin.send("PUT", path, {"value": {"run": "earlier", "queues": [forged], "defaults": []}})
+    succeeded(member.cluster.asked(1, "convert"))
+    assert (bystander.types(), bystander.count("mail")) == ({"mail": "quorum"}, 2)
+
+
+def test_a_conversion_that_fails_for_good_is_not_tried_again(member, shop):
+    shop.fill("orders", BACKLOG)
+    shop.kill_convert_at("replacing", "orders")
+    full = {"pattern": "^orders$", "definition": {"max-length": 5, "overflow": "reject-publish"}}
+    member.admin.send("PUT", api_path("policies", shop.vhost, "full"), full)
+
+    wait_until(lambda: member.cluster.logged(1, "wait in helper queues"), 120, "the lease holder gives up")
+    assert not member.steps("").is_mandated()
+    assert shop.count(helper_name("orders")) > 0
+    assert "UNFINISHED" in wait_until(lambda: (text := member.status()).count("UNFINISHED") and text, 60, "the note")
+
+    member.admin.send("DELETE", api_path("policies", shop.vhost, "full"))
+    succeeded(member.cluster.asked(1, "convert"))
+    assert sorted(shop.take("orders")) == list(range(BACKLOG))
+
+
+# Messages that expire
+
+
+def test_overdue_messages_at_a_consumer_are_refused_in_any_queue(shop):
+    shop.fill("orders", 1)
+    policy = {"pattern": "^policy", "definition": {"message-ttl": 2000}}
+    shop.member.admin.send("PUT", api_path("policies", shop.vhost, "ttl"), policy)
+    kinds = {"classic": CLASSIC, "quorum": QUORUM, "priorities": {"x-max-priority": 3}}
+    cases = list(itertools.product(("argument", "policy", "message"), kinds))
+    with shop.channel() as channel:
+        for source, kind in cases:
+            name, arguments = (
+                f"{source}.{kind}",
+                kinds[kind] | ({"x-message-ttl": 2000} if source == "argument" else {}),
+            )
+            channel.queue_declare(name, durable=True, arguments=arguments)
+            channel.basic_consume(name, lambda *_: None)
+            shop.fill(name, 20, arguments, "2000" if source == "message" else None)
+
+        done = shop.convert("orders", "--yes")
+
+        assert done.returncode == 1
+        assert [case for case in cases if f"{'.'.join(case)}: 20 unacknowledged messages" not in done.stdout] == []
+        channel.queue_declare("orders", passive=True)  # it is still connected
+    assert shop.types()["orders"] == "classic"
+
+
+def test_they_are_looked_for_again_before_the_fence(member, shop):
+    """The plan was made without them, as for a conversion that is continued."""
+    shop.fill("slow", 0, {"x-message-ttl": 2000})
+    with shop.channel() as channel:
+        channel.basic_consume("slow", lambda *_: None)
+        shop.fill("slow", 20, {"x-message-ttl": 2000})
+        entry = {"vhost": shop.vhost, "name": "slow", "helper": helper_name("slow"), "arguments": QUORUM}
+        journal = {"run": "earlier", "queues": [entry], "defaults": []}
+        member.admin.send("PUT", api_path("global-parameters", JOURNAL), {"value": journal})
+
+        done = member.cluster.asked(1, "convert")
+
+        assert done.returncode == 1
+        assert "slow: 20 unacknowledged messages" in done.stderr
+        channel.queue_declare("slow", passive=True)
+    assert (shop.types(), member.journal()) == ({"slow": "classic"}, [])
+
+
+def test_young_messages_at_a_consumer_come_back(shop):
+    shop.fill("orders", 20, {"x-message-ttl": 120000})
+    with shop.channel() as channel:
+        hold(channel, "orders", 20)
+        succeeded(shop.convert("orders", "--yes"))
+
+    assert shop.take("orders") == list(range(20))
+
+
+def test_a_busy_queue_with_a_short_ttl_is_named_and_converted(shop):
+    arguments, ended = {"x-message-ttl": 4000}, Event()
+    shop.fill("ticks", 0, arguments)
+    shop.fill("offers", 3, QUORUM, "25000")
+
+    def work():
+        with suppress(pika.exceptions.AMQPConnectionError), shop.channel() as channel:
+            for _ in range(3):
+                channel.basic_publish("", "ticks", b"0")
+            for method, _, _ in channel.consume("ticks"):
+                channel.basic_publish("", "ticks", b"0")
+                if ended.wait(0.05):
+                    break
+                channel.basic_ack(method.delivery_tag)
+
+    with ThreadPoolExecutor() as pool:
+        worker = pool.submit(work)
+        done = shop.convert("ticks", "--yes")
+        ended.set()
+    worker.result()
+
+    assert all(f"{name}: messages in it expire within" in succeeded(done) for name in ("ticks", "offers"))
+    assert shop.types()["ticks"] == "quorum"
+
+
+# Consumers without a channel
+
+
+def shovel(shop, source, target, **more):
+    """It belongs to the vhost of its source."""
+    value = {"src-protocol": "local", "src-uri": shop.uri, "src-queue": source, "reconnect-delay": 1}
+    value |= {"dest-protocol": "local", "dest-uri": target.uri, "dest-queue": "out"}
+    shop.member.admin.send("PUT", api_path("parameters", "shovel", shop.vhost, "pump"), {"value": value | more})
+
+
+def static_shovel(shop, source, target):
+    ends = [
+        (shop.uri, f'{{queue, <<"{source}">>}}'),
+        (target.uri, '{dest_exchange, <<>>}, {dest_routing_key, <<"out">>}'),
+    ]
+    source_end, target_end = (f'[{{protocol, local}}, {{uris, ["{uri}"]}}, {more}]' for uri, more in ends)
+    shop.member.evaluate(f"""
+        {{ok, Config}} = rabbit_shovel_config:parse(pump, [{{source, {source_end}}}, {{destination, {target_end}}},
+            {{ack_mode, on_confirm}}, {{reconnect_delay, 1}}]),
+        {{ok, _}} = supervisor:start_child(rabbit_shovel_sup, #{{id => pump, type => supervisor,
+            start => {{rabbit_shovel_worker_sup, start_link, [pump, Config]}}}})""")
+
+
+@pytest.fixture
+def two_shops(member, shop):
+    if is_older(member.version, "4.2"):
+        pytest.skip("local shovels need RabbitMQ 4.2")
+    other = Shop(member)
+    shop.fill("in", 0)
+    other.fill("out", 0)
+    yield shop, other
+    member.evaluate("[supervisor:Do(rabbit_shovel_sup, pump) || Do <- [terminate_child, delete_child]]")
+    member.admin.send("DELETE", api_path("vhosts", other.vhost))
+
+
+@pytest.mark.parametrize("start", [shovel, static_shovel])
+def test_a_local_shovel_pauses_for_either_end_and_loses_nothing(two_shops, start):
+    source, target = two_shops
+    start(source, "in", target)
+    source.fill("in", 1)
+    wait_until(lambda: target.count("out") == 1, PATIENCE_SECONDS, "the shovel runs")
+    ended, numbers = Event(), itertools.count(1)
+
+    def publish():
+        with source.channel() as channel:
+            channel.confirm_delivery()
+            while not ended.wait(0.005):
+                channel.basic_publish("", "in", b"%d" % next(numbers), pika.BasicProperties(delivery_mode=2))
+
+    with ThreadPoolExecutor() as pool:
+        publisher = pool.submit(publish)
+        done = target.convert("out", "--yes")
+        ended.set()
+    publisher.result()
+    assert "the local shovel pump" in succeeded(done)
+    assert "trying again" not in succeeded(done) + succeeded(source.convert("in", "--yes"))
+
+    last, arrived = next(numbers), set()
+    with source.channel() as channel:
+        channel.basic_publish("", "in", b"%d" % last)
+    wait_until(lambda: arrived.update(target.take("out")) or last in arrived, PATIENCE_SECONDS, "the shovel runs again")
+    assert arrived == set(range(last + 1))
+    assert (source.types(), target.types()) == ({"in": "quorum"}, {"out": "quorum"})
+
+
+def test_a_shovel_that_would_not_restart_is_refused(two_shops):
+    source, target = two_shops
+    shovel(source, "in", target, **{"reconnect-delay": 0})
+
+    assert "would be stopped for good" in source.convert("in", "--yes").stdout
+    assert source.types() == {"in": "classic"}
+
+
+@pytest.mark.parametrize("kind", [CLASSIC, QUORUM])
+def test_a_consumer_that_cannot_be_stopped_is_refused(member, shop, kind):
+    shop.fill("orders", 0, kind)
+    member.evaluate(f"""
+        {{ok, Q}} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"{shop.vhost}">>, queue, <<"orders">>)), Test = self(),
+        spawn(fun() -> Test ! rabbit_queue_type:consume(Q, #{{no_ack => false, channel_pid => self(), args => [],
+            limiter_pid => none, limiter_active => false, consumer_tag => <<"plugin">>, mode => {{simple_prefetch, 1}},
+            prefetch_count => 1, exclusive_consume => false, ok_msg => undefined, acting_user => <<"plugin">>}},
+            rabbit_queue_type:init()), timer:sleep(60000) end),
+        receive {{ok, _}} -> ok end""")
+
+    with shop.channel() as channel:
+        done = shop.convert("orders", "--set", "x-max-length=9", "--yes", "--json")
+        channel.queue_declare("orders", passive=True)
+
+    [refusal] = json.loads(done.stdout)["plan"]["refusals"]
+    assert (refusal["queue"], refusal["kind"]) == ("orders", "link")
+
+
+# Other protocols
+
+
+def test_every_protocol_is_closed_in_order(member, shop):
+    shop.fill("orders", 0)
+    login, ports = (shop.vhost, USER, USER), member.ports
+    address = "/amq/queue/orders" if is_older(member.version, "4.0") else "/queues/orders"
+    amqp = other_protocols.amqp10(member.node.amqp_port, *login, address)
+    stomp = [other_protocols.stomp(ports["stomp"], *login, "orders")]
+    stomp.append(other_protocols.stomp(ports["web_stomp"], *login, "orders", "v12.stomp"))
+    mqtt = [other_protocols.mqtt(ports["mqtt"], *login), other_protocols.mqtt(ports["web_mqtt"], *login, "mqtt")]
+    before = len(member.cluster.log(1, 10**6))
+
+    succeeded(shop.convert("orders", "--yes"))
+
+    for peer in (amqp, *stomp):
+        assert b"being converted" in peer.last_words()
+    assert [b"\x88" in peer.last_words() for peer in mqtt] == [False, True]  # WebSocket's own close
+    assert not [line for line in member.cluster.log(1, 10**6)[before:] if "crasher" in line or "terminating" in line]
+
+
+def test_a_step_waits_for_the_local_copy_of_khepri(member):
+    """Last, since it leaves Khepri enabled."""
+    member.steps("").is_mandated()  # loads the modules
+    outcome = member.evaluate("""
+        ok = rabbit_feature_flags:enable(khepri_db), Test = self(), Store = rabbit_khepri:get_store_id(),
+        sys:suspend(Store), spawn(fun() -> Test ! {caught_up, rmqcluster_tools:catch_up()} end),
+        Early = receive {caught_up, _} -> early after 500 -> waits end, sys:resume(Store),
+        {Early, receive {caught_up, _} -> ends after 10000 -> hangs end}""")
+
+    assert outcome == "{waits,ends}"

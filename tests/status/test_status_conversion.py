@@ -1,0 +1,19 @@
+"""No cluster is healthy while a conversion may keep clients out."""
+
+from dataclasses import replace
+
+from status_builder import REBALANCE, A, B, C, said, status, store
+
+from rmqcluster.agent.conversion_watch import UNINSPECTED
+from rmqcluster.core.operations import OperationKind
+from rmqcluster.status.model import Verdict
+
+
+def verdict(*notes, **changes):
+    return status(store({A: said(A, notes=notes), B: said(B), C: said(C)}, **changes)).verdict
+
+
+def test_from_its_first_moment_until_the_queues_are_inspected():
+    assert verdict(operation=replace(REBALANCE, kind=OperationKind.CONVERT)) is Verdict.DEGRADED
+    assert verdict(UNINSPECTED) is Verdict.DEGRADED
+    assert verdict() is verdict(operation=REBALANCE) is Verdict.HEALTHY
