@@ -65,12 +65,14 @@ Policy = fun(P, Names) -> {ok, Pattern} = re:compile(Get(pattern, P)),
         definition => rabbit_data_coercion:to_map(Get(definition, P)),
         names => [N || N <- Names, re:run(N, Pattern, [{capture, none}]) =:= match]} end,
 Exchanges = maps:from_list([{element(2, X), X} || X <- rabbit_exchange:list()]),
-Text = fun(Value) -> Try(fun() -> <<_/binary>> = unicode:characters_to_binary(Value) end) end,
-Exchange = fun(X) -> #{name => element(4, element(2, X)), type => element(3, X),
+Text = fun(Bytes) when is_binary(Bytes) ->
+        case unicode:characters_to_binary(Bytes) of Bytes -> Bytes; _ -> base64:encode(Bytes) end;
+    (_) -> null end,
+Exchange = fun(X) -> #{name => Text(element(4, element(2, X))), type => element(3, X),
     arguments => rabbit_misc:amqp_table([Field || {<<"x-delayed-type">>, longstr, _} = Field <- element(7, X)]),
     alternate => Text(rabbit_policy:get_arg(<<"alternate-exchange">>, <<"alternate-exchange">>, X))} end,
 Binding = fun({binding, Source, Key, {resource, _, Kind, To}, _} = B) ->
-    #{source => element(4, Source), destination => To, destination_type => Kind, key => base64:encode(Key),
+    #{source => Text(element(4, Source)), destination => Text(To), destination_type => Kind, key => base64:encode(Key),
       is_valid => Try(fun() -> rabbit_exchange:validate_binding(maps:get(Source, Exchanges), B) =:= ok end)} end,
 ByVHost = fun(VHostOf, Rows) ->
     Groups = maps:groups_from_list(VHostOf, Rows), fun(V) -> maps:get(V, Groups, []) end end,
@@ -87,7 +89,8 @@ VHost = fun(V) ->
       policies => [Policy(P, Names) || P <- PoliciesOf(V)],
       operator_policies => [Policy(P, Names) || P <- OperatorPoliciesOf(V)],
       exchanges => lists:map(Exchange, ExchangesOf(V)), bindings => lists:map(Binding, BindingsOf(V)),
-      queue_limit => case rabbit_vhost_limit:queue_limit(V) of {ok, Most} -> Limit(Most); _ -> null end,
+      queue_limit => lists:min([null | [Limit(Get(<<"max-queues">>, rabbit_data_coercion:to_proplist(Get(value, P))))
+          || P <- ParametersOf(V), Get(component, P) =:= <<"vhost-limits">>]]),
       links => [[Get(component, P), Get(name, P)] || P <- ParametersOf(V),
           lists:member(Get(component, P), [<<"shovel">>, <<"federation-upstream">>])]} end,
 Member = fun(N) -> Ask = fun(M, F, A) -> Try(fun() -> true = lists:member(N, Running), Call(N, M, F, A) end) end,

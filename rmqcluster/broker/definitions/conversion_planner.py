@@ -243,10 +243,11 @@ class _VhostPlanner:
 
     def _side_effects(self) -> Iterator[Concern]:
         converted = {queue.name for queue in self._converted}
-        for name, queue in self._queues.items():
-            if name not in converted and (deleted := queues.deletion(queue)):
-                yield deleted
-        yield from self._routing.bystanders(converted)
+        others = (queue for name, queue in self._queues.items() if name not in converted)
+        deletions = [deletion for deletion in map(queues.deletion, others) if deletion]
+        yield from deletions
+        rerouted = self._routing.of_deleting({deletion.queue for deletion in deletions})
+        yield from dict.fromkeys((*rerouted, *self._routing.bystanders(converted)))
         for link in self._vhost.links:
             yield Concern(ConcernKind.LINK, f"the {link} restarts, and may repeat messages that were not confirmed")
 

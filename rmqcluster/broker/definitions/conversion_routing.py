@@ -6,6 +6,7 @@ Hash rings and histories need no word here: `rmqcluster_bindings.erl` keeps them
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
+from typing import Any
 
 from rmqcluster.broker.definitions import exchange_types
 from rmqcluster.broker.definitions.conversion import Concern, ConcernKind, Row
@@ -70,6 +71,14 @@ class VhostRouting:
             others = self._reached_from(source) - told.intersection(converted)
             yield from (replace(self._reordering(source), queue=queue) for queue in sorted(others))
 
+    def of_deleting(self, deleted: Collection[str]) -> Iterator[Concern]:
+        """Of the queues that share a hashing exchange with one that goes with its client."""
+        sources = {binding["source"] for queue in deleted for binding in self._to[queue]}
+        for source in sorted(sources):
+            if self._routing(source) in (Routing.RING, Routing.POSITION):
+                others = self._reached_from(source).difference(deleted)
+                yield from (replace(self._reordering(source), queue=queue) for queue in sorted(others))
+
     def _is_reordered(self, source: str) -> bool:
         return self._routing(source) is Routing.POSITION and not self._is_sorted and len(self._from[source]) > 1
 
@@ -98,7 +107,7 @@ class VhostRouting:
         while waiting:
             name = waiting.pop()
             queues.update(_destinations(self._from[name], "queue"))
-            onward = {*_destinations(self._from[name], "exchange"), self._exchanges[name].get("alternate")}
+            onward: set[Any] = {*_destinations(self._from[name], "exchange"), self._exchanges[name].get("alternate")}
             new = [other for other in onward if other in self._exchanges and other not in seen]
             seen.update(new)
             waiting += new

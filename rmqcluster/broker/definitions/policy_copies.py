@@ -40,7 +40,7 @@ def changes(wanted: Wanted, live: Live, history: History) -> Iterator[CopyChange
     written = _by_place(wanted.rows.values())
     queues: dict[str, dict[str, Row]] = defaultdict(dict)
     for row in live.definitions["queues"]:
-        queues[row["vhost"]][row["name"]] = {**row, "arguments": row.get("arguments") or {}}
+        queues[str(row["vhost"])][str(row["name"])] = {**row, "arguments": row.get("arguments") or {}}
     for (vhost, section), there in present.items():
         in_file = written.get((vhost, section), {})
         if not (ours := {name for name in there if name.startswith(PREFIX) and name not in in_file}):

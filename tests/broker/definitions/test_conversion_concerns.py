@@ -116,6 +116,12 @@ def test_a_modulus_hash_that_counts_in_order_of_binding_is_named_for_all_its_que
     assert named(plan, "routing") == queues
 
 
+@pytest.mark.parametrize(("is_exclusive", "queues"), [(True, ["q"]), (False, [])])
+def test_a_hash_ring_is_named_only_if_the_pause_deletes_one_of_its_queues(is_exclusive, queues):
+    vhost = {"exchanges": [exchange("x", "x-consistent-hash")], "bindings": [binding("x", "q"), binding("x", "other")]}
+    assert named(of_named(queue(), queue("other", exclusive=is_exclusive), vhost=vhost), "routing") == queues
+
+
 def test_jms_selectors_are_named_only_where_they_share_a_key():
     bindings = [binding("x", "a"), binding("x", "a"), binding("x", "b"), binding("x", "b", key="other")]
     plan = of_all(*map(queue, "ab"), vhost={"exchanges": [exchange("x", "x-jms-topic")], "bindings": bindings})
