@@ -40,7 +40,7 @@ def advice(plan: DefinitionsPlan) -> Iterator[str]:
     if plan.can_correct:
         yield "The drift stays, unless you agree to its correction (--yes, with up or provision)."
         yield from plan.correction
-    if not plan.removes and any(row["action"] == "remove" for row in plan.rows):
+    if not plan.removes and any((row["action"], row["cause"]) == ("remove", "leftover") for row in plan.rows):
         yield "The leftovers stay, unless you add --remove-leftovers."
 
 

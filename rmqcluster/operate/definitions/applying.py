@@ -32,7 +32,8 @@ def apply(session: Session, examined: Examined, agreed: Agreed, say: Say) -> Ope
         raise OperationRefused("the definitions ask for a conversion, which was not in the plan. Nothing was changed")
     differences = examined.compared.differences
     keys = [one.key for one in differences if agreed.corrects and one.cause is Cause.DRIFT]
-    keys += [one.key for one in differences if agreed.removes and one.action is Action.REMOVE]
+    leftovers = (one for one in differences if one.cause is Cause.LEFTOVER)
+    keys += [one.key for one in leftovers if agreed.removes and one.action is Action.REMOVE]
     outcome = _import(session, examined, keys, say)
     is_converting = examined.has_unfinished or not (examined.of_all if agreed.corrects else examined.of_edits).is_empty
     if outcome.exit_code is not ExitCode.OK or not is_converting:

@@ -2,7 +2,7 @@
 
 import os
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -10,12 +10,12 @@ from typing import Any
 
 from rmqcluster.broker.admin.provision import Compared, compared
 from rmqcluster.broker.conf import operator_files
-from rmqcluster.broker.definitions import applied, live, reading
+from rmqcluster.broker.definitions import applied, live, reading, rows
 from rmqcluster.broker.definitions.applied import DefinitionsSource
 from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference
 from rmqcluster.broker.definitions.conversion import CLASSIC, TYPE, ConversionPlan, Row, WantedQueue
 from rmqcluster.broker.definitions.conversion_planner import decide
-from rmqcluster.broker.definitions.translation_policies import PREFIX
+from rmqcluster.broker.definitions.translation_policies import copy_name
 from rmqcluster.broker.definitions.wanted_rows import QUORUM_VHOSTS
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.commands import STATUS, from_member
@@ -30,8 +30,10 @@ from rmqcluster.errors import BrokerUnavailable, Busy, CommandFailed, Configurat
 from rmqcluster.operate.conversion.planning import read_facts
 from rmqcluster.operate.session import Session
 from rmqcluster.rollout.model import DefinitionsPlan
+from rmqcluster.text import printable
 
 FILE_NAME = "definitions.json"  # of one that has none
+_POLICY_SECTIONS = ("policies", "parameters")
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,17 +83,20 @@ def examine(session: Session, source: DefinitionsSource) -> Examined:
 def summary(examined: Examined, *, remove_leftovers: bool) -> DefinitionsPlan:
     """Pure."""
     differences, of_edits, of_all = examined.compared.differences, examined.of_edits, examined.of_all
-    removes = remove_leftovers and any(one.action is Action.REMOVE for one in differences)
+    removed = {one.cause for one in differences if one.action is Action.REMOVE}
+    removes = remove_leftovers and Cause.LEFTOVER in removed
+    has_drift = Cause.DRIFT in removed or any(one.is_importable and one.cause is Cause.DRIFT for one in differences)
     converts_more = not of_all.refusals and not of_all.is_empty and of_all is not of_edits
     conflicts = [str(one) for one in differences if one.action is Action.CONFLICT and one.cause is Cause.EDIT]
-    passed_over = [f"not converted: {refusal}" for refusal in of_all.refusals if refusal not in of_edits.refusals]
-    imports = any(one.is_due for one in differences) or not examined.is_recorded
+    refused = set(of_edits.refusals)
+    passed_over = [f"not converted: {refusal}" for refusal in of_all.refusals if refusal not in refused]
+    imports = any(one.is_due for one in differences) or Cause.EDIT in removed or not examined.is_recorded
     return DefinitionsPlan(
         rows=tuple(one.as_json() for one in sorted(differences, key=lambda one: list(Cause).index(one.cause))),
         is_due=imports or removes or not of_edits.is_empty or examined.has_unfinished,
         conversion=() if of_edits.is_empty else tuple(of_edits.lines()),
         removes=removes,
-        can_correct=converts_more or any(one.is_importable and one.cause is Cause.DRIFT for one in differences),
+        can_correct=converts_more or has_drift,
         correction=tuple(of_all.lines()) if converts_more else (),
         refusals=(*conflicts, *map(str, of_edits.refusals)),
         warnings=(*passed_over, *_copied_policies(examined.compared)),
@@ -115,7 +120,7 @@ def on_a_broker(session: Session, view: StoreView, expression: str) -> Any:
 def conversion(session: Session, now: Compared, *, edits_only: bool) -> ConversionPlan:
     asked = [one for one in now.differences if one.action is Action.CONVERT]
     asked = [one for one in asked if one.cause is Cause.EDIT or not edits_only]
-    vhosts = [one.row["name"] for one in asked if one.section == QUORUM_VHOSTS]
+    vhosts = {one.row["name"] for one in asked if one.section == QUORUM_VHOSTS}
     queues = {(row["vhost"], row["name"]): row for row in _classic_by_the_file(now) if row["vhost"] in vhosts}
     queues |= {
         (one.row["vhost"], one.row["name"]): _arguments(now, one, vhosts) for one in asked if one.section == "queues"
@@ -129,7 +134,7 @@ def conversion(session: Session, now: Compared, *, edits_only: bool) -> Conversi
     return decide(replace(facts, mark=marks[0]) if marks else facts, wanted, make_default=vhosts)
 
 
-def _arguments(now: Compared, queue: RowDifference, vhosts: Sequence[str]) -> Row:
+def _arguments(now: Compared, queue: RowDifference, vhosts: Collection[str]) -> Row:
     """The file's own row where the whole vhost is converted: without a type, it becomes quorum with the others."""
     written = now.wanted.rows[queue.key][1]
     return {"arguments": {}, **written} if queue.row["vhost"] in vhosts else queue.row
@@ -146,11 +151,16 @@ def _classic_by_the_file(now: Compared) -> Iterator[Row]:
 
 
 def _copied_policies(now: Compared) -> Iterator[str]:
-    """A copy that a conversion has made is not the file's, so an edit of its original does not reach it."""
+    """What the differences do not show of the copies that conversions have made."""
+    present = {rows.key(name, row) for name in _POLICY_SECTIONS for row in now.broker.definitions[name]}
+    differing = {one.key for one in now.differences}
     for one in now.differences:
-        if one.section in ("policies", "parameters") and one.action in (Action.CHANGE, Action.REMOVE):
-            copy = f"{PREFIX}-{one.row['name']}"
-            if any(
-                (row["vhost"], row["name"]) == (one.row["vhost"], copy) for row in now.broker.definitions[one.section]
-            ):
-                yield f"{one.subject}: quorum queues follow its copy {copy}; add that to the file to change it too"
+        if one.section in _POLICY_SECTIONS and one.action in (Action.CHANGE, Action.REMOVE):
+            copy = copy_name(one.row["name"])
+            key = rows.key(one.section, {**one.row, "name": copy})
+            if key in now.wanted.rows and key not in differing:
+                yield printable(
+                    f"{one.subject}: quorum queues follow its copy {copy}; edit that in the file, or omit it"
+                )
+            elif key in present and key not in now.wanted.rows and one.action is Action.REMOVE:
+                yield printable(f"{one.subject}: its copy {copy} is removed with it")
