@@ -85,8 +85,8 @@ build: ## build the image (RABBITMQ_BASE=, REGISTRY= pushes it); stand-ins where
 plan: client ## what up would change, in which steps, and what clients would notice (TARGET=demo)
 	@$(UP) --plan
 
-up: client ## deploy, or update the running stack, one broker after the other (SINGLE_HOST=1 PUBLISH=1 REMOVE_LEFTOVERS=1; TARGET=demo)
-	@$(UP) $(ASKED)
+up: client ## deploy, or update the running stack, one broker after the other (SINGLE_HOST=1 PUBLISH=1 REMOVE_LEFTOVERS=1 REUSE_SECRETS=1; TARGET=demo)
+	@$(UP) $(if $(call is_on,$(REUSE_SECRETS)),--reuse-secrets )$(ASKED)
 
 scale: client ## grow or shrink to N=1|3|5|7 members (TARGET=demo)
 	@$(CHANGED) scale '$(N)' $(ASKED)

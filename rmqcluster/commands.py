@@ -15,6 +15,7 @@ ON_STACK = {
 }
 ON_DEMO = {"restart": "demo restart", "status": "--demo status"}  # with TARGET=demo
 ARGUMENTS = {"NODE": "{}", "NODES": "--nodes {}", "TASKS=1": "--tasks"}  # of the demo's targets
+STACK_ARGUMENTS = {"REUSE_SECRETS=1": "--reuse-secrets"}
 # Those that members advise. After any other word, `rmqcluster` is the subject of a sentence.
 ADVISED = (
     *("accept", "adopt", "clear", "convert", "explain", "finalize", "forget", "migrate", "provision", "queues"),
@@ -101,7 +102,7 @@ def _escaped(character: str) -> str:
 def _behind(target: str, variables: dict[str, object], shell: Shell) -> str:
     """What is no argument of the command is a variable in its environment."""
     words = [shell.program, (ON_DEMO if "TARGET" in variables else ON_STACK)[target]]
-    arguments = ARGUMENTS if target.startswith("demo") else {}
+    arguments = ARGUMENTS if target.startswith("demo") else STACK_ARGUMENTS
     for name, value in variables.items():
         if argument := arguments.get(name) or arguments.get(f"{name}={value}"):
             words.append(argument.format(value))

@@ -28,6 +28,7 @@ class PlanOptions:
     agreed: tuple[Consent, ...] = ()  # consent that typing the command gives
     offers_correction: bool = False  # of drift: only `up` does, so that --yes for another change leaves it alone
     remove_leftovers: bool = False
+    reuse_secrets: bool = False  # also those that were rotated out
 
 
 def plan_options(function: F) -> F:

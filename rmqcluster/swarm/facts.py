@@ -73,6 +73,7 @@ class Service:
     constraints: tuple[str, ...] = ()
     ports: Mapping[int, int] = field(default_factory=dict)  # in the container -> on its host
     replicas: int = 1
+    previous_labels: Mapping[str, str] = field(default_factory=dict)  # before its last update
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +90,7 @@ class SwarmTask:
     changed: str = ""  # when Swarm last changed anything about it
     image: str = ""
     drain_seconds: float | None = None  # of a worker that is given time to drain
+    secrets: tuple[tuple[str, str], ...] = ()  # the file of each in the container, and its name in Swarm
 
     @property
     def is_unwanted(self) -> bool:

@@ -84,6 +84,7 @@ WITH_VALUES = ("demo-kill", "demo-start")
         *(Make(target, TARGET="demo") for target in ON_DEMO),
         *(Make(target, NODE=2) for target in WITH_VALUES),
         Make("demo", NODES=5, TASKS=1),
+        Make("up", REUSE_SECRETS=1),
     ],
     ids=str,
 )

@@ -1,13 +1,13 @@
 """`rmqcluster swarm check`, `up`, `app`, `scale`, `restart` and `finalize`: what changes a stack while it serves."""
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
 import click
 
-from rmqcluster.cli import rollout
+from rmqcluster.cli import questions, rollout
 from rmqcluster.cli.rollout import PlanOptions, plan_options
 from rmqcluster.cli.swarm import group
 from rmqcluster.cli.swarm.group import ask, credentials, pages, place, say_health, swarm, yes_option
@@ -15,12 +15,21 @@ from rmqcluster.cli.swarm.passing import PassingCommand
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.commands import UP, Make
 from rmqcluster.config.table import SIZE
-from rmqcluster.errors import ConfigurationError, ExitCode
+from rmqcluster.errors import ConfigurationError, ExitCode, OperationRefused
 from rmqcluster.rollout.loop import request_restart
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.swarm import app_image
-from rmqcluster.swarm.deploy import app_definitions, deployment, drain, report, rotation, up, validation
+from rmqcluster.swarm.deploy import (
+    app_definitions,
+    deployment,
+    drain,
+    replaced_secrets,
+    report,
+    rotation,
+    up,
+    validation,
+)
 from rmqcluster.swarm.deploy.deployment import deployed_members, stack_platform
 from rmqcluster.swarm.deploy.inside import Inside
 from rmqcluster.swarm.facts import MEMBERS
@@ -64,10 +73,11 @@ def check(before_build: bool) -> None:
 
 
 @swarm.command("up")
+@click.option("--reuse-secrets", is_flag=True, help="Put back secrets that were rotated out; --yes does not.")
 @rollout.up_options
-def up_command(options: PlanOptions) -> int:
+def up_command(options: PlanOptions, reuse_secrets: bool) -> int:
     """Deploy the stack, or roll out what has changed, one member at a time. Run it again if it is interrupted."""
-    return roll_out(options, {})
+    return roll_out(replace(options, reuse_secrets=reuse_secrets), {})
 
 
 @swarm.command("scale")
@@ -116,13 +126,19 @@ def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[]
         with stack_platform(here, prepared, "" if options.only_plan else str(UP), say) as platform:
             with waiting_for("the plan", say):
                 plan = deployment.plan(prepared, platform, here, remove_leftovers=options.remove_leftovers)
+                history = replaced_secrets.read(here.engine, prepared, platform.observe())
+            if history.returning:
+                plan = replace(plan, warnings=(*plan.warnings, *_about_returning(history.returning)))
             if plan.steps and not options.as_json:
                 plan = replace(plan, afterwards=(*plan.afterwards, *deployment.about_images(prepared, here.engine)))
             code = rollout.show(plan, options, unchanged=UP_TO_DATE, where=_where(here))
             if options.only_plan:
                 return code
+            agree_to_returning(history.returning, options)
             plan = rollout.agree(plan, options)
             agreed()
+            platform.guard()
+            replaced_secrets.record(here.engine, here.stack, history)
             group.keep_from_git()
             rollout.follow(platform, plan, str(UP), f"stack {here.stack}", yes=options.yes)
             is_adopting = Observer(platform).survey().adopting
@@ -134,6 +150,27 @@ def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[]
         code = _say_outcome(here, SETTLE_SECONDS if plan.steps and not is_adopting else 0.0)
         _say_addresses(here, prepared.project, is_adopting)
         return code
+
+
+def _about_returning(names: Sequence[str]) -> tuple[str, ...]:
+    dotenv = project.dotenv(Path.cwd(), os.environ)
+    return (
+        f"rotated out earlier, and about to be put back: {', '.join(names)}",
+        "the old values may have leaked, and applications that have the new ones would be locked out",
+        f"copy {dotenv.name}, and any certificates, from the manager that rotated them",
+    )
+
+
+def agree_to_returning(names: Sequence[str], options: PlanOptions) -> None:
+    """A script says --yes to everything, and so to nothing in particular. Raises OperationRefused or click.Abort."""
+    if not names or options.reuse_secrets:
+        return
+    if options.yes:
+        raise OperationRefused(
+            "refused, and nothing was changed: --yes does not put back secrets that were rotated out "
+            f"({', '.join(names)}). To go back to them on purpose, type:  {Make('up', REUSE_SECRETS=1)}"
+        )
+    questions.confirm(f"Put back what was rotated out ({', '.join(names)})?")
 
 
 def _say_outcome(here: Inside, settle_seconds: float) -> int:

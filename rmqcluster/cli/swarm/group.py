@@ -14,7 +14,7 @@ from rmqcluster.cli.terminal import ended_in_order, say, waiting_for, watch
 from rmqcluster.commands import BUILD_UP, UP, Make, names_command, shell_word
 from rmqcluster.errors import ConfigurationError, ExitCode, OperationRefused
 from rmqcluster.swarm.compose import stack_file
-from rmqcluster.swarm.deploy import acts, report, rotation, up
+from rmqcluster.swarm.deploy import acts, replaced_secrets, report, rotation, up
 from rmqcluster.swarm.deploy.health import health_report, settled_health
 from rmqcluster.swarm.deploy.inside import Inside
 from rmqcluster.swarm.engine.client import Engine
@@ -144,6 +144,7 @@ def clean(typed: str | None) -> int:
         acts.down(here.engine, here.stack, say)
         if not acts.remove_volumes(here.engine, here.stack, image, say):
             return int(ExitCode.DEGRADED)
+        replaced_secrets.forget(here.engine, here.stack)
         say(f"nothing of stack {here.stack} is left")
         return 0
 

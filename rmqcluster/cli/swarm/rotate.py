@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options
-from rmqcluster.cli.swarm.changes import roll_out
+from rmqcluster.cli.swarm.changes import agree_to_returning, roll_out
 from rmqcluster.cli.swarm.group import place, project_to_deploy, swarm
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.commands import UP
@@ -15,7 +15,7 @@ from rmqcluster.rollout.model import Consent
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES, chosen, is_continued
 from rmqcluster.rollout.text import refusal_text
-from rmqcluster.swarm.deploy import deployment, rotation, tls, up
+from rmqcluster.swarm.deploy import deployment, replaced_secrets, rotation, tls, up
 from rmqcluster.swarm.deploy.deployment import deployed_members, stack_platform
 from rmqcluster.swarm.deploy.inside import Inside
 from rmqcluster.swarm.project import wanted as project
@@ -46,7 +46,7 @@ def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> in
                 say("continuing the rotation that was interrupted", err=options.as_json)
             else:
                 edits = rotation.fresh(variables, path, os.environ)
-                _renew_certificates(variables, found, edits, here, options)
+                options = _renew_certificates(variables, found, edits, here, options)
     if everything and (left := rotation.left_out(found)):
         say(f"not rotated, since you provide them: {', '.join(left)}", err=True)
     code = roll_out(
@@ -59,19 +59,28 @@ def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> in
 
 def _renew_certificates(
     variables: Sequence[str], found: project.Project, edits: Mapping[str, str], here: Inside, options: PlanOptions
-) -> None:
-    """The plan depends on the new files, so what would be refused without them is refused first."""
+) -> PlanOptions:
+    """The plan depends on the new files, so what would be refused without them is refused first.
+
+    Returns the options with what was agreed to.
+    """
     if CERTIFICATES not in variables and AUTHORITY not in variables:
-        return None
+        return options
     if options.only_plan:
         words = "New certificate files are made when this runs, and each service that has them restarts. Besides that:"
-        return say(words, err=options.as_json)
+        say(words, err=options.as_json)
+        return options
     prepared = up.prepare(found.having(edits), here.engine)
     with stack_platform(here, prepared, "", say) as platform, waiting_for("the checks", say):
         plan = deployment.plan(prepared, platform, here)
+        history = replaced_secrets.read(here.engine, prepared, platform.observe())
     if plan.refusals:
         raise OperationRefused(refusal_text(plan))
+    returning = [name for name in history.returning if name != CERTIFICATES or name not in variables]
+    agree_to_returning(returning, options)
     if AUTHORITY in variables:
-        return say(f"this change: {tls.advance_authority(found, here.engine)}")
-    tls.renew(found, here.engine)
-    return say(f"new certificates are in {tls.directory(found)}")
+        say(f"this change: {tls.advance_authority(found, here.engine)}")
+    else:
+        tls.renew(found, here.engine)
+        say(f"new certificates are in {tls.directory(found)}")
+    return replace(options, reuse_secrets=bool(returning))

@@ -330,6 +330,7 @@ def _service(found: Mapping[str, Any], stack: str) -> Service:
         constraints=tuple(placement.get("Constraints") or ()),
         ports={int(one["TargetPort"]): int(one["PublishedPort"]) for one in ports if one.get("PublishedPort")},
         replicas=int(spec.get("Mode", {}).get("Replicated", {}).get("Replicas", 1)),
+        previous_labels=dict((found.get("PreviousSpec") or {}).get("Labels") or {}),
     )
 
 
@@ -347,4 +348,7 @@ def _task(found: Mapping[str, Any]) -> SwarmTask:
         changed=str(found.get("UpdatedAt", "")),
         image=str(container.get("Image", "")),
         drain_seconds=float(drain) if drain.isdecimal() else None,
+        secrets=tuple(
+            (mount.get("File", {}).get("Name", ""), mount["SecretName"]) for mount in container.get("Secrets") or ()
+        ),
     )
