@@ -62,7 +62,7 @@ def convert(
     """Turn classic queues into quorum queues, with their messages, bindings and the effect of their policies.
 
     Clients of the vhost are disconnected while it runs. With --set or --unset, it also changes the arguments of a
-    queue. If it is interrupted, run it again; without QUEUE or --all it only finishes what was begun.
+    queue. If it is interrupted, the cluster finishes it; without QUEUE or --all it only finishes what was begun.
     """
     if queues and is_all:
         raise click.UsageError("give either QUEUE or --all")
@@ -70,7 +70,7 @@ def convert(
         raise click.UsageError("--set and --unset need a QUEUE")
     begun = tuple(printable(" ".join(queue)) for queue in running.unfinished(session))
     if not (queues or is_all or begun):
-        raise click.UsageError("name a QUEUE, or give --all")
+        raise click.UsageError("no conversion is unfinished: name a QUEUE, or give --all")
     if begun and only_plan:
         text = f"The conversion of {listed(begun)} is unfinished, so nothing else can be planned. Finish it: {CONVERT}"
         echo_result(as_json, {"unfinished": begun}, text)

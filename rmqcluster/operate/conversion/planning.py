@@ -16,6 +16,7 @@ from rmqcluster.control import members
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, WrongArgument
+from rmqcluster.operate.conversion import survey
 from rmqcluster.operate.session import Session
 from rmqcluster.text import printable
 
@@ -39,7 +40,9 @@ def plan_conversion(
     """See `decide`. Raises BrokerUnavailable, StoreUnavailable and ConfigurationError; refusals are in the plan."""
     queues = tuple(wanted)
     vhosts = {*all_in, *make_default, *(queue.vhost for queue in queues)}
-    return decide(read_facts(session, vhosts), queues, all_in, make_default) if vhosts else ConversionPlan()
+    if not vhosts:
+        return ConversionPlan()
+    return survey.surveyed(session, decide(read_facts(session, vhosts), queues, all_in, make_default))
 
 
 def plan_selection(session: Session, selection: Selection) -> ConversionPlan:
@@ -52,7 +55,7 @@ def plan_selection(session: Session, selection: Selection) -> ConversionPlan:
     places = _by_name(facts)
     wanted = [_wanted(places.get(name, {}), selection, name) for name in selection.names]
     plan = decide(facts, wanted, all_in=() if wanted else [vhost.name for vhost in facts.vhosts])
-    return with_file_edits(plan, _defined_queues(session))
+    return with_file_edits(survey.surveyed(session, plan), _defined_queues(session))
 
 
 def _defined_queues(session: Session) -> Sequence[Row]:

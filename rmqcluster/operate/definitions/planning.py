@@ -27,6 +27,7 @@ from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues import on_purpose
 from rmqcluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import BrokerUnavailable, Busy, CommandFailed, ConfigurationError, OperationRefused
+from rmqcluster.operate.conversion import survey
 from rmqcluster.operate.conversion.planning import read_facts
 from rmqcluster.operate.session import Session
 from rmqcluster.rollout.model import DefinitionsPlan
@@ -131,7 +132,8 @@ def conversion(session: Session, now: Compared, *, edits_only: bool) -> Conversi
     facts = read_facts(session, {*vhosts, *(queue.vhost for queue in wanted)})
     # The same edit may bring the mark that a refusal has asked for.
     marks = [row.get("value") for row in now.wanted.of("global_parameters") if row.get("name") == on_purpose.PARAMETER]
-    return decide(replace(facts, mark=marks[0]) if marks else facts, wanted, make_default=vhosts)
+    plan = decide(replace(facts, mark=marks[0]) if marks else facts, wanted, make_default=vhosts)
+    return survey.surveyed(session, plan)
 
 
 def _arguments(now: Compared, queue: RowDifference, vhosts: Collection[str]) -> Row:

@@ -6,7 +6,7 @@ import pytest
 
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, MemberFacts, VhostFacts
 from rmqcluster.cli.main import run
-from rmqcluster.operate.conversion import planning, running
+from rmqcluster.operate.conversion import planning, running, survey
 from rmqcluster.operate.conversion.running import ConversionResult, Converted
 
 
@@ -40,6 +40,7 @@ class Brokers:
 def brokers(monkeypatch):
     made = Brokers()
     monkeypatch.setattr(planning, "read_facts", made.read_facts)
+    monkeypatch.setattr(survey, "surveyed", lambda _session, plan: plan)
     monkeypatch.setattr(running, "carry_out", made.carry_out)
     monkeypatch.setattr(running, "unfinished", lambda _session: made.begun)
     return made
