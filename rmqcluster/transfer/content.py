@@ -8,6 +8,9 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from rmqcluster.errors import OperationRefused
+from rmqcluster.text import printable
+
 SHORT, LONG = struct.Struct(">B"), struct.Struct(">I")  # the lengths in front of values
 # In the order of their flags: a size in bytes, or how the length is written.
 PROPERTIES: Mapping[str, int | struct.Struct] = {
@@ -31,6 +34,7 @@ FIELD_TYPES: Mapping[bytes, tuple[str, str | None]] = {
     b"b": ("int8", ">b"),
     b"s": ("int16", ">h"),
     b"I": ("int32", ">i"),
+    b"L": ("int64", ">q"),  # py-amqp writes it; RabbitMQ reads both as signed, and an import writes the next
     b"l": ("int64", ">q"),
     b"B": ("uint8", ">B"),
     b"u": ("uint16", ">H"),
@@ -81,6 +85,10 @@ def split_fields(raw: bytes, *, named: bool = True) -> Iterator[Field]:
     while at < len(raw):
         name, at = _take(raw, at, SHORT) if named else (b"", at)
         tag = raw[at : at + 1]
+        if tag not in FIELD_TYPES:
+            what = f"the header {printable(name.decode(errors='replace'))}" if named else "an array among the headers"
+            words = f"{what} of a message has the type {repr(tag)[1:]}, which is unknown here; consume that message"
+            raise OperationRefused(words, code="header_type")
         form = FIELD_TYPES[tag][1]
         value, at = _take(raw, at + 1, LONG if form is None else struct.calcsize(form))
         yield name, tag, value

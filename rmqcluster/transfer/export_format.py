@@ -34,6 +34,7 @@ TEXT_BYTES_MAX = MIB  # a longer body is always base64, since escapes can make t
 VALUES_MAX, DEPTH_MAX, SHORT_MAX = 500_000, 40, 255
 EXPIRATION_MAX = 315_360_000_000  # ten years
 _TAGS = {name: tag for tag, (name, _) in FIELD_TYPES.items()}
+_NO_MEMORY = "there is not enough memory here to read it; a line takes about five times its length"
 _KEYS = {"exchange", "routing_key", "properties", "body"}
 
 
@@ -58,23 +59,45 @@ def read_export(read_line: Callable[[int], bytes], name: str) -> Iterator[RawMes
     """`read_line` is a file's `readline`. Raises OperationRefused at the first bad line, with its number."""
     has_begun = False
     for number in count(1):
-        line = read_line(LINE_BYTES_MAX + 1 if has_begun else MIB)
-        if not line:
-            break
         try:
+            if not (line := _whole_line(read_line) if has_begun else read_line(MIB)):
+                break
             if (document := _document(line)) is None:
                 continue
             if "format" in document or not has_begun:  # exports may be joined
                 has_begun = _check_format(document)
                 continue
             message = _message(document)
-        except ValueError as error:
-            words = f"{printable(name)}, line {number}: {printable(str(error), 300)}"
+        except (ValueError, MemoryError) as error:
+            words = f"{printable(name)}, line {number}: {printable(str(error), 300) or _NO_MEMORY}"
             raise OperationRefused(words, code="bad_line") from None
         del line, document
         yield message
     if not has_begun:
         raise OperationRefused(f"{printable(name)} is empty; give a file that `messages export` wrote", code="bad_line")
+
+
+def _whole_line(read_line: Callable[[int], bytes]) -> bytes:
+    """In parts: one large read takes twice the line's memory. Its length is found even if it cannot be kept."""
+    parts: list[bytes] = []
+    size, is_kept, part = 0, True, b""
+    while not part.endswith(b"\n"):
+        try:
+            part = read_line(MIB)
+        except MemoryError:
+            if not parts:
+                raise
+            parts, is_kept = [], False
+            continue
+        if not part:
+            break
+        if (size := size + len(part)) > LINE_BYTES_MAX:
+            raise ValueError(f"it is longer than {LINE_BYTES_MAX // MIB} MiB")
+        if is_kept:
+            parts.append(part)
+    if not is_kept:
+        raise MemoryError
+    return b"".join(parts)
 
 
 def _line(document: object) -> bytes:
@@ -119,8 +142,6 @@ def _value(tag: bytes, raw: bytes, depth: int) -> object:
 
 def _document(line: bytes) -> dict[str, Any] | None:
     """None for a blank line."""
-    if len(line) > LINE_BYTES_MAX:
-        raise ValueError(f"it is longer than {LINE_BYTES_MAX // MIB} MiB")
     try:
         text = line.removeprefix(codecs.BOM_UTF8).decode()
     except UnicodeDecodeError:

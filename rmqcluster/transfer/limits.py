@@ -31,6 +31,16 @@ def drop_limits(queue: Row, policies: Sequence[Sequence[Row]], major: int, unsup
     return DropLimits(*map(min, zip(*limits, strict=True)))
 
 
+def possible_values(
+    queue: Row, policies: Sequence[Sequence[Row]], unsupported: Set[str], keys: Sequence[str]
+) -> list[list[Any]]:
+    """For each policy key, what the queue's argument and the policies that may be in force give."""
+    arguments = queue.get("arguments") or {}
+    definitions = [definition for rows in policies for definition in _candidates(queue, rows, unsupported)]
+    given = ([arguments.get(f"x-{key}"), *(definition.get(key) for definition in definitions)] for key in keys)
+    return [[value for value in values if value is not None] for values in given]
+
+
 def _limits(queue: Row, definitions: Sequence[Row], major: int) -> DropLimits:
     arguments = queue.get("arguments") or {}
 

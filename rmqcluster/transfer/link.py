@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from pika import frame, spec
+from pika.exceptions import AMQPError as PikaError
 
 from rmqcluster.client.server import Server
 from rmqcluster.client.servers import Servers
@@ -194,7 +195,12 @@ class RawLink:
 
     def _read(self) -> tuple[int, Any] | None:
         """One method with its content: its channel, and itself if it may answer a call. None for a heartbeat."""
-        kind, channel, payload = self._frame()
+        try:
+            return self._decoded(*self._frame())
+        except (LookupError, struct.error, ValueError, PikaError):  # a migration's source may be anything
+            raise self._lost("it does not speak AMQP 0-9-1") from None
+
+    def _decoded(self, kind: int, channel: int, payload: bytes) -> tuple[int, Any] | None:
         if kind != spec.FRAME_METHOD:
             return None
         if payload[:4] in (_DELIVER, _GET_OK):

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
-from itertools import islice, takewhile
+from itertools import chain, islice, takewhile
 from typing import Self
 
 from rmqcluster.client.dead_letters import DROPPED_HEADERS, origin
@@ -18,7 +18,8 @@ from rmqcluster.errors import BrokerUnavailable, OperationRefused
 from rmqcluster.text import printable
 from rmqcluster.transfer.content import RawMessage, text_headers, without_headers
 from rmqcluster.transfer.link import RawLink, TransferFailed
-from rmqcluster.transfer.reading import BATCH, QueueReader, as_published
+from rmqcluster.transfer.reading import BATCH, BATCH_BYTES, QueueReader, as_published
+from rmqcluster.transfer.room import RoomWatch
 from rmqcluster.transfer.writing import ExchangeCheck, QueueWriter
 
 CONNECTION_NAME = "rmqcluster mover"
@@ -57,8 +58,9 @@ class Mover:
         *,
         name: str = CONNECTION_NAME,
         check: ExchangeCheck | None = None,
+        room: RoomWatch | None = None,
     ) -> None:
-        self._check = check
+        self._check, self._room = check, room
         self._is_one_vhost = target is None or target.listed == servers.listed
         with ExitStack() as stack:
             self._source = stack.enter_context(closing(RawLink(servers, name)))
@@ -78,6 +80,10 @@ class Mover:
         """Of the messages that wait there. A 0 is no proof; `MovedMessages.is_empty` is."""
         with closing(QueueReader(self._target if at_target else self._source, queue)) as reader:
             return reader.count()
+
+    def consumers(self, queue: str, *, at_target: bool = False) -> int:
+        with closing(QueueReader(self._target if at_target else self._source, queue)) as reader:
+            return reader.consumers()
 
     def move(
         self,
@@ -101,7 +107,7 @@ class Mover:
             closing(QueueReader(self._source, source_queue, auto_delete=auto_delete)) as reader,
         ):
             writer.route_to(target_queue)
-            pump(reader, writer, lambda _: target_queue, limit, passes, moved, progress)
+            pump(reader, writer, lambda _: target_queue, limit, passes, moved, progress, self._room)
         return moved
 
     def send_back(
@@ -134,7 +140,9 @@ class Mover:
             closing(self.writer()) as writer,
             closing(QueueReader(self._source, source_queue, auto_delete=auto_delete)) as reader,
         ):
-            pump(reader, writer, target_of, limit, 1, moved, progress)  # a second pass would meet them again
+            pump(
+                reader, writer, target_of, limit, 1, moved, progress, self._room
+            )  # a second pass would meet them again
         return moved
 
     def browse(
@@ -148,7 +156,7 @@ class Mover:
     ) -> Generator[RawMessage, None, None]:
         """The first messages. They stay in the queue, but its consumers do not get them until this is closed."""
         with closing(QueueReader(self._source, queue, auto_delete=auto_delete)) as reader:
-            yield from reader.stream(limit) if is_stream else reader.browse(limit, mean_bytes)
+            yield from reader.stream(limit) if is_stream else reader.browse(limit, mean_bytes, self._room)
 
     def take(
         self,
@@ -175,26 +183,36 @@ class Mover:
                 moved.messages += len(tags)
         return moved
 
-    def put(self, queue: str, messages: Iterable[RawMessage], progress: Progress | None = None) -> MovedMessages:
-        """Publish them in order. An error counts only those before the first that is not confirmed."""
+    def put(
+        self,
+        queue: str,
+        messages: Iterable[RawMessage],
+        progress: Progress | None = None,
+        moved: MovedMessages | None = None,
+    ) -> MovedMessages:
+        """Publish them in order. `moved`, and an error, count only those before the first that is not confirmed."""
         rest = iter(messages)
-        with counted(f"publishing to {queue}") as moved, closing(self.writer()) as writer:
+        with counted(f"publishing to {queue}", moved) as moved, closing(self.writer()) as writer:
             writer.route_to(queue)
-            while True:
-                sizes, objection = {}, None
-                for message in islice(rest, BATCH if moved.messages else 1):
+            sizes: dict[int, int] = {}
+            for first in rest:
+                if self._room is not None:
+                    self._room.before_batch(len(sizes), sum(sizes.values()))
+                sizes, size, objection = {}, 0, None
+                for message in chain([first], islice(rest, BATCH - 1 if moved.messages else 0)):
                     if objection := writer.objection(queue, message):
                         break
                     sizes[writer.publish(queue, message)] = len(message.body)
+                    if (size := size + len(message.body)) >= BATCH_BYTES:
+                        break
                 safe, unsettled = writer.settle()
                 for number in takewhile(safe.__contains__, sizes):
                     moved.messages, moved.bytes = moved.messages + 1, moved.bytes + sizes[number]
                 if failure := unsettled or objection:
                     raise failure
-                if not sizes:
-                    return moved
                 if progress is not None:
                     progress(moved.messages)
+        return moved
 
 
 def pump(
@@ -205,13 +223,20 @@ def pump(
     passes: int,
     moved: MovedMessages,
     progress: Progress | None,
+    room: RoomWatch | None = None,
 ) -> None:
-    """Each message is passed on as it arrives, so only one body is in memory."""
+    """Each message is passed on as it arrives, so only one body is in memory. `room` is asked between batches."""
+    sizes: list[int] = []
+    if room is not None:
+        room.before_batch()
     for batch in reader.batches(limit, passes):
+        if room is not None and sizes:
+            room.before_batch(len(sizes), sum(sizes))
         sent: dict[int, tuple[int, str, int]] = {}
-        failure = None
+        failure, sizes = None, []
         for delivery in batch:
             message = as_published(delivery)
+            sizes.append(len(message.body))
             if (queue := target_of(message)) is None:
                 moved.kept += 1
             elif not (failure := failure or writer.objection(queue, message)):
@@ -229,13 +254,19 @@ def pump(
 
 
 @contextmanager
-def counted(doing: str) -> Iterator[MovedMessages]:
+def counted(doing: str, moved: MovedMessages | None = None) -> Iterator[MovedMessages]:
     """Adds to an error what was being done, and how far it came."""
-    moved = MovedMessages()
+    moved = moved or MovedMessages()
     try:
         yield moved
     except (TransferFailed, BrokerUnavailable) as error:
-        is_exact = isinstance(error, TransferFailed) and error.code in ("full", "locked", "too_large", "shared")
+        is_exact = isinstance(error, TransferFailed) and error.code in (
+            "full",
+            "locked",
+            "too_large",
+            "shared",
+            "no_room",
+        )
         doubt = "" if is_exact else f", but up to {BATCH if moved.messages else 1:,} more may have arrived too"
         error.args = (f"{printable(doing)} stopped after {moved.messages:,} messages: {error}. None is lost{doubt}",)
         raise

@@ -18,10 +18,13 @@ from rmqcluster.errors import RmqclusterError
 from rmqcluster.retry import Retry
 from rmqcluster.transfer.content import RawMessage, split_fields, split_properties, without_headers
 from rmqcluster.transfer.link import Arrival, RawLink, TransferFailed
+from rmqcluster.transfer.room import RoomWatch, memory_cost
 
 BATCH, BATCH_BYTES = 1000, 16 * 1024 * 1024
 PREFETCH_MAX, HELD_BYTES = 65535, 64 * 1024 * 1024  # of one subscription that acknowledges nothing
+GLANCE, GROWTH = 10, 30  # so many are held whatever the room; a step is at most so many times all before it
 QUIET_SECONDS, STALL_SECONDS, RETURN_SECONDS, POLL_SECONDS = 1.0, 10.0, 2.0, 0.02
+RETURNED_AT_ONCE = 5000  # a queue gets RETURN_SECONDS more for each so many
 ACKS_AT_ONCE = 16  # of many more in a row, a quorum queue drops some when the channel closes
 HELD_CHANNELS_MAX = 500  # RabbitMQ allows a connection 2,047. Further subscriptions share the last
 _TAG = "rmqcluster"
@@ -60,6 +63,9 @@ class QueueReader:
         """Of ready messages. A quorum queue that is slow to answer says 0."""
         return int(self._link.call(self._channel, spec.Queue.Declare(0, self._queue, passive=True)).message_count)
 
+    def consumers(self) -> int:
+        return int(self._link.call(self._channel, spec.Queue.Declare(0, self._queue, passive=True)).consumer_count)
+
     def batches(self, limit: int | None, passes: int = 1) -> Iterator[Iterator[Arrival]]:
         """What waits now, and in each further pass what has arrived during the last. Read each batch to its end."""
         left = math.inf if limit is None else limit
@@ -94,23 +100,39 @@ class QueueReader:
         self._unacknowledged -= len(tags)
         self._link.flush()
 
-    def browse(self, limit: int | None, mean_bytes: int) -> Generator[RawMessage, None, None]:
-        """What waits now. All of it is held until the end, and then goes back in its order."""
+    def browse(
+        self, limit: int | None, mean_bytes: int, room: RoomWatch | None = None
+    ) -> Generator[RawMessage, None, None]:
+        """What waits now. All of it is held until the end, and then goes back in its order.
+
+        With `room`, it takes them in steps that the members' memory allows, and raises when there is no room for one.
+        """
         left, held = min(self.count() or 1, math.inf if limit is None else limit), []
+        messages = size = 0
         try:
-            while wanted := int(min(left, PREFETCH_MAX, max(1, HELD_BYTES // (mean_bytes or 1)))):
+            while left:
+                body = max(mean_bytes, self._size, 1)
+                most = min(left, PREFETCH_MAX, HELD_BYTES // body)
+                if room is not None:  # the first ones show how large they are
+                    fitting = room.may_hold(messages, size) // memory_cost(1, body) if messages else GLANCE
+                    most = min(most, fitting, GROWTH * messages or GLANCE)
                 self._channels.append(channel := self._link.open_channel())
-                self._received = 0
-                deliveries = self._gets(wanted) if self._auto_delete else self._subscribe(channel, wanted)
-                yield from map(as_published, deliveries)
+                wanted, checked_size = max(1, int(most)), size
+                self._received = self._size = 0
+                for delivery in self._gets(wanted) if self._auto_delete else self._subscribe(channel, wanted):
+                    yield as_published(delivery)
+                    messages, size = messages + 1, size + len(delivery.message.body)
+                    if room is not None and size - checked_size > HELD_BYTES:  # they are larger than expected
+                        room.may_hold(messages, checked_size := size)
                 held.append((channel, self._received))
                 left = left - wanted if self._received == wanted else 0
                 if held == [(channel, 1)] and not left:  # the count may have been a false 0
                     left = min(self.count(), math.inf if limit is None else limit - 1)
         finally:
             with suppress(RmqclusterError):
-                for channel, messages in () if self._auto_delete else held:
-                    self._give_back(channel, messages)
+                for channel, count in () if self._auto_delete else held:
+                    if not self._give_back(channel, count):
+                        break  # as in `close`
 
     def _change_channel(self) -> None:
         self._channel = self._link.open_channel()
@@ -121,7 +143,9 @@ class QueueReader:
         """The broker takes them back only after the channel has closed; the next ones must come behind them."""
         expected = self.count() + messages
         self._link.close_channel(channel)
-        return Retry(RETURN_SECONDS, POLL_SECONDS).until(lambda: self.count() >= expected)
+        return Retry(RETURN_SECONDS * (1 + messages / RETURNED_AT_ONCE), POLL_SECONDS).until(
+            lambda: self.count() >= expected
+        )
 
     def stream(self, limit: int | None) -> Generator[RawMessage, None, None]:
         """From the start of a stream to what is its end now."""

@@ -3,16 +3,23 @@
 import io
 import json
 import math
+import os
+import socket
 import struct
+import subprocess
+import sys
+import threading
 from collections import Counter, deque
 
+import amqp
 import pytest
 from pika import spec
 from transfer_rig import ODD, essence
 
-from rmqcluster.errors import OperationRefused
-from rmqcluster.transfer import export_format, reading
-from rmqcluster.transfer.content import RawMessage, join_field, join_properties, without_headers
+from rmqcluster.client import Server, Servers
+from rmqcluster.errors import BrokerUnavailable, OperationRefused
+from rmqcluster.transfer import export_format, link, reading
+from rmqcluster.transfer.content import FIELD_TYPES, RawMessage, join_field, join_properties, without_headers
 from rmqcluster.transfer.export_format import first_line, message_line, read_export
 from rmqcluster.transfer.limits import drop_limits
 from rmqcluster.transfer.link import Arrival
@@ -200,3 +207,65 @@ def test_a_subscription_that_overtakes_an_acknowledgement_gets_no_more_than_its_
     assert sizes == expected
     assert len(queue.channels) <= channels_max + 1
     assert sum(tag is not None for channel in queue.channels for tag in channel) == staying * (len(sizes) - 1)
+
+
+def test_the_long_integer_of_py_amqp_is_read_and_written_as_rabbitmqs():
+    table = amqp.serialization.dumps("F", [{"big": 2**40, "list": [-(2**40)]}])[4:]
+    assert b"bigL" in table
+
+    line = message_line(RawMessage(b"", b"", join_properties({"headers": table}), b""))
+
+    assert json.loads(line)["properties"]["headers"] == [
+        ["big", "int64", 2**40],
+        ["list", "array", [["int64", -(2**40)]]],
+    ]
+    assert read(FIRST + line)[0].properties == join_properties({"headers": table.replace(b"L", b"l")})
+
+
+def test_every_type_that_rabbitmq_parses_is_known_and_another_is_named():
+    assert b"".join(sorted(FIELD_TYPES)) == b"ABDFILSTVbdfilstux"
+    with pytest.raises(OperationRefused, match="the header odd of a message has the type 'Z'"):
+        message_line(RawMessage(b"", b"", join_properties({"headers": b"\3oddZ\0"}), b""))
+
+
+@pytest.mark.parametrize(
+    ("cap", "size", "words"),
+    [(1000, 900, "longer than 700 MiB"), (300, 900, "longer than 700 MiB"), (300, 200, "not enough memory")],
+)
+def test_a_huge_line_is_refused_under_a_memory_cap(tmp_path, cap, size, words):
+    path = tmp_path / "sparse.jsonl"
+    path.write_bytes(FIRST)
+    os.truncate(path, size * 2**20)
+    program = f"""
+import resource, sys
+from rmqcluster.client import Server, Servers
+from rmqcluster.errors import BrokerUnavailable, OperationRefused
+from rmqcluster.transfer.export_format import read_export
+resource.setrlimit(resource.RLIMIT_AS, ({cap} * 10**6,) * 2)
+try:
+    list(read_export(open(sys.argv[1], "rb").readline, "f"))
+except OperationRefused as error:
+    print(error)
+"""
+    ran = subprocess.run([sys.executable, "-c", program, path], capture_output=True, text=True, timeout=60, check=False)
+
+    assert (ran.stdout.startswith("f, line 2: "), words in ran.stdout, ran.stderr) == (True, True, "")
+
+
+@pytest.mark.parametrize(
+    "payload", [b"\xff\xff\xff\xff", b"\0\x0a\0\x0a\0", b"\0\x3c\0\x3c"], ids=["unknown", "short", "delivery"]
+)
+def test_a_peer_that_sends_no_amqp_method_is_named(payload, monkeypatch):
+    monkeypatch.setattr(link, "CONNECT_SECONDS", 0.0)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+
+        def answer():
+            with listener.accept()[0] as peer:
+                peer.sendall(struct.pack(">BHI", 1, 0, len(payload)) + payload + b"\xce")
+                while peer.recv(100):
+                    pass
+
+        (thread := threading.Thread(target=answer)).start()
+        with pytest.raises(BrokerUnavailable, match="does not speak AMQP 0-9-1"):
+            link.RawLink(Servers([Server("127.0.0.1", listener.getsockname()[1], "u", "p")]), "test")
+        thread.join()

@@ -27,7 +27,9 @@ PROGRESS_SECONDS = 5.0
 QUEUE, FILE = click.argument("queue"), click.argument("file", type=click.Path(path_type=Path))
 VHOST = click.option("--vhost", help="Needed if several virtual hosts have a queue of this name.")
 LIMIT = click.option("--limit", type=click.IntRange(1), help="Only the first so many messages.")
-FORCE = click.option("--force", is_flag=True, help="Go on although a delivery or length limit may drop messages.")
+FORCE = click.option(
+    "--force", is_flag=True, help="Go on although a TTL, or a delivery or length limit, may drop messages."
+)
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 
@@ -38,7 +40,7 @@ def peek(ask: Ask, as_json: bool, **options: Any) -> int:
     def show(message: dict[str, Any]) -> None:
         echo_json(message, indent=None) if as_json else click.echo(message_text(next(numbers), message))
 
-    result = files.peek(ask, MessageRequest("export", **options), show)
+    result = files.peek(ask, MessageRequest("export", **options), show, _note)
     if not result["messages"]:
         warn(f"no message waits in {printable(result['queue'])}")
     return int(ExitCode.OK)
@@ -63,7 +65,7 @@ def move(ask: Ask, as_json: bool, **options: Any) -> int:
     text += f"; {result['left']:,} left" if result["left"] else ""
     echo_result(as_json, result, text)
     if result["kept"] and request.target is None:
-        warn(f"{result['kept']:,} stayed: they are no dead letters, or their queue is gone or at its length limit")
+        warn(f"{result['kept']:,} stayed: they are no dead letters, or their queue is gone or would drop them")
         return int(ExitCode.DEGRADED)
     return int(ExitCode.OK)
 
@@ -71,7 +73,7 @@ def move(ask: Ask, as_json: bool, **options: Any) -> int:
 def export(ask: Ask, as_json: bool, file: Path, **options: Any) -> int:
     """Copy the messages of QUEUE to a new FILE, as JSON Lines."""
     with _progress(ends_batches=False) as report:
-        result = files.export(ask, MessageRequest("export", **options), file, report)
+        result = files.export(ask, MessageRequest("export", **options), file, report, _note)
     verb = "moved" if options["remove"] else "copied"
     return echo_result(as_json, result, f"{verb} {_counted(result)} of {printable(result['queue'])} to {file}")
 

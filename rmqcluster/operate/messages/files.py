@@ -56,8 +56,8 @@ class LocalOperator:
 class _Viewer(LocalOperator):
     """Passes on each message of an export, as its JSON."""
 
-    def __init__(self, show: Callable[[dict[str, Any]], object]) -> None:
-        super().__init__(lambda _: None)
+    def __init__(self, show: Callable[[dict[str, Any]], object], say: Say | None) -> None:
+        super().__init__(lambda _: None, say=say)
         self._show, self._line = show, bytearray()
 
     def write(self, data: bytes) -> None:
@@ -68,11 +68,13 @@ class _Viewer(LocalOperator):
                 self._show(document)
 
 
-def peek(ask: Ask, request: MessageRequest, show: Callable[[dict[str, Any]], object]) -> dict[str, Any]:
-    return ask(request, _Viewer(show))
+def peek(
+    ask: Ask, request: MessageRequest, show: Callable[[dict[str, Any]], object], say: Say | None = None
+) -> dict[str, Any]:
+    return ask(request, _Viewer(show, say))
 
 
-def export(ask: Ask, request: MessageRequest, path: Path, report: Progress) -> dict[str, Any]:
+def export(ask: Ask, request: MessageRequest, path: Path, report: Progress, say: Say | None = None) -> dict[str, Any]:
     """A copy appears whole or not at all. Messages that are removed are in `path` at once, and stay after a failure."""
     if os.path.lexists(path):
         raise OperationRefused(f"{printable(str(path))} exists; remove it, or give another name", code="exists")
@@ -80,7 +82,7 @@ def export(ask: Ask, request: MessageRequest, path: Path, report: Progress) -> d
     with _explained(path, "written"):
         descriptor = os.open(written, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         with os.fdopen(descriptor, "wb", closefd=False) as file:
-            operator = LocalOperator(report, file, syncs=request.remove)
+            operator = LocalOperator(report, file, syncs=request.remove, say=say)
             try:
                 sync_directory(path.parent)
                 result = ask(request, operator)

@@ -5,7 +5,6 @@ It runs where the brokers can be reached, which on Swarm is not where the file i
 
 import io
 import math
-import shlex
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
@@ -17,23 +16,27 @@ from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.definitions.support import UNSUPPORTED
 from rmqcluster.broker.http import STATISTICS_SECONDS, ManagementClient, api_path
 from rmqcluster.broker.version import as_numbers
-from rmqcluster.commands import Command
-from rmqcluster.errors import OperationRefused, RmqclusterError, WrongArgument
+from rmqcluster.commands import Command, shell_word
+from rmqcluster.errors import BrokerUnavailable, OperationRefused, RmqclusterError, WrongArgument
 from rmqcluster.operate.doctor_queues import UNREACHED_LIMIT, named
 from rmqcluster.operate.messages import broker_mover
 from rmqcluster.operate.messages.notes import Notes
+from rmqcluster.operate.messages.room import MemberRooms
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.vhost_access import administrator, vhost_access
 from rmqcluster.retry import Retry
 from rmqcluster.text import printable
 from rmqcluster.transfer import export_format
-from rmqcluster.transfer.content import RawMessage
+from rmqcluster.transfer.content import RawMessage, split_properties
 from rmqcluster.transfer.limits import DropLimits, Row, drop_limits
+from rmqcluster.transfer.link import TransferFailed
 from rmqcluster.transfer.mover import MovedMessages, Mover
-from rmqcluster.transfer.reading import BATCH
+from rmqcluster.transfer.reading import BATCH, GLANCE
+from rmqcluster.transfer.room import RoomWatch
+from rmqcluster.transfer.traits import QueueTraits, arrival_hazards, holding_hazards, queue_traits
 
 POLL_SECONDS = 0.5
-_QUEUES = "/api/queues?disable_stats=true&columns=vhost,name,type,auto_delete,exclusive,arguments,node,leader"
+_QUEUES = "/api/queues?disable_stats=true&columns=vhost,name,type,durable,auto_delete,exclusive,arguments,node,leader"
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +95,9 @@ class _Queues:
     def limits(self, queue: Row) -> DropLimits:
         return drop_limits(queue, self._policies, self._major, UNSUPPORTED.get(queue["type"], set()))
 
+    def traits(self, queue: Row) -> QueueTraits:
+        return queue_traits(queue, self._policies, self._major, UNSUPPORTED.get(queue["type"], set()))
+
     def awaited_body_bytes(self, queue: Row, messages: int) -> float:
         """As `body_bytes`, after giving the statistics time to catch up."""
         return Retry(STATISTICS_SECONDS, POLL_SECONDS).until(lambda: self.body_bytes(queue, messages), math.isfinite)
@@ -129,16 +135,15 @@ def answer(session: Session, request: MessageRequest, operator: Operator) -> dic
         accesses = {vhost: stack.enter_context(vhost_access(session, vhost)) for vhost in vhosts}
         servers = [accesses[row["vhost"]].near(row.get("leader") or row.get("node")) for row in (queue, target)]
         check = partial(notes.check_return_exchange, accesses[target["vhost"]], target["vhost"])
-        mover = stack.enter_context(Mover(*servers, check=check))
+        room = RoomWatch(MemberRooms(accesses[queue["vhost"]].admin, notes.add))
+        mover = stack.enter_context(Mover(*servers, check=check, room=room))
+        _check_hazards(mover, queues, (queue, target), request, notes)
         if request.verb == "import":
-            _check_room(queue, queues.room(queue, mover.count), request.size, request)
-            lines = io.BufferedReader(_Upload(operator))
-            messages = islice(export_format.read_export(lines.readline, "the file"), request.skip, None)
-            moved = mover.put(request.queue, messages, operator.progress)
+            moved = _import(mover, queues, queue, request, operator)
         elif request.verb == "export":
-            moved = _export(mover, queues, queue, request, operator)
+            moved = _export(mover, queues, queue, request, operator, notes)
         elif request.back:
-            moved = _send_back(mover, queues, queue, request, operator)
+            moved = _send_back(mover, queues, queue, request, operator, notes)
         else:
             limit = _checked_limit(mover, queues, (queue, target), request)
             moved = _move_inside(session, queues, (queue, target), request, limit, operator, notes)
@@ -162,12 +167,29 @@ def _check_source(queue: Row, limits: DropLimits, request: MessageRequest) -> No
     if "x-delivery-limit" not in (queue.get("arguments") or {}):
         fix = (
             "If no policy sets that limit, lift it:  rabbitmqctl set_operator_policy "
-            f"-p {shlex.quote(printable(queue['vhost']))} --apply-to queues --priority=-1 rmqcluster '.*' "
+            f"-p {shell_word(queue['vhost'])} --apply-to queues --priority=-1 rmqcluster '.*' "
             f"""'{{"delivery-limit": {DELIVERY_LIMIT}}}'"""
         )
     other = "--force accepts that" if consumes else "`messages move --force` takes them to another queue"
     words = f"{name} drops a message after {limits.deliveries:g} returns, and {risk}; {other}. {fix}"
     raise OperationRefused(words, code="delivery_limit")
+
+
+def _check_hazards(mover: Mover, queues: _Queues, ends: tuple[Row, Row], request: MessageRequest, notes: Notes) -> None:
+    source, target = map(queues.traits, ends)
+    if request.back or (request.verb == "export" and not request.remove):
+        hazards = list(holding_hazards(source, mover.consumers(request.queue)))
+        is_accepted = request.force or (request.limit or math.inf) <= GLANCE
+        advice = f"Stop its consumers, give --limit {GLANCE}, or add --force to an export or a move"
+    elif request.verb != "export":
+        consumers = mover.consumers(ends[1]["name"], at_target=True)
+        hazards = list(arrival_hazards(target, consumers, source if request.verb == "move" else None))
+        is_accepted, advice = request.force, "Change that, choose another queue, or add --force"
+    else:
+        return
+    if losses := [hazard.words for hazard in hazards if hazard.is_loss and not is_accepted]:
+        raise OperationRefused(f"{'; '.join(losses)}. {advice}", code="expiry")
+    notes.add(*(hazard.words for hazard in hazards))
 
 
 def _check_room(queue: Row, room: tuple[float, float], size: tuple[float, float], request: MessageRequest) -> None:
@@ -218,22 +240,44 @@ def _move_inside(
 
 
 def _send_back(
-    mover: Mover, queues: _Queues, source: Row, request: MessageRequest, operator: Operator
+    mover: Mover, queues: _Queues, source: Row, request: MessageRequest, operator: Operator, notes: Notes
 ) -> MovedMessages:
     rooms: dict[str, tuple[float, float]] = {}
+
+    def room_of(row: Row) -> tuple[float, float]:
+        """There is none where letters would expire."""
+        hazards = list(arrival_hazards(queues.traits(row), mover.consumers(row["name"], at_target=True)))
+        notes.add(*(hazard.words for hazard in hazards))
+        if any(hazard.is_loss for hazard in hazards):
+            return 0, 0
+        return queues.room(row, lambda name: mover.count(name, at_target=True))
 
     def accepts(name: str, message: RawMessage) -> bool:
         row = queues.rows.get((source["vhost"], name))
         if row is None or row.get("exclusive") or request.target not in (None, name):
             return False
-        messages, size = rooms.get(name) or queues.room(row, lambda name: mover.count(name, at_target=True))
+        messages, size = rooms.get(name) or room_of(row)
         rooms[name] = messages - 1, size - len(message.body)
         return request.force or min(rooms[name]) >= 0
 
     return mover.send_back(source["name"], accepts, request.limit, operator.progress, auto_delete=source["auto_delete"])
 
 
-def _export(mover: Mover, queues: _Queues, queue: Row, request: MessageRequest, operator: Operator) -> MovedMessages:
+def _import(mover: Mover, queues: _Queues, queue: Row, request: MessageRequest, operator: Operator) -> MovedMessages:
+    _check_room(queue, queues.room(queue, mover.count), request.size, request)
+    lines = io.BufferedReader(_Upload(operator))
+    messages = islice(export_format.read_export(lines.readline, "the file"), request.skip, None)
+    moved = MovedMessages()
+    try:
+        return mover.put(request.queue, messages, operator.progress, moved)
+    except (TransferFailed, BrokerUnavailable) as error:
+        error.args = (f"{error}. To continue, give --skip {request.skip + moved.messages}",)
+        raise
+
+
+def _export(
+    mover: Mover, queues: _Queues, queue: Row, request: MessageRequest, operator: Operator, notes: Notes
+) -> MovedMessages:
     def write(message: RawMessage) -> None:
         operator.write(export_format.message_line(message))
 
@@ -244,12 +288,27 @@ def _export(mover: Mover, queues: _Queues, queue: Row, request: MessageRequest, 
     waiting, is_stream = mover.count(name), queue["type"] == "stream"
     mean = queues.body_bytes(queue, waiting) / (waiting or 1)
     how = {"is_stream": is_stream, "auto_delete": auto_delete, "mean_bytes": 0 if mean == math.inf else int(mean)}
-    with closing(mover.browse(name, request.limit, **how)) as messages:
-        for moved.messages, message in enumerate(messages, 1):
-            write(message)
-            moved.bytes += len(message.body)
-            if moved.messages % BATCH == 0:
-                operator.progress(moved.messages)
+    has_consumers = not is_stream and mover.consumers(name) > 0
+    try:
+        with closing(mover.browse(name, request.limit, **how)) as messages:
+            for moved.messages, message in enumerate(messages, 1):
+                if has_consumers and "expiration" in split_properties(message.properties):
+                    notes.add(
+                        f"messages of {printable(name)} have a TTL of their own, which may end while they are held"
+                    )
+                write(message)
+                moved.bytes += len(message.body)
+                if moved.messages % BATCH == 0:
+                    operator.progress(moved.messages)
+    except TransferFailed as error:
+        if error.code == "no_room":
+            words = (
+                f"reading {printable(name)} stopped after {moved.messages:,} of {waiting:,} messages, because a copy "
+                f"holds them all in the broker's memory: {error}. They stay in the queue, and no file is written. "
+                f"Give --limit {max(GLANCE, moved.messages // 2)}, or export with --remove and import the file again"
+            )
+            error.args = (words,)
+        raise
     return moved
 
 

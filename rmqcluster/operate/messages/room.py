@@ -1,0 +1,55 @@
+"""Reads how far each running member is from its alarms."""
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from rmqcluster.broker.http import STATISTICS_SECONDS, ManagementClient, api_path
+from rmqcluster.retry import Retry
+from rmqcluster.text import printable
+from rmqcluster.transfer.room import MemberRoom
+
+POLL_SECONDS = 0.5
+_NODES = "/api/nodes?columns=name,running,mem_limit,disk_free,disk_free_limit"
+
+
+class MemberRooms:
+    """For a `RoomWatch`. `say` is told of a member whose room is unknown."""
+
+    def __init__(self, admin: ManagementClient, say: Callable[[str], object] = lambda _: None) -> None:
+        self._admin, self._say = admin, say
+        self._patience = STATISTICS_SECONDS  # a member that has just started has no statistics yet
+
+    def __call__(self) -> list[MemberRoom]:
+        rows = Retry(self._patience, POLL_SECONDS).until(
+            self._running, lambda rows: all("mem_limit" in row for row in rows)
+        )
+        self._patience = 0.0
+        members = [
+            MemberRoom(
+                row["name"],
+                self._used(row["name"]),
+                *(_number(row, key) for key in ("mem_limit", "disk_free", "disk_free_limit")),
+            )
+            for row in rows
+        ]
+        for member in members:
+            if None in (member.spare_memory, member.spare_disk):
+                self._say(f"{printable(member.node)} does not say how far it is from its alarms; watch it yourself")
+        return members
+
+    def _running(self) -> list[dict[str, Any]]:
+        return [row for row in self._admin.rows(_NODES) if row.get("running")]
+
+    def _used(self, node: str) -> float | None:
+        """Measured for this request, in the way that the alarm measures it."""
+        memory = self._admin.get(api_path("nodes", node, "memory")).get("memory")
+        if not isinstance(memory, dict) or not isinstance(memory.get("total"), dict):
+            return None
+        strategy = str(memory.get("strategy"))
+        return _number(memory["total"], "erlang" if strategy == "legacy" else strategy)
+
+
+def _number(row: Mapping[str, Any], key: str) -> float | None:
+    """RabbitMQ has a word in its place where it does not monitor it."""
+    value = row.get(key)
+    return value if isinstance(value, int | float) else None
