@@ -9,7 +9,7 @@ from dataclasses import astuple, dataclass
 from itertools import product
 from typing import Any
 
-from rmqcluster.broker.definitions.support import pattern_matches
+from rmqcluster.broker.admin.policy_effects import candidates
 
 Row = Mapping[str, Any]  # of the management API
 DEFAULT_DELIVERY_LIMIT = 20  # from RabbitMQ 4.0 on
@@ -61,15 +61,5 @@ def _limits(queue: Row, definitions: Sequence[Row], major: int) -> DropLimits:
 
 
 def _candidates(queue: Row, policies: Sequence[Row], unsupported: Set[str]) -> list[Row]:
-    """The definitions that may be in force: several if priorities are equal, or a pattern is unreadable."""
-    kinds = ("all", "queues", f"{queue['type']}_queues", f"{queue['type']}s")
-    fitting = [
-        (policy, pattern_matches(policy["pattern"], queue["name"]))
-        for policy in policies
-        if policy["vhost"] == queue["vhost"]
-        and policy.get("apply-to", "all") in kinds
-        and unsupported.isdisjoint(policy["definition"])
-    ]
-    highest = max((policy["priority"] for policy, matches in fitting if matches), default=-math.inf)
-    possible = [row["definition"] for row, matches in fitting if matches is not False and row["priority"] >= highest]
-    return possible if highest > -math.inf else [*possible, {}]
+    """The definitions that may be in force."""
+    return [policy.get("definition", {}) for policy in candidates(queue, policies, unsupported)]

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from rmqcluster.broker.definitions.support import pattern_matches
+from rmqcluster.broker.definitions.patterns import pattern_matches
 from rmqcluster.core.queues.helpers import MOVER_ACCOUNT, MOVER_EXCHANGE
 from rmqcluster.core.upkeep import listed
 from rmqcluster.text import printable
@@ -82,29 +82,24 @@ def exchange_changes(
     `permissions` are the rows of the queue's virtual host. A pattern that cannot be read here counts against us.
     Leave out "" if those messages have the queue's name as their only key: they keep the default exchange.
     """
-    accounts = sorted((row for row in permissions if not row["user"].startswith(MOVER_ACCOUNT)), key=_user)
-    readers = [row for row in accounts if _may(row, "read", queue) is not False]
-    changes = []
-    for original in sorted(set(originals)):
-        if (exchange := return_exchange(queue, original)) == original:
+    rows, names = list(permissions), {original: return_exchange(queue, original) for original in originals}
+    return [exchange_change(queue, old, new, rows) for old, new in sorted(names.items()) if new != old]
+
+
+def exchange_change(
+    queue: str, original: str, exchange: str, permissions: Iterable[Mapping[str, Any]]
+) -> ExchangeChange:
+    before, is_unknown = original or DEFAULT_EXCHANGE, original.startswith(MOVER_EXCHANGE)
+    locked_out, admitted = [], []
+    for row in permissions:
+        if row["user"].startswith(MOVER_ACCOUNT):
             continue
-        before = original or DEFAULT_EXCHANGE
-        is_unknown = original.startswith(MOVER_EXCHANGE)
-        locked_out = [
-            row
-            for row in readers
-            if not _may(row, "write", exchange) and (is_unknown or _may(row, "write", before) is not False)
-        ]
-        admitted = [
-            row
-            for row in accounts
-            if _may(row, "write", exchange) is not False
-            and not (_may(row, "write", before) or _may(row, "write", DEFAULT_EXCHANGE))
-        ]
-        changes.append(
-            ExchangeChange(queue, original, exchange, tuple(map(_user, locked_out)), tuple(map(_user, admitted)))
-        )
-    return changes
+        could, can = _may(row, "write", before), _may(row, "write", exchange)
+        if not can and (is_unknown or could is not False) and _may(row, "read", queue) is not False:
+            locked_out.append(row["user"])
+        if can is not False and not could and not _may(row, "write", DEFAULT_EXCHANGE):
+            admitted.append(row["user"])
+    return ExchangeChange(queue, original, exchange, tuple(sorted(locked_out)), tuple(sorted(admitted)))
 
 
 def _origin(exchange: str) -> str | None:
@@ -138,7 +133,3 @@ def _has_copies(message: RawMessage) -> bool:
 
 def _may(permission: Mapping[str, Any], right: str, name: str) -> bool | None:
     return pattern_matches(permission[right] or "^$", name)
-
-
-def _user(permission: Mapping[str, Any]) -> str:
-    return str(permission["user"])

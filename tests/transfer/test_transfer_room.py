@@ -27,13 +27,13 @@ class Api:
 
 
 def move(statistics, arguments):
-    mover = SimpleNamespace(count=lambda name, **_: WAITING[name], move=lambda *_, **__: "moved")
+    mover = SimpleNamespace(count=lambda name, **_: WAITING[name])
     source, target = (
         {"vhost": "/", "name": name, "type": "classic", "auto_delete": False, "arguments": arguments}
         for name in WAITING
     )
     queues, request = requests._Queues(Api(statistics)), requests.MessageRequest("move", "source")
-    return requests._move(mover, queues, (source, target), request, SimpleNamespace(progress=None))
+    return requests._checked_limit(mover, queues, (source, target), request)
 
 
 @pytest.fixture(autouse=True)
@@ -45,7 +45,7 @@ def _quick(monkeypatch):
 def test_a_move_waits_for_statistics_that_lag(late):
     statistics = {name: [*(OUTDATED if name == late else []), row] for name, row in CURRENT.items()}
 
-    assert move(statistics, {"x-max-length-bytes": 150}) == "moved"
+    assert move(statistics, {"x-max-length-bytes": 150}) == WAITING["source"]
     with pytest.raises(OperationRefused, match="has a length limit"):
         move(statistics, {"x-max-length-bytes": 149})
 
@@ -54,6 +54,6 @@ def test_statistics_that_never_come_matter_only_for_a_limit_in_bytes(monkeypatch
     monkeypatch.setattr(requests, "STATISTICS_SECONDS", 0.01)
     statistics = dict.fromkeys(WAITING, OUTDATED)
 
-    assert move(statistics, {"x-max-length": 15}) == "moved"
+    assert move(statistics, {"x-max-length": 15}) == WAITING["source"]
     with pytest.raises(OperationRefused, match="has a length limit"):
         move(statistics, {"x-max-length-bytes": 10**9})

@@ -9,7 +9,7 @@ from rmqcluster.operate.doctor_queues import named
 from rmqcluster.operate.vhost_access import VhostAccess
 from rmqcluster.text import printable
 from rmqcluster.transfer.link import TransferFailed
-from rmqcluster.transfer.returning import ExchangeChange, exchange_changes
+from rmqcluster.transfer.returning import ExchangeChange, exchange_change
 
 
 class Notes:
@@ -30,8 +30,9 @@ class Notes:
     def check_return_exchange(self, access: VhostAccess, vhost: str, queue: str, original: str, exchange: str) -> None:
         """Before its first use. Raises TransferFailed if it leads elsewhere too."""
         check_bindings(access, vhost, queue, exchange)
-        permissions = access.admin.rows(api_path("vhosts", vhost, "permissions"))
-        for change in exchange_changes(queue, [original], permissions):
+        if exchange != original:
+            permissions = access.admin.rows(api_path("vhosts", vhost, "permissions"))
+            change = exchange_change(queue, original, exchange, permissions)
             self._exchanges.append(change)
             self.add(str(change))
 

@@ -304,7 +304,7 @@ def _export(
         if error.code == "no_room":
             words = (
                 f"reading {printable(name)} stopped after {moved.messages:,} of {waiting:,} messages, because a copy "
-                f"holds them all in the broker's memory: {error}. They stay in the queue, and no file is written. "
+                f"holds them all in the broker's memory: {error}. They stay there, and an export writes no file. "
                 f"Give --limit {max(GLANCE, moved.messages // 2)}, or export with --remove and import the file again"
             )
             error.args = (words,)
