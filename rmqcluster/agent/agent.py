@@ -16,7 +16,7 @@ from rmqcluster.core.generations import while_running
 from rmqcluster.core.model import Announcement, BrokerPhase, Decision, Disk, Exit, Marker, Observation, Policy, Stage
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues import notes as queue_notes
-from rmqcluster.core.queues import single_copies
+from rmqcluster.core.queues import plugin_data, single_copies
 from rmqcluster.core.records import Identity, Snapshot
 from rmqcluster.core.remarks import QueueNote
 from rmqcluster.errors import RmqclusterError
@@ -40,6 +40,7 @@ class Agent:
         self._found: tuple[QueueNote, ...] = ()  # by the last queue inspection
         self._single_copies: single_copies.SingleCopies | None = None
         self._conversions = ConversionWatch()
+        self._plugin_data: plugin_data.PluginData | None = None
         self._found_in: tuple[float, tuple[str, ...]] = (0.0, ())  # time of that inspection, and the alarms since
         self._full: frozenset[str] = frozenset()
         self.snapshot: Snapshot | None = None
@@ -160,7 +161,7 @@ class Agent:
         troubles = say.troubles(o, decision, [self.trouble, self.name_trouble(), *memory.failing_acts(o.now)])
         said = replace(say.announcement(o, decision, self._identity, self._notes(o), troubles), tls=self.tls_state())
         if said.inspected_seconds is not None:
-            said = replace(said, single_copies=self._single_copies)
+            said = replace(said, single_copies=self._single_copies, plugin_data=self._plugin_data)
         held = say.held_operation(o, memory.held, memory.left_open)
         if held != memory.held:
             memory.held = held
@@ -178,6 +179,7 @@ class Agent:
             self._full = queue_notes.full(o.queues, self._full)
             self._found = queue_notes.in_words(o.queues, o.policy.replicas, self._full, alarms)
             self._single_copies = single_copies.count(o.queues)
+            self._plugin_data = plugin_data.announced(o.queues.plugin_data)
         return self._conversions.notes(o, self._found)
 
     def _remember_peers(self, o: Observation) -> Observation:

@@ -21,6 +21,7 @@ from rmqcluster.core.disk import Stage as Stage
 from rmqcluster.core.founding_facts import Founding
 from rmqcluster.core.operations import Operation
 from rmqcluster.core.queues.facts import QueueReport
+from rmqcluster.core.queues.plugin_data import PluginData
 from rmqcluster.core.queues.single_copies import SingleCopies
 from rmqcluster.core.remarks import Blocker, Code, Hold, QueueNote
 
@@ -132,6 +133,7 @@ class Announcement:
     tls: TlsState | None = None  # None without TLS
     answers: bool | None = None  # does its ready broker answer its supervisor? None unknown
     single_copies: SingleCopies | None = None  # of the lease holder. No note: older releases would be degraded by it
+    plugin_data: PluginData | None = None  # of the lease holder, likewise
 
     @property
     def has_identity(self) -> bool:

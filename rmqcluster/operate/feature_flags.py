@@ -7,9 +7,10 @@ brokers each time, so it can be killed and run again.
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, replace
 
 from rmqcluster.broker.admin.flags_api import REPLY_SECONDS, Features, FlagsApi, StillEnabling
+from rmqcluster.broker.node.khepri_move import PluginSurvey
 from rmqcluster.commands import FINALIZE, STATUS
 from rmqcluster.control import finalizing, guards
 from rmqcluster.control.request import check_free
@@ -17,6 +18,7 @@ from rmqcluster.core.model import StoreView
 from rmqcluster.core.records import Event
 from rmqcluster.core.versions import KHEPRI
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused, StoreUnavailable
+from rmqcluster.operate import khepri
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
 from rmqcluster.retry import Retry, changes
@@ -37,9 +39,21 @@ class FlagSurvey:
     pending: list[str] | None  # in the order in which they are enabled
     deprecated: list[str] | None
     address: str  # of a broker that answered
+    node: str = ""  # that broker
+    plugins: PluginSurvey | None = None
+
+    @property
+    def moves_to_khepri(self) -> bool:
+        return KHEPRI in (self.pending or ())
 
     def as_json(self) -> dict[str, object]:
-        return {name: getattr(self, name) for name in ("versions", "enabled", "pending", "deprecated")}
+        flags = {name: getattr(self, name) for name in ("versions", "enabled", "pending", "deprecated")}
+        if self.plugins is None:
+            return flags | {"unmigrated": None, "plugins": None}
+        data = self.plugins.data
+        tables = [{"node": table.node, "table": table.name, "rows": table.rows} for table in data.unmigrated]
+        unmigrated = None if data.unread and not tables else tables
+        return flags | {"unmigrated": unmigrated, "plugins": [asdict(use) for use in self.plugins.in_use]}
 
 
 class FeatureFlags:
@@ -52,6 +66,13 @@ class FeatureFlags:
         with suppress(StoreUnavailable):
             view = self._session.store.snapshot()
         return self._survey(view, keep_mnesia)
+
+    def plan(self, *, keep_mnesia: bool) -> FlagSurvey:
+        """The survey, with the plugins if they can be read."""
+        survey = self.survey(keep_mnesia=keep_mnesia)
+        with suppress(BrokerUnavailable):
+            return replace(survey, plugins=khepri.read_plugins(self._session, survey.node))
+        return survey
 
     def checked(self, *, keep_mnesia: bool) -> FlagSurvey:
         """The survey, if what is pending may be enabled now. Raises OperationRefused, Busy and BrokerUnavailable."""
@@ -67,6 +88,10 @@ class FeatureFlags:
             check_free(view)
             _refuse(finalizing.unready(view, survey.pending))
             self._api.administrator()
+        if survey.moves_to_khepri:
+            plugins = khepri.read_plugins(self._session, survey.node)
+            _refuse(khepri.refusal(plugins.data))
+            return replace(survey, plugins=plugins)
         return survey
 
     def enable(self, address: str, flags: list[str], tell: Callable[[str], None]) -> None:
@@ -75,7 +100,10 @@ class FeatureFlags:
                 self._await_readiness(flag, tell)
                 step = f"step {number} of {len(flags)}: enable {flag}"
                 tell(step)
-                self._enable(address, flag, step)
+                if flag == KHEPRI:
+                    self._enable_khepri(step)
+                else:
+                    self._enable(address, flag, step)
             self._verify(flags)
         except (BrokerUnavailable, CommandFailed, OperationRefused, StoreUnavailable) as error:
             raise type(error)(f"{error}. {AGAIN} {FINALIZE}") from error
@@ -105,12 +133,14 @@ class FeatureFlags:
         versions = (announced or dict.fromkeys(asked)) | {node: one.version for node, one in answers.items()}
         enabled, pending = _flags(answers.values())
         used = [one.deprecated for one in answers.values() if one.deprecated is not None]
+        chosen = min(answers, key=lambda node: (answers[node].pending is None, node))
         return FlagSurvey(
             versions=dict(sorted(versions.items())),
             enabled=None if enabled is None else sorted(enabled),
             pending=None if pending is None else finalizing.in_order(pending - {KHEPRI} if keep_mnesia else pending),
             deprecated=sorted(frozenset().union(*used)) if used else None,
-            address=asked[min(answers, key=lambda node: (answers[node].pending is None, node))],
+            address=asked[chosen],
+            node=chosen,
         )
 
     def _await_readiness(self, flag: str, tell: Callable[[str], None]) -> None:
@@ -132,6 +162,19 @@ class FeatureFlags:
             self._api.enable(address, flag)
 
         Retry(ENABLE_SECONDS, POLL_SECONDS, (StillEnabling,)).call(attempt)
+
+    def _enable_khepri(self, step: str) -> None:
+        """The plugins are read again: the question to the operator may have taken long."""
+        survey = self.survey(keep_mnesia=False)
+        if not survey.moves_to_khepri:
+            return
+        data = khepri.read_plugins(self._session, survey.node).data
+        if why := khepri.refusal(data):
+            raise OperationRefused(f"stopped before {KHEPRI}: {why}")
+        if khepri.needs_guard(data):
+            khepri.move(self._session, survey.node, ENABLE_SECONDS, lambda: self._note(step))
+        else:
+            self._enable(survey.address, KHEPRI, step)
 
     def _verify(self, flags: list[str]) -> None:
         def missing() -> list[str]:

@@ -6,6 +6,7 @@ report their replicas without statistics, and a quorum queue whose only replica 
 """
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 
 from rmqcluster.broker.conf.endpoints import management_endpoint
@@ -14,12 +15,15 @@ from rmqcluster.config.settings import Rights
 from rmqcluster.control import members
 from rmqcluster.core.model import StoreView
 from rmqcluster.core.placement import classic_queues_on
+from rmqcluster.core.queues import plugin_data
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.plugin_data import PluginData
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable
+from rmqcluster.operate.khepri import read_plugins
 from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.operate.session import Session
-from rmqcluster.status.format import shown
+from rmqcluster.status.format import in_full, shown
 from rmqcluster.status.queue_problems import queue_rows
 
 # Neither list is enough: with totals 4.2 leaves out the queues that are down, and without them 3.10 names no replicas.
@@ -29,11 +33,12 @@ READ_SECONDS = 6.0  # the first request without statistics takes up to 5 s besid
 NAMED_MAX = 10
 NONE_SEEN = "No queue that can be seen from here has its only copy there."
 UNSEEN = "Not seen from here: streams, queues of other virtual hosts, and quorum queues that are down with it."
+PLUGINS_UNSEEN = "Nor is it known what plugins keep there."
 
 
 @dataclass(frozen=True, slots=True)
 class Losses:
-    """`dying` are the queues known to be lost; `sentences` name them, what is unknown, and what the monitor found."""
+    """`dying` is what is known to be lost; `sentences` name that, what is unknown, and what the monitor found."""
 
     dying: tuple[str, ...]
     sentences: tuple[str, ...]
@@ -42,15 +47,38 @@ class Losses:
 def losses(session: Session, view: StoreView, gone: frozenset[str]) -> Losses:
     """Ask the master's broker, else another one. Never raises: a failure to read becomes a sentence, too."""
     known = tuple(f"Last known: {shown(text)}" for text in _notes(view, gone))
+    tables = (_announced_plugin_data(view) or PluginData()).only_on(gone)
+    if tables:
+        known += (in_full(f"Data of plugins that is LOST, its only copy is there: {plugin_data.in_words(tables)}."),)
+    of_plugins = tuple(table.label for table in tables if table.in_mnesia)
     try:
         answers = [ask_a_broker(session, view, path, READ_SECONDS, without=gone) for path in LISTS]
         rows = {(row["vhost"], row["name"]): row for answer in reversed(answers) for row in queue_rows(answer)}
         dying = queues_only_on([*rows.values()], gone)
     except BrokerUnavailable as error:
-        return Losses((), (*known, f"Which queues are lost could NOT be read: {shown(str(error))}."))
+        return Losses(of_plugins, (*known, f"Which queues are lost could NOT be read: {shown(str(error))}."))
     names = listed(tuple(shown(name, 200) for name in dying), NAMED_MAX)
     found = f"Queues that are LOST, their only copy is there ({len(dying)}): {names}." if dying else NONE_SEEN
-    return Losses(dying, (*known, found, UNSEEN))
+    unread = () if _announced_plugin_data(view) else (PLUGINS_UNSEEN,)
+    return Losses((*dying, *of_plugins), (*known, found, UNSEEN, *unread))
+
+
+def plugin_refusal(session: Session, view: StoreView, leaving: frozenset[str]) -> str:
+    """Why these members cannot leave with what their plugins hold; "" if nothing is known to be lost.
+
+    Tables that the lease holder has seen are counted anew. A member that leaves also checks its own.
+    """
+    data = _announced_plugin_data(view)
+    if data is None or not data.tables or view.lease is None:
+        return ""
+    with suppress(BrokerUnavailable):
+        data = read_plugins(session, view.lease.node).data
+    return plugin_data.why_not_leave(data, leaving) if any(table.rows for table in data.only_on(leaving)) else ""
+
+
+def _announced_plugin_data(view: StoreView) -> PluginData | None:
+    holder = view.announcements.get(view.lease.node) if view.lease is not None else None
+    return holder.plugin_data if holder is not None else None
 
 
 def classic_queues(session: Session, view: StoreView, nodes: frozenset[str]) -> dict[str, tuple[str, ...]]:

@@ -10,12 +10,12 @@ from rmqcluster.core.model import StoreView
 from rmqcluster.core.placement import NOBODY_STAYS, classic_refusal
 from rmqcluster.core.remarks import Code
 from rmqcluster.errors import Busy, ExitCode, OperationRefused, RmqclusterError, StoreUnavailable
-from rmqcluster.operate.losses import classic_queues
+from rmqcluster.operate.losses import classic_queues, plugin_refusal
 from rmqcluster.operate.operation_progress import OperationOutcome, ask
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.status_sources import read_status
 from rmqcluster.retry import Retry, changes
-from rmqcluster.status.format import shown
+from rmqcluster.status.format import in_full, shown
 from rmqcluster.status.model import Status
 from rmqcluster.text import Say
 
@@ -95,7 +95,8 @@ def retirement_refusals(session: Session, view: StoreView, leaving: frozenset[st
     if listed and listed <= leaving:
         return [NOBODY_STAYS]
     found = classic_queues(session, view, leaving)
-    return [shown(classic_refusal(node, labels), SENTENCE_CHARACTERS) for node, labels in found.items()]
+    refusals = [shown(classic_refusal(node, labels), SENTENCE_CHARACTERS) for node, labels in found.items()]
+    return [*refusals, in_full(words)] if (words := plugin_refusal(session, view, leaving)) else refusals
 
 
 def drain_when_safe(session: Session, wanted: OperationRequest, seconds: float, say: Say) -> OperationOutcome:

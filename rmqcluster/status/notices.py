@@ -4,7 +4,9 @@ from collections.abc import Iterator
 
 from rmqcluster.commands import ADOPT, FINALIZE
 from rmqcluster.core.differences import VERSIONS_DIFFER, by_node, differences
-from rmqcluster.status.format import names, short_name, shown
+from rmqcluster.core.queues.plugin_data import DRAIN, MANUAL, PluginData, why_not_migrate
+from rmqcluster.core.versions import KHEPRI
+from rmqcluster.status.format import in_full, names, short_name, shown
 from rmqcluster.status.picture import Note, Picture
 
 WARNING_DAYS = 30
@@ -29,8 +31,21 @@ def versions(picture: Picture) -> Iterator[Note]:
         yield Note(shown(f"{VERSIONS_DIFFER} ({by_node(picture.versions)})"), do=do, harmless=True)
     if pending := picture.pending_flags:
         ready = picture.change is None and all(member.proven and member.takes_clients for member in picture.members)
-        do = f"{FINALIZE}, to end the upgrade" if ready and not picture.is_adopting else ""
+        do = _finalizing(pending, picture.plugin_data) if ready and not picture.is_adopting else ""
         yield Note(f"feature flags not enabled yet: {', '.join(sorted(pending))}", do=do, harmless=True)
+        if KHEPRI in pending and picture.plugin_data and any(table.rows for table in picture.plugin_data.unmigrated):
+            yield Note(in_full(why_not_migrate(picture.plugin_data)), harmless=True)
+
+
+def _finalizing(flags: frozenset[str], data: PluginData | None) -> str:
+    """The move to Khepri is advised only where it is known to lose nothing."""
+    if KHEPRI not in flags or (data is not None and not why_not_migrate(data)):
+        return f"{FINALIZE}, to end the upgrade"
+    if data is None or not any(table.rows for table in data.unmigrated):
+        return f"{FINALIZE} --plan shows whether the upgrade can be ended without a loss"
+    if flags - {KHEPRI}:
+        return f"{FINALIZE} --keep-mnesia, to enable the other flags"
+    return f"before the move to Khepri, {DRAIN}: see {MANUAL}"
 
 
 def pending(picture: Picture) -> Iterator[Note]:

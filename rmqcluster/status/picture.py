@@ -7,6 +7,7 @@ from rmqcluster.core.hosts import host_name
 from rmqcluster.core.model import Announcement, BrokerPhase, ChangeNote, DiskKind
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.queues.facts import LASTING_SECONDS
+from rmqcluster.core.queues.plugin_data import PluginData
 from rmqcluster.core.queues.single_copies import SingleCopies
 from rmqcluster.core.versions import pending_flags
 from rmqcluster.status.format import name, short_name, shown
@@ -193,6 +194,11 @@ class Picture:
     def single_copies(self) -> SingleCopies | None:
         """None before the first inspection, and while a member of an older release holds the lease."""
         return self.coordinator.single_copies if self.coordinator is not None else None
+
+    @property
+    def plugin_data(self) -> PluginData | None:
+        """None whenever `single_copies` is."""
+        return self.coordinator.plugin_data if self.coordinator is not None else None
 
     @property
     def inspected_seconds(self) -> float | None:

@@ -1,9 +1,10 @@
-"""The line about durable queues with one copy. It never changes the verdict."""
+"""The lines about durable queues and plugins' data with one copy. They never change the verdict."""
 
 from collections.abc import Iterator
 
+from rmqcluster.core.queues import plugin_data
 from rmqcluster.core.queues.single_copies import SingleCopies
-from rmqcluster.status.format import shown
+from rmqcluster.status.format import in_full, shown
 from rmqcluster.status.picture import Note, Picture
 
 CONVERT = "make classic queues survive the loss of a disk: rmqcluster convert --all --plan"
@@ -12,6 +13,8 @@ ADD_REPLICAS = "add replicas to single-replica queues with rabbitmq-queues add_m
 
 def notes(picture: Picture, is_healthy: bool) -> Iterator[Note]:
     """The advice waits until nothing else is wrong or under way. With one member, no command makes a second copy."""
+    if picture.plugin_data is not None and (tables := picture.plugin_data.single_copies):
+        yield Note(in_full(f"data of plugins has one copy only: {plugin_data.in_words(tables)}"), harmless=True)
     counted = picture.single_copies
     if counted is None or not counted.queues:
         return

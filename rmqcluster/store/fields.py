@@ -11,6 +11,7 @@ from rmqcluster.core.certificates import TlsState
 from rmqcluster.core.hosts import own_address
 from rmqcluster.core.model import Announcement, BrokerPhase, ChangeNote, Claim, DiskKind, Lease, NameOwner, Record, View
 from rmqcluster.core.operations import Operation, OperationKind
+from rmqcluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
 from rmqcluster.core.queues.single_copies import SingleCopies
 from rmqcluster.text import TEXT_LIMIT, is_node_name, printable
 
@@ -126,7 +127,15 @@ def _announced(held: str | None, held_kind: str | None = None, **fields: Any) ->
 
 _short = each(partial(text, characters=200))
 _remarks = each(partial(text, characters=REMARK_LIMIT), REMARKS_LIMIT)
-_single_copies = record(SingleCopies, {number: "queues classic messages uncounted on_purpose", _short: "largest"})
+_single_copies = record(
+    SingleCopies, {number: "queues classic messages uncounted on_purpose", _short: "largest"}, {number: "plugin_rows"}
+)
+_plugin_table = record(
+    PluginTable,
+    {node: "node", text: "name", maybe(number): "rows", nodes: "copies", flag: "on_disk in_mnesia is_blocked"},
+)
+_mnesia_plugin = record(MnesiaPlugin, {node: "node", text: "name", flag: "starts_mnesia is_stalled"})
+_plugin_data = record(PluginData, {each(_plugin_table): "tables", each(_mnesia_plugin): "plugins", nodes: "unread"})
 _ANNOUNCEMENT = record(
     _announced,
     {
@@ -152,6 +161,7 @@ _ANNOUNCEMENT = record(
         _short: "hosts covers notes_kinds findings_kinds later_notes_kinds",
         record(TlsState, {word: "mode", maybe(number): "certificate_days ca_days"}): "tls",
         _single_copies: "single_copies",
+        _plugin_data: "plugin_data",
         lambda value: frozenset(_short(value)): "whole flags operations",
     },
 )

@@ -81,7 +81,7 @@ def test_text_json_page_and_metrics_show_them_and_it_stays_healthy():
     assert (found.lacking, found.not_whole) == (shown().lacking, shown().not_whole)
     assert all(part in status_text(found) for part in (line, CONVERT, "add_member"))
     counted = {"queues": 5, "classic": 4, "messages": 307, "uncounted": 0, "on_purpose": 1, "largest": names}
-    assert found.as_json()["single_copies"] == counted
+    assert found.as_json()["single_copies"] == counted | {"plugin_rows": 0}
     page = page_html(found, A, (), 15, 0, outside=False)
     assert f"<code>{CONVERT}</code>" in page
     assert "307 messages: shop mail, /fog spool, shop &lt;b&gt;" in page

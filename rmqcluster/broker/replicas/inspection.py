@@ -27,6 +27,7 @@ from typing import Any
 
 from rmqcluster.broker.definitions import leftovers
 from rmqcluster.broker.erlang import quoted
+from rmqcluster.broker.replicas import plugin_tables
 from rmqcluster.core.queues import on_purpose
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.queues.helpers import MIGRATION, MIGRATION_REPORT
@@ -199,6 +200,7 @@ Row = fun(Q) ->
             [[VHost, Name, classic, Durable, At, [], [], [], null, false]];
         _ -> [] end end,
 %(leftovers)s
+%(plugins)s
 Migration = try
     Get = fun proplists:get_value/2,
     [_ | _] = Journal = rabbit_runtime_parameters:value_global(%(migration)s),
@@ -213,7 +215,7 @@ base64:encode(iolist_to_binary(rabbit_json:encode(#{members => Members, running 
     drained => [N || N <- Running, rabbit_maintenance:is_being_drained_local_read(N)],
     backup_at => case catch proplists:get_value(<<"at">>, rabbit_runtime_parameters:value_global(rmqcluster_backup)) of
         BackupAt when is_integer(BackupAt), BackupAt >= 0, BackupAt < 1.0e11 -> BackupAt; _ -> null end,
-    on_purpose => OnPurpose, migration => Migration,
+    on_purpose => OnPurpose, migration => Migration, plugins => ReadPlugins([Node || {Node, _, _, _, _} <- Second]),
     room => [[Node | One] || {Node, _, _, _, Room} <- Second, One <- Room],
     queues => [Found ++ Messages(Q, lists:nth(5, Found)) ++ [Behind(Q), ByName(Q, lists:nth(5, Found))]
         || Q <- Queues, amqqueue:get_exclusive_owner(Q) =:= none, Found <- Row(Q)]}))).
@@ -222,6 +224,7 @@ base64:encode(iolist_to_binary(rabbit_json:encode(#{members => Members, running 
 EXPRESSION = _EXPRESSION % {
     "on_node": quoted(_ON_NODE),
     "leftovers": leftovers.EXPRESSION,
+    "plugins": plugin_tables.DEFINITION,
     "on_purpose": on_purpose.PARAMETER,
     "migration": MIGRATION,
     "migration_report": MIGRATION_REPORT,
@@ -252,8 +255,9 @@ def parse(answer: object, node: str) -> QueueReport:
             provisioned=(str(stamp), leftovers.read(things)),
             backup_at=answer.get("backup_at"),
             migration=_migration(*answer["migration"]) if answer.get("migration") else None,
+            plugin_data=plugin_tables.parse(answer.get("plugins", {}), members),
         )
-    except (KeyError, TypeError, ValueError) as error:
+    except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise CommandFailed(f"the broker of {node} reported its queues in an unknown form: {error}") from error
 
 

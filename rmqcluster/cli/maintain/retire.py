@@ -25,8 +25,8 @@ from rmqcluster.status.format import shown
 def retire(session: Session, nodes: tuple[str, ...], plan: bool, yes: bool, timeout: float, as_json: bool) -> int:
     """Take running members out of the cluster for good. Their replicas move to the members that stay first.
 
-    Refused where a classic queue would be lost. If it is interrupted, run it again. Stop the retired members
-    afterwards; one that starts on its old volume stays out until `rmqcluster rejoin`.
+    Refused where a classic queue or a plugin's data would be lost. If it is interrupted, run it again. Stop the
+    retired members afterwards; one that starts on its old volume stays out until `rmqcluster rejoin`.
     """
     view, mode = session.store.snapshot(), Mode(yes, True, as_json)
     leaving = frozenset(resolve_any(node, members.known(view) | session.brokers.keys()) for node in nodes)

@@ -13,6 +13,7 @@ from enum import StrEnum
 from typing import ParamSpec, TypeVar
 
 from rmqcluster.core.queues.migration import MigrationFacts
+from rmqcluster.core.queues.plugin_data import PluginData
 
 METADATA_STORE = "the metadata store"
 LASTING_SECONDS = 60.0  # how long evidence must last before anything destructive is advised
@@ -110,6 +111,7 @@ class QueueReport:
     needs_provisioning: bool = False  # an exchange or a binding is missing, or the cluster's record is out of date
     backup_at: float | None = None  # Unix time of the last backup; None if there was none
     migration: MigrationFacts | None = None
+    plugin_data: PluginData = field(default_factory=PluginData)
     disks: Mapping[str, MemberDisk] = field(default_factory=dict)  # of the members that were measured and answered
 
 
@@ -230,8 +232,14 @@ def critical_without(report: QueueReport, node: str, *, in_the_end: bool = False
     return tuple(found)
 
 
+def lost_with(report: QueueReport, node: str) -> tuple[str, ...]:
+    """What may not be given up with the disk of `node` without consent: queues, and the Mnesia tables of plugins."""
+    tables = report.plugin_data.only_on(frozenset({node}))
+    return (*dies_with(report, node), *(table.label for table in tables if table.in_mnesia))
+
+
 def dies_with(report: QueueReport, node: str) -> tuple[str, ...]:
-    """What is lost with the disk of `node`: durable classic queues on it, and sole replicas."""
+    """The queues that are lost with the disk of `node`: durable classic queues on it, and sole replicas."""
     return tuple(
         queue.label
         for queue in sorted(report.queues, key=_order)

@@ -1,4 +1,4 @@
-"""The durable queues that are lost with one member's disk. Pure."""
+"""The durable queues, and the data of plugins, that are lost with one member's disk. Pure."""
 
 from dataclasses import dataclass
 
@@ -20,6 +20,7 @@ class SingleCopies:
     uncounted: int = 0  # queues that are down, whose messages are missing from that sum
     on_purpose: int = 0
     largest: tuple[str, ...] = ()  # "shop mail"
+    plugin_rows: int = 0  # in the tables of plugins, retained MQTT messages included
 
 
 def has_one_copy(queue: QueueFacts) -> bool:
@@ -39,6 +40,7 @@ def count(report: QueueReport) -> SingleCopies:
         uncounted=sum(queue.leader not in report.running for queue in unmarked),
         on_purpose=len(single) - len(unmarked),
         largest=tuple(printable(queue.label, LABEL_CHARACTERS) for queue in unmarked[:NAMED_MAX]),
+        plugin_rows=sum(table.rows or 0 for table in report.plugin_data.single_copies),
     )
 
 

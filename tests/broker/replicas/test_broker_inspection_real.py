@@ -11,6 +11,7 @@ from test_broker_upkeep_real import USER, channel, declare
 from rmqcluster.broker.version import as_numbers, find_scripts
 from rmqcluster.core.model import Purpose
 from rmqcluster.core.queues import on_purpose, single_copies
+from rmqcluster.core.queues.plugin_data import PluginData
 from rmqcluster.core.records import Boot
 
 pytestmark = pytest.mark.broker
@@ -44,6 +45,7 @@ def test_hanging_replicas_and_dead_letter_queues_are_found():
             declare(on, "log", "stream")
             on.basic_publish("", "log", b"one")
         assert having("dead_letters") == {"dead"}
+        assert rig.ctl.replicas.queues().plugin_data == PluginData()  # RabbitMQ's own tables are nobody's data
         for process, then in ((REPLICA, "ok"), ("ra_log_wal", WRITE)):
             wait_until(lambda: not having("behind"), PATIENCE_SECONDS, "all replicas respond")
             evaluate(f"sys:suspend({process}), {then}")

@@ -1,17 +1,23 @@
-"""`finalize` against a real Redis and a stand-in for the management API."""
+"""`finalize` against a real Redis and stand-ins for the management API and the brokers' Erlang."""
 
 import http.server
 import io
 import json
 import threading
+from dataclasses import replace
 
 import pytest
 from cli_bench import NODES
 
+from rmqcluster.broker.node import khepri_move
+from rmqcluster.broker.node.remote import Remote
 from rmqcluster.core.actions import StartOperation
 from rmqcluster.core.model import BrokerPhase, View
 from rmqcluster.core.operations import OperationKind
-from rmqcluster.operate import feature_flags
+from rmqcluster.core.queues.plugin_data import PluginData, PluginTable
+from rmqcluster.errors import CommandFailed
+from rmqcluster.operate import feature_flags, khepri, losses
+from rmqcluster.operate.session import Session
 from rmqcluster.timed_http import login
 
 A, B, C = NODES
@@ -48,6 +54,25 @@ class Management(http.server.BaseHTTPRequestHandler):
         """Quiet."""
 
 
+def plugins(rows=None, answering=NODES, starts_mnesia=True):
+    """What the brokers report if C has so many rows in a plugin's table; without a number, no plugin has one."""
+    nothing = {"tables": [], "retained": [], "plugins": [], "mnesia_runs": True, "mnesia_nodes": NODES}
+    table = {"name": "kept", "rows": rows, "holders": [C], "on_disk": [C], "is_local": False, "is_blocked": False}
+    keeper = nothing | {"tables": [table], "plugins": [{"name": "keeper", "starts_mnesia": starts_mnesia}]}
+    answers = {node: keeper if node == C and rows is not None else nothing for node in answering}
+    return {"members": NODES, "answers": answers, "exchanges": [], "brought_by": {} if rows is None else {"keeper": []}}
+
+
+def evaluate(server, expression):
+    if expression == khepri_move.MOVE:
+        outcome = server.moves.pop(0)
+        server.flags["khepri_db"]["state"] = "disabled" if outcome else "enabled"
+        return outcome
+    if server.plugins is None:
+        raise CommandFailed("it cannot be reached")
+    return server.plugins
+
+
 @pytest.fixture
 def broker(bench, monkeypatch):
     """Of A, in a cluster that was upgraded to 4.2."""
@@ -56,6 +81,9 @@ def broker(bench, monkeypatch):
     server.flags["risky"] = {"state": "disabled", "stability": "experimental"}
     server.flags["quorum_queue"] = {"state": "enabled", "stability": "required"}
     server.asked, server.missing, server.on_put = [], (), Management.enable
+    server.plugins, server.moves = plugins(), []
+    monkeypatch.setattr(Remote, "evaluate", lambda _self, _node, _cookie, expression, _: evaluate(server, expression))
+    monkeypatch.setattr(khepri, "POLL_SECONDS", 0.0)
     threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
     monkeypatch.setenv("RMQCLUSTER_MANAGEMENT_PORT", str(server.server_port))
     monkeypatch.setenv("RABBITMQ_NODENAME", A)
@@ -170,10 +198,69 @@ def test_the_plan_has_null_for_what_is_unknown(broker, bench, run):
     bench.write_heartbeat(C, version="4.3.6", broker=BrokerPhase.DOWN, view=None, held="UNSUPPORTED VERSION")
     versions = {A: "4.2.5", B: "4.2.5", C: None}
     known = {"enabled": ["quorum_queue"], "pending": NEW, "deprecated": ["transient_nonexcl_queues"]}
+    known |= {"unmigrated": [], "plugins": []}
     assert json.loads(run("finalize", "--plan", "--json")[1]) == {"versions": versions, **known}
     broker.missing = ("/api/feature-flags", "/api/deprecated-features/used")
+    broker.plugins = None
     assert json.loads(run("finalize", "--plan", "--json")[1]) == {"versions": versions, **dict.fromkeys(known)}
     assert run("finalize", "--yes")[0] == 69
     broker.missing = ("/api/overview",)
 
     assert run("finalize", "--plan", "--json")[:2] == (69, "")
+
+
+@pytest.mark.parametrize(
+    ("reported", "code", "words"),
+    [
+        (plugins(50), 1, f"50 rows in the Mnesia table kept on {C}"),
+        (plugins(answering=[A, B]), 1, f"those on {C} are unknown"),
+        (None, 69, "cannot be read"),
+        ({"answers": "?"}, 69, "unknown form"),
+    ],
+)
+def test_the_move_to_khepri_is_refused_unless_no_plugin_loses_data(broker, run, reported, code, words):
+    broker.plugins = reported
+    refused = run("finalize", "--yes")
+
+    assert (refused[0], words in refused[2], broker.asked) == (code, True, [])
+    assert "would be refused" in run("finalize", "--plan")[1]
+    assert (run("finalize", "--yes", "--keep-mnesia")[0], broker.asked) == (0, NEW[:1])
+
+
+def test_data_that_arrives_after_the_question_stops_it(broker, run):
+    broker.on_put = lambda request, flag: (setattr(broker, "plugins", plugins(1)), request.enable(flag))
+    code, _, said = run("finalize", "--yes")
+
+    assert (code, broker.asked, "1 row in the Mnesia table kept" in said) == (1, NEW[:1], True)
+
+
+@pytest.mark.parametrize(
+    ("outcome", "code", "words"),
+    [
+        ({}, 0, "UNKNOWN whether keeper works with Khepri"),
+        (plugins(2), 1, "2 rows in the Mnesia table kept"),
+        ({"failed": "{error,nospace}"}, 1, "nospace"),
+        ({"troubles": ["{rabbit@c,keeper,badarg}"]}, 1, "plugins were not restarted"),
+    ],
+)
+def test_with_an_empty_table_the_brokers_guard_the_move(broker, run, outcome, code, words):
+    broker.plugins, broker.moves = plugins(0, starts_mnesia=False), [{"running": True}, outcome]
+    ended = run("finalize", "--yes")
+
+    assert (ended[0], words in ended[2], broker.asked, broker.moves) == (code, True, NEW[:1], [])
+
+
+def test_retire_counts_a_plugins_rows_anew_and_forget_names_them(broker, bench):
+    announced = PluginData((PluginTable(C, "kept", 0, frozenset({C})),))
+    view = bench.store(A).snapshot()
+    holder = replace(view.announcements[view.lease.node], plugin_data=announced)
+    broker.plugins = plugins(7)
+
+    def seeing(data):
+        return replace(view, announcements={**view.announcements, holder.node: replace(holder, plugin_data=data)})
+
+    assert "7 rows" in losses.plugin_refusal(Session(), seeing(announced), frozenset({C}))
+    assert losses.plugin_refusal(Session(), seeing(announced), frozenset({B})) == ""
+    broker.missing = ("/api/queues",)
+    unknown = PluginData((replace(announced.tables[0], rows=None),))
+    assert losses.losses(Session(), seeing(unknown), frozenset({C})).dying == ("any rows in the Mnesia table kept",)
