@@ -55,6 +55,10 @@ _DENIED_SINCE: dict[str, tuple[Series, str]] = {
         f"make non-durable queues durable or exclusive, or first restart all members with {_PERMIT} in rabbitmq.conf",
     ),
 }
+# Denied from that series on, and their use is not detected.
+_UNDETECTABLE: dict[Series, str] = {
+    (4, 3): "global QoS, x-queue-master-locator or AMQP 1.0 addresses of version 1",
+}
 KHEPRI = "khepri_db"
 
 
@@ -86,6 +90,12 @@ def warning(version: str | None) -> str:
         f"RabbitMQ {version} is newer than {_name(NEWEST)}, the newest series that this rmqcluster knows: an upgrade "
         "by one series is allowed, but its requirements are not checked. Read its release notes, and update rmqcluster"
     )
+
+
+def undetectable(version: str | None) -> str:
+    """What an upgrade to `version` may break without any check noticing; "" if nothing is known."""
+    features = _UNDETECTABLE.get(series(version) or (0, 0))
+    return f"RabbitMQ {version} denies clients that use {features}, and cannot tell if yours do" if features else ""
 
 
 def pending_flags(version: str | None, enabled: Flags | None) -> Flags | None:

@@ -23,7 +23,7 @@ from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.errors import ExitCode, NotRunning, PlatformUnavailable, RmqclusterError
 from rmqcluster.process import programs
 from rmqcluster.process.programs import Completed
-from rmqcluster.rollout.files import file_differences, permitted_features
+from rmqcluster.rollout.files import file_differences, permitted_features, plugin_change
 from rmqcluster.rollout.model import COOKIE, SILENCE_SECONDS, SIZES, Companion, Credential, Deployment, Intent, Seat
 from rmqcluster.rollout.results import check_switched
 from rmqcluster.rollout.rotation import CERTIFICATES, CREDENTIALS, POSTGRES_PASS, REDIS_PASS, end_rotation
@@ -257,6 +257,9 @@ class DemoPlatform:
             return replace(seat, version=disk.marker.version if disk and disk.marker else None)
         setup = setups.of_node(self.demo, one)
         is_renewed = self._wanted is not None and setup.tls.mode is self._tls.mode and setup.tls != self._tls
+        if self._wanted:
+            before = setups.files_of(self.demo, one)[setups.PLUGINS]
+            seat = replace(seat, plugins=plugin_change(before, self._wanted.files[setups.PLUGINS]))
         return replace(
             seat,
             deployed=True,

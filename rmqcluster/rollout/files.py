@@ -6,6 +6,7 @@ from pathlib import Path
 from rmqcluster.broker.conf import operator_conf, plugins
 from rmqcluster.broker.conf.operator_conf import ConfSetting
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.rollout.model import PluginChange
 
 _PERMIT = "deprecated_features.permit."
 
@@ -21,6 +22,15 @@ def file_differences(name: str, before: bytes | None, after: bytes) -> list[str]
         elif name == "enabled_plugins":
             found = _changed_plugins(_plugins(name, before), _plugins(name, after))
     return [f"{name}: {line}" for line in found or ["changed"]]
+
+
+def plugin_change(before: bytes | None, after: bytes) -> PluginChange:
+    """Between two versions of `enabled_plugins`. Their mistakes are left to validation."""
+    try:
+        was, now = (frozenset(_plugins("enabled_plugins", content)) for content in (before or b"", after))
+    except ConfigurationError:
+        return PluginChange()
+    return PluginChange(was - now, now)
 
 
 def permitted_features(conf: str | bytes) -> frozenset[str]:

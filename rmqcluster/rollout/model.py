@@ -17,6 +17,14 @@ COOKIE = "RABBITMQ_ERLANG_COOKIE"
 
 
 @dataclass(frozen=True, slots=True)
+class PluginChange:
+    """A member's `enabled_plugins`: what is taken out, and what it lists then."""
+
+    disabled: frozenset[str] = frozenset()
+    enabled: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
 class Seat:
     """One possible member, as it is deployed and as it is wanted. A platform reports all of them, in order."""
 
@@ -36,6 +44,7 @@ class Seat:
     secrets: tuple[str, ...] = ()  # those among its differences that get another value
     together: str = ""  # why it cannot talk to members with the wanted description, so that all restart at once
     definitions: tuple[str, ...] = ()  # how those that it was started with differ; not among its `differences`
+    plugins: PluginChange = field(default_factory=PluginChange)
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,6 +131,7 @@ class FeatureFacts:
     enabled: frozenset[str] | None = None
     pending: frozenset[str] | None = None
     deprecated: frozenset[str] | None = None
+    has_unmigrated_data: bool | None = None  # of plugins, which the move to Khepri would delete
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,11 +1,12 @@
 """Asks the cluster, by commands that the platform runs inside it. Changes nothing."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from typing import Any
 
 from rmqcluster.commands import BUILD, BUILD_UP
 from rmqcluster.errors import ExitCode, PlatformUnavailable
-from rmqcluster.rollout import definitions, planner, survey, upgrade
+from rmqcluster.rollout import definitions, planner, plugins, survey, upgrade
 from rmqcluster.rollout.model import COOKIE, DefinitionsPlan, FeatureFacts, Observed, Platform, RolloutPlan, StepKind
 from rmqcluster.rollout.results import document, last_words
 from rmqcluster.rollout.survey import Survey
@@ -48,6 +49,10 @@ class Observer:
             return replace(plan, refusals=(OLD_IMAGE.format("upgrade or scale the cluster", BUILD),))
         if not plan.refusals and any(one.name == COOKIE for one in found.deployment.credentials):
             plan = replace(plan, refusals=self._cookie_refusals(found))
+        if plugins.disabled(found):
+            in_use = self._read_finalize_plan().get("plugins")
+            refusals, warnings = plugins.refusals(found, in_use), plugins.warnings(found, in_use)
+            plan = replace(plan, refusals=(*plan.refusals, *refusals), warnings=(*plan.warnings, *warnings))
         leaving = [one.node for one in planner.leavers(found) if one.deployed]
         return replace(plan, refusals=(*plan.refusals, *(self.retire_refusals(leaving) if leaving else ())))
 
@@ -97,6 +102,11 @@ class Observer:
             return DefinitionsPlan(is_due=is_due, warnings=(f"the definitions were not compared: {last_words(said)}",))
 
     def _read_features(self) -> FeatureFacts:
-        found = document(self._platform.invoke(("finalize", "--plan", "--json"), ANSWER_SECONDS))
+        found = self._read_finalize_plan()
         lists = (found.get(name) for name in ("enabled", "pending", "deprecated"))
-        return FeatureFacts(*(frozenset(one) if isinstance(one, list) else None for one in lists))
+        enabled, pending, deprecated = (frozenset(one) if isinstance(one, list) else None for one in lists)
+        tables = found.get("unmigrated")
+        return FeatureFacts(enabled, pending, deprecated, bool(tables) if isinstance(tables, list) else None)
+
+    def _read_finalize_plan(self) -> Mapping[str, Any]:
+        return document(self._platform.invoke(("finalize", "--plan", "--json"), ANSWER_SECONDS))

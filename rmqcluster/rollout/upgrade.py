@@ -4,10 +4,12 @@ from collections.abc import Iterable, Iterator
 
 from rmqcluster.commands import FINALIZE, Make
 from rmqcluster.core import versions
+from rmqcluster.core.queues.plugin_data import DRAIN, MANUAL
 from rmqcluster.core.versions import KHEPRI
 from rmqcluster.rollout.model import Consent, Observed, Seat
 
 STORE_CHOICE = (4, 2)  # the series whose `finalize` migrates to Khepri
+BEFORE_KHEPRI = f"a plugin has data in Mnesia that the move to Khepri would delete: first {DRAIN}; see {MANUAL}"
 
 
 def running(o: Observed) -> dict[str, str]:
@@ -52,7 +54,12 @@ def refusals(o: Observed) -> tuple[str, ...]:
         return (
             f"the feature flags could not be read, so the upgrade to {target} cannot be checked. See: {Make('status')}",
         )
-    return tuple(f"{one.why}. To do: {one.fix}" for one in found)
+    needs_khepri = found and (versions.series(target) or STORE_CHOICE) > STORE_CHOICE and _would_lose_data(o)
+    return (*([BEFORE_KHEPRI] if needs_khepri else []), *(f"{one.why}. To do: {one.fix}" for one in found))
+
+
+def _would_lose_data(o: Observed) -> bool:
+    return KHEPRI not in (o.features.enabled or ()) and o.features.has_unmigrated_data is True
 
 
 def consent(o: Observed, seats: Iterable[Seat]) -> Consent | None:
@@ -97,6 +104,8 @@ def warnings(o: Observed) -> tuple[str, ...]:
     found = [*_unconfirmed(o), versions.warning(o.deployment.version) if is_hop(o) else ""]
     if begins(o) and o.features.deprecated is None:
         found.append("the running RabbitMQ does not tell which deprecated features are in use; read the release notes")
+    if begins(o):
+        found.append(versions.undetectable(o.deployment.version))
     return tuple(filter(None, found))
 
 
@@ -105,7 +114,7 @@ def afterwards(o: Observed) -> tuple[str, ...]:
         return ()
     migrates = versions.series(o.deployment.version) == STORE_CHOICE and KHEPRI not in (o.features.enabled or ())
     more = " and migrates to Khepri, which 4.3 requires" if migrates else ""
-    return (
-        f"A member that has run RabbitMQ {o.deployment.version} cannot go back.",
-        f"Afterwards: `{FINALIZE}` enables the new feature flags{more}.",
-    )
+    then = f"`{FINALIZE}` enables the new feature flags{more}"
+    if migrates and _would_lose_data(o):
+        then = f"`{FINALIZE} --keep-mnesia` enables the new feature flags. 4.3 requires Khepri, but {BEFORE_KHEPRI}"
+    return (f"A member that has run RabbitMQ {o.deployment.version} cannot go back.", f"Afterwards: {then}.")

@@ -10,6 +10,8 @@ from rmqcluster.errors import ConfigurationError
 
 _MAPPING = re.compile(r'^\s*\{\s*mapping\s*,\s*"([^"]+)"\s*,\s*"([^"]+)"', re.MULTILINE)
 _NEEDS = re.compile(r"\{\s*applications\s*,\s*\[([^\]]*)\]")
+_BROKERS = re.compile(r"\{\s*broker_version_requirements\s*,\s*\[([^\]]*)\]")
+_VERSION = re.compile(r'\{\s*vsn\s*,\s*"([^"]*)"')
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,8 +63,23 @@ class Installation:
             found.add(name)
         return found
 
+    def built_for(self, plugin: str) -> list[str]:
+        """The releases of RabbitMQ that the plugin names, each with its later patches; none if it runs on any.
+
+        Of several versions of a plugin, RabbitMQ takes the highest.
+        """
+        descriptions = [_text(file) for file in self._files("*/ebin/*.app") if file.stem == plugin]
+        newest = max(descriptions, key=_version_numbers, default="")
+        listed = _BROKERS.search(newest)
+        return re.findall(r'"([^"]+)"', listed[1]) if listed else []
+
     def _files(self, pattern: str) -> list[Path]:
         return sorted(file for place in self.places for file in place.glob(pattern))
+
+
+def _version_numbers(description: str) -> list[int]:
+    version = _VERSION.search(description)
+    return [int(number) for number in re.findall(r"\d{1,9}", version[1])] if version else []
 
 
 def _text(file: Path) -> str:

@@ -3,10 +3,12 @@
 import re
 from pathlib import Path
 
+from rmqcluster.broker.conf.installation import Installation
 from rmqcluster.broker.conf.operator_conf import read_text
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config import parse
 from rmqcluster.config.settings import Settings
+from rmqcluster.core.versions import is_older, series
 from rmqcluster.errors import ConfigurationError
 
 _DEBIANS_FURTHER = "/usr/lib/rabbitmq/plugins"
@@ -67,5 +69,19 @@ def check(settings: Settings, scripts: Scripts) -> None:
             there = sorted({re.split(r"-|\.ez$", entry)[0] for entry in entries})
             hint = parse.meant(name, there) or f"install it in {directories[0]}, or remove it"
             problems.append(f"{file} line {line}: there is no plugin {name}; {hint}")
+    if problems:
+        raise ConfigurationError("\n".join(problems))
+
+
+def check_versions(file: Path, installed: Installation, version: str) -> None:
+    """Raises ConfigurationError for every plugin that RabbitMQ `version` would skip, as it is built for another."""
+    problems = []
+    for name, line in listed(file).items():
+        releases = installed.built_for(name)
+        if releases and not any(series(one) == series(version) and not is_older(version, one) for one in releases):
+            problems.append(
+                f"{file} line {line}: the plugin {name} is built for RabbitMQ {', '.join(releases)}, and {version} "
+                f"would start without it; install its release for {version}"
+            )
     if problems:
         raise ConfigurationError("\n".join(problems))

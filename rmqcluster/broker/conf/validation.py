@@ -64,6 +64,9 @@ def _ask_rabbitmq(
     settings: Settings, scripts: Scripts, inherited: Mapping[str, str], directory: Path, found: Findings
 ) -> None:
     installed = Installation(plugin_list.places(settings, scripts)).unpacked(directory / "plugins")
+    if scripts.version is not None:
+        with found.collecting(of_plugins=True):
+            plugin_list.check_versions(settings.paths.enabled_plugins, installed, scripts.version)
     kept = conf.write(directory / "conf.d", settings, review.generated(settings, scripts.version))
     # A value may name a variable of the broker. Erlang's own flags could give this VM a port.
     environment = broker_environment(settings, inherited, directory / "conf.d", None)

@@ -5,8 +5,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from rmqcluster.config.table import QUORUM_VHOSTS
-from rmqcluster.rollout.files import file_differences
+from rmqcluster.config.table import ENABLED_PLUGINS, QUORUM_VHOSTS
+from rmqcluster.rollout.files import file_differences, plugin_change
+from rmqcluster.rollout.model import PluginChange
 from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES
 from rmqcluster.rollout.tls import TlsStage
 from rmqcluster.strict_json import parse_json
@@ -48,6 +49,19 @@ def differences(
     found = [UNKNOWN] if changed is None else lines
     is_stopped = service.replicas == 0 and stack_file.expected_tasks(stack["services"][service.name])
     return tuple(dict.fromkeys([*(["was scaled to zero"] if is_stopped else []), *found]))
+
+
+def changed_plugins(prepared: Prepared, service: Service, content: Callable[[str], bytes | None]) -> PluginChange:
+    """Of a member. Nothing is known of one that was deployed by other means, or whose list is no file here."""
+    stack, project = prepared.largest, prepared.project
+    file = project.members_file(stack, ENABLED_PLUGINS, service.name) if service.name in stack["services"] else None
+    if file is None:
+        return PluginChange()
+    keys = {f"names.{key}" for key, one in stack["configs"].items() if project.directory / one.get("file", "") == file}
+    label = service.labels.get(stack_file.RENDERED_LABEL)
+    changed = stack_file.differences(stack_file.described(stack, service.name), label, prepared.secret_values)
+    before = next((old for key, old, _ in changed or () if key in keys and isinstance(old, str)), None)
+    return plugin_change(content(before), file.read_bytes()) if before else PluginChange()
 
 
 def changed_secrets(prepared: Prepared, service: Service) -> tuple[str, ...]:

@@ -13,7 +13,16 @@ from rmqcluster.core.hosts import MEMBERS_VARIABLE
 from rmqcluster.errors import OperationRefused
 from rmqcluster.process import programs
 from rmqcluster.process.programs import Completed
-from rmqcluster.rollout.model import COOKIE, SILENCE_SECONDS, Companion, Credential, Deployment, Intent, Seat
+from rmqcluster.rollout.model import (
+    COOKIE,
+    SILENCE_SECONDS,
+    Companion,
+    Credential,
+    Deployment,
+    Intent,
+    PluginChange,
+    Seat,
+)
 from rmqcluster.rollout.results import check_switched
 from rmqcluster.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS_PASS
 from rmqcluster.strict_json import parse_json
@@ -236,6 +245,9 @@ class SwarmPlatform:
             progress=_progress(tasks, hosts),
             failure=self._failure(service, tasks, hosts),
             together=self._together(service),
+            plugins=changes.changed_plugins(self._prepared, service, self._content)
+            if self._prepared
+            else PluginChange(),
         )
 
     def _together(self, service: Service) -> str:

@@ -2,12 +2,14 @@
 
 import json
 import os
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from rmqcluster.broker.conf import operator_files, plugins
+from rmqcluster.broker.conf.installation import Installation
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config.settings import Account, Paths, Rights, Secret, Settings
 from rmqcluster.errors import ConfigurationError
@@ -144,3 +146,21 @@ def test_definitions_may_refer_to_what_is_there_otherwise(site: Site) -> None:
         ],
     )
     assert operator_files.check(site.settings, site.scripts) is not None
+
+
+@pytest.mark.parametrize(
+    ("built_for", "is_skipped"),
+    [('"4.1.0"', True), ('"4.2.6"', True), ('"4.1.0", "4.2.0"', False), ("", False)],
+)
+def test_a_plugin_for_another_rabbitmq_is_named(tmp_path: Path, built_for: str, is_skipped: bool) -> None:
+    """RabbitMQ starts without it. Of two versions, it looks only at the higher."""
+    for version, releases in (("9.0", '"4.2.0"'), ("10.0", built_for)):
+        (ebin := tmp_path / f"mine-{version}" / "ebin").mkdir(parents=True)
+        keys = f'{{vsn, "{version}"}}, {{broker_version_requirements, [{releases}]}}'
+        (ebin / "mine.app").write_text(f"{{application, mine, [{keys}]}}.")
+    (file := tmp_path / "enabled").write_text("[mine].")
+
+    with (
+        pytest.raises(ConfigurationError, match="line 1: the plugin mine is built for") if is_skipped else nullcontext()
+    ):
+        plugins.check_versions(file, Installation((tmp_path,)), "4.2.5")

@@ -119,6 +119,13 @@ def test_a_changed_file_is_shown_by_its_settings(operator: Operator) -> None:
     assert [name.rpartition("_")[0] for name in before ^ set(operator.swarm.stored)] == ["fog_rabbitmq_conf"] * 2
 
 
+def test_a_plugin_that_is_taken_out_is_asked_about(operator: Operator) -> None:
+    (operator.place / "enabled_plugins").write_text("[rabbitmq_management].\n")
+
+    assert operator.up() == ["finalize --plan", *ROLLED]
+    assert [line for line in operator.said if "exchanges or data depend on rabbitmq_prometheus;" in line]
+
+
 def test_ports_are_named(operator: Operator) -> None:
     operator.up(PUBLISH="1", RABBITMQ1_CONSOLE_PORT="8080")
 
