@@ -1,11 +1,11 @@
 """The check of `doctor` for quorum queues that drop a message once it has been returned too often."""
 
 import re
-import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping
 
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.version import as_numbers
+from rmqcluster.commands import shell_word
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.doctor_checks import Finding, Level
@@ -76,9 +76,11 @@ def _risk(queue: Row, exchanges: Collection[tuple[object, object]], has_default:
         fix = f'add "delivery-limit": {DELIVERY_LIMIT} to the operator policy {shown(str(other))}'
     else:
         limit = DEFAULT_LIMIT
+        vhost = str(queue["vhost"])
+        option = "--vhost=" if vhost.startswith("-") else "-p "
         fix = (
             "finish updating rmqcluster on all members, or type:  rabbitmqctl set_operator_policy "
-            f"-p {shlex.quote(shown(str(queue['vhost'])))} --apply-to queues --priority=-1 rmqcluster '.*' "
+            f"{option}{shell_word(vhost)} --apply-to queues --priority=-1 rmqcluster '.*' "
             f"""'{{"delivery-limit": {DELIVERY_LIMIT}}}'"""
         )
     if limit >= UNREACHED_LIMIT:

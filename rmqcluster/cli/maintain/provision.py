@@ -110,7 +110,7 @@ def _examine(session: Session, asked: Asked) -> planning.Examined:
     if examined.is_superseded and not (asked.file or session.demo):
         raise OperationRefused(
             f"later definitions were applied than {path} and RMQCLUSTER_QUORUM_VHOSTS here. "
-            f"To go back to these, type:  {Command('provision')} --file {path}"
+            f"To go back to these, type:  {Command.naming('provision', file=str(path))}"
         )
     return examined
 

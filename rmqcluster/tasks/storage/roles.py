@@ -10,7 +10,7 @@ from threading import Event
 import psycopg
 from psycopg import sql
 
-from rmqcluster.commands import Command
+from rmqcluster.commands import Command, shell_word
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.tasks.errors import DatabaseUnavailable
 from rmqcluster.tasks.storage.compatibility import IS_EXTENDED
@@ -122,7 +122,7 @@ def _create(connection: Connection, role: ApplicationRole) -> None:
         if found is not None and found.is_me:
             raise OperationRefused("it is the scheduler's own user; choose another name")
         if found is not None and found.mark != mark:
-            advice = f"choose another name, or give it the rights with: {Command('task grant')} {role.name}"
+            advice = f"choose another name, or give it the rights with: {Command('task grant')} {shell_word(role.name)}"
             raise OperationRefused(f"it exists, and no scheduler of this database created it; {advice}")
         # Only a hash goes to the server, which may log statements.
         stored = connection.pgconn.encrypt_password(role.password.encode(), role.name.encode(), b"scram-sha-256")

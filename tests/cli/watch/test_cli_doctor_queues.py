@@ -72,3 +72,8 @@ def test_a_vhost_that_was_not_provisioned_is_named():
 def test_a_missing_answer_is_unknown(broker):
     """Neither safe nor dropping."""
     assert finding(**broker).level == "unknown"
+
+
+@pytest.mark.parametrize(("vhost", "typed"), [("-x", "--vhost=-x"), ("a\tb", r"-p $'a\011b'"), ("v" * 250, "v" * 250)])
+def test_the_fix_names_the_very_vhost(vhost, typed):
+    assert f"{typed} --apply-to" in finding(policy={}, vhost=vhost, answers={VHOSTS: [{"name": vhost}]}).fix
