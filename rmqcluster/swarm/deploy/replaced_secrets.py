@@ -26,7 +26,7 @@ Versions = Mapping[str, frozenset[str]]  # by the key of a secret in the stack; 
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
+class ServiceSecrets:
     """What one service has, and what Swarm still remembers that it had."""
 
     now: Versions
@@ -56,7 +56,11 @@ def read(engine: Engine, prepared: Prepared, deployment: Deployment) -> SecretHi
 
 
 def compared(
-    wanted: Versions, names: Mapping[str, str], services: list[Held], recorded: Mapping[str, str], arriving: set[str]
+    wanted: Versions,
+    names: Mapping[str, str],
+    services: list[ServiceSecrets],
+    recorded: Mapping[str, str],
+    arriving: set[str],
 ) -> SecretHistory:
     """Pure. `arriving` names what an unfinished rotation brings: a service that was rolled back has had that, too."""
     returning, replaced = set(), set(recorded)
@@ -93,10 +97,12 @@ def _record_name(stack: str) -> str:
     return f"replaced.{stack}"
 
 
-def _held(engine: Engine, service: Service) -> Held:
+def _held(engine: Engine, service: Service) -> ServiceSecrets:
     """Earlier releases kept no record, but Swarm has a service's previous description and its last tasks."""
     mounted = (pair for task in engine.tasks(service.id) for pair in task.secrets)
-    return Held(_by_key(_in_labels(service.labels)), _by_key([*_in_labels(service.previous_labels), *mounted]))
+    return ServiceSecrets(
+        _by_key(_in_labels(service.labels)), _by_key([*_in_labels(service.previous_labels), *mounted])
+    )
 
 
 def _in_labels(labels: Mapping[str, str]) -> list[tuple[str, str]]:

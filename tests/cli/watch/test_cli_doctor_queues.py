@@ -76,4 +76,5 @@ def test_a_missing_answer_is_unknown(broker):
 
 @pytest.mark.parametrize(("vhost", "typed"), [("-x", "--vhost=-x"), ("a\tb", r"-p $'a\011b'"), ("v" * 250, "v" * 250)])
 def test_the_fix_names_the_very_vhost(vhost, typed):
-    assert f"{typed} --apply-to" in finding(policy={}, vhost=vhost, answers={VHOSTS: [{"name": vhost}]}).fix
+    answers = {VHOSTS: [{"name": vhost}], EXCHANGES: [{"vhost": vhost, "name": ""}]}
+    assert f"{typed} --apply-to" in finding(policy={}, vhost=vhost, answers=answers).fix

@@ -15,7 +15,7 @@ from test_stack_up import running, swarm  # noqa: F401 - fixtures
 
 from rmqcluster.swarm.deploy import acts, deployment, replaced_secrets
 from rmqcluster.swarm.deploy.platform import SwarmPlatform
-from rmqcluster.swarm.deploy.replaced_secrets import Held, compared
+from rmqcluster.swarm.deploy.replaced_secrets import ServiceSecrets, compared
 
 # ruff: noqa: F811
 RECORD, REFUSED = "replaced.fog", "--yes does not put back secrets that were rotated out"
@@ -126,7 +126,7 @@ def test_no_certificate_is_issued_before_the_refusal(with_tls, stack, run):
 
 
 def held(now, *before):
-    return Held({"key": frozenset({now})}, {"key": frozenset(before)})
+    return ServiceSecrets({"key": frozenset({now})}, {"key": frozenset(before)})
 
 
 @pytest.mark.parametrize(
