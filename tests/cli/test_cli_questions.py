@@ -14,7 +14,7 @@ from rmqcluster.cli.main import cli
 from rmqcluster.cli.session import command_options
 
 PACKAGE = Path(rmqcluster.__file__).parent
-NOT_YET = {"cli/maintain/backup.py", "cli/maintain/convert.py", "cli/maintain/migrate.py"}
+NOT_YET = {"cli/maintain/migrate.py"}
 
 
 @pytest.fixture(autouse=True)
