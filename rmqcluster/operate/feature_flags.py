@@ -88,11 +88,7 @@ class FeatureFlags:
             check_free(view)
             _refuse(finalizing.unready(view, survey.pending))
             self._api.administrator()
-        if survey.moves_to_khepri:
-            plugins = khepri.read_plugins(self._session, survey.node)
-            _refuse(khepri.refusal(plugins.data))
-            return replace(survey, plugins=plugins)
-        return survey
+        return self._cleared_for_khepri(survey, "refused, nothing was changed") if survey.moves_to_khepri else survey
 
     def enable(self, address: str, flags: list[str], tell: Callable[[str], None]) -> None:
         try:
@@ -166,15 +162,28 @@ class FeatureFlags:
     def _enable_khepri(self, step: str) -> None:
         """The plugins are read again: the question to the operator may have taken long."""
         survey = self.survey(keep_mnesia=False)
-        if not survey.moves_to_khepri:
+        if survey.moves_to_khepri:
+            survey = self._cleared_for_khepri(survey, f"stopped before {KHEPRI}")
+        if survey.plugins is None:  # an earlier run has enabled it; the flags are verified at the end
             return
-        data = khepri.read_plugins(self._session, survey.node).data
-        if why := khepri.refusal(data):
-            raise OperationRefused(f"stopped before {KHEPRI}: {why}")
-        if khepri.needs_guard(data):
+        if khepri.needs_guard(survey.plugins.data):
             khepri.move(self._session, survey.node, ENABLE_SECONDS, lambda: self._note(step))
         else:
             self._enable(survey.address, KHEPRI, step)
+
+    def _cleared_for_khepri(self, survey: FlagSurvey, refused: str) -> FlagSurvey:
+        """With the plugins, if the move loses none of their data. Raises OperationRefused and BrokerUnavailable."""
+        try:
+            plugins = khepri.read_plugins(self._session, survey.node)
+            if why := khepri.refusal(plugins.data):
+                raise OperationRefused(f"{refused}: {why}")
+        except (BrokerUnavailable, OperationRefused):
+            # The move of a run that was killed may have ended just now, and stopped Mnesia under the question.
+            again = self.survey(keep_mnesia=False)
+            if KHEPRI not in (again.enabled or ()):
+                raise
+            return again
+        return replace(survey, plugins=plugins)
 
     def _verify(self, flags: list[str]) -> None:
         def missing() -> list[str]:

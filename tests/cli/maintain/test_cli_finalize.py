@@ -264,3 +264,14 @@ def test_retire_counts_a_plugins_rows_anew_and_forget_names_them(broker, bench):
     broker.missing = ("/api/queues",)
     unknown = PluginData((replace(announced.tables[0], rows=None),))
     assert losses.losses(Session(), seeing(unknown), frozenset({C})).dying == ("any rows in the Mnesia table kept",)
+
+
+def test_the_move_of_a_killed_run_may_end_while_the_tables_are_read(broker, run, monkeypatch):
+    def ends(*_):
+        for name in NEW:
+            broker.flags[name]["state"] = "enabled"
+        return plugins(answering=[A])
+
+    monkeypatch.setattr(Remote, "evaluate", ends)
+
+    assert run("finalize", "--yes")[:2] == (0, "nothing to do: all stable feature flags are enabled\n")
