@@ -7,20 +7,27 @@ import json
 import math
 import os
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from signal import SIGTERM
 
 from rmqcluster.agent.conversion_watch import ConversionWatch
 from rmqcluster.agent.journal import Journal
+from rmqcluster.atomic import write_file
 from rmqcluster.config import table
 from rmqcluster.config.settings import Rights, Settings
+from rmqcluster.config.signatures import signer
 from rmqcluster.core import upkeep
+from rmqcluster.core.disk import DiskKind
 from rmqcluster.core.model import Observation
+from rmqcluster.core.queues.helpers import MIGRATION
 from rmqcluster.errors import CommandFailed
 from rmqcluster.process.children import Child, Children
 from rmqcluster.process.interpreter import Interpreter
 
-RESTART_SECONDS = 5.0
+RESTART_SECONDS, INHERIT_SECONDS = 5.0, 30.0
+JOURNAL_KEYS = "JOURNAL_KEYS"  # among the secrets of a forwarder
+SIGNING_FILE = "signs-journals"  # beside the marker: this volume has no journal to inherit
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +41,8 @@ class Job:
     module: str
     is_wanted: Callable[[Observation, float | None], bool | None]
     secrets: Callable[[Settings], Mapping[str, str]]  # the only ones that it gets, by their variables
+    follows_rotation: bool = False  # it is started anew when those change
+    restart_seconds: float = RESTART_SECONDS
 
 
 def is_wanted(o: Observation) -> bool | None:
@@ -49,7 +58,27 @@ def is_wanted(o: Observation) -> bool | None:
 
 def forwarder() -> Job:
     module = "rmqcluster.operate.migration.forwarder"
-    return Job("the forwarder of the migration", module, lambda o, _: is_wanted(o), _administrator)
+    return Job("the forwarder of the migration", module, lambda o, _: is_wanted(o), _for_journal, follows_rotation=True)
+
+
+def heir(settings: Settings) -> Job:
+    """The forwarder follows only a signed journal, and earlier releases signed none.
+
+    So a member that has run one of those signs, once, the journal that it finds: it would have followed that anyway.
+    """
+    file = settings.paths.mnesia_base / "rmqcluster" / settings.node / SIGNING_FILE
+    is_over = file.exists()
+
+    def is_needed(o: Observation, done_at: float | None) -> bool | None:
+        nonlocal is_over
+        if not is_over and (done_at is not None or o.disk.kind is not DiskKind.DATA or not _administrator(settings)):
+            is_over = True
+            with suppress(OSError):  # a full disk is reported elsewhere
+                write_file(file, b"")
+        return False if is_over or o.stop_asked_at is not None else o.view is not None or None
+
+    module = "rmqcluster.operate.migration.heir"
+    return Job("the check for an earlier migration", module, is_needed, _for_journal, restart_seconds=INHERIT_SECONDS)
 
 
 def finisher() -> Job:
@@ -65,6 +94,10 @@ def finisher() -> Job:
 def _administrator(settings: Settings) -> dict[str, str]:
     admin = next((account for account in settings.accounts if account.rights is Rights.ADMINISTRATOR), None)
     return {"MQ_ADMIN_USER": admin.name, "MQ_ADMIN_PASS": admin.password.value} if admin else {}
+
+
+def _for_journal(settings: Settings) -> dict[str, str]:
+    return {**_administrator(settings), JOURNAL_KEYS: " ".join(key.value for key in signer(settings, MIGRATION).keys)}
 
 
 def _cookie_and_redis(settings: Settings) -> dict[str, str]:
@@ -89,6 +122,7 @@ class Keeper:
         self._settings, self._environment, self._children, self._log = settings, environment, children, log
         self._job, self._python = job, python
         self._child: Child | None = None
+        self._secrets: Mapping[str, str] = {}  # as the last child got them
         self._started_at = -math.inf
         self._done_as_of: float | None = None
 
@@ -100,9 +134,9 @@ class Keeper:
             self._child = None
         wanted = self._job.is_wanted(o, self._done_as_of)
         if self._child is not None:
-            if wanted is False:
+            if wanted is False or (self._job.follows_rotation and self._job.secrets(self._settings) != self._secrets):
                 self._child.signal(SIGTERM)  # a forwarder ends its batch first
-        elif wanted and o.now > self._started_at + RESTART_SECONDS:
+        elif wanted and o.now > self._started_at + self._job.restart_seconds:
             self._started_at = o.now
             try:
                 self._child = self._start()
@@ -114,8 +148,9 @@ class Keeper:
         hidden = {name for row in table.ROWS.values() if row.secret for name in row.names}
         hidden |= {name for name in (*table.ROWS, *self._environment) if name.startswith("MQ_")}
         environment = {**self._environment, **dict.fromkeys(hidden, "")}  # an empty one also hides that in `.env`
+        self._secrets = self._job.secrets(self._settings)
         with os.fdopen(os.memfd_create("secrets"), "w+") as given:
-            json.dump(self._job.secrets(self._settings), given)
+            json.dump(self._secrets, given)
             given.seek(0)
             python = self._python
             argv, variables = [*python.argv, "-m", self._job.module], python.environment(environment)

@@ -62,6 +62,7 @@ class CookieRotation:
             self._brokers.switch([node for node, cookie in behind.items() if cookie == old], old, new)
         self._store.sign_again(new)
         self._brokers.set_monitor_password(next(iter(found)), new)
+        self._brokers.sign_parameters_again(next(iter(found)), new, self._known)
         self._store.sign_again(new)  # what a supervisor was writing just as it switched
         return list(behind)
 

@@ -25,7 +25,7 @@ from rmqcluster.agent.agent import Agent
 from rmqcluster.agent.budget import StopBudget
 from rmqcluster.agent.certificate_watch import CertificateWatch
 from rmqcluster.agent.journal import Journal
-from rmqcluster.agent.keeper import Keeper, finisher, forwarder
+from rmqcluster.agent.keeper import Keeper, finisher, forwarder, heir
 from rmqcluster.agent.name_check import NameCheck
 from rmqcluster.agent.prober import Prober
 from rmqcluster.agent.store_worker import StoreWorker
@@ -230,7 +230,7 @@ def _run(site: Site, python: Interpreter) -> int:
         return replace(found, past=watcher.past(), events=watcher.events) if found is not None else None
 
     site.http.attach(snapshot, store, lookups(api.ask_own, _scheduler(settings.scheduler)))
-    jobs = (forwarder(), finisher())
+    jobs = (forwarder(), heir(settings), finisher())
     _report_turns(
         agent, site, [Keeper(job, settings, site.environment, python, site.children, site.journal) for job in jobs]
     )

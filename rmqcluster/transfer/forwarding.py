@@ -13,16 +13,21 @@ from dataclasses import dataclass
 from pika import spec
 
 from rmqcluster.client.servers import Servers
+from rmqcluster.transfer.holding import HeldMessages, may_take
+from rmqcluster.transfer.limits import DEFAULT_DELIVERY_LIMIT
 from rmqcluster.transfer.link import NoSuchQueue, RawLink, TransferFailed
 from rmqcluster.transfer.mover import MovedMessages, Mover, pump
 from rmqcluster.transfer.reading import BATCH, QueueReader
-from rmqcluster.transfer.writing import QueueWriter
+from rmqcluster.transfer.writing import ExchangeCheck, QueueWriter
 
 CONNECTION_NAME = "rmqcluster migration"
 LOCK_QUEUE = "rmqcluster.migration"  # exclusive, at the source
 TURN_MESSAGES = 5 * BATCH  # of one queue; then the others have their turn, and its consumers are counted again
 BUSY_SECONDS, IDLE_SECONDS, FAILED_SECONDS, PING_SECONDS = 0.05, 1.0, 10.0, 10.0
-REFUSED_SECONDS = 3600.0  # a message that is refused would be again, and each return counts towards a delivery limit
+REFUSED_SECONDS = 3600.0  # a message that is refused would be again
+EMPTY_SECONDS = 60.0  # then a queue is taken for empty: one without a leader says so too
+BATCH_DELIVERIES = 3  # with a lower delivery limit, messages go one by one: a batch that fails is returned
+SINGLE_MESSAGES = 100  # a turn of those
 POLLS_PER_SECOND = 200  # of idle queues
 
 
@@ -33,6 +38,7 @@ class ForwardedQueue:
     max_length: int | None = None
     is_bounded: bool = False  # by a number of messages, or of bytes
     feeds: Collection[str] | None = ()  # the queues that get its dead letters; None: any
+    deliveries: int | None = DEFAULT_DELIVERY_LIMIT  # how many returns a message survives at the source; None: any
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,8 +51,10 @@ def allowance(route: ForwardedQueue, target: Backlog, is_feeding: bool, full_at:
     """How many messages of a queue without consumers to forward now. Pure.
 
     `is_feeding`: its dead letters have consumers at the source, or may, as a delay queue's do. They would miss them.
-    `full_at`: the length at which the target has refused a message. Each refusal counts towards a delivery limit.
+    `full_at`: the length at which the target has refused a message.
     """
+    if route.deliveries == 0:  # any interruption would drop what is in hand
+        return 0
     if (is_feeding and not target.consumers) or (route.is_bounded and 0 < full_at <= target.ready):
         return 0
     return TURN_MESSAGES if route.max_length is None else max(0, min(TURN_MESSAGES, route.max_length - target.ready))
@@ -69,10 +77,22 @@ class Counts:
 
 
 class Forwarder(Mover):
-    """`forwarded` counts by queue. `troubles` has the queues that are down or cannot be forwarded, with why."""
+    """`forwarded` counts by queue. `troubles` has the queues that are down or cannot be forwarded, with why.
 
-    def __init__(self, source: Servers, target: Servers, forwarded: Counter[str]) -> None:
-        super().__init__(source, target, name=CONNECTION_NAME)
+    Whoever gives it `held` closes that: refused messages then stay in hand from one forwarder to the next.
+    """
+
+    def __init__(
+        self,
+        source: Servers,
+        target: Servers,
+        forwarded: Counter[str],
+        held: HeldMessages | None = None,
+        check: ExchangeCheck | None = None,
+    ) -> None:
+        super().__init__(source, target, name=CONNECTION_NAME, check=check)
+        self._servers, self._owns_held = source, held is None
+        self._held = HeldMessages(CONNECTION_NAME) if held is None else held
         self.forwarded = forwarded
         self.troubles: dict[str, str] = {}
         self._there, self._here = Counts(self._source), Counts(self._target)
@@ -81,10 +101,13 @@ class Forwarder(Mover):
         self._full_at: dict[str, int] = {}
         self._due_at: dict[str, float] = {}
         self._busy_at: dict[str, float] = {}
+        self._seen_at: dict[str, float] = {}  # when each last had messages at the source
         self._pinged_at = -math.inf
 
     def __exit__(self, *_: object) -> None:
         self._close_writer()
+        if self._owns_held:
+            self._held.close()
         self.close()
 
     def step(self, routes: Mapping[str, ForwardedQueue]) -> float:
@@ -106,7 +129,7 @@ class Forwarder(Mover):
             if error.code == "silent" or not (self._source.is_usable and self._target.is_usable):
                 raise
             self._close_writer()
-            is_lasting = error.code in ("refused", "too_large")
+            is_lasting = error.code in ("refused", "too_large", "shared")
             self.troubles[name], pause = str(error), REFUSED_SECONDS if is_lasting else FAILED_SECONDS
         self._due_at[name] = time.monotonic() + pause
         return 0.0
@@ -130,6 +153,8 @@ class Forwarder(Mover):
             backlog = self._there.of(name)
         except NoSuchQueue:
             backlog = None
+        if backlog and name in self._held:  # a quorum queue counts whoever holds a message as a consumer
+            backlog = Backlog(backlog.ready, max(0, backlog.consumers - 1))
         self._consumers[name] = backlog.consumers if backlog else 0
         return backlog
 
@@ -139,7 +164,12 @@ class Forwarder(Mover):
         idle = max(IDLE_SECONDS, len(routes) / POLLS_PER_SECOND)
         if source is None:
             return FAILED_SECONDS
-        if source.consumers or not source.ready:
+        self._held.check(name, route.deliveries, is_wanted_there=bool(source.consumers))
+        if source.ready or name in self._held:
+            self._seen_at[name] = time.monotonic()
+        elif time.monotonic() > self._seen_at.setdefault(name, time.monotonic()) + EMPTY_SECONDS:
+            self._held.forget(name)
+        if name not in self._held and (source.consumers or not source.ready):
             return BUSY_SECONDS if time.monotonic() < self._busy_at.get(name, -math.inf) + idle else idle
         target = self._here.of(name)
         feeds = routes if route.feeds is None else route.feeds
@@ -147,24 +177,51 @@ class Forwarder(Mover):
         limit = allowance(route, target, is_feeding, self._full_at.get(name, math.inf))
         if not limit:
             return idle
-        self._move(name, limit, target)
+        self._check_returns(name, route, target)
+        self._move(name, route, limit, target)
         self._busy_at[name] = time.monotonic()
         return 0.0 if source.ready > limit else BUSY_SECONDS
 
-    def _move(self, name: str, limit: int, target: Backlog) -> None:
-        moved, writer = MovedMessages(), self._writer or QueueWriter(self._target)
+    def _check_returns(self, name: str, route: ForwardedQueue, target: Backlog) -> None:
+        returns, is_promising = self._held.returns.get(name, 0), target.ready < self._full_at.get(name, math.inf)
+        if name in self._held or route.deliveries is None or may_take(returns, route.deliveries, is_promising):
+            return
+        words = f"a message has used {returns} of its {route.deliveries} redeliveries at the source, and stays there"
+        fix = "make room here" if returns < route.deliveries else "consume it there"
+        raise TransferFailed(f"{words}: {fix}, or raise that delivery-limit and run migrate again", "full")
+
+    def _move(self, name: str, route: ForwardedQueue, limit: int, target: Backlog) -> None:
+        moved, writer = MovedMessages(), self._writer or self.writer()
         self._writer = writer
         self._full_at.pop(name, None)
         try:
             writer.route_to(name)
-            with closing(QueueReader(self._source, name)) as reader:
-                pump(reader, writer, lambda _: name, limit, 1, moved, None)
+            if route.deliveries is None or self._move_singly(name, route.deliveries, limit, writer, moved):
+                with closing(QueueReader(self._source, name)) as reader:
+                    pump(reader, writer, lambda _: name, limit - moved.messages, 1, moved, None)
         except TransferFailed as error:
-            if error.code == "full":
-                self._full_at[name] = target.ready + moved.messages
+            self._full_at[name] = target.ready + moved.messages if error.code == "full" else 0
             raise
         finally:
             self.forwarded[name] += moved.messages
+            if route.deliveries is not None and name in self._held:
+                self._held.note_risk(name, route.deliveries)
+
+    def _move_singly(self, name: str, deliveries: int, limit: int, writer: QueueWriter, moved: MovedMessages) -> bool:
+        """True if batches may follow. Messages that were returned come first, so the rest can afford a return."""
+        for _ in range(min(limit, SINGLE_MESSAGES)):
+            if (held := self._held.take(self._servers, name, deliveries)) is None:
+                break
+            if objection := writer.objection(name, held.message):
+                raise objection
+            writer.publish(name, held.message)
+            if failure := writer.settle()[1]:
+                raise failure
+            moved.messages += 1
+            self._held.acknowledge(name)
+            if not held.is_redelivered and deliveries >= BATCH_DELIVERIES:
+                return True
+        return False
 
     def _close_writer(self) -> None:
         if self._writer is not None:

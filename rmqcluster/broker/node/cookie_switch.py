@@ -8,6 +8,7 @@ from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.config.keyring import COOKIE_FILE, KEYRING_VARIABLE
 from rmqcluster.config.settings import Secret, Settings
+from rmqcluster.config.signatures import SIGNATURE, signer_with
 from rmqcluster.errors import CommandFailed
 
 SECONDS = 45.0  # a write to Khepri gives up after 30 s
@@ -36,6 +37,19 @@ ok = case {rabbit_auth_backend_internal:lookup_user(User),
            rabbit_auth_backend_internal:user_login_authentication(User, [{password, Password}])} of
     {{error, not_found}, _} -> ok; {_, {ok, _}} -> ok;
     _ -> rabbit_auth_backend_internal:change_password(User, Password, <<"rmqcluster">>) end,"""
+# A value is a list of pairs or a map, depending on what has written it.
+_SIGNED = f"""
+Field = <<"{SIGNATURE}">>,
+Pairs = fun(Map) when is_map(Map) -> maps:to_list(Map); (List) when is_list(List) -> List; (_) -> [] end,
+Signed = [[rabbit_data_coercion:to_binary(proplists:get_value(name, Row)), Signature]
+    || Row <- rabbit_runtime_parameters:list_global(), {{Key, Signature}} <- Pairs(proplists:get_value(value, Row)),
+       Key =:= Field, is_binary(Signature)],"""
+_RENEW = """
+[rabbit_runtime_parameters:set_global(Name,
+     if is_map(Value) -> Value#{Field => New}; true -> lists:keystore(Field, 1, Value, {Field, New}) end,
+     <<"rmqcluster">>)
+ || [Name, Old, New] <- %s, Value <- [rabbit_runtime_parameters:value_global(binary_to_atom(Name, utf8))],
+    lists:member({Field, Old}, Pairs(Value))],"""
 
 
 class CookieSwitch:
@@ -60,6 +74,15 @@ class CookieSwitch:
     def set_monitor_password(self, node: str, cookie: Secret) -> None:
         login = as_json([MONITOR_USER, monitor_password(cookie).value])
         self._evaluate(node, cookie, _MONITOR_LOGIN % login + _ANSWER % "null")
+
+    def sign_parameters_again(self, node: str, cookie: Secret, accepted: Sequence[Secret]) -> None:
+        """The global parameters that one of the `accepted` cookies has signed."""
+        renewals = []
+        for name, old in self._evaluate(node, cookie, _SIGNED + _ANSWER % "Signed"):
+            if (new := signer_with((cookie, *accepted), name).renewed(old)) not in (None, old):
+                renewals.append([name, old, new])
+        if renewals:
+            self._evaluate(node, cookie, _SIGNED + _RENEW % as_json(renewals) + _ANSWER % "null")
 
     def _evaluate(self, node: str, cookie: Secret, expression: str) -> Any:
         return self._remote.evaluate(node, cookie, expression, SECONDS)

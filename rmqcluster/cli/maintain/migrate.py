@@ -13,12 +13,13 @@ from typing import Any
 import click
 
 from rmqcluster.atomic import write_file
+from rmqcluster.cli import questions
 from rmqcluster.cli.session import Session, command_options, echo_result
 from rmqcluster.cli.terminal import ended_in_order, say
 from rmqcluster.config import files
 from rmqcluster.config.sources import Reader
 from rmqcluster.config.table import SOURCE_PASSWORD
-from rmqcluster.errors import CommandFailed, ConfigurationError, ExitCode, WrongArgument
+from rmqcluster.errors import CommandFailed, ConfigurationError, ExitCode, RmqclusterError, WrongArgument
 from rmqcluster.operate.migration import addresses
 from rmqcluster.operate.migration.requests import answer
 from rmqcluster.operate.migration.run import MigrationRequest
@@ -53,6 +54,7 @@ def command(site: Callable[..., AbstractContextManager[Ask]], options: Decorator
         request = _request(has_file=file is not None, **given)
         with site(*arguments) as ask:
             asking = partial(ask, say=lambda line: say(line, err=True))  # type: ignore[call-arg]
+            request = replace(request, password=_password(asking, request))
             return _migrate(asking, request, file, yes=yes, as_json=as_json)
 
     decorated = options(run)
@@ -71,18 +73,29 @@ def _request(
         raise click.UsageError("--write-definitions and --amqp do not go with --finish or --abort")
     for listener in amqp:
         addresses.amqp_address(listener)
-    address, trusted = url and addresses.api_address(url), files.read_text(ca) if ca else None
+    if url is not None:
+        addresses.api_address(url)
+    trusted = files.read_text(ca) if ca else None
     if ca is not None:
         addresses.trusting(trusted or "none")
-    password = _password(f"{address or 'the source'}", is_needed=verbs != ["abort"])
-    return MigrationRequest(verbs[0] if verbs else "start", password, url, amqp, trusted, vhosts)
+    return MigrationRequest(verbs[0] if verbs else "start", None, url, amqp, trusted, vhosts)
 
 
-def _password(whose: str, *, is_needed: bool) -> str | None:
+def _password(ask: Callable[[MigrationRequest], dict[str, Any]], request: MigrationRequest) -> str | None:
+    """It is asked for only with the name of the host that gets it."""
+    is_needed = request.verb != "abort"
     reader = Reader(os.environ, None, lenient=False)
     password = reader.optional(SOURCE_PASSWORD)
     if reader.problems:
         raise ConfigurationError("\n".join(reader.problems))
+    try:
+        whose = addresses.api_address(request.url or ask(MigrationRequest("source"))["source"])
+    except RmqclusterError as error:
+        if not is_needed:
+            return None
+        if "KeyError: 'source'" in str(error):  # all that a container of an earlier release says
+            raise ConfigurationError("the stack's rmqcluster signs no journal: name the source with --from") from error
+        raise
     if password is None and sys.stdin.isatty():
         return str(click.prompt(f"Password for {whose}", hide_input=True, err=True))
     if password is None and is_needed:
@@ -110,7 +123,7 @@ def _migrate(
         if planned["is_due"]:
             click.echo(planned["text"], err=as_json)
             if not yes:
-                click.confirm("Continue?", abort=True, err=as_json)
+                questions.confirm("Continue?", err=as_json)
         request = replace(
             request, verb="start" if planned["is_due"] else "show", digest=None if yes else planned["digest"]
         )

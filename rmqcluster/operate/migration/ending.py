@@ -6,7 +6,7 @@ from typing import Any
 
 from rmqcluster.broker.definitions.rows import in_words
 from rmqcluster.broker.http import STATISTICS_SECONDS
-from rmqcluster.commands import MIGRATE
+from rmqcluster.commands import MIGRATE, shell_word
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, WrongArgument
 from rmqcluster.operate.migration import journal
@@ -21,6 +21,7 @@ STOP_SECONDS = 20.0
 
 
 def finish(run: MigrationRun) -> dict[str, Any]:
+    _sign(run)
     if not run.vhosts:
         return result("finished", _end(run, "finished"), "Nothing was being forwarded. What was left is removed.")
     run.say("checking that the source has no messages and no publishers")
@@ -38,13 +39,15 @@ def finish(run: MigrationRun) -> dict[str, Any]:
         return {"outcome": "refused", "text": text, "blockers": left, **last.as_json()}
     last = _end(run, "finished")
     if blockers(last):
-        again = f"{MIGRATE} --from {run.address}"
+        again = f"{MIGRATE} --from {shell_word(str(run.address))}"
         return result("incomplete", last, f"Finished, but the source is in use again. Begin again:  {again}")
     return result("finished", last, f"Finished: {listed(run.vhosts)}. No message waits at the source.")
 
 
 def abort(run: MigrationRun) -> dict[str, Any]:
     """Also if the source is gone for good."""
+    if not run.knows_source:
+        return _abort_without_source(run, "the journal has no signature of its command, and --from was not given")
     if run.request.password is None:
         return _abort_without_source(run, "its password was not given")
     try:
@@ -73,6 +76,14 @@ def _abort_without_source(run: MigrationRun, why: str) -> dict[str, Any]:
     return {"outcome": "aborted", "text": "\n".join(map(printable, lines)), "forwarded": forwarded}
 
 
+def _sign(run: MigrationRun) -> None:
+    """The journal of an earlier release, once the source has confirmed it: the forwarder may be waiting for that."""
+    source = run.source
+    if not run.is_stored(run.migration):
+        with run.recorded(f"the migration from {source.address.endpoint} is confirmed"):
+            run.store(run.migration)
+
+
 def _uncopied(run: MigrationRun) -> list[str]:
     """Without a binding that was added at the source, for one, messages would be dropped here."""
     additions = run.decided(run.request.vhosts, keeps_to_its_own=True).additions
@@ -99,7 +110,7 @@ def _stop_forwarding(run: MigrationRun) -> Migration:
     vhosts, migration = run.vhosts, run.migration
     run.say("stopping the forwarder")
     rest = replace(migration, vhosts={name: routes for name, routes in migration.vhosts.items() if name not in vhosts})
-    journal.write(run.admin, rest)
+    run.store(rest)
     Retry(STOP_SECONDS, POLL_SECONDS).until_gone(lambda: set(vhosts) & set(run.report().links))
     for vhost in vhosts:
         with suppress(WrongArgument), vhost_access(run.session, vhost):  # it removes what killed forwarders left

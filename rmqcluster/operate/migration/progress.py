@@ -115,6 +115,8 @@ def progress(
 
 
 def _waits_for(route: ForwardedQueue, consumers: int | None, is_feeding: bool) -> str:
+    if route.deliveries == 0:
+        return "not forwarded, since its delivery limit is 0: consume them there"
     if consumers:
         return "forwarded when it has no consumers there"
     if is_feeding:

@@ -1,6 +1,6 @@
 """What becomes of each queue of one vhost of the source, and of the policies there. Pure."""
 
-import shlex
+import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -9,18 +9,18 @@ from functools import cache
 from rmqcluster.broker.definitions import conversion_queues, translation
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Concern, ConcernKind, Row
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts
-from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
-from rmqcluster.broker.definitions.support import Target
+from rmqcluster.broker.definitions.support import UNSUPPORTED, Target
 from rmqcluster.broker.definitions.translation_policies import merged
 from rmqcluster.commands import Command
 from rmqcluster.core.queues import on_purpose
 from rmqcluster.core.queues.helpers import PREFIX
 from rmqcluster.core.upkeep import listed
-from rmqcluster.core.versions import is_older
+from rmqcluster.core.versions import is_older, series
 from rmqcluster.operate.migration.plan import MigratedQueue, Sections
 from rmqcluster.operate.migration.policies import SourcePolicies
 from rmqcluster.operate.migration.source import SourceFacts
 from rmqcluster.transfer.forwarding import LOCK_QUEUE, ForwardedQueue
+from rmqcluster.transfer.limits import DEFAULT_DELIVERY_LIMIT, drop_limits
 
 STREAM, OPERATOR_POLICY = "stream", "operator_policy"
 _FEEDS_MAX = 50  # more would swell the journal, and count as all
@@ -60,6 +60,10 @@ class VhostQueues:
         own = self._here.keys() - self._rows.keys()
         parameters = self._in_vhost(source.definitions["parameters"])
         imposed = [{**row["value"], "name": row["name"]} for row in parameters if row["component"] == OPERATOR_POLICY]
+        where = {"vhost": vhost, "priority": 0}
+        self._source_policies = [
+            [where | row for row in given] for given in (self._in_vhost(source.definitions["policies"]), imposed)
+        ]
         self._policies = [
             SourcePolicies(given, self._rows, own, self._target, is_operator=given is imposed)
             for given in (self._in_vhost(source.definitions["policies"]), imposed)
@@ -145,8 +149,8 @@ class VhostQueues:
                 "delete it here, or change it with convert",
             )
             self.clashes.append(Concern(ConcernKind.CLASH, words, fix, self._vhost, name))
-        route = self._route(arguments, policy) if kind in (CLASSIC, QUORUM) else None
-        caveats += self._risks(queue, arguments, policy) if route else ()
+        route = self._route(queue, arguments, policy) if kind in (CLASSIC, QUORUM) else None
+        caveats += self._risks(queue, arguments, policy, route) if route else ()
         counts = backlog(queue), queue.get("message_bytes")
         return MigratedQueue(self._vhost, name, kind, arguments, *counts, route, tuple(self._placed(caveats, name)))
 
@@ -161,7 +165,7 @@ class VhostQueues:
         else:
             # Forwarding waits for room, so a backlog above the length limit is no obstacle.
             empty, arguments = {**queue, "messages": 0, "bytes": 0}, translation.quorum_arguments(queue["arguments"])
-            later = Command(f"convert --vhost {shlex.quote(self._vhost)} {shlex.quote(name)}")
+            later = Command.naming("convert", name, vhost=self._vhost)
             losses = conversion_queues.losses(queue, policy, version)
             reasons = [
                 *conversion_queues.refusals(empty, arguments, policy, version),
@@ -170,19 +174,31 @@ class VhostQueues:
         self.stays_classic += self._placed(reasons, name)
         return not reasons
 
-    def _risks(self, queue: Row, arguments: Row, policy: Row) -> Iterator[Concern]:
+    def _risks(self, queue: Row, arguments: Row, policy: Row, route: ForwardedQueue) -> Iterator[Concern]:
         is_untyped = queue["arguments"].get(TYPE) is None and conversion_queues.can_be_quorum(queue)
         if self._default == QUORUM and arguments[TYPE] == CLASSIC and is_untyped:
             words = "this vhost's default is quorum, so a client that declares it without x-queue-type classic gets 406"
             yield Concern(ConcernKind.REDECLARATION, words)
         if translation.limit(arguments, policy, "expires") is not None:
             yield Concern(ConcernKind.TTL, "it expires here too while it has no consumer, with what was forwarded")
-        deliveries = translation.limit(arguments, policy, "delivery-limit")
-        if queue["type"] == QUORUM and deliveries is not None and 0 <= deliveries < DELIVERY_LIMIT:
-            words = f"an interruption of forwarding counts towards its delivery limit of {deliveries} at the source"
-            yield Concern(ConcernKind.LENGTH_LIMIT, words)
+        if route.deliveries == 0:
+            words = "its messages are not forwarded: with its delivery limit of 0, any interruption would drop some"
+            yield Concern(ConcernKind.LENGTH_LIMIT, words, "move its publishers first, and empty it at the source")
+        elif route.deliveries is not None and route.deliveries < DEFAULT_DELIVERY_LIMIT:
+            words = (
+                f"an interruption of forwarding counts towards its delivery limit of {route.deliveries} at the source"
+            )
+            yield Concern(ConcernKind.LENGTH_LIMIT, words, "forwarding stops when a message has reached that")
 
-    def _route(self, arguments: Row, policy: Row) -> ForwardedQueue:
+    def _deliveries(self, queue: Row) -> int | None:
+        """At the source. A release that cannot be told has the default limit."""
+        if queue["type"] != QUORUM:
+            return None
+        major = (series(self._source.version) or (4, 0))[0]
+        limit = drop_limits(queue, self._source_policies, major, UNSUPPORTED[QUORUM]).deliveries
+        return None if limit == math.inf else int(limit)
+
+    def _route(self, queue: Row, arguments: Row, policy: Row) -> ForwardedQueue:
         length, size = (translation.limit(arguments, policy, key) for key in ("max-length", "max-length-bytes"))
         exchange, key = (
             translation.setting(arguments, policy, f"dead-letter-{part}") for part in ("exchange", "routing-key")
@@ -192,9 +208,8 @@ class VhostQueues:
             feeds = self._reached(str(exchange))
         elif exchange == "":
             feeds = None if key is None else [str(key)]
-        return ForwardedQueue(
-            length, (length, size) != (None, None), None if feeds and len(feeds) > _FEEDS_MAX else feeds
-        )
+        feeds = None if feeds and len(feeds) > _FEEDS_MAX else feeds
+        return ForwardedQueue(length, (length, size) != (None, None), feeds, self._deliveries(queue))
 
     def _reached_from(self, exchange: str) -> list[str]:
         """The queues behind it, whatever the routing key."""

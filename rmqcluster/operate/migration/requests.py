@@ -8,12 +8,12 @@ from typing import Any
 from rmqcluster.operate.messages import piped
 from rmqcluster.operate.migration.ending import abort, finish
 from rmqcluster.operate.migration.run import MigrationRequest, MigrationRun
-from rmqcluster.operate.migration.starting import plan, show, start
+from rmqcluster.operate.migration.starting import name_source, plan, show, start
 from rmqcluster.operate.session import Session
 from rmqcluster.text import Say
 
 PROGRAM = ("python3", "-m", "rmqcluster.operate.migration.requests")
-_VERBS = {"plan": plan, "start": start, "show": show, "finish": finish, "abort": abort}
+_VERBS = {"source": name_source, "plan": plan, "start": start, "show": show, "finish": finish, "abort": abort}
 
 
 def answer(session: Session, request: MigrationRequest, say: Say) -> dict[str, Any]:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any
 
@@ -10,15 +10,17 @@ from rmqcluster.broker.admin.admin_api import AdminApi
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.commands import MIGRATE
 from rmqcluster.config.settings import Secret
+from rmqcluster.config.signatures import Signer, signer
 from rmqcluster.control import guards
 from rmqcluster.control.request import refuse
 from rmqcluster.core.operations import OperationKind
+from rmqcluster.core.queues.helpers import MIGRATION
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable, OperationRefused, WrongArgument
 from rmqcluster.operate.command_record import CommandRecord
 from rmqcluster.operate.conversion.planning import read_facts
 from rmqcluster.operate.migration import addresses, journal, planner
-from rmqcluster.operate.migration.journal import ForwarderReport, Migration
+from rmqcluster.operate.migration.journal import ForwarderReport, Migration, Trust
 from rmqcluster.operate.migration.plan import MigrationPlan
 from rmqcluster.operate.migration.progress import MigrationProgress, progress
 from rmqcluster.operate.migration.queues import TargetFacts
@@ -37,7 +39,7 @@ POLL_SECONDS = 0.25
 class MigrationRequest:
     """What is not given is that of the migration under way."""
 
-    verb: str  # plan, start, show, finish or abort
+    verb: str  # source, plan, start, show, finish or abort
     password: str | None = field(default=None, repr=False)
     url: str | None = None
     amqp: Sequence[str] = ()
@@ -47,18 +49,26 @@ class MigrationRequest:
 
 
 class MigrationRun:
-    """`begun` is the migration that was under way when the request arrived, or that it has started."""
+    """`begun` is the migration that was under way when the request arrived, or that it has started.
+
+    A password goes only to an address that the operator has given, now or when the journal was signed.
+    """
 
     def __init__(self, session: Session, request: MigrationRequest, say: Say) -> None:
         self.session, self.request, self.say = session, request, say
-        self.begun, _ = journal.read(self.admin)
+        self.begun = self._stored = journal.read(self.admin, self.signer)[0]
         if self.begun is None and (request.url is None or request.verb in ("show", "finish", "abort")):
             raise WrongArgument(f"no migration is under way. Begin one:  {MIGRATE} --from URL --plan")
         if request.url is None and request.verb == "plan" and not (self.begun and self.begun.vhosts):
             raise WrongArgument(f"a migration was interrupted. Repeat its command, or end it:  {MIGRATE} --abort")
-        given = request.url or (self.begun.url if self.begun else "")
-        self.address = addresses.api_address(given)
-        self.ca = request.ca if request.ca is not None else self.begun.ca if self.begun else ""
+        self.address = addresses.api_address(request.url or self.migration.url)
+        signed = self.begun if self.begun and self.begun.trust is Trust.SIGNED else None
+        self.knows_source = bool(request.url or signed)
+        self.ca = request.ca if request.ca is not None else signed.ca if signed else ""
+
+    @property
+    def signer(self) -> Signer:
+        return signer(self.session.settings, MIGRATION)
 
     @property
     def admin(self) -> ManagementClient:
@@ -82,11 +92,39 @@ class MigrationRun:
 
     @cached_property
     def source(self) -> SourceBroker:
+        self.check_source_is_known()
         source, begun = SourceBroker(self.address, Secret(self.request.password or ""), self.ca), self.begun
         is_elsewhere = begun is not None and addresses.api_address(begun.url).endpoint != self.address.endpoint
         if begun is not None and is_elsewhere and not source.has_account(begun.user):
             raise OperationRefused(f"a migration from {begun.url} is under way. End it first, with --finish or --abort")
+        if begun is not None and begun.trust is not Trust.SIGNED:
+            self.begun = self._confirmed(begun, source)
         return source
+
+    def check_source_is_known(self) -> None:
+        if not self.knows_source:
+            words = f"the journal of the migration from {self.address.endpoint} has no signature of its command"
+            why = "an earlier release began it, or a policymaker has written it"
+            fix = f"Name the source with --from URL, and its CA with --ca; or end it:  {MIGRATE} --abort"
+            raise OperationRefused(f"{words}: {why}. No password was sent. {fix}", code="unsigned")
+
+    def _confirmed(self, begun: Migration, source: SourceBroker) -> Migration:
+        """What the source that the operator has named bears out of a journal that anybody may have written."""
+        admitted = source.vhosts_of(begun.user)
+        if not begun.vhosts.keys() <= admitted:
+            words = f"the journal of the migration names an account that {self.address.endpoint} has not admitted"
+            raise OperationRefused(f"{words}. End that migration, and begin again:  {MIGRATE} --abort", code="unsigned")
+        on_its_host = [url for url in begun.amqp if addresses.amqp_address(url).host == self.address.host]
+        listeners = self.request.amqp or on_its_host or [str(addresses.listener(self.address, source.overview))]
+        confirmed = replace(begun, url=str(self.address), amqp=listeners, ca=self.ca, trust=Trust.SIGNED)
+        return confirmed if begun.vhosts else Migration(confirmed.url, listeners, self.ca, begun.user)
+
+    def is_stored(self, migration: Migration | None) -> bool:
+        return essence(migration) == essence(self._stored)
+
+    def store(self, migration: Migration) -> None:
+        journal.write(self.admin, migration, self.signer)
+        self._stored = migration
 
     def decided(self, selected: Sequence[str], *, keeps_to_its_own: bool) -> MigrationPlan:
         admin, facts = self.admin, self.source.facts()
@@ -100,21 +138,21 @@ class MigrationRun:
         return planner.decide(self.address.endpoint, facts, target, selected, self.begun)
 
     def report(self) -> ForwarderReport:
-        return journal.read(self.admin)[1]
+        return journal.read(self.admin, self.signer)[1]
 
     def has_started(self, vhosts: Sequence[str]) -> bool:
         report = self.report()
         return bool(report.troubles) or set(vhosts) <= set(report.links)
 
     def progress(self) -> MigrationProgress:
-        routes = {vhost: self.migration.vhosts[vhost] for vhost in self.vhosts}
         activity, admin = self.source.activity(), self.admin
+        routes = {vhost: self.migration.vhosts[vhost] for vhost in self.vhosts}
         version = admin.get("/api/overview?disable_stats=true&columns=rabbitmq_version")["rabbitmq_version"]
         asked: dict[QueueName, Backlog] = {}
         for vhost in routes:
             with suppress(BrokerUnavailable):  # the statistics remain
                 asked |= self._asked(vhost, [name for name in routes[vhost] if (vhost, name) in activity.queues])
-        return progress(routes, activity, asked, journal.read(admin)[1], version)
+        return progress(routes, activity, asked, self.report(), version)
 
     def _asked(self, vhost: str, names: Sequence[str]) -> Mapping[QueueName, Backlog]:
         backlogs = {}
@@ -131,14 +169,14 @@ class MigrationRun:
         refuse(guards.by_command(store.snapshot(), OperationKind.MIGRATE))
         record = CommandRecord(store, OperationKind.MIGRATE, operator(), self.address.endpoint)
         with record.held():
-            if essence(journal.read(self.admin)[0]) != essence(self.begun):
+            if not self.is_stored(journal.read(self.admin, self.signer)[0]):
                 raise OperationRefused("another command has changed the migration just now: run this one again")
             yield
         record.end("done", done)
 
 
 def essence(migration: Migration | None) -> object:
-    return migration and (migration.url, list(migration.amqp), migration.ca, migration.user, migration.vhosts)
+    return migration and replace(migration, amqp=list(migration.amqp), copied={})
 
 
 def result(outcome: str, now: MigrationProgress, last_line: str) -> dict[str, Any]:

@@ -115,6 +115,11 @@ class SourceBroker:
         with self._explained():
             return any(row["name"] == user for row in self._rows("/api/users?columns=name"))
 
+    def vhosts_of(self, user: str) -> set[str]:
+        """Those in which the account has permissions."""
+        with self._explained():
+            return {row["vhost"] for row in self._rows("/api/permissions") if row["user"] == user}
+
     def admit(self, user: str, password: Secret, vhosts: Sequence[str]) -> None:
         """An account that may only read the queues of these vhosts."""
         account = {"password_hash": password_hash(password), "hashing_algorithm": HASHING_ALGORITHM, "tags": ""}

@@ -16,7 +16,7 @@ from rmqcluster.errors import BrokerUnavailable, OperationRefused, RmqclusterErr
 from rmqcluster.operate.migration import addresses, journal
 from rmqcluster.operate.migration.journal import Migration
 from rmqcluster.operate.migration.plan import MigrationPlan
-from rmqcluster.operate.migration.run import POLL_SECONDS, MigrationRun, essence, result
+from rmqcluster.operate.migration.run import POLL_SECONDS, MigrationRun, result
 from rmqcluster.retry import Retry
 from rmqcluster.transfer.forwarding import CONNECTION_NAME, FAILED_SECONDS
 from rmqcluster.transfer.link import RawLink
@@ -24,9 +24,15 @@ from rmqcluster.transfer.link import RawLink
 START_SECONDS = 45.0
 
 
+def name_source(run: MigrationRun) -> dict[str, Any]:
+    """Where the password would go."""
+    run.check_source_is_known()
+    return {"source": str(run.address), "text": ""}
+
+
 def plan(run: MigrationRun) -> dict[str, Any]:
     planned, wanted = _prepare(run)
-    is_due = any(planned.additions.values()) or run.begun is None or essence(wanted) != essence(run.begun)
+    is_due = any(planned.additions.values()) or not run.is_stored(wanted)
     about = {"digest": planned.digest, "is_due": is_due, "file": planned.as_file()}
     return {"plan": planned.as_json(), "text": "\n".join(planned.lines()), **about}
 
@@ -39,12 +45,15 @@ def start(run: MigrationRun) -> dict[str, Any]:
     with run.recorded(f"{listed(planned.vhosts)} copied from {run.address.endpoint}"):
         _admit(run, wanted, planned.vhosts)
         _copy(run, planned)
-        journal.write(run.admin, wanted)
+        run.store(wanted)
     run.begun = wanted
     run.say("waiting for the forwarder")
-    Retry(START_SECONDS, POLL_SECONDS, (BrokerUnavailable,)).until(partial(run.has_started, planned.vhosts))
-    # The forwarder may have missed a queue that is here now.
-    Retry(FAILED_SECONDS + 3, POLL_SECONDS).until_gone(lambda: run.report().troubles)
+    patience = Retry(START_SECONDS, POLL_SECONDS, (BrokerUnavailable,))
+    has_started = partial(run.has_started, planned.vhosts)
+    # It may have missed a queue that is here now, or been waiting for a signature.
+    if patience.until(has_started):
+        Retry(FAILED_SECONDS + 3, POLL_SECONDS).until_gone(lambda: run.report().troubles)
+        patience.until(has_started)
     return show(run)
 
 
@@ -58,7 +67,7 @@ def show(run: MigrationRun) -> dict[str, Any]:
 
 def _prepare(run: MigrationRun) -> tuple[MigrationPlan, Migration]:
     """Without --from and --vhost, a migration under way keeps to its vhosts."""
-    begun, source = run.begun, run.source
+    source, begun = run.source, run.begun
     under_way = dict(begun.vhosts) if begun else {}
     planned = run.decided(run.request.vhosts, keeps_to_its_own=run.request.url is None)
     listeners = [addresses.amqp_address(url) for url in run.request.amqp or (begun.amqp if begun else ())]
@@ -75,7 +84,7 @@ def _admit(run: MigrationRun, wanted: Migration, vhosts: Sequence[str]) -> None:
     """The journal names the account before it exists. Its login proves that the listener is the source's."""
     admin, is_first = run.admin, not (run.begun and run.begun.vhosts)
     if is_first:
-        journal.write(admin, replace(wanted, vhosts={}, copied={}))
+        run.store(replace(wanted, vhosts={}, copied={}))
     run.say(f"adding the account {wanted.user} to the source")
     try:
         run.source.admit(wanted.user, Secret(wanted.password), vhosts)

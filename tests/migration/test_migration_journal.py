@@ -1,0 +1,166 @@
+"""Whom a migration's journal can send a password or the forwarder to."""
+
+import json
+from types import SimpleNamespace as Seen
+
+import pytest
+
+from rmqcluster.agent import forwarder_keeper
+from rmqcluster.cli.maintain import migrate as cli
+from rmqcluster.config.settings import Account, Rights, Secret
+from rmqcluster.config.signatures import signer_with
+from rmqcluster.core.disk import DiskKind
+from rmqcluster.core.queues.helpers import MIGRATION, MIGRATION_REPORT
+from rmqcluster.errors import BrokerUnavailable, OperationRefused
+from rmqcluster.operate.migration import forwarder, journal, run
+from rmqcluster.operate.migration.journal import Migration, Trust
+from rmqcluster.operate.migration.requests import answer
+from rmqcluster.operate.migration.run import MigrationRequest, MigrationRun
+from rmqcluster.transfer.forwarding import ForwardedQueue
+
+SIGNER = signer_with([Secret("the cookie")], MIGRATION)
+URL, ROUTES = "https://admin@old:15671", {"shop": {"work": ForwardedQueue(5, True, [], 3)}, "empty": {}}
+BEGUN = Migration(URL, ["amqps://old:5671", "amqps://other:5671"], "ITS CA", vhosts=ROUTES)
+
+
+class Parameters(dict):
+    """In place of the management API."""
+
+    def rows(self, _):
+        return [{"name": name, "value": value} for name, value in self.items()]
+
+    def send(self, _, path, document):
+        self[document["name"]] = json.loads(json.dumps(document["value"]))
+
+
+@pytest.fixture
+def stored(monkeypatch):
+    parameters = Parameters()
+    journal.write(parameters, BEGUN, SIGNER)
+    for module in (run, forwarder):
+        monkeypatch.setattr(module, "administrator", lambda _: parameters)
+    monkeypatch.setattr(run, "signer", lambda *_: SIGNER)
+    return parameters
+
+
+@pytest.fixture
+def logins(monkeypatch):
+    made = []
+
+    def log_in(address, password, ca):
+        made.append((str(address), password.value, ca))
+        return Seen(vhosts_of=lambda user: set(ROUTES) if user == BEGUN.user else set(), overview={})
+
+    monkeypatch.setattr(run, "SourceBroker", log_in)
+    return made
+
+
+def as_an_earlier_release(stored):
+    del stored[MIGRATION]["signature"]
+    for vhost in stored[MIGRATION]["vhosts"]:
+        del vhost["deliveries"]
+
+
+def running(verb="show", **given):
+    return MigrationRun(Seen(settings=None), MigrationRequest(verb, "PASSWORD", **given), print)
+
+
+def test_a_journal_is_read_as_it_was_written_and_by_earlier_releases(stored):
+    assert journal.read(stored, SIGNER)[0] == BEGUN
+    assert (stored[MIGRATION]["format"], stored[MIGRATION]["vhosts"][0]["queues"]) == (1, [["work", 5, True, []]])
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"url": "http://a@evil"},
+        {"amqp": ["amqp://evil"]},
+        {"ca": ""},
+        {"password": "x"},
+        {"vhosts": []},
+        {"signature": 1},
+    ],
+)
+@pytest.mark.parametrize("verb", ["source", "show", "finish"])
+def test_no_password_goes_to_a_journal_that_was_changed(stored, logins, change, verb):
+    stored[MIGRATION] |= change
+
+    with pytest.raises(OperationRefused, match="No password was sent"):
+        answer(Seen(settings=None), MigrationRequest(verb, "PASSWORD"), print)
+
+    assert logins == []
+
+
+def test_a_signed_journal_names_the_source(stored, logins):
+    assert running().source
+    assert logins == [(URL, "PASSWORD", "ITS CA")]
+
+
+def test_the_host_is_named_before_its_password_is_asked_for(stored, monkeypatch):
+    monkeypatch.delenv("RMQCLUSTER_SOURCE_PASSWORD", raising=False)
+    monkeypatch.setattr(cli.sys, "stdin", Seen(isatty=lambda: True))
+    monkeypatch.setattr(cli.click, "prompt", lambda question, **_: question)
+
+    asked = cli._password(lambda request: answer(Seen(settings=None), request, print), MigrationRequest("finish"))
+
+    assert asked == f"Password for {URL}"
+
+
+def test_from_confirms_an_earlier_journal_but_not_its_ca_or_other_hosts(stored, logins):
+    as_an_earlier_release(stored)
+    request = running(url=URL)
+
+    assert request.source
+    assert logins == [(URL, "PASSWORD", "")]
+    assert (request.migration.amqp, request.migration.trust) == (["amqps://old:5671"], Trust.SIGNED)
+    assert request.migration.vhosts["shop"]["work"] == ForwardedQueue(5, True, [], 20)
+
+
+def test_an_account_that_is_not_the_forwarders_is_never_touched(stored, logins):
+    stored[MIGRATION]["user"] = "rmqcluster-migration-00000000"
+    with pytest.raises(OperationRefused, match="has not admitted"):
+        _ = running(url=URL).source
+
+    stored[MIGRATION]["user"] = "admin"
+    with pytest.raises(BrokerUnavailable, match="not the journal"):
+        running(url=URL)
+
+
+def test_the_forwarder_follows_an_unsigned_journal_only_once_it_is_inherited(stored, logins, monkeypatch):
+    started = []
+    monkeypatch.setattr(forwarder.VhostLink, "start", lambda link: started.append(link.name))
+    links = forwarder.Links(None, Seen(say=lambda *_, **__: None), SIGNER)
+    as_an_earlier_release(stored)
+
+    assert links.follow(is_stopping=False)
+    assert (started, stored[MIGRATION_REPORT]["troubles"]) == ([], [forwarder.NOT_SIGNED])
+
+    forwarder.inherit(None, SIGNER)
+    links.follow(is_stopping=False)
+
+    assert sorted(started) == ["link empty", "link shop"]
+    with pytest.raises(OperationRefused, match="No password was sent"):
+        _ = running().source
+
+
+@pytest.mark.parametrize(("disk", "times"), [(DiskKind.DATA, 1), (DiskKind.BLANK, 0)])
+def test_only_a_member_of_an_earlier_release_inherits_and_only_once(tmp_path, monkeypatch, disk, times):
+    spawned = []
+
+    def spawn(argv, stdin, **_):
+        with open(stdin, closefd=False) as given:
+            spawned.append((argv[-1], json.load(given)["keys"]))
+        return Seen(exit_status=0)
+
+    monkeypatch.setattr(forwarder_keeper, "signer", lambda *_: SIGNER)
+    (tmp_path / "rmqcluster" / "rabbit@a").mkdir(parents=True)
+    accounts = [Account("admin", Secret("p"), Rights.ADMINISTRATOR)]
+    settings = Seen(paths=Seen(mnesia_base=tmp_path), node="rabbit@a", accounts=accounts)
+    python = Seen(argv=["python"], environment=dict, descriptors=())
+
+    for kind in (disk, DiskKind.DATA):  # two starts of the supervisor
+        keeper = forwarder_keeper.ForwarderKeeper(settings, {}, python, Seen(spawn=spawn), None)
+        for now in (0, 100, 200):
+            keeper.follow(Seen(now=now, disk=Seen(kind=kind), view=True, stop_asked_at=None, store=None))
+
+    assert spawned == [("--inherit", SIGNER.keys[0].value)] * times

@@ -1,0 +1,109 @@
+"""The forwarder never uses up a delivery limit at the source while the target refuses messages."""
+
+from collections import Counter
+from contextlib import closing
+from dataclasses import replace
+
+import pytest
+from support import wait_until
+from transfer_rig import numbered
+
+from rmqcluster.broker.http import api_path
+from rmqcluster.client import Servers
+from rmqcluster.transfer import forwarding
+from rmqcluster.transfer.forwarding import ForwardedQueue, Forwarder
+from rmqcluster.transfer.holding import HeldMessages
+from rmqcluster.transfer.mover import Mover
+
+pytestmark = pytest.mark.broker
+TOTAL, ROOM = 12, 4
+FULL = {"x-max-length": ROOM, "x-overflow": "reject-publish"}
+
+
+@pytest.fixture
+def target(place, monkeypatch):
+    """Another vhost, whose queue `work` is soon full."""
+    for name in ("IDLE_SECONDS", "BUSY_SECONDS", "FAILED_SECONDS", "REFUSED_SECONDS"):
+        monkeypatch.setattr(forwarding, name, 0.0)
+    monkeypatch.setattr(forwarding, "POLLS_PER_SECOND", 10**9)
+    place.add_vhost("new")
+    with closing(place.connect("new")) as connection:
+        connection.channel().queue_declare("work", durable=True, arguments=FULL)
+    yield Servers([replace(place.servers.listed[0], vhost="new")])
+    place.admin.send("DELETE", api_path("vhosts", "new"))
+
+
+def fill(place, deliveries):
+    place.queue("work", {"x-queue-type": "quorum", "x-delivery-limit": deliveries}, numbered(TOTAL))
+    return {"work": ForwardedQueue(deliveries=deliveries)}
+
+
+def taken(servers):
+    numbers = []
+    with Mover(servers) as mover:
+        mover.take("work", lambda message: numbers.append(int(message.body)), lambda _: None)
+    return numbers
+
+
+@pytest.mark.parametrize("deliveries", [1, 3])
+def test_a_full_target_costs_no_message_and_gets_all_once_it_has_room(place, target, deliveries):
+    routes, arrived = fill(place, deliveries), []
+
+    with Forwarder(place.servers, target, Counter()) as forwarder:
+        for _ in range(25):
+            forwarder.step(routes)
+        assert "is full" in forwarder.troubles["work"]
+
+        def has_all():
+            arrived.extend(taken(target))
+            forwarder.step(routes)
+            return len(arrived) >= TOTAL
+
+        wait_until(has_all, 20, "all messages")
+
+    assert arrived == list(range(TOTAL))
+
+
+@pytest.mark.parametrize("deliveries", [1, 3])
+def test_restarts_stop_short_of_the_limit(place, target, deliveries):
+    routes, saved = fill(place, deliveries), {}
+
+    for _ in range(deliveries + 3):
+        returns = dict(saved)
+        held = HeldMessages("test", returns, lambda returns=returns: saved.update(returns))
+        with closing(held), Forwarder(place.servers, target, Counter(), held) as forwarder:
+            for _ in range(3):
+                forwarder.step(routes)
+        place.await_count("work", TOTAL - ROOM)
+
+    assert f"has used {deliveries} of its {deliveries}" in forwarder.troubles["work"]
+    assert sorted(taken(target) + taken(place.servers)) == list(range(TOTAL))
+
+
+def test_a_message_stays_in_hand_while_the_target_is_missing_and_across_connections(place, target):
+    routes = fill(place, 1)
+
+    with closing(HeldMessages("test")) as held, closing(place.connect("new")) as connection:
+        channel = connection.channel()
+        with Forwarder(place.servers, target, Counter(), held) as forwarder:
+            forwarder.step(routes)
+        arrived = taken(target)
+        channel.queue_delete("work")
+        for _ in range(3):
+            with Forwarder(place.servers, target, Counter(), held) as forwarder:
+                forwarder.step(routes)
+                assert "no queue" in forwarder.troubles["work"]
+        channel.queue_declare("work", durable=True)
+        with Forwarder(place.servers, target, Counter(), held) as forwarder:
+            forwarder.step(routes)
+
+    assert arrived + taken(target) == list(range(TOTAL))
+
+
+def test_a_queue_whose_messages_survive_no_return_is_left_alone(place, target):
+    routes = fill(place, 0)
+
+    with Forwarder(place.servers, target, Counter()) as forwarder:
+        forwarder.step(routes)
+
+    assert taken(place.servers) == list(range(TOTAL))
