@@ -6,6 +6,7 @@ A site has what `conversion_rig` asks for, and `migrate(*words)`, `migrating(*wo
 
 import json
 import os
+import sys
 from pathlib import Path
 from urllib.parse import quote
 
@@ -22,6 +23,23 @@ VHOST, USER, PASSWORD = "shop", "grace", "her old password"  # a lived-in cluste
 MIRRORED = {"ha-mode": "all", "ha-sync-mode": "automatic"}
 PERSISTENT = join_properties({"delivery_mode": b"\2"})
 BULK = "bulk"
+
+
+def lines_run(function):
+    """A measure of its work that no load on the machine changes."""
+    count, before = 0, sys.gettrace()
+
+    def trace(*_):
+        nonlocal count
+        count += 1
+        return trace
+
+    sys.settrace(trace)
+    try:
+        function()
+    finally:
+        sys.settrace(before)
+    return count
 
 
 def furnish(source):

@@ -5,15 +5,15 @@ from types import SimpleNamespace as Seen
 
 import pytest
 
-from rmqcluster.agent import forwarder_keeper
+from rmqcluster.agent import keeper
 from rmqcluster.cli.maintain import migrate as cli
 from rmqcluster.config.settings import Account, Rights, Secret
 from rmqcluster.config.signatures import signer_with
 from rmqcluster.core.disk import DiskKind
 from rmqcluster.core.queues.helpers import MIGRATION, MIGRATION_REPORT
 from rmqcluster.errors import BrokerUnavailable, OperationRefused
-from rmqcluster.operate.migration import forwarder, journal, run
-from rmqcluster.operate.migration.journal import Migration, Trust
+from rmqcluster.operate.migration import forwarder, heir, journal, run
+from rmqcluster.operate.migration.journal import JournalTrust, Migration
 from rmqcluster.operate.migration.requests import answer
 from rmqcluster.operate.migration.run import MigrationRequest, MigrationRun
 from rmqcluster.transfer.forwarding import ForwardedQueue
@@ -37,7 +37,7 @@ class Parameters(dict):
 def stored(monkeypatch):
     parameters = Parameters()
     journal.write(parameters, BEGUN, SIGNER)
-    for module in (run, forwarder):
+    for module in (run, forwarder, heir):
         monkeypatch.setattr(module, "administrator", lambda _: parameters)
     monkeypatch.setattr(run, "signer", lambda *_: SIGNER)
     return parameters
@@ -49,7 +49,7 @@ def logins(monkeypatch):
 
     def log_in(address, password, ca):
         made.append((str(address), password.value, ca))
-        return Seen(vhosts_of=lambda user: set(ROUTES) if user == BEGUN.user else set(), overview={})
+        return Seen(rights_of=lambda user: ROUTES if user == BEGUN.user else {}, overview={})
 
     monkeypatch.setattr(run, "SourceBroker", log_in)
     return made
@@ -112,7 +112,7 @@ def test_from_confirms_an_earlier_journal_but_not_its_ca_or_other_hosts(stored, 
 
     assert request.source
     assert logins == [(URL, "PASSWORD", "")]
-    assert (request.migration.amqp, request.migration.trust) == (["amqps://old:5671"], Trust.SIGNED)
+    assert (request.migration.amqp, request.migration.trust) == (["amqps://old:5671"], JournalTrust.SIGNED)
     assert request.migration.vhosts["shop"]["work"] == ForwardedQueue(5, True, [], 20)
 
 
@@ -133,9 +133,10 @@ def test_the_forwarder_follows_an_unsigned_journal_only_once_it_is_inherited(sto
     as_an_earlier_release(stored)
 
     assert links.follow(is_stopping=False)
-    assert (started, stored[MIGRATION_REPORT]["troubles"]) == ([], [forwarder.NOT_SIGNED])
+    assert started == []
+    assert "has not signed its journal" in stored[MIGRATION_REPORT]["troubles"][0]
 
-    forwarder.inherit(None, SIGNER)
+    heir.inherit(None, SIGNER)
     links.follow(is_stopping=False)
 
     assert sorted(started) == ["link empty", "link shop"]
@@ -143,24 +144,48 @@ def test_the_forwarder_follows_an_unsigned_journal_only_once_it_is_inherited(sto
         _ = running().source
 
 
-@pytest.mark.parametrize(("disk", "times"), [(DiskKind.DATA, 1), (DiskKind.BLANK, 0)])
-def test_only_a_member_of_an_earlier_release_inherits_and_only_once(tmp_path, monkeypatch, disk, times):
-    spawned = []
-
-    def spawn(argv, stdin, **_):
-        with open(stdin, closefd=False) as given:
-            spawned.append((argv[-1], json.load(given)["keys"]))
-        return Seen(exit_status=0)
-
-    monkeypatch.setattr(forwarder_keeper, "signer", lambda *_: SIGNER)
-    (tmp_path / "rmqcluster" / "rabbit@a").mkdir(parents=True)
+@pytest.fixture
+def supervisor(tmp_path, monkeypatch):
+    """`keeper(job)` is one after a start of the supervisor, and `children` are the processes of all of them."""
+    children, python = [], Seen(argv=["python"], environment=dict, descriptors=())
     accounts = [Account("admin", Secret("p"), Rights.ADMINISTRATOR)]
     settings = Seen(paths=Seen(mnesia_base=tmp_path), node="rabbit@a", accounts=accounts)
-    python = Seen(argv=["python"], environment=dict, descriptors=())
+    (tmp_path / "rmqcluster" / "rabbit@a").mkdir(parents=True)
+    monkeypatch.setattr(keeper, "signer", lambda *_: SIGNER)
 
-    for kind in (disk, DiskKind.DATA):  # two starts of the supervisor
-        keeper = forwarder_keeper.ForwarderKeeper(settings, {}, python, Seen(spawn=spawn), None)
+    def spawn(_, stdin, **__):
+        with open(stdin, closefd=False) as given:
+            child = Seen(exit_status=None, secrets=json.load(given))
+        child.signal = lambda _: setattr(child, "exit_status", 0)
+        children.append(child)
+        return child
+
+    def keep(job):
+        return keeper.Keeper(job, settings, {}, python, Seen(spawn=spawn), None)
+
+    return Seen(settings=settings, children=children, keeper=keep)
+
+
+@pytest.mark.parametrize(("disk", "times"), [(DiskKind.DATA, 1), (DiskKind.BLANK, 0)])
+def test_only_a_member_of_an_earlier_release_inherits_and_only_once(supervisor, disk, times):
+    for kind in (disk, DiskKind.DATA):
+        started = supervisor.keeper(keeper.heir(supervisor.settings))
         for now in (0, 100, 200):
-            keeper.follow(Seen(now=now, disk=Seen(kind=kind), view=True, stop_asked_at=None, store=None))
+            started.follow(Seen(now=now, disk=Seen(kind=kind), view=True, stop_asked_at=None))
+            for child in supervisor.children:
+                child.exit_status = 0
 
-    assert spawned == [("--inherit", SIGNER.keys[0].value)] * times
+    assert len(supervisor.children) == times
+
+
+def test_the_forwarder_gets_the_journals_key_and_after_a_rotation_the_next(supervisor, monkeypatch):
+    monkeypatch.setattr(keeper, "is_wanted", lambda _: True)
+    started, signers = supervisor.keeper(keeper.forwarder()), [SIGNER, signer_with([Secret("the next")], MIGRATION)]
+
+    for now in range(0, 600, 100):
+        monkeypatch.setattr(keeper, "signer", lambda *_, now=now: signers[now >= 300])
+        started.follow(Seen(now=now))
+
+    assert [child.secrets for child in supervisor.children] == [
+        {"MQ_ADMIN_USER": "admin", "MQ_ADMIN_PASS": "p", "JOURNAL_KEYS": signer.keys[0].value} for signer in signers
+    ]

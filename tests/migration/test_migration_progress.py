@@ -3,6 +3,7 @@
 import math
 
 import pytest
+from migration_rig import lines_run
 
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.config.settings import Secret
@@ -13,6 +14,7 @@ from rmqcluster.operate.migration.journal import ForwarderReport
 from rmqcluster.operate.migration.progress import blockers, progress
 from rmqcluster.operate.migration.source import Activity, SourceBroker, _queue
 from rmqcluster.transfer.forwarding import TURN_MESSAGES, Backlog, ForwardedQueue, allowance
+from rmqcluster.transfer.holding import may_take
 
 IDLE = {"type": "classic", "durable": True, "arguments": {}, "messages_ready": 0, "messages_unacknowledged": 0}
 CLIENT = {"vhost": "shop", "name": "c", "user": "ada"}
@@ -37,6 +39,7 @@ def look(queues=None, asked=None, forwarded=0, **seen):
         (ForwardedQueue(None, True), Backlog(7, 0), False, 7, 0),
         (ForwardedQueue(None, True), Backlog(6, 0), False, 7, TURN_MESSAGES),
         (ForwardedQueue(), Backlog(7, 0), False, 7, TURN_MESSAGES),
+        (ForwardedQueue(deliveries=0), Backlog(0, 1), False, math.inf, 0),
     ],
 )
 def test_how_much_is_forwarded(route, target, is_feeding, full_at, allowed):
@@ -54,6 +57,7 @@ def test_how_much_is_forwarded(route, target, is_feeding, full_at, allowed):
         {"queues": {"new": {"messages_ready": 1}}},
         {"queues": {"work": {"message_stats": {"publish": 1}}}},
         {"forwarded": 1},
+        {"delayed": {("shop", "later"): 1, ("shop", "idle"): 0, ("other", "later"): 1}},
         {"connections": [CLIENT]},
         {"connections": [CLIENT], "channels": [CONSUMING]},
         {"connections": [CLIENT], "channels": [], "counts_publishes": True},
@@ -147,3 +151,19 @@ def test_the_listener_is_that_of_the_node_that_answered_and_never_less_secure():
     assert str(listener(api_address("https://u@old"), {"node": "b"})) == "amqps://old:5671"
     with pytest.raises(WrongArgument, match="--amqp"):
         listener(api_address("https://u@old"), overview)
+
+
+@pytest.mark.parametrize(
+    ("returns", "is_promising", "is_taken"), [(9, False, True), (10, False, False), (19, True, True), (20, True, False)]
+)
+def test_half_of_a_delivery_limit_is_saved_for_when_there_is_room(returns, is_promising, is_taken):
+    assert may_take(returns, 20, is_promising) is is_taken
+
+
+def test_ten_times_the_consumed_queues_are_ten_times_the_work():
+    def work(count):
+        rows = {("shop", f"{n}"): {**IDLE, "name": f"{n}", "messages_ready": 1, "consumers": 1} for n in range(count)}
+        routes = {"shop": {name: ForwardedQueue(feeds=["dead"]) for _, name in rows}}
+        return lines_run(lambda: progress(routes, Activity(rows), {}, ForwarderReport(), "4.2.5"))
+
+    assert work(500) < 11 * work(50)

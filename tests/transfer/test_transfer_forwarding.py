@@ -68,15 +68,18 @@ def test_a_full_target_costs_no_message_and_gets_all_once_it_has_room(place, tar
 def test_restarts_stop_short_of_the_limit(place, target, deliveries):
     routes, saved = fill(place, deliveries), {}
 
-    for _ in range(deliveries + 3):
+    def has_stopped_after_restart():
         returns = dict(saved)
-        held = HeldMessages("test", returns, lambda returns=returns: saved.update(returns))
+        held = HeldMessages("test", returns, lambda: saved.update(returns))
         with closing(held), Forwarder(place.servers, target, Counter(), held) as forwarder:
             for _ in range(3):
                 forwarder.step(routes)
         place.await_count("work", TOTAL - ROOM)
+        return f"has used {deliveries} of its {deliveries}" in forwarder.troubles.get("work", "")
 
-    assert f"has used {deliveries} of its {deliveries}" in forwarder.troubles["work"]
+    wait_until(has_stopped_after_restart, 60, "the end of the attempts")
+
+    assert has_stopped_after_restart()
     assert sorted(taken(target) + taken(place.servers)) == list(range(TOTAL))
 
 

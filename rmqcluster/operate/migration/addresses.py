@@ -76,7 +76,7 @@ def listener(api: SourceAddress, overview: Mapping[str, Any]) -> SourceAddress:
     """Of the node that has answered, with TLS if the API has it. Without statistics, a broker names no listeners."""
     scheme, protocol = ("amqps", "amqp/ssl") if api.is_tls else ("amqp", "amqp")
     own = [row for row in overview.get("listeners") or () if row.get("node") == overview.get("node")]
-    ports = [row["port"] for row in own if row.get("protocol") == protocol]
+    ports = [row["port"] for row in own if row.get("protocol") == protocol and 0 < row.get("port", 0) < 2**16]
     if own and not ports:
         other = "amqp://HOST:PORT, which is not encrypted" if api.is_tls else "amqps://HOST:PORT"
         raise WrongArgument(f"{api.endpoint} has no {scheme} listener. Add:  --amqp {other}")

@@ -109,9 +109,10 @@ def _stop_forwarding(run: MigrationRun) -> Migration:
     """Returns what remains of the migration."""
     vhosts, migration = run.vhosts, run.migration
     run.say("stopping the forwarder")
-    rest = replace(migration, vhosts={name: routes for name, routes in migration.vhosts.items() if name not in vhosts})
+    ending = set(vhosts)
+    rest = replace(migration, vhosts={name: routes for name, routes in migration.vhosts.items() if name not in ending})
     run.store(rest)
-    Retry(STOP_SECONDS, POLL_SECONDS).until_gone(lambda: set(vhosts) & set(run.report().links))
+    Retry(STOP_SECONDS, POLL_SECONDS).until_gone(lambda: ending & set(run.report().links))
     for vhost in vhosts:
         with suppress(WrongArgument), vhost_access(run.session, vhost):  # it removes what killed forwarders left
             pass

@@ -13,14 +13,15 @@ from collections import Counter
 from contextlib import closing, suppress
 from dataclasses import replace
 
-from rmqcluster.agent.forwarder_keeper import INHERIT, KEYS
 from rmqcluster.agent.journal import Journal
+from rmqcluster.agent.keeper import JOURNAL_KEYS
+from rmqcluster.commands import MIGRATE
 from rmqcluster.config.settings import Secret
 from rmqcluster.config.signatures import Signer
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError
 from rmqcluster.operate.messages.notes import check_bindings
 from rmqcluster.operate.migration import journal
-from rmqcluster.operate.migration.journal import ForwarderReport, Migration, Trust
+from rmqcluster.operate.migration.journal import ForwarderReport, JournalTrust, Migration
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.vhost_access import administrator, vhost_access
 from rmqcluster.process import prctl
@@ -32,7 +33,6 @@ from rmqcluster.transfer.holding import HeldMessages
 FOLLOW_SECONDS, REPORT_SECONDS, RECONNECT_SECONDS, END_SECONDS = 1.0, 10.0, 2.0, 5.0
 TROUBLES_MAX = 20
 UNAVAILABLE = 503
-NOT_SIGNED = "this cluster has not signed its journal. If the migration is yours:  rmqcluster migrate --from URL"
 
 
 class VhostLink(threading.Thread):
@@ -102,7 +102,7 @@ class Links:
             self._forwarded = {vhost: Counter(counts) for vhost, counts in last.forwarded.items()}
             self._returns = {vhost: dict(counts) for vhost, counts in last.returns.items()}
             self._report = ForwarderReport(migration.user)
-        is_signed = migration.trust is not Trust.UNSIGNED
+        is_signed = migration.trust is not JournalTrust.UNSIGNED
         wanted = migration.vhosts if is_signed and not is_stopping else {}
         if (is_stopping or not migration.vhosts) and not self._links:
             return False
@@ -139,7 +139,8 @@ class Links:
     def _current(self, user: str, *, is_signed: bool) -> ForwarderReport:
         connected = sorted(vhost for vhost, link in self._links.items() if link.is_connected)
         troubles = sorted(trouble for link in self._links.values() for trouble in link.troubles)
-        troubles = troubles if is_signed else [NOT_SIGNED]
+        if not is_signed:
+            troubles = [f"this cluster has not signed its journal. If the migration is yours:  {MIGRATE} --from URL"]
         forwarded = {vhost: dict(counts) for vhost, counts in self._forwarded.items()}
         return ForwarderReport(user, connected, forwarded, troubles[:TROUBLES_MAX], self._current_returns())
 
@@ -152,27 +153,19 @@ class Links:
             link.join(max(0.0, ends_at - time.monotonic()))
 
 
-def inherit(session: Session, signer: Signer) -> None:
-    """Lets the forwarder go on with the journal of an earlier release. Raises BrokerUnavailable."""
-    admin = administrator(session)
-    migration, _ = journal.read(admin, signer)
-    if migration is not None and migration.trust is Trust.UNSIGNED:
-        journal.write(admin, replace(migration, trust=Trust.INHERITED), signer)
+def read_secrets() -> Signer:
+    """From the supervisor: the administrator's account into the environment, and the keys of the journal."""
+    prctl.hide_memory()
+    given = parse_json(sys.stdin.read())
+    signer = Signer(tuple(map(Secret, given.pop(JOURNAL_KEYS, "").split())))
+    os.environ.update(given)
+    return signer
 
 
 def main() -> None:
-    prctl.hide_memory()
     signals = {signal.SIGTERM, signal.SIGINT}
     signal.pthread_sigmask(signal.SIG_BLOCK, signals)
-    given = parse_json(sys.stdin.read())
-    signer = Signer(tuple(map(Secret, given.pop(KEYS, "").split())))
-    os.environ.update(given)
-    session = Session()
-    if INHERIT in sys.argv:
-        with suppress(RmqclusterError):
-            inherit(session, signer)
-            return
-        sys.exit(1)  # the supervisor tries again
+    signer, session = read_secrets(), Session()
     log = Journal(session.settings.node, os.environ.get("RMQCLUSTER_LOG", ""))
     log.start()
     links, last_trouble = Links(session, log, signer), ""

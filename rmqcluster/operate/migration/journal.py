@@ -27,7 +27,7 @@ _ACCOUNT = re.compile(f"{MIGRATION_ACCOUNT}[0-9a-f]+")
 _SIGNED_FIELDS = ("format", "url", "amqp", "ca", "user", "password", "vhosts", "copied")
 
 
-class Trust(StrEnum):
+class JournalTrust(StrEnum):
     SIGNED = "signed"  # by a command that was told the source
     INHERITED = "inherited"  # an earlier release was following it: the forwarder goes on, but no password is sent
     UNSIGNED = "unsigned"
@@ -47,7 +47,7 @@ class Migration:
     password: str = field(default_factory=lambda: secrets.token_urlsafe(32), repr=False)
     vhosts: Mapping[str, Mapping[str, ForwardedQueue]] = field(default_factory=dict)
     copied: Mapping[str, str] = field(default_factory=dict)
-    trust: Trust = Trust.SIGNED
+    trust: JournalTrust = JournalTrust.SIGNED
 
     def servers(self, vhost: str) -> Servers:
         return addresses.servers(self.amqp, self.ca, self.user, self.password, vhost)
@@ -86,7 +86,7 @@ def write(admin: ManagementClient, migration: Migration, signer: Signer) -> None
     vhosts = [_vhost_row(vhost, routes) for vhost, routes in migration.vhosts.items()]
     journal = {key: getattr(migration, key) for key in ("url", "amqp", "ca", "user", "password")}
     journal |= {"format": FORMAT, "vhosts": vhosts, "copied": list(migration.copied.items())}
-    if migration.trust is not Trust.UNSIGNED:
+    if migration.trust is not JournalTrust.UNSIGNED:
         journal[SIGNATURE] = signer.sign(_signed(journal, migration.trust))
     about = {"source": addresses.api_address(migration.url).endpoint, "names": list(migration.vhosts)}
     _put(admin, MIGRATION, journal | about)
@@ -116,11 +116,13 @@ def _migration(journal: Mapping[str, Any], signer: Signer) -> Migration:
     if not _ACCOUNT.fullmatch(journal["user"]):  # commands give that account a password, and delete it
         raise ValueError("it names another's account")
     vhosts = {str(row["name"]): _routes(row) for row in journal["vhosts"]}
-    fitting = (trust for trust in Trust if signer.has_signed(_signed(journal, trust), journal.get(SIGNATURE)))
+    fitting = (trust for trust in JournalTrust if signer.has_signed(_signed(journal, trust), journal.get(SIGNATURE)))
     url = str(addresses.api_address(journal["url"]))
     listeners = [str(addresses.amqp_address(listener)) for listener in journal["amqp"]]
     ca, user, password = (str(journal[key]) for key in ("ca", "user", "password"))
-    return Migration(url, listeners, ca, user, password, vhosts, dict(journal["copied"]), next(fitting, Trust.UNSIGNED))
+    return Migration(
+        url, listeners, ca, user, password, vhosts, dict(journal["copied"]), next(fitting, JournalTrust.UNSIGNED)
+    )
 
 
 def _vhost_row(vhost: str, routes: Mapping[str, ForwardedQueue]) -> dict[str, Any]:
@@ -137,7 +139,7 @@ def _routes(row: Mapping[str, Any]) -> dict[str, ForwardedQueue]:
     }
 
 
-def _signed(journal: Mapping[str, Any], trust: Trust) -> list[object]:
+def _signed(journal: Mapping[str, Any], trust: JournalTrust) -> list[object]:
     return [trust, *(journal[key] for key in _SIGNED_FIELDS)]
 
 

@@ -5,7 +5,9 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from rmqcluster.broker.definitions import reading, rows
-from rmqcluster.broker.definitions.conversion import TYPE, Concern, Row, section
+from rmqcluster.broker.definitions.conversion import TYPE, Concern, Row, grouped, section
+from rmqcluster.operate.migration.binding_types import KEY, has_lossy_value
+from rmqcluster.transfer.binding import TABLE
 from rmqcluster.transfer.forwarding import ForwardedQueue
 
 Sections = Mapping[str, Sequence[Row]]  # of a definitions file
@@ -64,27 +66,32 @@ class MigrationPlan:
         return {key: value for key, value in asdict(self).items() if key != "definitions"} | {"additions": names}
 
     def as_file(self) -> dict[str, list[Row]]:
-        """Without the queues that a definitions file may not have, such as transient ones, and their bindings."""
+        """Without the queues that a definitions file may not have, such as transient ones, and their bindings.
+
+        Nor can it say that a binding's argument is void or binary.
+        """
         unfit = {(row["vhost"], row["name"]) for row in self.definitions["queues"] if not _fits_a_file(row)}
         kept = {
             **self.definitions,
             "queues": [row for row in self.definitions["queues"] if (row["vhost"], row["name"]) not in unfit],
             "bindings": [
-                row
+                {key: value for key, value in row.items() if key not in (KEY, TABLE)}
                 for row in self.definitions["bindings"]
                 if row["destination_type"] != "queue" or (row["vhost"], row["destination"]) not in unfit
+                if not (TABLE in row and has_lossy_value(row["arguments"]))
             ],
         }
         return {name: list(listed) for name, listed in kept.items() if listed}
 
     def lines(self) -> list[str]:
         new = {(row["vhost"], row["name"]) for row in self.additions["queues"]}
-        queues = [line for queue in self.queues if (queue.vhost, queue.name) in new for line in _queue_lines(queue)]
+        queues = [_queue_line(queue) for queue in self.queues if (queue.vhost, queue.name) in new]
         queues += [f"{len(self.queues) - len(new):,} that are here already"] * (len(self.queues) > len(new))
         return [
             *section("From", [f"{self.source}, RabbitMQ {self.version}"]),
             *section("Copy", self._copied()),
             *section("Queues", queues),
+            *section("What changes", grouped(caveat for queue in self.queues for caveat in queue.caveats)),
             *section("Translate", map(str, self.translated)),
             *section("Stay classic", map(str, self.stays_classic)),
             *section("Not copied", map(str, self.left_out)),
@@ -120,11 +127,10 @@ def _fits_a_file(queue: Row) -> bool:
     return True
 
 
-def _queue_lines(queue: MigratedQueue) -> Iterator[str]:
+def _queue_line(queue: MigratedQueue) -> str:
     kind = queue.arguments[TYPE]
     change = kind if kind == queue.old_type else f"{queue.old_type} -> {kind}"
     backlog = (
         "an unknown backlog" if queue.messages is None else f"{queue.messages:,} message{'s' * (queue.messages != 1)}"
     )
-    yield f"{queue.vhost} {queue.name}: {change} ({backlog if queue.route else 'its messages are not moved'})"
-    yield from (f"  {caveat.advice}" for caveat in queue.caveats)
+    return f"{queue.vhost} {queue.name}: {change} ({backlog if queue.route else 'its messages are not moved'})"

@@ -1,9 +1,10 @@
 """Decides a migration from the facts of the source and of this cluster. What is here already is never changed. Pure."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
 
-from rmqcluster.broker.definitions import conversion_planner, rows
+from rmqcluster.broker.definitions import conversion_planner, exchange_types, rows
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Concern, ConcernKind, Row
 from rmqcluster.broker.definitions.conversion_queues import PROPERTIES_BYTES
 from rmqcluster.broker.definitions.desired import PARAMETER
@@ -15,11 +16,20 @@ from rmqcluster.core.queues.helpers import MIGRATION_ACCOUNT
 from rmqcluster.core.upkeep import listed
 from rmqcluster.core.versions import is_older
 from rmqcluster.errors import OperationRefused, WrongArgument
+from rmqcluster.operate.migration import limits
+from rmqcluster.operate.migration.binding_types import BindingTypes, arguments_hash
 from rmqcluster.operate.migration.journal import Migration
 from rmqcluster.operate.migration.plan import EDITABLE, MigratedQueue, MigrationPlan, Sections, digest_of
 from rmqcluster.operate.migration.queues import OPERATOR_POLICY, TargetFacts, VhostQueues
-from rmqcluster.operate.migration.source import SourceFacts
+from rmqcluster.operate.migration.source import (
+    ANY_NAME,
+    SourceFacts,
+    forwarder_rights,
+    needs_configure,
+    sections_by_vhost,
+)
 from rmqcluster.text import printable
+from rmqcluster.transfer.binding import TABLE
 from rmqcluster.transfer.mover import NOT_KEPT
 
 # In the order of their import. A queue meets its policies at once.
@@ -27,7 +37,6 @@ SECTIONS = (
     *("users", "vhosts", "permissions", "policies", "parameters"),
     *("exchanges", "topic_permissions", "queues", "bindings"),
 )
-_LIMITS = "vhost-limits"
 _OWN_PARAMETERS = ("cluster_name", "cluster_tags", "internal_cluster_id", "imported_definition_hash_value")
 _NO_CLIENT_NEEDS = ("rabbitmq_management", "rabbitmq_web_dispatch", "rabbitmq_prometheus", "rabbitmq_peer_discovery")
 
@@ -47,9 +56,14 @@ def decide(
     under_way, copied = (begun.vhosts, begun.copied) if begun else ({}, {})
     planner = _Planner(source, target, sorted(set(selected) or known), under_way, copied)
     vhosts = {vhost: planner.vhost(known[vhost]) for vhost in planner.names}
-    parts = [VhostQueues(vhost, row["default_queue_type"], source, target) for vhost, row in vhosts.items()]
+    there, here, types = source.by_vhost(vhosts), sections_by_vhost(target.definitions), BindingTypes()
+    parts = [
+        VhostQueues(vhost, row["default_queue_type"], there[vhost], replace(target, definitions=here[vhost]), types)
+        for vhost, row in vhosts.items()
+    ]
     definitions = planner.definitions(list(vhosts.values()), parts, is_all=not selected)
     additions, queues = planner.additions(definitions), tuple(queue for part in parts for queue in part.queues)
+    added = sections_by_vhost(additions)
     clashes = [(clash, clash.vhost in under_way) for part in parts for clash in part.clashes]
     sizes = [member.disk_bytes for member in target.cluster.members if member.disk_bytes is not None]
     return MigrationPlan(
@@ -61,6 +75,7 @@ def decide(
         refusals=(
             *planner.refusals,
             *(clash for clash, is_known in clashes if not is_known),
+            *(refusal for vhost in vhosts for refusal in _exceeded(vhost, there[vhost], here[vhost], added[vhost])),
             *planner.unfit(additions, queues),
         ),
         free_bytes=min(sizes, default=None),
@@ -80,7 +95,10 @@ class _Planner:
         self._here = {
             rows.key(section, row): row for section in SECTIONS for row in target.definitions.get(section, ())
         }
-        self._copied = copied
+        self._typed_here = {
+            (rows.key("bindings", row), arguments_hash(row)) for row in target.definitions.get("bindings", ())
+        }
+        self._copied, self._selected = copied, set(names)
         self._pinned: list[Row] = []
         self.left_out: list[Concern] = []
         self.caveats: list[Concern] = []
@@ -117,7 +135,7 @@ class _Planner:
         for part in parts:
             for name, listing in part.definitions().items():
                 sections[name] += listing
-        sections["bindings"] = list(self._bindings(sections))
+        sections["bindings"] = list(self._bindings(sections, parts))
         return {name: sections[name] for name in SECTIONS}
 
     def additions(self, definitions: Sections) -> Sections:
@@ -126,18 +144,21 @@ class _Planner:
         for name in ("permissions", "topic_permissions"):
             new[name] = [row for row in new[name] if row["user"] in accounts]
         copied = {rows.key("policies", row) for row in definitions["policies"]}
+        by_vhost = sections_by_vhost({"queues": new["queues"]})
         for policy in self._target.definitions["policies"]:
-            names = (row["name"] for row in new["queues"] if row["vhost"] == policy["vhost"])
+            names = (row["name"] for row in by_vhost[policy["vhost"]]["queues"])
             matched = tuple(name for name in names if pattern_matches(policy["pattern"], name) is not False)
             if matched and rows.key("policies", policy) not in copied and policy.get("apply-to") != "exchanges":
-                words = f"this cluster's policy {policy['name']} may apply to {listed(matched)}"
-                self.caveats.append(Concern(ConcernKind.POLICY, words, vhost=policy["vhost"]))
+                words = f"this cluster's policy {policy['name']} may apply to it"
+                self.caveats += [Concern(ConcernKind.POLICY, words, "", policy["vhost"], name) for name in matched]
         return new | {"vhosts": new["vhosts"] + self._pinned}
 
     def _is_due(self, section: str, row: Row) -> bool:
         """What was changed or deleted here since its copy stays so."""
         key, wanted = rows.key(section, row), digest_of(section, row)
         here, copied = self._here.get(key), self._copied.get(key)
+        if TABLE in row:
+            return (key, arguments_hash(row)) not in self._typed_here
         if here is None:
             return copied != wanted or ("vhost" in row and row["vhost"] not in self._under_way)
         if copied == wanted:
@@ -154,7 +175,7 @@ class _Planner:
         return False
 
     def _given(self, section: str) -> list[Row]:
-        return [row for row in self._source.definitions[section] if row.get("vhost") in self.names]
+        return [row for row in self._source.definitions[section] if row.get("vhost") in self._selected]
 
     def _users(self, is_all: bool) -> Iterator[Row]:
         admitted = {row["user"] for row in self._given("permissions")}
@@ -183,16 +204,11 @@ class _Planner:
                 self.refusals.append(
                     Concern(ConcernKind.PLUGIN, words, f"add {plugin} to enabled_plugins", row["vhost"])
                 )
-            if row["type"] == "x-delayed-message":
-                words = f"messages that wait in the exchange {row['name']} cannot be seen"
-                self.caveats.append(
-                    Concern(ConcernKind.PLUGIN, words, "finish only after its longest delay", row["vhost"])
-                )
             yield row
 
     def _limits(self) -> Iterator[Row]:
         for row in self._given("parameters"):
-            if row["component"] == _LIMITS:
+            if row["component"] == limits.LIMITS:
                 yield row
             elif row["component"] != OPERATOR_POLICY:
                 words = f"the {row['component']} {row['name']} goes on running at the source"
@@ -202,20 +218,21 @@ class _Planner:
         if others := tuple(name for name in names if name not in _OWN_PARAMETERS and not name.startswith(PARAMETER)):
             self.left_out.append(Concern(ConcernKind.PLUGIN, f"the global parameters {listed(others, 20)}"))
 
-    def _bindings(self, sections: Sections) -> Iterator[Row]:
+    def _bindings(self, sections: Sections, parts: Sequence[VhostQueues]) -> Iterator[Row]:
         exchanges = {
             (row["vhost"], row["name"]) for row in (*sections["exchanges"], *self._target.definitions["exchanges"])
         }
         exchanges |= {(vhost, name) for vhost in self.names for name in BUILT_IN}
         ends = {"exchange": exchanges, "queue": {(row["vhost"], row["name"]) for row in sections["queues"]}}
-        for row in self._given("bindings"):
+        for row in (row for part in parts for row in part.bindings):
             if (row["vhost"], row["destination"]) not in ends[row["destination_type"]]:
                 continue
             if (row["vhost"], row["source"]) in exchanges:
                 yield row
             else:
                 words = f"the {rows.in_words('bindings', row)}: only RabbitMQ or a plugin makes that exchange"
-                self.left_out.append(Concern(ConcernKind.PLUGIN, words))
+                queue = row["destination"] if row["destination_type"] == "queue" else ""
+                self.left_out.append(Concern(ConcernKind.PLUGIN, words, vhost=row["vhost"], queue=queue))
 
     def notes(self, queues: Sequence[MigratedQueue]) -> Iterator[Concern]:
         theirs, ours = self._source.plugins, self._target.plugins
@@ -224,12 +241,28 @@ class _Planner:
         elif missing := tuple(name for name in theirs if name not in ours and not name.startswith(_NO_CLIENT_NEEDS)):
             words = f"plugins that only the source has: {listed(missing, 20)}"
             yield Concern(ConcernKind.PLUGIN, words, "add those that you need to enabled_plugins")
+        if unknown := tuple(exchange_types.unknown_plugins(theirs or ())):
+            words = f"whatever these plugins store at the source is unknown, and is not moved: {listed(unknown, 20)}"
+            yield Concern(ConcernKind.PLUGIN, words)
+        yield from self._wider_rights(queues)
         if any(queue.old_type != queue.arguments[TYPE] for queue in queues):
             is_visible = self._source.activity.consumers is not None and is_older(self._source.version, "4.0")
             who = "clients that are not connected now" if is_visible else "clients"
             yield Concern(ConcernKind.GLOBAL_QOS, f"{who} were not checked for global QoS and exclusive consumers")
         if any(queue.route for queue in queues):
             yield Concern(ConcernKind.EXCHANGE_NAME, f"a forwarded message loses {', and '.join(NOT_KEPT[:2])}")
+
+    def _wider_rights(self, queues: Sequence[MigratedQueue]) -> Iterator[Concern]:
+        version = self._source.version
+        forwarded: dict[str, list[str]] = defaultdict(list)
+        for queue in queues if needs_configure(version) else ():
+            forwarded[queue.vhost] += [queue.name] if queue.route else []
+        for vhost, names in forwarded.items():
+            which = (
+                "everything" if forwarder_rights(version, names)["configure"] == ANY_NAME else "the forwarded queues"
+            )
+            words = f"the forwarder's account may configure {which} there: RabbitMQ {version} asks that for counting"
+            yield Concern(ConcernKind.VERSION, words, vhost=vhost)
 
     def unfit(self, additions: Sections, queues: Sequence[MigratedQueue]) -> Iterator[Concern]:
         """Forwarding alone goes on while a member is away. A new queue would get too few replicas."""
@@ -238,10 +271,18 @@ class _Planner:
             words = f"RabbitMQ {cluster.version} would refuse the declarations of a quorum queue's clients"
             yield Concern(ConcernKind.VERSION, words, f"upgrade this cluster to RabbitMQ {OLDEST} first")
             return
+        yield from limits.cluster_refusals(cluster, len(additions["queues"]))
         new = (queue for queue in queues if queue.route and queue.vhost not in self._under_way)
         needed = sum((queue.bytes or 0) + (queue.messages or 0) * PROPERTIES_BYTES for queue in new)
         if additions["queues"] or needed:
             yield from conversion_planner.cluster_refusals(cluster, needed, "move fewer vhosts at once")
+
+
+def _exceeded(vhost: str, source: SourceFacts, here: Sections, added: Sections) -> Iterator[Concern]:
+    """A vhost that gets no new queue here may stay above its limit."""
+    queues = {row["name"] for row in (*here["queues"], *added["queues"])} if added["queues"] else set()
+    parameters = source.definitions["parameters"], [*added["parameters"], *here["parameters"]]
+    return limits.refusals(vhost, *parameters, [name for _, name in source.activity.queues], queues)
 
 
 def _cluster_id(definitions: Mapping[str, Sequence[Row]]) -> object:

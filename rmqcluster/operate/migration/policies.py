@@ -7,8 +7,10 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, Concern, ConcernKind, Row
+from rmqcluster.broker.definitions.name_patterns import exactly, fits, sparing
+from rmqcluster.broker.definitions.rows import digest
 from rmqcluster.broker.definitions.support import MIRRORING, Target, pattern_matches
-from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy, sparing
+from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy
 from rmqcluster.core.upkeep import listed
 from rmqcluster.core.versions import is_older
 
@@ -30,7 +32,7 @@ class SourcePolicies:
     ) -> None:
         self._queues, self._own, self._target, self._is_operator = queues, own, target, is_operator
         self.changes: list[Concern] = []
-        stripped = [self._stripped(row) for row in given]
+        stripped = [policy for row in given for policy in self._stripped(row)]
         self.translation = PolicyTranslation(list(self._needed(stripped)), target.version, is_operator)
 
     def completed(self, converted: Sequence[Row], source_version: str) -> tuple[list[QueuePolicy], list[Concern]]:
@@ -49,7 +51,7 @@ class SourcePolicies:
             self._note(policy.name, f"is added: it {why}")
         return [*translation.given, *added], concerns
 
-    def _stripped(self, row: Row) -> QueuePolicy:
+    def _stripped(self, row: Row) -> Iterator[QueuePolicy]:
         name, pattern, definition = row["name"], row["pattern"], row["definition"] or {}
         removed = [key for key in definition if key in (*_VOIDING, *_NO_EFFECT, *self._target.refused_keys(definition))]
         kept = {key: value for key, value in definition.items() if key not in removed}
@@ -62,9 +64,19 @@ class SourcePolicies:
             self._note(name, f"keeps {', '.join(kept)}, and loses {', '.join(removed)}")
         if spared and kept:
             self._note(name, f"leaves out {listed(tuple(spared))}, to which it did not apply")
-        names = frozenset(other for other in self._queues if other not in spared and self._matches(row, other))
-        scope = sparing(pattern, spared), row.get("apply-to", "all"), row.get("priority", 0)
-        return QueuePolicy(name, *scope, kept, names)
+        names = frozenset(other for other in self._queues.keys() - spared if self._matches(row, other))
+        policy = QueuePolicy(
+            name, sparing(pattern, spared), row.get("apply-to", "all"), row.get("priority", 0), kept, names
+        )
+        if not spared or fits(policy.pattern):
+            yield policy
+            return
+        self._note(name, "cannot leave out so many queues, so it lists its own: later queues do not get it")
+        if policy.apply_to == "all" and not self._is_operator:
+            yield replace(policy, pattern=pattern, apply_to="exchanges", names=frozenset())
+        scope = "queues" if policy.apply_to == "all" else policy.apply_to
+        for exact, share in exactly(names):
+            yield QueuePolicy(f"{name}.{digest(share)}", exact, scope, policy.priority, kept, frozenset(share))
 
     def _matches(self, row: Row, queue: str) -> bool:
         """If only Erlang can read the pattern, the source's statistics say whether the queue has this policy."""

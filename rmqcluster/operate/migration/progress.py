@@ -51,6 +51,7 @@ class MigrationProgress:
     not_moved: tuple[str, ...]  # streams, and short-lived queues that hold messages
     clients: tuple[SourceClient, ...]
     troubles: tuple[str, ...]
+    delayed: tuple[str, ...] = ()  # the exchanges that are seen to hold messages back
 
     def as_json(self) -> dict[str, Any]:
         return asdict(self)
@@ -64,6 +65,7 @@ class MigrationProgress:
         clients += [f"and {len(self.clients) - len(clients):,} more"] * (len(self.clients) > len(clients))
         return [
             *(aligned(table) if len(table) > 1 else ()),
+            *section("Delayed at the source", self.delayed),
             *section("Not moved", self.not_moved),
             *(
                 section("Still connected to the source", clients)
@@ -91,6 +93,7 @@ def progress(
         for (vhost, name), row in activity.queues.items()
         if name in routes.get(vhost, ()) and (vhost, name) not in asked and row.get("consumers") != 0
     }
+    consumed_vhosts = {vhost for vhost, _ in consumed}
     for (vhost, name), row in sorted(activity.queues.items()):
         if vhost not in routes or name == LOCK_QUEUE:
             continue
@@ -101,8 +104,13 @@ def progress(
         counts = ready, row.get("messages_unacknowledged"), consumers, report.forwarded.get(vhost, {}).get(name, 0)
         published = (row.get("message_stats") or {}).get("publish")
         if route is not None:
-            feeds = (other for at, other in consumed if at == vhost and (route.feeds is None or other in route.feeds))
-            waits_for = _waits_for(route, consumers, any(feeds)) if ready else ""
+            feeds = (
+                [vhost in consumed_vhosts]
+                if route.feeds is None
+                else [(vhost, other) in consumed for other in route.feeds]
+            )
+            is_held = name in report.returns.get(vhost, ())  # and counted as a consumer
+            waits_for = _waits_for(route, consumers, any(feeds)) if ready and not is_held else ""
             queues.append(Remainder(vhost, name, *counts, published, waits_for))
         elif row["type"] not in (CLASSIC, QUORUM):
             not_moved.append(f"{vhost} {name}: the contents of this {row['type']}")
@@ -111,7 +119,12 @@ def progress(
         elif ready:
             not_moved.append(f"{vhost} {name}: {ready:,} messages; it is {reason}")
     clients = tuple(_clients(activity, routes))
-    return MigrationProgress(tuple(queues), tuple(uncopied), tuple(not_moved), clients, tuple(report.troubles))
+    delayed = tuple(
+        printable(f"{vhost} {name}: this exchange holds back at least {count:,} messages; wait until they are due")
+        for (vhost, name), count in sorted(activity.delayed.items())
+        if count and vhost in routes
+    )
+    return MigrationProgress(tuple(queues), tuple(uncopied), tuple(not_moved), clients, tuple(report.troubles), delayed)
 
 
 def _waits_for(route: ForwardedQueue, consumers: int | None, is_feeding: bool) -> str:
@@ -134,7 +147,7 @@ def _clients(activity: Activity, vhosts: Collection[str]) -> Iterator[SourceClie
         channels[(channel.get("connection_details") or {}).get("name")].append(channel)
     rows = [row for row in activity.connections if row.get("vhost") in vhosts]
     consuming = {name for name, own in channels.items() if any(channel.get("consumer_count") for channel in own)}
-    relays = {_given_name(row) for row in rows if row["name"] in consuming and _given_name(row).startswith(_SHOVEL)}
+    relays = {_given_name(row) for row in rows if row.get("name") in consuming and _given_name(row).startswith(_SHOVEL)}
     for row in rows:
         user, name, given_name = str(row.get("user", "")), str(row.get("name")), _given_name(row)
         has_published = any((channel.get("message_stats") or {}).get("publish") for channel in channels[name])
@@ -161,7 +174,7 @@ def blockers(now: MigrationProgress, before: MigrationProgress | None = None) ->
             reasons.append("; ".join(filter(None, (f"{queue.label}: {counts}", queue.waits_for))))
         elif (queue.forwarded, queue.published) != (then.forwarded, then.published):
             reasons.append(f"{queue.label}: it is still being published to")
-    return reasons + [_in_words(client) for client in now.clients if client.may_publish]
+    return [*reasons, *now.delayed, *(_in_words(client) for client in now.clients if client.may_publish)]
 
 
 def _in_words(client: SourceClient) -> str:

@@ -2,13 +2,14 @@
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
 
 from rmqcluster.broker.definitions import conversion_queues, translation
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Concern, ConcernKind, Row
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts
+from rmqcluster.broker.definitions.rows import in_words
 from rmqcluster.broker.definitions.support import UNSUPPORTED, Target
 from rmqcluster.broker.definitions.translation_policies import merged
 from rmqcluster.commands import Command
@@ -16,9 +17,11 @@ from rmqcluster.core.queues import on_purpose
 from rmqcluster.core.queues.helpers import PREFIX
 from rmqcluster.core.upkeep import listed
 from rmqcluster.core.versions import is_older, series
+from rmqcluster.operate.migration.binding_types import BindingTypes, has_lossy_value
 from rmqcluster.operate.migration.plan import MigratedQueue, Sections
 from rmqcluster.operate.migration.policies import SourcePolicies
 from rmqcluster.operate.migration.source import SourceFacts
+from rmqcluster.operate.migration.topology import Topology
 from rmqcluster.transfer.forwarding import LOCK_QUEUE, ForwardedQueue
 from rmqcluster.transfer.limits import DEFAULT_DELIVERY_LIMIT, drop_limits
 
@@ -46,30 +49,32 @@ def why_not_copied(queue: Row, version: str) -> str:
 
 
 class VhostQueues:
-    """`default` is the vhost's default queue type here."""
+    """`default` is the vhost's default queue type here. The facts have only this vhost."""
 
-    def __init__(self, vhost: str, default: str, source: SourceFacts, target: TargetFacts) -> None:
+    def __init__(self, vhost: str, default: str, source: SourceFacts, target: TargetFacts, types: BindingTypes) -> None:
         self._vhost, self._default, self._source, self._mark = vhost, default, source, target.cluster.mark
         self._target = Target(target.cluster.version, target.plugins)
-        self._here = {row["name"]: row for row in self._in_vhost(target.definitions["queues"])}
+        self._here = {row["name"]: row for row in target.definitions["queues"]}
         self.stays_classic: list[Concern] = []
         self.left_out: list[Concern] = []
         self.caveats: list[Concern] = []
         self.clashes: list[Concern] = []
         self._rows = dict(self._copied())
         own = self._here.keys() - self._rows.keys()
-        parameters = self._in_vhost(source.definitions["parameters"])
-        imposed = [{**row["value"], "name": row["name"]} for row in parameters if row["component"] == OPERATOR_POLICY]
-        where = {"vhost": vhost, "priority": 0}
-        self._source_policies = [
-            [where | row for row in given] for given in (self._in_vhost(source.definitions["policies"]), imposed)
-        ]
+        self._own_policies = _policy_lists(target.definitions, vhost)
+        self._source_policies = _policy_lists(source.definitions, vhost)
         self._policies = [
-            SourcePolicies(given, self._rows, own, self._target, is_operator=given is imposed)
-            for given in (self._in_vhost(source.definitions["policies"]), imposed)
+            SourcePolicies(given, self._rows, own, self._target, is_operator=is_operator)
+            for given, is_operator in zip(self._source_policies, (False, True), strict=True)
         ]
-        self._destinations = _routing(self._in_vhost(source.definitions["bindings"]), self._alternates())
-        self._reached = cache(self._reached_from)
+        self._topology = Topology(source)
+        self._reached = cache(
+            lambda exchange: [name for name in self._topology.queues_behind(exchange) if name in self._rows]
+        )
+        self._routing_notes: dict[str, list[Concern]] = defaultdict(list)
+        for exchange, concern in self._topology.differences(self._rows, target.cluster):
+            self._note_behind([concern], self._reached(exchange))
+        self.bindings = list(self._typed_bindings(types))
         self.queues = [self._migrated(queue) for queue in self._rows.values()]
         self.translated: list[Concern] = []
 
@@ -102,6 +107,26 @@ class VhostQueues:
             ],
         }
 
+    def _note_behind(self, concerns: Sequence[Concern], queues: Sequence[str]) -> None:
+        """For each of these queues, or without any for the vhost."""
+        for name in queues:
+            self._routing_notes[name] += concerns
+        self.caveats += [] if queues else self._placed(concerns)
+
+    def _typed_bindings(self, types: BindingTypes) -> Iterator[Row]:
+        """Also names the arguments of exchanges whose types are lost."""
+        for row in self._source.definitions["exchanges"]:
+            if concerns := list(_untyped(row["arguments"], f"the exchange {row['name']}")):
+                self._note_behind(concerns, self._reached(row["name"]))
+        for row, is_ordered in self._topology.bindings():
+            typed, end = types.typed(row, is_ordered=is_ordered), row["destination"]
+            queues = [end] if row["destination_type"] == "queue" else self._reached(end)
+            if typed is None and (end in self._rows or row["destination_type"] != "queue"):
+                words = f"the source does not show the types of the arguments of the {in_words('bindings', row)}"
+                fix = "it may match other messages here, so let its client bind again before its publishers move"
+                self._note_behind([Concern(ConcernKind.ARGUMENTS, words, fix)], queues)
+            yield typed or row
+
     def _copied(self) -> Iterator[tuple[str, Row]]:
         activity, skipped = self._source.activity, defaultdict(list)
         limited = {row.get("name") for row in activity.channels or () if row.get("global_prefetch_count")}
@@ -109,7 +134,7 @@ class VhostQueues:
         for consumer in activity.consumers or ():
             consumers[consumer["queue"]["vhost"], consumer["queue"]["name"]].append(consumer)
         for (vhost, name), queue in sorted(activity.queues.items()):
-            if vhost != self._vhost or name == LOCK_QUEUE:
+            if name == LOCK_QUEUE:
                 continue
             if reason := why_not_copied(queue, self._target.version):
                 skipped[reason].append(name)
@@ -139,6 +164,7 @@ class VhostQueues:
         if kind == CLASSIC and self._becomes_quorum(queue, policy):
             arguments = translation.quorum_arguments(arguments)
             caveats += conversion_queues.caveats(queue, arguments, policy, version, self._default)
+            caveats += translation.observed(queue["arguments"], policy, version)
         if refused := self._target.refused_arguments(arguments):
             arguments = {key: value for key, value in arguments.items() if key not in refused}
             words = f"RabbitMQ {version} refuses {', '.join(refused)}"
@@ -151,6 +177,7 @@ class VhostQueues:
             self.clashes.append(Concern(ConcernKind.CLASH, words, fix, self._vhost, name))
         route = self._route(queue, arguments, policy) if kind in (CLASSIC, QUORUM) else None
         caveats += self._risks(queue, arguments, policy, route) if route else ()
+        caveats += [*self._routing_notes[name], *_untyped(arguments, "this queue")]
         counts = backlog(queue), queue.get("message_bytes")
         return MigratedQueue(self._vhost, name, kind, arguments, *counts, route, tuple(self._placed(caveats, name)))
 
@@ -162,6 +189,8 @@ class VhostQueues:
             reasons = [Concern(ConcernKind.MARKED, "it is marked as classic on purpose")]
         elif obstacle := conversion_queues.obstacle(queue):
             reasons = [obstacle]
+        elif bound := list(self._topology.needs_classic(name)):
+            reasons = bound
         else:
             # Forwarding waits for room, so a backlog above the length limit is no obstacle.
             empty, arguments = {**queue, "messages": 0, "bytes": 0}, translation.quorum_arguments(queue["arguments"])
@@ -181,6 +210,11 @@ class VhostQueues:
             yield Concern(ConcernKind.REDECLARATION, words)
         if translation.limit(arguments, policy, "expires") is not None:
             yield Concern(ConcernKind.TTL, "it expires here too while it has no consumer, with what was forwarded")
+        is_said = queue["messages"] and arguments[TYPE] != queue["type"]  # among the caveats of its conversion
+        if translation.limit(arguments, policy, "message-ttl") is not None and not is_said:
+            yield Concern(ConcernKind.TTL, "the TTL of a forwarded message starts again")
+        yield from conversion_queues.of_backlog(queue)
+        yield from self._topology.renaming(queue["name"])
         if route.deliveries == 0:
             words = "its messages are not forwarded: with its delivery limit of 0, any interruption would drop some"
             yield Concern(ConcernKind.LENGTH_LIMIT, words, "move its publishers first, and empty it at the source")
@@ -200,6 +234,10 @@ class VhostQueues:
 
     def _route(self, queue: Row, arguments: Row, policy: Row) -> ForwardedQueue:
         length, size = (translation.limit(arguments, policy, key) for key in ("max-length", "max-length-bytes"))
+        here = {**queue, "type": arguments[TYPE], "arguments": arguments}
+        dropped_at = drop_limits(here, self._own_policies, 4, UNSUPPORTED[arguments[TYPE]]).messages
+        if dropped_at < (math.inf if length is None else length):  # by a policy that only this cluster has
+            length = int(dropped_at)
         exchange, key = (
             translation.setting(arguments, policy, f"dead-letter-{part}") for part in ("exchange", "routing-key")
         )
@@ -211,22 +249,6 @@ class VhostQueues:
         feeds = None if feeds and len(feeds) > _FEEDS_MAX else feeds
         return ForwardedQueue(length, (length, size) != (None, None), feeds, self._deliveries(queue))
 
-    def _reached_from(self, exchange: str) -> list[str]:
-        """The queues behind it, whatever the routing key."""
-        seen, todo = {("exchange", exchange)}, [exchange]
-        while todo:
-            new = self._destinations.get(todo.pop(), set()) - seen
-            seen |= new
-            todo += [name for kind, name in new if kind == "exchange"]
-        return sorted(name for kind, name in seen if kind == "queue" and name in self._rows)
-
-    def _alternates(self) -> Mapping[str, object]:
-        exchanges = self._in_vhost(self._source.definitions["exchanges"])
-        return {row["name"]: row["arguments"].get("alternate-exchange") for row in exchanges}
-
-    def _in_vhost(self, rows: Iterable[Row]) -> list[Row]:
-        return [row for row in rows if row.get("vhost") == self._vhost]
-
     def _placed(self, concerns: Iterable[Concern], queue: str = "") -> list[Concern]:
         return [replace(concern, vhost=self._vhost, queue=queue or concern.queue) for concern in concerns]
 
@@ -236,11 +258,20 @@ def backlog(queue: Row) -> int | None:
     return ready + unacknowledged if isinstance(ready, int) and isinstance(unacknowledged, int) else None
 
 
-def _routing(bindings: Iterable[Row], alternates: Mapping[str, object]) -> Mapping[str, set[tuple[str, str]]]:
-    destinations = defaultdict(set, {name: {("exchange", str(other))} for name, other in alternates.items() if other})
-    for row in bindings:
-        destinations[row["source"]].add((row["destination_type"], row["destination"]))
-    return destinations
+def _policy_lists(definitions: Sections, vhost: str) -> list[list[Row]]:
+    """The users' policies, and the operator's."""
+    parameters = definitions["parameters"]
+    imposed = [{**row["value"], "name": row["name"]} for row in parameters if row["component"] == OPERATOR_POLICY]
+    return [[{"vhost": vhost, "priority": 0, **row} for row in given] for given in (definitions["policies"], imposed)]
+
+
+def _untyped(arguments: Row, owner: str) -> Iterator[Concern]:
+    """Declarations compare integers of any width as equal. Nothing tells the other types of these arguments."""
+    if names := tuple(name for name, value in arguments.items() if has_lossy_value(value)):
+        words = (
+            f"{listed(names)} of {owner} may be void or binary at the source, and is copied as the text that it shows"
+        )
+        yield Concern(ConcernKind.ARGUMENTS, words)
 
 
 def _compared(arguments: Row) -> Row:

@@ -3,10 +3,11 @@
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any
 
 from rmqcluster.broker.admin.admin_api import AdminApi
+from rmqcluster.broker.definitions.export import BYTES_MAX
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.commands import MIGRATE
 from rmqcluster.config.settings import Secret
@@ -20,11 +21,12 @@ from rmqcluster.errors import BrokerUnavailable, OperationRefused, WrongArgument
 from rmqcluster.operate.command_record import CommandRecord
 from rmqcluster.operate.conversion.planning import read_facts
 from rmqcluster.operate.migration import addresses, journal, planner
-from rmqcluster.operate.migration.journal import ForwarderReport, Migration, Trust
+from rmqcluster.operate.migration.binding_types import with_keys
+from rmqcluster.operate.migration.journal import ForwarderReport, JournalTrust, Migration
 from rmqcluster.operate.migration.plan import MigrationPlan
 from rmqcluster.operate.migration.progress import MigrationProgress, progress
 from rmqcluster.operate.migration.queues import TargetFacts
-from rmqcluster.operate.migration.source import QueueName, SourceBroker
+from rmqcluster.operate.migration.source import REPLY_SECONDS, QueueName, SourceBroker
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.vhost_access import administrator
@@ -62,7 +64,7 @@ class MigrationRun:
         if request.url is None and request.verb == "plan" and not (self.begun and self.begun.vhosts):
             raise WrongArgument(f"a migration was interrupted. Repeat its command, or end it:  {MIGRATE} --abort")
         self.address = addresses.api_address(request.url or self.migration.url)
-        signed = self.begun if self.begun and self.begun.trust is Trust.SIGNED else None
+        signed = self.begun if self.begun and self.begun.trust is JournalTrust.SIGNED else None
         self.knows_source = bool(request.url or signed)
         self.ca = request.ca if request.ca is not None else signed.ca if signed else ""
 
@@ -97,7 +99,7 @@ class MigrationRun:
         is_elsewhere = begun is not None and addresses.api_address(begun.url).endpoint != self.address.endpoint
         if begun is not None and is_elsewhere and not source.has_account(begun.user):
             raise OperationRefused(f"a migration from {begun.url} is under way. End it first, with --finish or --abort")
-        if begun is not None and begun.trust is not Trust.SIGNED:
+        if begun is not None and begun.trust is not JournalTrust.SIGNED:
             self.begun = self._confirmed(begun, source)
         return source
 
@@ -110,13 +112,12 @@ class MigrationRun:
 
     def _confirmed(self, begun: Migration, source: SourceBroker) -> Migration:
         """What the source that the operator has named bears out of a journal that anybody may have written."""
-        admitted = source.vhosts_of(begun.user)
-        if not begun.vhosts.keys() <= admitted:
+        if not begun.vhosts.keys() <= source.rights_of(begun.user).keys():
             words = f"the journal of the migration names an account that {self.address.endpoint} has not admitted"
             raise OperationRefused(f"{words}. End that migration, and begin again:  {MIGRATE} --abort", code="unsigned")
         on_its_host = [url for url in begun.amqp if addresses.amqp_address(url).host == self.address.host]
         listeners = self.request.amqp or on_its_host or [str(addresses.listener(self.address, source.overview))]
-        confirmed = replace(begun, url=str(self.address), amqp=listeners, ca=self.ca, trust=Trust.SIGNED)
+        confirmed = replace(begun, url=str(self.address), amqp=listeners, ca=self.ca, trust=JournalTrust.SIGNED)
         return confirmed if begun.vhosts else Migration(confirmed.url, listeners, self.ca, begun.user)
 
     def is_stored(self, migration: Migration | None) -> bool:
@@ -130,7 +131,10 @@ class MigrationRun:
         admin, facts = self.admin, self.source.facts()
         api = AdminApi(self.session.settings, admin.address)
         types = admin.get("/api/overview?disable_stats=true&columns=exchange_types")["exchange_types"]
-        here = api.definitions(), [row["name"] for row in types], api.plugins()
+        definitions = api.definitions()
+        listing = partial(replace(admin, bytes_max=BYTES_MAX, seconds=REPLY_SECONDS).rows, "/api/bindings")
+        definitions["bindings"] = with_keys(definitions["bindings"], listing)
+        here = definitions, [row["name"] for row in types], api.plugins()
         present = {row["name"] for row in facts.definitions["vhosts"]}
         if keeps_to_its_own and not selected and not present <= (under_way := self.migration.vhosts.keys()):
             selected = sorted(present & under_way or under_way)

@@ -1,20 +1,26 @@
 """The source, by its management API. Listings are not paged unless that is asked for, in any release."""
 
 import json
+import re
 import ssl
-from collections.abc import Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from rmqcluster.broker.account import HASHING_ALGORITHM, password_hash
 from rmqcluster.broker.definitions import rows
 from rmqcluster.broker.definitions.conversion import CLASSIC, TYPE, Row
+from rmqcluster.broker.definitions.exchange_types import DELAYED
 from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX, completed, without_helpers
+from rmqcluster.broker.definitions.name_patterns import fits, sparing
 from rmqcluster.broker.http import DENIED, Https, ManagementClient, StatusError, api_path
 from rmqcluster.config.settings import Secret
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable
 from rmqcluster.operate.migration.addresses import SourceAddress, trusting
+from rmqcluster.operate.migration.answers import checked
+from rmqcluster.operate.migration.binding_types import with_keys
 from rmqcluster.text import printable
 from rmqcluster.timed_http import Timed, TimedSocket, connect, secured
 from rmqcluster.transfer.forwarding import LOCK_QUEUE
@@ -28,9 +34,12 @@ _QUEUES = (
     "operator_policy,state,consumers,messages_ready,messages_unacknowledged,message_bytes,message_stats.publish"
 )
 _EXCHANGES = "/api/exchanges?disable_stats=true&columns=vhost,name,type,durable,auto_delete,internal,arguments"
+_DELAYS = "/api/exchanges?disable_stats=true&columns=vhost,name,type,arguments,messages_delayed"
 _CONNECTIONS = "/api/connections?columns=vhost,name,user,protocol,client_properties.connection_name"
 _CHANNELS = "/api/channels?columns=name,connection_details,consumer_count,global_prefetch_count,message_stats.publish"
 _CONSUMERS = "/api/consumers?columns=queue,exclusive,channel_details"
+_PASSIVE_NEEDS_CONFIGURE = ("4.2.6", "4.3.0")  # earlier releases check nothing, and later ones accept `read`
+ANY_NAME = ".*"
 QueueName = tuple[str, str]  # vhost, name
 
 
@@ -43,6 +52,7 @@ class Activity:
     channels: Sequence[Row] | None = None
     consumers: Sequence[Row] | None = None
     counts_publishes: bool = False
+    delayed: Mapping[QueueName, int | None] = field(default_factory=dict)  # by exchange, on the node that was asked
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +61,43 @@ class SourceFacts:
     definitions: Mapping[str, Sequence[Row]]  # its export; the queues are those of `activity`
     activity: Activity
     plugins: Sequence[str] | None = None
+
+    def by_vhost(self, names: Iterable[str]) -> dict[str, "SourceFacts"]:
+        """For each of them, only its own definitions, queues and consumers, and the channels of those."""
+        activity, definitions = self.activity, sections_by_vhost(self.definitions)
+        queues: dict[str, dict[QueueName, Row]] = defaultdict(dict)
+        for key, row in activity.queues.items():
+            queues[key[0]][key] = row
+        consumers, channels = defaultdict(list), defaultdict(list)
+        named = {row.get("name"): row for row in activity.channels or ()}
+        for row in activity.consumers or ():
+            consumers[row["queue"]["vhost"]].append(row)
+            if channel := named.get((row.get("channel_details") or {}).get("name")):
+                channels[row["queue"]["vhost"]].append(channel)
+        own = {name: Activity(queues[name], (), channels[name], consumers[name]) for name in names}
+        return {name: replace(self, definitions=definitions[name], activity=own[name]) for name in own}
+
+
+def sections_by_vhost(definitions: Mapping[str, Sequence[Row]]) -> Mapping[str, Mapping[str, list[Row]]]:
+    """It has every section of every vhost, if only empty."""
+    grouped: dict[str, dict[str, list[Row]]] = defaultdict(lambda: defaultdict(list))
+    for section in rows.SECTIONS:
+        for row in definitions.get(section, ()):
+            grouped[row.get("vhost", "")][section].append(row)
+    return grouped
+
+
+def forwarder_rights(version: str, queues: Collection[str]) -> dict[str, str]:
+    """It reads, declares its lock, and counts these queues with passive declarations."""
+    configure = f"^{LOCK_QUEUE.replace('.', '[.]')}$"
+    if needs_configure(version):
+        all_but_these = sparing("", [LOCK_QUEUE, *queues])
+        configure = f"^(?!{all_but_these})" if fits(all_but_these) else ANY_NAME
+    return {"configure": configure, "write": "^$", "read": ANY_NAME}
+
+
+def needs_configure(version: str) -> bool:
+    return re.split("[-+]", version)[0] in _PASSIVE_NEEDS_CONFIGURE
 
 
 class _Trusting(Https):
@@ -73,7 +120,8 @@ class SourceBroker:
         with self._explained():
             if "administrator" not in rows.tags(self._get("/api/whoami")):
                 raise BrokerRefused(f"{printable(address.user)} is no administrator of {address.endpoint}; name one")
-            self.overview: Mapping[str, Any] = dict(self._get("/api/overview"))
+            self.overview: Mapping[str, Any] = checked("overview", [self._get("/api/overview")])[0]
+        self.version = printable(self.overview.get("rabbitmq_version", ""))
 
     def facts(self) -> SourceFacts:
         activity = self.activity()
@@ -82,18 +130,27 @@ class SourceBroker:
             export = without_helpers(completed(self._get("/api/definitions"), *listings))
             # Before 3.11, the export has only the name of a vhost.
             export["vhosts"] = self._rows("/api/vhosts?columns=name,description,tags,default_queue_type,metadata")
-            sections = {name: [_with_objects(row) for row in export.get(name, ())] for name in rows.SECTIONS}
-            lists = [row.get("enabled_plugins") for row in self._rows("/api/nodes?columns=name,enabled_plugins")]
+            export["bindings"] = with_keys(export["bindings"], lambda: self._rows("/api/bindings"))
+            sections = {name: checked(name, map(_with_objects, export.get(name, ()))) for name in rows.SECTIONS}
+            nodes = checked("nodes", self._rows("/api/nodes?columns=name,enabled_plugins"))
+            lists = [row.get("enabled_plugins") for row in nodes]
             plugins = sorted({name for names in lists for name in names or ()}) or None
-        return SourceFacts(str(self.overview.get("rabbitmq_version", "")), sections, activity, plugins)
+        return SourceFacts(self.version, sections, activity, plugins)
 
     def activity(self) -> Activity:
         has_statistics = not self.overview.get("disable_stats")
         with self._explained():
-            queues = {(row["vhost"], row["name"]): _queue(row) for row in self._rows(_QUEUES)}
-            channels, consumers = (self._rows(path) if has_statistics else None for path in (_CHANNELS, _CONSUMERS))
+            queues = {(row["vhost"], row["name"]): _queue(row) for row in checked("queues", self._rows(_QUEUES))}
+            channels = checked("channels", self._rows(_CHANNELS)) if has_statistics else None
+            consumers = checked("consumers", self._rows(_CONSUMERS)) if has_statistics else None
             counts = has_statistics and self.overview.get("rates_mode") in ("basic", "detailed")
-            return Activity(queues, self._rows(_CONNECTIONS), channels, consumers, counts)
+            connections = checked("connections", self._rows(_CONNECTIONS))
+            return Activity(queues, connections, channels, consumers, counts, self._delayed())
+
+    def _delayed(self) -> dict[QueueName, int | None]:
+        types = self.overview.get("exchange_types", ())
+        listing = checked("exchanges", self._rows(_DELAYS)) if any(row["name"] == DELAYED for row in types) else ()
+        return {(row["vhost"], row["name"]): row.get("messages_delayed") for row in listing if row["type"] == DELAYED}
 
     def check_listener(self, address: SourceAddress) -> None:
         """Without a login."""
@@ -115,18 +172,27 @@ class SourceBroker:
         with self._explained():
             return any(row["name"] == user for row in self._rows("/api/users?columns=name"))
 
-    def vhosts_of(self, user: str) -> set[str]:
-        """Those in which the account has permissions."""
+    def rights_of(self, user: str) -> dict[str, Row]:
+        """By vhost."""
         with self._explained():
-            return {row["vhost"] for row in self._rows("/api/permissions") if row["user"] == user}
+            listing = checked("permissions", self._rows("/api/permissions"))
+        return {row["vhost"]: row for row in listing if row["user"] == user}
 
-    def admit(self, user: str, password: Secret, vhosts: Sequence[str]) -> None:
-        """An account that may only read the queues of these vhosts."""
+    def has_admitted(self, user: str, queues: Mapping[str, Collection[str]]) -> bool:
+        """Would `admit` change no permission?"""
+        rights = self.rights_of(user)
+        return all(
+            forwarder_rights(self.version, names).items() <= rights.get(vhost, {}).items()
+            for vhost, names in queues.items()
+        )
+
+    def admit(self, user: str, password: Secret, queues: Mapping[str, Collection[str]]) -> None:
+        """The forwarder's account, for these queues of each vhost."""
         account = {"password_hash": password_hash(password), "hashing_algorithm": HASHING_ALGORITHM, "tags": ""}
-        rights = {"configure": f"^{LOCK_QUEUE.replace('.', '[.]')}$", "write": "^$", "read": ".*"}
         with self._explained():
             self._client.send("PUT", self.address.prefix + api_path("users", user), account)
-            for vhost in vhosts:
+            for vhost, names in queues.items():
+                rights = forwarder_rights(self.version, names)
                 self._client.send("PUT", self.address.prefix + api_path("permissions", vhost, user), rights)
 
     def dismiss(self, user: str, vhosts: Sequence[str] | None = None) -> None:
@@ -166,8 +232,10 @@ class SourceBroker:
                 raise
             fix = "--from has to name its management API, not its AMQP port, as the members reach it"
             raise BrokerUnavailable(f"{where} gave no answer: {printable(str(cause))}. {fix}") from error
-        except (AttributeError, KeyError, TypeError, ValueError) as error:
-            raise BrokerRefused(f"{where} does not answer as RabbitMQ's management API does") from error
+        except (AttributeError, KeyError, RecursionError, TypeError, ValueError) as error:
+            fix = "Check port and path in --from, and any proxy in between"
+            words = f"{where} does not answer as RabbitMQ's management API does ({printable(str(error), 80)})"
+            raise BrokerRefused(f"{words}. {fix}") from error
 
 
 @contextmanager

@@ -17,7 +17,10 @@ from rmqcluster.operate.migration import addresses, journal
 from rmqcluster.operate.migration.journal import Migration
 from rmqcluster.operate.migration.plan import MigrationPlan
 from rmqcluster.operate.migration.run import POLL_SECONDS, MigrationRun, result
+from rmqcluster.operate.migration.source import sections_by_vhost
+from rmqcluster.operate.vhost_access import vhost_access
 from rmqcluster.retry import Retry
+from rmqcluster.transfer.binding import TABLE, bind
 from rmqcluster.transfer.forwarding import CONNECTION_NAME, FAILED_SECONDS
 from rmqcluster.transfer.link import RawLink
 
@@ -33,6 +36,7 @@ def name_source(run: MigrationRun) -> dict[str, Any]:
 def plan(run: MigrationRun) -> dict[str, Any]:
     planned, wanted = _prepare(run)
     is_due = any(planned.additions.values()) or not run.is_stored(wanted)
+    is_due = is_due or not run.source.has_admitted(wanted.user, planned.routes)  # its upgrade may need other rights
     about = {"digest": planned.digest, "is_due": is_due, "file": planned.as_file()}
     return {"plan": planned.as_json(), "text": "\n".join(planned.lines()), **about}
 
@@ -87,7 +91,7 @@ def _admit(run: MigrationRun, wanted: Migration, vhosts: Sequence[str]) -> None:
         run.store(replace(wanted, vhosts={}, copied={}))
     run.say(f"adding the account {wanted.user} to the source")
     try:
-        run.source.admit(wanted.user, Secret(wanted.password), vhosts)
+        run.source.admit(wanted.user, Secret(wanted.password), {vhost: wanted.vhosts[vhost] for vhost in vhosts})
         for vhost in vhosts:
             RawLink(wanted.servers(vhost), CONNECTION_NAME).close()
     except BrokerUnavailable as error:
@@ -104,8 +108,12 @@ def _copy(run: MigrationRun, planned: MigrationPlan) -> None:
     for section, rows in planned.additions.items():
         if rows:
             run.say(f"copying {section.replace('_', ' ')}: {len(rows):,}")
-            api.declare({section: rows})
+            api.declare({section: [row for row in rows if TABLE not in row]})
     present = {(row["vhost"], row["name"]) for row in api.queues()}
     if absent := [row for row in planned.additions["queues"] if (row["vhost"], row["name"]) not in present]:
         words = f"RabbitMQ has not declared the {in_words('queues', absent[0])}; its log says why. Run this again"
         raise BrokerUnavailable(words)
+    typed = [row for row in planned.additions["bindings"] if TABLE in row]
+    for vhost, sections in sections_by_vhost({"bindings": typed}).items():
+        with vhost_access(run.session, vhost) as access:
+            bind(access.servers, sections["bindings"])
