@@ -18,6 +18,7 @@ from rmqcluster.transfer.limits import DEFAULT_DELIVERY_LIMIT
 from rmqcluster.transfer.link import NoSuchQueue, RawLink, TransferFailed
 from rmqcluster.transfer.mover import MovedMessages, Mover, pump
 from rmqcluster.transfer.reading import BATCH, QueueReader
+from rmqcluster.transfer.room import RoomWatch
 from rmqcluster.transfer.writing import ExchangeCheck, QueueWriter
 
 CONNECTION_NAME = "rmqcluster migration"
@@ -25,6 +26,7 @@ LOCK_QUEUE = "rmqcluster.migration"  # exclusive, at the source
 TURN_MESSAGES = 5 * BATCH  # of one queue; then the others have their turn, and its consumers are counted again
 BUSY_SECONDS, IDLE_SECONDS, FAILED_SECONDS, PING_SECONDS = 0.05, 1.0, 10.0, 10.0
 REFUSED_SECONDS = 3600.0  # a message that is refused would be again
+LASTING = ("refused", "too_large", "shared")  # the codes of such refusals
 EMPTY_SECONDS = 60.0  # then a queue is taken for empty: one without a leader says so too
 BATCH_DELIVERIES = 3  # with a lower delivery limit, messages go one by one: a batch that fails is returned
 SINGLE_MESSAGES = 100  # a turn of those
@@ -89,8 +91,9 @@ class Forwarder(Mover):
         forwarded: Counter[str],
         held: HeldMessages | None = None,
         check: ExchangeCheck | None = None,
+        room: RoomWatch | None = None,
     ) -> None:
-        super().__init__(source, target, name=CONNECTION_NAME, check=check)
+        super().__init__(source, target, name=CONNECTION_NAME, check=check, room=room)
         self._servers, self._owns_held = source, held is None
         self._held = HeldMessages(CONNECTION_NAME) if held is None else held
         self.forwarded = forwarded
@@ -129,8 +132,7 @@ class Forwarder(Mover):
             if error.code == "silent" or not (self._source.is_usable and self._target.is_usable):
                 raise
             self._close_writer()
-            is_lasting = error.code in ("refused", "too_large", "shared")
-            self.troubles[name], pause = str(error), REFUSED_SECONDS if is_lasting else FAILED_SECONDS
+            self.troubles[name], pause = str(error), REFUSED_SECONDS if error.code in LASTING else FAILED_SECONDS
         self._due_at[name] = time.monotonic() + pause
         return 0.0
 
@@ -198,9 +200,12 @@ class Forwarder(Mover):
             writer.route_to(name)
             if route.deliveries is None or self._move_singly(name, route.deliveries, limit, writer, moved):
                 with closing(QueueReader(self._source, name)) as reader:
-                    pump(reader, writer, lambda _: name, limit - moved.messages, 1, moved, None)
+                    pump(reader, writer, lambda _: name, limit - moved.messages, 1, moved, None, self._room)
         except TransferFailed as error:
-            self._full_at[name] = target.ready + moved.messages if error.code == "full" else 0
+            if error.code == "full":
+                self._full_at[name] = target.ready + moved.messages
+            elif error.code in LASTING:
+                self._full_at[name] = 0  # no length promises more
             raise
         finally:
             self.forwarded[name] += moved.messages
@@ -209,7 +214,10 @@ class Forwarder(Mover):
 
     def _move_singly(self, name: str, deliveries: int, limit: int, writer: QueueWriter, moved: MovedMessages) -> bool:
         """True if batches may follow. Messages that were returned come first, so the rest can afford a return."""
+        size = 0
         for _ in range(min(limit, SINGLE_MESSAGES)):
+            if self._room is not None:
+                self._room.before_batch(min(moved.messages, 1), size)
             if (held := self._held.take(self._servers, name, deliveries)) is None:
                 break
             if objection := writer.objection(name, held.message):
@@ -217,7 +225,7 @@ class Forwarder(Mover):
             writer.publish(name, held.message)
             if failure := writer.settle()[1]:
                 raise failure
-            moved.messages += 1
+            moved.messages, size = moved.messages + 1, len(held.message.body)
             self._held.acknowledge(name)
             if not held.is_redelivered and deliveries >= BATCH_DELIVERIES:
                 return True

@@ -59,16 +59,19 @@ def test_what_applications_observe_is_kept():
         full = {"pattern": "^replicated$", "priority": 9, "definition": {"max-length": 5, "overflow": "reject-publish"}}
         site.home.api("PUT", f"policies/{VHOST}/full", full)
         wait_until(lambda: site.home.api("GET", f"queues/{VHOST}/replicated").get("policy"), SECONDS, "the policy")
-        with pytest.raises(TransferFailed, match="is full"), Mover(new) as mover:
-            for _ in range(100):  # a quorum queue takes the whole of a batch that it has begun
-                mover.put("replicated", [RawMessage(b"", b"key", rig.PERSISTENT, b"0")])
+        with pytest.raises(TransferFailed, match="is full"):
+            rig.fill(new, "replicated", 3000)  # it takes the whole of a batch that it has begun
+        with Mover(new) as mover:
+            before = mover.count("replicated")
         rig.fill(old, "replicated", 50)
         wait_until(lambda: "is full" in site.status(), SECONDS, "the refusal")
         demo.run("demo", "rotate", "cookie", "--yes")
         site.home.api("DELETE", f"policies/{VHOST}/full")
         with Mover(new) as mover:
-            wait_until(lambda: mover.count("replicated") >= 50, SECONDS, "the rest")
+            wait_until(lambda: mover.count("replicated") >= before + 50, SECONDS, "the rest")
         wait_until(lambda: not source.api("GET", f"queues/{VHOST}/replicated")["messages"], SECONDS, "the statistics")
 
         assert json.loads(site.migrate("--finish", "--json"))["outcome"] == "finished"
-        assert sorted(rig.take(new, "replicated")[0]) == list(range(50))
+        with Mover(new) as mover:
+            forwarded = [int(message.body) for message in mover.browse("replicated")][before:]
+        assert forwarded == list(range(50))

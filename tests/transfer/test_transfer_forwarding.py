@@ -14,6 +14,7 @@ from rmqcluster.transfer import forwarding
 from rmqcluster.transfer.forwarding import ForwardedQueue, Forwarder
 from rmqcluster.transfer.holding import HeldMessages
 from rmqcluster.transfer.mover import Mover
+from rmqcluster.transfer.room import MemberRoom, RoomWatch
 
 pytestmark = pytest.mark.broker
 TOTAL, ROOM = 12, 4
@@ -109,4 +110,16 @@ def test_a_queue_whose_messages_survive_no_return_is_left_alone(place, target):
     with Forwarder(place.servers, target, Counter()) as forwarder:
         forwarder.step(routes)
 
+    assert taken(place.servers) == list(range(TOTAL))
+
+
+@pytest.mark.parametrize("deliveries", [None, 1])
+def test_nothing_is_taken_while_a_member_is_close_to_its_alarm(place, target, deliveries):
+    fill(place, 0)  # any return would show
+    room = RoomWatch(lambda: [MemberRoom("rabbit@a", 99, 100, None, None)])
+
+    with Forwarder(place.servers, target, Counter(), room=room) as forwarder:
+        forwarder.step({"work": ForwardedQueue(deliveries=deliveries)})
+
+    assert "too close to its alarm" in forwarder.troubles["work"]
     assert taken(place.servers) == list(range(TOTAL))

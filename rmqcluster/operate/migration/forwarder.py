@@ -20,6 +20,7 @@ from rmqcluster.config.settings import Secret
 from rmqcluster.config.signatures import Signer
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError
 from rmqcluster.operate.messages.notes import check_bindings
+from rmqcluster.operate.messages.room import MemberRooms
 from rmqcluster.operate.migration import journal
 from rmqcluster.operate.migration.journal import ForwarderReport, JournalTrust, Migration
 from rmqcluster.operate.session import Session
@@ -29,6 +30,7 @@ from rmqcluster.strict_json import parse_json
 from rmqcluster.text import printable
 from rmqcluster.transfer.forwarding import CONNECTION_NAME, Forwarder
 from rmqcluster.transfer.holding import HeldMessages
+from rmqcluster.transfer.room import RoomWatch
 
 FOLLOW_SECONDS, REPORT_SECONDS, RECONNECT_SECONDS, END_SECONDS = 1.0, 10.0, 2.0, 5.0
 TROUBLES_MAX = 20
@@ -76,6 +78,7 @@ class VhostLink(threading.Thread):
             Forwarder(
                 *(self.migration.servers(vhost), access.servers, self._forwarded, self._held),
                 check=lambda queue, _, exchange: check_bindings(access, vhost, queue, exchange),
+                room=RoomWatch(MemberRooms(access.admin)),
             ) as forwarder,
         ):
             while not self.stopping.wait(forwarder.step(self.migration.vhosts[vhost])):
