@@ -14,7 +14,6 @@ from rmqcluster.cli.main import cli
 from rmqcluster.cli.session import command_options
 
 PACKAGE = Path(rmqcluster.__file__).parent
-NOT_YET = {"cli/maintain/migrate.py"}
 
 
 @pytest.fixture(autouse=True)
@@ -27,7 +26,7 @@ def test_nothing_asks_past_the_helper():
     asking = re.compile(r"click\.(confirm|confirmation_option|prompt)\((?!.*hide_input)|(?<![\w.])input\(")
     files = {str(path.relative_to(PACKAGE)) for path in PACKAGE.rglob("*.py") if asking.search(path.read_text())}
 
-    assert files - NOT_YET == {"cli/questions.py"}
+    assert files == {"cli/questions.py"}
 
 
 def test_the_cluster_of_the_settings_is_named_by_its_redis(bench, run, cli_redis):
