@@ -21,7 +21,7 @@ from rmqcluster.core.model import Decision, Marker, Observation, Purpose, Stage
 from rmqcluster.core.operations import KINDS, step
 from rmqcluster.core.records import Boot, Counted, Event, Identity, counted, event_for
 from rmqcluster.core.remarks import Code
-from rmqcluster.errors import CommandFailed, RmqclusterError
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, RmqclusterError
 
 STORE_ACTIONS = get_args(a.StoreAction)
 HESITATION_SECONDS = 1.0  # how old an observation may be when something is destroyed because of it
@@ -164,11 +164,13 @@ class Executor:
 
     def _stop(self, act: a.StopBroker, o: Observation, d: Decision) -> None:
         self._memory.stop_signalled = o.stop_asked_at is not None
+        self._memory.broker_stops += 1
         self._broker.terminate()
         self._record("stop", act.reason, d.rule, code=d.code)
 
     def _kill(self, act: a.KillBroker, o: Observation, d: Decision) -> None:
         self._memory.stop_killed = o.stop_asked_at is not None
+        self._memory.broker_stops += 1
         self._broker.kill()
         self.event("kill", act.reason, d.rule)
 
@@ -208,12 +210,14 @@ class Executor:
         self._long("inspect the founding", inspect, d, quiet=True)
 
     def _load_tables(self, act: a.LoadTables, o: Observation, d: Decision) -> None:
+        stops = self._memory.broker_stops
+
         def load() -> None:
             self._memory.tables_asked_at = now = self._clock.monotonic()
             try:
                 why_not = self._commands.load_tables(act.missed)
             except CommandFailed as error:
-                self.event("failed", f"load tables: {error}", d.rule)
+                self._tell_failure("load tables", error, stops, d)
             else:
                 if not why_not:
                     self.event("load tables", f"done: {d.reason}", d.rule)
@@ -250,15 +254,16 @@ class Executor:
         """Run `act` on the worker; report its failure, and its success unless it is `quiet`."""
         if self._long_acts.busy is not None:
             return
+        stops = self._memory.broker_stops
 
         def guarded() -> None:
             try:
                 act()
             except RmqclusterError as error:
                 self._failed(name)
-                self._memory.failed_because(name, self._clock.monotonic(), str(error))
-                if not (quiet and self._memory.stop_signalled):  # stopping the broker cuts an inspection short
-                    self.event("failed", f"{name}: {error}", d.rule, epoch)
+                if not self._is_interruption(error, stops):
+                    self._memory.failed_because(name, self._clock.monotonic(), str(error))
+                self._tell_failure(name, error, stops, d, epoch)
             except Exception:
                 self._failed(name)  # a bug is not retried at once, either
                 raise
@@ -268,6 +273,18 @@ class Executor:
                     self.event(name, f"done: {d.reason}", d.rule, epoch)
 
         self._long_acts.run(name, guarded)
+
+    def _is_interruption(self, error: RmqclusterError, stops_before: int) -> bool:
+        """Did the broker fail an act during which this supervisor stopped or killed it, for whatever reason?"""
+        return self._memory.broker_stops != stops_before and isinstance(error, CommandFailed | BrokerUnavailable)
+
+    def _tell_failure(self, name: str, error: RmqclusterError, stops_before: int, d: Decision, epoch: int = 0) -> None:
+        """An interruption goes to the log only: the history has the stop."""
+        if self._is_interruption(error, stops_before):
+            text = f"{name}: its broker was stopped meanwhile: {error}"
+            self._journal.say(text, kind="interrupted", rule=d.rule, epoch=epoch)
+        else:
+            self.event("failed", f"{name}: {error}", d.rule, epoch)
 
     def _failed(self, name: str) -> None:
         now = self._clock.monotonic()

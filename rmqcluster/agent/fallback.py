@@ -51,6 +51,7 @@ class Fallback:
         if not self._agent.memory.stop_signalled:
             self._agent.memory.stop_signalled = True
             self._worker.submit(Leave(final=False))
+            self._agent.memory.broker_stops += 1
             self._broker.terminate()
         elif self._budget.share(KILL_SECONDS) < KILL_SECONDS:
             return ExitProcess(ExitCode.OK, "stopped on request; the broker did not exit in time and is killed")

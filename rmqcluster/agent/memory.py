@@ -41,6 +41,7 @@ class Memory:
     stop_asked_at: float | None = None
     stop_signalled: bool = False
     stop_killed: bool = False
+    broker_stops: int = 0  # how often this supervisor has stopped or killed its broker
     seen_cluster_id: str | None = None
     owner_key: tuple[str, int] | None = None
     owner_moved_at: float = 0.0

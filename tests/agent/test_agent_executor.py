@@ -23,7 +23,7 @@ from rmqcluster.core.model import (
 )
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.records import Counted, Identity
-from rmqcluster.errors import CommandFailed
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
 from rmqcluster.rules.monitor_labels_and_queues import report_suspect
 from rmqcluster.store.acts import ACTS
 
@@ -181,15 +181,38 @@ def test_a_rule_that_ends_an_operation_is_named_in_its_end() -> None:
     assert submitted == [act.EndOperation(REJOIN, "refused", "because", 1)]
 
 
-@pytest.mark.parametrize(("is_stopped", "reported"), [(False, ["failed"]), (True, [])])
-def test_an_inspection_that_the_members_own_stop_cuts_short_is_no_failure(is_stopped, reported):
-    rig, kinds = Rig(100.0), []
+LONG_ACTS = {
+    "queues": act.Inspect(),
+    "provision": act.Provision(3, "1" * 32),
+    "load_tables": act.LoadTables({}),
+    "join": act.JoinByCommand("rabbit@b"),
+}
 
-    def queues():
-        rig.memory.stop_signalled = is_stopped
-        raise CommandFailed("nodedown")
 
-    rig.queues, rig.submit = queues, lambda event: kinds.append(event.kind)
-    rig.decide(act.Inspect())
+@pytest.mark.parametrize("command", LONG_ACTS)
+@pytest.mark.parametrize(
+    ("meanwhile", "error", "kind"),
+    [
+        (None, CommandFailed("nodedown"), "failed"),
+        (act.StopBroker("because"), CommandFailed("nodedown"), "interrupted"),
+        (act.KillBroker("because"), BrokerUnavailable("no answer"), "interrupted"),
+        (act.StopBroker("because"), ConfigurationError("unreadable"), "failed"),
+    ],
+    ids=["no stop", "a stop", "a kill", "another cause"],
+)
+def test_what_the_members_own_stop_cuts_short_is_logged_and_is_no_failure(command, meanwhile, error, kind):
+    rig, logged, history = Rig(100.0), [], []
 
-    assert kinds == reported
+    def fail(*_):
+        if meanwhile is not None:
+            rig.decide(meanwhile)
+        raise error
+
+    rig.decide(act.StopBroker("an earlier one excuses nothing"))
+    setattr(rig, command, fail)
+    rig.lease, rig.submit = LEASE, lambda event: history.append(event.kind)
+    rig.say = lambda text, kind, **_: logged.append((kind, str(error) in text))
+    rig.decide(LONG_ACTS[command])
+
+    assert logged[-1] == (kind, True)
+    assert ("failed" in history) is (kind == "failed")
