@@ -236,9 +236,11 @@ class OperationRunner:
         report, self._memory.queues = self._inspect_queues(), None
         if words := placement.why_not_move(report, report.drained):
             raise OperationRefused(words)
-        if not self._commands.relocation.spread():
+        if (left := self._commands.relocation.spread()).labels:
             return UNFINISHED
         self._commands.rebalance(None)
+        if left.withheld:
+            return f"leaders are spread, and replicas where there is room; {placement.no_room(left.withheld)}"
         return "replicas and leaders are spread over the members"
 
     def _forget(self, act: Perform, o: Observation) -> str:
@@ -339,7 +341,7 @@ class OperationRunner:
     def _grow(self, act: Perform, o: Observation) -> str:
         self._memory.queues = None
         self._commands.grow()
-        return "every queue has its replicas on the running members"
+        return "every queue has its replicas on the running members that have room"
 
     def _prune(self, act: Perform, o: Observation) -> str:
         self._memory.queues = None

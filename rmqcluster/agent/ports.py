@@ -13,6 +13,7 @@ from typing import Protocol
 from rmqcluster.core.actions import StoreAction
 from rmqcluster.core.model import BrokerState, Disk, DiskReport, Lease, Marker, StoreView, View
 from rmqcluster.core.operations import Operation
+from rmqcluster.core.placement import Steps
 from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.core.records import Boot, BrokerFacts, Event, Heartbeat
 
@@ -122,14 +123,14 @@ class BrokerApi(Protocol):
 
 
 class Relocating(Protocol):
-    """Moves replicas between running members; slow. Raises CommandFailed. False: time ran out before the end."""
+    """Moves replicas between running members; slow. Raises CommandFailed."""
 
-    def spread(self) -> bool:
-        """Even out the replicas of quorum queues and streams over all members."""
+    def spread(self) -> Steps:
+        """Even out the replicas of quorum queues and streams over all members. Returns what is left to do."""
         ...
 
     def evacuate(self, staying: frozenset[str]) -> bool:
-        """Enter maintenance, move all my replicas to these members, then disconnect my clients."""
+        """Enter maintenance, move all my replicas to these members, then disconnect my clients. False: out of time."""
         ...
 
     def leave(self, staying: frozenset[str]) -> None:

@@ -6,10 +6,11 @@ the next step of every queue from one inspection alone, so an interrupted move c
 
 from collections import Counter
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from rmqcluster.commands import CONVERT_ALL, Command
-from rmqcluster.core.queues.facts import Move, QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.facts import Move, QueueFacts, QueueKind, QueueReport, target
+from rmqcluster.core.queues.room import DiskRoom, Withheld, reason, remedy
 from rmqcluster.core.upkeep import listed
 
 DEFAULT_TARGET = 3  # or all members, where there are fewer; the executor's own size may be the old one
@@ -28,6 +29,7 @@ class Steps:
     lead: list[Move] = field(default_factory=list)
     remove: list[Replica] = field(default_factory=list)
     waiting: list[QueueFacts] = field(default_factory=list)
+    withheld: list[Withheld] = field(default_factory=list)  # final only once nothing else is left
 
     @property
     def labels(self) -> tuple[str, ...]:
@@ -37,16 +39,20 @@ class Steps:
 
 
 def evacuation(report: QueueReport, node: str, staying: frozenset[str]) -> Steps:
-    """The next steps that take all replicas off `node`. New ones go to `staying` members only."""
-    steps, load, leaders = Steps(), _load(report), _leaders(report)
+    """The next steps that take all replicas off `node`. New ones go to `staying` members with room only.
+
+    A stream that keeps its redundancy does not hold `node` back when there is no room for a further replica.
+    """
+    steps, load, leaders, room = Steps(), _load(report), _leaders(report), DiskRoom(report)
     for queue in _replicated(report):
         if node not in queue.members:
             continue
         rest, free = queue.members - {node}, staying - queue.members
+        members = len(staying) if room.with_room(queue, free) else 0
         if queue.leader is None or not rest <= queue.caught_up:
             steps.waiting.append(queue)
-        elif not rest & staying or (free and len(rest) < _target(queue)):
-            _add(steps, queue, _least(free, load), load)
+        elif not rest & staying or (free and len(rest) < _target(queue, members)):
+            _add(steps, queue, free, load, room)
         else:
             _remove(steps, queue, node, rest & staying, leaders)
     return steps
@@ -57,16 +63,16 @@ def spreading(report: QueueReport) -> Steps:
 
     One replica more than the target is a move under way. A queue with even more was grown on purpose, and stays.
     """
-    steps, load, leaders = Steps(), _load(report), _leaders(report)
-    complete = []
+    steps, load, leaders, room = Steps(), _load(report), _leaders(report), DiskRoom(report)
+    complete, size = [], len(report.members)
     for queue in _replicated(report):
-        extra = len(queue.members) - _spread_target(queue, len(report.members))
+        extra = len(queue.members) - min(_target(queue, size), size)
         if extra > 1:
             continue
         if queue.leader is None or not queue.members <= queue.caught_up:
             steps.waiting.append(queue)
         elif extra < 0:
-            _add(steps, queue, _least(report.members - queue.members, load), load)
+            _add(steps, queue, report.members - queue.members, load, room)
         elif extra == 1:
             node = _most(queue, load)
             load[node] -= 1
@@ -74,8 +80,14 @@ def spreading(report: QueueReport) -> Steps:
         else:
             complete.append(queue)
     if not steps.labels:  # the load counts only when no move is under way
-        _begin_moves(steps, complete, report.members, load)
+        _begin_moves(steps, complete, report.members, load, room)
     return steps
+
+
+def no_room(withheld: list[Withheld]) -> str:
+    """The queues that stay where they are, why, and what to do."""
+    labels = listed(tuple(replica.queue.label for replica in withheld))
+    return f"no replica was added to {labels}: {reason(withheld[0])}; {remedy(withheld[0])}"
 
 
 def why_not_retire(report: QueueReport, node: str, leaving: frozenset[str]) -> str:
@@ -109,20 +121,26 @@ def classic_refusal(node: str, labels: tuple[str, ...]) -> str:
     )
 
 
-def _begin_moves(steps: Steps, queues: list[QueueFacts], members: frozenset[str], load: Counter[str]) -> None:
+def _begin_moves(
+    steps: Steps, queues: list[QueueFacts], members: frozenset[str], load: Counter[str], room: DiskRoom
+) -> None:
     for queue in queues:
-        free = members - queue.members
-        if len(steps.add) == MOVING_MAX or not free:
-            continue
-        source, to = _most(queue, load), _least(free, load)
-        if load[source] > load[to] + 1:
+        source = _most(queue, load)
+        emptier = frozenset(node for node in members - queue.members if load[source] > load[node] + 1)
+        if emptier and len(steps.add) < MOVING_MAX and _add(steps, queue, emptier, load, room):
             load[source] -= 1
-            _add(steps, queue, to, load)
 
 
-def _add(steps: Steps, queue: QueueFacts, node: str, load: Counter[str]) -> None:
+def _add(steps: Steps, queue: QueueFacts, nodes: frozenset[str], load: Counter[str], room: DiskRoom) -> bool:
+    """Add a replica on the least loaded of `nodes` that has room. False: none has."""
+    if not (roomy := room.with_room(queue, nodes)):
+        steps.withheld.append(room.withhold(queue, nodes))
+        return False
+    node = _least(roomy, load)
+    room.reserve(queue, node)
     load[node] += 1
     steps.add.append((queue, node))
+    return True
 
 
 def _remove(steps: Steps, queue: QueueFacts, node: str, heirs: frozenset[str], leaders: Counter[str]) -> None:
@@ -135,15 +153,9 @@ def _remove(steps: Steps, queue: QueueFacts, node: str, heirs: frozenset[str], l
         steps.remove.append((queue, node))
 
 
-def _target(queue: QueueFacts) -> int:
-    return DEFAULT_TARGET if queue.declared_target is None else max(1, queue.declared_target)
-
-
-def _spread_target(queue: QueueFacts, members: int) -> int:
-    """An AMQP client can read a stream only through a member that has a replica, so by default all get one."""
-    if queue.kind is QueueKind.STREAM and queue.declared_target is None:
-        return members
-    return min(_target(queue), members)
+def _target(queue: QueueFacts, members: int) -> int:
+    """A queue that RabbitMQ reconciles is never grown by the monitor, but it moves like any other."""
+    return max(1, target(replace(queue, reconciled=False), DEFAULT_TARGET, members))
 
 
 def _replicated(report: QueueReport) -> list[QueueFacts]:

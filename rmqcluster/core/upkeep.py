@@ -6,6 +6,7 @@ from rmqcluster.core.hosts import host_name, is_same_host
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, StoreView
 from rmqcluster.core.operations import KINDS, Operation, OperationKind
 from rmqcluster.core.queues import facts as q
+from rmqcluster.core.queues import growth
 from rmqcluster.core.remarks import Blocker, BlockerKind
 from rmqcluster.core.versions import join_refusal
 
@@ -76,7 +77,20 @@ def _may_be_stuck(o: Observation) -> bool:
 
 
 def missing_replicas(o: Observation) -> int:
-    return q.missing_count(o.queues, usable(o), o.policy.replicas) if o.queues is not None else 0
+    """Those that can be added now. One without room holds up nothing here: the status reports it."""
+    return growth.missing_count(o.queues, usable(o), o.policy.replicas) if o.queues is not None else 0
+
+
+def withholds_replicas(o: Observation) -> bool:
+    return o.queues is not None and bool(growth.plan(o.queues, usable(o), o.policy.replicas).withheld)
+
+
+def withholds_redundancy(o: Observation) -> bool:
+    """Is more withheld than further replicas of streams?"""
+    if o.queues is None:
+        return False
+    withheld = growth.plan(o.queues, usable(o), o.policy.replicas).withheld
+    return any(growth.lacks_redundancy(replica.queue, o.queues, o.policy.replicas) for replica in withheld)
 
 
 def is_fully_replicated(o: Observation) -> bool:
@@ -102,7 +116,7 @@ def is_unfinished(o: Observation) -> bool:
     """Is anything pending that only another inspection can show to be done? A rebalance only waits for quiet."""
     joins = e.operation(o)
     joining = joins is not None and KINDS[joins.kind].joins
-    return joining or not is_fully_replicated(o) or bool(wiped(o)) or _may_be_stuck(o)
+    return joining or not is_fully_replicated(o) or withholds_replicas(o) or bool(wiped(o)) or _may_be_stuck(o)
 
 
 def is_quiet(o: Observation) -> bool:

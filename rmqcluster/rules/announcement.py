@@ -113,6 +113,8 @@ def fully_replicated_with(o: Observation) -> frozenset[str]:
     complete = o.view is not None and o.view.members <= o.view.running
     if o.store is None or not u.holds_lease(o) or not complete or not u.is_fully_replicated(o):
         return frozenset()
+    if u.withholds_redundancy(o):
+        return frozenset()
     return frozenset(instance for _, instance in u.serving(o.store))
 
 

@@ -258,7 +258,8 @@ def grow_for_join(o: Observation) -> Outcome:
 
 def complete_join(o: Observation) -> Outcome:
     operation = under_way(o)
-    text = f"{operation.subject} is a member and every queue has its replicas"
+    replicas = "some replicas are withheld: see status" if u.withholds_replicas(o) else "every queue has its replicas"
+    text = f"{operation.subject} is a member and {replicas}"
     return Outcome((EndOperation(operation, "done", text),), text)
 
 

@@ -30,7 +30,9 @@ from rmqcluster.core.model import (
 )
 from rmqcluster.core.older_releases import with_code
 from rmqcluster.core.operations import LATE, UNFINISHED, Operation, OperationKind, executor_of
+from rmqcluster.core.placement import Steps
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport, rebalance_moves
+from rmqcluster.core.queues.room import Withheld
 from rmqcluster.core.records import Event, Identity
 from rmqcluster.core.remarks import Code
 from rmqcluster.errors import CommandFailed, StoreUnavailable
@@ -518,12 +520,13 @@ class Relocating:
 
     rig: Rig
     finishes: bool = True
+    withheld: tuple[Withheld, ...] = ()
     then: Callable[[], object] = lambda: None
     fails: CommandFailed | None = None
 
-    def spread(self) -> bool:
+    def spread(self) -> Steps:
         self.rig.broker.done.append("spread")
-        return self.finishes
+        return Steps(waiting=[] if self.finishes else [queue()], withheld=list(self.withheld))
 
     def evacuate(self, staying: frozenset[str]) -> bool:
         self.rig.broker.done.append(f"evacuate to {sorted(staying)}")
@@ -589,6 +592,13 @@ def test_leaders_are_spread_after_all_replicas(how: dict[str, Any], done: list[s
     r.run()
     assert (r.broker.done, r.ends[0][0]) == (done, outcome)
     assert (r.submitted[-1].code == Code.UNFINISHED) is (done == ["spread"])
+
+
+def test_spreading_says_what_had_no_room() -> None:
+    r = relocating(OperationKind.SPREAD, withheld=(Withheld(queue(), B, 2048, 1024),))
+    r.run()
+    assert (r.broker.done, r.ends[0][0]) == (["spread", "rebalance None"], "done")
+    assert f"needs 2.0 KiB on {B}, which has 1.0 KiB left" in r.ends[0][1]
 
 
 def test_older_members_say_only_in_words_that_an_operation_has_to_be_repeated() -> None:

@@ -1,6 +1,6 @@
 """Observations for the tests of the rules: three members a, b and c, seen from a, with one thing changed at a time."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -26,7 +26,7 @@ from rmqcluster.core.model import (
     View,
 )
 from rmqcluster.core.operations import Operation, OperationKind, executor_of
-from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.facts import MemberDisk, QueueFacts, QueueKind, QueueReport
 
 A, B, C = "rabbit@a", "rabbit@b", "rabbit@c"
 ID, OTHER_ID = "1" * 32, "2" * 32
@@ -101,7 +101,17 @@ def queue(name: str = "tasks", leader: str | None = A, members: Iterable[str] = 
 
 def report(*queues: QueueFacts, running: Iterable[str] = ALL, listed: Iterable[str] = ALL) -> QueueReport:
     """What one look found; nothing but a whole, balanced queue unless stated otherwise."""
-    return QueueReport(queues or (queue(),), frozenset(listed), frozenset(running))
+    return measured(QueueReport(queues or (queue(),), frozenset(listed), frozenset(running)))
+
+
+def measured(seen: QueueReport, sizes: Mapping[str, int] = {}, spare: Mapping[str, int] = {}) -> QueueReport:
+    """With the disks of its running members: by default the replicas are empty, and each has a terabyte of its own."""
+
+    def disk(node: str) -> MemberDisk:
+        held = (queue for queue in seen.queues if node in queue.caught_up or node == queue.leader)
+        return MemberDisk(spare.get(node, 2**40), node, {(q.vhost, q.name): sizes.get(q.name, 0) for q in held})
+
+    return replace(seen, disks={node: disk(node) for node in seen.running})
 
 
 def broker(phase: BrokerPhase, purpose: Purpose | None = None, **changes: Any) -> BrokerState:

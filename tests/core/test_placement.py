@@ -5,7 +5,7 @@ from collections import Counter
 from dataclasses import replace
 
 import pytest
-from rule_builder import ALL, A, B, C, queue, report
+from rule_builder import ALL, A, B, C, measured, queue, report
 
 from rmqcluster.core import placement
 from rmqcluster.core.queues.facts import QueueKind, QueueReport
@@ -27,7 +27,7 @@ def play(draw, found, plan, may_hold):
     """Takes a random part of each round's steps, as an executor does that is killed; new replicas lag for a while."""
     least = {one.name: min(len(one.members), one.declared_target or 3, len(may_hold)) for one in found.queues}
     for _ in range(2000):
-        steps, queues = plan(found), {one.name: one for one in found.queues}
+        steps, queues = plan(measured(found)), {one.name: one for one in found.queues}
         if not steps.labels:
             return found
         assert len(set(steps.labels)) == len(steps.labels)
@@ -70,12 +70,15 @@ def test_spreading_ends_even_and_at_each_target(before, after, seed):
 def test_evacuation_leaves_each_queue_with_what_the_rest_can_hold(before, after, seed):
     draw, staying = random.Random(seed), frozenset(NODES[:after])
     found = cluster(draw, before, before, 40)
+    moving = {one.name for one in found.queues if one.members - staying}
     for node in reversed(NODES[after:before]):
         found = play(draw, found, lambda now, node=node: placement.evacuation(now, node, staying), staying)
         found = replace(found, members=found.members - {node})
 
     assert all(one.members <= staying for one in found.queues)
-    assert all(len(one.members) == min(one.declared_target or 3, after) for one in found.queues)
+    for one in found.queues:
+        default = after if one.kind is QueueKind.STREAM and one.name in moving else 3
+        assert len(one.members) == min(one.declared_target or default, after)
 
 
 def test_a_queue_that_was_grown_on_purpose_keeps_its_replicas():

@@ -4,8 +4,10 @@ from dataclasses import replace
 
 import pytest
 from remark_builder import notes_as_sent
+from rule_builder import measured
 
 from rmqcluster.core.queues import facts as q
+from rmqcluster.core.queues import growth
 from rmqcluster.core.queues.facts import Growth, QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.queues.notes import full
 
@@ -33,11 +35,11 @@ def report(*queues: QueueFacts, running: str = "abc", members: str = "abc") -> Q
     def nodes(letters: str) -> frozenset[str]:
         return frozenset(f"rabbit@{one}" for one in letters)
 
-    return QueueReport(queues, nodes(members), nodes(running))
+    return measured(QueueReport(queues, nodes(members), nodes(running)))
 
 
 def names(found: tuple[Growth, ...]) -> list[tuple[str, str, str]]:
-    return [(growth.kind.value, growth.node, name) for growth in found for name in sorted(growth.names)]
+    return [(due.kind.value, due.node, name) for due in found for name in sorted(due.names)]
 
 
 @pytest.mark.parametrize(
@@ -71,16 +73,16 @@ def test_target_is_the_queues_own_number(queue: QueueFacts, wanted: int) -> None
 )
 def test_missing_replicas(queue: QueueFacts, due: list[tuple[str, str, str]]) -> None:
     """Exactly what can and should be added now, on running members alone."""
-    assert names(q.missing(report(queue), ALL)) == due
+    assert names(growth.missing(report(queue), ALL)) == due
 
 
 def test_missing_replicas_are_spread_and_always_the_same() -> None:
     """New replicas go where fewest are; the order of the report changes nothing."""
     queues = [quorum(f"q{number}", "a") for number in range(6)]
-    first = q.missing(report(*queues), ALL, 2)
+    first = growth.missing(report(*queues), ALL, 2)
 
-    assert {growth.node: len(growth.names) for growth in first} == {B: 3, C: 3}
-    assert q.missing(report(*reversed(queues)), ALL, 2) == first
+    assert {due.node: len(due.names) for due in first} == {B: 3, C: 3}
+    assert growth.missing(report(*reversed(queues)), ALL, 2) == first
 
 
 def test_replicas_on_strangers_are_counted_as_work() -> None:
@@ -88,7 +90,7 @@ def test_replicas_on_strangers_are_counted_as_work() -> None:
     seen = report(quorum("q", "abd"), quorum("r", "ad", leader=None))
 
     assert [(queue.name, node) for queue, node in q.strays(seen)] == [("q", D)]
-    assert q.missing_count(seen, ALL) == 2
+    assert growth.missing_count(seen, ALL) == 2
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from rmqcluster.core.model import BrokerPhase
 from rmqcluster.core.queues import facts as q
+from rmqcluster.core.queues import growth
 from rmqcluster.core.queues.facts import Move, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
 
@@ -219,19 +220,19 @@ class SimCommands:
         cluster, queues = self._cluster(), self._world.queues
         report, default = queues.report(self._process.broker), self._world.policy.replicas
         usable = report.running - report.drained
-        due = q.missing_count(report, usable, default)
+        due = growth.missing_count(report, usable, default)
         if count_only:
             return due
         for facts, node in q.strays(report):
             queues.remove(cluster, cluster.queues[facts.name], node)
-        for growth in self._world.plant.missing(report, usable, default):
-            for name in sorted(growth.names):
-                if not self._world.ready_under(growth.node, self._process.node):
+        for replicas in self._world.plant.missing(report, usable, default):
+            for name in sorted(replicas.names):
+                if not self._world.ready_under(replicas.node, self._process.node):
                     continue
                 self._process.block(self._world.random.uniform(0.05, 0.6))
                 queue = cluster.queues.get(name)
-                if queue is not None and queues.add(cluster, queue, growth.node):
-                    self._world.checker.queues.grown(queue, growth.node)
+                if queue is not None and queues.add(cluster, queue, replicas.node):
+                    self._world.checker.queues.grown(cluster, queue, replicas.node)
         return due
 
     def _rebalance(self) -> None:

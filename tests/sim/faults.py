@@ -80,6 +80,7 @@ class Options:
     loses_majority: bool = False  # at the end, when all is whole again: most disks are wiped at once
     commands_fail: bool = True  # now and then, or without a word
     faults: tuple[Fault, ...] = ()
+    stream: bool = False
 
     def describe(self) -> str:
         start = ", ".join(f"{s:.1f}" for s in self.start_at)
@@ -125,4 +126,5 @@ def draw(seed: int) -> Options:
             )
             for at, kind in zip(times, kinds, strict=True)
         ),
+        stream=r.random() < (0.5 if size > 3 else 0.1),
     )

@@ -22,6 +22,7 @@ from rmqcluster.core.actions import (
 from rmqcluster.core.model import Claim, Lease, Observation, Policy, Record, StoreView
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.queues import facts as q
+from rmqcluster.core.queues import growth
 from rmqcluster.core.records import Heartbeat
 from rmqcluster.rules.engine import Condition, Outcome, Rule
 from rmqcluster.rules.founding import founding_boot, not_committed
@@ -51,7 +52,7 @@ class Plant:
     monitor_rules: tuple[Rule, ...] = MONITOR_RULES
     store: StoreMaker = MemoryStore
     volume_checks: bool = True
-    missing: Missing = q.missing  # which replicas a growth adds
+    missing: Missing = growth.missing  # which replicas a growth adds
     runner: type[OperationRunner] = OperationRunner
     counts: bool = True  # False: no disk has a generation, so an old copy looks like the disk
     watches_joins: bool = True  # False: the loss itself has to be seen, not the join that leads to it
@@ -232,7 +233,7 @@ def replacing_at_once(rules: tuple[Rule, ...]) -> tuple[Rule, ...]:
 def to_default(report: q.QueueReport, running: frozenset[str], default: int) -> tuple[q.Growth, ...]:
     """What a growth adds that takes every queue for one without a target of its own."""
     queues = tuple(replace(queue, declared_target=None) for queue in report.queues)
-    return q.missing(replace(report, queues=queues), running, default)
+    return growth.missing(replace(report, queues=queues), running, default)
 
 
 def _failover_asked(o: Observation) -> bool:

@@ -3,6 +3,8 @@
 from collections import Counter
 from typing import TYPE_CHECKING
 
+from rmqcluster.core.queues.facts import QueueKind
+
 from .kernel import Violation
 from .queues import Log, SimQueue
 
@@ -20,8 +22,10 @@ class QueueChecker:
             lost = queue.confirmed[1] - log[1]
             raise Violation("S8", f"{node} leads {queue.name} without {lost} messages that were confirmed")
 
-    def grown(self, queue: SimQueue, node: str) -> None:
-        target = queue.target(self.world.policy.replicas)
+    def grown(self, cluster: "Cluster", queue: SimQueue, node: str) -> None:
+        if self.world.queues.spare_bytes(cluster, node) < 0:
+            raise Violation("S4", f"the replica of {queue.name} raises the disk alarm of {node}")
+        target = queue.target(self.world.policy.replicas, len(cluster.members))
         if len(queue.voters) > max(target, 1):
             raise Violation("S4", f"{queue.name} got a replica on {node}: {len(queue.voters)}, its target is {target}")
 
@@ -47,6 +51,8 @@ class QueueChecker:
         held = len(queue.voters - running)  # on members that wait for an operator
         if len(here) + held < wanted:
             return f"replicas on {sorted(here)}, {wanted} are wanted"
+        if queue.kind is QueueKind.STREAM and queue.declared_target is None and queue.leader and here != running:
+            return f"it cannot be read through {sorted(running - here)}"
         if queue.leader is None:
             return "" if len(here) < queue.majority else "no leader"
         if self.world.queues.log_of(cluster, queue, queue.leader) < queue.confirmed and not queue.destroyed:
@@ -55,7 +61,7 @@ class QueueChecker:
 
     def _unbalanced(self, cluster: "Cluster", running: set[str]) -> str:
         """Is there one move of a leader that makes the numbers more even?"""
-        quorum = [q for q in cluster.queues.values() if q.is_replicated]
+        quorum = [q for q in cluster.queues.values() if q.kind is QueueKind.QUORUM]
         counts = Counter(q.leader for q in quorum)
         for queue in quorum:
             for node in sorted(queue.voters & running):

@@ -8,7 +8,7 @@ that is how a member that comes back empty under a listed name loses what was co
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.facts import MemberDisk, QueueFacts, QueueKind, QueueReport
 
 if TYPE_CHECKING:
     from .brokers import Cluster, SimBroker
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 Log = tuple[int, int]
 EMPTY: Log = (0, 0)
 REPLICATES = 0.8  # how likely a replica has an entry with the first round
+DISK_BYTES = 2**40  # above the limit of the alarm
 
 
 @dataclass(eq=False, slots=True)
@@ -30,6 +31,7 @@ class SimQueue:
     confirmed: Log = EMPTY
     confirmed_before: Log = EMPTY  # one round earlier: who has that is caught up
     destroyed: bool = False  # the environment took the disk of its only replica
+    size_bytes: int = 0  # of each replica
 
     @property
     def is_replicated(self) -> bool:
@@ -39,8 +41,11 @@ class SimQueue:
     def majority(self) -> int:
         return len(self.voters) // 2 + 1
 
-    def target(self, default: int) -> int:
-        return default if self.declared_target is None else self.declared_target
+    def target(self, default: int, members: int = 0) -> int:
+        """Without `members`, what its redundancy calls for."""
+        if self.declared_target is not None:
+            return self.declared_target
+        return max(default, members) if self.kind is QueueKind.STREAM else default
 
 
 class Queues:
@@ -48,6 +53,8 @@ class Queues:
 
     def __init__(self, world: "World") -> None:
         self._world = world
+        self.disk_bytes: dict[str, int] = {}  # of members with a small disk
+        self.unmeasured: set[str] = set()
 
     # ---- what there is ----
     def declare(self, cluster: "Cluster", here: str) -> None:
@@ -58,6 +65,7 @@ class Queues:
         wanted += [("wide", QueueKind.QUORUM, 5)] if options.size > 3 else []
         wanted += [("solo", QueueKind.QUORUM, 1)] if options.solo_queue else []
         wanted += [("plain", QueueKind.CLASSIC, None)] if options.classic_queue else []
+        wanted += [("log", QueueKind.STREAM, None)] if options.stream else []  # as a smaller cluster left it
         for name, kind, target in wanted:
             count = 1 if kind is QueueKind.CLASSIC else (target or self._world.policy.replicas)
             first = r.choice(up) if count == 1 else here
@@ -86,7 +94,16 @@ class Queues:
         cluster, view = broker.disk.db.cluster, broker.view()
         drained = frozenset(b.name for b in self._members_up(cluster) if b.drained)
         facts = [self._facts(cluster, queue, broker.name) for queue in cluster.queues.values()]
-        return QueueReport(tuple(facts), view.members, view.running, drained & view.running)
+        disks = {node: self._disk(cluster, node) for node in view.running - self.unmeasured}
+        return QueueReport(tuple(facts), view.members, view.running, drained & view.running, disks=disks)
+
+    def spare_bytes(self, cluster: "Cluster", node: str) -> int:
+        used = sum(queue.size_bytes for queue in cluster.queues.values() if node in queue.voters)
+        return self.disk_bytes.get(node, DISK_BYTES) - used
+
+    def _disk(self, cluster: "Cluster", node: str) -> MemberDisk:
+        held = {("/", queue.name): queue.size_bytes for queue in cluster.queues.values() if node in queue.voters}
+        return MemberDisk(self.spare_bytes(cluster, node), node, held)
 
     def _facts(self, cluster: "Cluster", queue: SimQueue, asked_by: str) -> QueueFacts:
         if not queue.is_replicated:

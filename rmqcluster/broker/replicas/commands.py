@@ -8,13 +8,16 @@ only to a running replica that has caught up; RabbitMQ's own lock excludes a man
 
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Protocol, TypeVar
 
 from rmqcluster.broker.erlang import as_json
-from rmqcluster.broker.replicas import inspection
+from rmqcluster.broker.replicas import disks, inspection
 from rmqcluster.core.placement import Replica, Steps
 from rmqcluster.core.queues import facts as q
+from rmqcluster.core.queues import growth
 from rmqcluster.core.queues.facts import Growth, Move, QueueHistory, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
 from rmqcluster.retry import Retry
@@ -174,33 +177,43 @@ class Replicas:
         self._within = partial(Retry, every=_POLL_SECONDS, sleep=sleep, monotonic=monotonic)
         self._history = QueueHistory()
 
-    def queues(self, deadline_seconds: float = inspection.DEADLINE_SECONDS) -> QueueReport:
-        """All queues with their replicas, leaders, and which have caught up; one process, whatever their number."""
+    def queues(self, deadline_seconds: float = inspection.DEADLINE_SECONDS, *, with_disks: bool = False) -> QueueReport:
+        """All queues with their replicas, leaders, and which have caught up; one process, whatever their number.
+
+        A second one measures the disks, if a replica is missing or `with_disks` asks for it.
+        """
         answer = self._tools.read_json(inspection.EXPRESSION, deadline_seconds=deadline_seconds)
-        return self._history.judge(inspection.parse(answer, self._node), self._monotonic())
+        report = self._history.judge(inspection.parse(answer, self._node), self._monotonic())
+        if with_disks or growth.withheld(report, self._default):  # unmeasured, every missing replica is withheld
+            with suppress(CommandFailed):  # the room stays unknown, which the status reports
+                answer = self._tools.read_json(disks.EXPRESSION, deadline_seconds=disks.DEADLINE_SECONDS)
+                return replace(report, disks=disks.parse(answer, self._node))
+        return report
 
     def grow(self) -> None:
-        """Bring every queue to its own target on the running members that are not drained.
+        """Bring every queue to its own target on the running members that are not drained and have room.
 
         Replicas that an interrupted forget left on other nodes are removed first: they count as voters.
         """
         deadline = self._monotonic() + GROW_SECONDS
-        fewest, progress_at = None, self._monotonic()
+        most, progress_at = None, self._monotonic()
         while True:
             report = self.queues()
             usable = report.running - report.drained
-            left = q.missing_count(report, usable, self._default)
+            left = growth.missing_count(report, usable, self._default)
             if left == 0:
                 return
             now = self._monotonic()
-            if fewest is None or left < fewest:
-                fewest, progress_at = left, now
+            # What is left need not fall: further replicas become due as earlier ones are done.
+            placed = sum(len(queue.members & report.members) for queue in report.queues) - len(q.strays(report))
+            if most is None or placed > most:
+                most, progress_at = placed, now
             if now >= deadline or now - progress_at >= _PROGRESS_SECONDS:
                 raise CommandFailed(f"{left} replicas of queues could not be added yet")
             for node in sorted({stray for _, stray in q.strays(report)}):
                 self._take_off(report, node, delete=False)
-            for growth in q.missing(report, usable, self._default):
-                self._add(growth)
+            for replicas in growth.missing(report, usable, self._default):
+                self._add(replicas)
             self._sleep(_POLL_SECONDS)
 
     def rebalance(self, seen: QueueReport | None = None) -> None:
@@ -304,10 +317,10 @@ class Replicas:
             expression = _DELETE_STREAMS % (as_json(node), as_json(some))
             self._tools.eval_json(expression, deadline_seconds=SHRINK_SECONDS)
 
-    def _add(self, growth: Growth) -> None:
-        for names in _chunks(sorted(growth.names), GROWN_AT_ONCE):
-            template = _ADD_MEMBERS if growth.kind is QueueKind.QUORUM else _ADD_STREAMS
-            expression = template % (as_json(growth.node), as_json(growth.vhost), as_json(names))
+    def _add(self, replicas: Growth) -> None:
+        for names in _chunks(sorted(replicas.names), GROWN_AT_ONCE):
+            template = _ADD_MEMBERS if replicas.kind is QueueKind.QUORUM else _ADD_STREAMS
+            expression = template % (as_json(replicas.node), as_json(replicas.vhost), as_json(names))
             self._tools.eval_json(expression, deadline_seconds=GROW_COMMAND_SECONDS)
 
     def _move(self, moves: tuple[Move, ...]) -> None:

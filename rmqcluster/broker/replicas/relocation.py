@@ -114,8 +114,8 @@ class Relocation:
         self._tools, self._replicas, self._node = tools, replicas, node
         self._sleep, self._monotonic = sleep, monotonic
 
-    def spread(self) -> bool:
-        """Even out the replicas, and put the stream coordinator on all members. False: time ran out before the end."""
+    def spread(self) -> Steps:
+        """Even out the replicas, and put the stream coordinator on all members. Returns what is left to do."""
         self._place_coordinator(self._replicas.queues().members)
         return self._follow(placement.spreading, RELOCATE_SECONDS)
 
@@ -126,15 +126,18 @@ class Relocation:
         """
 
         def plan(report: QueueReport) -> Steps:
-            return placement.evacuation(report, self._node, staying)
+            steps = placement.evacuation(report, self._node, staying)
+            if steps.withheld and not steps.labels:
+                raise CommandFailed(f"{self._node} stays, since {placement.no_room(steps.withheld)}")
+            return steps
 
         self._tools.eval_json(_MARK, deadline_seconds=DRAIN_SECONDS)
         self._tools.eval_json(RESTART_REPLICAS, deadline_seconds=DRAIN_SECONDS)  # an earlier drain has stopped them
         self._place_coordinator(staying)
-        if not self._follow(plan, RELOCATE_SECONDS):
+        if self._follow(plan, RELOCATE_SECONDS).labels:
             return False
         self._tools.eval_json(_CLOSE_CLIENTS, deadline_seconds=DRAIN_SECONDS)
-        return self._follow(plan, LATE_SECONDS)
+        return not self._follow(plan, LATE_SECONDS).labels
 
     def leave(self, staying: frozenset[str]) -> None:
         """Stop this broker's application, and let a staying member forget it; its application stays stopped.
@@ -153,9 +156,9 @@ class Relocation:
             raise CommandFailed(f"the stream coordinator still needs {self._node}")
         replicas.forget(self._node)
 
-    def _follow(self, plan: Callable[[QueueReport], Steps], seconds: float) -> bool:
-        """Inspect, plan and act until nothing is left, or for so many seconds."""
-        last, changed_at = Steps(), self._monotonic()
+    def _follow(self, plan: Callable[[QueueReport], Steps], seconds: float) -> Steps:
+        """Inspect, plan and act until nothing can be done, or for so many seconds. Returns the last plan."""
+        planned, last, changed_at = Steps(), Steps(), self._monotonic()
 
         def act(steps: Steps | None) -> None:
             nonlocal last, changed_at
@@ -167,13 +170,15 @@ class Relocation:
             self._replicas.take(steps)
 
         def left() -> Steps | None:
-            report = self._replicas.queues()
+            nonlocal planned
+            report = self._replicas.queues(with_disks=True)
             if words := placement.why_not_move(report, report.drained - {self._node}):
                 raise CommandFailed(words)
-            steps = plan(report)
-            return steps if steps.labels else None
+            planned = plan(report)
+            return planned if planned.labels else None
 
-        return self._within(seconds).until_gone(left, act) is None
+        self._within(seconds).until_gone(left, act)
+        return planned
 
     def _place_coordinator(self, staying: frozenset[str]) -> None:
         """Until the stream coordinator has a replica on each of these members, and its leader on one of them."""

@@ -149,24 +149,6 @@ def target(queue: QueueFacts, default: int = 3, members: int = 0) -> int:
     return max(default, members) if queue.kind is QueueKind.STREAM else default
 
 
-def missing(report: QueueReport, running: frozenset[str], default: int = 3) -> tuple[Growth, ...]:
-    """Replicas that are missing on `running` nodes and can be added now, spread over the nodes, in a fixed order.
-
-    A queue without a leader can take none. A replica on a node outside the cluster does not count.
-    """
-    candidates = running & report.members
-    load = Counter(node for queue in report.queues for node in queue.members)
-    due: dict[tuple[QueueKind, str, str], set[str]] = {}
-    for queue in sorted(report.queues, key=_order):
-        if not queue.is_replicated or queue.reconciled or queue.leader is None:
-            continue
-        lacking = target(queue, default) - len(queue.members & report.members)
-        for node in sorted(candidates - queue.members, key=lambda n: (load[n], n))[: max(0, lacking)]:
-            due.setdefault((queue.kind, node, queue.vhost), set()).add(queue.name)
-            load[node] += 1
-    return tuple(Growth(kind, node, vhost, frozenset(names)) for (kind, node, vhost), names in sorted(due.items()))
-
-
 def strays(report: QueueReport) -> tuple[tuple[QueueFacts, str], ...]:
     """Replicas on nodes that are no longer members of the cluster: what an interrupted forget leaves.
 
@@ -174,12 +156,6 @@ def strays(report: QueueReport) -> tuple[tuple[QueueFacts, str], ...]:
     """
     able = (q for q in sorted(report.queues, key=_order) if q.is_replicated and q.leader is not None)
     return tuple((q, node) for q in able for node in sorted(q.members - report.members))
-
-
-@cache_last
-def missing_count(report: QueueReport, running: frozenset[str], default: int = 3) -> int:
-    """How many replicas to add, or to remove from nodes that are no members."""
-    return sum(len(growth.names) for growth in missing(report, running, default)) + len(strays(report))
 
 
 def replicas_on(report: QueueReport, node: str) -> tuple[str, ...]:

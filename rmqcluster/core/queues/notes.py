@@ -4,16 +4,16 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from rmqcluster.core.queues import facts as q
-from rmqcluster.core.queues import migration
+from rmqcluster.core.queues import growth, migration
 from rmqcluster.core.queues.facts import QueueFacts, QueueReport
 from rmqcluster.core.queues.helpers import helpers, served_by
+from rmqcluster.core.queues.room import Withheld, reason, remedy, size_in_words
 from rmqcluster.core.remarks import NoteKind, QueueNote
 
 LEFTOVERS_SHOWN = 8  # so many fit into a remark with the command
 LIST_CHARACTERS = 180  # a note is cut at 400, and its command comes last
 BIGGEST_SHOWN, ROWS_SHOWN = 2, 3
 PRUNE = "rmqcluster provision --prune"
-UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
 
 
 def full(report: QueueReport, before: frozenset[str]) -> frozenset[str]:
@@ -35,6 +35,7 @@ def in_words(
         *_room(report, frozenset(alarms)),
         *_stuck(report),
         *_replicas(report, default),
+        *_withheld(report, default),
         *_messages(report, refusing),
         *migration.notes(report.migration),
         *_definitions(report),
@@ -95,6 +96,21 @@ def _replicas(report: QueueReport, default: int) -> Iterator[QueueNote]:
         yield QueueNote(f"{count}: {_listed(single)}", kind=NoteKind.SINGLE_REPLICA)
 
 
+def _withheld(report: QueueReport, default: int) -> Iterator[QueueNote]:
+    """A stream that keeps its redundancy degrades nothing. It is told as drift, which released members know as such."""
+    withheld = growth.withheld(report, default)
+    if exposed := [replica for replica in withheld if growth.lacks_redundancy(replica.queue, report, default)]:
+        yield QueueNote(_why_withheld(exposed, "queue"), remedy(exposed[0]))
+    if further := [replica for replica in withheld if not growth.lacks_redundancy(replica.queue, report, default)]:
+        words = f"{_why_withheld(further, 'stream')}; a member without a replica refuses a stream's consumers"
+        yield QueueNote(words, remedy(further[0]), NoteKind.DRIFT)
+
+
+def _why_withheld(replicas: list[Withheld], what: str) -> str:
+    count = len({replica.queue.label for replica in replicas})
+    return f"replicas of {_many(count, what)} WITHHELD: {reason(replicas[0])}"
+
+
 def _messages(report: QueueReport, refusing: frozenset[str]) -> Iterator[QueueNote]:
     held = [f"{one.label} ({one.messages} of {one.limit} messages)" for one in _sorted(report) if one.label in refusing]
     if held:
@@ -134,11 +150,11 @@ def _room(report: QueueReport, alarms: frozenset[str]) -> Iterator[QueueNote]:
     """The cause of a resource alarm: how much is left, and which queues are large."""
     for alarm in sorted(report.room.keys() & alarms):
         kind, _, node = alarm.partition(" ")
-        size, limit = map(_size, report.room[alarm])
+        size, limit = map(size_in_words, report.room[alarm])
         yield QueueNote(f"{node}: {size} {'free' if kind == 'disk' else 'of memory used'}, limit {limit}")
     large = sorted((one for one in report.queues if one.size_bytes), key=lambda one: -one.size_bytes)[:BIGGEST_SHOWN]
     if alarms and large:
-        rows = (f"{one.label} {_size(one.size_bytes)}, {_many(one.messages, 'message')}" for one in large)
+        rows = (f"{one.label} {size_in_words(one.size_bytes)}, {_many(one.messages, 'message')}" for one in large)
         yield QueueNote(f"biggest: {'; '.join(rows)}")
 
 
@@ -162,10 +178,3 @@ def _listed(labels: Iterable[str], limit: int = 4) -> str:
         before = vhost
     rest = f" and {len(all_labels) - len(words)} more" if len(all_labels) > len(words) else ""
     return ", ".join(words) + rest
-
-
-def _size(size: float) -> str:
-    unit = 0
-    while size >= 1024 and unit < len(UNITS) - 1:
-        size, unit = size / 1024, unit + 1
-    return f"{size:.1f} {UNITS[unit]}" if unit else f"{size:.0f} B"

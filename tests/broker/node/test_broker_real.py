@@ -24,7 +24,7 @@ from rmqcluster.broker.definitions.reading import load
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.config.settings import Account, Rights, Secret
 from rmqcluster.core.model import BrokerPhase, Purpose
-from rmqcluster.core.queues.facts import missing_count
+from rmqcluster.core.queues.growth import missing_count
 from rmqcluster.core.records import Boot
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed
 

@@ -6,14 +6,16 @@ from dataclasses import dataclass, field, replace
 import pytest
 
 from rmqcluster.broker.erlang import as_json, quoted
-from rmqcluster.broker.replicas import inspection
+from rmqcluster.broker.replicas import disks, inspection
 from rmqcluster.broker.replicas.commands import Replicas
 from rmqcluster.broker.replicas.recovery import Recovery
-from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.facts import MemberDisk, QueueFacts, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
 
 A, B, C = "rabbit@a", "rabbit@b", "rabbit@c"
 HELD = (0, 0, None, False, [])  # messages, bytes, limit, dead letters, lagging replicas
+DF = "Filesystem 1024-blocks Used Available Capacity Mounted on\n/dev/my disk 9000000 1000000 %d 12%% /var/lib\n"
+DISK = {"replicas": [["/", "q", 2**20]], "df": DF % 8_000_000, "free": 1, "limit": 2**30, "machine": "m\n"}
 
 
 @dataclass
@@ -28,6 +30,8 @@ class Tools:
     refuses: CommandFailed | None = None
     works: bool = True
     now: float = 0.0
+    disk: dict[str, object] = field(default_factory=lambda: dict(DISK))
+    measurements: int = 0
 
     def run(self, tool: str, *arguments: str, deadline_seconds: float) -> str:
         self.done.append(" ".join((tool, *arguments)))
@@ -45,6 +49,9 @@ class Tools:
             nodes = {"members": sorted(self.members), "running": sorted(self.running & self.members), "drained": []}
             nodes |= {"room": [], "provisioned": ["", []]}
             return {**nodes, "queues": [row]}
+        if expression == disks.EXPRESSION:
+            self.measurements += 1
+            return dict.fromkeys(self.running, self.disk)
         if "rabbit_quorum_queue:grow(" in expression:
             node = next(one for one in (A, B, C) if as_json(one) in expression)
             self.done.append(f"grow {node}")
@@ -91,6 +98,32 @@ def test_grow_that_makes_no_progress_is_given_up() -> None:
     with pytest.raises(CommandFailed, match="2 replicas of queues could not be added"):
         acts(tools).grow()
     assert tools.now < 60
+
+
+@pytest.mark.parametrize(
+    ("disk", "is_grown"),
+    [
+        ({"df": DF % (2**20 + 100), "free": 2**40}, False),  # RabbitMQ's own figure is older
+        ({"df": "", "free": 2**40}, True),
+        ({"df": "", "free": None}, False),
+        ({"limit": None}, False),
+        ({"replicas": []}, False),
+        ({"replicas": "nonsense"}, False),
+    ],
+)
+def test_grow_adds_only_what_is_known_to_fit(disk: dict[str, object], is_grown: bool) -> None:
+    """And it does not fail for the rest, which the status reports."""
+    tools = Tools(disk=DISK | disk)
+    acts(tools).grow()
+
+    assert tools.replicas == ({A, B, C} if is_grown else {A})
+
+
+def test_disks_are_measured_only_when_a_replica_may_be_added() -> None:
+    tools = Tools(replicas={A, B, C})
+
+    assert (acts(tools).queues().disks, tools.measurements) == ({}, 0)
+    assert acts(tools).queues(with_disks=True).disks[B] == MemberDisk(8_192_000_000 - 2**30, "m", {("/", "q"): 2**20})
 
 
 def test_grow_first_takes_replicas_off_forgotten_nodes() -> None:

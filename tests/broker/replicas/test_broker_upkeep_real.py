@@ -5,6 +5,7 @@ import shutil
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import pika
@@ -17,6 +18,7 @@ from rmqcluster.broker.replicas.recovery import Recovery
 from rmqcluster.core.mnesia import STANDING
 from rmqcluster.core.model import BrokerPhase, Purpose
 from rmqcluster.core.queues import facts as q
+from rmqcluster.core.queues import growth
 from rmqcluster.core.records import Boot
 from rmqcluster.errors import CommandFailed
 
@@ -103,6 +105,22 @@ def trio() -> Iterator[tuple[Rig, Rig, Rig]]:
 class TestOnOneCluster:
     """They share its formation; the last one deletes queues."""
 
+    def test_the_disks_of_all_members_are_measured(self, trio: tuple[Rig, Rig, Rig]) -> None:
+        """Every replica is found under its queue's name, and a stream has the size of its messages."""
+        one, megabytes = trio[0], 3
+        with channel(one) as on:
+            for _ in range(megabytes):
+                on.basic_publish("", "log", bytes(2**20))
+        seen = one.ctl.replicas.queues(with_disks=True)
+        [writer] = (queue.leader for queue in seen.queues if queue.name == "log")
+
+        assert seen.disks.keys() == seen.members
+        for node, disk in seen.disks.items():
+            assert disk.replica_bytes.keys() == {("/fog", queue.name) for queue in seen.queues if node in queue.members}
+            assert 0 < disk.spare_bytes < shutil.disk_usage(one.settings.paths.mnesia_base).total
+            assert disk.machine == Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+        assert seen.disks[writer].replica_bytes["/fog", "log"] // 2**20 == megabytes
+
     def test_leaders_leave_before_a_stop_and_return_from_maintenance(self, trio: tuple[Rig, Rig, Rig]) -> None:
         """A hand-over leaves only sole replicas, and no statistics, whose end would hold up the stop for five seconds;
         maintenance is seen in the report, and all replicas run after it."""
@@ -121,7 +139,7 @@ class TestOnOneCluster:
         drained = one.ctl.replicas.queues()
         assert drained.drained == {two.settings.node}
         assert two.settings.node not in {queue.leader for queue in drained.queues if queue.kind is q.QueueKind.QUORUM}
-        assert q.missing_count(drained, drained.running - drained.drained) == 0
+        assert growth.missing_count(drained, drained.running - drained.drained) == 0
 
         two.ctl.replicas.revive()
         assert one.ctl.replicas.queues().drained == frozenset()

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from rule_builder import ALL, A, B, C, queue, report
+from rule_builder import ALL, A, B, C, measured, queue, report
 
 from rmqcluster.broker.replicas import relocation
 from rmqcluster.broker.replicas.relocation import Relocation
@@ -24,7 +24,7 @@ class Broker:
     def sleep(self, seconds):
         self.now += 10 * seconds
 
-    def queues(self):
+    def queues(self, with_disks=False):
         return self.found(self.now)
 
     def take(self, steps):
@@ -60,6 +60,21 @@ def test_clients_are_disconnected_after_the_last_replica_has_moved():
 
     assert broker.relocation.evacuate(ALL - {C}) is True
     assert broker.done == ["take", "close_all_client_connections"]
+
+
+def test_a_member_whose_replica_fits_nowhere_stays_and_keeps_its_clients():
+    broker = Broker(lambda _: measured(report(queue(members={A, C})), {"tasks": 2**30}, {B: 2**30}))
+
+    with pytest.raises(CommandFailed, match=f"{C} stays, .* /fog tasks needs 1.6 GiB on {B}.*free disk space on {B}"):
+        broker.relocation.evacuate(ALL - {C})
+    assert broker.done == []
+
+
+def test_spreading_returns_what_has_no_room():
+    broker = Broker(lambda _: measured(report(queue(members={A, C})), {"tasks": 2**30}, {B: 2**30}))
+    left = broker.relocation.spread()
+
+    assert (left.labels, [replica.node for replica in left.withheld], broker.done) == ((), [B], [])
 
 
 def test_nothing_moves_once_a_member_is_down():

@@ -1,0 +1,48 @@
+"""Which of the replicas that a restore would add fit on their members' disks."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+
+from rmqcluster.broker.replicas import disks, inspection
+from rmqcluster.core.placement import no_room
+from rmqcluster.core.queues.room import DiskRoom
+from rmqcluster.retry import Retry
+
+COUNT_SECONDS = 10.0  # a new queue reports its messages within five
+Replica = Mapping[str, str]  # vhost, name, node
+Counts = Mapping[tuple[str, str], int]  # messages by virtual host and name
+
+
+def fitting(
+    replicas: Sequence[Replica], count: Callable[[], Counts], evaluate: Callable[[str], object], node: str
+) -> tuple[list[Replica], str]:
+    """Those that may be added, and why the others may not; "" if all may. `evaluate` asks the broker of `node`.
+
+    An empty queue takes no room, so a restore into a new cluster measures nothing and needs no cookie.
+    """
+    counts: dict[tuple[str, str], int] = {}
+
+    def are_counted() -> bool:
+        counts.update(count())
+        return all(_queue(replica) in counts for replica in replicas)
+
+    Retry(COUNT_SECONDS, 1.0).until(are_counted)
+    allowed = [replica for replica in replicas if counts.get(_queue(replica)) == 0]
+    if len(allowed) == len(replicas):
+        return allowed, ""
+    report = inspection.parse(evaluate(inspection.EXPRESSION), node)
+    room, withheld = DiskRoom(replace(report, disks=disks.parse(evaluate(disks.EXPRESSION), node))), []
+    queues = {(queue.vhost, queue.name): queue for queue in report.queues}
+    for replica in replicas:
+        if counts.get(_queue(replica)) == 0 or (queue := queues.get(_queue(replica))) is None:
+            continue
+        if room.with_room(queue, [replica["node"]]):
+            room.reserve(queue, replica["node"])
+            allowed.append(replica)
+        else:
+            withheld.append(room.withhold(queue, [replica["node"]]))
+    return allowed, no_room(withheld) if withheld else ""
+
+
+def _queue(replica: Replica) -> tuple[str, str]:
+    return replica["vhost"], replica["name"]
