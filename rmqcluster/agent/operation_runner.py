@@ -251,7 +251,7 @@ class OperationRunner:
         node = operation.subject
         self._check_gone(node, report, operation, o)
         self._check_spared(node, report, operation, o)
-        dying = () if operation.consent else q.dies_with(report, node)
+        dying = () if operation.consent else q.lost_with(report, node)
         if dying:
             raise OperationRefused(f"{node} holds the only copy of {u.listed(dying)}")
         self._still_mine(act, o)

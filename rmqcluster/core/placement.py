@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 
 from rmqcluster.commands import CONVERT_ALL, Command
 from rmqcluster.core.queues.facts import Move, QueueFacts, QueueKind, QueueReport, target
+from rmqcluster.core.queues.plugin_data import why_not_leave
 from rmqcluster.core.queues.room import DiskRoom, Withheld, reason, remedy
 from rmqcluster.core.upkeep import listed
 
@@ -96,7 +97,7 @@ def why_not_retire(report: QueueReport, node: str, leaving: frozenset[str]) -> s
         return "; ".join(classic_refusal(holder, labels) for holder, labels in classic.items())
     if not report.members - leaving:
         return NOBODY_STAYS
-    return why_not_move(report, report.drained - {node})
+    return why_not_move(report, report.drained - {node}) or why_not_leave(report.plugin_data, leaving)
 
 
 def why_not_move(report: QueueReport, drained: frozenset[str]) -> str:

@@ -172,7 +172,7 @@ def replacement_blocker(o: Observation, node: str) -> Blocker | None:
         return Blocker(node, refusal)
     if may_return := disk_may_return(o, node, e.others(o).get(node)):
         return Blocker(node, may_return)
-    dying = q.dies_with(o.queues, node)
+    dying = q.lost_with(o.queues, node)
     if dying:
         lost = "the newest copy may be on another volume" if g.is_current(o, node) is False else MISSING_MOUNT
         return Blocker(node, f"{lost}, and only its old disk holds {listed(dying)}")

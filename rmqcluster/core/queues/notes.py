@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from rmqcluster.core.queues import facts as q
-from rmqcluster.core.queues import growth, migration
+from rmqcluster.core.queues import growth, migration, plugin_data
 from rmqcluster.core.queues.facts import QueueFacts, QueueReport
 from rmqcluster.core.queues.helpers import helpers, served_by
 from rmqcluster.core.queues.room import Withheld, reason, remedy, size_in_words
@@ -34,6 +34,7 @@ def in_words(
         *_conversion(report),
         *_room(report, frozenset(alarms)),
         *_stuck(report),
+        *plugin_data.notes(report.plugin_data),
         *_replicas(report, default),
         *_withheld(report, default),
         *_messages(report, refusing),

@@ -10,6 +10,7 @@ from rmqcluster.broker.replicas import disks, inspection
 from rmqcluster.broker.replicas.commands import Replicas
 from rmqcluster.broker.replicas.recovery import Recovery
 from rmqcluster.core.queues.facts import MemberDisk, QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.plugin_data import PluginData
 from rmqcluster.errors import CommandFailed
 
 A, B, C = "rabbit@a", "rabbit@b", "rabbit@c"
@@ -243,7 +244,8 @@ def test_an_answer_is_read_once_per_queue() -> None:
     made = frozenset({("queue", "/fog", "q")})
     facts = replace(facts, messages=7, size_bytes=70, limit=9, dead_letters=True, unacknowledged=2, on_purpose=True)
     facts = replace(facts, behind=frozenset({(B, 4)}), unresponsive=frozenset({B}))
-    assert read == QueueReport(
+    assert read.plugin_data == PluginData(unread=both)
+    assert replace(read, plugin_data=PluginData()) == QueueReport(
         (facts,), both, frozenset({A}), frozenset({B}), {f"disk {A}": (5, 1.5)}, provisioned=("s", made)
     )
 
