@@ -65,7 +65,10 @@ def observed(arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
     words = "deleting it with if-empty or if-unused is refused, and closes the client's connection (540)"
     yield Concern(ConcernKind.CONDITIONAL_DELETE, words, "delete it without them")
     headers = "the header x-delivery-count" + ("" if is_older(version, "4.3.0") else " or x-acquired-count")
-    yield Concern(ConcernKind.DELIVERY_COUNT, f"a redelivered message, and one from basic.get, gains {headers}")
+    words = f"a redelivered message, and one from basic.get, gains {headers}"
+    if not is_older(version, "4.0"):
+        words += ". A rejected one counts as redelivered in a quorum queue to which it is dead-lettered"
+    yield Concern(ConcernKind.DELIVERY_COUNT, words)
     words = "requeued messages are delivered in the order in which they came back, not in their original order"
     yield Concern(ConcernKind.REQUEUE_ORDER, words)
     yield Concern(ConcernKind.TRANSIENT, "transient messages are written to disk too, and outlast a restart")

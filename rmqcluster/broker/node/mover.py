@@ -17,7 +17,7 @@ class Slice:
     messages: int
     bytes: int  # of their bodies
     left: int  # the limit with which to go on
-    stop_code: str | None = None  # why it cannot go on: full, missing, alarm, locked or silent
+    stop_code: str | None = None  # why it cannot go on: full, missing, alarm, locked, silent or refused
     stop_words: str = ""
 
     @classmethod

@@ -117,10 +117,12 @@ send({_, _, Id, IsRedelivered, Stored}, #{from := From, to := To, form := Form, 
     IsCounted = IsRedelivered andalso amqqueue:get_type(From) =:= rabbit_quorum_queue,
     Message = in_form(Form, case IsCounted of true -> without_counts(Stored); false -> Stored end),
     Number = Last + 1,
-    case rabbit_queue_type:deliver([To], Message, #{correlation => Number}, Queues) of
+    case catch rabbit_queue_type:deliver([To], Message, #{correlation => Number}, Queues) of
         {ok, Next, Actions} ->
             Pending = Sent#{Number => {Id, body_bytes(Stored)}},
             apply_actions(Actions, Mover#{queues := Next, number := Number, sent := Pending});
+        {'EXIT', _} ->  % as a stream does for a header with a decimal
+            Mover#{stop := stop(refused, "~ts cannot store the next message", amqqueue:get_name(To))};
         _ -> Mover#{stop := stop(missing, "~ts does not answer", amqqueue:get_name(To))}
     end.
 
