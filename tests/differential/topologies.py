@@ -154,6 +154,8 @@ def _add_exchange(dice, topology, kind, queues):
     if kind == "x-recent-history":
         arguments["x-recent-history-length"] = 3
     topology.exchanges.append(Exchange(name, kind, table(arguments), auto_delete=dice.random() < 0.2))
+    if kind == "x-local-random":  # it takes no other type
+        queues = [queue.name for queue in topology.queues if queue.name in queues and b"quorum" not in queue.arguments]
     count = 1 if "random" in kind else 3  # a choice among several could not be compared
     for queue in dice.sample(queues, count):
         for _ in range(2 if kind in ("direct", "topic", "headers") else 1):
