@@ -206,7 +206,10 @@ def _name(message):
 def _properties(raw):
     properties = split_properties(raw)
     headers = {name.decode(): (tag, value) for name, tag, value in split_fields(properties.pop("headers", b""))}
-    if "x-death" in headers:  # the twins' messages die at different times
-        deaths = (split_fields(death) for _, _, death in split_fields(headers["x-death"][1], named=False))
-        headers["x-death"] = [sorted(field for field in death if field[0] != b"time") for death in deaths]
+    if "x-death" in headers:
+        tables = split_fields(headers["x-death"][1], named=False)
+        headers["x-death"] = deaths = [{name: value for name, *value in split_fields(table)} for _, _, table in tables]
+        headers["x-death exchanges"] = [death.pop(b"exchange") for death in deaths]
+        for death in deaths:
+            del death[b"time"]  # the twins' messages die at different times
     return properties | {f"header {name}": value for name, value in headers.items()}

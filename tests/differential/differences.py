@@ -22,6 +22,7 @@ EXCUSES = {
     "declare": {"redeclaration"},
     "delete if empty": {"conditional_delete"},
 }
+_OF_EXCHANGE = ("exchange", "header x-death exchanges", "header x-first-death-exchange", "header x-last-death-exchange")
 _OF_DEATH = ("header x-death", "header x-first-death-reason", "header x-last-death-reason")
 
 
@@ -98,7 +99,9 @@ class _Comparison:
     def _sort_of_trait(self, trait, old, new):
         if trait == "redelivered" and self._origin is not None:
             return "redelivered dead letter"
-        if trait == "exchange" and old.name.startswith(("early", BACKLOG)):
+        if trait == "header x-stream-offset":
+            return "backlog of a stream"
+        if trait in _OF_EXCHANGE and old.name.startswith(("early", BACKLOG)):
             return "exchange of the backlog"
         reasons = {got.traits.get("header x-first-death-reason") for got in (old, new)}
         if trait in _OF_DEATH and self._is_bounded and len(reasons) > 1:
