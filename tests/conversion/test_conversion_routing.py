@@ -3,6 +3,7 @@
 import itertools
 import json
 import sys
+from bisect import bisect
 from contextlib import suppress
 from decimal import Decimal
 from hashlib import sha256
@@ -224,11 +225,14 @@ def test_arguments_keep_their_types(vhost):
 
 def test_rabbitmq_compiles_the_largest_patterns_that_fit(vhost):
     names = [sha256(b"%d" % number).hexdigest()[:20] + "-ü" for number in range(2000)]
-    most = next(count for count in range(2000, 0, -20) if fits(sparing(".*", names[:count])))
     related = [f"billing.invoices.customer-{number:06}.retry" for number in range(2000)]
-    [(longest, _)] = exactly([(name + "." * 255)[:254] for name in names[:100]])
+    patterns = [pattern for pattern, _ in exactly([*names[:100], "." * 255])]
 
-    for pattern in (sparing(".*", names[:most]), sparing(".*", related), longest):
+    def largest(spared):
+        too_many = bisect(range(2001), False, key=lambda count: not fits(sparing(".*", spared[:count]), vhost.version))
+        assert too_many > (1000 if is_older(vhost.version, "4.2.6") else 30)
+        return sparing(".*", spared[: too_many - 1])
+
+    for pattern in (*patterns, largest(names), largest(related)):
         vhost.api.send("PUT", api_path("policies", vhost.name, "p"), {"pattern": pattern, "definition": {"expires": 9}})
         assert vhost.api.get(api_path("policies", vhost.name, "p"))["pattern"] == pattern
-    assert most >= 1000

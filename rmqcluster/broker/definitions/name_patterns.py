@@ -5,7 +5,11 @@ from collections.abc import Collection, Iterator, Sequence
 from itertools import groupby
 from os.path import commonprefix
 
-NAMES_MAX = 100  # so many fit into one pattern, however long they are
+from rmqcluster.core.versions import is_older
+
+NAMES_MAX = 100  # in one list
+# RabbitMQ 4.3.5 accepts no longer pattern, and 4.2.5 has no such limit. The releases between them may have it.
+_BYTES_MAX, _LIMITED_SINCE = 1024, "4.2.6"
 _COMPILED_BYTES_MAX = 56_000  # of PCRE's 65,535; the rest is for what `_compiled_bytes` cannot foresee
 _DEPTH_MAX = 20  # of groups in groups; PCRE allows 250
 _END = r"(?![\s\S])"  # `$` would also match before a final line break
@@ -14,11 +18,15 @@ _SPARING = re.compile(r"\^\(\?!\(\?:(?:\\.|[^\\])*?\)\(\?!\[\\s\\S\]\)\)\[\\s\\S
 
 
 def exactly(names: Collection[str]) -> Iterator[tuple[str, list[str]]]:
-    """Patterns that together match these names and no others, each with its share of them."""
-    ordered = sorted(names)
-    for start in range(0, len(ordered), NAMES_MAX):
-        share = ordered[start : start + NAMES_MAX]
-        yield f"^{_listed(share)}{_END}", share
+    """Patterns that together match these names and no others, each with its share of them. They fit any release."""
+    share: list[str] = []
+    for name in sorted(names):
+        if share and (len(share) == NAMES_MAX or not _is_short(_only([*share, name]))):
+            yield _only(share), share
+            share = []
+        share.append(name)
+    if share:
+        yield _only(share), share
 
 
 def sparing(pattern: str, names: Collection[str]) -> str:
@@ -26,8 +34,11 @@ def sparing(pattern: str, names: Collection[str]) -> str:
     if not names:
         return pattern
     ordered = sorted(set(names))
-    any_name = _listed(ordered) if len(ordered) <= NAMES_MAX else _factored(ordered, _DEPTH_MAX)
-    return rf"^(?!{any_name}{_END})[\s\S]*?(?:{pattern})"
+    plain, factored = (
+        rf"^(?!{any_name}{_END})[\s\S]*?(?:{pattern})"
+        for any_name in (_listed(ordered), _factored(ordered, _DEPTH_MAX))
+    )
+    return plain if _is_short(plain) else factored
 
 
 def respared(old: str, pattern: str) -> str:
@@ -40,12 +51,20 @@ def listed_in(pattern: str) -> list[str] | None:
     """The names in a pattern from `exactly`; None for any other."""
     inner = pattern.removeprefix("^(?:").removesuffix(f"){_END}")
     names = [_ESCAPED.sub(r"\1", name) for name in re.findall(r"(?:\\.|[^\\|])+", inner, re.DOTALL)]
-    return names if pattern == f"^{_listed(names)}{_END}" else None
+    return names if pattern == _only(names) else None
 
 
-def fits(pattern: str) -> bool:
-    """Can RabbitMQ compile a pattern that was made here?"""
-    return _compiled_bytes(pattern) <= _COMPILED_BYTES_MAX
+def fits(pattern: str, version: str = "0.0.0") -> bool:
+    """Does that release of RabbitMQ accept a pattern that was made here? By default, one without a limit of its own."""
+    return _compiled_bytes(pattern) <= _COMPILED_BYTES_MAX and (is_older(version, _LIMITED_SINCE) or _is_short(pattern))
+
+
+def _is_short(pattern: str) -> bool:
+    return len(pattern.encode(errors="replace")) <= _BYTES_MAX
+
+
+def _only(names: Sequence[str]) -> str:
+    return f"^{_listed(names)}{_END}"
 
 
 def _compiled_bytes(pattern: str) -> int:

@@ -193,7 +193,7 @@ class PolicyTranslation:
             if all(policy.priority <= priority for policy in self.winners(name, QUORUM))
         )
         pattern = sparing(source.pattern, spared)
-        if spared and not fits(pattern):
+        if spared and not fits(pattern, self.version):
             return None
         definition = self._wanted(source, {}) | (_NO_LIMIT if self.is_operator else {})
         names = source.names - set(spared)

@@ -3,9 +3,10 @@
 import cProfile
 import pstats
 import shlex
+from hashlib import sha256
 
 import pytest
-from test_conversion_plan import DLX, GIB, OURS, QUORUM, kinds, of_all, of_named, policy, queue
+from test_conversion_plan import DLX, GIB, OURS, QUORUM, for_quorum, kinds, of_all, of_named, policy, queue
 
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, MemberFacts, VhostFacts
 from rmqcluster.broker.definitions.conversion_planner import decide
@@ -166,6 +167,16 @@ def test_two_quorum_queues_cannot_have_one_name_in_raft(kind, vhosts, refused):
     second = queue("c", type=kind, namesakes=[{"vhost": "a", "name": "b_c", "type": "classic"}])
     facts = ConversionFacts([MemberFacts("m", "4.2.5", GIB)], [VhostFacts("a", [first]), VhostFacts("a_b", [second])])
     assert [refusal.kind for refusal in decide(facts, all_in=vhosts).refusals] == ["clash"] * refused
+
+
+def test_no_added_policy_has_a_pattern_that_4_3_would_refuse():
+    names = [sha256(b"%d" % number).hexdigest() for number in range(60)]
+    rows = [*map(queue, names[:30]), *(queue(name, QUORUM, type="quorum") for name in names[30:])]
+    given = [policy("p", DLX, to="classic_queues")]
+    added = of_all(*rows, policies=given, version="4.3.5").policies
+
+    assert max(len(row["pattern"]) for row in added) <= 1024
+    assert [for_quorum(name, given, added) for name in names] == [DLX] * 30 + [{}] * 30
 
 
 def test_a_printed_command_takes_any_name_for_a_queue():

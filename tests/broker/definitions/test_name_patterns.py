@@ -35,9 +35,14 @@ def test_thousands_of_related_names_fit_and_unrelated_ones_do_not():
     assert not fits(sparing(".*", [sha256(b"%d" % number).hexdigest() for number in range(1000)]))
 
 
+def test_later_releases_accept_only_short_patterns():
+    pattern = sparing(".*", [sha256(b"%d" % number).hexdigest() for number in range(20)])
+    assert (fits(pattern, "4.2.5"), fits(pattern, "4.3.5")) == (True, False)
+
+
 def test_any_names_can_be_listed_in_patterns_that_fit():
     names = [(sha256(b"%d" % number).hexdigest() + "." * 255)[:255] for number in range(250)]
     patterns = list(exactly(names))
 
-    assert all(fits(pattern) for pattern, _ in patterns)
+    assert all(fits(pattern, "4.3.5") for pattern, _ in patterns)
     assert sorted(name for pattern, _ in patterns for name in names if re.search(pattern, name)) == sorted(names)
