@@ -10,7 +10,7 @@ from rmqcluster.broker.argument_types import EXACT
 from rmqcluster.broker.definitions.mistakes import mistakes
 from rmqcluster.core.queues.helpers import JOURNAL, MIGRATION, helper_name
 from rmqcluster.operate.backup import consequences, exact
-from rmqcluster.operate.backup.contents import Backlog, parse_contents
+from rmqcluster.operate.backup.contents import WaitingMessages, parse_contents
 from rmqcluster.operate.backup.differences import Effect, deviations
 
 BACKUP, RESTORE = ("backup", "b.zip"), ("restore", "b.zip")
@@ -47,16 +47,24 @@ ASKS, NAMED, REFUSED = ([], [("lower_limit", ("a",), True)]), ([], [("lower_limi
 @pytest.mark.parametrize(
     ("definition", "backlog", "expected"),
     [
-        ({"max-length": 4}, Backlog(5, 50, 1), REFUSED),
-        ({"max-length-bytes": 49}, Backlog(5, 50, 1), REFUSED),
-        ({"expires": 1000}, Backlog(5, 50, 0), REFUSED),
-        ({"expires": 1000}, Backlog(5, 50, 1), ASKS),
-        ({"max-length": 5}, Backlog(5, 50, 1), ASKS),
-        ({"message-ttl": 1}, Backlog(5, 50, 1), ASKS),
+        ({"max-length": 4}, WaitingMessages(5, 50, 1), REFUSED),
+        ({"max-length-bytes": 49}, WaitingMessages(5, 50, 1), REFUSED),
+        ({"expires": 1000}, WaitingMessages(5, 50, 0), REFUSED),
+        ({"expires": 1000}, WaitingMessages(5, 50, 1), ASKS),
+        ({"max-length": 5}, WaitingMessages(5, 50, 1), ASKS),
+        ({"message-ttl": 1}, WaitingMessages(5, 50, 1), ASKS),
         ({"max-length": 4}, None, ASKS),
-        ({"max-length": 4}, Backlog(0, 0, 0), NAMED),
-        ({"max-length": 4, "overflow": "reject-publish"}, Backlog(5, 50, 1), ([], [("policy", ("a",), False)] * 2)),
-        ({"max-length": 4, "max-priority": 1}, Backlog(5, 50, 1), ([], [])),  # a quorum queue ignores that policy
+        ({"max-length": 4}, WaitingMessages(0, 0, 0), NAMED),
+        (
+            {"max-length": 4, "overflow": "reject-publish"},
+            WaitingMessages(5, 50, 1),
+            ([], [("policy", ("a",), False)] * 2),
+        ),
+        (
+            {"max-length": 4, "max-priority": 1},
+            WaitingMessages(5, 50, 1),
+            ([], []),
+        ),  # a quorum queue ignores that policy
     ],
 )
 def test_a_policy_for_a_queue_that_exists(definition, backlog, expected):
@@ -68,7 +76,7 @@ def test_a_policy_for_a_queue_that_exists(definition, backlog, expected):
 def test_a_policy_that_applies_in_place_of_a_refused_one_is_judged_too():
     saved = cluster(policies=[policy({"max-length": 1}, "high", 1), policy({"max-length": 2}, "low")])
 
-    assert planned(saved, cluster(queues=[queue("a")]), Backlog(5, 50, 0)) == (["/fog high", "/fog low"], [])
+    assert planned(saved, cluster(queues=[queue("a")]), WaitingMessages(5, 50, 0)) == (["/fog high", "/fog low"], [])
 
 
 def test_a_policy_that_displaces_dead_lettering_is_named():
@@ -158,6 +166,7 @@ def test_a_backup_names_what_it_cannot_hold(broker, run):
     assert code == 0
     assert "the messages that the exchange /fog later (x-delayed-message) holds are not in the backup" in said
     assert "/fog amq.headers -> a could not be read: RABBITMQ_ERLANG_COOKIE is not set" in said
+    assert "rmqcluster: a restore may change where messages go" in said
     kinds = [note["kind"] for note in json.loads(run(*BACKUP, "--json")[1])["not_saved"]]
     assert kinds == [*["held_by_plugin"] * 3, "argument_types", "ring"]
 

@@ -58,6 +58,8 @@ def run_backup(site: BackupSite, file: Path, only: str | None, *, as_json: bool)
     echo_json(reports.taken_json(file, taken)) if as_json else click.echo(reports.taken_text(file, taken))
     if not taken.is_complete:
         warn(f"rmqcluster: {reports.incomplete_text(file, taken)}")
+    if inexact := reports.inexact_text(taken):
+        warn(f"rmqcluster: {inexact}")
     if taken.unrecorded:
         state = "whole" if taken.is_complete else "kept"
         warn(f"rmqcluster: the backup is {state}, but the metric of its age was not updated: {taken.unrecorded}")

@@ -10,7 +10,7 @@ from rmqcluster.broker.argument_types import EXACT, is_ambiguous
 from rmqcluster.broker.definitions.exchange_types import DELAYED, Routing, routing, sorts_destinations, unknown_plugins
 from rmqcluster.broker.definitions.rows import essence, in_words
 from rmqcluster.operate.backup import rings
-from rmqcluster.operate.backup.contents import Backlog, Inventory, QueueName, Row
+from rmqcluster.operate.backup.contents import Inventory, QueueName, Row, WaitingMessages
 from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect
 from rmqcluster.operate.backup.exact import RING
 
@@ -64,7 +64,7 @@ def new_limits(running: Inventory, deviations: Sequence[Deviation]) -> list[Lowe
 
 
 def without_losses(
-    running: Inventory, deviations: list[Deviation], backlogs: Mapping[QueueName, Backlog]
+    running: Inventory, deviations: list[Deviation], backlogs: Mapping[QueueName, WaitingMessages]
 ) -> list[Deviation]:
     """With each policy refused that would drop the messages that wait now. Another may apply in its place."""
     while True:
@@ -79,7 +79,7 @@ def without_losses(
 
 
 def of_restore(
-    saved: Inventory, running: Inventory, deviations: Sequence[Deviation], backlogs: Mapping[QueueName, Backlog]
+    saved: Inventory, running: Inventory, deviations: Sequence[Deviation], backlogs: Mapping[QueueName, WaitingMessages]
 ) -> list[Consequence]:
     return [
         *_of_policies(running, deviations, backlogs),
@@ -105,7 +105,7 @@ def _queues(running: Inventory) -> list[Row]:
 
 
 def _of_policies(
-    running: Inventory, deviations: Sequence[Deviation], backlogs: Mapping[QueueName, Backlog]
+    running: Inventory, deviations: Sequence[Deviation], backlogs: Mapping[QueueName, WaitingMessages]
 ) -> Iterator[Consequence]:
     alike = defaultdict(list)
     for limit in new_limits(running, deviations):

@@ -16,7 +16,7 @@ Row = dict[str, Any]
 QueueName = tuple[str, str]  # virtual host, name
 
 
-class Backlog(NamedTuple):
+class WaitingMessages(NamedTuple):
     """What waits in a queue."""
 
     messages: int

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from rmqcluster.commands import BUILD_UP, shell_word, with_names
 from rmqcluster.operate.backup.archive import Archive
-from rmqcluster.operate.backup.consequences import Consequence, not_saved
+from rmqcluster.operate.backup.consequences import Consequence, ConsequenceKind, not_saved
 from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect, NewReplica
 from rmqcluster.operate.backup.restoring import TASKS, RestorePlan
 from rmqcluster.operate.backup.taking import Taken
@@ -37,6 +37,13 @@ def incomplete_text(file: Path, taken: Taken) -> str:
     if taken.contents.omits_internal_exchanges:
         return f"{words}: the stack runs an earlier rmqcluster. Type:  {BUILD_UP}"
     return f"{words}, which RabbitMQ refers to and does not list. A restore skips the definitions that need them"
+
+
+def inexact_text(taken: Taken) -> str:
+    """For the error output, which cron passes on; "" if a restore would route as before."""
+    notes = [note for note in not_saved(taken.contents) if note.kind is not ConsequenceKind.HELD]
+    more = f" (and {len(notes) - 1} more like it)" if len(notes) > 1 else ""
+    return f"a restore may change where messages go: {printable(notes[0].text, 600)}{more}" if notes else ""
 
 
 def taken_text(file: Path, taken: Taken) -> str:

@@ -16,7 +16,7 @@ from rmqcluster.demo import state, tasks
 from rmqcluster.demo.layout import default_directory
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
 from rmqcluster.operate.backup import brokers
-from rmqcluster.operate.backup.contents import Backlog, Inventory, QueueName, parse_contents
+from rmqcluster.operate.backup.contents import Inventory, QueueName, WaitingMessages, parse_contents
 from rmqcluster.operate.backup.database import TaskDatabase
 from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.session import Session
@@ -42,9 +42,11 @@ class BackupSite:
         except (KeyError, TypeError, ValueError) as error:
             raise BrokerUnavailable(f"the brokers reported their definitions in an unknown form: {error}") from error
 
-    def backlogs(self, queues: Collection[QueueName]) -> dict[QueueName, Backlog]:
+    def backlogs(self, queues: Collection[QueueName]) -> dict[QueueName, WaitingMessages]:
         """Of those that answer. Only for a cluster whose contents are exact."""
-        return {(vhost, name): Backlog(*counts) for vhost, name, *counts in self.ask("backlogs", sorted(queues))}
+        return {
+            (vhost, name): WaitingMessages(*counts) for vhost, name, *counts in self.ask("backlogs", sorted(queues))
+        }
 
 
 def of_session(session: Session) -> BackupSite:
