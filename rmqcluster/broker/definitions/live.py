@@ -14,16 +14,21 @@ SECONDS = 30.0
 
 # RabbitMQ's own export leaves out some exchanges, global parameters and queues that are down, and before 4.0 it fails
 # on a parameter that is a list. Clients choose names and arguments that JSON cannot hold; no file can, so such rows are
-# passed over.
+# passed over. `list_down` scans all queues for each vhost, so it is only for releases without `list_durable`.
 _EXPRESSION = """
 true = is_pid(whereis(rabbit)),
 Types = #{rabbit_classic_queue => classic, rabbit_quorum_queue => quorum, rabbit_stream_queue => stream},
-Queues = fun(List) -> [#{vhost => VHost, name => element(4, amqqueue:get_name(Q)), down => List =:= list_down,
+Up = rabbit_amqqueue:list(),
+IsUp = maps:from_list([{amqqueue:get_name(Q), true} || Q <- Up]),
+Down = case erlang:function_exported(rabbit_amqqueue, list_durable, 0) of
+    true -> [Q || Q <- rabbit_amqqueue:list_durable(), not is_map_key(amqqueue:get_name(Q), IsUp)];
+    false -> lists:flatmap(fun rabbit_amqqueue:list_down/1, rabbit_vhost:list_names()) end,
+Queues = fun(Listed, IsDown) -> [#{vhost => amqqueue:get_vhost(Q), name => element(4, amqqueue:get_name(Q)),
+        down => IsDown,
         type => maps:get(amqqueue:get_type(Q), Types, other), durable => amqqueue:is_durable(Q),
         auto_delete => amqqueue:is_auto_delete(Q), arguments => rabbit_misc:amqp_table(amqqueue:get_arguments(Q))}
-    || VHost <- rabbit_vhost:list_names(), Q <- rabbit_amqqueue:List(VHost),
-        amqqueue:get_exclusive_owner(Q) =:= none] end,
-Export = [{queues, Queues(list) ++ Queues(list_down)},
+    || Q <- Listed, amqqueue:get_exclusive_owner(Q) =:= none] end,
+Export = [{queues, Queues(Up, false) ++ Queues(Down, true)},
     {exchanges, [#{vhost => VHost, name => Name, type => element(3, X), durable => element(4, X),
         auto_delete => element(5, X), internal => element(6, X), arguments => rabbit_misc:amqp_table(element(7, X))}
         || X <- rabbit_exchange:list(), {resource, VHost, exchange, Name} <- [element(2, X)]]},
