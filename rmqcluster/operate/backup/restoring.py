@@ -23,7 +23,7 @@ from rmqcluster.operate.backup.database import DatabaseFacts, TaskDatabase
 from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect, NewReplica, deviations, missing_replicas
 from rmqcluster.operate.backup.references import Reference, defined, needed
 from rmqcluster.operate.backup.site import BackupSite
-from rmqcluster.operate.backup.taking import CONVERTING, record
+from rmqcluster.operate.backup.taking import conversion_obstacle, record
 from rmqcluster.retry import Retry
 from rmqcluster.tasks.storage.schema import revisions
 from rmqcluster.text import printable
@@ -115,7 +115,7 @@ def plan(site: BackupSite, file: Path, backup: Archive, only: str | None, *, ski
 
 def _of_brokers(site: BackupSite, saved: Inventory, running: Inventory) -> tuple[list[Deviation], list[Consequence]]:
     if running.parameter(JOURNAL):  # a queue may be absent for a moment, and only the conversion may declare it
-        raise _refusal(CONVERTING)
+        raise _refusal(conversion_obstacle())
     planned = deviations(saved, running, site.ask("plugins", None))
     vhosts = {limit.vhost for limit in consequences.new_limits(running, planned)}
     queues = [(vhost, name) for vhost, name in running.queues if vhost in vhosts]

@@ -21,7 +21,6 @@ from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.tasks.storage.schema import LANDMARK
 
 WITHOUT = "For the brokers alone, add: --only definitions"
-CONVERTING = f"queues are being converted. Wait for the end, or if it was interrupted finish it: {CONVERT}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,8 +78,12 @@ def _read_brokers(site: BackupSite) -> tuple[Inventory, list[Reference]]:
 def _outside_conversion(site: BackupSite) -> Inventory:
     contents = site.contents(EXACT_ROWS)
     if contents.parameter(JOURNAL):  # a queue may be absent, and helper queues are not the user's
-        raise _refusal(CONVERTING)
+        raise _refusal(conversion_obstacle())
     return replace(contents, definitions=without_conversion(contents.definitions))
+
+
+def conversion_obstacle() -> str:
+    return f"queues are being converted. Wait for the end, or if it was interrupted finish it: {CONVERT}"
 
 
 def record(site: BackupSite, value: dict[str, object]) -> None:
