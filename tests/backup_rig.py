@@ -103,6 +103,7 @@ class MemoryBroker:
         if path == "/api/queues":
             rows = self.definitions.get("queues", ())
             kinds = {row["name"]: row["arguments"].get("x-queue-type", "quorum") for row in rows}
+            rows = [{**row, "messages": 0} for row in rows]
             return 200, [{**row, "type": kinds[row["name"]], "members": self.members[row["name"]]} for row in rows]
         if body is None:
             return 200, self.export()

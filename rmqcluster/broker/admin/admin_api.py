@@ -91,6 +91,11 @@ class AdminApi:
         rows = self._rows("/api/queues?disable_stats=true&columns=vhost,name,type,members")
         return [{**row, "members": row.get("members") or []} for row in rows if row.get("type")]
 
+    def message_counts(self) -> dict[tuple[str, str], int]:
+        """By virtual host and name, of the queues that have reported theirs."""
+        rows = self._rows("/api/queues?disable_stats=true&enable_queue_totals=true&columns=vhost,name,messages")
+        return {(row["vhost"], row["name"]): row["messages"] for row in rows if isinstance(row.get("messages"), int)}
+
     def definitions(self) -> dict[str, Any]:
         """The export, with what RabbitMQ leaves out of it."""
         with explained(self._address):

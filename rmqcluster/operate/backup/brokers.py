@@ -20,6 +20,7 @@ from rmqcluster.commands import STATUS
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, RmqclusterError
 from rmqcluster.operate.backup import exact
 from rmqcluster.operate.backup.contents import Row
+from rmqcluster.operate.backup.replica_room import fitting
 from rmqcluster.operate.backup.rings import IN_TURN
 from rmqcluster.operate.session import Session
 from rmqcluster.retry import Retry
@@ -103,9 +104,12 @@ def _import(broker: _Broker, section: str, rows: list[Row]) -> None:
 
 
 def _grow(broker: _Broker, replicas: list[dict[str, str]]) -> None:
-    for one in replicas:
+    allowed, refusal = fitting(replicas, broker.api.message_counts, broker.evaluate, broker.node)
+    for one in allowed:
         add = partial(broker.api.add_replica, one["vhost"], one["name"], one["node"])
         Retry(GROW_SECONDS, GROW_POLL_SECONDS, (CommandFailed,)).call(add)
+    if refusal:
+        raise CommandFailed(printable(refusal))
 
 
 REQUESTS: Mapping[str, Callable[[_Broker, Any], Any]] = {
