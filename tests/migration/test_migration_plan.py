@@ -99,6 +99,8 @@ def test_each_kind_of_queue():
     }
     assert planned.additions["bindings"] == [binding("amq.topic", "plain")]
     assert all(name in "\n".join(planned.lines()) for name in ("reply", "amq.gen-1", "mine", "amq.rabbitmq.event"))
+    assert {note.queue for note in planned.left_out if note.kind == "temporary"} == {"reply", "amq.gen-1", "mine"}
+    assert named(planned, "type") == {"log"}
     assert "Backlog at the source: 9 messages" in planned.lines()[-1]
     assert types(plan(queue("brief", durable=False), version="4.3.6")) == {}
 

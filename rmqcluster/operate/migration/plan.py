@@ -94,8 +94,8 @@ class MigrationPlan:
             *section("What changes", grouped(caveat for queue in self.queues for caveat in queue.caveats)),
             *section("Translate", map(str, self.translated)),
             *section("Stay classic", map(str, self.stays_classic)),
-            *section("Not copied", map(str, self.left_out)),
-            *section("Note", map(str, self.caveats)),
+            *section("Not copied", _concern_lines(self.left_out)),
+            *section("Note", _concern_lines(self.caveats)),
             self._backlog(),
             *section("Refused", map(str, self.refusals)),
         ]
@@ -125,6 +125,11 @@ def _fits_a_file(queue: Row) -> bool:
     except ValueError:
         return False
     return True
+
+
+def _concern_lines(concerns: Sequence[Concern]) -> Iterator[str]:
+    yield from (str(concern) for concern in concerns if not concern.queue)
+    yield from grouped(concern for concern in concerns if concern.queue)
 
 
 def _queue_line(queue: MigratedQueue) -> str:

@@ -128,7 +128,7 @@ class VhostQueues:
             yield typed or row
 
     def _copied(self) -> Iterator[tuple[str, Row]]:
-        activity, skipped = self._source.activity, defaultdict(list)
+        activity = self._source.activity
         limited = {row.get("name") for row in activity.channels or () if row.get("global_prefetch_count")}
         consumers = defaultdict(list)
         for consumer in activity.consumers or ():
@@ -137,7 +137,8 @@ class VhostQueues:
             if name == LOCK_QUEUE:
                 continue
             if reason := why_not_copied(queue, self._target.version):
-                skipped[reason].append(name)
+                words, fix = f"it is {reason}, and its messages stay", "move its publishers together with its consumers"
+                self.left_out.append(Concern(ConcernKind.TEMPORARY, words, fix, vhost, name))
                 continue
             attached = consumers[vhost, name]
             traits = {
@@ -147,10 +148,6 @@ class VhostQueues:
                 "global_qos": any((row.get("channel_details") or {}).get("name") in limited for row in attached),
             }
             yield name, {**queue, **traits}
-        for reason, names in skipped.items():
-            words = f"queues that are {reason}, and their messages: {listed(tuple(names))}"
-            fix = "move their publishers together with their consumers"
-            self.left_out.append(Concern(ConcernKind.TEMPORARY, words, fix, self._vhost))
 
     def _migrated(self, queue: Row) -> MigratedQueue:
         name, kind, version = queue["name"], queue["type"], self._target.version
@@ -177,6 +174,9 @@ class VhostQueues:
             self.clashes.append(Concern(ConcernKind.CLASH, words, fix, self._vhost, name))
         route = self._route(queue, arguments, policy) if kind in (CLASSIC, QUORUM) else None
         caveats += self._risks(queue, arguments, policy, route) if route else ()
+        if route is None:
+            words = f"this {kind} is declared empty: its contents are not moved"
+            caveats.append(Concern(ConcernKind.TYPE, words, "let its readers finish it at the source"))
         caveats += [*self._routing_notes[name], *_untyped(arguments, "this queue")]
         counts = backlog(queue), queue.get("message_bytes")
         return MigratedQueue(self._vhost, name, kind, arguments, *counts, route, tuple(self._placed(caveats, name)))
