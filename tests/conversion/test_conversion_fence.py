@@ -311,8 +311,10 @@ def test_a_busy_queue_with_a_short_ttl_is_named_and_converted(shop):
 
     with ThreadPoolExecutor() as pool:
         worker = pool.submit(work)
-        done = shop.convert("ticks", "--yes")
-        ended.set()
+        try:
+            done = shop.convert("ticks", "--yes")
+        finally:
+            ended.set()
     worker.result()
 
     assert all(f"{name}: messages in it expire within" in succeeded(done) for name in ("ticks", "offers"))
@@ -370,8 +372,10 @@ def test_a_local_shovel_pauses_for_either_end_and_loses_nothing(two_shops, start
 
     with ThreadPoolExecutor() as pool:
         publisher = pool.submit(publish)
-        done = target.convert("out", "--yes")
-        ended.set()
+        try:
+            done = target.convert("out", "--yes")
+        finally:
+            ended.set()
     publisher.result()
     assert "the local shovel pump" in succeeded(done)
     assert "trying again" not in succeeded(done) + succeeded(source.convert("in", "--yes"))

@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import pytest
 
-from rmqcluster.broker.node.conversion_steps import QueueState, QueueSurvey, StepFailed, Survey
+from rmqcluster.broker.node.conversion_steps import QueueState, QueueSurvey, StepFailed, VhostSurvey
 from rmqcluster.broker.node.mover import Slice
 from rmqcluster.core.queues.helpers import helper_name
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused
@@ -42,7 +42,7 @@ class Brokers:
 
     def survey(self, vhost, names, away_seconds):
         self.point()
-        return Survey(vhost)
+        return VhostSurvey(vhost)
 
     def fence(self, vhost, wave):
         self.point()
@@ -192,7 +192,7 @@ def test_the_helpers_of_long_names_differ_and_fit():
 def test_messages_that_would_expire_stop_it_before_the_fence():
     class Holding(Brokers):
         def survey(self, vhost, names, away_seconds):
-            return Survey(vhost, [QueueSurvey("other", doomed=20)])
+            return VhostSurvey(vhost, [QueueSurvey("other", doomed=20)])
 
     brokers = Holding()
     with pytest.raises(CommandFailed, match="/ other: 20 unacknowledged messages"):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from rmqcluster.broker.node.conversion_steps import QueueSurvey, Shovel, Survey
+from rmqcluster.broker.node.conversion_steps import QueueSurvey, Shovel, VhostSurvey
 from rmqcluster.operate.conversion.survey import caveats, refusals
 
 
@@ -20,7 +20,7 @@ from rmqcluster.operate.conversion.survey import caveats, refusals
     ],
 )
 def test_a_queue_is_refused_or_named(queue, pause_seconds, refused, noted):
-    survey = Survey("shop", [queue])
+    survey = VhostSurvey("shop", [queue])
 
     for concerns, kinds in ((refusals(survey), refused), (caveats(survey, pause_seconds), noted)):
         assert [(concern.vhost, concern.queue, concern.kind) for concern in concerns] == [
@@ -34,10 +34,11 @@ def test_a_queue_is_refused_or_named(queue, pause_seconds, refused, noted):
         (Shovel("pump", is_local=True, restarts=True, counts=False), 0, 1),
         (Shovel("pump", is_local=False, restarts=True, counts=False), 0, 0),
         (Shovel("pump", is_local=False, restarts=True, counts=True), 0, 1),
+        (Shovel("pump", is_local=False, restarts=None, counts=False), 0, 1),
         (Shovel("pump", is_local=False, restarts=False, counts=False), 1, 0),
     ],
 )
 def test_a_shovel_is_refused_or_named(shovel, refused, noted):
-    survey = Survey("shop", shovels=[shovel])
+    survey = VhostSurvey("shop", shovels=[shovel])
 
     assert (len(list(refusals(survey))), len(list(caveats(survey, 2)))) == (refused, noted)

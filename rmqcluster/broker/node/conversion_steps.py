@@ -46,7 +46,7 @@ class Shovel:
 
 
 @dataclass(frozen=True, slots=True)
-class Survey:
+class VhostSurvey:
     """Of a vhost before its fence: all queues that outlive their clients, and the shovels that are known to use it."""
 
     vhost: str
@@ -72,12 +72,12 @@ class ConversionSteps:
         self._evaluate, self._nodes, self._run = evaluate, tuple(nodes), run
         self._queues = 0
 
-    def survey(self, vhost: str, names: Sequence[str], away_seconds: float) -> Survey:
+    def survey(self, vhost: str, names: Sequence[str], away_seconds: float) -> VhostSurvey:
         """Gives consumers a few seconds to acknowledge what would expire. Empty if the fence is up already."""
         answer = self._step("survey", {"vhost": vhost, "names": names, "pause_ms": round(1000 * away_seconds)})
         if answer is None:
-            return Survey(vhost)
-        return Survey(
+            return VhostSurvey(vhost)
+        return VhostSurvey(
             vhost, [QueueSurvey(**row) for row in answer["queues"]], [Shovel(**row) for row in answer["shovels"]]
         )
 

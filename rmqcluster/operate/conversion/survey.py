@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from rmqcluster.broker.definitions.conversion import Concern, ConcernKind, ConversionPlan
-from rmqcluster.broker.node.conversion_steps import ConversionSteps, Survey
+from rmqcluster.broker.node.conversion_steps import ConversionSteps, VhostSurvey
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.commands import STATUS
 from rmqcluster.config.keyring import keyring
@@ -48,7 +48,7 @@ def away_seconds(pause_seconds: float) -> float:
     return 1.5 * pause_seconds + RECONNECT_SECONDS
 
 
-def refusals(survey: Survey) -> Iterator[Concern]:
+def refusals(survey: VhostSurvey) -> Iterator[Concern]:
     for queue in survey.queues:
         if queue.doomed:
             count = f"{queue.doomed:,} unacknowledged message{'s' * (queue.doomed != 1)}"
@@ -64,7 +64,7 @@ def refusals(survey: Survey) -> Iterator[Concern]:
             yield Concern(ConcernKind.LINK, words, "give it a delay, or delete it", survey.vhost)
 
 
-def caveats(survey: Survey, pause_seconds: float) -> Iterator[Concern]:
+def caveats(survey: VhostSurvey, pause_seconds: float) -> Iterator[Concern]:
     short_ms = 1000 * max(SHORT_TTL_SECONDS, 2 * away_seconds(pause_seconds))
     for queue in survey.queues:
         if not queue.answers:
@@ -75,7 +75,10 @@ def caveats(survey: Survey, pause_seconds: float) -> Iterator[Concern]:
             words = f"messages in it expire within {seconds} s, and may do so while its consumers are kept out"
             yield Concern(ConcernKind.TTL, words, "", survey.vhost, queue.name)
     for shovel in survey.shovels:
-        if shovel.counts:
+        if shovel.restarts is None:
+            words = f"the shovel {shovel.name} is stopped, and it is unknown whether it restarts"
+            yield Concern(ConcernKind.LINK, words, "check it afterwards", survey.vhost)
+        elif shovel.counts:
             words = f"the shovel {shovel.name} restarts, and counts the messages after which it ends from 0 again"
             yield Concern(ConcernKind.LINK, words, "let it end first", survey.vhost)
         elif shovel.is_local:

@@ -7,12 +7,18 @@
 keep_stopped(VHost) -> keep_stopped(VHost, []).
 
 keep_stopped(VHost, Seen) ->
-    New = [{Worker, Config} || {Worker, #{} = Config} <- configs(workers() -- Seen)],
-    Stopping = [stop(Worker) || {Worker, Config} <- New, local_ends(VHost, Config) =/= []],
-    [receive {'DOWN', Monitor, _, _, _} -> ok after 5000 -> ok end || Monitor <- Stopping],
+    Next = try stop_new(VHost, Seen) catch _:_ -> Seen end,  % an exit would take the gate with it
     ets:delete(rmqcluster_gate, stopping_shovels),
     timer:sleep(100),
-    keep_stopped(VHost, [Worker || {Worker, _} <- New] ++ lists:filter(fun is_process_alive/1, Seen)).
+    keep_stopped(VHost, Next).
+
+%% Returns the workers that need no second look.
+stop_new(VHost, Seen) ->
+    Workers = workers(),
+    New = [{Worker, Config} || {Worker, #{} = Config} <- configs(Workers -- Seen)],
+    Stopping = [stop(Worker) || {Worker, Config} <- New, local_ends(VHost, Config) =/= []],
+    [receive {'DOWN', Monitor, _, _, _} -> ok after 5000 -> ok end || Monitor <- Stopping],
+    [Worker || {Worker, _} <- New] ++ (Seen -- (Seen -- Workers)).
 
 %% Its supervisor is held still, and so restarts it when the gate ends, however that happens.
 stop({Supervisor, Worker}) ->
@@ -28,17 +34,17 @@ stop({Supervisor, Worker}) ->
 
 %% Those that are known to use this vhost: a network address does not show which cluster it is.
 describe(VHost) ->
-    [#{name => name(Name), is_local => local_ends(VHost, Config) =/= [], restarts => restarts(Supervisor, Worker),
+    [#{name => name(Name), is_local => local_ends(VHost, Config) =/= [], restarts => restarts(Supervisor, Name),
         counts => maps:get(delete_after, Source, never) =/= never}
-        || {{Supervisor, Worker}, #{name := Name, source := Source} = Config} <- configs(workers()),
+        || {{Supervisor, _}, #{name := Name, source := Source} = Config} <- configs(workers()),
         local_ends(VHost, Config) ++ direct_ends(VHost, Config) =/= []].
 
 name({VHost, Name}) -> <<Name/binary, " of ", VHost/binary>>;
 name(Static) -> atom_to_binary(Static).
 
-restarts(Supervisor, Worker) ->
-    case catch find(child, sys:get_state(Supervisor, 1000)) of
-        [Child] -> not (element(2, Child) =:= Worker andalso lists:member(temporary, tuple_to_list(Child)));
+restarts(Supervisor, Name) ->
+    case catch gen_server:call(Supervisor, {get_childspec, Name}, 5000) of
+        {ok, #{restart := Restart}} -> Restart =/= temporary;
         _ -> null
     end.
 
@@ -53,7 +59,7 @@ ends(Config) ->
 %% One that is still connecting does not answer.
 configs(Workers) ->
     Ask = fun({_, Worker}) ->
-        [State] = find(state, sys:get_state(Worker, 500)),
+        [State | _] = find(state, sys:get_state(Worker, 1000)),
         rabbit_shovel_worker:get_internal_config(State)
     end,
     lists:zip(Workers, in_parallel(fun(Worker) -> catch Ask(Worker) end, Workers)).
