@@ -40,9 +40,9 @@ class Brokers:
                 self.queues.setdefault(helper_name(name), [])
         return {name: FEEDERS[name] for name in self.journal if name in self.old or self.queues.get(helper_name(name))}
 
-    def survey(self, vhost, names, away_seconds):
+    def survey(self, names, away_seconds):
         self.point()
-        return VhostSurvey(vhost)
+        return []
 
     def fence(self, vhost, wave):
         self.point()
@@ -191,8 +191,8 @@ def test_the_helpers_of_long_names_differ_and_fit():
 
 def test_messages_that_would_expire_stop_it_before_the_fence():
     class Holding(Brokers):
-        def survey(self, vhost, names, away_seconds):
-            return VhostSurvey(vhost, [QueueSurvey("other", doomed=20)])
+        def survey(self, names, away_seconds):
+            return [VhostSurvey("/", [QueueSurvey("other", doomed=20)])]
 
     brokers = Holding()
     with pytest.raises(CommandFailed, match="/ other: 20 unacknowledged messages"):

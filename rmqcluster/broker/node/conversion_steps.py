@@ -72,14 +72,18 @@ class ConversionSteps:
         self._evaluate, self._nodes, self._run = evaluate, tuple(nodes), run
         self._queues = 0
 
-    def survey(self, vhost: str, names: Sequence[str], away_seconds: float) -> VhostSurvey:
-        """Gives consumers a few seconds to acknowledge what would expire. Empty if the fence is up already."""
-        answer = self._step("survey", {"vhost": vhost, "names": names, "pause_ms": round(1000 * away_seconds)})
-        if answer is None:
-            return VhostSurvey(vhost)
-        return VhostSurvey(
-            vhost, [QueueSurvey(**row) for row in answer["queues"]], [Shovel(**row) for row in answer["shovels"]]
-        )
+    def survey(self, names: Mapping[str, Sequence[str]], away_seconds: float) -> list[VhostSurvey]:
+        """For the queues to convert, by vhost. Leaves out a vhost whose fence is up already.
+
+        It gives consumers a few seconds to acknowledge what would expire.
+        """
+        answer = self._step("survey", {"names": names, "pause_ms": round(1000 * away_seconds)})
+        return [
+            VhostSurvey(
+                vhost, [QueueSurvey(**row) for row in rows["queues"]], [Shovel(**row) for row in rows["shovels"]]
+            )
+            for vhost, rows in sorted(answer.items())
+        ]
 
     def is_mandated(self) -> bool:
         """Has a holder of the cookie started a conversion, and neither finished it nor given it up?"""

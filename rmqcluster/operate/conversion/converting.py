@@ -88,8 +88,8 @@ class VhostConversion:
         self._close()
 
     def _check_fence(self, names: Sequence[str]) -> None:
-        present = self._steps.survey(self._vhost, names, survey.away_seconds(self._expected_seconds))
-        if refusals := tuple(map(str, survey.refusals(present))):
+        surveys = self._steps.survey({self._vhost: names}, survey.away_seconds(self._expected_seconds))
+        if refusals := [str(refusal) for surveyed in surveys for refusal in survey.refusals(surveyed)]:
             raise OperationRefused(". ".join(refusals[:REFUSALS_SHOWN]))
 
     def _convert(self, wave: Sequence[str]) -> None:

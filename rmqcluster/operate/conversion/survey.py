@@ -34,13 +34,14 @@ def surveyed(session: Session, plan: ConversionPlan) -> ConversionPlan:
     """The plan, with what its fences would do. Changes nothing. Raises CommandFailed if no broker answers."""
     if plan.refusals or not plan.queues:
         return plan
-    steps, retry = steps_on(session, session.store.snapshot(), ""), Retry(ASK_SECONDS, 0.5, (CommandFailed,))
-    for vhost in sorted({queue.vhost for queue in plan.queues}):
-        names = [queue.name for queue in plan.queues if queue.vhost == vhost]
-        survey = retry.call(partial(steps.survey, vhost, names, away_seconds(plan.pause_seconds)))
-        notes = tuple(caveats(survey, plan.pause_seconds))
-        plan = replace(plan, caveats=plan.caveats + notes, refusals=plan.refusals + tuple(refusals(survey)))
-    return plan
+    names: dict[str, list[str]] = {}
+    for queue in plan.queues:
+        names.setdefault(queue.vhost, []).append(queue.name)
+    ask = partial(steps_on(session, session.store.snapshot(), "").survey, names, away_seconds(plan.pause_seconds))
+    surveys = Retry(ASK_SECONDS, 0.5, (CommandFailed,)).call(ask)
+    notes = tuple(note for survey in surveys for note in caveats(survey, plan.pause_seconds))
+    refused = tuple(refusal for survey in surveys for refusal in refusals(survey))
+    return replace(plan, caveats=plan.caveats + notes, refusals=refused)
 
 
 def away_seconds(pause_seconds: float) -> float:

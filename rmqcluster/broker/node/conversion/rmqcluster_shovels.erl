@@ -1,6 +1,6 @@
 %% Shovels of this member. With the protocol `local` they have neither connection nor channel, so the gate stops them.
 -module(rmqcluster_shovels).
--export([keep_stopped/1, describe/1]).
+-export([keep_stopped/1, describe/0]).
 -import(rmqcluster_tools, [find/2, in_parallel/2]).
 
 %% For a process that is linked to the gate.
@@ -16,7 +16,7 @@ keep_stopped(VHost, Seen) ->
 stop_new(VHost, Seen) ->
     Workers = workers(),
     New = [{Worker, Config} || {Worker, #{} = Config} <- configs(Workers -- Seen)],
-    Stopping = [stop(Worker) || {Worker, Config} <- New, local_ends(VHost, Config) =/= []],
+    Stopping = [stop(Worker) || {Worker, Config} <- New, lists:member(VHost, local_vhosts(Config))],
     [receive {'DOWN', Monitor, _, _, _} -> ok after 5000 -> ok end || Monitor <- Stopping],
     [Worker || {Worker, _} <- New] ++ (Seen -- (Seen -- Workers)).
 
@@ -32,12 +32,12 @@ stop({Supervisor, Worker}) ->
     end),
     monitor(process, Worker).
 
-%% Those that are known to use this vhost: a network address does not show which cluster it is.
-describe(VHost) ->
-    [#{name => name(Name), is_local => local_ends(VHost, Config) =/= [], restarts => restarts(Supervisor, Name),
-        counts => maps:get(delete_after, Source, never) =/= never}
+%% Each with a vhost that it is known to use: a network address does not show which cluster it is.
+describe() ->
+    [{VHost, #{name => name(Name), is_local => lists:member(VHost, local_vhosts(Config)),
+        restarts => restarts(Supervisor, Name), counts => maps:get(delete_after, Source, never) =/= never}}
         || {{Supervisor, _}, #{name := Name, source := Source} = Config} <- configs(workers()),
-        local_ends(VHost, Config) ++ direct_ends(VHost, Config) =/= []].
+        VHost <- lists:usort(local_vhosts(Config) ++ [Used || {_, amqp_params_direct, Used} <- ends(Config)])].
 
 name({VHost, Name}) -> <<Name/binary, " of ", VHost/binary>>;
 name(Static) -> atom_to_binary(Static).
@@ -48,8 +48,7 @@ restarts(Supervisor, Name) ->
         _ -> null
     end.
 
-local_ends(VHost, Config) -> [End || {rabbit_local_shovel, _, Used} = End <- ends(Config), Used =:= VHost].
-direct_ends(VHost, Config) -> [End || {_, amqp_params_direct, Used} = End <- ends(Config), Used =:= VHost].
+local_vhosts(Config) -> [VHost || {rabbit_local_shovel, _, VHost} <- ends(Config)].
 
 ends(Config) ->
     [{Module, element(1, Parameters), element(4, Parameters)}

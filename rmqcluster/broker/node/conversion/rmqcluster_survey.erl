@@ -4,17 +4,20 @@
 -import(rmqcluster_tools, [find/2, in_parallel/2, now_ms/0]).
 -import(rmqcluster_queues, [setting/2]).
 
-%% Null if the fence is up already. `names` are the queues to convert, and `pause_ms` how long that may take.
-survey(#{<<"vhost">> := VHost} = Given) ->
-    Nodes = [node() | nodes()],
-    case lists:member({ok, [VHost]}, erpc:multicall(Nodes, rmqcluster_fence, fenced, [], 5000)) of
-        true -> null;
-        false ->
-            Shovels = [Rows || {ok, Rows} <- erpc:multicall(Nodes, rmqcluster_shovels, describe, [VHost], 30000)],
-            #{shovels => lists:append(Shovels), queues => queues(Given)}
-    end.
+%% `names` are the queues to convert by vhost, and `pause_ms` is how long that may take. A vhost whose fence is up
+%% already has nothing left to lose.
+survey(#{<<"names">> := Names, <<"pause_ms">> := PauseMs}) ->
+    Everywhere = fun(Module, Function) ->
+        lists:append([Rows || {ok, Rows} <- erpc:multicall([node() | nodes()], Module, Function, [], 30000)])
+    end,
+    Open = maps:without(Everywhere(rmqcluster_fence, fenced), Names),
+    Shovels = maps:groups_from_list(fun({VHost, _}) -> VHost end, fun({_, Shovel}) -> Shovel end,
+        Everywhere(rmqcluster_shovels, describe)),
+    maps:from_list(in_parallel(fun({VHost, Converted}) ->
+        {VHost, #{shovels => maps:get(VHost, Shovels, []), queues => queues(VHost, Converted, PauseMs)}}
+    end, maps:to_list(Open))).
 
-queues(#{<<"vhost">> := VHost, <<"names">> := Names, <<"pause_ms">> := PauseMs}) ->
+queues(VHost, Names, PauseMs) ->
     Queues = [Q || Q <- rabbit_amqqueue:list(VHost), amqqueue:get_exclusive_owner(Q) =:= none,
         not amqqueue:is_auto_delete(Q),
         lists:member(amqqueue:get_type(Q), [rabbit_classic_queue, rabbit_quorum_queue])],
