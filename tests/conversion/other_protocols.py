@@ -9,6 +9,7 @@ from support import PATIENCE_SECONDS
 from rmqcluster.demo.state import HOST
 
 AMQP_CLOSE = b"\0\x53\x18"
+NORMAL_CLOSURE = b"\x88.\x03\xe8"  # a pattern for WebSocket's close frame with the code 1000
 
 
 class Peer:

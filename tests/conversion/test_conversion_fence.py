@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import re
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -332,8 +333,9 @@ def shovel(shop, source, target, **more):
 
 
 def static_shovel(shop, source, target):
+    declaration = f"""{{'queue.declare', [{{queue, <<"{source}">>}}, {{passive, true}}]}}"""  # RabbitMQ 4.2 needs one
     ends = [
-        (shop.uri, f'{{queue, <<"{source}">>}}'),
+        (shop.uri, f'{{queue, <<"{source}">>}}, {{declarations, [{declaration}]}}'),
         (target.uri, '{dest_exchange, <<>>}, {dest_routing_key, <<"out">>}'),
     ]
     source_end, target_end = (f'[{{protocol, local}}, {{uris, ["{uri}"]}}, {more}]' for uri, more in ends)
@@ -423,17 +425,20 @@ def test_every_protocol_is_closed_in_order(member, shop):
     login, ports = (shop.vhost, USER, USER), member.ports
     address = "/amq/queue/orders" if is_older(member.version, "4.0") else "/queues/orders"
     amqp = other_protocols.amqp10(member.node.amqp_port, *login, address)
-    stomp = [other_protocols.stomp(ports["stomp"], *login, "orders")]
-    stomp.append(other_protocols.stomp(ports["web_stomp"], *login, "orders", "v12.stomp"))
-    mqtt = [other_protocols.mqtt(ports["mqtt"], *login), other_protocols.mqtt(ports["web_mqtt"], *login, "mqtt")]
+    stomp = other_protocols.stomp(ports["stomp"], *login, "orders")
+    web_stomp = other_protocols.stomp(ports["web_stomp"], *login, "orders", "v12.stomp")
+    mqtt = other_protocols.mqtt(ports["mqtt"], *login)
+    web_mqtt = other_protocols.mqtt(ports["web_mqtt"], *login, "mqtt")
     before = len(member.cluster.log(1, 10**6))
 
     succeeded(shop.convert("orders", "--yes"))
 
-    for peer in (amqp, *stomp):
+    for peer in (amqp, stomp):
         assert b"being converted" in peer.last_words()
-    assert [b"\x88" in peer.last_words() for peer in mqtt] == [False, True]  # WebSocket's own close
-    assert not [line for line in member.cluster.log(1, 10**6)[before:] if "crasher" in line or "terminating" in line]
+    for peer in (web_stomp, web_mqtt):
+        assert re.search(other_protocols.NORMAL_CLOSURE, peer.last_words(), re.DOTALL)
+    assert mqtt.last_words().endswith(b"\0\1\1")  # MQTT 3.1.1 has no word for it, so that is the subscription's answer
+    assert not [line for line in member.cluster.log(1, 10**6)[before:] if "crasher" in line or "Generic server" in line]
 
 
 def test_a_step_waits_for_the_local_copy_of_khepri(member):

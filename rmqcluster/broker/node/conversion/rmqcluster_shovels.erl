@@ -59,7 +59,7 @@ ends(Config) ->
 configs(Workers) ->
     Ask = fun({_, Worker}) ->
         [State | _] = find(state, sys:get_state(Worker, 1000)),
-        rabbit_shovel_worker:get_internal_config(State)
+        (rabbit_shovel_worker:get_internal_config(State))#{name => element(2, State)}  % with its vhost
     end,
     lists:zip(Workers, in_parallel(fun(Worker) -> catch Ask(Worker) end, Workers)).
 

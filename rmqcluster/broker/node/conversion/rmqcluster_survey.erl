@@ -8,7 +8,7 @@
 %% already has nothing left to lose.
 survey(#{<<"names">> := Names, <<"pause_ms">> := PauseMs}) ->
     Everywhere = fun(Module, Function) ->
-        lists:append([Rows || {ok, Rows} <- erpc:multicall([node() | nodes()], Module, Function, [], 30000)])
+        lists:append(in_parallel(fun(Node) -> erpc:call(Node, Module, Function, [], 30000) end, [node() | nodes()]))
     end,
     Open = maps:without(Everywhere(rmqcluster_fence, fenced), Names),
     Shovels = maps:groups_from_list(fun({VHost, _}) -> VHost end, fun({_, Shovel}) -> Shovel end,
