@@ -8,7 +8,7 @@ from support import PATIENCE_SECONDS
 
 from rmqcluster.demo.state import HOST
 
-AMQP_CLOSE = b"\0\x53\x18"
+AMQP_END, AMQP_CLOSE = b"\0\x53\x17", b"\0\x53\x18"
 NORMAL_CLOSURE = b"\x88.\x03\xe8"  # a pattern for WebSocket's close frame with the code 1000
 
 
@@ -33,10 +33,10 @@ class Peer:
             assert more, f"closed after {self.heard}"
             self.heard += more
 
-    def last_words(self):
-        """Returns when the broker has closed the socket, or has begun to close an AMQP 1.0 connection."""
+    def last_words(self, final=None):
+        """Returns when the broker has closed the socket, or has sent `final` and waits for an answer."""
         with self._socket, suppress(ConnectionResetError):
-            while AMQP_CLOSE not in self.heard and (more := self._socket.recv(65536)):
+            while not (final and final in self.heard) and (more := self._socket.recv(65536)):
                 self.heard += more
         return self.heard
 

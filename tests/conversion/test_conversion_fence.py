@@ -433,8 +433,11 @@ def test_every_protocol_is_closed_in_order(member, shop):
 
     succeeded(shop.convert("orders", "--yes"))
 
-    for peer in (amqp, stomp):
-        assert b"being converted" in peer.last_words()
+    if is_older(member.version, "4.0"):  # its plugin has a connection inside the broker for each session
+        assert other_protocols.AMQP_END in amqp.last_words(other_protocols.AMQP_END)
+    else:
+        assert b"being converted" in amqp.last_words(other_protocols.AMQP_CLOSE)
+    assert b"being converted" in stomp.last_words()
     for peer in (web_stomp, web_mqtt):
         assert re.search(other_protocols.NORMAL_CLOSURE, peer.last_words(), re.DOTALL)
     assert mqtt.last_words().endswith(b"\0\1\1")  # MQTT 3.1.1 has no word for it, so that is the subscription's answer

@@ -103,12 +103,25 @@ disconnect(Pid, Infos) ->
     Why = "queues of this virtual host are being converted; connect again",
     Monitor = monitor(process, Pid),
     case {kind(Infos), proplists:get_value(protocol, Infos)} of
-        {direct, _} -> amqp_direct_connection:server_close(Pid, 320, Why);
+        {direct, _} -> close_direct(Pid, Why);
         {amqp, _} -> rabbit_networking:close_connection(Pid, Why);
         {_, Protocol} when Protocol =:= {1, 0}; Protocol =:= {'Web AMQP', {1, 0}} -> rabbit_reader:shutdown(Pid, Why);
         _ -> Pid ! {shutdown, Why}  % MQTT
     end,
     kind(Infos) =:= amqp orelse receive {'DOWN', Monitor, _, _, _} -> ok after 5000 -> ok end.
+
+%% A STOMP reader crashes if it hears of its channel's end before its connection's. Told first, it closes both itself.
+close_direct(Connection, Why) ->
+    case [Reader || {links, Links} <- [process_info(Connection, links)], Reader <- Links, is_pid(Reader),
+        node(Reader) =:= node(), element(1, proc_lib:translate_initial_call(Reader)) =:= rabbit_stomp_reader] of
+        [Reader] ->
+            Monitor = monitor(process, Connection),
+            Reader ! {'EXIT', Connection, {shutdown, {server_initiated_close, 320, Why}}},
+            receive {'DOWN', Monitor, _, _, _} -> ok
+            after 2000 -> amqp_direct_connection:server_close(Connection, 320, Why) end;
+        [] ->
+            amqp_direct_connection:server_close(Connection, 320, Why)
+    end.
 
 %% A queue with `x-expires` must not count the time in which nobody can use it. A change of policy restarts that clock.
 postpone_expiry(VHost) ->
