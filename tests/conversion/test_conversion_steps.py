@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 from rmqcluster.broker.node.conversion_steps import QueueState, QueueSurvey, StepFailed, VhostSurvey
-from rmqcluster.broker.node.mover import Slice
+from rmqcluster.broker.node.mover import MoveSlice
 from rmqcluster.core.queues.helpers import helper_name
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused
 from rmqcluster.operate.conversion.converting import PATIENCE_SECONDS, WAVE_QUEUES, VhostConversion, waves
@@ -75,7 +75,7 @@ class Brokers:
             self.queues[target].append(self.queues[source][0])
             self.point()
             self.queues[source].pop(0)
-        return Slice(count, 0, limit - count)
+        return MoveSlice(count, 0, limit - count)
 
     def close(self, vhost):
         assert not self.old
@@ -157,7 +157,7 @@ def test_a_queue_that_takes_nothing_back_does_not_lock_clients_out(fault, least,
     class Refusing(Brokers):
         def slice(self, name, limit, is_back):
             if is_back and name == "work":
-                return Slice(0, 0, limit, fault, "no")
+                return MoveSlice(0, 0, limit, fault, "no")
             return super().slice(name, limit, is_back)
 
     brokers = Refusing()

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from rmqcluster.broker.node.mover import Slice
+from rmqcluster.broker.node.mover import MoveSlice
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.messages import broker_mover
 from rmqcluster.transfer.link import TransferFailed
@@ -17,7 +17,7 @@ def slices(*answers):
 
 
 def test_each_slice_gets_what_the_last_one_left():
-    limits, next_slice = slices(Slice(3, 30, 2), Slice(2, 20, 0))
+    limits, next_slice = slices(MoveSlice(3, 30, 2), MoveSlice(2, 20, 0))
 
     moved = broker_mover.move(next_slice, "a", "b", None, lambda _: None)
 
@@ -25,7 +25,7 @@ def test_each_slice_gets_what_the_last_one_left():
 
 
 def test_an_interruption_takes_effect_between_two_slices():
-    limits, next_slice = slices(Slice(3, 30, 2), Slice(2, 20, 0))
+    limits, next_slice = slices(MoveSlice(3, 30, 2), MoveSlice(2, 20, 0))
 
     def interrupt(messages):
         if messages:
@@ -38,7 +38,7 @@ def test_an_interruption_takes_effect_between_two_slices():
 
 
 def test_a_stop_says_how_far_the_move_came():
-    _, next_slice = slices(Slice(3, 30, 2), Slice(1, 10, 1, "full", "b is full"))
+    _, next_slice = slices(MoveSlice(3, 30, 2), MoveSlice(1, 10, 1, "full", "b is full"))
 
     with pytest.raises(TransferFailed, match="stopped after 4 messages: b is full") as raised:
         broker_mover.move(next_slice, "a", "b", None, lambda _: None)

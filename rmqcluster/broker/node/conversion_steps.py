@@ -7,7 +7,7 @@ from typing import Any
 from rmqcluster.broker.definitions.conversion import QUORUM, TYPE, ConversionPlan
 from rmqcluster.broker.node import broker_code
 from rmqcluster.broker.node.broker_code import Evaluate
-from rmqcluster.broker.node.mover import Slice
+from rmqcluster.broker.node.mover import MoveSlice
 from rmqcluster.core.queues.helpers import helper_name
 from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.text import printable
@@ -122,10 +122,10 @@ class ConversionSteps:
         """Keeps clients out of the vhost, and dead letters out of these queues."""
         return self._states("fence", vhost, wave)
 
-    def move(self, vhost: str, limits: Mapping[str, int], *, is_back: bool) -> dict[str, Slice]:
+    def move(self, vhost: str, limits: Mapping[str, int], *, is_back: bool) -> dict[str, MoveSlice]:
         """For a few seconds, and at most so many messages of each queue: into its helper, or back from there."""
         answers = self._step("move", {"vhost": vhost, "limits": limits, "is_back": is_back})
-        return {name: Slice.of(answer) for name, answer in answers.items()}
+        return {name: MoveSlice.of(answer) for name, answer in answers.items()}
 
     def swap(self, vhost: str, wave: Sequence[str]) -> list[QueueState]:
         """Replaces each old queue that is empty with the new one."""

@@ -11,7 +11,7 @@ SLICE_SECONDS = 120.0  # a slice moves for 3 s, and then has several waits of 20
 
 
 @dataclass(frozen=True, slots=True)
-class Slice:
+class MoveSlice:
     """A few seconds of a move. The broker ends it in order even if the command is killed."""
 
     messages: int

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from rmqcluster.broker.definitions.translation import OLDEST
 from rmqcluster.broker.node import mover
-from rmqcluster.broker.node.mover import Slice
+from rmqcluster.broker.node.mover import MoveSlice
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.core.versions import NEWEST, is_older, series
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
@@ -14,7 +14,7 @@ from rmqcluster.text import printable
 from rmqcluster.transfer.link import TransferFailed
 from rmqcluster.transfer.mover import MovedMessages, Progress, counted
 
-NextSlice = Callable[[int | None], Slice]  # gets the limit
+NextSlice = Callable[[int | None], MoveSlice]  # gets the limit
 
 
 class CannotMoveInside(Exception):
@@ -29,9 +29,9 @@ def connect(session: Session, version: str, node: str, vhost: str, source: str, 
     if not cookie:
         raise CannotMoveInside("RABBITMQ_ERLANG_COOKIE is not set")
 
-    def next_slice(limit: int | None) -> Slice:
+    def next_slice(limit: int | None) -> MoveSlice:
         expression = mover.expression(vhost, source, target, limit)
-        return Slice.of(remote.evaluate(node, cookie, expression, mover.SLICE_SECONDS))
+        return MoveSlice.of(remote.evaluate(node, cookie, expression, mover.SLICE_SECONDS))
 
     try:
         remote = Remote(session.settings, os.environ, [cookie])

@@ -146,8 +146,9 @@ def answer(session: Session, request: MessageRequest, operator: Operator) -> dic
             moved = _send_back(mover, queues, queue, request, operator, notes)
         else:
             limit = _checked_limit(mover, queues, (queue, target), request)
-            moved = _move_inside(session, queues, (queue, target), request, limit, operator, notes)
-            if moved is None:  # one pass: what fails again in the target may come back at once
+            if next_slice := _inside_broker(session, queues, (queue, target), request, notes):
+                moved = broker_mover.move(next_slice, queue["name"], target["name"], limit, operator.progress)
+            else:  # one pass: what fails again in the target may come back at once
                 how = {"auto_delete": queue["auto_delete"], "passes": 1}
                 moved = mover.move(queue["name"], target["name"], limit, operator.progress, **how)
         left = mover.count(request.queue) if request.verb == "move" else 0
@@ -213,16 +214,10 @@ def _checked_limit(mover: Mover, queues: _Queues, ends: tuple[Row, Row], request
     return limit
 
 
-def _move_inside(
-    session: Session,
-    queues: _Queues,
-    ends: tuple[Row, Row],
-    request: MessageRequest,
-    limit: int | None,
-    operator: Operator,
-    notes: Notes,
-) -> MovedMessages | None:
-    """None if they have to go over AMQP. In another virtual host, their exchanges may not exist."""
+def _inside_broker(
+    session: Session, queues: _Queues, ends: tuple[Row, Row], request: MessageRequest, notes: Notes
+) -> broker_mover.NextSlice | None:
+    """None if the messages have to go over AMQP. In another virtual host, their exchanges may not exist."""
     source, target = ends
     if request.return_exchange or source["vhost"] != target["vhost"]:
         return None
@@ -236,7 +231,7 @@ def _move_inside(
         "the messages keep their exchange and routing key, so a retry that is published to those (as Celery's is) goes "
         f"where they lead. To have retries reach {printable(target['name'])} instead, move with --return-exchange"
     )
-    return broker_mover.move(next_slice, *names, limit, operator.progress)
+    return next_slice
 
 
 def _send_back(
