@@ -68,7 +68,7 @@ class SourcePolicies:
         policy = QueuePolicy(
             name, sparing(pattern, spared), row.get("apply-to", "all"), row.get("priority", 0), kept, names
         )
-        if not spared or fits(policy.pattern):
+        if not spared or fits(policy.pattern, self._target.version):
             yield policy
             return
         self._note(name, "cannot leave out so many queues, so it lists its own: later queues do not get it")
