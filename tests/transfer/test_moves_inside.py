@@ -128,20 +128,21 @@ def test_a_move_over_amqp_gives_retries_a_way_to_the_target(place, monkeypatch, 
 
 
 @pytest.mark.slow
-def test_a_move_stops_before_the_disk_alarm(place):
+def test_a_move_and_a_conversion_stop_before_the_disk_alarm(place):
     place.queue("source", messages=numbered(3))
     place.queue("target")
     limit = evaluate(place, "rabbit_disk_monitor:get_disk_free_limit()")
-    close_to_free = "rabbit_disk_monitor:get_disk_free() - (1 bsl 20)"
+    close_to_free = "rabbit_disk_monitor:get_disk_free() - (40 bsl 20)"
     evaluate(place, f"rabbit_disk_monitor:set_disk_free_limit({close_to_free})")
     try:
         code, said = place.run("move", "source", "target")
+        assert run(["convert", "--vhost", place.vhost, "--yes", "source"]) != 0
     finally:
         evaluate(place, f"rabbit_disk_monitor:set_disk_free_limit({limit})")
 
     assert code != 0
     assert "close to its disk alarm" in said
-    assert place.numbers("source") == [0, 1, 2]
+    assert place.numbers("source") == [0, 1, 2]  # on the connection that it had before
 
 
 def test_a_killed_move_continues_without_a_duplicate(place):

@@ -123,6 +123,8 @@ class VhostConversion:
             if any(part.messages >= BATCH or (part.messages and part.left) for part in slices.values()):
                 self._progress_at = self._now()
             for part in slices.values():
+                if part.stop_code == "refused":  # it would be again
+                    raise OperationRefused(part.stop_words)
                 if part.stop_code:
                     raise TransferFailed(part.stop_words, part.stop_code)
             limits = {name: part.left for name, part in slices.items() if part.left}

@@ -72,6 +72,7 @@ stop(_, _) ->
 %% All that takes time and needs no fence. Returns each queue that has work left, with those that dead-letter into it.
 prepare(_, VHost) ->
     Missing = [Entry || Entry <- entries(VHost), not exists(helper(Entry)), is_old(Entry)],
+    Missing =/= [] andalso rmqcluster_mover:require_room(),
     Missing =/= [] andalso shield_helpers(VHost),
     [try_arguments(VHost, Arguments) || Arguments <- lists:usort([arguments(Entry) || Entry <- Missing])],
     in_parallel(fun declare_helper/1, Missing),

@@ -2,7 +2,7 @@
 %% client could publish again: the name of their exchange, their deaths, their protocol, and headers of any size.
 %% A message leaves its source only after the target has confirmed it.
 -module(rmqcluster_mover).
--export([run/1, move/4, slice/4]).
+-export([run/1, move/4, slice/4, require_room/0]).
 -import(rmqcluster_queues, [lookup/1, counts/1]).
 -import(rmqcluster_tools, [catch_up/0, now_ms/0, user/0]).
 
@@ -203,6 +203,11 @@ ready(Q) ->
     end.
 
 %% Room. No alarm holds this process back, as it would a publisher, so it stops before there is one.
+
+%% For a conversion, before it disconnects a client.
+require_room() ->
+    try await_room(now_ms() + answer_ms())
+    catch throw:{stop, #{words := Words}} -> throw({refused, "~ts, so no message could be moved; make room", [Words]}) end.
 
 await_room(Until) ->
     case [{Node, Resource} || Node <- [node() | nodes()], Resource <- scarce_resources(Node)] of
