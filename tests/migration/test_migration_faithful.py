@@ -8,7 +8,7 @@ from contextlib import closing
 import migration_rig as rig
 import pytest
 import stock
-from conversion_rig import SECONDS
+from conversion_rig import SECONDS, await_line
 from demo_site import DemoSite
 from migration_rig import PASSWORD, USER, VHOST
 from support import wait_until
@@ -65,8 +65,10 @@ def test_what_applications_observe_is_kept():
             before = mover.count("replicated")
         rig.fill(old, "replicated", 50)
         wait_until(lambda: "is full" in site.status(), SECONDS, "the refusal")
-        demo.run("demo", "rotate", "cookie", "--yes")
-        site.home.api("DELETE", f"policies/{VHOST}/full")
+        with demo.running("demo", "rotate", "cookie", "--yes") as (rotation, output):
+            await_line(rotation, output, "restarted")
+            site.home.api("DELETE", f"policies/{VHOST}/full")  # it ends only when the cluster is healthy
+            assert rotation.wait(SECONDS) == 0
         with Mover(new) as mover:
             wait_until(lambda: mover.count("replicated") >= before + 50, SECONDS, "the rest")
         wait_until(lambda: not source.api("GET", f"queues/{VHOST}/replicated")["messages"], SECONDS, "the statistics")

@@ -328,6 +328,28 @@ def test_a_policy_of_this_cluster_is_named_and_drops_nothing_that_is_forwarded()
     assert [note.queue for note in planned.caveats if note.kind == "policy"] == ["a"]
 
 
+def test_what_forwarding_changes_is_named_also_for_an_empty_queue():
+    empty = {"messages_ready": 0, "messages_unacknowledged": 0}
+
+    planned = plan(queue("a", "quorum", **empty), queue("b", "quorum", arguments={"x-dead-letter-exchange": ""}))
+
+    assert [named(planned, kind) for kind in ("ttl", "redelivered", "priorities")] == [{"a", "b"}] * 3
+    assert named(planned, "delivery_count") == {"b"}
+
+
+@pytest.mark.parametrize(("version", "kinds"), [("4.2.5", []), ("4.3.5", ["version"])])
+def test_a_pattern_that_is_too_long_here_is_refused(version, kinds):
+    planned = plan(permissions=[permission("ada") | {"read": "a|" * 600}], version=version)
+
+    assert [refusal.kind for refusal in planned.refusals] == kinds
+
+
+def test_the_plan_says_if_the_forwarder_has_too_many_queues_to_be_listed():
+    planned = plan(*(queue(sha256(b"%d" % number).hexdigest()) for number in range(20)), old="4.3.0")
+
+    assert "may configure everything" in "\n".join(planned.lines())
+
+
 def limits(**values):
     value = {key.replace("_", "-"): number for key, number in values.items()}
     return [{"vhost": "shop", "component": "vhost-limits", "name": "limits", "value": value}]
@@ -369,12 +391,12 @@ def test_a_printed_command_takes_no_name_for_an_option():
 
 @pytest.mark.parametrize(("version", "is_needed"), [("4.2.5", 0), ("4.2.6", 1), ("4.3.0", 1), ("4.3.5", 0)])
 def test_the_forwarder_may_configure_its_queues_only_where_counting_needs_that(version, is_needed):
-    names = [f"work.{number}" for number in range(1000)]
+    names = [f"work.{number}" for number in range(20)]
     pattern = forwarder_rights(version, names)["configure"]
 
     allowed = [name for name in (*names, LOCK_QUEUE, "work.1000", "work.1\n", "work", "") if re.search(pattern, name)]
 
-    assert (allowed, fits(pattern)) == ([*names * is_needed, LOCK_QUEUE], True)
+    assert (allowed, fits(pattern, version)) == ([*names * is_needed, LOCK_QUEUE], True)
     assert [note.kind for note in plan(queue("work"), old=version).caveats].count("version") == is_needed
 
 

@@ -1,9 +1,11 @@
 """The limits that a migration would run into, at the source and here. Pure."""
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from rmqcluster.broker.definitions.conversion import Concern, ConcernKind, Row
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts
+from rmqcluster.broker.definitions.name_patterns import fits
+from rmqcluster.broker.definitions.rows import in_words
 from rmqcluster.transfer.forwarding import LOCK_QUEUE
 
 LIMITS = "vhost-limits"
@@ -34,3 +36,14 @@ def cluster_refusals(cluster: ConversionFacts, new_queues: int) -> Iterator[Conc
     if new_queues and most is not None and (needed := cluster.queue_count + new_queues) > most:
         words = f"cluster_queue_limit is {most:,}, and this cluster needs {needed:,} queues"
         yield Concern(ConcernKind.QUEUE_LIMIT, words, "raise that limit")
+
+
+def pattern_refusals(additions: Mapping[str, Sequence[Row]], version: str) -> Iterator[Concern]:
+    for section in ("permissions", "topic_permissions", "policies", "parameters"):
+        for row in additions[section]:
+            fields = row["value"] if section == "parameters" else row
+            if not all(
+                fits(fields[key], version) for key in ("pattern", "configure", "write", "read") if key in fields
+            ):
+                words = f"the {in_words(section, row)}: its pattern is too long for RabbitMQ {version}"
+                yield Concern(ConcernKind.VERSION, words, "shorten it at the source")

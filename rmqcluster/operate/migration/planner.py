@@ -30,7 +30,6 @@ from rmqcluster.operate.migration.source import (
 )
 from rmqcluster.text import printable
 from rmqcluster.transfer.binding import TABLE
-from rmqcluster.transfer.mover import NOT_KEPT
 
 # In the order of their import. A queue meets its policies at once.
 SECTIONS = (
@@ -249,8 +248,6 @@ class _Planner:
             is_visible = self._source.activity.consumers is not None and is_older(self._source.version, "4.0")
             who = "clients that are not connected now" if is_visible else "clients"
             yield Concern(ConcernKind.GLOBAL_QOS, f"{who} were not checked for global QoS and exclusive consumers")
-        if any(queue.route for queue in queues):
-            yield Concern(ConcernKind.EXCHANGE_NAME, f"a forwarded message loses {', and '.join(NOT_KEPT[:2])}")
 
     def _wider_rights(self, queues: Sequence[MigratedQueue]) -> Iterator[Concern]:
         version = self._source.version
@@ -271,6 +268,7 @@ class _Planner:
             words = f"RabbitMQ {cluster.version} would refuse the declarations of a quorum queue's clients"
             yield Concern(ConcernKind.VERSION, words, f"upgrade this cluster to RabbitMQ {OLDEST} first")
             return
+        yield from limits.pattern_refusals(additions, cluster.version)
         yield from limits.cluster_refusals(cluster, len(additions["queues"]))
         new = (queue for queue in queues if queue.route and queue.vhost not in self._under_way)
         needed = sum((queue.bytes or 0) + (queue.messages or 0) * PROPERTIES_BYTES for queue in new)

@@ -213,7 +213,7 @@ class VhostQueues:
         is_said = queue["messages"] and arguments[TYPE] != queue["type"]  # among the caveats of its conversion
         if translation.limit(arguments, policy, "message-ttl") is not None and not is_said:
             yield Concern(ConcernKind.TTL, "the TTL of a forwarded message starts again")
-        yield from conversion_queues.of_backlog(queue)
+        yield from self._of_forwarding(queue, arguments, policy)
         yield from self._topology.renaming(queue["name"])
         if route.deliveries == 0:
             words = "its messages are not forwarded: with its delivery limit of 0, any interruption would drop some"
@@ -223,6 +223,16 @@ class VhostQueues:
                 f"an interruption of forwarding counts towards its delivery limit of {route.deliveries} at the source"
             )
             yield Concern(ConcernKind.LENGTH_LIMIT, words, "forwarding stops when a message has reached that")
+
+    def _of_forwarding(self, queue: Row, arguments: Row, policy: Row) -> Iterator[Concern]:
+        """Whatever its backlog is now: messages reach the source until their publishers have moved."""
+        yield from conversion_queues.of_backlog({**queue, "messages": 1})
+        is_new_here, is_new_there = (not is_older(side.version, "4.0") for side in (self._target, self._source))
+        if queue["type"] == QUORUM and (is_new_here or is_new_there):
+            yield Concern(ConcernKind.PRIORITIES, "forwarded messages of different priorities may change their order")
+        if translation.setting(arguments, policy, "dead-letter-exchange") is not None:
+            words = "when a forwarded message dies, x-death names the exchange that it arrived through here"
+            yield Concern(ConcernKind.DELIVERY_COUNT, words + ", and its count starts again" * is_new_here)
 
     def _deliveries(self, queue: Row) -> int | None:
         """At the source. A release that cannot be told has the default limit."""

@@ -92,7 +92,8 @@ def forwarder_rights(version: str, queues: Collection[str]) -> dict[str, str]:
     configure = f"^{LOCK_QUEUE.replace('.', '[.]')}$"
     if needs_configure(version):
         all_but_these = sparing("", [LOCK_QUEUE, *queues])
-        configure = f"^(?!{all_but_these})" if fits(all_but_these) else ANY_NAME
+        only_these = f"^(?!{all_but_these})"
+        configure = only_these if fits(only_these, version) else ANY_NAME
     return {"configure": configure, "write": "^$", "read": ANY_NAME}
 
 

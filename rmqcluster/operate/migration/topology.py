@@ -62,7 +62,8 @@ class Topology:
         for change in (*(change for change in changes if change not in plain), *plain[:_RENAMINGS_SHOWN]):
             yield Concern(ConcernKind.EXCHANGE_NAME, f"once forwarded, {change}")
         if others := tuple(change.original for change in plain[_RENAMINGS_SHOWN:]):
-            yield Concern(ConcernKind.EXCHANGE_NAME, f"forwarded messages of {listed(others)} get such a name too")
+            words = f"once forwarded, the messages of {listed(others)} are delivered with a return exchange's name"
+            yield Concern(ConcernKind.EXCHANGE_NAME, words)
 
     def differences(self, copied: Collection[str], cluster: ConversionFacts) -> Iterator[tuple[str, Concern]]:
         """Each with its exchange. `copied` are the queues that come here."""
