@@ -38,7 +38,7 @@ Answers = ReadPlugins(Members),
 InUse = [App || {App, _, _} <- Provided] ++ [App || #{plugins := Rows} <- maps:values(Answers), #{name := App} <- Rows],
 Installed = rabbit_plugins:list(element(2, application:get_env(rabbit, plugins_dir))),
 base64:encode(iolist_to_binary(rabbit_json:encode(#{members => Members, answers => Answers,
-    exchanges => lists:map(fun tuple_to_list/1, Provided),
+    exchanges => lists:map(fun erlang:tuple_to_list/1, Provided),
     brought_by => maps:from_list([{App, rabbit_plugins:dependencies(true, [App], Installed)} || App <- InUse])})))."""
 
 # The deletion spares `msg_stores`. A writer that Mnesia has blocked waits for ever once Mnesia is gone.

@@ -8,6 +8,7 @@ from broker_rig import rigs
 from support import PATIENCE_SECONDS, rabbitmq_of, wait_until
 from test_broker_upkeep_real import USER, channel, declare
 
+from rmqcluster.broker.node import khepri_move
 from rmqcluster.broker.version import as_numbers, find_scripts
 from rmqcluster.core.model import Purpose
 from rmqcluster.core.queues import on_purpose, single_copies
@@ -46,6 +47,8 @@ def test_hanging_replicas_and_dead_letter_queues_are_found():
             on.basic_publish("", "log", b"one")
         assert having("dead_letters") == {"dead"}
         assert rig.ctl.replicas.queues().plugin_data == PluginData()  # RabbitMQ's own tables are nobody's data
+        plugins = khepri_move.survey(rig.ctl.eval_json(khepri_move.READ, deadline_seconds=PATIENCE_SECONDS))
+        assert plugins == khepri_move.PluginSurvey(PluginData())
         for process, then in ((REPLICA, "ok"), ("ra_log_wal", WRITE)):
             wait_until(lambda: not having("behind"), PATIENCE_SECONDS, "all replicas respond")
             evaluate(f"sys:suspend({process}), {then}")
