@@ -147,12 +147,12 @@ def test_an_import_stops_before_the_memory_alarm_and_can_be_continued(place):
 
 @pytest.mark.broker
 @pytest.mark.slow
-def test_a_move_does_not_begin_close_to_the_disk_alarm(place):
+def test_a_move_over_amqp_does_not_begin_close_to_the_disk_alarm(place):
     place.queue("a", messages=numbered(5))
     place.queue("b")
 
     with alarm_at(place, "disk", MemberRooms(place.admin)()[0].disk_free // 20):
-        code, said = place.run("move", "a", "b")
+        code, said = place.run("move", "a", "b", "--return-exchange")
         assert place.run("peek", "a")[0] == 0
 
     assert (code, "of disk free" in said, place.count("a"), place.count("b")) == (1, True, 5, 0)

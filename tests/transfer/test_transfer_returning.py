@@ -18,6 +18,9 @@ from rmqcluster.transfer.link import TransferFailed
 from rmqcluster.transfer.returning import exchange_changes, exchange_for, is_return_exchange, return_exchange
 
 OLD_MOVER = "rmqcluster.mover.rmqcluster-mover-1-0a1b2c3d.0123456789ab"
+START_FEDERATION = """{ok, Directory} = application:get_env(rabbit, plugins_dir),
+    Needed = rabbit_plugins:dependencies(false, [rabbitmq_federation], rabbit_plugins:list(Directory)),
+    rabbit:start_apps(Needed -- [rabbit | [Name || {Name, _, _} <- application:which_applications()]])."""
 
 
 def message(exchange, key, body=b"", **copies):
@@ -170,7 +173,7 @@ def test_a_file_cannot_fill_the_broker_with_exchanges(place, monkeypatch):
 @pytest.mark.broker
 @pytest.mark.slow
 def test_a_federation_policy_brings_nothing_in_through_a_return_exchange(place):
-    place.cluster.ctl(1, "eval", "application:ensure_all_started(rabbitmq_federation).")
+    place.cluster.ctl(1, "eval", START_FEDERATION)
     uri = f"amqp://tester:tester@127.0.0.1:{place.cluster.demo.node(1).amqp_port}/up"
     place.add_vhost("up")
     with closing(place.connect("up")) as connection:
