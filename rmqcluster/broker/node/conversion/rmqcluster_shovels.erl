@@ -53,7 +53,10 @@ local_vhosts(Config) -> [VHost || {rabbit_local_shovel, _, VHost} <- ends(Config
 ends(Config) ->
     [{Module, element(1, Parameters), element(4, Parameters)}
         || #{module := Module, uris := Uris} <- maps:values(Config), Uri <- Uris,
-        {ok, Parameters} <- [catch amqp_uri:parse(Uri)]].
+        {ok, Parameters} <- [catch amqp_uri:parse(plain(Uri))]].
+
+plain({_, _} = Obfuscated) -> rabbit_data_coercion:to_list(credentials_obfuscation:decrypt(Obfuscated));  % from 4.3
+plain(Uri) -> Uri.
 
 %% One that is still connecting does not answer.
 configs(Workers) ->
