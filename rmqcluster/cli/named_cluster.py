@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from rmqcluster.cli.shell import demo_variables
 from rmqcluster.commands import Here, shell_word
 from rmqcluster.config import env_file, files, table
 from rmqcluster.errors import ConfigurationError, WrongArgument
@@ -33,7 +34,7 @@ def refuse_ignored(context: click.Context, words: list[str], *, use_demo: bool) 
         return  # click shows the help, or says what is missing
     if path[0] == "swarm":
         if use_demo or os.environ.get("TARGET") == "demo":
-            raise not_for_demo(context, path, DEMO_OPTION if use_demo else "TARGET=demo")
+            raise not_for_demo(context, path, DEMO_OPTION if use_demo else "TARGET=demo", words[len(path) :])
     elif use_demo and not _can_use_demo(command) and path[0] not in NEED_NO_OPTION:
         raise not_for_demo(context, path, DEMO_OPTION)
 
@@ -50,11 +51,16 @@ def resolved(context: click.Context, words: Sequence[str]) -> tuple[list[str], c
     return path, command
 
 
-def not_for_demo(context: click.Context, path: Sequence[str], given: str) -> WrongArgument:
-    typed, program = " ".join(path), Here.shell.program
-    instead = FOR_DEMO.get(typed)
+def not_for_demo(
+    context: click.Context, path: Sequence[str], given: str, arguments: Sequence[str] = ()
+) -> WrongArgument:
+    """The advice keeps the `arguments` where the demo's command takes the same ones."""
+    typed, program = " ".join(path), demo_variables() + Here.shell.program
+    instead, rest = FOR_DEMO.get(typed), [shell_word(word) for word in arguments if word != DEMO_OPTION]
+    if typed == "swarm run" and rest:
+        instead = " ".join([DEMO_OPTION, *rest])
     if instead is None and path[0] == "swarm" and _can_use_demo(resolved(context, path[1:])[1], or_below=True):
-        instead = " ".join([DEMO_OPTION, *path[1:]])
+        instead = " ".join([DEMO_OPTION, *path[1:], *rest])
     whose = "the Swarm stack" if path[0] == "swarm" else "this machine's own settings"
     advice = f"For the demo, type:  {program} {instead}" if instead else f"The demo's commands:  {program} demo --help"
     return WrongArgument(

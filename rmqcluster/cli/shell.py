@@ -15,9 +15,13 @@ def choose_shell(*, for_demo: bool) -> None:
     """A command that speaks to the demo prints commands that do so too, from the same shell and directory."""
     Here.shell = Shell(is_checkout())
     if for_demo:
-        directory = default_directory()
-        place = "" if directory == Path(DEFAULT_DIRECTORY) else f"{DIRECTORY_VARIABLE}={shlex.quote(str(directory))} "
-        Here.shell = Shell(is_checkout() and ROOT.parents[1] == Path.cwd(), True, place, _program())
+        Here.shell = Shell(is_checkout() and ROOT.parents[1] == Path.cwd(), True, demo_variables(), _program())
+
+
+def demo_variables() -> str:
+    """What has to stand before a command for it to reach the same demo."""
+    directory = default_directory()
+    return "" if directory == Path(DEFAULT_DIRECTORY) else f"{DIRECTORY_VARIABLE}={shlex.quote(str(directory))} "
 
 
 def _program() -> str:

@@ -126,7 +126,11 @@ def test_a_purge_of_the_demo_leaves_the_stack_alone(deployed: EngineServer, run:
     assert main.run(["--demo", "swarm", "purge", "--yes"]) == 64
     assert main.run(["--demo", "swarm", "--", "purge", "--yes"]) == 64
     assert main.run(["--demo", "swarm", "messages", "peek", "a"]) == 64
-    assert capsys.readouterr().err.endswith("type:  rmqcluster --demo messages peek\n")
+    assert capsys.readouterr().err.endswith("type:  rmqcluster --demo messages peek a\n")
+    with monkeypatch.context() as elsewhere:
+        elsewhere.setenv("DEMO_DIR", "/srv/other")
+        assert main.run(["--demo", "swarm", "clean"]) == 64
+    assert capsys.readouterr().err.endswith("type:  DEMO_DIR=/srv/other rmqcluster demo down\n")
     assert run("run", "--demo", "clear")[0] == 64
     assert run("purge", "--yes", TARGET="demo")[0] == 64
     assert deployed.asked == []

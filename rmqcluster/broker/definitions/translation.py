@@ -65,8 +65,10 @@ def observed(arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
     words = "deleting it with if-empty or if-unused is refused, and closes the client's connection (540)"
     yield Concern(ConcernKind.CONDITIONAL_DELETE, words, "delete it without them")
     headers = "the header x-delivery-count" + ("" if is_older(version, "4.3.0") else " or x-acquired-count")
-    words = f"a redelivered message, and one from basic.get, gains {headers}"
-    if not is_older(version, "4.0"):
+    words = f"a redelivered message gains {headers}"
+    if is_older(version, "4.0"):
+        words += ", and so does any from basic.get"
+    else:
         words += ". A rejected one counts as redelivered in a quorum queue to which it is dead-lettered"
     yield Concern(ConcernKind.DELIVERY_COUNT, words)
     words = "requeued messages are delivered in the order in which they came back, not in their original order"
