@@ -385,7 +385,12 @@ def test_a_local_shovel_pauses_for_either_end_and_loses_nothing(two_shops, start
     last, arrived = next(numbers), set()
     with source.channel() as channel:
         channel.basic_publish("", "in", b"%d" % last)
-    wait_until(lambda: arrived.update(target.take("out")) or last in arrived, PATIENCE_SECONDS, "the shovel runs again")
+    with target.channel() as channel:
+        deliveries = channel.consume("out", auto_ack=True, inactivity_timeout=PATIENCE_SECONDS)
+        while last not in arrived:
+            body = next(deliveries)[2]
+            assert body is not None, "the shovel does not run again"
+            arrived.add(int(body))
     assert arrived == set(range(last + 1))
     assert (source.types(), target.types()) == ({"in": "quorum"}, {"out": "quorum"})
 

@@ -152,7 +152,9 @@ def test_a_message_that_passes_the_fence_is_moved_as_well():
     assert brokers.queues["work"] == [1, 2, 3, 6]
 
 
-@pytest.mark.parametrize(("fault", "least", "most"), [("refused", 0, 0), ("full", 0, 10), ("alarm", PATIENCE_SECONDS, 130)])
+@pytest.mark.parametrize(
+    ("fault", "least", "most"), [("refused", 0, 0), ("full", 0, 10), ("alarm", PATIENCE_SECONDS, 130)]
+)
 def test_a_queue_that_takes_nothing_back_does_not_lock_clients_out(fault, least, most):
     class Refusing(Brokers):
         def slice(self, name, limit, is_back):
