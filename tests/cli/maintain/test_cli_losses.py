@@ -11,7 +11,7 @@ from support import PATIENCE_SECONDS, wait_until
 from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Purpose, StoreView, View
 from rmqcluster.core.records import Boot
-from rmqcluster.operate.losses import UNSEEN, losses
+from rmqcluster.operate.losses import PLUGINS_UNSEEN, UNSEEN, losses
 
 pytestmark = pytest.mark.broker
 
@@ -68,4 +68,4 @@ def test_h3_queues_of_a_node_that_is_given_up(monkeypatch: pytest.MonkeyPatch) -
     assert before.dying == ("classic /seen classic", "quorum /seen sole")
     assert after.dying[0] == "classic /seen classic"
     assert "quorum /seen pair" not in after.dying
-    assert before.sentences[-1] == after.sentences[-1] == UNSEEN
+    assert before.sentences[-2:] == after.sentences[-2:] == (UNSEEN, PLUGINS_UNSEEN)  # no lease holder has looked
