@@ -9,15 +9,14 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from rmqcluster.core.queues.room import MESSAGE_OVERHEAD_BYTES, RESERVE, WAL_BYTES
 from rmqcluster.retry import Retry
 from rmqcluster.text import printable
 from rmqcluster.transfer.link import TransferFailed
 
 MIB = 1024 * 1024
-RESERVE = 0.1  # of an alarm's limit, left to applications and to garbage collection
-MESSAGE_MEMORY, MESSAGE_DISK = 8 * 1024, 512  # besides the body. One held from a classic queue takes 5.5 KiB
+MESSAGE_MEMORY = 8 * 1024  # besides the body. One held from a classic queue takes 5.5 KiB
 COPIES = 3  # of a body: in buffers, a log and its segments
-LOG_BYTES = 512 * MIB  # the log of quorum queues, which is copied to their segments long after it was written
 DISK_LAG_SECONDS = 20.0  # RabbitMQ looks at its disk every 10 s, and publishes that every 5 s
 READING_SECONDS, WAIT_SECONDS, POLL_SECONDS = 1.0, 30.0, 1.0
 STEPS = 4  # one step may take this part of the room that was last read
@@ -86,7 +85,7 @@ class RoomWatch:
 
     def before_batch(self, messages: int = 0, size: int = 0) -> None:
         """The last batch had so many messages and bytes, and the next is taken to be alike. It may wait for room."""
-        memory, disk = memory_cost(messages, size), messages * MESSAGE_DISK + size * COPIES
+        memory, disk = memory_cost(messages, size), messages * MESSAGE_OVERHEAD_BYTES + size * COPIES
         self._recent.append((time.monotonic(), disk))
         self._written += size
         self._budget -= memory
@@ -101,7 +100,8 @@ class RoomWatch:
         members, self._read_at = self._read(), time.monotonic()
         while self._recent and self._recent[0][0] < self._read_at - DISK_LAG_SECONDS:
             self._recent.popleft()
-        unseen = sum(size for _, size in self._recent) + min(self._written, LOG_BYTES)
+        # The log of quorum queues is copied to their segments long after it was written.
+        unseen = sum(size for _, size in self._recent) + min(self._written, WAL_BYTES)
         spares = [row.spare_memory for row in members if row.spare_memory is not None]
         spares += [row.spare_disk - unseen for row in members if row.spare_disk is not None]
         self._budget = min(spares, default=math.inf) / STEPS

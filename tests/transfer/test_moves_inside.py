@@ -4,17 +4,21 @@ import json
 import os
 import subprocess
 import sys
+from contextlib import contextmanager
 
 import pika
 import pytest
 from support import PATIENCE_SECONDS, wait_until
 from transfer_rig import QUORUM, numbered
 
+from rmqcluster.broker.definitions import conversion_facts
+from rmqcluster.broker.definitions.conversion_planner import decide
 from rmqcluster.broker.http import api_path
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cli.main import run
 from rmqcluster.config.load import load
+from rmqcluster.core.queues.room import ALLOW_UNKNOWN_DISK
 from rmqcluster.core.versions import is_older
 
 pytestmark = pytest.mark.broker
@@ -56,6 +60,12 @@ def evaluate(place, expression):
     settings = load(os.environ, None, role="client")
     encoded = f"base64:encode(iolist_to_binary(rabbit_json:encode({expression})))."
     return Remote(settings, os.environ, []).evaluate(settings.node, settings.cookie, encoded, PATIENCE_SECONDS)
+
+
+def plan_refusals(place):
+    settings, expression = load(os.environ, None, role="client"), conversion_facts.expression([place.vhost])
+    answer = Remote(settings, os.environ, []).evaluate(settings.node, settings.cookie, expression, PATIENCE_SECONDS)
+    return [refusal.kind for refusal in decide(conversion_facts.parse(answer), all_in=[place.vhost]).refusals]
 
 
 def reject_first(place, queue):
@@ -137,12 +147,81 @@ def test_a_move_and_a_conversion_stop_before_the_disk_alarm(place):
     try:
         code, said = place.run("move", "source", "target")
         assert run(["convert", "--vhost", place.vhost, "--yes", "source"]) != 0
+        assert plan_refusals(place) == ["disk"]
     finally:
         evaluate(place, f"rabbit_disk_monitor:set_disk_free_limit({limit})")
 
     assert code != 0
     assert "close to its disk alarm" in said
     assert place.numbers("source") == [0, 1, 2]  # on the connection that it had before
+
+
+@pytest.mark.slow
+def test_a_move_stops_before_the_memory_alarm(place):
+    place.queue("source", messages=numbered(3))
+    place.queue("target")
+    # Real use drifts, so the monitor is given a reading that stays: 1 MiB below the limit.
+    with memory_monitor_replaced(place, "gen_server:reply(From, {Limit - (1 bsl 20), Limit})"):
+        code, said = place.run("move", "source", "target")
+
+    assert code != 0
+    assert "close to its memory alarm" in said
+    assert place.numbers("source") == [0, 1, 2]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("late_answers", "left"), [(1, 0), (1000, 3)])
+def test_a_move_waits_for_a_member_that_does_not_say_its_room(place, late_answers, left):
+    place.queue("source", messages=numbered(3))
+    place.queue("target")
+    with memory_monitor_replaced(place, f"Number > {late_answers} andalso gen_server:reply(From, {{0, Limit}})"):
+        code, said = place.run("move", "source", "target")
+
+    assert (code != 0, "does not say how far it is from its alarms" in said) == (bool(left), bool(left)), said
+    assert (place.count("source"), place.count("target")) == (left, 3 - left)
+
+
+@contextmanager
+def memory_monitor_replaced(place, answer):
+    """`answer` serves the readings that come by erpc, as the mover's do. The real monitor serves all other calls."""
+    stand_in = f"""begin
+        Real = whereis(vm_memory_monitor), {{_, Limit}} = vm_memory_monitor:get_memory_use(bytes),
+        IsAsked = fun(Pid) -> node(Pid) =:= node() andalso case process_info(Pid, current_stacktrace) of
+            {{_, Stack}} -> lists:keymember(erpc, 1, Stack) andalso lists:keymember(get_memory_use, 2, Stack);
+            undefined -> false end end,
+        Serve = fun Serve(Number) -> receive
+            restore -> unregister(vm_memory_monitor), register(vm_memory_monitor, Real);
+            {{'$gen_call', {{Pid, _}} = From, _}} = Call ->
+                case IsAsked(Pid) of true -> {answer}, Serve(Number + 1); false -> Real ! Call, Serve(Number) end
+            end end,
+        StandIn = spawn(fun() -> Serve(1) end), unregister(vm_memory_monitor), register(vm_memory_monitor, StandIn)
+    end"""
+    evaluate(place, stand_in)
+    try:
+        yield
+    finally:
+        evaluate(place, "vm_memory_monitor ! restore")
+
+
+@pytest.mark.slow
+def test_without_a_disk_monitor_messages_move_once_the_operator_allows_it(place, capsys):
+    place.queue("source", messages=numbered(3))
+    place.queue("target")
+    forget = "fun(State) -> ets:insert(rabbit_disk_monitor, {disk_free, 'NaN'}), State end"
+    evaluate(
+        place, f"[rabbit_disk_monitor:set_enabled(false), is_tuple(sys:replace_state(rabbit_disk_monitor, {forget}))]"
+    )
+    try:
+        code, said = place.run("move", "source", "target")
+        assert (code != 0, place.count("source"), plan_refusals(place)) == (True, 3, ["disk"])
+        assert f"rabbitmqctl set_global_parameter {ALLOW_UNKNOWN_DISK} true" in said
+
+        place.cluster.ctl(1, "set_global_parameter", ALLOW_UNKNOWN_DISK, "true")
+        assert convert(place, capsys, "source") == {"source": 3}
+        place.reconnect()
+    finally:
+        evaluate(place, "rabbit_disk_monitor:set_enabled(true)")
+        place.cluster.ctl(1, "clear_global_parameter", ALLOW_UNKNOWN_DISK)
 
 
 def test_a_killed_move_continues_without_a_duplicate(place):

@@ -13,13 +13,14 @@ from rmqcluster.broker.definitions.conversion import CLASSIC, Row
 from rmqcluster.broker.definitions.translation import OLDEST
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.core.queues import on_purpose
+from rmqcluster.core.queues.room import ALLOW_UNKNOWN_DISK
 from rmqcluster.core.versions import is_older, series
 from rmqcluster.errors import CommandFailed
 
 DEADLINE_SECONDS = 120.0
 
 _EXPRESSION = """
-[Only, MarkName] = %s,
+[Only, MarkName, AllowUnknownDisk] = %s,
 Try = fun(Ask) -> try Ask() catch _:_ -> null end end,
 Call = fun(Node, M, F, A) -> erpc:call(Node, M, F, A, 5000) end,
 Get = fun proplists:get_value/2,
@@ -98,6 +99,7 @@ Member = fun(N) -> Ask = fun(M, F, A) -> Try(fun() -> true = lists:member(N, Run
     Setting = fun(Key) -> Ask(application, get_env, [rabbit, Key, null]) end,
     #{name => N, version => Try(fun() -> list_to_binary(Ask(rabbit_misc, version, [])) end),
       disk => Try(fun() -> Disk(get_disk_free) - Disk(get_disk_free_limit) end),
+      memory => Try(fun() -> {Used, Most} = Ask(vm_memory_monitor, get_memory_use, [bytes]), [Most - Used, Most] end),
       drained => rabbit_maintenance:is_being_drained_local_read(N), queue_limit => Limit(Setting(cluster_queue_limit)),
       strict => Setting(quorum_relaxed_checks_on_redeclaration) =:= false} end,
 VHosts = rabbit_vhost:list_names(),
@@ -108,6 +110,7 @@ base64:encode(iolist_to_binary(rabbit_json:encode(#{
     alarms => [[Resource, N] || {{resource_limit, Resource, N}, _} <- rabbit_alarm:get_alarms()],
     default => application:get_env(rabbit, default_queue_type, classic),
     queue_count => map_size(Queues), plugins => Plugins, khepri => Try(fun rabbit_khepri:is_enabled/0),
+    allows_unknown_disk => rabbit_runtime_parameters:value_global(binary_to_atom(AllowUnknownDisk)) =:= true,
     mark => rabbit_runtime_parameters:value_global(binary_to_atom(MarkName))}))).
 """
 _TYPES = {"rabbit_classic_queue": "classic", "rabbit_quorum_queue": "quorum", "rabbit_stream_queue": "stream"}
@@ -142,6 +145,8 @@ class MemberFacts:
     is_drained: bool = False
     queue_limit: int | None = None  # of the whole cluster, for declarations on this member
     is_strict: bool = False  # its configuration forbids relaxed checks of a declaration
+    memory_bytes: int | None = None  # free below the limit of its memory alarm
+    memory_limit: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,6 +160,7 @@ class ConversionFacts:
     queue_count: int = 0  # in all vhosts
     plugins: Sequence[str] | None = ()  # enabled on any member; None: one did not say
     has_khepri: bool | None = None
+    allows_unknown_disk: bool = False  # the operator watches the disks that RabbitMQ cannot measure
 
     @property
     def version(self) -> str:
@@ -169,7 +175,7 @@ class ConversionFacts:
 
 def expression(vhosts: Collection[str] | None) -> str:
     """It changes nothing. Without `vhosts`, of all."""
-    return _EXPRESSION % as_json([None if vhosts is None else sorted(vhosts), on_purpose.PARAMETER])
+    return _EXPRESSION % as_json([None if vhosts is None else sorted(vhosts), on_purpose.PARAMETER, ALLOW_UNKNOWN_DISK])
 
 
 def parse(answer: Any) -> ConversionFacts:
@@ -184,13 +190,17 @@ def parse(answer: Any) -> ConversionFacts:
             queue_count=answer["queue_count"],
             plugins=answer["plugins"],
             has_khepri=answer["khepri"],
+            allows_unknown_disk=answer["allows_unknown_disk"],
         )
     except (KeyError, TypeError, ValueError) as error:
         raise CommandFailed(f"the broker reported its queues and policies in an unknown form: {error}") from error
 
 
 def _member(row: Row) -> MemberFacts:
-    return MemberFacts(row["name"], row["version"], row["disk"], row["drained"], row["queue_limit"], row["strict"])
+    memory = row["memory"] or (None, None)
+    return MemberFacts(
+        row["name"], row["version"], row["disk"], row["drained"], row["queue_limit"], row["strict"], *memory
+    )
 
 
 def _vhost(row: Row) -> VhostFacts:

@@ -25,6 +25,7 @@ from rmqcluster.broker.definitions.translation import observed, quorum_arguments
 from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy, merged
 from rmqcluster.commands import STATUS, Command
 from rmqcluster.core.queues import on_purpose
+from rmqcluster.core.queues.room import MOVER_MARGIN_BYTES, RESERVE, UNKNOWN_DISK_REMEDY
 from rmqcluster.core.upkeep import listed
 from rmqcluster.core.versions import NEWEST, is_older, series
 
@@ -70,7 +71,12 @@ def decide(
     if plan.is_empty:
         return plan
     refusals = (*cluster_refusals(facts, _disk_bytes(plan), _FEWER), *_failing_declarations(facts, plan))
-    return replace(plan, caveats=(*plan.caveats, *_unknown_disks(facts, plan)), refusals=refusals + plan.refusals)
+    caveats = (*plan.caveats, *_scarce_memory(facts, plan))
+    if facts.allows_unknown_disk:
+        caveats += tuple(_unknown_disks(facts, plan, f"check that each has {_mib(_disk_bytes(plan))} to spare"))
+    else:
+        refusals += tuple(_unknown_disks(facts, plan, UNKNOWN_DISK_REMEDY))
+    return replace(plan, caveats=caveats, refusals=refusals + plan.refusals)
 
 
 def with_file_edits(plan: ConversionPlan, rows: Iterable[Row]) -> ConversionPlan:
@@ -292,12 +298,22 @@ def _failing_declarations(facts: ConversionFacts, plan: ConversionPlan) -> Itera
                     yield Concern(ConcernKind.CLASH, words, f"rename one, or {_MARK}", vhost.name, queue["name"])
 
 
-def _unknown_disks(facts: ConversionFacts, plan: ConversionPlan) -> Iterator[Concern]:
+def _unknown_disks(facts: ConversionFacts, plan: ConversionPlan, fix: str) -> Iterator[Concern]:
     if not plan.queues:
         return
     if unknown := [member.name for member in facts.members if member.version and member.disk_bytes is None]:
         words = f"the free disk space of {listed(tuple(unknown))} is unknown"
-        yield Concern(ConcernKind.DISK, words, f"check that each has {_mib(_disk_bytes(plan))} to spare")
+        yield Concern(ConcernKind.DISK, words, fix)
+
+
+def _scarce_memory(facts: ConversionFacts, plan: ConversionPlan) -> Iterator[Concern]:
+    """No refusal: the mover first has the log of quorum queues written out, which an idle member may never do."""
+    for member in facts.members if plan.queues else ():
+        if member.memory_bytes is None or member.memory_limit is None:
+            continue
+        if member.memory_bytes < (margin := min(MOVER_MARGIN_BYTES, math.ceil(member.memory_limit * RESERVE))):
+            words = f"{member.name} is within {_mib(margin)} of its memory alarm, and no message moves while it is"
+            yield Concern(ConcernKind.ALARM, words, "let consumers catch up, or give it more memory")
 
 
 def cluster_refusals(facts: ConversionFacts, needed: int, less: str) -> Iterator[Concern]:
@@ -322,7 +338,8 @@ def cluster_refusals(facts: ConversionFacts, needed: int, less: str) -> Iterator
 
 def _disk_bytes(plan: ConversionPlan) -> int:
     """Any member may get a replica of both the helper queue and the new one, and Raft frees a log late."""
-    return sum(2 * (queue.bytes + queue.messages * queues.PROPERTIES_BYTES) for queue in plan.queues)
+    written = sum(2 * (queue.bytes + queue.messages * queues.PROPERTIES_BYTES) for queue in plan.queues)
+    return written + MOVER_MARGIN_BYTES if plan.queues else 0
 
 
 def _mib(size_bytes: int) -> str:

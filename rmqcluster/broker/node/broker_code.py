@@ -5,7 +5,8 @@ from functools import cache
 from importlib.resources import files
 from typing import Any
 
-from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang import as_json, quoted
+from rmqcluster.core.queues import room
 
 Evaluate = Callable[[str, str, float], Any]  # node, expression, seconds
 
@@ -24,6 +25,16 @@ global:trans({rmqcluster_code, self()}, fun() -> case persistent_term:get(rmqclu
     _ -> persistent_term:put(rmqcluster_code, {Sources, lists:map(Load, Sources)}) end end, [node()]),
 base64:encode(iolist_to_binary(rabbit_json:encode(apply(binary_to_atom(Module), run, Given))))."""
 
+# The mover judges room by the values that a conversion's plan uses.
+_ROOM = f"""
+-module(rmqcluster_room).
+-export([margin_bytes/0, reserve/0, allow_unknown_disk/0, unknown_disk_remedy/0]).
+margin_bytes() -> {room.MOVER_MARGIN_BYTES}.
+reserve() -> {room.RESERVE}.
+allow_unknown_disk() -> '{room.ALLOW_UNKNOWN_DISK}'.
+unknown_disk_remedy() -> {quoted(room.UNKNOWN_DISK_REMEDY)}.
+"""
+
 
 def call(module: str, *arguments: object) -> str:
     """The expression for the `run` function of that module. Arguments and result are JSON."""
@@ -34,4 +45,4 @@ def call(module: str, *arguments: object) -> str:
 def _sources() -> list[str]:
     """Always all of them: loading another set would replace the code of a fence that is up."""
     modules = (path for path in (files(__package__) / "conversion").iterdir() if path.name.endswith(".erl"))
-    return [path.read_text() for path in sorted(modules, key=lambda path: path.name)]
+    return [_ROOM, *(path.read_text() for path in sorted(modules, key=lambda path: path.name))]

@@ -1,4 +1,4 @@
-"""Whether a member's disk can take a new replica without raising its alarm, and the words for one that cannot. Pure."""
+"""The margins that are kept to a member's alarms, and whether its disk can take a new replica. Pure."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -6,6 +6,13 @@ from dataclasses import dataclass
 
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 
+RESERVE = 0.1  # of an alarm's limit, left to applications and to garbage collection
+MOVER_MARGIN_BYTES = 64 * 2**20  # eight batches of the mover inside the brokers, which no alarm holds back
+ALLOW_UNKNOWN_DISK = "rmqcluster_allow_unknown_disk"  # a global parameter, so that it outlasts a member's restart
+UNKNOWN_DISK_REMEDY = (
+    "see its log for why the disk monitor is off, or watch the disk yourself and run: "
+    f"rabbitmqctl set_global_parameter {ALLOW_UNKNOWN_DISK} true"
+)
 WAL_BYTES = 512 * 2**20  # what a quorum queue receives is also in the write-ahead log, up to this size
 MESSAGE_OVERHEAD_BYTES = 512
 EMPTY_REPLICA_BYTES = 64 * 2**10

@@ -10,6 +10,7 @@ from rmqcluster.broker.definitions.conversion import WantedQueue
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, MemberFacts, VhostFacts, parse
 from rmqcluster.broker.definitions.conversion_planner import decide, with_file_edits
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
+from rmqcluster.core.queues.room import MOVER_MARGIN_BYTES
 from rmqcluster.errors import CommandFailed
 
 GIB = 2**30
@@ -318,8 +319,25 @@ def test_a_rabbitmq_that_is_too_old_or_unknown_is_refused(version):
     assert kinds(of_all(version=version).refusals) == [("", "version")]
 
 
-def test_unknown_disk_space_is_named():
-    assert ("", "disk") in kinds(of_all(queue(), members=[MemberFacts("a", "4.2.5")]).caveats)
+def test_unknown_disk_space_is_refused_until_the_operator_allows_it():
+    members = [MemberFacts("a", "4.2.5")]
+    [refusal] = of_all(queue(), members=members).refusals
+    allowed = of_all(queue(), members=members, allows_unknown_disk=True)
+
+    assert "set_global_parameter rmqcluster_allow_unknown_disk true" in refusal.fix
+    assert not allowed.refusals
+    assert ("", "disk") in kinds(allowed.caveats)
+
+
+@pytest.mark.parametrize(("spare", "refusals"), [(MOVER_MARGIN_BYTES - 1, [("", "disk")]), (MOVER_MARGIN_BYTES, [])])
+def test_even_an_empty_queue_needs_the_margin_of_the_mover(spare, refusals):
+    assert kinds(of_all(queue(), members=[MemberFacts("a", "4.2.5", spare)]).refusals) == refusals
+
+
+@pytest.mark.parametrize(("mib", "limit", "is_named"), [(63, GIB, True), (64, GIB, False), (30, GIB // 4, False)])
+def test_memory_within_the_margin_of_the_mover_is_named(mib, limit, is_named):
+    plan = of_all(queue(), members=[MemberFacts("a", "4.2.5", GIB, memory_bytes=mib * 2**20, memory_limit=limit)])
+    assert (("", "alarm") in kinds(plan.caveats), plan.refusals) == (is_named, ())
 
 
 def test_the_pause_grows_with_the_backlog():

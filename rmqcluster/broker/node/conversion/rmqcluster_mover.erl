@@ -207,32 +207,55 @@ ready(Q) ->
 %% For a conversion, before it disconnects a client.
 require_room() ->
     try await_room(now_ms() + answer_ms())
-    catch throw:{stop, #{words := Words}} -> throw({refused, "~ts, so no message could be moved; make room", [Words]}) end.
+    catch throw:{stop, #{words := Words}} -> throw({refused, "no message could be moved: ~ts", [Words]}) end.
 
+%% Nothing moves while a member's room is unknown, but one late answer only delays the next batch.
 await_room(Until) ->
-    case [{Node, Resource} || Node <- [node() | nodes()], Resource <- scarce_resources(Node)] of
+    case [{Node, Obstacle} || Node <- [node() | nodes()], Obstacle <- obstacles(Node)] of
         [] -> ok;
-        [{Node, Resource} | _] = Scarce ->
-            Words = io_lib:format("~ts is at or close to its ~ts alarm", [Node, Resource]),
-            now_ms() > Until andalso throw({stop, #{code => alarm, words => unicode:characters_to_binary(Words)}}),
+        [{Node, Obstacle} | _] = Obstacles ->
+            now_ms() > Until andalso throw({stop, room_stop(Node, Obstacle)}),
             %% Quorum queues keep in memory what they have written to the shared log, until its file is full.
-            [rabbit_quorum_queue:wal_force_roll_over(Member) || {Member, memory} <- Scarce],
+            [rabbit_quorum_queue:wal_force_roll_over(Member) || {Member, memory} <- Obstacles],
             timer:sleep(1000),
             await_room(Until)
     end.
 
-%% A member that does not answer takes no messages either.
-scarce_resources(Node) ->
-    Ask = fun(Module, Function, Arguments) -> erpc:call(Node, Module, Function, Arguments, 2000) end,
+%% A member that is down, or whose broker is stopped, takes no messages.
+obstacles(Node) ->
     try
-        {Used, Limit} = Ask(vm_memory_monitor, get_memory_use, [bytes]),
-        [Free, Needed] = [Ask(rabbit_disk_monitor, Function, []) || Function <- [get_disk_free, get_disk_free_limit]],
-        Margin = 8 * batch_bytes(),
-        [memory || is_number(Limit), Used + min(Margin, Limit div 10) > Limit]
-            ++ [disk || is_number(Free), Free - Margin < Needed]
-    catch _:_ -> [] end.
+        case ask(Node, erlang, whereis, [rabbit_sup]) of
+            undefined -> [];
+            _ -> memory_obstacles(Node) ++ disk_obstacles(Node)
+        end
+    catch
+        error:{erpc, noconnection} -> [];
+        _:_ -> [silent]
+    end.
+
+%% The limit is a word where there is no memory alarm.
+memory_obstacles(Node) ->
+    {Used, Limit} = ask(Node, vm_memory_monitor, get_memory_use, [bytes]),
+    [memory || is_number(Limit), Limit - Used < min(rmqcluster_room:margin_bytes(), Limit * rmqcluster_room:reserve())].
+
+disk_obstacles(Node) ->
+    case [ask(Node, rabbit_disk_monitor, Function, []) || Function <- [get_disk_free, get_disk_free_limit]] of
+        [Free, Limit] when is_number(Free) -> [disk || Free - Limit < rmqcluster_room:margin_bytes()];
+        _ -> [unknown_disk || rabbit_runtime_parameters:value_global(rmqcluster_room:allow_unknown_disk()) =/= true]
+    end.
+
+ask(Node, Module, Function, Arguments) -> erpc:call(Node, Module, Function, Arguments, 2000).
+
+room_stop(Node, silent) ->
+    stop_with(silent, "~ts does not say how far it is from its alarms; try again when it answers or is down", [Node]);
+room_stop(Node, unknown_disk) ->
+    stop_with(alarm, "the free disk space of ~ts is unknown; ~ts", [Node, rmqcluster_room:unknown_disk_remedy()]);
+room_stop(Node, Resource) ->
+    stop_with(alarm, "~ts is at or close to its ~ts alarm; make room", [Node, Resource]).
 
 give_up(Code, Format, Q) -> throw({stop, stop(Code, Format, amqqueue:get_name(Q))}).
 
-stop(Code, Format, {resource, _, _, Name}) ->
-    #{code => Code, words => unicode:characters_to_binary(io_lib:format(Format, [Name]))}.
+stop(Code, Format, {resource, _, _, Name}) -> stop_with(Code, Format, [Name]).
+
+stop_with(Code, Format, Values) ->
+    #{code => Code, words => unicode:characters_to_binary(io_lib:format(Format, Values))}.
