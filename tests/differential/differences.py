@@ -101,6 +101,9 @@ class _Comparison:
             return "redelivered dead letter"
         if trait == "header x-stream-offset":
             return "backlog of a stream"
+        is_only_key = old.traits["key"] == self._queue.encode() and "header CC" not in old.traits
+        if trait == "exchange" and old.traits["exchange"] == b"" and is_only_key:
+            return "default exchange"  # every plan says that such a message keeps it
         if trait in _OF_EXCHANGE and old.name.startswith(("early", BACKLOG)):
             return "exchange of the backlog"
         reasons = {got.traits.get("header x-first-death-reason") for got in (old, new)}

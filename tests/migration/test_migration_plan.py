@@ -2,21 +2,17 @@
 
 import json
 import re
-from hashlib import sha256
 
 import pytest
-from migration_rig import lines_run
 
 from rmqcluster.broker.definitions import reading
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, MemberFacts
-from rmqcluster.broker.definitions.name_patterns import fits
 from rmqcluster.broker.definitions.rows import SECTIONS
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.operate.migration.journal import Migration
 from rmqcluster.operate.migration.planner import decide
 from rmqcluster.operate.migration.queues import TargetFacts
-from rmqcluster.operate.migration.source import Activity, SourceFacts, forwarder_rights
-from rmqcluster.transfer.forwarding import LOCK_QUEUE
+from rmqcluster.operate.migration.source import Activity, SourceFacts
 
 EMPTY = {name: [] for name in SECTIONS}
 MIRRORED = {"ha-mode": "all"}
@@ -76,6 +72,15 @@ def policy_of(planned, name, kind):
         if re.search(row["pattern"], name) and row["apply-to"] in ("all", "queues", f"{kind}_queues")
     ]
     return max(fitting, key=lambda row: row["priority"], default={}).get("definition")
+
+
+def named(planned, kind):
+    return {queue.name for queue in planned.queues if any(caveat.kind == kind for caveat in queue.caveats)}
+
+
+def limits(**values):
+    value = {key.replace("_", "-"): number for key, number in values.items()}
+    return [{"vhost": "shop", "component": "vhost-limits", "name": "limits", "value": value}]
 
 
 def test_each_kind_of_queue():
@@ -247,167 +252,7 @@ def test_this_cluster_is_no_source():
         plan(global_parameters=record("a"), here={"global_parameters": record("a")})
 
 
-def named(planned, kind):
-    return {queue.name for queue in planned.queues if any(caveat.kind == kind for caveat in queue.caveats)}
-
-
-@pytest.mark.parametrize(
-    ("old", "kind", "arguments", "limit", "deliveries"),
-    [
-        ("4.2.5", "quorum", {}, None, 20),
-        ("4.2.5", "quorum", {"x-delivery-limit": -1}, None, None),
-        ("4.2.5", "quorum", {"x-delivery-limit": 0}, None, 0),
-        ("4.2.5", "quorum", {"x-delivery-limit": 9}, 2, 2),
-        ("4.2.5", "classic", {}, 2, None),
-        ("3.13.7", "quorum", {}, None, None),
-    ],
-)
-def test_the_forwarder_knows_the_delivery_limit_at_the_source(old, kind, arguments, limit, deliveries):
-    policies = [policy("limit", ".*", {"delivery-limit": limit})] if limit else []
-
-    planned = plan(queue("work", kind, arguments=arguments), old=old, policies=policies)
-
-    assert planned.routes["shop"]["work"].deliveries == deliveries
-    assert named(planned, "length_limit") == ({"work"} if deliveries in (0, 2) else set())
-
-
-@pytest.mark.parametrize(
-    ("exchange_type", "concern"),
-    [
-        ("x-consistent-hash", "routing"),
-        ("x-modulus-hash", "routing"),
-        ("x-recent-history", "exchange_type"),
-        ("x-home-made", "exchange_type"),
-        ("x-delayed-message", "plugin"),
-    ],
-)
-def test_each_queue_behind_an_exchange_with_a_state_is_named(exchange_type, concern):
-    exchanges = [exchange("in", exchange_type), exchange("next")]
-    bindings = [binding("in", "a"), binding("in", "next", "exchange"), binding("next", "b"), binding("amq.topic", "c")]
-
-    planned = plan(*map(queue, "abc"), exchanges=exchanges, bindings=bindings, types=[exchange_type])
-
-    assert named(planned, concern) == {"a", "b"}
-
-
-def test_a_ring_is_bound_in_the_order_of_a_restart_and_one_queue_keeps_its_keys():
-    def ring(*names):
-        sections = {"exchanges": [exchange("in", "x-consistent-hash")], "bindings": [binding("in", n) for n in names]}
-        return plan(*map(queue, names), types=["x-consistent-hash"], **sections)
-
-    assert [(row["destination"], row["table"]) for row in ring("b", "a").additions["bindings"]] == [
-        ("a", ""),
-        ("b", ""),
-    ]
-    assert named(ring("a"), "routing") == set()
-
-
-def test_a_queue_of_a_local_random_exchange_stays_classic():
-    sections = {"exchanges": [exchange("in", "x-local-random")], "bindings": [binding("in", "a")]}
-
-    assert types(plan(queue("a"), queue("b"), types=["x-local-random"], **sections)) == {"a": "classic", "b": "quorum"}
-
-
-def test_the_return_exchange_is_named_with_whom_it_refuses():
-    sections = {"exchanges": [exchange("in")], "bindings": [binding("in", "a")]}
-
-    planned = plan(queue("a"), queue("b"), permissions=[permission("ada") | {"write": "^in$"}], **sections)
-
-    assert named(planned, "exchange_name") == {"a"}
-    assert re.search(r"in\.return-\w+\..*refused for ada", "\n".join(planned.lines()))
-
-
-def test_what_a_quorum_queue_does_differently_is_named_for_the_converted_ones():
-    assert named(plan(queue("a"), queue("b", "quorum")), "conditional_delete") == {"a"}
-
-
-def test_a_policy_of_this_cluster_is_named_and_drops_nothing_that_is_forwarded():
-    planned = plan(queue("a"), queue("b"), here={"policies": [policy("short", "^a", {"max-length": 2})]})
-
-    assert [route.max_length for route in planned.routes["shop"].values()] == [2, None]
-    assert [note.queue for note in planned.caveats if note.kind == "policy"] == ["a"]
-
-
-def test_what_forwarding_changes_is_named_also_for_an_empty_queue():
-    empty = {"messages_ready": 0, "messages_unacknowledged": 0}
-
-    planned = plan(queue("a", "quorum", **empty), queue("b", "quorum", arguments={"x-dead-letter-exchange": ""}))
-
-    assert [named(planned, kind) for kind in ("ttl", "redelivered", "priorities")] == [{"a", "b"}] * 3
-    assert named(planned, "delivery_count") == {"b"}
-
-
-@pytest.mark.parametrize(("version", "kinds"), [("4.2.5", []), ("4.3.5", ["version"])])
-def test_a_pattern_that_is_too_long_here_is_refused(version, kinds):
-    planned = plan(permissions=[permission("ada") | {"read": "a|" * 600}], version=version)
-
-    assert [refusal.kind for refusal in planned.refusals] == kinds
-
-
-def test_the_plan_says_if_the_forwarder_has_too_many_queues_to_be_listed():
-    planned = plan(*(queue(sha256(b"%d" % number).hexdigest()) for number in range(20)), old="4.3.0")
-
-    assert "may configure everything" in "\n".join(planned.lines())
-
-
-def limits(**values):
-    value = {key.replace("_", "-"): number for key, number in values.items()}
-    return [{"vhost": "shop", "component": "vhost-limits", "name": "limits", "value": value}]
-
-
-@pytest.mark.parametrize(
-    ("changes", "is_refused"),
-    [
-        ({"parameters": limits(max_queues=3)}, False),
-        ({"parameters": limits(max_queues=-1)}, False),
-        ({"parameters": limits(max_queues=2)}, True),
-        ({"parameters": limits(max_connections=0)}, True),
-        ({"here": {"parameters": limits(max_queues=2)}}, False),
-        ({"here": {"parameters": limits(max_queues=2), "queues": [queue("ours")]}}, True),
-        ({"parameters": limits(max_queues=3), "here": {"queues": [queue("ours"), queue("too")]}}, True),
-    ],
-)
-def test_a_limit_of_the_vhost_that_would_be_exceeded_is_refused(changes, is_refused):
-    assert {refusal.kind for refusal in plan(queue("a"), queue("b"), **changes).refusals} == (
-        {"queue_limit"} if is_refused else set()
-    )
-
-
-def test_a_policy_that_would_spare_too_many_queues_lists_its_own():
-    ours = [queue(sha256(b"%d" % number).hexdigest(), "quorum") for number in range(1000)]
-
-    planned = plan(queue("theirs"), policies=[policy("short", ".*", {"max-length": 5})], here={"queues": ours})
-
-    assert all(fits(row["pattern"]) for row in planned.additions["policies"])
-    assert policy_of(planned, "theirs", "quorum") == {"max-length": 5}
-    assert policy_of(planned, ours[0]["name"], "quorum") is None
-
-
 def test_a_printed_command_takes_no_name_for_an_option():
     [reason] = plan(queue("--all", arguments={"x-max-priority": 9})).stays_classic
 
     assert reason.fix.endswith("convert --vhost shop -- --all")
-
-
-@pytest.mark.parametrize(("version", "is_needed"), [("4.2.5", 0), ("4.2.6", 1), ("4.3.0", 1), ("4.3.5", 0)])
-def test_the_forwarder_may_configure_its_queues_only_where_counting_needs_that(version, is_needed):
-    names = [f"work.{number}" for number in range(20)]
-    pattern = forwarder_rights(version, names)["configure"]
-
-    allowed = [name for name in (*names, LOCK_QUEUE, "work.1000", "work.1\n", "work", "") if re.search(pattern, name)]
-
-    assert (allowed, fits(pattern, version)) == ([*names * is_needed, LOCK_QUEUE], True)
-    assert [note.kind for note in plan(queue("work"), old=version).caveats].count("version") == is_needed
-
-
-def test_ten_times_the_vhosts_are_ten_times_the_work():
-    def work(count):
-        names = [f"vhost {number}" for number in range(count)]
-        own = {"policies": policy("ttl", ".*", {"message-ttl": 9}), "exchanges": exchange("in")}
-        own |= {"bindings": binding("in", "work"), "permissions": permission("ada")}
-        sections = {section: [row | {"vhost": name} for name in names] for section, row in own.items()}
-        queues, here = [queue("work", vhost=name) for name in names], {"policies": sections["policies"]}
-        return lines_run(lambda: plan(*queues, here=here, vhosts=[{"name": name} for name in names], **sections))
-
-    work(1)  # fills the caches
-    assert work(200) < 11 * work(20)

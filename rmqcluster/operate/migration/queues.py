@@ -76,6 +76,7 @@ class VhostQueues:
             self._note_behind([concern], self._reached(exchange))
         self.bindings = list(self._typed_bindings(types))
         self.queues = [self._migrated(queue) for queue in self._rows.values()]
+        self.caveats += self._placed(self._topology.wider_reach([queue.name for queue in self.queues if queue.route]))
         self.translated: list[Concern] = []
 
     def definitions(self) -> dict[str, list[Row]]:

@@ -1,7 +1,7 @@
 """Where the exchanges of one vhost of the source lead, and what they do differently here. Pure."""
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cache
 from operator import itemgetter
 
@@ -14,10 +14,14 @@ from rmqcluster.core.queues.helpers import MIGRATION_ACCOUNT
 from rmqcluster.core.upkeep import listed
 from rmqcluster.core.versions import is_older
 from rmqcluster.operate.migration.source import SourceFacts
-from rmqcluster.transfer.returning import exchange_changes
+from rmqcluster.transfer.returning import exchange_change, exchange_changes, return_exchange
 
 ALTERNATE = "alternate-exchange"
 _RENAMINGS_SHOWN = 3  # of one queue, besides those that change what an account may do
+_RENAMED = (
+    "once forwarded, a message is delivered with a return exchange's name, unless it came from the default exchange "
+    "and has no key other than the queue's name (CC or BCC)"
+)
 _DRAIN = "where the order of a key's messages matters, empty these queues before their publishers move"
 
 
@@ -25,6 +29,8 @@ class Topology:
     def __init__(self, source: SourceFacts) -> None:
         """`source` has only that vhost."""
         self._source, self._bindings = source, source.definitions["bindings"]
+        permissions = source.definitions["permissions"]
+        self._accounts = [row for row in permissions if not row["user"].startswith(MIGRATION_ACCOUNT)]
         self._exchanges = {row["name"]: row for row in source.definitions["exchanges"]}
         self._routing = {
             name: exchange_types.routing(row["type"], row["arguments"]) for name, row in self._exchanges.items()
@@ -54,16 +60,39 @@ class Topology:
                 yield Concern(ConcernKind.EXCHANGE_TYPE, f"only classic queues can be bound to the exchange {name}")
 
     def renaming(self, queue: str) -> Iterator[Concern]:
-        """Of its forwarded messages."""
-        permissions = self._source.definitions["permissions"]
-        accounts = [row for row in permissions if not row["user"].startswith(MIGRATION_ACCOUNT)]
-        changes = exchange_changes(queue, self._origins[queue], accounts)
+        """Of its forwarded messages. Even without a binding it may have some that need a return exchange."""
+        yield Concern(ConcernKind.EXCHANGE_NAME, _RENAMED)
+        [default] = exchange_changes(queue, [""], self._accounts)
+        if default.locked_out or default.admitted:
+            words = f"once forwarded, and only if they have a key other than its name (CC or BCC), {default}"
+            yield Concern(ConcernKind.EXCHANGE_NAME, words)
+        changes = exchange_changes(queue, self._origins[queue], self._accounts)
         plain = [change for change in changes if not (change.locked_out or change.admitted)]
         for change in (*(change for change in changes if change not in plain), *plain[:_RENAMINGS_SHOWN]):
             yield Concern(ConcernKind.EXCHANGE_NAME, f"once forwarded, {change}")
         if others := tuple(change.original for change in plain[_RENAMINGS_SHOWN:]):
             words = f"once forwarded, the messages of {listed(others)} are delivered with a return exchange's name"
             yield Concern(ConcernKind.EXCHANGE_NAME, words)
+
+    def wider_reach(self, forwarded: Sequence[str]) -> Iterator[Concern]:
+        """The accounts that a return exchange lets past the bindings and topic permissions of its original.
+
+        A queue may hold messages of an exchange that is not bound to it, so every exchange counts. The return exchanges
+        of one original differ only in their digits, so those of one queue stand for all.
+        """
+        originals: dict[str, list[str]] = defaultdict(list)
+        for queue in forwarded[:1]:
+            for original in sorted(name for name in self._exchanges if not name.startswith("amq.")):
+                # Compared with the default exchange, through which an account reaches every queue already.
+                for account in exchange_change(queue, "", return_exchange(queue, original), self._accounts).admitted:
+                    originals[account].append(original)
+        for account, names in sorted(originals.items()):
+            words = (
+                f"the account {account} may write to the return exchanges of {listed(tuple(names))}. Each leads to a "
+                "queue that had a message of that exchange, whatever the bindings and topic permissions allow"
+            )
+            fix = "to prevent that, narrow its write permission here, or remove them when the retries have ended"
+            yield Concern(ConcernKind.EXCHANGE_NAME, words, fix)
 
     def differences(self, copied: Collection[str], cluster: ConversionFacts) -> Iterator[tuple[str, Concern]]:
         """Each with its exchange. `copied` are the queues that come here."""
