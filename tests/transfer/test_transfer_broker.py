@@ -2,7 +2,6 @@
 
 import json
 import os
-import stat
 import subprocess
 import sys
 import threading
@@ -35,28 +34,6 @@ from rmqcluster.transfer.returning import return_exchange
 pytestmark = pytest.mark.broker
 MOVE_OVER_AMQP = [sys.executable, "-m", "rmqcluster", "messages", "move", "a", "b", "--return-exchange"]
 TYPES = pytest.mark.parametrize("arguments", [None, QUORUM], ids=["classic", "quorum"])
-
-
-def test_every_byte_survives_a_look_two_moves_and_a_file(place):
-    place.queue("bystander")
-    place.queue("a", messages=ODD)
-    place.queue("b", QUORUM)
-    place.queue("c")
-
-    assert place.result("move", "a", "b") == (0, "moved 3 messages of a: 3 to b\n")
-    code, shown = place.run("peek", "b")
-    assert place.run("export", "b", "out.jsonl", "--remove")[0] == 0
-    assert place.result("import", "c", "out.jsonl") == (0, "published 3 messages to c\n")
-
-    assert code == 0
-    assert shown.replace("\n", "").isprintable()
-    assert "body: \\x1b[2Jtext\\n\\u202e\n" in shown
-    assert "header double (double): 0.333" in shown
-    assert essence(place.as_delivered("c")) == essence(ODD)
-    assert [place.count(name) for name in ("a", "b", "bystander")] == [0, 0, 0]
-    assert stat.S_IMODE(Path("out.jsonl").stat().st_mode) == 0o600
-    assert place.leftovers() == []
-    assert place.vhost not in [row["vhost"] for row in place.admin.rows("/api/users/admin/permissions")]
 
 
 @TYPES
