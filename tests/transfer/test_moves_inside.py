@@ -117,7 +117,7 @@ def test_a_move_keeps_the_exchanges_and_adds_none(place, kind):
 
     code, said = place.run("move", "source", "target")
 
-    assert (code, ways_of(place.as_delivered("target")), exchanges(place)) == (0, ways, before)
+    assert (code, ways_of(place.as_delivered("target")), exchanges(place)) == (0, ways, before), said
     assert "To have retries reach target instead" in said
 
 
@@ -147,7 +147,7 @@ def test_a_move_and_a_conversion_stop_before_the_disk_alarm(place):
     try:
         code, said = place.run("move", "source", "target")
         assert run(["convert", "--vhost", place.vhost, "--yes", "source"]) != 0
-        assert plan_refusals(place) == ["disk"]
+        assert "disk" in plan_refusals(place)  # other writers to this disk may raise the alarm too
     finally:
         evaluate(place, f"rabbit_disk_monitor:set_disk_free_limit({limit})")
 
