@@ -99,10 +99,11 @@ def _record_name(stack: str) -> str:
 
 def _held(engine: Engine, service: Service) -> ServiceSecrets:
     """Earlier releases kept no record, but Swarm has a service's previous description and its last tasks."""
-    mounted = (pair for task in engine.tasks(service.id) for pair in task.secrets)
-    return ServiceSecrets(
-        _by_key(_in_labels(service.labels)), _by_key([*_in_labels(service.previous_labels), *mounted])
-    )
+    tasks, now = engine.tasks(service.id), _in_labels(service.labels)
+    if all(key == AUTHORITY for key, _ in now):  # a label that cannot be read does not mean that it has no secrets
+        now += [pair for task in tasks if not task.is_unwanted for pair in task.secrets]
+    mounted = (pair for task in tasks for pair in task.secrets)
+    return ServiceSecrets(_by_key(now), _by_key([*_in_labels(service.previous_labels), *mounted]))
 
 
 def _in_labels(labels: Mapping[str, str]) -> list[tuple[str, str]]:

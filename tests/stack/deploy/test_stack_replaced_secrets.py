@@ -13,6 +13,7 @@ from stack_places import GIVEN, edit
 from test_stack_rotate import CA, ENV, killed, stack, with_tls  # noqa: F401 - fixtures
 from test_stack_up import running, swarm  # noqa: F401 - fixtures
 
+from rmqcluster.swarm.compose.stack_label import RENDERED_LABEL
 from rmqcluster.swarm.deploy import acts, deployment, replaced_secrets
 from rmqcluster.swarm.deploy.platform import SwarmPlatform
 from rmqcluster.swarm.deploy.replaced_secrets import ServiceSecrets, compared
@@ -171,3 +172,20 @@ def test_clean_removes_the_record(deployed, run, monkeypatch):
 
     assert run("clean", "--stack", "fog", **deployed.environment)[0] == 0
     assert deployed.changes == ["DELETE /configs/r1"]
+
+
+@pytest.mark.parametrize("labels", [{}, {RENDERED_LABEL: "{"}, {RENDERED_LABEL: "{}"}])
+def test_the_tasks_tell_the_secrets_of_a_service_whose_label_cannot_be_read(server, engine, labels):
+    def task(version, wanted):
+        mount = {"File": {"Name": "key"}, "SecretName": version}
+        return {"ID": version, "DesiredState": wanted, "Spec": {"ContainerSpec": {"Secrets": [mount]}}}
+
+    spec = {"Name": "fog_rabbitmq1", "Labels": labels, "TaskTemplate": TEMPLATE}
+    server.answers["GET /services"] = 200, [{"ID": "s", "Version": {"Index": 1}, "Spec": spec}]
+    server.answers["GET /tasks"] = 200, [task("a", "shutdown"), task("b", "running")]
+    services = [replaced_secrets._held(engine, service) for service in engine.services("fog").values()]
+
+    back, same = (compared({"key": frozenset(version)}, {"key": "NAME"}, services, {}, set()) for version in "ab")
+
+    assert (back.returning, back.replaced) == (("NAME",), {"b"})
+    assert (same.returning, same.replaced) == ((), {"a"})
