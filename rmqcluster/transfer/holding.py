@@ -125,7 +125,11 @@ class HeldMessages:
 
 
 def _returns(delivery: Arrival) -> int:
-    """On a first delivery, such a header is the publisher's."""
+    """On a first delivery, such a header is the publisher's.
+
+    A quorum queue sets it on every message with a return that counts towards the limit, so its absence means none.
+    RabbitMQ 4.3 redelivers without it after returns that do not count, such as `basic.nack`.
+    """
     if not delivery.is_redelivered:
         return 0
     headers = split_fields(split_properties(delivery.message.properties).get("headers", b""))
