@@ -32,6 +32,12 @@ class Shell:
     is_demo: bool = False
     variables: str = ""  # that lead to the demo's directory, with a space after each
     program: str = "rmqcluster"
+    option: str = ""  # that chooses the cluster
+
+    @property
+    def prefix(self) -> str:
+        """All that stands before a command's name."""
+        return f"{self.variables}{self.program} {self.option}".rstrip()
 
 
 class Here:
@@ -51,8 +57,9 @@ class Command:
 
     def __str__(self) -> str:
         shell = Here.shell
-        option = "--demo " if shell.is_demo and not self.words.startswith(("demo ", "--demo ")) else ""
-        return f"{shell.variables}{shell.program} {option}{self.words}"
+        if self.words.startswith(("demo ", "--demo ")):
+            return f"{shell.variables}{shell.program} {self.words}"
+        return f"{shell.prefix} {self.words}"
 
 
 class Make:

@@ -9,9 +9,9 @@ import click
 from click.shell_completion import get_completion_class
 
 from rmqcluster import __version__
+from rmqcluster.cli.forwarding import TYPED_KEY
 from rmqcluster.cli.healthcheck import check
-from rmqcluster.cli.named_cluster import refuse_ignored
-from rmqcluster.cli.session import DEMO_KEY
+from rmqcluster.cli.named_cluster import demo_option, refuse_ignored, stack_option
 from rmqcluster.cli.shell import choose_shell
 from rmqcluster.cli.terminal import say
 from rmqcluster.commands import Here, Shell
@@ -103,7 +103,8 @@ class _Commands(click.Group):
         self, context: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if not context.resilient_parsing:
-            refuse_ignored(context, args, use_demo=context.params["use_demo"])
+            refuse_ignored(context, args)
+        context.meta[TYPED_KEY] = tuple(args)
         return super().resolve_command(context, args)
 
     def format_commands(self, _context: click.Context, formatter: click.HelpFormatter) -> None:
@@ -137,16 +138,18 @@ def _swarm() -> click.Command:
 
 
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})
-@click.option("--demo", "use_demo", is_flag=True, help="Use the demo on this machine.")
+@demo_option
+@stack_option
 @click.version_option(__version__, prog_name="rmqcluster")
-@click.pass_context
-def cli(context: click.Context, use_demo: bool) -> None:
+def cli() -> None:
     """The missing operator for RabbitMQ on Docker Swarm, coordinated by Redis.
+
+    A command acts on the demo with --demo, on a stack in its directory or with --stack, and otherwise on the cluster
+    that the settings name.
 
     Exit codes: 0 fine; 1 degraded or refused; 2 unavailable or unknown; 64 usage; 69 Redis or broker not
     reachable in time; 75 try again; 76 identity refused; 78 configuration.
     """
-    context.obj = {DEMO_KEY: use_demo}
 
 
 @click.command()
@@ -165,7 +168,7 @@ def healthcheck() -> int:
 
 def run(arguments: Sequence[str]) -> int:
     """Run one command; returns its exit code. An expected error is one message on stderr, never a traceback."""
-    choose_shell(for_demo=False)
+    choose_shell()
     try:
         return _run(arguments)
     finally:

@@ -1,41 +1,71 @@
-"""What every command shares: the selected cluster (`--demo`) and `--json`."""
+"""How a command gets its cluster, and prints its result. There are two kinds of command:
+
+- `command_options`: it needs the cluster's network, and gets a `Session`. For a stack it runs inside a container.
+- `target_options`: it needs this host's files or engine, and gets a `Target`. It always runs here.
+"""
 
 import json
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import click
 
-from rmqcluster.cli import questions
-from rmqcluster.cli.named_cluster import refuse_other_env_file
-from rmqcluster.cli.shell import choose_shell
+from rmqcluster.cli import forwarding
+from rmqcluster.cli.named_cluster import STACK_OPTION, current_target, demo_option, stack_option
 from rmqcluster.cli.terminal import say
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.session import Session as Session
+from rmqcluster.targets.choice import Service
+from rmqcluster.targets.local import LocalTarget
+
+if TYPE_CHECKING:
+    from rmqcluster.targets.stack import StackTarget
 
 F = TypeVar("F", bound=Callable[..., Any])
-DEMO_KEY = "demo"
+json_option = click.option("--json", "as_json", is_flag=True, help="JSON instead of text.")
 
 
-def command_options() -> Callable[[F], F]:
-    """Adds `--demo` and `--json`, and passes a `Session` as the first argument."""
+def target_options(service: Service = Service.REDIS) -> Callable[[F], F]:
+    """Adds `--demo` and `--stack`, and passes the `Target` as the first argument."""
 
     def decorate(function: F) -> F:
-        def with_session(*args: Any, demo: bool, **options: Any) -> Any:
-            root = click.get_current_context().find_root()
-            session = Session(demo or bool((root.obj or {}).get(DEMO_KEY)))
-            choose_shell(for_demo=session.demo)
-            if not session.demo:
-                refuse_other_env_file()
-            questions.name_cluster(lambda: questions.session_name(session))
-            return function(session, *args, **options)
+        def with_target(*args: Any, **options: Any) -> Any:
+            return function(current_target(service), *args, **options)
 
-        with_session.__name__, with_session.__doc__ = function.__name__, function.__doc__
-        with_session.__click_params__ = getattr(function, "__click_params__", [])  # type: ignore[attr-defined]
-        decorated: Any = click.option("--demo", is_flag=True, help="Speak to the demo on this machine.")(with_session)
-        return click.option("--json", "as_json", is_flag=True, help="JSON instead of text.")(decorated)  # type: ignore[no-any-return]
+        return _choosing(with_target, function)
 
     return decorate
+
+
+def command_options(service: Service = Service.REDIS, on_stack: Callable[..., int] | None = None) -> Callable[[F], F]:
+    """Adds `--demo`, `--stack` and `--json`, and passes a `Session` as the first argument.
+
+    For a stack, the same command line runs in one of its containers, with copies of the files that it names. A command
+    that has to do more gives `on_stack`, which gets the `StackTarget` in place of the session.
+    """
+
+    def decorate(function: F) -> F:
+        def with_session(*args: Any, **options: Any) -> Any:
+            target = current_target(service)
+            if isinstance(target, LocalTarget):
+                return function(target.session, *args, **options)
+            if on_stack is not None:
+                return on_stack(target, *args, **options)
+            words = forwarding.command_line(click.get_current_context())
+            part = "scheduler" if service is Service.DATABASE else "rabbitmq"
+            return forwarding.forward(cast("StackTarget", target), words, part)
+
+        return json_option(_choosing(with_session, function))
+
+    return decorate
+
+
+def _choosing(wrapper: Callable[..., Any], function: F) -> F:
+    wrapper.__name__, wrapper.__doc__ = function.__name__, function.__doc__
+    parameters = list(getattr(function, "__click_params__", []))
+    wrapper.__click_params__ = parameters  # type: ignore[attr-defined]
+    has_own = any(STACK_OPTION in parameter.opts for parameter in parameters)
+    return cast(F, demo_option(wrapper if has_own else stack_option(wrapper)))
 
 
 def echo_json(document: object, *, indent: int | None = 2) -> None:

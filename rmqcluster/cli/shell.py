@@ -1,27 +1,31 @@
-"""Finds out which commands work in the operator's shell: make targets in a checkout, and the way to the demo."""
+"""Finds out how the operator's shell spells a command for the chosen cluster."""
 
 import os
 import shlex
 import shutil
 import sys
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from rmqcluster.assets import ROOT, is_checkout
-from rmqcluster.commands import Here, Shell
-from rmqcluster.demo.layout import DEFAULT_DIRECTORY, DIRECTORY_VARIABLE, default_directory
+from rmqcluster.commands import Here, Shell, shell_word
+from rmqcluster.core.hosts import COMMAND_VARIABLE
+
+if TYPE_CHECKING:
+    from rmqcluster.targets.base import Target
 
 
-def choose_shell(*, for_demo: bool) -> None:
-    """A command that speaks to the demo prints commands that do so too, from the same shell and directory."""
-    Here.shell = Shell(is_checkout())
-    if for_demo:
-        Here.shell = Shell(is_checkout() and ROOT.parents[1] == Path.cwd(), True, demo_variables(), _program())
-
-
-def demo_variables() -> str:
-    """What has to stand before a command for it to reach the same demo."""
-    directory = default_directory()
-    return "" if directory == Path(DEFAULT_DIRECTORY) else f"{DIRECTORY_VARIABLE}={shlex.quote(str(directory))} "
+def choose_shell(target: "Target | None" = None) -> None:
+    """The commands that a command prints mean the same cluster, from the same shell and directory."""
+    if prefix := os.environ.get(COMMAND_VARIABLE):  # the operator is outside of this container
+        Here.shell = Shell(False, program=prefix)
+    elif target is None:
+        Here.shell = Shell(is_checkout())
+    else:
+        variables = "".join(f"{name}={shell_word(value)} " for name, value in target.variables.items())
+        is_demo = target.option == "--demo"
+        has_make = is_checkout() and (not is_demo or ROOT.parents[1] == Path.cwd())
+        Here.shell = Shell(has_make, is_demo, variables, _program() if is_demo else "rmqcluster", target.option)
 
 
 def _program() -> str:

@@ -7,6 +7,7 @@ _NAMED = re.compile(r"(?P<name>.+):(?P<id>[a-z0-9]{25})")  # the form of Swarm's
 # releases refuse settings that they do not know.
 MEMBERS_VARIABLE = "STACK_MEMBERS"
 STACK_VARIABLE = "STACK_OPERATED"  # tells a command in a container the name of its stack, for its questions
+COMMAND_VARIABLE = "STACK_COMMAND"  # and how the operator spells rmqcluster for that stack, for its advice
 
 
 def is_same_host(one: str, other: str) -> bool:

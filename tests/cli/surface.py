@@ -100,6 +100,8 @@ def commands(command: click.Command, path: str) -> Iterator[str]:
         spellings = [f"<{arguments.index(one) + 1}>"] if one in arguments else [*one.opts, *one.secondary_opts]
         for name in spellings:
             yield f"{path} {name}" + ("" if one in arguments or one.is_flag else "=VALUE")
+            if one not in arguments and isinstance(one.flag_value, str):  # its value may be left out
+                yield f"{path} {name}"
             yield from (f"{path} {name}={choice}" for choice in getattr(one.type, "choices", ()))
             if one.multiple or one.nargs == -1:
                 yield f"{path} {name} repeats"

@@ -7,11 +7,10 @@ from pathlib import Path
 
 import click
 
-from rmqcluster.cli import questions
 from rmqcluster.cli.demo import app as demo_app
 from rmqcluster.cli.demo import changes as demo_rollout
+from rmqcluster.cli.named_cluster import current_target, name_demo
 from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options, size_of, up_options
-from rmqcluster.cli.shell import choose_shell
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.watch.status import status as cluster_status
 from rmqcluster.commands import DEMO, Command, Make
@@ -37,8 +36,8 @@ def demo(directory: Path | None) -> None:
     """A real cluster and Redis on this machine, without containers."""
     if directory is not None:
         os.environ[layout.DIRECTORY_VARIABLE] = str(directory)
-    choose_shell(for_demo=True)
-    questions.name_cluster(questions.demo_name)
+    name_demo(click.get_current_context())
+    current_target()
 
 
 demo.add_command(demo_app.app)

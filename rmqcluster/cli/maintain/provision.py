@@ -41,7 +41,12 @@ class Asked:
 
 @click.command()
 @click.option("--plan", "only_plan", is_flag=True, help="Show each row that differs, and change nothing.")
-@click.option("--file", metavar="PATH", help="Instead of RMQCLUSTER_DEFINITIONS; - is the standard input.")
+@click.option(
+    "--file",
+    type=click.Path(allow_dash=True),
+    metavar="PATH",
+    help="Instead of RMQCLUSTER_DEFINITIONS; - is the standard input.",
+)
 @click.option("--quorum-vhosts", metavar="NAMES|all|none", help="Instead of RMQCLUSTER_QUORUM_VHOSTS.")
 @click.option("--edits-only", is_flag=True, help="Leave drift as it is.")
 @click.option("--remove-leftovers", is_flag=True, help="Also remove what has left the definitions, of every kind.")

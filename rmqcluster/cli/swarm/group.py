@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -10,19 +10,19 @@ from typing import TYPE_CHECKING
 import click
 
 from rmqcluster.cli import questions
+from rmqcluster.cli.named_cluster import current_target, name_swarm
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for, watch
-from rmqcluster.commands import BUILD_UP, UP, Make, names_command, shell_word
-from rmqcluster.errors import ConfigurationError, ExitCode, OperationRefused
+from rmqcluster.commands import BUILD_UP, UP, Make, names_command
+from rmqcluster.errors import ExitCode, OperationRefused
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.deploy import acts, replaced_secrets, report, rotation, up
 from rmqcluster.swarm.deploy.health import health_report, settled_health
 from rmqcluster.swarm.deploy.inside import Inside
-from rmqcluster.swarm.engine.client import Engine
-from rmqcluster.swarm.facts import EngineUnavailable
 from rmqcluster.swarm.project import environment, gitignore
 from rmqcluster.swarm.project import wanted as project
 from rmqcluster.swarm.project.wanted import Project
 from rmqcluster.swarm.project.wiring import APP_PASS
+from rmqcluster.targets.stack import StackTarget
 
 if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part
@@ -30,27 +30,21 @@ if TYPE_CHECKING:
 REFRESH_SECONDS = 5.0
 
 
+def stack_target() -> StackTarget:
+    target = current_target()
+    assert isinstance(target, StackTarget), "the group has named a stack"
+    return target
+
+
 @contextmanager
 def place() -> Iterator[Inside]:
-    """The stack that is meant, through this host's engine.
-
-    Works without a `.env`: a running stack is inspected and stopped by its name alone.
-    """
-    stack = project_here().stack
-    questions.name_cluster(lambda: f"stack {stack}")
-    with closing(Engine(os.environ)) as engine, ended_in_order(), Inside(engine, stack) as here:
-        yield here
+    """The stack that is meant, through this host's engine."""
+    with ended_in_order(), stack_target() as target:
+        yield target.inside
 
 
 def project_here() -> Project:
-    """Raises ConfigurationError if ENV_FILE names no file: the default stack is not the one that was meant."""
-    path = project.dotenv(Path.cwd(), os.environ)
-    if not (path.exists() or path == Path.cwd() / ".env" or os.environ.get("STACK")):
-        raise ConfigurationError(
-            f"{path} is missing, so the stack is unknown. Correct ENV_FILE, or set STACK. For a new stack, type:  "
-            f"{Make('env', ENV_FILE=shell_word(os.environ['ENV_FILE']))}"
-        )
-    return Project(Path.cwd(), project.variables_here(Path.cwd(), os.environ))
+    return stack_target().project
 
 
 def project_to_deploy(directory: Path | None = None) -> Project:
@@ -73,6 +67,7 @@ yes_option = click.option("--yes", is_flag=True, help="Do not ask.")
 @click.group("swarm")
 def swarm() -> None:
     """Deploy and manage the stack on Docker Swarm. Run it in the stack's directory, on any manager."""
+    name_swarm(click.get_current_context())
 
 
 @swarm.command("env")
@@ -153,7 +148,7 @@ def clean(typed: str | None) -> int:
 def status() -> int:
     """Show where each service runs, and the cluster's own status. Exit codes as for `rmqcluster status`."""
     with place() as here:
-        say(swarms_view(here))
+        say(report.services_or_why(here.engine, here.stack))
         say("")
         return say_status(here)
 
@@ -206,10 +201,3 @@ def say_health(here: Inside, settle_seconds: float = 0.0) -> int:
         code, text = settled_health(here, project_here().has_tasks, settle_seconds)
     say(text)
     return code
-
-
-def swarms_view(here: Inside) -> str:
-    try:
-        return report.services_text(here.engine, here.stack)
-    except EngineUnavailable as error:
-        return f"Swarm's view is unreachable: {error}"

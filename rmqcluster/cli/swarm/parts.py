@@ -193,7 +193,7 @@ def _follow(here: Inside, services: list[Service], lines: int) -> int:
 def debug() -> int:
     """Show everything that helps to find a fault: task errors, doctor, explain and each service's last lines."""
     with place() as here:
-        say(group.swarms_view(here))
+        say(report.services_or_why(here.engine, here.stack))
         services = _services(here)
         for text in _histories(here, sorted(services)):
             say("\n" + text)

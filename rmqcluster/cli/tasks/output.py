@@ -1,6 +1,7 @@
 """What the commands on tasks share: the connection, and how rows are shown."""
 
 import logging
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
@@ -9,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from rmqcluster.cli import questions
 from rmqcluster.cli.session import Session, echo_json, warn
 from rmqcluster.cli.terminal import echo
+from rmqcluster.core.hosts import STACK_VARIABLE
 from rmqcluster.errors import ExitCode
 from rmqcluster.text import printable
 
@@ -23,10 +25,8 @@ def opened(session: Session) -> Iterator["Tasks"]:
     from rmqcluster.tasks.client import Tasks
     from rmqcluster.tasks.storage.database import configured_database, described
 
-    def of_settings() -> str:
-        return f"the one with {described(configured_database())}"
-
-    questions.name_cluster(lambda: questions.session_name(session, of_settings))
+    if not (session.demo or os.environ.get(STACK_VARIABLE)):  # these commands know no Redis
+        questions.name_cluster(lambda: f"the one with {described(configured_database())}")
     logging.getLogger("psycopg.pool").setLevel(logging.ERROR)  # the command says what went wrong, once
     with Tasks(database() if session.demo else None) as found:
         if loss := found.loss():

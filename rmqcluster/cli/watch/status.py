@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING
 import click
 
 from rmqcluster.cli import terminal
+from rmqcluster.cli.forwarding import command_line, forward
+from rmqcluster.cli.named_cluster import name_stack
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.terminal import say
 from rmqcluster.commands import STATUS, from_member
@@ -23,21 +25,46 @@ from rmqcluster.status.text import health_text, member_table, member_word, redis
 
 if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part
+    from rmqcluster.targets.stack import StackTarget
 
 REFRESH_SECONDS = 2.0
 PEERS_SECONDS = 0.5
+WITH_POSTGRES = "\0"  # no argument can be this
+
+
+def _stack_or_postgres(context: click.Context, _option: click.Parameter, stack: str | None) -> bool:
+    """Without a value, `--stack` has its released meaning."""
+    if stack is not None and stack != WITH_POSTGRES:
+        name_stack(context, stack)
+    return stack == WITH_POSTGRES
+
+
+def _status_of_stack(target: "StackTarget", watch: bool, stack: bool, as_json: bool) -> int:  # noqa: ARG001
+    """Only a manager knows where each service runs."""
+    from rmqcluster.swarm.deploy import report
+
+    if not (watch or as_json):
+        say(report.services_or_why(target.inside.engine, target.stack) + "\n")
+    return forward(target, [*command_line(click.get_current_context()), "--stack"])
 
 
 @click.command()
 @click.option("--watch", is_flag=True, help=f"Show it again every {REFRESH_SECONDS:g} s until Ctrl-C or q.")
-@click.option("--stack", is_flag=True, help="Include PostgreSQL (POSTGRES_HOST).")
-@command_options()
+@command_options(on_stack=_status_of_stack)
+@click.option(
+    "--stack",
+    is_flag=False,
+    flag_value=WITH_POSTGRES,
+    callback=_stack_or_postgres,
+    metavar="[DIR|NAME]",
+    help="Use this stack on Swarm. Without a value, include PostgreSQL (POSTGRES_HOST).",
+)
 def status(session: Session, watch: bool, stack: bool, as_json: bool) -> int:
     """Verdict, members, facts, NEXT, DO. Exits 0 healthy, 1 degraded, 2 unavailable or unknown."""
 
     def refresh() -> tuple[int, list["Part"]]:
         found = read_status(session, stack)
-        found = found.reworded(from_member) if session.demo else found
+        found = found.reworded(from_member)
         if as_json:
             return int(found.exit_code), [json.dumps(found.as_json(), indent=None if watch else 2)]
         table = ["", member_table(found)] if found.members else []

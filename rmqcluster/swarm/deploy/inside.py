@@ -97,7 +97,10 @@ class Inside(ExitStack):
         """A command with this process' own input and output; its exit code."""
         return self.attach_to(self.container(*services), argv, terminal=terminal)
 
-    def attach_to(self, container: str, argv: Sequence[str], *, terminal: bool) -> int:
+    def attach_to(
+        self, container: str, argv: Sequence[str], *, terminal: bool, variables: Mapping[str, str] | None = None
+    ) -> int:
         flags = ["-i", "-t"] if terminal else ["-i"]
-        command = [self.engine.program(), "exec", *flags, f"--env={STACK_VARIABLE}={self.stack}", container, *argv]
+        flags += [f"--env={name}={value}" for name, value in {**(variables or {}), STACK_VARIABLE: self.stack}.items()]
+        command = [self.engine.program(), "exec", *flags, container, *argv]
         return programs.attach(command, self.engine.program_environment())

@@ -50,6 +50,14 @@ def schedulers_and_workers(engine: Engine, stack: str) -> list[str]:
         return ["schedulers and workers: unknown, as Swarm does not answer"]
 
 
+def services_or_why(engine: Engine, stack: str) -> str:
+    """As `services_text`, also while Swarm has no leader."""
+    try:
+        return services_text(engine, stack)
+    except EngineUnavailable as error:
+        return f"Swarm's view is unreachable: {error}"
+
+
 def why_absent(stack: str, part: str, services: Mapping[str, Service]) -> str:
     """For a running stack without its `redis`, `postgres` or `scheduler`: what it has instead, and what to do."""
     described = "".join(one.labels.get(RENDERED_LABEL, "") for one in services.values())

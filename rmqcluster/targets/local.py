@@ -1,0 +1,49 @@
+"""Clusters that this process reaches by itself: the demo, and the plain hosts of the settings."""
+
+import os
+from pathlib import Path
+
+from rmqcluster.core.hosts import STACK_VARIABLE
+from rmqcluster.demo.layout import DEFAULT_DIRECTORY, DIRECTORY_VARIABLE, default_directory
+from rmqcluster.operate.session import Session
+from rmqcluster.targets.base import Target
+
+
+class LocalTarget(Target):
+    def __init__(self, session: Session) -> None:
+        super().__init__()
+        self.session = session
+
+
+class DemoTarget(LocalTarget):
+    def __init__(self) -> None:
+        super().__init__(Session(demo=True))
+        self.directory = default_directory()
+
+    @property
+    def name(self) -> str:
+        return f"the demo in {self.directory.absolute()}"
+
+    @property
+    def option(self) -> str:
+        return "--demo"
+
+    @property
+    def variables(self) -> dict[str, str]:
+        return {} if self.directory == Path(DEFAULT_DIRECTORY) else {DIRECTORY_VARIABLE: str(self.directory)}
+
+
+class HostsTarget(LocalTarget):
+    """Also what a command sees inside a stack's container. `overriding` is the setting that won over a directory."""
+
+    def __init__(self, overriding: str = "") -> None:
+        super().__init__(Session())
+        self.overriding = overriding
+        self.enclosing_stack = os.environ.get(STACK_VARIABLE, "")
+
+    @property
+    def name(self) -> str:
+        if self.enclosing_stack:
+            return f"stack {self.enclosing_stack}"
+        settings = self.session.settings
+        return f"the one with the prefix {settings.prefix} in Redis at {settings.redis.address}"
