@@ -4,18 +4,8 @@ Write one out when its message is made, never at import: the command line choose
 """
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-# What stands behind each make target.
-ON_STACK = {
-    "demo": "demo up",
-    **{f"demo-{name}": f"demo {name}" for name in ("status", "kill", "start", "down")},
-    **{name: f"swarm {name}" for name in ("env", "build", "up", "down", "restart", "status")},
-    **{f"{name}-cli": f"swarm cli {name}" for name in ("rabbitmq", "postgres")},
-}
-ON_DEMO = {"restart": "demo restart", "status": "--demo status"}  # with TARGET=demo
-ARGUMENTS = {"NODE": "{}", "NODES": "--nodes {}", "TASKS=1": "--tasks"}  # of the demo's targets
-STACK_ARGUMENTS = {"REUSE_SECRETS=1": "--reuse-secrets"}
 # Those that members advise. After any other word, `rmqcluster` is the subject of a sentence.
 ADVISED = (
     *("accept", "adopt", "clear", "convert", "explain", "finalize", "forget", "migrate", "provision", "queues"),
@@ -28,9 +18,7 @@ _ADVICE = re.compile(rf"(?<![\w/.-])rmqcluster ({'|'.join(ADVISED)})(?![\w-])")
 class Shell:
     """Where the operator types."""
 
-    has_make: bool = True
-    is_demo: bool = False
-    variables: str = ""  # that lead to the demo's directory, with a space after each
+    variables: str = ""  # that took part in choosing the cluster, with a space after each
     program: str = "rmqcluster"
     option: str = ""  # that chooses the cluster
 
@@ -49,6 +37,7 @@ class Command:
     """`rmqcluster WORDS`, on the cluster at hand."""
 
     words: str
+    variables: str = ""  # settings for this one run, such as `TLS=1`
 
     @classmethod
     def naming(cls, words: str, *names: str, **options: str) -> "Command":
@@ -56,28 +45,31 @@ class Command:
         return cls(with_names(words, *names, **options))
 
     def __str__(self) -> str:
-        shell = Here.shell
-        if self.words.startswith(("demo ", "--demo ")):
-            return f"{shell.variables}{shell.program} {self.words}"
-        return f"{shell.prefix} {self.words}"
+        return f"{self.variables} {self._prefix()} {self.words}".lstrip()
+
+    def _prefix(self) -> str:
+        return Here.shell.prefix
 
 
-class Make:
-    """`make TARGET… NAME=VALUE…`, or without a checkout the commands behind it."""
+class DemoCommand(Command):
+    """One that means the demo, whichever cluster is at hand."""
 
-    def __init__(self, *targets: str, **variables: object) -> None:
-        self.targets, self.variables = targets, variables
+    def _prefix(self) -> str:
+        return replace(Here.shell, option="--demo").prefix
+
+
+class Chain:
+    """Commands of which each runs if the one before has succeeded."""
+
+    def __init__(self, *commands: Command) -> None:
+        self.commands = commands
 
     def __str__(self) -> str:
-        shell = Here.shell
-        variables = self.variables | ({"TARGET": "demo"} if shell.is_demo and self.targets[0] in ON_DEMO else {})
-        if shell.has_make:
-            return " ".join([f"{shell.variables}make", *self.targets, *(f"{k}={v}" for k, v in variables.items())])
-        return " && ".join(_behind(target, variables, shell) for target in self.targets)
+        return " && ".join(map(str, self.commands))
 
 
-UP, DOWN, BUILD, DEMO = Make("up"), Make("down"), Make("build"), Make("demo")
-BUILD_UP, DOWN_UP = Make("build", "up"), Make("down", "up")
+INIT, BUILD, UP, DOWN, DEMO = Command("init"), Command("build"), Command("up"), Command("down"), DemoCommand("up")
+BUILD_UP, DOWN_UP = Chain(BUILD, UP), Chain(DOWN, UP)
 STATUS, ADOPT, FINALIZE = Command("status"), Command("adopt"), Command("finalize")
 CONVERT, CONVERT_ALL = Command("convert"), Command("convert --all")
 MIGRATE = Command("migrate")
@@ -104,22 +96,6 @@ def _escaped(character: str) -> str:
     if character.isprintable() and character not in "\\'!":
         return character
     return "".join(f"\\{byte:03o}" for byte in character.encode(errors="surrogatepass"))
-
-
-def _behind(target: str, variables: dict[str, object], shell: Shell) -> str:
-    """What is no argument of the command is a variable in its environment."""
-    words = [shell.program, (ON_DEMO if "TARGET" in variables else ON_STACK)[target]]
-    arguments = ARGUMENTS if target.startswith("demo") else STACK_ARGUMENTS
-    for name, value in variables.items():
-        if argument := arguments.get(name) or arguments.get(f"{name}={value}"):
-            words.append(argument.format(value))
-        elif name != "TARGET":
-            words.insert(0, f"{name}={value}")
-    return shell.variables + " ".join(words)
-
-
-def names_command(text: str) -> bool:
-    return _ADVICE.search(text) is not None
 
 
 def from_member(text: str) -> str:

@@ -1,6 +1,7 @@
 """Makes `support` and `fakes` importable for the tests of every room, and puts the slow tests last."""
 
 import os
+import sys
 
 import pytest
 from inherited_signals import reset_signals
@@ -21,6 +22,8 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(Recorder(config.rootpath, config.rootpath / directory))
     if ports := os.environ.get("TEST_PORTS"):
         tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT = map(int, ports.split("-"))
+    # Advice names the program by its path when it is not on PATH.
+    os.environ["PATH"] += os.pathsep + os.path.dirname(sys.executable)
     try:
         rabbitmq.activate()
     except RmqclusterError as error:

@@ -12,8 +12,8 @@ from rmqcluster.cli import questions
 from rmqcluster.cli.shell import choose_shell
 from rmqcluster.commands import Here, shell_word
 from rmqcluster.errors import WrongArgument
-from rmqcluster.targets.base import Target
-from rmqcluster.targets.choice import Named, Service, chosen
+from rmqcluster.targets.base import ClusterTarget
+from rmqcluster.targets.choice import Endpoint, Named, chosen
 from rmqcluster.targets.local import DemoTarget
 from rmqcluster.targets.opening import open_target
 
@@ -74,10 +74,10 @@ stack_option: Decorator = click.option(
 )
 
 
-def current_target(service: Service = Service.REDIS) -> Target:
+def current_target(endpoint: Endpoint = Endpoint.REDIS) -> ClusterTarget:
     """The cluster of the running command, which closes it. From here on, questions and advice name it."""
     context = click.get_current_context()
-    target: Target = context.with_resource(open_target(chosen(named(context), service, Path.cwd(), os.environ)))
+    target: ClusterTarget = context.with_resource(open_target(chosen(named(context), endpoint, Path.cwd(), os.environ)))
     choose_shell(target)
     questions.name_cluster(lambda: target.name)
     return target

@@ -42,7 +42,7 @@ Confirmation = Question | TypedName
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class Printout:
     """A plan or a result, for people and for `--json`."""
 
     text: str
@@ -54,8 +54,8 @@ class Report:
 class Proposal:
     """What a command is about to do. `apply` gets a function for its progress, while `doing` is waited for."""
 
-    plan: Report
-    apply: Callable[[Say], Report]
+    plan: Printout
+    apply: Callable[[Say], Printout]
     doing: str
     confirmations: Sequence[Confirmation] = ()
     refusal: RmqclusterError | None = None
@@ -106,7 +106,7 @@ def confirm(confirmation: Confirmation, options: RunOptions) -> None:
         raise OperationRefused(confirmation.refusal_for_yes)
 
 
-def render(report: Report, options: RunOptions) -> int:
+def render(report: Printout, options: RunOptions) -> int:
     """Print it in the form that was asked for; returns its exit code."""
     if options.as_json:
         echo_json(report.document)

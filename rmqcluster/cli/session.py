@@ -1,7 +1,7 @@
 """How a command gets its cluster, and prints its result. There are two kinds of command:
 
 - `command_options`: it needs the cluster's network, and gets a `Session`. For a stack it runs inside a container.
-- `target_options`: it needs this host's files or engine, and gets a `Target`. It always runs here.
+- `target_options`: it needs this host's files or engine, and gets a `ClusterTarget`. It always runs here.
 """
 
 import json
@@ -15,7 +15,7 @@ from rmqcluster.cli.named_cluster import STACK_OPTION, current_target, demo_opti
 from rmqcluster.cli.terminal import say
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.session import Session as Session
-from rmqcluster.targets.choice import Service
+from rmqcluster.targets.choice import Endpoint
 from rmqcluster.targets.local import LocalTarget
 
 if TYPE_CHECKING:
@@ -25,19 +25,21 @@ F = TypeVar("F", bound=Callable[..., Any])
 json_option = click.option("--json", "as_json", is_flag=True, help="JSON instead of text.")
 
 
-def target_options(service: Service = Service.REDIS) -> Callable[[F], F]:
-    """Adds `--demo` and `--stack`, and passes the `Target` as the first argument."""
+def target_options(endpoint: Endpoint = Endpoint.REDIS) -> Callable[[F], F]:
+    """Adds `--demo` and `--stack`, and passes the `ClusterTarget` as the first argument."""
 
     def decorate(function: F) -> F:
         def with_target(*args: Any, **options: Any) -> Any:
-            return function(current_target(service), *args, **options)
+            return function(current_target(endpoint), *args, **options)
 
         return _choosing(with_target, function)
 
     return decorate
 
 
-def command_options(service: Service = Service.REDIS, on_stack: Callable[..., int] | None = None) -> Callable[[F], F]:
+def command_options(
+    endpoint: Endpoint = Endpoint.REDIS, on_stack: Callable[..., int] | None = None
+) -> Callable[[F], F]:
     """Adds `--demo`, `--stack` and `--json`, and passes a `Session` as the first argument.
 
     For a stack, the same command line runs in one of its containers, with copies of the files that it names. A command
@@ -46,13 +48,13 @@ def command_options(service: Service = Service.REDIS, on_stack: Callable[..., in
 
     def decorate(function: F) -> F:
         def with_session(*args: Any, **options: Any) -> Any:
-            target = current_target(service)
+            target = current_target(endpoint)
             if isinstance(target, LocalTarget):
                 return function(target.session, *args, **options)
             if on_stack is not None:
                 return on_stack(target, *args, **options)
             words = forwarding.command_line(click.get_current_context())
-            part = "scheduler" if service is Service.DATABASE else "rabbitmq"
+            part = "scheduler" if endpoint is Endpoint.DATABASE else "rabbitmq"
             return forwarding.forward(cast("StackTarget", target), words, part)
 
         return json_option(_choosing(with_session, function))

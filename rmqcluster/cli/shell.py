@@ -7,25 +7,22 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from rmqcluster.assets import ROOT, is_checkout
 from rmqcluster.commands import Here, Shell, shell_word
 from rmqcluster.core.hosts import COMMAND_VARIABLE
 
 if TYPE_CHECKING:
-    from rmqcluster.targets.base import Target
+    from rmqcluster.targets.base import ClusterTarget
 
 
-def choose_shell(target: "Target | None" = None) -> None:
+def choose_shell(target: "ClusterTarget | None" = None) -> None:
     """The commands that a command prints mean the same cluster, from the same shell and directory."""
     if prefix := os.environ.get(COMMAND_VARIABLE):  # the operator is outside of this container
-        Here.shell = Shell(False, program=prefix)
+        Here.shell = Shell(program=prefix)
     elif target is None:
-        Here.shell = Shell(is_checkout())
+        Here.shell = Shell(program=_program())
     else:
         variables = "".join(f"{name}={shell_word(value)} " for name, value in target.variables.items())
-        is_demo = target.option == "--demo"
-        has_make = is_checkout() and (not is_demo or ROOT.parents[1] == Path.cwd())
-        Here.shell = Shell(has_make, is_demo, variables, _program() if is_demo else "rmqcluster", target.option)
+        Here.shell = Shell(variables, _program(), target.option)
 
 
 def _program() -> str:

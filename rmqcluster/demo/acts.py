@@ -11,7 +11,7 @@ from pathlib import Path
 
 from rmqcluster import atomic
 from rmqcluster.broker.version import Scripts, find_scripts
-from rmqcluster.commands import DEMO, Make
+from rmqcluster.commands import DEMO, DemoCommand
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.table import SCHEDULER_ADDRESS, WORKER_DRAIN
 from rmqcluster.demo import layout, node, proc, rabbitmq, services, setups, state, tasks, tls, watch
@@ -48,7 +48,7 @@ def node_number(text: str) -> int:
     if plain.isascii() and plain.isdigit() and len(plain) < 4:
         return int(plain)
     given = f'"{text}" is not a node number' if text.strip() else "no node was named"
-    raise WrongArgument(f"{given}: give 1, 2, … for instance  {Make('demo-kill', NODE=2)}")
+    raise WrongArgument(f"{given}: give 1, 2, … for instance  {DemoCommand('kill 2')}")
 
 
 def is_there(link: Path) -> bool:
@@ -190,7 +190,8 @@ def kill(link: Path, number: int, say: Say) -> DemoState:
     demo = state.load(link)
     one = demo.node(number)
     if not node.processes(demo, number):
-        raise OperationRefused(f"{one.name} does not run: nothing to kill. Type: {Make('demo-start', NODE=number)}")
+        start = DemoCommand(f"start {number}")
+        raise OperationRefused(f"{one.name} does not run: nothing to kill. Type: {start}")
     left = node.kill(demo, number)
     if left:
         raise CommandFailed(f"{one.name}: still there after SIGKILL: pids {', '.join(str(p.pid) for p in left)}")
@@ -201,7 +202,7 @@ def kill(link: Path, number: int, say: Say) -> DemoState:
     if others:
         say("waiting until the others have noticed (its heartbeat has to expire first)")
         if not watch.await_loss(demo, number, LOSS_SECONDS):
-            say(f"the others have not reported it lost within {LOSS_SECONDS:.0f} s; see: {Make('demo-status')}")
+            say(f"the others have not reported it lost within {LOSS_SECONDS:.0f} s; see: {DemoCommand('status')}")
     return demo
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from rmqcluster import __version__
 from rmqcluster.broker.version import Scripts
-from rmqcluster.commands import DEMO, Make
+from rmqcluster.commands import DEMO, DemoCommand
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.core import versions
 from rmqcluster.demo import acts, layout, node, platform, rabbitmq, rotation, setups, tasks, tls, upgrade, watch
@@ -97,7 +97,7 @@ def checked(demo: DemoState, wanted: WantedDemo) -> RolloutPlan:
     is_new = not all(_has(demo, one, wanted) for one in demo.nodes)
     problems, warnings = _validated(demo, wanted) if is_new else ([], [])
     if wanted.tasks and upgrade.lacks_accounts(demo) and any(one.is_up for one in demo.nodes):
-        problems.append(TOO_OLD.format(Make("demo-kill", NODE=1)))
+        problems.append(TOO_OLD.format(DemoCommand("kill 1")))
     problems += filter(None, (_disk_refusal(demo, one, wanted) for one in demo.nodes if not one.is_up))
     return RolloutPlan(refusals=tuple(problems), warnings=tuple(warnings))
 
@@ -135,10 +135,10 @@ def way_back(demo: DemoState) -> str:
     used = [rabbitmq.of_demo(setups.of_node(demo, one)).series for one in demo.nodes if one.is_up]
     count = len(demo.nodes)
     nearest = min((size for size in SIZES if size != demo.size), key=lambda size: abs(size - count))
-    variables: dict[str, object] = {"NODES": nearest} if count != demo.size else {}
+    options = [f"--nodes {nearest}"] if count != demo.size else []
     if used and demo.rabbitmq_series and demo.rabbitmq_series not in used:
-        variables["RABBITMQ"] = used[0]
-    return str(Make("demo", **variables)) if variables else ""
+        options.append(f"--rabbitmq {used[0]}")
+    return str(DemoCommand(" ".join(["up", *options]))) if options else ""
 
 
 def _has(demo: DemoState, one: NodeState, wanted: WantedDemo) -> bool:

@@ -13,7 +13,7 @@ from urllib.parse import quote
 
 import rmqcluster
 from rmqcluster.atomic import write_file
-from rmqcluster.commands import Make
+from rmqcluster.commands import DemoCommand
 from rmqcluster.config import app_env, table
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.sources import Reader
@@ -41,9 +41,9 @@ def database(directory: Path | None = None) -> str:
     """Where the tasks of this demo are. Raises OperationRefused when it has none."""
     demo = state.load(directory or layout.default_directory())
     if "postgres" not in demo.tasks:
-        raise OperationRefused(f"this demo has no tasks. Type: {Make('demo', TASKS=1)}")
+        raise OperationRefused(f"this demo has no tasks. Type: {DemoCommand('up --tasks')}")
     if demo.tasks_stopped:
-        raise OperationRefused(f"this demo's tasks are stopped. Type: {Make('demo', TASKS=1)}")
+        raise OperationRefused(f"this demo's tasks are stopped. Type: {DemoCommand('up --tasks')}")
     return url(demo)
 
 

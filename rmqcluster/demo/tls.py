@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from rmqcluster.atomic import write_file
-from rmqcluster.commands import Make
+from rmqcluster.commands import DemoCommand
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import layout, services, state
@@ -45,10 +45,9 @@ def remaining(goal: TlsMode | None, mode: TlsMode) -> tuple[str, ...]:
     if goal in (None, mode):
         return ()
     if goal is TlsMode.ONLY:
-        return (
-            f"move your clients to the TLS ports; then close the plain ones, with a full stop: {Make('demo', TLS=1)}",
-        )
-    return (f"move your clients to the plain ports; then close the TLS ones: {Make('demo', TLS=0)}",)
+        only_tls = DemoCommand("up", "TLS=1")
+        return (f"move your clients to the TLS ports; then close the plain ones, with a full stop: {only_tls}",)
+    return (f"move your clients to the plain ports; then close the TLS ones: {DemoCommand('up', 'TLS=0')}",)
 
 
 def use(demo: DemoState, mode: TlsMode, *, renew: bool = False) -> TlsUse:

@@ -13,7 +13,7 @@ from typing import Any
 from rmqcluster.broker.conf.endpoints import https
 from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.http import ManagementClient
-from rmqcluster.commands import Make, from_member
+from rmqcluster.commands import DemoCommand, from_member
 from rmqcluster.config.settings import Secret, TlsMode, TlsSettings
 from rmqcluster.demo import layout
 from rmqcluster.demo.state import ADMIN_USER, HOST, DemoState, NodeState
@@ -98,7 +98,7 @@ def await_members(
                 say(f"{time.monotonic() - began:6.1f} s  {state.node(number).name}  {words}")
             lasts = held_seconds is not None and time.monotonic() - changed_at[number] >= held_seconds
             if lasts and report and report.row.get("held"):
-                raise NotRunning(f"{state.node(number).name} was started, and is held. See: {Make('demo-status')}")
+                raise NotRunning(f"{state.node(number).name} was started, and is held. See: {DemoCommand('status')}")
         found = {number: reported[number] for number, report in reports.items() if not (report and report.proven)}
         ids = {report.document.get("cluster_id") for report in reports.values() if report}
         if not found and (len(ids) > 1 or None in ids):

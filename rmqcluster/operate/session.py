@@ -7,7 +7,7 @@ from functools import cached_property
 
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.node.files import DataVolume
-from rmqcluster.commands import DEMO, Make
+from rmqcluster.commands import DEMO, DemoCommand
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.hosts import MEMBERS_VARIABLE, own_address
@@ -62,7 +62,7 @@ class Session:
         demo = state.load(default_directory())
         is_ready = demo.redis.is_up and demo.epmd.is_up
         stopped = (node for node in demo.nodes if not node.is_up and node.number <= demo.size)
-        return {node.name: str(Make("demo-start", NODE=node.number)) if is_ready else str(DEMO) for node in stopped}
+        return {node.name: str(DemoCommand(f"start {node.number}")) if is_ready else str(DEMO) for node in stopped}
 
     @property
     def supervisors(self) -> dict[str, str]:

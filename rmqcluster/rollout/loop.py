@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
-from rmqcluster.commands import Make
+from rmqcluster.commands import STATUS
 from rmqcluster.core.operations import TOO_FEW_REPLICAS
 from rmqcluster.errors import ExitCode, NotRunning, OperationRefused, PlatformUnavailable, RmqclusterError
 from rmqcluster.retry import Retry, changes
@@ -82,7 +82,7 @@ class Rollout:
                 if why := waiting.until_gone(lambda: self._tell(self._turn())):
                     raise NotReplicated(
                         f"no progress for {WAIT_SECONDS:g} s: {why}. Nothing further was changed. "
-                        f"See: {Make('status')}; then type again: {self._command}"
+                        f"See: {STATUS}; then type again: {self._command}"
                     )
         except (RmqclusterError, KeyboardInterrupt, SystemExit) as error:  # the last one for SIGTERM and SIGHUP
             if not isinstance(error, RmqclusterError):
@@ -224,4 +224,4 @@ class Rollout:
 
         if Retry(WAIT_SECONDS, POLL_SECONDS, (), self._timer.sleep, self._timer.monotonic).until(is_back):
             return f"{name} was rolled back, and serves again."
-        return f"{name} was rolled back, but does not serve after {WAIT_SECONDS:g} s. See: {Make('status')}"
+        return f"{name} was rolled back, but does not serve after {WAIT_SECONDS:g} s. See: {STATUS}"

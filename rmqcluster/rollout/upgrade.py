@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
-from rmqcluster.commands import FINALIZE, Make
+from rmqcluster.commands import FINALIZE, STATUS
 from rmqcluster.core import versions
 from rmqcluster.core.queues.plugin_data import DRAIN, MANUAL
 from rmqcluster.core.versions import KHEPRI
@@ -51,9 +51,7 @@ def refusals(o: Observed) -> tuple[str, ...]:
     deprecated = features.deprecated and features.deprecated - o.deployment.permitted
     found = versions.upgrade_refusals(target, running(o), features.enabled, features.pending or frozenset(), deprecated)
     if not found and begins(o) and features.pending is None:
-        return (
-            f"the feature flags could not be read, so the upgrade to {target} cannot be checked. See: {Make('status')}",
-        )
+        return (f"the feature flags could not be read, so the upgrade to {target} cannot be checked. See: {STATUS}",)
     needs_khepri = found and (versions.series(target) or STORE_CHOICE) > STORE_CHOICE and _would_lose_data(o)
     return (*([BEFORE_KHEPRI] if needs_khepri else []), *(f"{one.why}. To do: {one.fix}" for one in found))
 

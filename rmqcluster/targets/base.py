@@ -4,7 +4,7 @@ from abc import ABC, abstractmethod
 from contextlib import ExitStack
 
 
-class Target(ExitStack, ABC):
+class ClusterTarget(ExitStack, ABC):
     """The chosen cluster, for the time of one command. Nothing is contacted until it is used."""
 
     @property

@@ -21,7 +21,7 @@ _FIRST_MEMBER = re.compile(rb"""^[ \t]+["']?rabbitmq1["']?[ \t]*:""", re.MULTILI
 _NOTHING_DONE = "Nothing was done"
 
 
-class Service(Enum):
+class Endpoint(Enum):
     """What a command connects to. A setting that names one outside the stack wins over the directory."""
 
     REDIS = auto()
@@ -72,14 +72,14 @@ class Directory:
     has_dotenv: bool
 
 
-def chosen(named: Named, service: Service, path: Path, environ: Mapping[str, str]) -> Choice:
+def chosen(named: Named, endpoint: Endpoint, path: Path, environ: Mapping[str, str]) -> Choice:
     """For a command that is typed in `path`. Raises WrongArgument."""
     if named.demo:  # nothing else is read: the demo's settings never mix with the machine's
         return _demo(named)
     there = None
     if named.stack and (path / named.stack).is_dir():
         there = observe(path / named.stack, environ)
-    return choose(named, service, observe(path, environ), there, environ)
+    return choose(named, endpoint, observe(path, environ), there, environ)
 
 
 def observe(path: Path, environ: Mapping[str, str]) -> Directory:
@@ -102,7 +102,7 @@ def _has_stack_file(path: Path) -> bool:
 
 
 def choose(
-    named: Named, service: Service, here: Directory, there: Directory | None, environ: Mapping[str, str]
+    named: Named, endpoint: Endpoint, here: Directory, there: Directory | None, environ: Mapping[str, str]
 ) -> Choice:
     """`there` is the directory that `--stack` names, if it names one. Pure; raises WrongArgument."""
     if named.demo:
@@ -117,7 +117,7 @@ def choose(
     elif named.swarm:
         choice = TheStack(here.path, option=_option_for(here, environ))
     else:
-        choice = _by_surroundings(service, here, environ)
+        choice = _by_surroundings(endpoint, here, environ)
     if isinstance(choice, TheStack) and environ.get("TARGET") == "demo":
         raise WrongArgument(
             f"TARGET=demo names the demo, and this command would act on a stack. {_NOTHING_DONE}. "
@@ -157,9 +157,9 @@ def _by_option(typed: str, here: Directory, there: Directory | None, environ: Ma
     return stack
 
 
-def _by_surroundings(service: Service, here: Directory, environ: Mapping[str, str]) -> Choice:
+def _by_surroundings(endpoint: Endpoint, here: Directory, environ: Mapping[str, str]) -> Choice:
     if here.has_other_env_file:
-        overriding = _outside(service, environ)
+        overriding = _outside(endpoint, environ)
         if overriding and here.has_dotenv:
             raise WrongArgument(
                 f"ENV_FILE names a stack, and {overriding} names a cluster outside it. {_NOTHING_DONE}. "
@@ -167,7 +167,7 @@ def _by_surroundings(service: Service, here: Directory, environ: Mapping[str, st
             )
         return TheSettings(overriding) if overriding else TheStack(here.path)
     if here.is_of_stack:
-        overriding = _outside(service, here.settings)
+        overriding = _outside(endpoint, here.settings)
         return TheSettings(overriding) if overriding else TheStack(here.path)
     # Other platforms have a variable STACK too, so it counts only where no setting could mean another cluster.
     has_settings = any(table.is_known(name) for name in here.settings)
@@ -181,18 +181,18 @@ def _option_for(here: Directory, environ: Mapping[str, str]) -> str:
     if not here.is_of_stack:
         return f"--stack {shell_word(environ.get('STACK') or here.stack_in_file)}"
     settings = environ if here.has_other_env_file else here.settings
-    return "--stack ." if any(_outside(service, settings) for service in Service) else ""
+    return "--stack ." if any(_outside(endpoint, settings) for endpoint in Endpoint) else ""
 
 
-def _outside(service: Service, settings: Mapping[str, str]) -> str:
+def _outside(endpoint: Endpoint, settings: Mapping[str, str]) -> str:
     """The first setting that leads elsewhere than to a service of the stack; "" if there is none."""
     pairs = [(table.REDIS_URL, table.REDIS_HOST)]
-    pairs += [(table.DATABASE_URL, table.POSTGRES_HOST)] if service is Service.DATABASE else []
+    pairs += [(table.DATABASE_URL, table.POSTGRES_HOST)] if endpoint is Endpoint.DATABASE else []
     for url, host in pairs:
         if name := _other_host(url, host, settings):
             return name
     # A stack names its members itself, so a node name is that of a member on this machine.
-    others = [table.NODENAME, *([table.SERVERS, table.BUS_URL] if service is Service.BROKERS else [])]
+    others = [table.NODENAME, *([table.SERVERS, table.BUS_URL] if endpoint is Endpoint.BROKERS else [])]
     return next((name for setting in others for name in setting.names if settings.get(name)), "")
 
 

@@ -6,10 +6,10 @@ from pathlib import Path
 from rmqcluster.core.hosts import STACK_VARIABLE
 from rmqcluster.demo.layout import DEFAULT_DIRECTORY, DIRECTORY_VARIABLE, default_directory
 from rmqcluster.operate.session import Session
-from rmqcluster.targets.base import Target
+from rmqcluster.targets.base import ClusterTarget
 
 
-class LocalTarget(Target):
+class LocalTarget(ClusterTarget):
     def __init__(self, session: Session) -> None:
         super().__init__()
         self.session = session

@@ -1,12 +1,12 @@
 """From a choice to its target."""
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.targets.base import Target
+from rmqcluster.targets.base import ClusterTarget
 from rmqcluster.targets.choice import Choice, TheDemo, TheSettings
 from rmqcluster.targets.local import DemoTarget, HostsTarget
 
 
-def open_target(choice: Choice) -> Target:
+def open_target(choice: Choice) -> ClusterTarget:
     """Raises ConfigurationError for a stack where Docker's SDK is missing, as it is in our image."""
     if isinstance(choice, TheDemo):
         return DemoTarget()

@@ -11,11 +11,11 @@ from rmqcluster.swarm.deploy.inside import Inside
 from rmqcluster.swarm.engine.client import Engine
 from rmqcluster.swarm.project import wanted
 from rmqcluster.swarm.project.wanted import Project
-from rmqcluster.targets.base import Target
+from rmqcluster.targets.base import ClusterTarget
 from rmqcluster.targets.choice import TheStack
 
 
-class StackTarget(Target):
+class StackTarget(ClusterTarget):
     """A running stack is inspected and stopped by its name alone. Only deploying it needs its directory."""
 
     def __init__(self, choice: TheStack) -> None:

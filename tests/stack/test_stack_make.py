@@ -10,7 +10,6 @@ import click
 import pytest
 
 from rmqcluster.cli.main import _swarm, cli
-from rmqcluster.commands import ON_DEMO, ON_STACK, Here, Make, Shell
 
 TOP = Path(__file__).parent.parent.parent
 MAKEFILE = (TOP / "Makefile").read_text()
@@ -74,41 +73,10 @@ def test_targets_of_the_stack_call_commands_that_exist(target: str, swarm: click
     command.make_context(name, arguments, parent=click.Context(swarm))
 
 
-WITH_VALUES = ("demo-kill", "demo-start")
-
-
-@pytest.mark.parametrize(
-    "typed",
-    [
-        *(Make(target) for target in sorted(ON_STACK.keys() - {"build", *WITH_VALUES})),
-        *(Make(target, TARGET="demo") for target in ON_DEMO),
-        *(Make(target, NODE=2) for target in WITH_VALUES),
-        Make("demo", NODES=5, TASKS=1),
-        Make("up", REUSE_SECRETS=1),
-    ],
-    ids=str,
-)
-def test_without_a_makefile_messages_name_what_it_runs(typed: Make, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each command that takes the place of a target in a message is the one that the target runs."""
-    (run,) = re.findall(r"-m (rmqcluster .*)", recipe(*str(typed).split()[1:]))
-    monkeypatch.setattr(Here, "shell", Shell(has_make=False))
-
-    assert str(typed) == " ".join(run.split()).replace("'", "")
-
-
 @pytest.mark.parametrize(("word", "is_on"), [("1", True), ("Yes", True), ("ON", True), ("no", False), ("0", False)])
 def test_switches_mean_what_they_mean_in_dotenv(word: str, is_on: bool) -> None:
     run = recipe("demo", f"TASKS={word}", f"YES={word}").split()
     assert ("--tasks" in run, "--yes" in run) == (is_on, is_on)
-
-
-def test_a_message_may_name_several_targets(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One command for each, with the variables that it gets."""
-    monkeypatch.setattr(Here, "shell", Shell(has_make=False))
-
-    assert str(Make("down", "up")) == "rmqcluster swarm down && rmqcluster swarm up"
-    assert str(Make("up", SINGLE_HOST=1)) == "SINGLE_HOST=1 rmqcluster swarm up"
-    assert str(Make("demo", TASKS="no")) == "TASKS=no rmqcluster demo up"
 
 
 @pytest.mark.parametrize("target", DESTROYING)

@@ -16,7 +16,7 @@ from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.commands import STATUS
 from rmqcluster.errors import BrokerUnavailable, ExitCode
 from rmqcluster.strict_json import parse_json
-from rmqcluster.targets.choice import Service
+from rmqcluster.targets.choice import Endpoint
 from rmqcluster.text import printable
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ def bus() -> None:
 
 
 @bus.command()
-@command_options(Service.BROKERS)
+@command_options(Endpoint.BROKERS)
 def peers(session: Session, as_json: bool) -> int:
     """List the instances on the bus."""
     with _joined(session) as here:
@@ -71,7 +71,7 @@ def peers(session: Session, as_json: bool) -> int:
 
 @bus.command()
 @click.argument("topics", nargs=-1, required=True)
-@command_options(Service.BROKERS)
+@command_options(Endpoint.BROKERS)
 def tail(session: Session, topics: tuple[str, ...], as_json: bool) -> int:
     """Show what is published on these topics, until Ctrl-C."""
 
@@ -101,7 +101,7 @@ def _value(text: str | None) -> Any:
 @click.argument("topic")
 @click.argument("value", required=False)
 @click.option("--to", help="Only to the instances of this name.")
-@command_options(Service.BROKERS)
+@command_options(Endpoint.BROKERS)
 def send(session: Session, topic: str, value: str | None, to: str | None, as_json: bool) -> int:
     """Publish VALUE, JSON or a word, to all instances. Exits 1 if nobody is there."""
     with _joined(session) as here:
@@ -119,7 +119,7 @@ def send(session: Session, topic: str, value: str | None, to: str | None, as_jso
 @click.argument("topic")
 @click.argument("value", required=False)
 @click.option("--seconds", type=Seconds(0.1, 600), default=5.0, show_default=True, help="To wait for answers.")
-@command_options(Service.BROKERS)
+@command_options(Endpoint.BROKERS)
 def ask(session: Session, topic: str, value: str | None, seconds: float, as_json: bool) -> int:
     """Ask all instances, and show what each answers. Exits 1 if one of them does not."""
     with _joined(session) as here:
@@ -144,7 +144,7 @@ def slices() -> None:
 
 @slices.command("show")
 @click.argument("name")
-@command_options(Service.BROKERS)
+@command_options(Endpoint.BROKERS)
 def show_slices(session: Session, name: str, as_json: bool) -> int:
     """Show the owner of each slice of ACCOUNT.NAME, and how many messages wait there."""
     from rmqcluster.client.slices import look_at
@@ -166,7 +166,7 @@ def federation() -> None:
 
 @federation.command("show")
 @click.option("--queue", help="Count its messages, too.")
-@command_options(Service.BROKERS)
+@command_options(Endpoint.BROKERS)
 def show_federation(session: Session, queue: str | None, as_json: bool) -> int:
     """Try each of RMQCLUSTER_SERVERS. Exits 1 if one cannot be used."""
     from rmqcluster.client.federation import look_at

@@ -6,7 +6,7 @@ from shlex import quote
 import click
 
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
-from rmqcluster.commands import Command, Make
+from rmqcluster.commands import DemoCommand
 from rmqcluster.config import parse
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import acts, change, layout, state, tasks, upgrade
@@ -41,7 +41,7 @@ def app(modules: tuple[str, ...], source: Path, secrets: Path | None, env_file: 
     with acts.exclusive(link), ended_in_order(), waiting_for("the workers", say) as tell:
         found = deploy(state.load(link), layout.find_owner(), tell, names, source, secrets, env_file=env_file)
     tasks.await_app_role(found)
-    say(f'to submit tasks, your application needs RMQCLUSTER_DATABASE_URL:  eval "$({Command("demo env")})"')
+    say(f'to submit tasks, your application needs RMQCLUSTER_DATABASE_URL:  eval "$({DemoCommand("env")})"')
 
 
 @click.command()
@@ -62,7 +62,7 @@ def env() -> None:
     if tasks.are_wanted(demo) and demo.secret_file(APP_ROLE).exists():
         click.echo(f"export RMQCLUSTER_DATABASE_URL={_database(demo)}")
     else:
-        say(f"RMQCLUSTER_DATABASE_URL is left out. For tasks, first type: {Make('demo', TASKS=1)}", err=True)
+        say(f"RMQCLUSTER_DATABASE_URL is left out. For tasks, first type: {DemoCommand('up --tasks')}", err=True)
 
 
 def _database(demo: DemoState) -> str:

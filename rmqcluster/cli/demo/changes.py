@@ -11,7 +11,7 @@ from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.session import Session
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
 from rmqcluster.cli.watch.survey import survey, surveyed
-from rmqcluster.commands import DEMO, Make
+from rmqcluster.commands import DEMO, Command
 from rmqcluster.demo import change, layout, rabbitmq, rotation, state, upgrade
 from rmqcluster.demo.change import DemoRequest
 from rmqcluster.demo.platform import DemoPlatform, WantedDemo
@@ -56,7 +56,7 @@ def rotate(link: Path, names: Sequence[str], options: PlanOptions, *, everything
 def restart(link: Path, options: PlanOptions) -> int:
     """Like `up`, for members that keep their files, size and RabbitMQ."""
     platform = _platform(state.load(link))
-    return _carry_out(platform, change.ordered_restart(platform), options, str(Make("restart")))
+    return _carry_out(platform, change.ordered_restart(platform), options, str(Command("restart")))
 
 
 def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, command: str) -> int:

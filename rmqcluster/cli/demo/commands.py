@@ -13,7 +13,7 @@ from rmqcluster.cli.named_cluster import current_target, name_demo
 from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options, size_of, up_options
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.watch.status import status as cluster_status
-from rmqcluster.commands import DEMO, Command, Make
+from rmqcluster.commands import DEMO, DemoCommand
 from rmqcluster.config import parse
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.table import QUORUM_VHOSTS
@@ -188,7 +188,7 @@ def kill(node: str) -> None:
     link = layout.default_directory()
     with acts.exclusive(link), waiting_for("the other members", say) as tell:
         acts.kill(link, acts.node_number(node), tell)
-    say(f"See it: {Make('demo-status')}.  Bring it back: {Make('demo-start', NODE=acts.node_number(node))}")
+    say(f"See it: {DemoCommand('status')}.  Bring it back: {DemoCommand(f'start {acts.node_number(node)}')}")
 
 
 @demo.command()
@@ -246,16 +246,16 @@ def _addresses(found: DemoState) -> list[str]:
         return [*members, f"accounts {ADMIN_USER} and worker1 to worker3; their passwords are in {secrets}"]
     celery = [";".join(f"{url}/{vhost}" for url in urls) for vhost in own]
     some = min(2, found.size)
-    kill, start = Make("demo-kill", NODE=some), Make("demo-start", NODE=some)
+    kill, start = DemoCommand(f"kill {some}"), DemoCommand(f"start {some}")
     return [
         *members,
         f"accounts {ADMIN_USER}, scheduler, worker1 to worker3 and app1; their passwords are in {secrets}",
         f'connect:  export AMQP_URL="{urls[0]}/%2Ffog"{trust}',
         *(f'own virtual host, for Celery:  export CELERY_BROKER_URL="{brokers}"' for brokers in celery),
         f"client library:  export RMQCLUSTER_SERVERS={servers} {account}",
-        *([f"run your functions:  {Command('demo app')} MODULE"] if tasks.are_wanted(found) else []),
+        *([f"run your functions:  {DemoCommand('app')} MODULE"] if tasks.are_wanted(found) else []),
         f"live page:  {page}/",
         f'request:  curl -X POST -H "Authorization: Bearer $(cat {token})" {page}/rebalance',
         f"change it:  edit rabbitmq.conf, definitions.json or enabled_plugins in {found.directory}, then {DEMO}",
-        f"next: {Make('demo-status')}, {kill}, {start}, {Make('demo-down')}",
+        f"next: {DemoCommand('status')}, {kill}, {start}, {DemoCommand('down')}",
     ]

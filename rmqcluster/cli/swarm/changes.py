@@ -13,7 +13,7 @@ from rmqcluster.cli.swarm import group
 from rmqcluster.cli.swarm.group import ask, credentials, pages, place, say_health, swarm, yes_option
 from rmqcluster.cli.swarm.passing import PassingCommand
 from rmqcluster.cli.terminal import say, waiting_for
-from rmqcluster.commands import UP, Make
+from rmqcluster.commands import STATUS, UP, Command
 from rmqcluster.config.table import SIZE
 from rmqcluster.errors import ConfigurationError, ExitCode, OperationRefused
 from rmqcluster.rollout.loop import request_restart
@@ -38,7 +38,7 @@ from rmqcluster.swarm.project import app_settings, environment, tls_stages
 from rmqcluster.swarm.project import wanted as project
 from rmqcluster.swarm.project.ports import AMQP_PORTS
 
-RESTART = Make("restart")
+RESTART = Command("restart")
 SETTLE_SECONDS = 60.0  # containers that have just started can delay a heartbeat or a queue inspection
 DIRECTORY = click.Path(exists=True, file_okay=False)
 FILE = click.Path(exists=True, dir_okay=False)
@@ -168,7 +168,7 @@ def agree_to_returning(names: Sequence[str], options: PlanOptions) -> None:
     if options.yes:
         raise OperationRefused(
             "refused, and nothing was changed: --yes does not put back secrets that were rotated out "
-            f"({', '.join(names)}). To go back to them on purpose, type:  {Make('up', REUSE_SECRETS=1)}"
+            f"({', '.join(names)}). To go back to them on purpose, type:  {Command('up --reuse-secrets')}"
         )
     questions.confirm(f"Put back what was rotated out ({', '.join(names)})?")
 
@@ -177,7 +177,7 @@ def _say_outcome(here: Inside, settle_seconds: float) -> int:
     """The health report has no line for queues or alarms, so alone it may not explain its exit code."""
     code = say_health(here, settle_seconds)
     if code == ExitCode.DEGRADED and (reasons := (here.status() or {}).get("reasons")):
-        say(f"the cluster is degraded: {'; '.join(reasons)}. See: {Make('status')}")
+        say(f"the cluster is degraded: {'; '.join(reasons)}. See: {STATUS}")
     return code
 
 

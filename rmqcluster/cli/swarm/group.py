@@ -12,7 +12,7 @@ import click
 from rmqcluster.cli import questions
 from rmqcluster.cli.named_cluster import current_target, name_swarm
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for, watch
-from rmqcluster.commands import BUILD_UP, UP, Make, names_command
+from rmqcluster.commands import BUILD_UP, UP
 from rmqcluster.errors import ExitCode, OperationRefused
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.deploy import acts, replaced_secrets, report, rotation, up
@@ -157,8 +157,6 @@ def say_status(here: Inside) -> int:
     """The cluster's own status; the commands in it do not exist on this host."""
     said = here.rmqcluster("status", "--stack")
     say((said.out or said.err).rstrip())
-    if names_command(said.out):
-        say(f"\nrmqcluster is a command in the shell that this opens:  {Make('rabbitmq-cli')}")
     return said.code
 
 

@@ -16,7 +16,7 @@ from rmqcluster.cli.swarm import group
 from rmqcluster.cli.swarm.group import ask, credentials, pages, place, say_status, swarm, yes_option
 from rmqcluster.cli.swarm.passing import PassingCommand
 from rmqcluster.cli.terminal import echo, say
-from rmqcluster.commands import UP, Make
+from rmqcluster.commands import STATUS, UP
 from rmqcluster.errors import ExitCode, OperationRefused
 from rmqcluster.operate.backup.site import of_stack
 from rmqcluster.process.programs import Completed
@@ -230,7 +230,7 @@ def ui() -> int:
     """Print the addresses of the management consoles and the status page."""
     with place() as here:
         lines = report.consoles(here.engine, here.stack)
-        say("\n".join(lines) if lines else f"no broker of stack {here.stack} runs. Type:  {Make('status')}")
+        say("\n".join(lines) if lines else f"no broker of stack {here.stack} runs. Type:  {STATUS}")
         click.echo("\n".join([credentials(), *pages(here)]))
         if lines and os.environ.get("DISPLAY"):
             click.launch(lines[0].split()[1])

@@ -16,7 +16,7 @@ from rmqcluster.cli.tasks.output import opened, plain, show_table, word
 from rmqcluster.config import files
 from rmqcluster.errors import ExitCode, WrongArgument
 from rmqcluster.protocol.values import as_plain_json
-from rmqcluster.targets.choice import Service
+from rmqcluster.targets.choice import Endpoint
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.storage import listings
 from rmqcluster.text import printable
@@ -46,7 +46,7 @@ def task() -> None:
 @click.option("--not-before", help="A time like 2026-12-24T18:00, in UTC, or from now like +60 or +5m.")
 @click.option("--deadline", help="The same; after it the task expires.")
 @click.option("--wait", is_flag=True, help="Until it has ended, and print what it wrote.")
-@command_options(Service.DATABASE)
+@command_options(Endpoint.DATABASE)
 def submit(
     session: Session,
     name: str,
@@ -70,7 +70,7 @@ def submit(
 @task.command()
 @click.argument("id")
 @click.option("--seconds", type=Seconds(0, 86400), default=WAIT_SECONDS, show_default=True)
-@command_options(Service.DATABASE)
+@command_options(Endpoint.DATABASE)
 def wait(session: Session, id: str, seconds: float, as_json: bool) -> int:  # noqa: A002 - the name of the argument
     """Wait until a task has ended, and print what it wrote."""
     with opened(session) as tasks:
@@ -101,7 +101,7 @@ def _tell(outcome: "TaskOutcome", as_json: bool) -> int:
     help="Only those in this state.",
 )
 @click.option("--limit", type=click.IntRange(1, 10_000), default=20, show_default=True)
-@command_options(Service.DATABASE)
+@command_options(Endpoint.DATABASE)
 def list_tasks(session: Session, state: str | None, limit: int, as_json: bool) -> int:
     """List the newest tasks."""
     with opened(session) as tasks:
@@ -111,7 +111,7 @@ def list_tasks(session: Session, state: str | None, limit: int, as_json: bool) -
 
 @task.command()
 @click.argument("id")
-@command_options(Service.DATABASE)
+@command_options(Endpoint.DATABASE)
 def show(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
     """Show a task and its history, line by line."""
     with opened(session) as tasks:
@@ -131,7 +131,7 @@ def show(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
 
 @task.command()
 @click.argument("id")
-@command_options(Service.DATABASE)
+@command_options(Endpoint.DATABASE)
 def logs(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
     """Show what each try of a task wrote to its standard error, also while it runs."""
     with opened(session) as tasks:
@@ -151,7 +151,7 @@ def logs(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
 
 @task.command()
 @click.argument("id")
-@command_options(Service.DATABASE)
+@command_options(Endpoint.DATABASE)
 def explain(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
     """Say what a task waits for, or why it has ended."""
     with opened(session) as tasks:
@@ -161,7 +161,7 @@ def explain(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
 
 @task.command()
 @click.argument("id")
-@command_options(Service.DATABASE)
+@command_options(Endpoint.DATABASE)
 def cancel(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
     """End a task, also while it runs."""
     with opened(session) as tasks:
@@ -172,7 +172,7 @@ def cancel(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
 
 @task.command()
 @click.argument("id")
-@command_options(Service.DATABASE)
+@command_options(Endpoint.DATABASE)
 def retry(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
     """Submit a task that has failed once more, as a new one."""
     with opened(session) as tasks:
@@ -181,7 +181,7 @@ def retry(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
 
 
 @task.command()
-@command_options(Service.DATABASE)
+@command_options(Endpoint.DATABASE)
 def workers(session: Session, as_json: bool) -> int:
     """List the workers that were heard of lately."""
     with opened(session) as tasks:
@@ -189,7 +189,7 @@ def workers(session: Session, as_json: bool) -> int:
 
 
 @task.command()
-@command_options(Service.DATABASE)
+@command_options(Endpoint.DATABASE)
 def summary(session: Session, as_json: bool) -> int:
     """Count the tasks of each definition by their state."""
     with opened(session) as tasks:
@@ -198,7 +198,7 @@ def summary(session: Session, as_json: bool) -> int:
 
 @task.command()
 @click.option("--limit", type=click.IntRange(1, 10_000), default=20, show_default=True)
-@command_options(Service.DATABASE)
+@command_options(Endpoint.DATABASE)
 def audit(session: Session, limit: int, as_json: bool) -> int:
     """List what operators did, which scheduler led, and whose messages were refused; the newest first."""
     with opened(session) as tasks:
@@ -209,7 +209,7 @@ def audit(session: Session, limit: int, as_json: bool) -> int:
 
 @task.command("accept-empty")
 @click.option("--yes", is_flag=True, help="Do not ask.")
-@command_options(Service.DATABASE)
+@command_options(Endpoint.DATABASE)
 def accept_empty(session: Session, yes: bool, as_json: bool) -> int:
     """Go on with a PostgreSQL that has started empty, instead of restoring a backup."""
     with opened(session) as tasks:
@@ -221,7 +221,7 @@ def accept_empty(session: Session, yes: bool, as_json: bool) -> int:
 
 @task.command()
 @click.argument("role")
-@command_options(Service.DATABASE)
+@command_options(Endpoint.DATABASE)
 def grant(session: Session, role: str, as_json: bool) -> int:
     """Let the PostgreSQL role ROLE submit, read and cancel tasks."""
     with opened(session) as tasks:

@@ -11,7 +11,7 @@ from rmqcluster.cli.tasks.imports import env_file_option, imported_tables
 from rmqcluster.cli.tasks.output import opened, show_table
 from rmqcluster.config import files
 from rmqcluster.errors import ExitCode, WrongArgument
-from rmqcluster.targets.choice import Service
+from rmqcluster.targets.choice import Endpoint
 from rmqcluster.tasks.modules import as_toml
 from rmqcluster.tasks.storage import listings
 
@@ -22,7 +22,7 @@ def definitions() -> None:
 
 
 @definitions.command("list")
-@command_options(Service.DATABASE)
+@command_options(Endpoint.DATABASE)
 def list_definitions(session: Session, as_json: bool) -> int:
     """List the task definitions."""
     with opened(session) as tasks:
@@ -39,7 +39,7 @@ def _app_option(*, required: bool) -> Callable[[Callable[..., int]], Callable[..
 @_app_option(required=False)
 @env_file_option
 @click.option("--yes", is_flag=True, help="Do not ask.")
-@command_options(Service.DATABASE)
+@command_options(Endpoint.DATABASE)
 def apply(
     session: Session,
     file: IO[bytes] | None,
@@ -94,7 +94,9 @@ for _name, _enabled, _help in (
     ("enable", True, "Let the tasks of a definition run again."),
     ("disable", False, "Let the tasks of a definition wait; what runs goes on."),
 ):
-    definitions.command(_name, help=_help)(click.argument("name")(command_options(Service.DATABASE)(_switch(_enabled))))
+    definitions.command(_name, help=_help)(
+        click.argument("name")(command_options(Endpoint.DATABASE)(_switch(_enabled)))
+    )
 
 
 @click.group()
@@ -103,7 +105,7 @@ def dead() -> None:
 
 
 @dead.command("list")
-@command_options(Service.DATABASE)
+@command_options(Endpoint.DATABASE)
 def list_dead(session: Session, as_json: bool) -> int:
     """List the messages in `dlq`."""
     with opened(session) as tasks:
@@ -113,7 +115,7 @@ def list_dead(session: Session, as_json: bool) -> int:
 @dead.command()
 @click.argument("number", type=int, required=False)
 @click.option("--all", "everything", is_flag=True)
-@command_options(Service.DATABASE)
+@command_options(Endpoint.DATABASE)
 def requeue(session: Session, number: int | None, everything: bool, as_json: bool) -> int:
     """Send NUMBER, or all of them, to where they were first published."""
     if (number is None) != everything:

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from rmqcluster.commands import BUILD_UP, Make
+from rmqcluster.commands import BUILD_UP, DemoCommand
 from rmqcluster.config import table
 from rmqcluster.config.sources import Reader
 from rmqcluster.demo import state, tasks
@@ -86,7 +86,7 @@ def of_stack(here: "Inside") -> BackupSite:
 
 def _local_database(session: Session) -> TaskDatabase | str:
     if session.demo and "postgres" not in state.load(default_directory()).tasks:
-        return f"this demo has no tasks; they come with:  {Make('demo', TASKS=1)}"
+        return f"this demo has no tasks; they come with:  {DemoCommand('up --tasks')}"
     if not session.demo:
         reader = Reader(os.environ, Path(".env"), lenient=False)
         if not (reader.secret(table.DATABASE_URL) or reader.secret(table.POSTGRES_PASSWORD) or reader.problems):

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping
 from itertools import permutations
 
-from rmqcluster.commands import DOWN_UP, UP, Make
+from rmqcluster.commands import DOWN_UP, UP, Command
 from rmqcluster.swarm import volumes
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.compose.stack_label import NOT_SET, ServiceChange
@@ -73,8 +73,8 @@ def _first_start(stack: stack_file.Stack, services: Mapping[str, Service], insid
     if said.code == 0 if "POSTGRES_PASS" in changed else "FATAL" in said.err:
         return (
             f"{' and '.join(changed)} in .env differs from PostgreSQL's volume, which keeps those of its first start. "
-            f"Put the old one back; or change it there first ({Make('postgres-cli')}, for the password: \\password), "
-            f"then type {UP}"
+            f"Put the old one back; or change it there first ({Command('shell postgres')}, "
+            f"for the password: \\password), then type {UP}"
         )
     return None
 

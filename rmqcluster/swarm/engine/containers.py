@@ -15,7 +15,7 @@ from typing import Any
 
 import docker
 
-from rmqcluster.commands import Make
+from rmqcluster.commands import STATUS
 from rmqcluster.config.load import OTHER_COOKIES_VARIABLE
 from rmqcluster.process.programs import Completed
 from rmqcluster.retry import Retry
@@ -88,7 +88,7 @@ def _read(stream: Any, what: str, seconds: float) -> bytes:
         if not part:
             return b"".join(parts)
         parts.append(part)
-    words = f"{what} did not end within {seconds:g} s. It may hang: docker ps; {Make('status')}"
+    words = f"{what} did not end within {seconds:g} s. It may hang: docker ps; {STATUS}"
     raise EngineUnavailable(words)
 
 

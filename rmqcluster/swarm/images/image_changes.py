@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 
-from rmqcluster.commands import BUILD, BUILD_UP, DOWN, UP, Make
+from rmqcluster.commands import BUILD, BUILD_UP, DOWN, UP, Command
 from rmqcluster.core.versions import series
 from rmqcluster.swarm.facts import BROKER_ROLE, POSTGRES_ROLE, REDIS_ROLE, SERVICE_LABEL
 from rmqcluster.swarm.images.names import ALPINE, BASE, SERIES, UBUNTU, UNNAMED_SERIES, VARIANT, variant
@@ -195,7 +195,7 @@ def _dump_and_restore(change: ImageChange) -> str:
             f"  while docker ps -aqf volume={volume} | grep -q .; do sleep 1; done",
             f"  docker run --rm -u 0 --entrypoint tar -v {volume}:/old {change.reference} -cC /old . > postgres.tar",
             f"  docker volume rm {volume}    # postgres.tar is a copy of it",
-            f"  {Make('up', TASKS='no')}    # with the new POSTGRES_IMAGE",
+            f"  {Command('up', 'TASKS=no')}    # with the new POSTGRES_IMAGE",
             f"""  {inside} 'psql -q -U "$POSTGRES_USER" postgres' < postgres.sql    # two "already exist" are fine""",
             f"  {UP}",
             "Both files hold all data and the passwords' hashes. Remove them once you have checked the database.",

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from urllib.parse import quote
 
-from rmqcluster.commands import Make
+from rmqcluster.commands import BUILD, INIT, Chain
 from rmqcluster.config import parse, table
 from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.swarm.project.environment import SECRET_BYTES
@@ -27,7 +27,7 @@ def edits(
     Raises WrongArgument and ConfigurationError.
     """
     if not project.has_tasks:
-        raise ConfigurationError(f"the stack has no workers. Set TASKS=1 in .env, then type:  {Make('env', 'build')}")
+        raise ConfigurationError(f"the stack has no workers. Set TASKS=1 in .env, then type:  {Chain(INIT, BUILD)}")
     try:
         names = parse.modules(" ".join(modules))
     except ValueError as allowed:

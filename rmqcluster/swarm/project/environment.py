@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from rmqcluster.atomic import locked, replace_file, sync_directory
-from rmqcluster.commands import Make
+from rmqcluster.commands import INIT
 from rmqcluster.config import env_file, files
 from rmqcluster.config.load import ACCOUNTS_PREFIX, misspelt
 from rmqcluster.config.sources import Reader
@@ -101,7 +101,7 @@ def read_with_warnings(path: Path, environment: Mapping[str, str]) -> tuple[dict
     Raises ConfigurationError without a file.
     """
     if not path.exists():
-        raise ConfigurationError(f"{path} is missing. Type:  {Make('env')}  (it creates the file with random secrets)")
+        raise ConfigurationError(f"{path} is missing. Type:  {INIT}  (it creates the file with random secrets)")
     reader = Reader(environment, path, lenient=True, strict=True)
     if reader.problems:
         raise ConfigurationError("; ".join(reader.problems))

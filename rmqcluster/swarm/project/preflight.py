@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from rmqcluster.commands import BUILD, UP, Make
+from rmqcluster.commands import BUILD, INIT, UP, Command
 from rmqcluster.config import parse, table
 from rmqcluster.swarm.compose.stack_file import Stack, sources
 from rmqcluster.swarm.facts import Node
@@ -43,7 +43,7 @@ def placements(
             found[words] = _not_ready(there[0], words)
         elif len(nodes) == 1 and not single_host and _OUR_LABEL.search(words):
             what = "this Swarm has one host, and the stack is meant for several"
-            return [Prerequisite(what, str(Make("up", SINGLE_HOST=1)))]
+            return [Prerequisite(what, str(Command("up", "SINGLE_HOST=1")))]
         else:
             found[words] = Prerequisite(f"no node with {words}", _fix(constraints, free))
     return list(found.values())
@@ -73,10 +73,11 @@ def names(stack: str, network: str, owners: Iterable[str]) -> list[Prerequisite]
     found = []
     if not _STACK.fullmatch(stack):
         what = f"{stack!r} cannot be the name of a stack: letters and digits, - and _ between them, 28 at the most"
-        found.append(Prerequisite(what, f"{Make('up', STACK='fog')}  (and correct it in .env)"))
+        found.append(Prerequisite(what, f"{Command('up', 'STACK=fog')}  (and correct it in .env)"))
     for owner in set(owners) - {stack}:
         what = f"a network {network} already exists, {f'of stack {owner}' if owner else 'created by other means'}"
-        found.append(Prerequisite(what, f"{Make('up', FOG_NETWORK=f'{stack}-network')}  (or set it in .env)"))
+        command = Command("up", f"FOG_NETWORK={stack}-network")
+        found.append(Prerequisite(what, f"{command}  (or set it in .env)"))
     return found
 
 
@@ -196,9 +197,7 @@ def _fix(constraints: Sequence[str], free: list[str]) -> str:
 def secrets(names: Sequence[str]) -> list[Prerequisite]:
     if not names:
         return []
-    return [
-        Prerequisite(f"no value for {', '.join(names)} in .env", f"{Make('env')}  (it adds random ones), or write them")
-    ]
+    return [Prerequisite(f"no value for {', '.join(names)} in .env", f"{INIT}  (it adds random ones), or write them")]
 
 
 def images(missing: Sequence[str]) -> list[Prerequisite]:
@@ -212,4 +211,5 @@ def to_load(names: Sequence[str], nodes: Sequence[Node], me: str) -> str:
         return ""
     commands = [f"  docker save {' '.join(names)} | ssh {host} docker load" for host in others]
     commands += ["  (the hosts must use the same image store, classic or containerd, or image ids differ: docker info)"]
-    return "\n".join([f"in no registry, so each host has to load them (or {Make('build', REGISTRY='…')}):", *commands])
+    push = Command("build", "REGISTRY=…")
+    return "\n".join([f"in no registry, so each host has to load them (or {push}):", *commands])

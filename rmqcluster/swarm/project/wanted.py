@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 from rmqcluster.broker.conf import plugins
 from rmqcluster.broker.definitions import task_topology
-from rmqcluster.commands import Make
+from rmqcluster.commands import INIT
 from rmqcluster.config import parse, table
 from rmqcluster.config.accounts import ACCOUNTS, accounts_in
 from rmqcluster.config.derived import keyed_hash
@@ -170,7 +170,7 @@ class Project:
         if missing := sorted(one.upper() for one in wanted - stack["secrets"].keys()):
             raise ConfigurationError(
                 f"TASKS=1 needs accounts for scheduler and workers, and .env has no {', '.join(missing)}. "
-                f"Take their lines from {EXAMPLE}, then type {Make('env')}; or set TASKS=no"
+                f"Take their lines from {EXAMPLE}, then type {INIT}; or set TASKS=no"
             )
         worker_wiring.mount_secrets(wired, self.directory)
         worker_wiring.mount_env_file(wired, self.directory)
