@@ -20,10 +20,8 @@ ALIAS_GROUPS = ("swarm", "demo")
 FILE_BYTES_MAX = 64 * 1024 * 1024  # more than any command reads; each has its own limit
 
 
-class TextOrFile(click.ParamType):
+class TextOrFile(click.types.StringParamType):
     """Text, or `@FILE`."""
-
-    name = "text"
 
 
 def command_line(context: click.Context, without: Collection[str] = ()) -> list["str | SentFile"]:

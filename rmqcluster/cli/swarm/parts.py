@@ -7,23 +7,19 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from operator import itemgetter
-from pathlib import Path
 
 import click
 
-from rmqcluster.cli.maintain.backup import backup_options, restore_options, run_backup, run_restore
 from rmqcluster.cli.swarm import group
 from rmqcluster.cli.swarm.group import ask, credentials, pages, place, say_status, swarm, yes_option
 from rmqcluster.cli.swarm.passing import PassingCommand
 from rmqcluster.cli.terminal import echo, say
 from rmqcluster.commands import STATUS, UP
 from rmqcluster.errors import ExitCode, OperationRefused
-from rmqcluster.operate.backup.site import of_stack
 from rmqcluster.process.programs import Completed
 from rmqcluster.swarm.deploy import drill, inside, report
 from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS, SCHEDULER, Inside
 from rmqcluster.swarm.facts import MEMBERS, EngineUnavailable, Service
-from rmqcluster.swarm.project.wanted import COMPOSE
 
 PARTS = ("rabbitmq", REDIS, POSTGRES)
 LOG_LINES = 100
@@ -47,7 +43,6 @@ POSTGRES_FACTS = (
     "from pg_database d where not datistemplate order by datname"
 )
 DATABASE = click.option("--name", default="", help="Default is POSTGRES_DB.")
-JSON = click.option("--json", "as_json", is_flag=True, help="JSON instead of text.")
 
 
 @swarm.command("show")
@@ -237,15 +232,6 @@ def ui() -> int:
         return 0 if lines else int(ExitCode.UNAVAILABLE)
 
 
-@swarm.command("purge")
-@yes_option
-def purge(yes: bool) -> int:
-    """Delete every message in every queue."""
-    with place() as here:
-        ask(f"This deletes every message in every queue of stack {here.stack}. Continue?", yes=yes)
-        return here.attach(_names(here, "rabbitmq"), ["python3", "-m", "rmqcluster.swarm.purge"])
-
-
 @swarm.command("redis-flush")
 @yes_option
 def redis_flush(yes: bool) -> int:
@@ -296,24 +282,3 @@ def drop_database(name: str, yes: bool) -> int:
 def _database(here: Inside, name: str) -> str:
     _names(here, POSTGRES)
     return name or group.project_here().variables.get("POSTGRES_DB") or "schedulerdb"
-
-
-@swarm.command("backup")
-@backup_options
-@JSON
-def backup(file: Path, only: str | None, as_json: bool) -> int:
-    """Write accounts, queue definitions and the task database to FILE. Queued messages are not included."""
-    with place() as here:
-        code = run_backup(of_stack(here), file, only, as_json=as_json)
-    if Path(COMPOSE).exists():
-        group.keep_from_git(file)
-    return code
-
-
-@swarm.command("restore")
-@restore_options
-@JSON
-def restore(file: Path, plan: bool, only: str | None, skip_refused: bool, yes: bool, as_json: bool) -> int:
-    """Restore a backup into the running stack. It asks before it overwrites anything."""
-    with place() as here:
-        return run_restore(of_stack(here), file, only, plan=plan, skip_refused=skip_refused, yes=yes, as_json=as_json)
