@@ -1,7 +1,7 @@
 """The forwarder never uses up a delivery limit at the source while the target refuses messages."""
 
 from collections import Counter
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 
 import pytest
@@ -53,16 +53,18 @@ def test_a_full_target_costs_no_message_and_gets_all_once_it_has_room(place, tar
     with Forwarder(place.servers, target, Counter()) as forwarder:
         for _ in range(25):
             forwarder.step(routes)
-        assert "is full" in forwarder.troubles["work"]
+        trouble = forwarder.troubles.get("work", "")
 
         def has_all():
             arrived.extend(taken(target))
             forwarder.step(routes)
             return len(arrived) >= TOTAL
 
-        wait_until(has_all, 20, "all messages")
+        with suppress(AssertionError):  # the comparison shows which are missing
+            wait_until(has_all, 20, "all messages")
 
     assert arrived == list(range(TOTAL))
+    assert "is full" in trouble
 
 
 @pytest.mark.parametrize("deliveries", [1, 3])
