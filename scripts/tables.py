@@ -18,7 +18,8 @@ import click
 
 from rmqcluster.api import metrics
 from rmqcluster.api.routes import TABLE as ROUTES
-from rmqcluster.cli.main import JOBS, cli
+from rmqcluster.cli.jobs import JOBS
+from rmqcluster.cli.main import cli
 from rmqcluster.config import table as settings_table
 from rmqcluster.config.table import CLIENT_SETTINGS, COMMAND_SETTINGS, SETTINGS, TASK_SETTINGS, Setting
 from rmqcluster.core.operations import OperationKind

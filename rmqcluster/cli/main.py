@@ -2,6 +2,7 @@
 
 import os
 import sys
+import textwrap
 from collections.abc import Sequence
 from importlib import import_module
 
@@ -11,6 +12,8 @@ from click.shell_completion import get_completion_class
 from rmqcluster import __version__
 from rmqcluster.cli.forwarding import TYPED_KEY
 from rmqcluster.cli.healthcheck import check
+from rmqcluster.cli.jobs import HIDDEN, JOBS
+from rmqcluster.cli.jobs import MODULES as MODULES
 from rmqcluster.cli.named_cluster import demo_option, refuse_ignored, stack_option
 from rmqcluster.cli.shell import choose_shell
 from rmqcluster.cli.terminal import say
@@ -18,70 +21,6 @@ from rmqcluster.commands import Here, Shell
 from rmqcluster.errors import ConfigurationError, ExitCode, RmqclusterError
 
 TASKS_EXTRA = ("alembic", "cronsim", "psycopg", "psycopg_pool")
-JOBS = {  # the sections of --help: each command with its module in this package, and its summary
-    "Set up": {
-        "demo": ("demo.commands", "Run a real cluster on this machine, without containers."),
-        "swarm": ("swarm.group", "Deploy and manage the stack on Docker Swarm."),
-        "adopt": ("maintain.adopt", "Take over a cluster that was made by hand."),
-        "migrate": ("maintain.migrate", "Move in from another RabbitMQ, with definitions and messages."),
-        "systemd-unit": ("systemd_unit", "Print the systemd unit of a member on a plain host."),
-        "completion": ("main", "Print the completion script for a shell."),
-    },
-    "Watch": {
-        "status": ("watch.status", "Show the cluster's state, what happens next and what to do."),
-        "health": ("watch.status", "Show one line of health for each service."),
-        "queues": ("watch.queues", "List the queues with their replicas and problems."),
-        "history": ("watch.history", "Show what happened, oldest first."),
-        "monitor": ("watch.monitor", "Follow and log the cluster's health, without a broker."),
-        "survey": ("watch.survey", "Print the members' state as JSON, as a rollout reads it."),
-        "wait": ("watch.status", "Wait until the members are up."),
-    },
-    "Diagnose": {
-        "doctor": ("watch.doctor", "Check settings, Redis, DNS, cookie, ports, clock, versions."),
-        "validate": ("validate", "Check a member's configuration files without starting it."),
-        "explain": ("watch.explain", "Show which rule each supervisor follows, and why."),
-        "logs": ("watch.logs", "Show the logs of the demo's members, merged by time."),
-        "bundle": ("watch.bundle", "Write an archive for support, without secrets."),
-        "drill": ("applications.drill", "Count every message while you kill members or pull cables."),
-    },
-    "Maintain": {
-        "drain": ("maintain.operation_commands", "Take a member into maintenance."),
-        "revive": ("maintain.operation_commands", "Bring a member back from maintenance."),
-        "failover": ("maintain.operation_commands", "Move the master label to another member."),
-        "rebalance": ("maintain.operation_commands", "Spread the queue leaders over the members."),
-        "convert": ("maintain.convert", "Turn classic queues into quorum queues, with their messages."),
-        "finalize": ("maintain.finalize", "Enable the new feature flags after an upgrade."),
-        "switch-cookie": ("maintain.switch_cookie", "Switch the running members to a new Erlang cookie."),
-        "retire": ("maintain.retire", "Take running members out of the cluster for good."),
-        "pause": ("maintain.pause", "Stop automatic actions for a while."),
-        "resume": ("maintain.pause", "End a pause."),
-        "backup": ("maintain.backup", "Write accounts, queue definitions and tasks to a file."),
-        "restore": ("maintain.backup", "Restore a backup into the running cluster."),
-        "provision": ("maintain.provision", "Compare and apply the definitions; remove leftovers."),
-    },
-    "Repair": {
-        "replace": ("maintain.operation_commands", "Give up the old disk of a member that came back blank."),
-        "rejoin": ("maintain.operation_commands", "Let a forgotten member join again."),
-        "accept": ("maintain.operation_commands", "Let a member continue with an old copy of its disk."),
-        "forget": ("maintain.destructive_commands", "Remove a member that is down for good."),
-        "recover": ("maintain.destructive_commands", "Continue with one member after the majority was lost."),
-        "clear": ("maintain.clear", "Delete members, master and heartbeats from Redis."),
-    },
-    "Applications": {
-        "task": ("tasks.commands", "Submit, follow and define tasks."),
-        "messages": ("messages.commands", "Look at, move, export and import the messages of a queue."),
-        "bus": ("applications.bus", "List and message the instances on the bus."),
-        "slices": ("applications.bus", "Inspect queues that divide work by key."),
-        "federation": ("applications.bus", "Inspect independent brokers that are used as one."),
-    },
-    "Run as a service": {
-        "entrypoint": ("main", "Run and supervise one member, as PID 1 of its container."),
-        "healthcheck": ("main", "Check that the local supervisor is alive."),
-        "scheduler": ("tasks.services", "Offer tasks to the workers and record their results."),
-        "worker": ("tasks.services", "Run the tasks that the scheduler offers."),
-    },
-}
-MODULES = {name: module for commands in JOBS.values() for name, (module, _) in commands.items()}
 SHELLS = ("bash", "zsh", "fish")
 
 
@@ -97,6 +36,7 @@ class _Commands(click.Group):
         module, function = f"rmqcluster.cli.{MODULES[name]}", name.replace("-", "_")
         command = _swarm() if name == "swarm" else getattr(import_module(module), function)
         _summarise_subcommands(command)
+        command.hidden = name in HIDDEN
         return command
 
     def resolve_command(
@@ -108,10 +48,18 @@ class _Commands(click.Group):
         return super().resolve_command(context, args)
 
     def format_commands(self, _context: click.Context, formatter: click.HelpFormatter) -> None:
-        width = max(map(len, MODULES))
-        for job, commands in JOBS.items():
-            with formatter.section(job):
-                formatter.write_dl([(name.ljust(width), summary) for name, (_, summary) in commands.items()])
+        width = max(len(name) for jobs in JOBS.values() for name, job in jobs.items() if job.summary)
+        for section, jobs in JOBS.items():
+            summaries = [(name.ljust(width), job.summary) for name, job in jobs.items() if job.summary]
+            others = ", ".join(name for name, job in jobs.items() if not job.summary)
+            with formatter.section(section):
+                if summaries:
+                    formatter.write_dl(summaries)
+                indent = " " * formatter.current_indent
+                lines = textwrap.wrap(
+                    f"Also: {others}" if summaries else others, formatter.width - len(indent), break_on_hyphens=False
+                )
+                formatter.write("".join(f"{indent}{line}\n" for line in lines))
 
 
 def _summarise_subcommands(command: click.Command) -> None:
@@ -145,7 +93,7 @@ def cli() -> None:
     """The missing operator for RabbitMQ on Docker Swarm, coordinated by Redis.
 
     A command acts on the demo with --demo, on a stack in its directory or with --stack, and otherwise on the cluster
-    that the settings name.
+    that the settings name. Each has its own --help.
 
     Exit codes: 0 fine; 1 degraded or refused; 2 unavailable or unknown; 64 usage; 69 Redis or broker not
     reachable in time; 75 try again; 76 identity refused; 78 configuration.

@@ -1,19 +1,32 @@
-"""The help lists commands by job, and cuts no summary short."""
+"""The help lists each job once, and cuts no summary short."""
 
 import re
 
 import pytest
 from cli_bench import Run
 
-from rmqcluster.cli.main import MODULES
+from rmqcluster.cli.jobs import HIDDEN, MODULES
+
+SCREEN_LINES = 35
 
 
-def test_each_command_has_one_whole_line_under_its_job(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_job_is_listed_once_and_no_released_spelling(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "80")
     text = run("--help")[1]
+    sections = text[text.index("Set up:") :]
 
-    assert sorted(re.findall(r"^  ([a-z][a-z-]*)  +[A-Z].*\w\.$", text, re.MULTILINE)) == sorted(MODULES)
-    assert "Maintain:\n  drain " in text
+    summarised = re.findall(r"^  ([a-z][a-z-]*)  +[A-Z].*\w\.$", sections, re.MULTILINE)
+    lists = re.findall(r"^  (?:Also: )?([a-z-]+(?:, [a-z-]+)*),?$", sections, re.MULTILINE)
+    named = [name for line in lists for name in line.split(", ")]
+    assert sorted([*summarised, *named]) == sorted(MODULES.keys() - HIDDEN.keys())
+    assert len(text.splitlines()) <= 2 * SCREEN_LINES
+
+
+@pytest.mark.parametrize("name", sorted(MODULES))
+def test_each_command_has_its_own_help(run: Run, name: str) -> None:
+    code, text = run(name, "--help")[:2]
+
+    assert (code, text.split()[:3]) == (0, ["Usage:", "rmqcluster", name])
 
 
 @pytest.mark.parametrize("group", ["swarm", "task", "task definitions", "demo", "bus"])
