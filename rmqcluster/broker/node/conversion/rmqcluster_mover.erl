@@ -95,7 +95,7 @@ await_deliveries(#{from := From, arrived := Arrived} = Mover, Wanted, Until) ->
         #{} = Next -> await_deliveries(Next, Wanted, Until);
         timeout ->
             case {ready(From), now_ms() > Until} of
-                {0, _} -> Mover;
+                {0, _} -> handle_waiting_events(Mover);  % what is read only after the cancel goes back to the queue
                 {_, false} -> await_deliveries(Mover, Wanted, Until);
                 {_, true} when Arrived =/= [] -> Mover;
                 _ -> give_up(locked, "~ts gives its messages to another consumer; stop that one first", From)
@@ -196,9 +196,13 @@ apply_action({rejected, Name, Numbers}, #{sent := Sent} = Mover) ->
     Mover#{sent := maps:without(Numbers, Sent), stop := stop(full, "~ts is full, or has no majority", Name)};
 apply_action(_, Mover) -> Mover.
 
-ready(Q) ->
+%% A busy queue may miss the short deadline of one question.
+ready(Q) -> ready(Q, 3).
+
+ready(Q, Tries) ->
     case catch counts(Q) of
         {_, Ready, _} when is_integer(Ready) -> Ready;
+        _ when Tries > 1 -> ready(Q, Tries - 1);
         _ -> give_up(missing, "~ts does not answer", Q)
     end.
 
