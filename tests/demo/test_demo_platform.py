@@ -255,7 +255,11 @@ def test_a_member_that_leaves_keeps_its_size(rig):
 
 @pytest.mark.parametrize(
     ("wishes", "back"),
-    [({}, ""), ({"size": 5}, "make demo NODES=3"), ({"size": 1, "version": "4.2.5"}, "make demo NODES=3 RABBITMQ=4.1")],
+    [
+        ({}, ""),
+        ({"size": 5}, "rmqcluster --demo up --nodes 3"),
+        ({"size": 1, "version": "4.2.5"}, "rmqcluster --demo up --nodes 3 --rabbitmq 4.1"),
+    ],
 )
 def test_an_unfinished_change_can_be_withdrawn(rig, wishes, back):
     assert change.way_back(rig.platform(**wishes).demo) == back

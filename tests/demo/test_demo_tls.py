@@ -1,6 +1,7 @@
 """Turning TLS on and off with the real commands, on real brokers."""
 
 import json
+import re
 import shlex
 import socket
 import ssl
@@ -93,7 +94,7 @@ def test_a_running_demo_turns_tls_on_and_loses_nothing():
         servers = clients.servers(demo.state)  # they trust the CA that the demo is about to use
         servers.tls = ssl.create_default_context(cafile=tls.certificates(demo.directory / "pki")["member"].ca)
         with under_ledger(demo, servers) as ledger:
-            assert "make demo TLS=1" in demo.run(*UP, "--tls")
+            assert re.search("TLS=1 .*--demo up", demo.run(*UP, "--tls"))
             assert ports(demo.state) == ({True}, {True})
             ledger.use(clients.servers(demo.state).listed)
             goes_on(ledger)
@@ -147,7 +148,7 @@ def test_certificates_are_renewed_and_tls_is_turned_off_again(demo):
     assert before.isdisjoint(certificates_of(found))
     assert demo.json(*UP, "--plan")["steps"] == []
 
-    assert "make demo TLS=0" in demo.run(*UP, "--tls", "0", "--yes")
+    assert re.search("TLS=0 .*--demo up", demo.run(*UP, "--tls", "0", "--yes"))
     assert ports(found) == ({True}, {True})
     demo.run(*UP, "--tls", "0", "--yes")
     assert ports(found) == ({True}, {False})

@@ -332,7 +332,7 @@ def test_an_image_without_survey_is_rolled_but_not_scaled():
     world.assert_arrived()
 
     world.edit(size=5)
-    assert "make build" in world.plan().refusals[0]
+    assert "rmqcluster build" in world.plan().refusals[0]
 
 
 def test_the_intent_survives_as_text():

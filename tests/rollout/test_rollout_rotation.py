@@ -103,7 +103,7 @@ def test_a_member_that_is_down_blocks_the_start_by_name():
 
 
 @pytest.mark.parametrize(
-    ("said", "words"), [(Completed(64), "make build"), (Completed(1, b"", b"m3 is too old"), "m3 is too")]
+    ("said", "words"), [(Completed(64), "rmqcluster build"), (Completed(1, b"", b"m3 is too old"), "m3 is too")]
 )
 def test_members_that_cannot_switch_are_found_before_any_change(said, words):
     world = rotating()

@@ -19,5 +19,5 @@ def test_members_that_sign_nothing_are_not_replaced_one_by_one() -> None:
     engine: Any = SimpleNamespace(services=lambda _: {"rabbitmq1": older})
     here: Any = SimpleNamespace(stack="fog")
 
-    with pytest.raises(ConfigurationError, match="`make down`, then `make up`"):
+    with pytest.raises(ConfigurationError, match="`rmqcluster down`, then `rmqcluster up`"):
         prepare(here, engine)

@@ -227,7 +227,7 @@ def test_a_stack_that_is_taken_away_during_a_restart_ends_in_words(operator: Ope
     plan = Observer(platform).plan()
     operator.swarm.looks = [lambda: None, operator.swarm.there.clear]
 
-    with pytest.raises(OperationRefused, match=r"was removed in the meantime\. Type:  make up"):
+    with pytest.raises(OperationRefused, match=r"was removed in the meantime\. Type:  rmqcluster up"):
         operator.follow(platform, plan)
 
 
@@ -260,9 +260,9 @@ def test_nothing_changes_without_the_lock(operator: Operator, change: Callable[[
 @pytest.mark.parametrize(
     ("variables", "words"),
     [
-        ({"RMQCLUSTER_PREFIX": "b"}, "environment.RMQCLUSTER_PREFIX: .*b: .*make down up"),
-        ({"NETWORK": "other"}, "fog-network -> other.*make down up"),
-        ({"REDIS_HOST": "elsewhere"}, "REDIS_HOST: redis -> elsewhere.*make down up"),
+        ({"RMQCLUSTER_PREFIX": "b"}, "environment.RMQCLUSTER_PREFIX: .*b: .*rmqcluster down && rmqcluster up"),
+        ({"NETWORK": "other"}, "fog-network -> other.*rmqcluster down && rmqcluster up"),
+        ({"REDIS_HOST": "elsewhere"}, "REDIS_HOST: redis -> elsewhere.*rmqcluster down && rmqcluster up"),
     ],
 )
 def test_what_would_part_the_members_is_refused(operator: Operator, variables: dict[str, str], words: str) -> None:
@@ -303,7 +303,7 @@ def test_a_new_user_with_a_new_password_has_to_exist_in_postgres(operator: Opera
 def test_a_network_cannot_be_changed(operator: Operator) -> None:
     edit(operator.place / "compose.yml", "    attachable: true", "    attachable: true\n    internal: true")
 
-    with pytest.raises(OperationRefused, match=r"internal: not set -> true.*make down up"):
+    with pytest.raises(OperationRefused, match=r"internal: not set -> true.*rmqcluster down && rmqcluster up"):
         operator.up()
 
 

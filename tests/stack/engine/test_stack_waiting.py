@@ -179,7 +179,7 @@ def test_the_deadline_holds() -> None:
 
 def test_what_is_not_deployed_is_told() -> None:
     """At the deadline a service that is not there is said not to be, with what to type."""
-    with pytest.raises(NotRunning, match=r"redis is not deployed. Type: {2}make up"):
+    with pytest.raises(NotRunning, match=r"redis is not deployed. Type: {2}rmqcluster up"):
         awaited(FakeEngine(), "redis", seconds=0.01)
 
 

@@ -213,7 +213,7 @@ def test_postgres_never_starts_empty_beside_a_database(tmp_path: Path, there: li
     ],
 )
 def test_a_series_that_was_raised_and_not_built(version: str | None, variables: dict[str, str], is_said: bool) -> None:
-    assert any("make build" in line for line in image_changes.other_series(version, variables)) is is_said
+    assert any("rmqcluster build" in line for line in image_changes.other_series(version, variables)) is is_said
 
 
 @pytest.mark.parametrize(

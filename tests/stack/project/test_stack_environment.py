@@ -170,7 +170,7 @@ def test_values_are_taken_as_they_are(tmp_path: Path) -> None:
     assert environment.read(tmp_path / ".env", {})["B"] == "$A-${A}"
 
 
-@pytest.mark.parametrize(("text", "words"), [(None, "make env"), ("just words\n", "line 1 is not NAME=value")])
+@pytest.mark.parametrize(("text", "words"), [(None, "rmqcluster init"), ("just words\n", "line 1 is not NAME=value")])
 def test_a_file_that_cannot_be_used_is_told(tmp_path: Path, text: str | None, words: str) -> None:
     """Without a usable `.env` the error says what to do."""
     if text is not None:

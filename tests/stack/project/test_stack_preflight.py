@@ -118,7 +118,7 @@ def test_one_host_is_told_of_its_variable() -> None:
     """On a Swarm of one host without labels the fix is SINGLE_HOST=1, and nothing else is reported."""
     (prerequisite,) = preflight.placements(LABELS, (node("manager1"),))
 
-    assert prerequisite.fix == "make up SINGLE_HOST=1"
+    assert prerequisite.fix == "SINGLE_HOST=1 rmqcluster up"
 
 
 def test_one_host_with_the_variable_is_told_of_its_labels() -> None:
@@ -161,11 +161,11 @@ def test_a_placement_without_a_label_is_mended_in_dotenv() -> None:
     [
         ("fog", [], []),
         ("fog-2_b", ["fog-2_b"], []),
-        ("my.stack", [], ["make up STACK=fog"]),
-        ("-fog", [], ["make up STACK=fog"]),
-        ("f" * 29, [], ["make up STACK=fog"]),
-        ("two", ["fog"], ["make up FOG_NETWORK=two-network"]),
-        ("two", [""], ["make up FOG_NETWORK=two-network"]),
+        ("my.stack", [], ["STACK=fog rmqcluster up"]),
+        ("-fog", [], ["STACK=fog rmqcluster up"]),
+        ("f" * 29, [], ["STACK=fog rmqcluster up"]),
+        ("two", ["fog"], ["FOG_NETWORK=two-network rmqcluster up"]),
+        ("two", [""], ["FOG_NETWORK=two-network rmqcluster up"]),
     ],
 )
 def test_names_that_docker_would_refuse_are_told(stack: str, owners: list[str], fixes: list[str]) -> None:
@@ -207,7 +207,7 @@ def test_secrets_and_images_are_told_with_their_mends() -> None:
     assert preflight.secrets([]) == []
     assert "A_PASS, B_PASS" in preflight.secrets(["A_PASS", "B_PASS"])[0].what
     assert [prerequisite.fix.split("  ")[0] for prerequisite in preflight.images(["a (IMAGE)", "b (REDIS_IMAGE)"])] == [
-        "make build"
+        "rmqcluster build"
     ] * 2
 
 

@@ -330,7 +330,7 @@ def test_another_directory_is_told(tmp_path: Path) -> None:
     """Outside of a checkout the error says so; looking at what runs needs no file at all."""
     with pytest.raises(ConfigurationError, match=r"compose\.yml cannot be read"):
         Project(tmp_path, CANARIES).render()
-    with pytest.raises(ConfigurationError, match="make env"):
+    with pytest.raises(ConfigurationError, match="rmqcluster init"):
         project.find(tmp_path, {})
     assert project.variables_here(tmp_path, {"STACK": "x"}) == {"STACK": "x"}
 
