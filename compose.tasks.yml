@@ -17,7 +17,7 @@ x-service: &service
     driver: json-file
     options: {max-size: 10m, max-file: "3"}
 
-# `rmqcluster swarm app` adds Python functions, and their secrets.
+# `rmqcluster app` adds Python functions, and their secrets.
 # An image of your own, with the programs that tasks run: FROM this one, and COPY them to /etc/rmqcluster/tasks.
 # It is root only to run each task as a user of its own, which can read neither the password nor another task's files.
 x-worker: &worker

@@ -1,5 +1,5 @@
-# The stack for Docker Swarm. `make up` deploys it. By hand, where `make up` has made the secrets once:
-#   make render | docker stack deploy --resolve-image never -c - fog
+# The stack for Docker Swarm. `rmqcluster up` deploys it. By hand, where `up` has made the secrets once:
+#   rmqcluster render | docker stack deploy --resolve-image never -c - fog
 #
 # Variables come from the environment, which `make` fills from .env; .env.example explains each. HASH_… are the exception:
 # a Swarm secret or config cannot be changed, so each has a hash of its content in its name, and `make` computes it. The
