@@ -5,18 +5,16 @@ It needs nothing of the stack's own release but that command, so it works with e
 
 import re
 import uuid
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
-from rmqcluster.commands import Here
-from rmqcluster.core.hosts import COMMAND_VARIABLE
 from rmqcluster.errors import OperationRefused
 from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.swarm.deploy import report
 from rmqcluster.swarm.deploy.inside import Inside
 from rmqcluster.swarm.engine import containers
-from rmqcluster.swarm.facts import MEMBERS, EngineUnavailable
+from rmqcluster.swarm.facts import MEMBERS, EngineUnavailable, Service
 
 BROKERS = "rabbitmq"  # the part that all members make up
 _CALL_VARIABLE = "STACK_CALL"  # marks the processes of one command in their container
@@ -48,12 +46,17 @@ class SentFile:
     prefix: str = ""
 
 
+def known_services(inside: Inside) -> Mapping[str, Service]:
+    """Empty while Swarm has no leader; this host's containers can still be reached then."""
+    try:
+        return inside.engine.services(inside.stack)
+    except EngineUnavailable:
+        return {}
+
+
 def services_of(inside: Inside, part: str) -> Sequence[str]:
     """The services that make up a part of the stack. Raises OperationRefused if the stack runs without it."""
-    try:
-        services = inside.engine.services(inside.stack)
-    except EngineUnavailable:  # Swarm has no leader, but this host's containers can still be reached
-        services = {}
+    services = known_services(inside)
     members = [name for name in MEMBERS if name in services]
     if part == BROKERS:
         return members or MEMBERS
@@ -69,7 +72,7 @@ def run(inside: Inside, words: Sequence[str | SentFile], part: str = BROKERS, *,
 
 def run_in(inside: Inside, container: str, words: Sequence[str | SentFile], *, terminal: bool) -> int:
     call = uuid.uuid4().hex
-    variables = {_CALL_VARIABLE: call, COMMAND_VARIABLE: Here.shell.prefix}
+    variables = {_CALL_VARIABLE: call}
     with _copies(inside, container, words, f"/tmp/rmqcluster-{call}") as arguments:  # noqa: S108 - a new name
         try:
             return inside.attach_to(container, ["rmqcluster", *arguments], terminal=terminal, variables=variables)

@@ -116,7 +116,7 @@ def test_logs_of_nothing_say_what_to_do(server: EngineServer, run: Run) -> None:
     """A stack that is not deployed has no service that could be misspelt."""
     code, _, err = run("logs", **server.environment)
 
-    assert (code, err) == (1, "rmqcluster: stack fog is not deployed. Type:  make up\n")
+    assert (code, err) == (1, "rmqcluster: stack fog is not deployed. Type:  rmqcluster --stack fog up\n")
 
 
 def test_redis_that_refuses_is_no_success(deployed: EngineServer, run: Run) -> None:

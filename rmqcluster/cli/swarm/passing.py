@@ -20,11 +20,24 @@ class PassingCommand(click.Command):
     def parse_args(self, context: click.Context, args: list[str]) -> list[str]:
         own = [] if self.name == "run" else [str(self.name)]
         passed = _without_own_separator(context, own, args)
+        if not context.resilient_parsing:
+            _show_real_help(context, own, args, passed)
         rest = super().parse_args(context, list(args))
         if DEMO_OPTION in takewhile(END_OF_OPTIONS.__ne__, passed) and not context.resilient_parsing:
             raise not_for_demo(context, ["swarm", str(self.name)], DEMO_OPTION)
         context.params["arguments"] = tuple(passed)
         return rest
+
+
+def _show_real_help(context: click.Context, own: list[str], typed: list[str], passed: list[str]) -> None:
+    """If help is asked for, show that of the command that would run, and exit. That needs no stack."""
+    path, command = resolved(context, [*own, *passed])
+    rest = [*own, *passed][len(path) :]
+    candidates = [*takewhile(END_OF_OPTIONS.__ne__, typed), *rest[:1]]
+    if path and set(candidates) & set(context.help_option_names):
+        below = click.Context(command, parent=context.find_root(), info_name=" ".join(path))
+        click.echo(command.get_help(below))
+        context.exit()
 
 
 def _without_own_separator(context: click.Context, own: list[str], arguments: list[str]) -> list[str]:

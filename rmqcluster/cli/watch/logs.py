@@ -1,46 +1,34 @@
-"""`logs`: what all members of the demo wrote, supervisors and brokers, in the order of time."""
+"""`logs`: what all members wrote, supervisors and brokers, in the order of time."""
 
 import heapq
 import os
-import re
+import shlex
 from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from threading import Event
-from typing import BinaryIO
+from typing import TYPE_CHECKING, BinaryIO, cast
 
 import click
 
 from rmqcluster.cli.maintain.pause import seconds_of
-from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.session import echo_json, json_option, target_options
 from rmqcluster.cli.terminal import echo
+from rmqcluster.cli.watch import on_hosts
+from rmqcluster.cli.watch.log_lines import BEFORE_ALL, HEAD, LEVELS, LINES, Line, LogQuery
 from rmqcluster.demo import acts, state
-from rmqcluster.demo.layout import default_directory
+from rmqcluster.demo.state import DemoState, NodeState
 from rmqcluster.errors import NotRunning, OperationRefused
 from rmqcluster.status.format import short_name
+from rmqcluster.targets.base import ClusterTarget
+from rmqcluster.targets.local import DemoTarget, HostsTarget
 from rmqcluster.text import printable
 
-LINES = 100
+if TYPE_CHECKING:
+    from rmqcluster.targets.stack import StackTarget
+
 POLL_SECONDS = 0.25
-LEVELS = ("debug", "info", "notice", "warning", "error", "critical")
-HEAD = re.compile(rf"(\d{{4}}-\d\d-\d\d[T ][\d:.]+(?:Z|[+-]\d\d:\d\d)) (?:\[({'|'.join(LEVELS)})\])?")
-BEFORE_ALL = datetime.min.replace(tzinfo=UTC)
-ELSEWHERE = (
-    "only the demo's logs are files: rmqcluster --demo logs. Those of a stack are with Docker: rmqcluster swarm logs. "
-    "Elsewhere a member writes to its standard output: see what started it, for instance journalctl"
-)
-
-
-@dataclass(frozen=True, slots=True)
-class Line:
-    """`level` is RabbitMQ's; a supervisor's lines have none."""
-
-    at: datetime
-    member: str
-    level: str | None
-    text: str
 
 
 class Source:
@@ -72,22 +60,55 @@ class Source:
 @click.option("--since", "seconds", callback=seconds_of, metavar="D", help="Not older than 90s, 10m, 2h.")
 @click.option("--member", "members", metavar="N", multiple=True, help="Only this member's; repeatable.")
 @click.option("--level", type=click.Choice(LEVELS), default="info", help="Of brokers, only this and worse.")
-@command_options()
+@click.argument("names", nargs=-1)
+@json_option
+@target_options()
 def logs(
-    session: Session,
+    target: ClusterTarget,
     follow: bool,
     lines: int | None,
     seconds: float | None,
     members: tuple[str, ...],
     level: str,
+    names: tuple[str, ...],
     as_json: bool,
 ) -> int:
-    """Show the logs of the demo's members as one, in the order of time. With --follow JSON is line by line."""
-    if not session.demo:
-        raise OperationRefused(ELSEWHERE)
-    demo = state.load(default_directory())
-    chosen = [demo.node(acts.node_number(one)) for one in members] or demo.nodes
-    since = datetime.now(UTC) - timedelta(seconds=seconds) if seconds else BEFORE_ALL
+    """Show all logs as one, in the order of time, or those of the members and services in NAMES.
+
+    With --follow, JSON is line by line.
+    """
+    since = datetime.now(UTC) - timedelta(seconds=seconds) if seconds else None
+    query = LogQuery((*members, *names), lines or (None if since else LINES), since, level, follow, as_json)
+    if isinstance(target, DemoTarget):
+        return _of_demo(state.load(target.directory), query)
+    if isinstance(target, HostsTarget):
+        instead = f"on plain hosts, each member's log is in its host's journal. There, type:  {_journalctl(query)}"
+        raise on_hosts.refusal(target, "logs", instead)
+    from rmqcluster.cli.watch import stack_logs
+
+    return stack_logs.show(cast("StackTarget", target).inside, query)
+
+
+def _journalctl(query: LogQuery) -> str:
+    argv = ["journalctl", "-u", "rmqcluster"]
+    argv += ["--lines", str(query.lines)] if query.lines else []
+    argv += ["--since", f"{query.since:%Y-%m-%d %H:%M:%S} UTC"] if query.since else []
+    argv += ["--follow"] if query.follow else []
+    argv += ["--output", "json"] if query.as_json else []
+    return shlex.join(argv)
+
+
+def _member(demo: DemoState, name: str) -> NodeState:
+    """Raises WrongArgument, and OperationRefused for a service whose lines cannot be merged by their time."""
+    if name == "redis" or name in demo.tasks:
+        file = demo.directory / ("redis/redis.log" if name == "redis" else f"{name}.log")
+        raise OperationRefused(f"the demo merges only its members' logs. Type:  tail {shlex.quote(str(file))}")
+    return demo.node(acts.node_number(name))
+
+
+def _of_demo(demo: DemoState, query: LogQuery) -> int:
+    chosen = [_member(demo, name) for name in query.names] or demo.nodes
+    since, level, follow, as_json = query.since or BEFORE_ALL, query.level, query.follow, query.as_json
     with ExitStack() as open_files:
         try:
             files = {one.name: open_files.enter_context(demo.log_file(one.number).open("rb")) for one in chosen}
@@ -95,9 +116,9 @@ def logs(
             raise NotRunning(f"{error.filename} cannot be read: {error.strerror}") from None
         sources = [Source(name, file) for name, file in files.items()]
         found = (line for line in merged(sources, level) if line.at >= since)
-        last = deque(found, lines or (None if seconds else LINES))
+        last = deque(found, query.lines)
         if as_json and not follow:
-            echo_json([_document(line) for line in last])
+            echo_json([line.as_json() for line in last])
             return 0
         _print(last, as_json)
         with suppress(KeyboardInterrupt):
@@ -109,19 +130,13 @@ def logs(
 
 
 def merged(sources: Iterable[Source], level: str) -> Iterator[Line]:
-    shown = {None, *LEVELS[LEVELS.index(level) :]}
     lines = heapq.merge(*(source.read() for source in sources), key=lambda line: line.at)
-    return (line for line in lines if line.level in shown)
+    return (line for line in lines if line.reaches(level))
 
 
 def _print(lines: Iterable[Line], as_json: bool) -> None:
     if as_json:
         for line in lines:
-            echo_json(_document(line), indent=None)
+            echo_json(line.as_json(), indent=None)
     elif text := "\n".join(f"{short_name(line.member)} | {printable(line.text)}" for line in lines):
         echo(text)
-
-
-def _document(line: Line) -> dict[str, object]:
-    at = None if line.at == BEFORE_ALL else line.at.isoformat()
-    return {"at": at, "member": line.member, "level": line.level, "text": printable(line.text)}

@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from typing import Any
 
-from rmqcluster.commands import UP
-from rmqcluster.core.hosts import MEMBERS_VARIABLE, STACK_VARIABLE
+from rmqcluster.commands import UP, Here
+from rmqcluster.core.hosts import COMMAND_VARIABLE, MEMBERS_VARIABLE, STACK_VARIABLE
 from rmqcluster.process import programs
 from rmqcluster.process.programs import Completed
 from rmqcluster.strict_json import parse_json
@@ -63,6 +63,10 @@ class Inside(ExitStack):
             found = containers.local(self.engine, self.stack, service)
             if found is not None:
                 return found
+        return self.one_shot(*services)
+
+    def one_shot(self, *services: str) -> str:
+        """A container in place of the first of these that is deployed; it outlives a restart of that service."""
         deployed = self.engine.services(self.stack)
         chosen = next((service for service in services if service in deployed), None)
         if chosen is None:
@@ -78,12 +82,17 @@ class Inside(ExitStack):
     def run(self, service: str, argv: Sequence[str]) -> Completed:
         return containers.run(self.engine, self.container(service), argv)
 
-    def member(self, *argv: str) -> Completed:
+    def member(self, *argv: str, seconds: float | None = None) -> Completed:
         """Run a command in the place of a member."""
-        return containers.run(self.engine, self.container(*MEMBERS), argv)
+        return containers.run(self.engine, self.container(*MEMBERS), argv, seconds, self._operators_shell)
 
     def rmqcluster(self, *arguments: str) -> Completed:
         return self.member("rmqcluster", *arguments)
+
+    @property
+    def _operators_shell(self) -> dict[str, str]:
+        """With these, a command's questions name the stack, and its advice can be pasted on this host."""
+        return {STACK_VARIABLE: self.stack, COMMAND_VARIABLE: Here.shell.prefix}
 
     def status(self) -> Mapping[str, Any] | None:
         """`status --json`; None while no member answers."""
@@ -101,6 +110,6 @@ class Inside(ExitStack):
         self, container: str, argv: Sequence[str], *, terminal: bool, variables: Mapping[str, str] | None = None
     ) -> int:
         flags = ["-i", "-t"] if terminal else ["-i"]
-        flags += [f"--env={name}={value}" for name, value in {**(variables or {}), STACK_VARIABLE: self.stack}.items()]
+        flags += [f"--env={name}={value}" for name, value in {**self._operators_shell, **(variables or {})}.items()]
         command = [self.engine.program(), "exec", *flags, container, *argv]
         return programs.attach(command, self.engine.program_environment())

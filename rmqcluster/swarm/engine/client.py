@@ -9,7 +9,6 @@ import shutil
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from itertools import chain
 from typing import Any
 
 import docker
@@ -29,6 +28,7 @@ ANSWER_SECONDS = 30
 LOG_SECONDS = 10.0
 LOST_LOG = b"Error grabbing logs: "  # what an engine writes into the log for each host that does not deliver its part
 _LAST = b"~"  # sorts after every time
+FOLLOW_LINES = 1000  # that a task may write between the reading of its log and the following
 DEPLOY_SECONDS = 120.0
 PROGRAM = "docker"
 CONTAINERD_STORE = ["driver-type", "io.containerd.snapshotter.v1"]  # in the engine's DriverStatus
@@ -110,21 +110,26 @@ class Engine:
         """The last lines of all its tasks, in order of time."""
         return [line for _, line in self.timed_logs(service_id, lines)]
 
-    def timed_logs(self, service_id: str, lines: int) -> list[tuple[bytes, str]]:
-        """The same, each with its time in a sortable form. A long line arrives in parts."""
+    def timed_logs(self, service_id: str, lines: int | None, since: int = 0) -> list[tuple[bytes, str]]:
+        """The same, each with its time in a sortable form. A long line arrives in parts.
+
+        `lines` is None for all of them, and `since` is in Unix seconds.
+        """
         whole: list[tuple[bytes, bytes]] = []
-        for at, text in self._said(service_id, lines):
+        for at, text in self._said(service_id, lines, since):
             if whole and not whole[-1][1].endswith(b"\n"):
                 at, text = whole[-1][0], whole.pop()[1] + text
             whole.append((at, text))
         return [(at, line) for at, text in whole for line in text.decode("utf-8", "replace").splitlines()]
 
-    def _said(self, service_id: str, lines: int) -> list[tuple[bytes, bytes]]:
+    def _said(self, service_id: str, lines: int | None, since: int) -> list[tuple[bytes, bytes]]:
         """The part that arrives in time: while a task waits for a lost host, the engine never ends its answer."""
         chunks: list[bytes] = []
         trouble: list[EngineUnavailable] = []
         with docker_errors():
-            found = self.api.service_logs(service_id, stdout=True, stderr=True, tail=lines, timestamps=True)
+            found = self.api.service_logs(
+                service_id, stdout=True, stderr=True, tail=lines or "all", since=since, timestamps=True
+            )
 
         def read() -> None:
             try:
@@ -145,16 +150,17 @@ class Engine:
         if reader.is_alive() and not chunks:
             raise EngineUnavailable(f"no host delivered it within {LOG_SECONDS:g} s. Is one down? (docker node ls)")
         # The last lines come task by task.
-        return sorted(map(_timed, chunks), key=lambda said: said[0])[-lines:]
+        return sorted(map(_timed, chunks), key=lambda said: said[0])[-(lines or len(chunks)) :]
 
-    def follow(self, service_id: str, lines: int) -> Iterator[str]:
-        """The last lines, then new ones as they arrive, until the engine goes away."""
-        shown = self._said(service_id, lines)
+    def follow(self, service_id: str, after: bytes, since: int = 0) -> Iterator[tuple[bytes, str]]:
+        """The lines later than `after`, a time of `timed_logs`, as they arrive, until the engine goes away."""
         with docker_errors():
-            more = self.api.service_logs(service_id, stdout=True, stderr=True, tail=lines, follow=True, timestamps=True)
-            last = max((at for at, _ in shown if at != _LAST), default=b"")
-            for _, text in chain(shown, (said for said in map(_timed, more) if said[0] > last)):
-                yield from text.decode("utf-8", "replace").splitlines()
+            chunks = self.api.service_logs(
+                service_id, stdout=True, stderr=True, tail=FOLLOW_LINES, since=since, follow=True, timestamps=True
+            )
+            for at, text in map(_timed, chunks):
+                if at > after:
+                    yield from ((at, line) for line in text.decode("utf-8", "replace").splitlines())
 
     # Secrets, configs, images
 

@@ -59,10 +59,16 @@ def local(engine: Engine, stack: str, service: str) -> str | None:
     return str(found[0]["Id"]) if found else None
 
 
-def run(engine: Engine, container: str, argv: Sequence[str], seconds: float | None = None) -> Completed:
+def run(
+    engine: Engine,
+    container: str,
+    argv: Sequence[str],
+    seconds: float | None = None,
+    variables: Mapping[str, str] | None = None,
+) -> Completed:
     """Run a command and return its output. Raises EngineUnavailable on timeout or an unknown outcome."""
     with docker_errors():
-        made = str(engine.api.exec_create(container, list(argv))["Id"])
+        made = str(engine.api.exec_create(container, list(argv), environment=variables)["Id"])
         with _stream(engine, made) as stream:
             said = _read(stream, f"`{argv[0]}` in container {container[:12]}", seconds or COMMAND_SECONDS)
     return Completed(_exit_code(engine, made, argv[0]), *_apart(said))

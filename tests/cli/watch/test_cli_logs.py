@@ -44,8 +44,8 @@ def test_a_level_hides_what_brokers_say_all_day() -> None:
 
 @pytest.mark.usefixtures("bare")
 def test_logs_that_are_elsewhere(run: Run) -> None:
-    """Who asks for the logs of a stack is told where they are."""
-    code, _, said = run("logs")
+    """On plain hosts, the journal has them."""
+    code, _, said = run("logs", "--follow", "--lines", "5")
 
     assert code == 1
-    assert "rmqcluster swarm logs" in said
+    assert said.endswith("journalctl -u rmqcluster --lines 5 --follow\n")

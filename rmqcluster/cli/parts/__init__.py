@@ -1,0 +1,1 @@
+"""`shell`, `show` and `ui`: single parts of a cluster."""

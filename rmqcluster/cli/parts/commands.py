@@ -1,0 +1,64 @@
+"""`shell`, `show` and `ui`. The module for a stack is imported only for a stack, as it needs Docker's SDK."""
+
+import os
+from typing import TYPE_CHECKING, cast
+
+import click
+
+from rmqcluster.cli.parts import local
+from rmqcluster.cli.parts.facts import PARTS
+from rmqcluster.cli.session import target_options
+from rmqcluster.cli.terminal import ended_in_order, say
+from rmqcluster.commands import STATUS
+from rmqcluster.errors import ExitCode
+from rmqcluster.targets.base import ClusterTarget
+from rmqcluster.targets.local import LocalTarget
+
+if TYPE_CHECKING:
+    from rmqcluster.targets.stack import StackTarget
+
+part_argument = click.argument("part", type=click.Choice(PARTS))
+
+
+@click.command()
+@part_argument
+@click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
+@target_options()
+def shell(target: ClusterTarget, part: str, arguments: tuple[str, ...]) -> int:
+    """Open a member's shell, redis-cli or psql, logged in. With arguments after `--`, run one command instead."""
+    if isinstance(target, LocalTarget):
+        return local.shell(target, part, arguments)
+    from rmqcluster.cli.parts import stack
+
+    with ended_in_order():
+        return stack.shell(cast("StackTarget", target).inside, part, arguments)
+
+
+@click.command()
+@part_argument
+@target_options()
+def show(target: ClusterTarget, part: str) -> int:
+    """Show the state and the contents of one part of the cluster."""
+    if isinstance(target, LocalTarget):
+        return local.show(target, part)
+    from rmqcluster.cli.parts import stack
+
+    with ended_in_order():
+        return stack.show(cast("StackTarget", target).inside, part)
+
+
+@click.command()
+@target_options()
+def ui(target: ClusterTarget) -> int:
+    """Print the addresses of the management consoles and the status page. Exits 2 if no broker runs."""
+    if isinstance(target, LocalTarget):
+        consoles, notes = local.addresses(target)
+    else:
+        from rmqcluster.cli.parts import stack
+
+        consoles, notes = stack.addresses(cast("StackTarget", target))
+    say("\n".join(consoles) or f"no broker of {target.name} is seen to run. Type:  {STATUS}")
+    click.echo("\n".join(notes))
+    if consoles and os.environ.get("DISPLAY"):
+        click.launch(consoles[0].split()[1])
+    return int(ExitCode.OK if consoles else ExitCode.UNAVAILABLE)

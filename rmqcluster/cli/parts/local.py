@@ -1,0 +1,143 @@
+"""The parts of the demo and of plain hosts."""
+
+import os
+import shutil
+from collections.abc import Sequence
+from contextlib import chdir
+from dataclasses import dataclass, field
+from urllib.parse import parse_qsl, urlsplit
+
+import click
+
+from rmqcluster.broker.conf.env import tool_environment
+from rmqcluster.broker.version import DEBIAN_SCRIPTS
+from rmqcluster.cli.parts.facts import POSTGRES, RABBITMQ, REDIS, show_postgres, show_redis
+from rmqcluster.cli.watch import on_hosts
+from rmqcluster.cli.watch.queues import queues
+from rmqcluster.cli.watch.status import status
+from rmqcluster.commands import DEMO
+from rmqcluster.config.settings import TlsMode
+from rmqcluster.demo import state, tasks
+from rmqcluster.demo.state import ADMIN_USER, HOST
+from rmqcluster.errors import NotRunning
+from rmqcluster.operate.status_sources import read_status
+from rmqcluster.process import programs
+from rmqcluster.process.programs import Completed
+from rmqcluster.status.format import short_name
+from rmqcluster.targets.local import DemoTarget, HostsTarget, LocalTarget
+
+CLIENT_SECONDS = 60.0
+ON_HOSTS = {
+    RABBITMQ: "plain hosts have their own shells. On a member's host, type:  sudo rabbitmqctl cluster_status",
+    REDIS: "the Redis of plain hosts is not run by rmqcluster. Use redis-cli with REDIS_URL or REDIS_HOST",
+    POSTGRES: "the PostgreSQL of plain hosts is not run by rmqcluster. "
+    "Use psql with RMQCLUSTER_DATABASE_URL or POSTGRES_HOST",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class DemoProgram:
+    """Its login is in the environment, which other users cannot read."""
+
+    argv: Sequence[str]
+    environment: dict[str, str] = field(repr=False)
+
+    def run(self, *arguments: str) -> Completed:
+        return programs.run([*self._found(), *arguments], CLIENT_SECONDS, env=self.environment)
+
+    def attach(self, *arguments: str) -> int:
+        try:
+            return programs.attach([*self._found(), *arguments], self.environment)
+        except OSError as error:
+            raise NotRunning(f"{self.argv[0]} cannot be started: {error.strerror}") from None
+
+    def _found(self) -> list[str]:
+        program = shutil.which(self.argv[0], path=self.environment.get("PATH"))
+        if program is None:
+            raise NotRunning(f"{self.argv[0]} is not on PATH. Check its name, or install it")
+        return [program, *self.argv[1:]]
+
+
+def shell(target: LocalTarget, part: str, arguments: Sequence[str]) -> int:
+    if part == RABBITMQ:
+        return _member_shell(_demo(target, "shell", part), arguments)
+    return _client(_demo(target, "shell", part), part).attach(*arguments)
+
+
+def show(target: LocalTarget, part: str) -> int:
+    if part == RABBITMQ:
+        context = click.get_current_context()
+        verdict: int = context.invoke(status, stack=False)
+        click.echo("")
+        code: int = context.invoke(queues)
+        return verdict or code
+    client = _client(_demo(target, "show", part), part)
+    return show_redis(client.run) if part == REDIS else show_postgres(client.run)
+
+
+def _demo(target: LocalTarget, verb: str, part: str) -> DemoTarget:
+    """Raises OperationRefused on plain hosts."""
+    if isinstance(target, HostsTarget):
+        raise on_hosts.refusal(target, f"{verb} {part}", ON_HOSTS[part])
+    assert isinstance(target, DemoTarget), "there is no other local kind"
+    return target
+
+
+def _member_shell(target: DemoTarget, arguments: Sequence[str]) -> int:
+    """In the home of a member that runs: it has the cookie, and no file that names another cluster."""
+    demo, settings = state.load(target.directory), target.session.settings
+    member = next((node for node in demo.nodes if node.name == settings.node and node.is_up), None)
+    if member is None:
+        raise NotRunning(f"no member of the demo runs. Type:  {DEMO}")
+    home = demo.node_directory(member.number)
+    environment = state.client_environment(target.directory) | tool_environment(settings, os.environ)
+    scripts = (member.setup or demo).rabbitmq_directory or str(DEBIAN_SCRIPTS)  # its wrappers change HOME
+    environment |= {
+        "HOME": str(home),
+        "PATH": os.pathsep.join([scripts, environment["PATH"]]),
+        "RABBITMQ_CONF_ENV_FILE": str(home / "rabbitmq-env.conf"),
+        "RABBITMQ_ENABLED_PLUGINS_FILE": str(home / "enabled_plugins"),
+        "RABBITMQ_MNESIA_BASE": str(home / "mnesia"),
+        "TERM": os.environ.get("TERM", "dumb"),
+    }
+    if not arguments:
+        click.echo("rmqcluster status; rabbitmqctl cluster_status")
+    with chdir(home):
+        return DemoProgram(arguments or [shutil.which("bash") or "sh"], environment).attach()
+
+
+def _client(target: DemoTarget, part: str) -> DemoProgram:
+    """redis-cli or psql. The machine's own settings for them never mix with the demo's."""
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith(("PG", "REDIS"))}
+    if part == REDIS:
+        redis = target.session.settings.redis
+        tls = ["--tls", "--cacert", str(redis.ca)] if redis.tls else []
+        password = {"REDISCLI_AUTH": redis.password.value} if redis.password else {}
+        return DemoProgram(["redis-cli", "-h", redis.host, "-p", str(redis.port), *tls], inherited | password)
+    url = urlsplit(tasks.database(target.directory))
+    login = {"host": url.hostname, "port": url.port, "user": url.username, "password": url.password}
+    parameters = {**login, "database": url.path.lstrip("/"), **dict(parse_qsl(url.query))}
+    return DemoProgram(["psql"], inherited | {f"PG{name.upper()}": str(value) for name, value in parameters.items()})
+
+
+def addresses(target: LocalTarget) -> tuple[list[str], list[str]]:
+    """A line for each console, and those about the logins and the status page."""
+    if isinstance(target, DemoTarget):
+        demo = state.load(target.directory)
+        running = [node for node in demo.nodes if node.is_up]
+        plain = {node.name: f"http://{HOST}:{node.management_port}/" for node in running}
+        encrypted = {node.name: f"https://{HOST}:{node.management_tls_port}/" for node in running}
+        consoles = plain if demo.tls_in_use is TlsMode.OFF else encrypted
+        pages = {node.name: f"{HOST}:{node.http_port}" for node in running}
+        login = f"user {ADMIN_USER}, password in {demo.secret_file('admin')}"
+    else:
+        members = [member for member in read_status(target.session).members if member.running]
+        consoles = {
+            member.node: f"{'https' if member.tls == TlsMode.ONLY.value else 'http'}://{member.management}/"
+            for member in members
+            if member.management
+        }
+        pages = {member.node: member.http for member in members if member.http}
+        login = "user MQ_ADMIN_USER, password MQ_ADMIN_PASS in the members' settings"
+    notes = [login, *(f"page of {short_name(node)}  http://{address}/" for node, address in pages.items())]
+    return [f"{short_name(node)}  {url}" for node, url in consoles.items()], notes

@@ -1,0 +1,59 @@
+"""The parts of a stack. Importing it needs Docker's SDK."""
+
+from collections.abc import Sequence
+
+import click
+
+from rmqcluster.cli.forwarding import has_terminal
+from rmqcluster.cli.parts.facts import POSTGRES, RABBITMQ, REDIS, print_result, show_postgres, show_redis
+from rmqcluster.cli.terminal import say
+from rmqcluster.core.hosts import COMMAND_VARIABLE
+from rmqcluster.swarm.deploy import report
+from rmqcluster.swarm.deploy.inside import MEMBER_SHELL, Inside, postgres_tool, redis_cli
+from rmqcluster.swarm.facts import EngineUnavailable
+from rmqcluster.targets.stack import StackTarget
+from rmqcluster.targets.stack_commands import services_of
+
+
+def shell(inside: Inside, part: str, arguments: Sequence[str]) -> int:
+    argv = {
+        RABBITMQ: arguments or MEMBER_SHELL,
+        REDIS: redis_cli(*arguments),
+        POSTGRES: postgres_tool("psql", *arguments),
+    }[part]
+    typed_inside = {} if arguments else {COMMAND_VARIABLE: ""}  # so its advice is for that shell
+    container = inside.container(*services_of(inside, part))
+    return inside.attach_to(container, argv, terminal=has_terminal(), variables=typed_inside)
+
+
+def show(inside: Inside, part: str) -> int:
+    say("\n".join(histories(inside, services_of(inside, part))))
+    click.echo("")
+    if part == REDIS:
+        return show_redis(lambda *arguments: inside.run(REDIS, redis_cli(*arguments)))
+    if part == POSTGRES:
+        return show_postgres(lambda *arguments: inside.run(POSTGRES, postgres_tool("psql", *arguments)))
+    status = inside.rmqcluster("status", "--stack")
+    say((status.out or status.err).rstrip())
+    code = print_result(inside.member("python3", "-m", "rmqcluster.swarm.contents"))
+    return status.code or code
+
+
+def histories(inside: Inside, services: Sequence[str]) -> list[str]:
+    """The last tasks of each of these."""
+    try:
+        return [report.history_text(inside.engine, inside.stack, name) for name in services]
+    except EngineUnavailable as error:
+        return [f"Swarm's view is unreachable: {error}"]
+
+
+def addresses(target: StackTarget) -> tuple[list[str], list[str]]:
+    """A line for each console, and those about the logins and the status page."""
+    engine, has_dotenv = target.inside.engine, target.has_directory and target.dotenv.exists()
+    secrets = str(target.dotenv) if has_dotenv else ".env, where the stack was deployed"
+    notes = [f"user {target.project.variables.get('MQ_ADMIN_USER', 'admin')}, password MQ_ADMIN_PASS in {secrets}"]
+    if pages := report.pages(engine, target.stack):
+        notes += [*pages, f"any user, password RMQCLUSTER_HTTP_TOKEN in {secrets}"]
+    else:
+        notes.append("the status page is on the hosts' ports with PUBLISH=1")
+    return report.consoles(engine, target.stack), notes
