@@ -32,19 +32,19 @@ NARROWED_convert := PLAN QUEUE VHOST
 NARROWED_restore := PLAN
 NARROWED_plan := PLAN
 INSTEAD_PLAN_up := Type: make plan
-INSTEAD_all := Type: make demo
-INSTEAD_down := To stop the demo and remove its data type: make demo-down
-INSTEAD_clean := Type: make demo-down
+INSTEAD_all := Type: $(RMQCLUSTER) --demo up
+INSTEAD_down := To stop the demo and keep its data type: $(RMQCLUSTER) --demo down
+INSTEAD_clean := Type: $(RMQCLUSTER) --demo clean
 INSTEAD_monitor := Type: $(RMQCLUSTER) --demo status --watch
 INSTEAD_logs := Type: $(RMQCLUSTER) --demo logs
 INSTEAD_logs-follow := Type: $(RMQCLUSTER) --demo logs --follow
 INSTEAD_debug := Type: $(RMQCLUSTER) --demo doctor
-INSTEAD_rabbitmq := Type: make demo-status
-INSTEAD_rabbitmq-purge := For an empty demo type: make demo-down demo
+INSTEAD_rabbitmq := Type: $(RMQCLUSTER) --demo status
+INSTEAD_rabbitmq-purge := Type: $(RMQCLUSTER) --demo purge
 INSTEAD_redis-clear-cluster := Type: $(RMQCLUSTER) --demo clear
-INSTEAD_demo := Type: make up
-INSTEAD_demo-status := Type: make status
-INSTEAD_demo-down := Type: make down
+INSTEAD_demo := Type: $(RMQCLUSTER) up
+INSTEAD_demo-status := Type: $(RMQCLUSTER) status
+INSTEAD_demo-down := Type: $(RMQCLUSTER) down
 
 UP = $(CHANGED) up $(if $(IS_DEMO),$(OF_DEMO))$(if $(call is_on,$(REMOVE_LEFTOVERS)), --remove-leftovers)
 SITE := NO_MKDOCS_2_WARNING=1 $(PYTHON) -m mkdocs build --strict

@@ -65,7 +65,7 @@ if [[ -n $RABBITMQ_SERIES && $version != "$RABBITMQ_SERIES".* ]]; then
 fi
 
 if [[ -z ${REGISTRY:-} ]]; then
-  say "in no registry: on a Swarm of several hosts, each needs it (make up says what to load where)"
+  say "in no registry: on a Swarm of several hosts, each needs it (rmqcluster up says what to load where)"
   exit 0
 fi
 # What another registry has is pulled from there. The containerd store shows a digest for a stand-in too.
@@ -78,4 +78,4 @@ for one in "${ours[@]}" $(sed -n 's/^\(REDIS\|POSTGRES\)_IMAGE=//p' <<<"$found")
   say "pushing $pushed"
   docker push -q "$pushed" >/dev/null || die "docker push $pushed failed. Log in:  docker login ${REGISTRY%%/*}"
 done
-say "pushed; make up deploys by the digests that the registry gave"
+say "pushed; rmqcluster up deploys by the digests that the registry gave"

@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 import click
 
 from rmqcluster.cli import questions
+from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.session import echo_json
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.errors import ExitCode, OperationRefused, WrongArgument
@@ -18,6 +19,10 @@ from rmqcluster.rollout.model import SIZES, Consent, Platform, RolloutPlan
 from rmqcluster.rollout.text import plan_text, refusal_text
 
 F = TypeVar("F", bound=Callable[..., Any])
+consent_option = click.option("--yes", is_flag=True, help="Agree to the steps that need consent.")
+reuse_secrets_option = click.option(
+    "--reuse-secrets", is_flag=True, help="Put back a stack's secrets that were rotated out; --yes does not."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +45,7 @@ def plan_options(function: F) -> F:
             raise click.UsageError("--json prints the plan: add --plan")
         return function(*args, options=PlanOptions(only_plan, as_json, yes), **more)
 
-    decorated: Any = click.option("--yes", is_flag=True, help="Agree to the steps that need consent.")(with_options)
+    decorated: Any = consent_option(with_options)
     decorated = click.option("--json", "as_json", is_flag=True, help="The plan as JSON.")(decorated)
     plan = click.option("--plan", "only_plan", is_flag=True, help="Show what would happen, and change nothing.")
     return plan(decorated)  # type: ignore[no-any-return]
@@ -63,6 +68,18 @@ def rotation_options(function: F) -> F:
     """Adds `NAME...` and `--all`; the command gets them as `names` and `everything`."""
     decorated = click.option("--all", "everything", is_flag=True, help="Every secret except the CA.")(function)
     return click.argument("names", metavar="[NAME]...", nargs=-1)(decorated)
+
+
+def app_options(function: F) -> F:
+    """Adds `MODULE...`, `--from`, `--secrets` and `--env-file`."""
+    directory, file = click.Path(exists=True, file_okay=False), click.Path(exists=True, dir_okay=False)
+    of_source = "Your project's directory. By default here; for a stack, as last time or its own directory."
+    of_env_file = "NAME=value lines for the imports and every task; by default as last time."
+    function = click.option("--env-file", type=file, help=of_env_file)(function)
+    of_secrets = "One file for each secret; by default as last time."
+    function = click.option("--secrets", type=directory, help=of_secrets)(function)
+    function = click.option("--from", "source", type=directory, help=of_source)(function)
+    return click.argument("modules", metavar="MODULE...", nargs=-1, required=True)(function)
 
 
 def size_of(text: str) -> int:
@@ -88,12 +105,18 @@ def show(plan: RolloutPlan, options: PlanOptions, *, unchanged: str, where: str 
 def agree(plan: RolloutPlan, options: PlanOptions) -> RolloutPlan:
     """Ask if a step needs consent, and raise click.Abort for anything but yes. Drift stays without a yes of its own."""
     reasons = dict.fromkeys(str(step.consent) for step in plan.steps if step.consent not in (None, *options.agreed))
-    if reasons and not options.yes:
-        questions.confirm(f"This needs your consent ({'; '.join(reasons)}; --yes or YES=1 gives it). Continue?")
+    if reasons:
+        question = Question(f"This needs your consent ({'; '.join(reasons)}; --yes or YES=1 gives it). Continue?")
+        confirm(question, RunOptions(yes=options.yes))
     is_offered = options.offers_correction and plan.definitions is not None and plan.definitions.can_correct
-    if is_offered and (options.yes or (sys.stdin.isatty() and questions.confirm("Correct the drift?", abort=False))):
+    if is_offered and (options.yes or _wants_correction()):
         return with_correction(plan)
     return plan
+
+
+def _wants_correction() -> bool:
+    """An offer: after a no, the rollout goes on."""
+    return sys.stdin.isatty() and questions.confirm("Correct the drift?", abort=False, err=True)
 
 
 def follow(platform: Platform, plan: RolloutPlan, command: str, what: str, *, yes: bool = False) -> None:

@@ -5,9 +5,9 @@ import encodings.cp437
 import encodings.unicode_escape  # noqa: F401
 import json
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 import click
 
@@ -20,6 +20,16 @@ from rmqcluster.process.privileges import step_down
 from rmqcluster.text import printable
 
 
+@dataclass(frozen=True, slots=True)
+class CheckResult:
+    """`version` is that of the RabbitMQ that judged the files, if one did."""
+
+    version: str | None = None
+    problems: Sequence[str] = ()
+    warnings: Sequence[str] = ()
+    of_plugins: Sequence[str] = ()
+
+
 @click.command()
 @click.option("--json", "as_json", is_flag=True, help="JSON instead of text.")
 def validate(as_json: bool) -> int:
@@ -27,16 +37,26 @@ def validate(as_json: bool) -> int:
 
     Run it in a member's environment. It starts no broker and changes nothing. Exits with 78 if there are problems.
     """
+    return report(examine_member(), as_json)
+
+
+def examine_member() -> CheckResult:
+    """The settings and files of this machine."""
     version, found = _examine(dict(os.environ))
-    problems, warnings = [*map(printable, found.problems)], [*map(printable, dict.fromkeys(found.warnings))]
+    return CheckResult(version, found.problems, found.warnings, found.of_plugins)
+
+
+def report(result: CheckResult, as_json: bool) -> int:
+    """Print it; returns the exit code."""
+    problems, warnings = [*map(printable, result.problems)], [*map(printable, dict.fromkeys(result.warnings))]
     if as_json:
-        lines = {"problems": problems, "warnings": warnings, "of_plugins": [*map(printable, found.of_plugins)]}
-        click.echo(json.dumps({"rabbitmq": version, **lines}))
+        lines = {"problems": problems, "warnings": warnings, "of_plugins": [*map(printable, result.of_plugins)]}
+        click.echo(json.dumps({"rabbitmq": result.version, **lines}))
     else:
         for line in (*(f"problem: {one}" for one in problems), *(f"warning: {one}" for one in warnings)):
             click.echo(line)
         verdict = "not valid" if problems else "valid"
-        click.echo(f"The configuration is {verdict}" + (f" for RabbitMQ {version}." if version else "."))
+        click.echo(f"The configuration is {verdict}" + (f" for RabbitMQ {result.version}." if result.version else "."))
     return int(ExitCode.CONFIGURATION if problems else ExitCode.OK)
 
 

@@ -215,6 +215,13 @@ def down(link: Path, say: Say) -> None:
     layout.remove(link)
 
 
+def stop(link: Path, say: Say) -> None:
+    """Stop everything and keep the data, with which `up` starts again. Raises OperationRefused without a demo."""
+    demo = state.load(link)
+    tasks.stop(demo, say)
+    stop_everything(demo, say)
+
+
 def stop_everything(demo: DemoState, say: Say) -> None:
     """Supervisors first (they shut their brokers down), then leftover processes, epmd, Redis."""
     proc.end(tasks.processes(demo), term_seconds=STOP_SECONDS)

@@ -51,7 +51,7 @@ def first_plan(request: DemoRequest) -> RolloutPlan:
     parts = [(*SERVICES, *list(NUMBERS)[:size]), *([(TASKS,)] if request.tasks else [])]
     steps = tuple(Step(StepKind.DEPLOY, names, f"deploy {', '.join(names)}") for names in parts)
     with_tls = "" if request.tls in (None, TlsMode.OFF) else f" and TLS {request.tls}"
-    return RolloutPlan((f"a new demo of {size} nodes, with RABBITMQ={choice}{with_tls}",), steps)
+    return RolloutPlan((f"a new demo of {size} nodes, with --rabbitmq {choice}{with_tls}",), steps)
 
 
 def planned(
@@ -90,6 +90,12 @@ def ordered_restart(target: DemoPlatform) -> RolloutPlan:
     return (
         replace(plan, warnings=(f"the edits of {', '.join(edited)} take effect only with: {DEMO}",)) if edited else plan
     )
+
+
+def validated(demo: DemoState, scripts: Scripts) -> tuple[list[str], list[str]]:
+    """Problems and warnings of the user's files, also if they were not edited. Changes nothing."""
+    files, with_tasks = setups.wanted_files(demo), tasks.are_wanted(demo)
+    return _validated(demo, WantedDemo(demo.size, scripts, files, with_tasks, tls=demo.tls))
 
 
 def checked(demo: DemoState, wanted: WantedDemo) -> RolloutPlan:

@@ -36,7 +36,7 @@ def choose(choice: str, say: Callable[[str], None]) -> Scripts:
         return _of_series(DEFAULT_SERIES if choice == AUTO else choice, say)
     except NotRunning as error:
         if choice != AUTO or not _installed():
-            raise NotRunning(f"{error}\nFor this machine's own RabbitMQ, or Debian's, add RABBITMQ=system") from error
+            raise NotRunning(f"{error}\nFor this machine's own RabbitMQ, or Debian's, add --rabbitmq system") from error
         say(f"{error}\nusing the installed RabbitMQ instead")
         return find_scripts(os.environ)
 

@@ -15,7 +15,7 @@ from rmqcluster.rollout import moves, planner, upgrade
 from rmqcluster.rollout.background import repeating
 from rmqcluster.rollout.model import DefinitionsPlan, Observed, Platform, RolloutPlan, Step, StepKind
 from rmqcluster.rollout.moves import Await, Define, Deploy, Failing, Install, Invoke, NextMove, Remember, Undeploy
-from rmqcluster.rollout.questions import Observer
+from rmqcluster.rollout.questions import Observer, restart_intent
 from rmqcluster.rollout.results import document, last_words, refusal_code
 from rmqcluster.rollout.text import definitions_text
 
@@ -43,9 +43,8 @@ class Timer:
 def request_restart(platform: Platform) -> None:
     """Order a restart of all members, unless one that was ordered earlier is unfinished."""
     found = platform.observe()
-    revisions = {one.name: one.revision for one in found.seats if one.deployed}
-    if not found.intent.restart.items() & revisions.items():
-        platform.remember(replace(found.intent, restart=revisions))
+    if (intent := restart_intent(found)) is not found.intent:
+        platform.remember(intent)
 
 
 class Rollout:

@@ -7,12 +7,29 @@ from typing import Any
 from rmqcluster.commands import BUILD, BUILD_UP
 from rmqcluster.errors import ExitCode, PlatformUnavailable
 from rmqcluster.rollout import definitions, planner, plugins, survey, upgrade
-from rmqcluster.rollout.model import COOKIE, DefinitionsPlan, FeatureFacts, Observed, Platform, RolloutPlan, StepKind
+from rmqcluster.rollout.model import (
+    COOKIE,
+    DefinitionsPlan,
+    Deployment,
+    FeatureFacts,
+    Intent,
+    Observed,
+    Platform,
+    RolloutPlan,
+    StepKind,
+)
 from rmqcluster.rollout.results import document, last_words
 from rmqcluster.rollout.survey import Survey
 
 ANSWER_SECONDS = 90.0
 OLD_IMAGE = "the image has an older rmqcluster, which cannot {}. Type:  {}"
+
+
+def restart_intent(deployment: Deployment) -> Intent:
+    """With a restart of all members; the deployment's own intent if one that was ordered earlier is unfinished."""
+    revisions = {seat.name: seat.revision for seat in deployment.seats if seat.deployed}
+    intent = deployment.intent
+    return intent if intent.restart.items() & revisions.items() else replace(intent, restart=revisions)
 
 
 class Observer:
@@ -39,6 +56,12 @@ class Observer:
 
     def forget_features(self) -> None:
         self._features = None
+
+    def restart_plan(self) -> RolloutPlan:
+        """What a restart would do, without ordering one. Raises PlatformUnavailable."""
+        observed = self.observe()
+        deployment = replace(observed.deployment, intent=restart_intent(observed.deployment))
+        return planner.plan(replace(observed, deployment=deployment))
 
     def plan(self) -> RolloutPlan:
         """With the refusals that only the cluster knows. Raises PlatformUnavailable."""

@@ -5,6 +5,7 @@ from shlex import quote
 
 import click
 
+from rmqcluster.cli.rollout import app_options
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
 from rmqcluster.commands import DemoCommand
 from rmqcluster.config import parse
@@ -14,39 +15,44 @@ from rmqcluster.demo.app import deploy
 from rmqcluster.demo.state import APP_ROLE, DemoState
 from rmqcluster.errors import OperationRefused, WrongArgument
 
-DIRECTORY = click.Path(exists=True, file_okay=False, path_type=Path)
-FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
+
+def run_app(modules: tuple[str, ...], source: str | None, secrets: str | None, env_file: str | None) -> None:
+    """Give the workers the functions of these modules."""
+    project = Path(source or ".")
+    try:
+        names = parse.modules(" ".join(modules))
+    except ValueError as error:
+        raise WrongArgument(f"MODULE: give {error}") from None
+    if file := next((one for one in names if one.endswith(".py") and (project / one).is_file()), None):
+        raise WrongArgument(f"{file} is a file: give the name of its module, {file.removesuffix('.py')}")
+    link = layout.default_directory()
+    state.load(link)
+    secrets_path, env_path = Path(secrets) if secrets else None, Path(env_file) if env_file else None
+    with acts.exclusive(link), ended_in_order(), waiting_for("the workers", say) as tell:
+        found = deploy(state.load(link), layout.find_owner(), tell, names, project, secrets_path, env_file=env_path)
+    tasks.await_app_role(found)
+    say(f'to submit tasks, your application needs RMQCLUSTER_DATABASE_URL:  eval "$({DemoCommand("env")})"')
 
 
 @click.command()
-@click.argument("modules", metavar="MODULE...", nargs=-1, required=True)
-@click.option("--from", "source", type=DIRECTORY, default=".", help="Your project's directory; by default here.")
-@click.option("--secrets", type=DIRECTORY, help="One file for each secret; by default the directory of the last time.")
-@click.option("--env-file", type=FILE, help="NAME=value lines for the imports and every task; by default as last time.")
-def app(modules: tuple[str, ...], source: Path, secrets: Path | None, env_file: Path | None) -> None:
+@app_options
+def app(modules: tuple[str, ...], source: str | None, secrets: str | None, env_file: str | None) -> None:
     """Run the @task functions of your modules on the demo's workers; repeat it after an edit.
 
     The workers get a copy of the code, without hidden files, virtual environments, secrets, keys, backups and what
     .dockerignore excludes; paths in .rmqcluster-include are added. Nothing changes unless the requirements install and
     the modules import.
     """
-    try:
-        names = parse.modules(" ".join(modules))
-    except ValueError as error:
-        raise WrongArgument(f"MODULE: give {error}") from None
-    if file := next((one for one in names if one.endswith(".py") and (source / one).is_file()), None):
-        raise WrongArgument(f"{file} is a file: give the name of its module, {file.removesuffix('.py')}")
-    link = layout.default_directory()
-    state.load(link)
-    with acts.exclusive(link), ended_in_order(), waiting_for("the workers", say) as tell:
-        found = deploy(state.load(link), layout.find_owner(), tell, names, source, secrets, env_file=env_file)
-    tasks.await_app_role(found)
-    say(f'to submit tasks, your application needs RMQCLUSTER_DATABASE_URL:  eval "$({DemoCommand("env")})"')
+    run_app(modules, source, secrets, env_file)
 
 
 @click.command()
 def env() -> None:
-    """Print an application's settings as shell commands: eval "$(rmqcluster demo env)"."""
+    """Print an application's settings as shell commands: eval "$(rmqcluster --demo env)"."""
+    print_settings()
+
+
+def print_settings() -> None:
     demo = state.load(layout.default_directory())
     if upgrade.lacks_accounts(demo):
         raise OperationRefused(change.TOO_OLD)

@@ -4,6 +4,7 @@ import os
 import sys
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -11,6 +12,7 @@ from rmqcluster.cli.demo import app as demo_app
 from rmqcluster.cli.demo import changes as demo_rollout
 from rmqcluster.cli.named_cluster import current_target, name_demo
 from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options, size_of, up_options
+from rmqcluster.cli.session import F
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.watch.status import status as cluster_status
 from rmqcluster.commands import DEMO, DemoCommand
@@ -44,61 +46,72 @@ demo.add_command(demo_app.app)
 demo.add_command(demo_app.env)
 
 
-@demo.command()
-@click.option("--nodes", metavar="1|3|5|7", help="How many members; 3 when the demo is new.")
-@click.option(
-    "--tasks/--no-tasks",
-    default=None,
-    help="With PostgreSQL, a scheduler and two workers; without, they stop and keep their data.  [env var: TASKS]",
+_SHAPE_OPTIONS = (
+    click.option("--nodes", metavar="1|3|5|7", help="How many members the demo has; 3 when it is new."),
+    click.option(
+        "--tasks/--no-tasks",
+        default=None,
+        help="With PostgreSQL, a scheduler and two workers; without, they stop and keep their data.  [env var: TASKS]",
+    ),
+    click.option(
+        "--rabbitmq",
+        envvar="RABBITMQ",
+        show_envvar=True,
+        metavar="3.13|4.1|4.2|system|auto",
+        help="A series from conda-forge, or the installed RabbitMQ (default of a new demo). auto: what an existing demo "
+        "has, else 4.2 if possible.",
+    ),
+    click.option(
+        "--tls",
+        "with_tls",
+        is_flag=False,
+        flag_value="1",
+        envvar="TLS",
+        show_envvar=True,
+        metavar="[1|both|0]",
+        help="Encrypt everything; both keeps the plain ports open. A running demo reaches 1 or 0 by way of both, so that "
+        "takes two runs.",
+    ),
+    click.option(
+        "--quorum-vhosts",
+        envvar=QUORUM_VHOSTS.name,
+        show_envvar=True,
+        metavar="NAMES|all|none",
+        help="Virtual hosts whose durable queues become quorum queues, also the existing ones.",
+    ),
 )
-@click.option(
-    "--rabbitmq",
-    envvar="RABBITMQ",
-    show_envvar=True,
-    metavar="3.13|4.1|4.2|system|auto",
-    help="A series from conda-forge, or the installed RabbitMQ (default of a new demo). auto: what an existing demo "
-    "has, else 4.2 if possible.",
-)
-@click.option(
-    "--tls",
-    "with_tls",
-    is_flag=False,
-    flag_value="1",
-    envvar="TLS",
-    show_envvar=True,
-    metavar="[1|both|0]",
-    help="Encrypt everything; both keeps the plain ports open. A running demo reaches 1 or 0 by way of both, so that "
-    "takes two runs.",
-)
-@click.option(
-    "--quorum-vhosts",
-    envvar=QUORUM_VHOSTS.name,
-    show_envvar=True,
-    metavar="NAMES|all|none",
-    help="Virtual hosts whose durable queues become quorum queues, also the existing ones.",
-)
-@up_options
-def up(
-    nodes: str | None,
-    tasks: bool | None,
-    rabbitmq: str | None,
-    with_tls: str | None,
-    quorum_vhosts: str | None,
-    options: PlanOptions,
-) -> int:
-    """Form the cluster, start its missing parts, or roll out what has changed.
 
-    Edit rabbitmq.conf, definitions.json or enabled_plugins in the demo's directory, or name another size or RabbitMQ.
-    An interrupted change continues when this runs again.
-    """
+
+def shape_options(function: F) -> F:
+    """Adds what a stack has in its `.env`. The command passes them on to `requested`."""
+    for option in reversed(_SHAPE_OPTIONS):
+        function = option(function)
+    return function
+
+
+def requested(
+    nodes: str | None, tasks: bool | None, rabbitmq: str | None, with_tls: str | None, quorum_vhosts: str | None
+) -> DemoRequest:
+    """Raises WrongArgument."""
     size = None if nodes is None else size_of(nodes)
     goal = tls.mode_of(with_tls) if with_tls else None
     try:
         safe = None if quorum_vhosts is None else ",".join(parse.vhosts(quorum_vhosts))
     except ValueError as allowed:
         raise WrongArgument(f"--quorum-vhosts: give {allowed}") from None
-    request = DemoRequest(size, rabbitmq, _tasks_variable() if tasks is None else tasks, tls=goal)
-    return _up(replace(request, quorum_vhosts=safe, remove_leftovers=options.remove_leftovers), options)
+    return DemoRequest(size, rabbitmq, _tasks_variable() if tasks is None else tasks, tls=goal, quorum_vhosts=safe)
+
+
+@demo.command()
+@shape_options
+@up_options
+def up(options: PlanOptions, **shape: Any) -> int:
+    """Form the cluster, start its missing parts, or roll out what has changed.
+
+    Edit rabbitmq.conf, definitions.json or enabled_plugins in the demo's directory, or name another size or RabbitMQ.
+    An interrupted change continues when this runs again.
+    """
+    return bring_up(requested(**shape), options)
 
 
 @demo.command()
@@ -106,15 +119,23 @@ def up(
 @plan_options
 def scale(size: str, options: PlanOptions) -> int:
     """Add or remove members; the same as `up --nodes` on an existing demo."""
+    return resize(size, options)
+
+
+def resize(size: str, options: PlanOptions) -> int:
     request = DemoRequest(size_of(size))
     state.load(layout.default_directory())
-    return _up(request, options)
+    return bring_up(request, options)
 
 
 @demo.command()
 @plan_options
 def restart(options: PlanOptions) -> int:
     """Restart the members as they are, one after the other, each when the last has caught up."""
+    return restart_members(options)
+
+
+def restart_members(options: PlanOptions) -> int:
     link = layout.default_directory()
     if options.only_plan:
         return demo_rollout.restart(link, options)
@@ -128,6 +149,10 @@ def restart(options: PlanOptions) -> int:
 @plan_options
 def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> int:
     """Replace secrets while it serves: cookie, accounts, redis, postgres, http-token, certificates, or one variable."""
+    return rotate_secrets(names, everything, options)
+
+
+def rotate_secrets(names: tuple[str, ...], everything: bool, options: PlanOptions) -> int:
     link = layout.default_directory()
     if options.only_plan:
         return demo_rollout.rotate(link, names, options, everything=everything)
@@ -144,8 +169,8 @@ def _tasks_variable() -> bool | None:
         raise WrongArgument(f"TASKS has to be {error}") from None
 
 
-def _up(request: DemoRequest, options: PlanOptions) -> int:
-    link = layout.default_directory()
+def bring_up(request: DemoRequest, options: PlanOptions) -> int:
+    link, request = layout.default_directory(), replace(request, remove_leftovers=options.remove_leftovers)
     if options.only_plan:
         return (
             demo_rollout.up(link, request, options) if acts.is_there(link) else demo_rollout.new(link, request, options)
@@ -185,6 +210,10 @@ def status(as_json: bool) -> None:
 @click.argument("node", default="")
 def kill(node: str) -> None:
     """SIGKILL the supervisor and the broker of NODE, and wait until the others have noticed."""
+    kill_member(node)
+
+
+def kill_member(node: str) -> None:
     link = layout.default_directory()
     with acts.exclusive(link), waiting_for("the other members", say) as tell:
         acts.kill(link, acts.node_number(node), tell)
@@ -195,6 +224,10 @@ def kill(node: str) -> None:
 @click.argument("node", default="")
 def start(node: str) -> None:
     """Start a killed NODE again and wait until it is a member."""
+    start_member(node)
+
+
+def start_member(node: str) -> None:
     link = layout.default_directory()
     with waiting_for("the member", say) as tell:
         found = acts.start_or_await(link, acts.node_number(node), tell)
@@ -257,5 +290,5 @@ def _addresses(found: DemoState) -> list[str]:
         f"live page:  {page}/",
         f'request:  curl -X POST -H "Authorization: Bearer $(cat {token})" {page}/rebalance',
         f"change it:  edit rabbitmq.conf, definitions.json or enabled_plugins in {found.directory}, then {DEMO}",
-        f"next: {DemoCommand('status')}, {kill}, {start}, {DemoCommand('down')}",
+        f"next: {DemoCommand('status')}, {kill}, {start}, {DemoCommand('clean')}",
     ]

@@ -7,15 +7,19 @@ from pathlib import Path
 
 import click
 
-from rmqcluster.cli import questions, rollout
+from rmqcluster.cli import rollout
+from rmqcluster.cli.forwarding import forward
+from rmqcluster.cli.named_cluster import DEMO_OPTION, STACK_OPTION, resolved
 from rmqcluster.cli.rollout import PlanOptions, plan_options
+from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.swarm import group
-from rmqcluster.cli.swarm.group import ask, credentials, pages, place, say_health, swarm, yes_option
+from rmqcluster.cli.swarm.group import ask, credentials, pages, place, say_health, stack_target, swarm
 from rmqcluster.cli.swarm.passing import PassingCommand
 from rmqcluster.cli.terminal import say, waiting_for
-from rmqcluster.commands import STATUS, UP, Command
+from rmqcluster.cli.validate import CheckResult
+from rmqcluster.commands import ADOPT, STATUS, UP, Command
 from rmqcluster.config.table import SIZE
-from rmqcluster.errors import ConfigurationError, ExitCode, OperationRefused
+from rmqcluster.errors import ConfigurationError, ExitCode
 from rmqcluster.rollout.loop import request_restart
 from rmqcluster.rollout.model import RolloutPlan
 from rmqcluster.rollout.questions import Observer
@@ -32,20 +36,18 @@ from rmqcluster.swarm.deploy import (
 )
 from rmqcluster.swarm.deploy.deployment import deployed_members, stack_platform
 from rmqcluster.swarm.deploy.inside import Inside
-from rmqcluster.swarm.facts import MEMBERS
 from rmqcluster.swarm.images import image_changes
 from rmqcluster.swarm.project import app_settings, environment, tls_stages
 from rmqcluster.swarm.project import wanted as project
 from rmqcluster.swarm.project.ports import AMQP_PORTS
+from rmqcluster.targets.stack import StackTarget
 
 RESTART = Command("restart")
 SETTLE_SECONDS = 60.0  # containers that have just started can delay a heartbeat or a queue inspection
-DIRECTORY = click.Path(exists=True, file_okay=False)
-FILE = click.Path(exists=True, dir_okay=False)
 UP_TO_DATE = "the running stack is up to date"
 ADOPTION_PENDING = (
     "ADOPTION PENDING: the cluster has its own accounts, and none of .env yet. To see what would change, and to agree, "
-    "type:  rmqcluster swarm adopt"
+    "type:  {}"
 )
 
 
@@ -53,31 +55,36 @@ ADOPTION_PENDING = (
 @click.option("--before-build", is_flag=True, help="Without the images.")
 def check(before_build: bool) -> None:
     """Report what is missing or invalid before `up`, with the command that fixes it."""
-    with place() as here:
-        found = group.project_to_deploy()
+    result, services = examine(stack_target(), before_build=before_build)
+    for line in result.warnings:
+        say(f"warning: {line}", err=True)
+    if result.problems:
+        raise ConfigurationError("\n".join(["not ready:", *(f"  {line}" for line in result.problems)]))
+    there = "Swarm, labels, secrets" if before_build else "Swarm, labels, secrets and images"
+    say(f"ready: {there} are there ({services} services)")
+
+
+def examine(target: StackTarget, *, before_build: bool) -> tuple[CheckResult, int]:
+    """Also returns the number of services. Raises ConfigurationError for what keeps the files from being judged."""
+    with place(target) as here:
+        found = group.project_to_deploy(target.directory)
         if before_build:
             stack = up.check(found, here.engine)
             checked = validation.without_image(found, stack)
-        else:
-            prepared = up.prepare(found, here.engine)
-            stack, checked = prepared.stack, validation.validate(here.engine, prepared.stack, found.directory)
-            app_definitions.of_stack(prepared, here.engine)
-            unbuilt = image_changes.unbuilt(prepared.member_image, found.variables)
-            checked = checked._replace(warnings=(*unbuilt, *checked.warnings))
-        for line in checked.warnings:
-            say(f"warning: {line}", err=True)
-        if checked.problems:
-            raise ConfigurationError("\n".join(["not ready:", *(f"  {line}" for line in checked.problems)]))
-        there = "Swarm, labels, secrets" if before_build else "Swarm, labels, secrets and images"
-        say(f"ready: {there} are there ({len(stack['services'])} services)")
+            return CheckResult(None, checked.problems, checked.warnings), len(stack["services"])
+        prepared = up.prepare(found, here.engine)
+        checked = validation.validate(here.engine, prepared.stack, found.directory)
+        app_definitions.of_stack(prepared, here.engine)
+        warnings = (*image_changes.unbuilt(prepared.member_image, found.variables), *checked.warnings)
+        return CheckResult(prepared.version, checked.problems, warnings), len(prepared.stack["services"])
 
 
 @swarm.command("up")
-@click.option("--reuse-secrets", is_flag=True, help="Put back secrets that were rotated out; --yes does not.")
+@rollout.reuse_secrets_option
 @rollout.up_options
 def up_command(options: PlanOptions, reuse_secrets: bool) -> int:
     """Deploy the stack, or roll out what has changed, one member at a time. Run it again if it is interrupted."""
-    return roll_out(replace(options, reuse_secrets=reuse_secrets), {})
+    return roll_out(stack_target(), replace(options, reuse_secrets=reuse_secrets), {})
 
 
 @swarm.command("scale")
@@ -85,18 +92,19 @@ def up_command(options: PlanOptions, reuse_secrets: bool) -> int:
 @plan_options
 def scale(size: str, options: PlanOptions) -> int:
     """Grow or shrink to 1, 3, 5 or 7 members: sets RMQCLUSTER_SIZE in .env, and runs `up`."""
-    wanted, path = str(rollout.size_of(size)), project.dotenv(Path.cwd(), os.environ)
+    return resize(stack_target(), size, options)
+
+
+def resize(target: StackTarget, size: str, options: PlanOptions) -> int:
+    wanted, path = str(rollout.size_of(size)), target.dotenv
     if os.environ.get(SIZE.name, wanted) != wanted:
         raise ConfigurationError(f"{SIZE.name} is set in the environment, where it wins over {path}. Unset it")
-    return roll_out(options, {SIZE.name: wanted}, lambda: environment.set_value(path, SIZE.name, wanted))
+    return roll_out(target, options, {SIZE.name: wanted}, lambda: environment.set_value(path, SIZE.name, wanted))
 
 
 @swarm.command("app")
-@click.argument("modules", metavar="MODULE...", nargs=-1, required=True)
-@click.option("--from", "source", type=DIRECTORY, help="Your project's directory; by default as last time, or here.")
-@click.option("--secrets", type=DIRECTORY, help="One file for each secret; by default as last time.")
-@click.option("--env-file", type=FILE, help="NAME=value lines for the imports and every task; by default as last time.")
-@click.option("--yes", is_flag=True, help="Agree to the steps that need consent.")
+@rollout.app_options
+@rollout.consent_option
 def app(modules: tuple[str, ...], source: str | None, secrets: str | None, env_file: str | None, yes: bool) -> int:
     """Run the @task functions of your modules on the workers: builds their image, and runs `up`.
 
@@ -104,20 +112,45 @@ def app(modules: tuple[str, ...], source: str | None, secrets: str | None, env_f
     excludes; paths in .rmqcluster-include are added. Nothing changes unless the requirements install and the modules
     import. The choice is kept in .env; repeat the command after an edit.
     """
-    found, path = project.find(Path.cwd(), os.environ), project.dotenv(Path.cwd(), os.environ)
+    return run_app(stack_target(), modules, source, secrets, env_file, yes=yes)
+
+
+def run_app(
+    target: StackTarget,
+    modules: tuple[str, ...],
+    source: str | None,
+    secrets: str | None,
+    env_file: str | None,
+    *,
+    yes: bool,
+) -> int:
+    found, path = project.find(target.directory, os.environ), target.dotenv
+    source, secrets, env_file = (_seen_from(target.directory, typed) for typed in (source, secrets, env_file))
     edits = app_settings.edits(found, modules, source, secrets, os.environ, env_file)
-    with place() as here, waiting_for("the image", say) as tell:
-        up.check(found.having(edits), here.engine)
-        app_image.build(found.having(edits), here.engine, tell)
-    code = roll_out(PlanOptions(yes=yes), edits, lambda: environment.set_values(path, edits) if edits else None)
+    with place(target) as here:
+        with waiting_for("the image", say) as tell:
+            up.check(found.having(edits), here.engine)
+            app_image.build(found.having(edits), here.engine, tell)
+        options = PlanOptions(yes=yes)
+        code = roll_out(target, options, edits, lambda: environment.set_values(path, edits) if edits else None)
     say(app_settings.how_to_submit(found.having(edits), path))
     return code
 
 
-def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[], None] = lambda: None) -> int:
-    with place() as here:
+def _seen_from(directory: Path, typed: str | None) -> str | None:
+    """A path in `.env` starts at the stack's directory, wherever it was typed."""
+    if typed is None or Path(typed).is_absolute() or directory.resolve() == Path.cwd():
+        return typed
+    return os.path.relpath(Path(typed).resolve(), directory.resolve())
+
+
+def roll_out(
+    target: StackTarget, options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[], None] = lambda: None
+) -> int:
+    dotenv = target.dotenv
+    with place(target) as here:
         try:
-            prepared = up.prepare(group.project_to_deploy().having(edits), here.engine)
+            prepared = up.prepare(group.project_to_deploy(target.directory).having(edits), here.engine)
             definitions = app_definitions.of_stack(prepared, here.engine)
         except ConfigurationError as error:
             if not options.as_json:
@@ -128,7 +161,7 @@ def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[]
                 plan = deployment.plan(prepared, platform, here, remove_leftovers=options.remove_leftovers)
                 history = replaced_secrets.read(here.engine, prepared, platform.observe())
             if history.returning:
-                plan = replace(plan, warnings=(*plan.warnings, *_about_returning(history.returning)))
+                plan = replace(plan, warnings=(*plan.warnings, *_about_returning(history.returning, dotenv)))
             if plan.steps and not options.as_json:
                 plan = replace(plan, afterwards=(*plan.afterwards, *deployment.about_images(prepared, here.engine)))
             code = rollout.show(plan, options, unchanged=UP_TO_DATE, where=_where(here))
@@ -142,7 +175,7 @@ def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[]
             group.keep_from_git()
             rollout.follow(platform, plan, str(UP), f"stack {here.stack}", yes=options.yes)
             is_adopting = Observer(platform).survey().adopting
-            deployment.finish(prepared, platform, here, rotation.previous(project.dotenv(Path.cwd(), os.environ)))
+            deployment.finish(prepared, platform, here, rotation.previous(dotenv))
             if definitions:
                 app_definitions.apply(here, definitions, say)
             with waiting_for("the old workers", say) as tell:
@@ -152,8 +185,7 @@ def roll_out(options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[]
         return code
 
 
-def _about_returning(names: Sequence[str]) -> tuple[str, ...]:
-    dotenv = project.dotenv(Path.cwd(), os.environ)
+def _about_returning(names: Sequence[str], dotenv: Path) -> tuple[str, ...]:
     return (
         f"rotated out earlier, and about to be put back: {', '.join(names)}",
         "the old values may have leaked, and applications that have the new ones would be locked out",
@@ -165,12 +197,11 @@ def agree_to_returning(names: Sequence[str], options: PlanOptions) -> None:
     """A script says --yes to everything, and so to nothing in particular. Raises OperationRefused or click.Abort."""
     if not names or options.reuse_secrets:
         return
-    if options.yes:
-        raise OperationRefused(
-            "refused, and nothing was changed: --yes does not put back secrets that were rotated out "
-            f"({', '.join(names)}). To go back to them on purpose, type:  {Command('up --reuse-secrets')}"
-        )
-    questions.confirm(f"Put back what was rotated out ({', '.join(names)})?")
+    refusal = (
+        "refused, and nothing was changed: --yes does not put back secrets that were rotated out "
+        f"({', '.join(names)}). To go back to them on purpose, type:  {Command('up --reuse-secrets')}"
+    )
+    confirm(Question(f"Put back what was rotated out ({', '.join(names)})?", refusal), RunOptions(yes=options.yes))
 
 
 def _say_outcome(here: Inside, settle_seconds: float) -> int:
@@ -182,44 +213,63 @@ def _say_outcome(here: Inside, settle_seconds: float) -> int:
 
 
 @swarm.command("restart")
-@yes_option
-def restart(yes: bool) -> int:
+@plan_options
+def restart(options: PlanOptions) -> int:
     """Restart the members one at a time, without applying any edit."""
-    with place() as here:
+    return restart_members(stack_target(), options)
+
+
+def restart_members(target: StackTarget, options: PlanOptions) -> int:
+    with place(target) as here:
         deployed = deployed_members(here)
+        if options.only_plan:
+            with stack_platform(here, None, "", say) as platform, waiting_for("the plan", say):
+                plan = Observer(platform).restart_plan()
+            return rollout.show(plan, options, unchanged="", where=_where(here))
         how = ", one after the other" if len(deployed) > 1 else ": an outage"
-        ask(f"This restarts {', '.join(deployed)}{how}. Continue?", yes=yes)
+        ask(f"This restarts {', '.join(deployed)}{how}. Continue?", yes=options.yes)
         with stack_platform(here, None, str(RESTART), say) as platform:
             request_restart(platform)
             rollout.follow(platform, Observer(platform).plan(), str(RESTART), "the brokers", yes=True)
         return _say_outcome(here, SETTLE_SECONDS)
 
 
-@swarm.command("finalize", cls=PassingCommand)
+class _Alias(PassingCommand):
+    """Has the help of the command of the same name, which gets the arguments inside the stack."""
+
+    def format_options(self, context: click.Context, formatter: click.HelpFormatter) -> None:
+        _, command = resolved(context, [str(self.name)])
+        own = (option for option in command.get_params(context) if not {DEMO_OPTION, STACK_OPTION} & set(option.opts))
+        with formatter.section("Options"):
+            formatter.write_dl([record for option in own if (record := option.get_help_record(context))])
+
+
+def _pass_on(*words: str) -> int:
+    target = stack_target()
+    with place(target) as here:
+        deployed_members(here)
+        return forward(target, words)
+
+
+@swarm.command("finalize", cls=_Alias)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def finalize(arguments: tuple[str, ...]) -> int:
     """End an upgrade: `rmqcluster finalize` with its options, inside the stack."""
-    with place() as here:
-        deployed_members(here)
-        return here.attach(MEMBERS, ["rmqcluster", "finalize", *arguments])
+    return _pass_on("finalize", *arguments)
 
 
-@swarm.command("convert", cls=PassingCommand)
+@swarm.command("convert", cls=_Alias)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def convert(arguments: tuple[str, ...]) -> int:
     """Turn classic queues into quorum queues: `rmqcluster convert` with its options, inside the stack."""
-    with place() as here:
-        deployed_members(here)
-        return here.attach(MEMBERS, ["rmqcluster", "convert", *arguments])
+    return _pass_on("convert", *arguments)
 
 
-@swarm.command("adopt", cls=PassingCommand)
+@swarm.command("adopt", cls=_Alias)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def adopt(arguments: tuple[str, ...]) -> int:
     """Take over a cluster that was made by hand: `rmqcluster adopt` with its options, inside the stack."""
-    with place() as here:
-        deployed_members(here)
-        return here.attach(MEMBERS, ["rmqcluster", "adopt", *arguments])
+    return _pass_on("adopt", *arguments)
 
 
 def _where(here: Inside) -> str:
@@ -230,7 +280,7 @@ def _say_addresses(here: Inside, found: project.Project, is_adopting: bool) -> N
     for line in report.consoles(here.engine, here.stack):
         say(line)
     if is_adopting:
-        say(ADOPTION_PENDING)
+        say(ADOPTION_PENDING.format(ADOPT))
     else:
         _say_logins(here, found)
     for line in tls_stages.reminders(found.tls):
@@ -242,5 +292,5 @@ def _say_logins(here: Inside, found: project.Project) -> None:
     port = AMQP_PORTS.tls if found.uses_tls else AMQP_PORTS.plain
     places = [(f"any broker inside {found.network}", f"rabbitmq:{port}")]
     for name, where in [*places, *report.published(here.engine, here.stack, port)]:
-        url = project.amqp_url(found, project.dotenv(Path.cwd(), os.environ), where)
+        url = project.amqp_url(found, project.dotenv(found.directory, os.environ), where)
         say(f'connect to {name}:  export AMQP_URL="{url}"')

@@ -5,10 +5,9 @@ from pathlib import Path
 
 import click
 
-from rmqcluster.cli.swarm.group import project_here, swarm, write_env
+from rmqcluster.cli.swarm.group import project_here, stack_target, swarm, write_env
 from rmqcluster.errors import OperationRefused
 from rmqcluster.swarm.project import directory, gitignore
-from rmqcluster.swarm.project import wanted as project
 
 
 @swarm.command("init")
@@ -16,6 +15,10 @@ from rmqcluster.swarm.project import wanted as project
 @click.option("--overwrite", is_flag=True, help="Also replace files that were changed; never .env.")
 def init(place: Path, overwrite: bool) -> None:
     """Write the stack's files, .env and .gitignore into DIR, to run the other commands there. Edits are kept."""
+    write_files(place, overwrite=overwrite)
+
+
+def write_files(place: Path, *, overwrite: bool) -> None:
     try:
         missing, different = directory.compare(place)
         directory.copy([*missing, *(different if overwrite else [])], place)
@@ -35,7 +38,8 @@ def init(place: Path, overwrite: bool) -> None:
 @swarm.command("build")
 def build() -> int:
     """Build the members' image, with TASKS=1 the schedulers', and that of `app`. The first build takes minutes."""
-    return directory.build(project.dotenv(Path.cwd(), os.environ))
+    target = stack_target()
+    return directory.build(target.directory, target.dotenv)
 
 
 @swarm.command("haproxy")

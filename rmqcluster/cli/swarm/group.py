@@ -9,11 +9,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from rmqcluster.cli import questions
 from rmqcluster.cli.named_cluster import current_target, name_swarm
+from rmqcluster.cli.runner import Question, RunOptions, TypedName, confirm
+from rmqcluster.cli.shell import choose_shell
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for, watch
-from rmqcluster.commands import BUILD_UP, UP
-from rmqcluster.errors import ExitCode, OperationRefused
+from rmqcluster.cli.watch.status import status
+from rmqcluster.commands import BUILD_UP, UP, shell_word
+from rmqcluster.errors import ExitCode
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.deploy import acts, replaced_secrets, report, rotation, up
 from rmqcluster.swarm.deploy.health import health_report, settled_health
@@ -22,7 +24,10 @@ from rmqcluster.swarm.project import environment, gitignore
 from rmqcluster.swarm.project import wanted as project
 from rmqcluster.swarm.project.wanted import Project
 from rmqcluster.swarm.project.wiring import APP_PASS
+from rmqcluster.targets.choice import Endpoint, Named, chosen
+from rmqcluster.targets.opening import open_target
 from rmqcluster.targets.stack import StackTarget
+from rmqcluster.text import Say
 
 if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part
@@ -37,19 +42,19 @@ def stack_target() -> StackTarget:
 
 
 @contextmanager
-def place() -> Iterator[Inside]:
-    """The stack that is meant, through this host's engine."""
-    with ended_in_order(), stack_target() as target:
-        yield target.inside
+def place(target: StackTarget | None = None) -> Iterator[Inside]:
+    """The stack, by default that of the running command, through this host's engine."""
+    with ended_in_order(), target or stack_target() as opened:
+        yield opened.inside
 
 
 def project_here() -> Project:
     return stack_target().project
 
 
-def project_to_deploy(directory: Path | None = None) -> Project:
-    """The project to deploy, by default the one here; prints warnings about its `.env`."""
-    found = project.find(directory or Path.cwd(), os.environ)
+def project_to_deploy(directory: Path) -> Project:
+    """Prints warnings about its `.env`."""
+    found = project.find(directory, os.environ)
     for line in found.warnings:
         say(f"warning: {line}", err=True)
     return found
@@ -57,8 +62,7 @@ def project_to_deploy(directory: Path | None = None) -> Project:
 
 def ask(question: str, *, yes: bool) -> None:
     """Raises click.Abort for anything but yes."""
-    if not yes:
-        questions.confirm(question)
+    confirm(Question(question), RunOptions(yes=yes))
 
 
 yes_option = click.option("--yes", is_flag=True, help="Do not ask.")
@@ -73,13 +77,14 @@ def swarm() -> None:
 @swarm.command("env")
 def env() -> None:
     """Write .env from .env.example, with strong random secrets; to an existing one, add missing secrets."""
-    write_env(Path.cwd())
+    write_env(stack_target().directory)
     keep_from_git()
 
 
 def keep_from_git(*also: Path) -> None:
-    """Completes the `.gitignore` here; on standard error, as the command's output may be JSON."""
-    for line in gitignore.protect(Path.cwd(), os.environ, also):
+    """Completes the stack's `.gitignore`; on standard error, as the command's output may be JSON."""
+    target = stack_target()
+    for line in gitignore.protect(target.directory, os.environ, also) if target.has_directory else ():
         say(line, err=True)
 
 
@@ -95,62 +100,73 @@ def write_env(directory: Path) -> None:
         return
     names = environment.write(directory / project.EXAMPLE, path)
     say(f"{path} is written (mode 600), with random values for {', '.join(names)}")
-    there = "" if directory == Path.cwd() else f"cd {directory} && "
-    then = BUILD_UP if (directory / "Makefile").exists() else "rmqcluster swarm build && rmqcluster swarm up"
-    say(f"Check it, then: {there}{then}")
+    there = "" if directory.resolve() == Path.cwd() else f"cd {shell_word(str(directory))} && "
+    choose_shell(open_target(chosen(Named(swarm=True), Endpoint.REDIS, directory, os.environ)))  # as typed there
+    say(f"Check it, then: {there}{BUILD_UP}")
 
 
 @swarm.command("render")
 def render() -> None:
     """Print the stack file as `up` deploys it, for docker stack deploy by hand."""
-    with place() as here:
-        prepared = up.prepare(project.find(Path.cwd(), os.environ), here.engine)
-        click.echo(stack_file.text(stack_file.absolute(prepared.deployable(prepared.stack), Path.cwd())))
+    print_stack_file(stack_target())
+
+
+def print_stack_file(target: StackTarget) -> None:
+    directory = target.directory
+    with place(target) as here:
+        prepared = up.prepare(project.find(directory, os.environ), here.engine)
+        click.echo(stack_file.text(stack_file.absolute(prepared.deployable(prepared.stack), directory)))
 
 
 @swarm.command("down")
 @yes_option
 def down(yes: bool) -> None:
     """Remove the stack's services, network, configs and secrets; its volumes stay."""
-    with place() as here:
+    target = stack_target()
+    with place(target) as here:
         if not acts.is_there(here.engine, here.stack):
             say(f"stack {here.stack} is not deployed: there is nothing to stop")
             return
-        if (kept := rotation.previous(project.dotenv(Path.cwd(), os.environ))).exists():
-            say(f"warning: a rotation is unfinished, so the volumes may need the secrets in {kept}", err=True)
+        warn_of_unfinished_rotation(target)
         ask(f"This stops stack {here.stack}; its data stays. Continue?", yes=yes)
         acts.down(here.engine, here.stack, say)
         say(f"stack {here.stack} is down; its volumes are kept. Back: {UP}")
+
+
+def warn_of_unfinished_rotation(target: StackTarget) -> None:
+    if target.has_directory and (kept := rotation.previous(target.dotenv)).exists():
+        say(f"warning: a rotation is unfinished, so the volumes may need the secrets in {kept}", err=True)
 
 
 @swarm.command("clean")
 @click.option("--stack", "typed", help="The stack's name, to confirm in scripts.")
 def clean(typed: str | None) -> int:
     """Remove the stack and its volumes on all hosts: every message and every row is lost."""
-    with place() as here:
+    target = stack_target()
+    with place(target) as here:
         if typed is None:
             say(f"This removes stack {here.stack} and ALL ITS DATA on all hosts: queues, messages, Redis, PostgreSQL.")
-            typed = questions.prompt("Type the stack's name to continue", default="")
-        if typed != here.stack:
-            raise OperationRefused(f"{typed!r} is not the name of this stack. Nothing was changed")
-        image = up.broker_image(project_here(), here.engine)
-        if not acts.is_there(here.engine, here.stack):
-            say(f"stack {here.stack} is not deployed; searching for volumes that it left")
-        acts.down(here.engine, here.stack, say)
-        if not acts.remove_volumes(here.engine, here.stack, image, say):
+        confirm(TypedName("Type the stack's name to continue", here.stack, typed), RunOptions())
+        if not remove_with_data(target, say):
             return int(ExitCode.DEGRADED)
-        replaced_secrets.forget(here.engine, here.stack)
         say(f"nothing of stack {here.stack} is left")
         return 0
 
 
-@swarm.command("status")
-def status() -> int:
-    """Show where each service runs, and the cluster's own status. Exit codes as for `rmqcluster status`."""
-    with place() as here:
-        say(report.services_or_why(here.engine, here.stack))
-        say("")
-        return say_status(here)
+def remove_with_data(target: StackTarget, progress: Say) -> bool:
+    """False if a volume may be left; `progress` has been told where."""
+    engine, stack = target.inside.engine, target.stack
+    image = up.broker_image(target.project, engine)
+    if not acts.is_there(engine, stack):
+        progress(f"stack {stack} is not deployed; searching for volumes that it left")
+    acts.down(engine, stack, progress)
+    if not acts.remove_volumes(engine, stack, image, progress):
+        return False
+    replaced_secrets.forget(engine, stack)
+    return True
+
+
+swarm.add_command(status)
 
 
 def say_status(here: Inside) -> int:
@@ -189,8 +205,9 @@ def pages(here: Inside) -> list[str]:
 
 
 def _secrets() -> str:
-    path = project.dotenv(Path.cwd(), os.environ)
-    return str(path) if path.exists() else ".env, where the stack was deployed"
+    target = stack_target()
+    is_here = target.has_directory and target.dotenv.exists()
+    return str(target.dotenv) if is_here else ".env, where the stack was deployed"
 
 
 def say_health(here: Inside, settle_seconds: float = 0.0) -> int:

@@ -3,11 +3,10 @@
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from pathlib import Path
 
 from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options
 from rmqcluster.cli.swarm.changes import agree_to_returning, roll_out
-from rmqcluster.cli.swarm.group import place, project_to_deploy, swarm
+from rmqcluster.cli.swarm.group import place, project_to_deploy, stack_target, swarm
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.commands import UP
 from rmqcluster.errors import OperationRefused
@@ -19,6 +18,7 @@ from rmqcluster.swarm.deploy import deployment, replaced_secrets, rotation, tls,
 from rmqcluster.swarm.deploy.deployment import deployed_members, stack_platform
 from rmqcluster.swarm.deploy.inside import Inside
 from rmqcluster.swarm.project import wanted as project
+from rmqcluster.targets.stack import StackTarget
 
 
 @swarm.command("rotate")
@@ -30,10 +30,14 @@ def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> in
     NAME is cookie, accounts, redis, postgres, http-token, certificates, ca, or a variable such as MQ_APP1_PASS. Run it
     again if it is interrupted: it continues with the same values.
     """
-    path, edits = project.dotenv(Path.cwd(), os.environ), dict[str, str]()
-    with place() as here:
+    return rotate_secrets(stack_target(), names, everything, options)
+
+
+def rotate_secrets(target: StackTarget, names: tuple[str, ...], everything: bool, options: PlanOptions) -> int:
+    path, edits = target.dotenv, dict[str, str]()
+    with place(target) as here:
         deployed_members(here)
-        found = project_to_deploy()
+        found = project_to_deploy(target.directory)
         if CERTIFICATES in names or AUTHORITY in names:
             tls.refuse_unless_generated(found)
         variables = chosen(names, rotation.variables(found), everything=everything)
@@ -47,11 +51,10 @@ def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> in
             else:
                 edits = rotation.fresh(variables, path, os.environ)
                 options = _renew_certificates(variables, found, edits, here, options)
-    if everything and (left := rotation.left_out(found)):
-        say(f"not rotated, since you provide them: {', '.join(left)}", err=True)
-    code = roll_out(
-        replace(options, agreed=(Consent.NEW_SECRET,)), edits, lambda: rotation.store(path, edits) if edits else None
-    )
+        if everything and (left := rotation.left_out(found)):
+            say(f"not rotated, since you provide them: {', '.join(left)}", err=True)
+        options = replace(options, agreed=(Consent.NEW_SECRET,))
+        code = roll_out(target, options, edits, lambda: rotation.store(path, edits) if edits else None)
     if AUTHORITY in variables and not options.only_plan:
         say(rotation.after_authority_stage(found))
     return code

@@ -4,7 +4,7 @@ import uuid
 from collections.abc import Sequence
 from contextlib import suppress
 
-from rmqcluster.commands import BUILD, UP
+from rmqcluster.commands import BUILD, UP, Command
 from rmqcluster.config import app_env, app_files, files
 from rmqcluster.errors import CommandFailed, ConfigurationError
 from rmqcluster.process import programs
@@ -60,7 +60,7 @@ def of_stack(prepared: Prepared, engine: Engine) -> str:
     for task, missing in app_files.missing_secrets(text, worker_wiring.mounted_secrets(prepared.stack)):
         raise ConfigurationError(
             f"the task {task} needs the secret {', '.join(missing)}, and the stack is unchanged. Put a file of "
-            f"that name into a directory, and type:  rmqcluster swarm app {variables[APP]} --secrets DIR"
+            f"that name into a directory, and type:  {Command(f'app {variables[APP]} --secrets DIR')}"
         )
     return text
 

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
 from rmqcluster.atomic import write_file
-from rmqcluster.commands import DOWN_UP, UP
+from rmqcluster.commands import DOWN_UP, UP, Command
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.pki.model import AuthorityStage
 from rmqcluster.rollout.model import COOKIE
@@ -52,7 +52,7 @@ def refusals(prepared: Prepared, services: Mapping[str, Service]) -> Iterator[st
     for name in sorted(own & first.keys()):
         yield (
             f"{name} is in a secret of your own, which cannot be replaced while the members run. Put the old one back; "
-            f"or set {name} in .env and declare its secret as `swarm init` does; "
+            f"or set {name} in .env and declare its secret as `init` does; "
             f"or {first[name]}accept an outage:  {DOWN_UP}"
         )
 
@@ -95,7 +95,7 @@ def after_authority_stage(project: Project) -> str:
     """What the operator does next. Clients outside of the stack have to trust a CA before it is used."""
     from rmqcluster.pki import local
 
-    place, again = tls.directory(project), "type again: rmqcluster swarm rotate ca"
+    place, again = tls.directory(project), f"type again: {Command('rotate ca')}"
     return {
         AuthorityStage.BOTH_TRUSTED: f"Change 1 of 3 is done. Give {place / 'ca.pem'} to all clients, then {again}",
         AuthorityStage.REISSUED: f"Change 2 of 3 is done. To stop trusting the old CA, {again}",

@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import unquote
 
+from rmqcluster.commands import Command
 from rmqcluster.config import app_code, app_env, app_files, app_project
 from rmqcluster.config.app_project import Pyproject
 from rmqcluster.errors import ConfigurationError
@@ -28,7 +29,7 @@ def source(project: Project) -> Path:
     """Raises ConfigurationError."""
     found = (project.directory / project.variables.get(APP_FROM, "")).resolve()
     if not found.is_dir():
-        advice = "Copy the code there, or name its directory:  rmqcluster swarm app MODULE --from DIR"
+        advice = f"Copy the code there, or name its directory:  {Command('app MODULE --from DIR')}"
         raise ConfigurationError(f"{APP_FROM}: there is no directory {printable(str(found), 400)}. {advice}")
     if secrets := project.variables.get(SECRETS):
         app_files.check_apart(found, project.directory / secrets)

@@ -4,7 +4,7 @@ import os
 import re
 import shutil
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -55,12 +55,20 @@ def haproxy(size: int, tls: TlsStage = TlsStage.OFF) -> str:
     return text.replace(plain, {TlsStage.ONLY: encrypted, TlsStage.BOTH: f"{plain}\n{encrypted}"}.get(tls, plain))
 
 
-def build(dotenv: Path) -> int:
+def haproxy_outside_swarm(servers: Mapping[str, str], tls: TlsStage, bind: str = "") -> str:
+    """`servers` has each member's `HOST:PORT check port PORT` by its name. There is no Docker DNS to ask."""
+    text = haproxy(1, TlsStage.OFF if tls is TlsStage.OFF else TlsStage.ONLY)
+    text = re.sub(r"^resolvers .*\n( .*\n)*\n", "", text, flags=re.MULTILINE)
+    text = re.sub(r" resolvers engine.*", "", text).replace("bind :", f"bind {bind}:")
+    return text[: text.index("    server ")] + "".join(f"    server {name} {at}\n" for name, at in servers.items())
+
+
+def build(directory: Path, dotenv: Path) -> int:
     """Build the image as `make build` does, from the files of this installation. Returns the exit code."""
     with TemporaryDirectory(prefix="rmqcluster-build-") as place:
         context = Path(place, "context")
         shutil.copytree(assets.ROOT, context, ignore=shutil.ignore_patterns("__init__.py", "__pycache__"))
         shutil.copytree(assets.ROOT.parent, context / "rmqcluster", ignore=shutil.ignore_patterns("__pycache__"))
         environment = {**os.environ, "ENV_FILE": str(dotenv.absolute()), "BUILD_PYTHON": sys.executable}
-        environment["BUILD_DIRECTORY"] = str(Path.cwd())
+        environment["BUILD_DIRECTORY"] = str(directory.absolute())
         return programs.attach([str(context / BUILD)], environment)

@@ -114,5 +114,5 @@ def _read(example: Path) -> str:
     try:
         return files.read_text(example, env_file.BYTES_MAX)
     except ConfigurationError as error:
-        words = "Run this in the project's directory; rmqcluster swarm init DIR makes one"
+        words = f"Run this in the stack's directory. To write a stack's files here, type:  {INIT}"
         raise ConfigurationError(f"{error}. {words}") from error

@@ -8,6 +8,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 
 from rmqcluster import assets
+from rmqcluster.commands import Command
 from rmqcluster.config import files, private_files
 from rmqcluster.config.private_files import Private
 from rmqcluster.errors import ConfigurationError
@@ -43,7 +44,7 @@ def protect(directory: Path, environ: Mapping[str, str], also: Iterable[Path] = 
     if taken := _taken_by_git(top, private):
         said.append(
             f"warning: git does not ignore {printable(', '.join(taken), 400)}. Name each in {NAME}; if it was added, "
-            "type:  git rm --cached FILE  and replace the secrets that were pushed:  rmqcluster swarm rotate"
+            f"type:  git rm --cached FILE  and replace the secrets that were pushed:  {Command('rotate --all')}"
         )
     return said
 

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from rmqcluster.broker.conf.distribution import TOOL_ARGUMENTS, tool_arguments
+from rmqcluster.commands import Command
 from rmqcluster.config import parse, table
 from rmqcluster.config.settings import TlsMode, TlsSettings
 from rmqcluster.errors import ConfigurationError
@@ -125,7 +126,7 @@ def _postgres(service: dict[str, Any], stage: TlsStage, cert: str) -> None:
     if not service.get("user") or not has_scratch:
         raise ConfigurationError(
             f"services.postgres: for TLS it needs `user: postgres` and a tmpfs at {_SCRATCH}. Add them to compose.yml, "
-            "or take this version's files:  rmqcluster swarm init --overwrite ."
+            f"or take this version's files:  {Command('init --overwrite')}"
         )
     steps, settings = [_COPY_KEY], ["ssl=on", f"ssl_cert_file={cert}", f"ssl_key_file={_OWN_KEY}"]
     if stage is TlsStage.ONLY:
@@ -146,7 +147,7 @@ def _arguments(name: str, service: Mapping[str, Any]) -> list[str]:
     if not command or (whole[0].endswith("sh") and whole[1:2] in (["-c"], ["-ec"])):
         raise ConfigurationError(
             f"services.{name}: TLS adds options to its command, so that has to be the server's own, without sh -c. "
-            "Change it in compose.yml, or take this version's files:  rmqcluster swarm init --overwrite ."
+            f"Change it in compose.yml, or take this version's files:  {Command('init --overwrite')}"
         )
     return command
 

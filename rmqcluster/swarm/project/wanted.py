@@ -322,18 +322,26 @@ def find(directory: Path, environ: Mapping[str, str]) -> Project:
     return replace(found, warnings=tuple(dict.fromkeys(warnings)))
 
 
-def amqp_url(project: Project, dotenv: Path, place: str) -> str:
-    """The whole URL of the first application's account, else the administrator's, without its password.
-
-    A shell fills that in where `.env` has it in a form that a URL can take; otherwise its name stands in its place.
-    """
+def application_login(project: Project) -> tuple[str, str]:
+    """Of the first application's account, else the administrator's: its name, and the variable with its password."""
     names = [name for name, text in project.variables.items() if text]
     users = [one for one in accounts_in(names) if one.rights is Rights.APPLICATION] or [ACCOUNTS[0]]
-    name, variable = project.variables.get(users[0].user.name) or "admin", users[0].password.name
-    password, value = f"$(sed -n s/^{variable}=//p {shlex.quote(str(dotenv))})", project.variables.get(variable)
+    return project.variables.get(users[0].user.name) or "admin", users[0].password.name
+
+
+def shell_reading(project: Project, dotenv: Path, variable: str) -> str | None:
+    """What a shell replaces with the variable's value; None unless `.env` has it in a form that a URL can take."""
+    value = project.variables.get(variable)
     if value and dotenv.is_file():
         lines = [line for line in read_bytes(dotenv).split(b"\n") if line.startswith(f"{variable}=".encode())]
         if lines != [f"{variable}={quote(value, safe='')}".encode()] or value != quote(value, safe=""):
-            password = f"<{variable}, percent-encoded>"
+            return None
+    return f"$(sed -n s/^{variable}=//p {shlex.quote(str(dotenv))})"
+
+
+def amqp_url(project: Project, dotenv: Path, place: str) -> str:
+    """The whole URL of the `application_login`. A shell fills in the password, or its name stands in its place."""
+    name, variable = application_login(project)
+    password = shell_reading(project, dotenv, variable) or f"<{variable}, percent-encoded>"
     scheme = "amqps" if project.uses_tls else "amqp"
     return f"{scheme}://{quote(name, safe='')}:{password}@{place}/{quote(project.vhost, safe='')}"

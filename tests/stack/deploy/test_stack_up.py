@@ -70,7 +70,7 @@ def swarm(run, monkeypatch):
     for name, value in (("SINGLE_HOST", "1"), ("BROKER_NOFILE", "1024")):
         monkeypatch.setenv(name, value)
     for where, name, value in (
-        (swarm_changes, "place", lambda: nullcontext(found)),
+        (swarm_changes, "place", lambda _: nullcontext(found)),
         (deployment, "alone", lambda *_: nullcontext(lambda: None)),
         (health, "health_report", lambda *_: (0, "")),
         (swarm_changes, "_say_addresses", lambda *_: None),

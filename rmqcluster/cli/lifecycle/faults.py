@@ -1,0 +1,35 @@
+"""`kill` and `start`: lose a member of the demo, and get it back."""
+
+import click
+
+from rmqcluster.cli.demo import commands as demo
+from rmqcluster.cli.lifecycle.refusals import as_stack, not_for
+from rmqcluster.cli.session import target_options
+from rmqcluster.commands import STATUS, UP
+from rmqcluster.targets.base import ClusterTarget
+from rmqcluster.targets.local import DemoTarget
+
+
+@click.command()
+@click.argument("node", default="")
+@target_options()
+def kill(target: ClusterTarget, node: str) -> None:
+    """SIGKILL the supervisor and the broker of the demo's NODE, and wait until the others have noticed."""
+    if not isinstance(target, DemoTarget):
+        stack = as_stack(target, "type on the member's host:  systemctl kill --signal=SIGKILL rmqcluster")
+        container = f"$(docker ps --quiet --filter name={stack.stack}_rabbitmq2)"
+        raise not_for(stack, f"To kill rabbitmq2, for example, type on its host:  docker kill {container}")
+    demo.kill_member(node)
+
+
+@click.command()
+@click.argument("node", default="")
+@target_options()
+def start(target: ClusterTarget, node: str) -> None:
+    """Start a killed NODE of the demo again, and wait until it is a member."""
+    if not isinstance(target, DemoTarget):
+        stack = as_stack(target, "type on the member's host:  systemctl start rmqcluster")
+        raise not_for(
+            stack, f"Swarm starts a killed member by itself; see:  {STATUS}  For a stopped stack, type:  {UP}"
+        )
+    demo.start_member(node)

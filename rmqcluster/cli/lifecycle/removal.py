@@ -1,0 +1,103 @@
+"""`down` keeps a cluster's data, and `clean` removes it."""
+
+import click
+
+from rmqcluster.cli.lifecycle.refusals import as_stack
+from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, TypedName, carry_out, render, run_options
+from rmqcluster.cli.session import json_option, target_options
+from rmqcluster.commands import UP
+from rmqcluster.demo import acts as demo_acts
+from rmqcluster.errors import ExitCode
+from rmqcluster.targets.base import ClusterTarget
+from rmqcluster.targets.local import DemoTarget
+from rmqcluster.text import Say
+
+DEMO_NAME = "demo"
+STOP_ON_HOSTS = "type on each host:  systemctl stop rmqcluster"
+
+
+@click.command()
+@run_options
+@json_option
+@target_options()
+def down(target: ClusterTarget, options: RunOptions) -> int:
+    """Stop the cluster and keep its data; `up` starts it again. It asks first.
+
+    A stack loses its services, network, configs and secrets, and keeps its volumes.
+    """
+
+    def stop(progress: Say) -> Printout:
+        _stop(target, progress)
+        return Printout(f"{target.name} is down; its data is kept. Back: {UP}", outcome | {"done": True})
+
+    is_deployed = _is_deployed(target)
+    outcome = {"target": target.name, "deployed": is_deployed, "removes_data": False, "done": False}
+    if not is_deployed:
+        nothing = f"{target.name} is not deployed: there is nothing to stop"
+        return render(Printout(nothing, outcome | {"done": not options.only_plan}), options)
+    if not isinstance(target, DemoTarget):
+        from rmqcluster.cli.swarm.group import warn_of_unfinished_rotation
+
+        warn_of_unfinished_rotation(as_stack(target, STOP_ON_HOSTS))
+    plan = Printout(f"This stops {target.name}; its data stays.", outcome)
+    return carry_out(Proposal(plan, stop, "the end of all its parts", [Question()]), options)
+
+
+@click.command()
+@click.option("--name", metavar="NAME", help="The stack's name, or demo, to confirm in scripts; --yes does not.")
+@run_options
+@json_option
+@target_options()
+def clean(target: ClusterTarget, name: str | None, options: RunOptions) -> int:
+    """Stop the cluster and remove its data, on all hosts: every message and every row is lost.
+
+    It asks for the stack's name, or for the word demo.
+    """
+
+    def remove(progress: Say) -> Printout:
+        if _remove(target, progress):
+            return Printout(f"nothing of {target.name} is left", outcome | {"done": True})
+        advice = f"volumes of {target.name} may be left. Type this again when every host is up"
+        return Printout(advice, outcome, ExitCode.DEGRADED)
+
+    if isinstance(target, DemoTarget):
+        confirmation = TypedName(f"Type {DEMO_NAME} to continue", DEMO_NAME, name)
+    else:
+        stack = as_stack(target, f"{STOP_ON_HOSTS}  and then remove RabbitMQ's data directory, RABBITMQ_MNESIA_BASE")
+        confirmation = TypedName("Type the stack's name to continue", stack.stack, name)
+    outcome = {"target": target.name, "deployed": _is_deployed(target), "removes_data": True, "done": False}
+    plan = Printout(f"This removes {target.name} and ALL ITS DATA: queues, messages, Redis, PostgreSQL.", outcome)
+    return carry_out(Proposal(plan, remove, "the end of all its parts", [confirmation]), options)
+
+
+def _is_deployed(target: ClusterTarget) -> bool:
+    if isinstance(target, DemoTarget):
+        return demo_acts.is_there(target.directory)
+    stack = as_stack(target, STOP_ON_HOSTS)
+    from rmqcluster.swarm.deploy import acts
+
+    return acts.is_there(stack.inside.engine, stack.stack)
+
+
+def _stop(target: ClusterTarget, progress: Say) -> None:
+    if isinstance(target, DemoTarget):
+        with demo_acts.exclusive(target.directory):
+            demo_acts.stop(target.directory, progress)
+        return
+    stack = as_stack(target, STOP_ON_HOSTS)
+    from rmqcluster.swarm.deploy import acts
+
+    acts.down(stack.inside.engine, stack.stack, progress)
+
+
+def _remove(target: ClusterTarget, progress: Say) -> bool:
+    """False if data may be left."""
+    if isinstance(target, DemoTarget):
+        if demo_acts.is_there(target.directory):
+            with demo_acts.exclusive(target.directory):
+                demo_acts.down(target.directory, progress)
+        return True
+    stack = as_stack(target, STOP_ON_HOSTS)
+    from rmqcluster.cli.swarm.group import remove_with_data
+
+    return remove_with_data(stack, progress)

@@ -1,0 +1,145 @@
+"""`init`, `build`, `check`, `render`, `haproxy` and `env`: a cluster's files, and what its clients need."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING, cast
+
+import click
+
+from rmqcluster.cli import validate
+from rmqcluster.cli.demo import app as demo_app
+from rmqcluster.cli.lifecycle import clients
+from rmqcluster.cli.lifecycle.refusals import (
+    as_stack,
+    not_for,
+    not_for_demo,
+    note_overriding,
+    refuse_inside_stack,
+    refuse_options,
+)
+from rmqcluster.cli.named_cluster import named
+from rmqcluster.cli.session import json_option, target_options
+from rmqcluster.cli.terminal import say
+from rmqcluster.cli.validate import CheckResult
+from rmqcluster.commands import Command
+from rmqcluster.demo import change, rabbitmq, state
+from rmqcluster.errors import ConfigurationError, WrongArgument
+from rmqcluster.targets.base import ClusterTarget
+from rmqcluster.targets.local import DemoTarget, HostsTarget, LocalTarget
+
+if TYPE_CHECKING:
+    from rmqcluster.targets.stack import StackTarget
+
+
+@click.command()
+@click.argument("directory", metavar="[DIR]", required=False, type=click.Path(path_type=Path, file_okay=False))
+@click.option("--overwrite", is_flag=True, help="Also replace files that were changed; never .env.")
+@target_options()
+def init(target: ClusterTarget, directory: Path | None, overwrite: bool) -> None:
+    """Write a stack's files, .env and .gitignore into DIR, by default here. Edits are kept.
+
+    A new .env gets strong random secrets, and an existing one those that are missing.
+    """
+    if isinstance(target, DemoTarget):
+        raise not_for_demo(target, "The demo writes its own files")
+    refuse_inside_stack(target)
+    from rmqcluster.cli.swarm.directory import write_files
+
+    if named(click.get_current_context()).stack is not None:
+        directory = _directory_of_named_stack(cast("StackTarget", target), directory)
+    write_files(directory or Path(), overwrite=overwrite)
+
+
+def _directory_of_named_stack(stack: "StackTarget", typed: Path | None) -> Path:
+    if not stack.has_directory:
+        raise WrongArgument(
+            "--stack names no directory with a stack's files. Nothing was done. "
+            "For a new stack, leave out --stack, give its directory as DIR, and set STACK in the new .env"
+        )
+    if typed is not None and typed.resolve() != stack.directory.resolve():
+        raise WrongArgument("--stack and DIR name different directories. Nothing was done. Give one of them")
+    return stack.directory
+
+
+@click.command()
+@target_options()
+def build(target: ClusterTarget) -> int:
+    """Build a stack's images: the members', with TASKS=1 the schedulers', and that of `app`.
+
+    The first build takes minutes.
+    """
+    if isinstance(target, DemoTarget):
+        raise not_for_demo(target, "The demo needs no image")
+    stack = as_stack(target, "there is no image: install RabbitMQ, Erlang and rmqcluster on each host")
+    from rmqcluster.swarm.project import directory
+
+    return directory.build(stack.directory, stack.dotenv)
+
+
+@click.command()
+@click.option("--before-build", is_flag=True, help="Without a stack's images.")
+@json_option
+@target_options()
+def check(target: ClusterTarget, before_build: bool, as_json: bool) -> int:
+    """Check settings, rabbitmq.conf, plugins and definitions with RabbitMQ's own parser, and change nothing.
+
+    For a stack it also checks the Swarm, labels, secrets and images. On plain hosts, run it in a member's environment.
+    Exits with 78 if there are problems.
+    """
+    if not isinstance(target, LocalTarget):
+        return validate.report(_check_stack(cast("StackTarget", target), before_build), as_json)
+    refuse_options("a cluster without images", {"--before-build": "Leave it out, or name a stack with --stack"})
+    if isinstance(target, DemoTarget):
+        return validate.report(_check_demo(target), as_json)
+    note_overriding(target)
+    return validate.report(validate.examine_member(), as_json)
+
+
+def _check_demo(target: DemoTarget) -> CheckResult:
+    demo = state.load(target.directory)
+    scripts = rabbitmq.of_demo(demo, lambda line: say(line, err=True))
+    return CheckResult(scripts.version, *change.validated(demo, scripts))
+
+
+def _check_stack(stack: "StackTarget", before_build: bool) -> CheckResult:
+    from rmqcluster.cli.swarm import changes
+
+    try:
+        return changes.examine(stack, before_build=before_build)[0]
+    except ConfigurationError as error:
+        return CheckResult(problems=[line.strip() for line in str(error).splitlines()])
+
+
+@click.command()
+@target_options()
+def render(target: ClusterTarget) -> None:
+    """Print a stack's file as `up` deploys it, for docker stack deploy by hand."""
+    if isinstance(target, DemoTarget):
+        raise not_for(target, f"The demo has no stack file. To see what `up` would do, type:  {Command('up --plan')}")
+    stack = as_stack(target, f"there is no stack file. For a member's unit, type:  {Command('systemd-unit')}")
+    from rmqcluster.cli.swarm.group import print_stack_file
+
+    print_stack_file(stack)
+
+
+@click.command()
+@target_options()
+def haproxy(target: ClusterTarget) -> None:
+    """Print a configuration for HAProxy in front of the members."""
+    note_overriding(target)
+    click.echo(clients.haproxy_configuration(target), nl=False)
+
+
+@click.command()
+@target_options()
+def env(target: ClusterTarget) -> None:
+    """Print an application's settings as shell commands: eval "$(rmqcluster env)".
+
+    No password is printed: the commands read it from its file. What is left out is said on standard error.
+    """
+    note_overriding(target)
+    if isinstance(target, DemoTarget):
+        demo_app.print_settings()
+    elif isinstance(target, HostsTarget):
+        clients.print_settings_of_hosts(target)
+    else:
+        clients.print_settings_of_stack(cast("StackTarget", target))
