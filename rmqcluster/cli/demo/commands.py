@@ -58,8 +58,8 @@ _SHAPE_OPTIONS = (
         envvar="RABBITMQ",
         show_envvar=True,
         metavar="3.13|4.1|4.2|system|auto",
-        help="A series from conda-forge, or the installed RabbitMQ (default of a new demo). auto: what an existing demo "
-        "has, else 4.2 if possible.",
+        help="A series from conda-forge, or the installed RabbitMQ (default of a new demo). auto: what an existing "
+        "demo has, else 4.2 if possible.",
     ),
     click.option(
         "--tls",
@@ -69,8 +69,8 @@ _SHAPE_OPTIONS = (
         envvar="TLS",
         show_envvar=True,
         metavar="[1|both|0]",
-        help="Encrypt everything; both keeps the plain ports open. A running demo reaches 1 or 0 by way of both, so that "
-        "takes two runs.",
+        help="Encrypt everything; both keeps the plain ports open. A running demo reaches 1 or 0 by way of both, so "
+        "that takes two runs.",
     ),
     click.option(
         "--quorum-vhosts",

@@ -5,7 +5,7 @@ import click
 from rmqcluster.cli.demo import commands as demo
 from rmqcluster.cli.lifecycle.refusals import as_stack, not_for
 from rmqcluster.cli.session import target_options
-from rmqcluster.commands import STATUS, UP
+from rmqcluster.commands import UP
 from rmqcluster.targets.base import ClusterTarget
 from rmqcluster.targets.local import DemoTarget
 
@@ -29,7 +29,5 @@ def start(target: ClusterTarget, node: str) -> None:
     """Start a killed NODE of the demo again, and wait until it is a member."""
     if not isinstance(target, DemoTarget):
         stack = as_stack(target, "type on the member's host:  systemctl start rmqcluster")
-        raise not_for(
-            stack, f"Swarm starts a killed member by itself; see:  {STATUS}  For a stopped stack, type:  {UP}"
-        )
+        raise not_for(stack, f"Swarm starts a killed member by itself. For a stack that is down, type:  {UP}")
     demo.start_member(node)
