@@ -2,6 +2,11 @@
 
 from abc import ABC, abstractmethod
 from contextlib import ExitStack
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from rmqcluster.operate.messages.requests import Operator
+    from rmqcluster.targets.requests import Answer, Request
 
 
 class ClusterTarget(ExitStack, ABC):
@@ -11,6 +16,13 @@ class ClusterTarget(ExitStack, ABC):
     @abstractmethod
     def name(self) -> str:
         """For questions, so that a yes cannot be meant for another cluster."""
+
+    @abstractmethod
+    def ask(self, request: "Request", operator: "Operator | None" = None) -> "Answer":
+        """Have it answered where the cluster's network is. `operator` has the file and the terminal, on this host.
+
+        Raises an error with the exit code of the one that was raised there.
+        """
 
     @property
     def option(self) -> str:

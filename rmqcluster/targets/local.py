@@ -2,17 +2,27 @@
 
 import os
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from rmqcluster.core.hosts import STACK_VARIABLE
 from rmqcluster.demo.layout import DEFAULT_DIRECTORY, DIRECTORY_VARIABLE, default_directory
 from rmqcluster.operate.session import Session
 from rmqcluster.targets.base import ClusterTarget
 
+if TYPE_CHECKING:
+    from rmqcluster.operate.messages.requests import Operator
+    from rmqcluster.targets.requests import Answer, Request
+
 
 class LocalTarget(ClusterTarget):
     def __init__(self, session: Session) -> None:
         super().__init__()
         self.session = session
+
+    def ask(self, request: "Request", operator: "Operator | None" = None) -> "Answer":
+        from rmqcluster.targets import requests  # it is slow to import, and most commands send none
+
+        return requests.answer(self.session, request, operator or requests.NO_OPERATOR)
 
 
 class DemoTarget(LocalTarget):

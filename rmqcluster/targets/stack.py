@@ -4,15 +4,22 @@ import os
 from contextlib import closing
 from functools import cached_property
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from rmqcluster.commands import Command, shell_word
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.swarm.deploy.inside import Inside
 from rmqcluster.swarm.engine.client import Engine
+from rmqcluster.swarm.facts import MEMBERS
 from rmqcluster.swarm.project import wanted
 from rmqcluster.swarm.project.wanted import Project
 from rmqcluster.targets.base import ClusterTarget
 from rmqcluster.targets.choice import TheStack
+
+if TYPE_CHECKING:
+    from rmqcluster.operate.messages.requests import Operator
+    from rmqcluster.targets.request_container import MemberContainer
+    from rmqcluster.targets.requests import Answer, Request
 
 
 class StackTarget(ClusterTarget):
@@ -21,6 +28,15 @@ class StackTarget(ClusterTarget):
     def __init__(self, choice: TheStack) -> None:
         super().__init__()
         self._choice = choice
+        self._asked: dict[str, MemberContainer] = {}  # each is probed once; during an update, their releases differ
+
+    def ask(self, request: "Request", operator: "Operator | None" = None) -> "Answer":
+        from rmqcluster.targets.request_container import MemberContainer  # slow to import, and most commands send none
+        from rmqcluster.targets.requests import NO_OPERATOR
+
+        container = self.inside.container(*MEMBERS)
+        member = self._asked.setdefault(container, MemberContainer(self.inside.engine, container))
+        return member.ask(request, operator or NO_OPERATOR)
 
     @property
     def name(self) -> str:

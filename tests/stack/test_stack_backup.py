@@ -68,7 +68,7 @@ def test_a_cleaned_stack_gets_its_accounts_queues_and_tasks_back(deployed, run, 
 @pytest.mark.parametrize(
     ("script", "code", "words"),
     [
-        ("echo 'No module named rmqcluster.operate.backup' >&2; exit 1", 78, "an rmqcluster without backups"),
+        ("""echo '["0.1.0", []]'""", 78, "an rmqcluster without backups"),
         ("""printf '{"answer": {'""", 69, "broke off"),
     ],
 )

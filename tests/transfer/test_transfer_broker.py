@@ -9,7 +9,6 @@ import tracemalloc
 from collections import Counter
 from contextlib import closing
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 import pika
@@ -21,10 +20,11 @@ from rmqcluster.broker.http import api_path
 from rmqcluster.client import Servers
 from rmqcluster.client.dead_letters import QUEUE_HEADER
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused
-from rmqcluster.operate import vhost_access
+from rmqcluster.operate import framing, vhost_access
 from rmqcluster.operate.backup.streams import Piped
-from rmqcluster.operate.messages import files, piped
+from rmqcluster.operate.messages import files
 from rmqcluster.operate.messages.requests import MessageRequest
+from rmqcluster.targets import requests
 from rmqcluster.transfer import forwarding, link, reading
 from rmqcluster.transfer.forwarding import ForwardedQueue, Forwarder
 from rmqcluster.transfer.link import TransferFailed
@@ -349,7 +349,11 @@ def test_an_interrupted_move_duplicates_nothing(place):
 
 def test_through_a_pipe_as_on_swarm(place, monkeypatch):
     """Nothing leaves the queue that is not on this side's disk."""
-    ask = partial(piped.ask, Piped("it", [sys.executable, *piped.PROGRAM[1:]], dict(os.environ)))
+    program = Piped("it", [sys.executable, "-m", requests.MODULE], dict(os.environ))
+
+    def ask(request, operator):
+        return framing.checked(framing.exchange(program, requests.envelope(request), operator))
+
     place.queue("a", messages=[*numbered(1500), *ODD])
     sync, syncs = files.LocalOperator.sync, iter([True, True])
 

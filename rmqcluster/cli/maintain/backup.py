@@ -1,55 +1,80 @@
 """`backup` and `restore`: definitions and the task database, in one file."""
 
+import os
+from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 
-from rmqcluster.cli import questions
-from rmqcluster.cli.session import F, Session, command_options, echo_json, warn
+from rmqcluster.cli.runner import Question, RunOptions, confirm
+from rmqcluster.cli.session import echo_json, json_option, target_options, warn
 from rmqcluster.cli.terminal import ended_in_order, waiting_for
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.backup import archive, reports, restoring, taking
+from rmqcluster.operate.backup.brokers import BackupRequest
 from rmqcluster.operate.backup.restoring import DEFINITIONS, TASKS
-from rmqcluster.operate.backup.site import BackupSite, of_session
+from rmqcluster.operate.backup.site import BackupSite, local_database, stack_database
+from rmqcluster.targets.base import ClusterTarget
+from rmqcluster.targets.local import LocalTarget
+
+if TYPE_CHECKING:  # it needs Docker's SDK, which the image does not have
+    from rmqcluster.targets.stack import StackTarget
 
 FILE = click.argument("file", type=click.Path(path_type=Path))
 
 
-def backup_options(command: F) -> F:
-    return FILE(click.option("--only", type=click.Choice([DEFINITIONS]), help="Leave the task database out.")(command))
-
-
-def restore_options(command: F) -> F:
-    command = click.option("--yes", is_flag=True, help="Overwrite without asking.")(command)
-    command = click.option(
-        "--skip-refused", is_flag=True, help="Go on without the definitions, or their keys, that RabbitMQ refuses."
-    )(command)
-    command = click.option("--only", type=click.Choice([DEFINITIONS, TASKS]), help="Restore this part alone.")(command)
-    return FILE(click.option("--plan", is_flag=True, help="Check the file and show what would change.")(command))
-
-
 @click.command()
-@backup_options
-@command_options()
-def backup(session: Session, file: Path, only: str | None, as_json: bool) -> int:
+@FILE
+@click.option("--only", type=click.Choice([DEFINITIONS]), help="Leave the task database out.")
+@json_option
+@target_options()
+def backup(target: ClusterTarget, file: Path, only: str | None, as_json: bool) -> int:
     """Write accounts, queue definitions and the task database to FILE. Queued messages are not included.
 
     It never asks. If it fails, an earlier FILE stays as it is.
     """
-    return run_backup(of_session(session), file, only, as_json=as_json)
+    code = run_backup(_site(target), file, only, as_json=as_json)
+    if not isinstance(target, LocalTarget):
+        _keep_from_git(cast("StackTarget", target), file)
+    return code
 
 
 @click.command()
-@restore_options
-@command_options()
+@FILE
+@click.option("--plan", is_flag=True, help="Check the file and show what would change.")
+@click.option("--only", type=click.Choice([DEFINITIONS, TASKS]), help="Restore this part alone.")
+@click.option(
+    "--skip-refused", is_flag=True, help="Go on without the definitions, or their keys, that RabbitMQ refuses."
+)
+@click.option("--yes", is_flag=True, help="Overwrite without asking.")
+@json_option
+@target_options()
 def restore(
-    session: Session, file: Path, plan: bool, only: str | None, skip_refused: bool, yes: bool, as_json: bool
+    target: ClusterTarget, file: Path, plan: bool, only: str | None, skip_refused: bool, yes: bool, as_json: bool
 ) -> int:
     """Restore a backup into the running cluster. It asks before it overwrites anything.
 
     It may be interrupted and run again.
     """
-    return run_restore(of_session(session), file, only, plan=plan, skip_refused=skip_refused, yes=yes, as_json=as_json)
+    return run_restore(_site(target), file, only, plan=plan, skip_refused=skip_refused, yes=yes, as_json=as_json)
+
+
+def _site(target: ClusterTarget) -> BackupSite:
+    def ask(verb: str, argument: Any) -> Any:
+        return target.ask(BackupRequest(verb, argument))["answer"]
+
+    if isinstance(target, LocalTarget):
+        return BackupSite(ask, partial(local_database, target.session))
+    return BackupSite(ask, partial(stack_database, cast("StackTarget", target).inside))
+
+
+def _keep_from_git(target: "StackTarget", file: Path) -> None:
+    from rmqcluster.swarm.project import gitignore, wanted
+
+    if target.has_directory and (target.directory / wanted.COMPOSE).exists():
+        for line in gitignore.protect(target.directory, os.environ, [file]):
+            warn(line)
 
 
 def run_backup(site: BackupSite, file: Path, only: str | None, *, as_json: bool) -> int:
@@ -80,9 +105,9 @@ def run_restore(
             if error := restoring.unfinished(found, restoring.Restored()):
                 raise error
             return int(ExitCode.OK)
-        if (found.overwrites or found.may_harm) and not yes:
+        if found.overwrites or found.may_harm:
             why = "This overwrites data" if found.overwrites else "This affects queues that are in use, as noted above"
-            questions.confirm(f"{why}. Continue?", err=True)
+            confirm(Question(f"{why}. Continue?"), RunOptions(yes=yes))
         with waiting_for("the restore", warn) as say:
             done = restoring.carry_out(site, saved, found, say)
     for words in (*map(reports.refused_text, done.refused), *map(reports.left_text, done.replicas)):

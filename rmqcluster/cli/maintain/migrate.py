@@ -1,10 +1,9 @@
-"""`migrate`: moves in from another broker. The same command here and, as `swarm migrate`, on a stack."""
+"""`migrate`: moves in from another broker."""
 
 import json
 import os
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -13,33 +12,21 @@ from typing import Any
 import click
 
 from rmqcluster.atomic import write_file
-from rmqcluster.cli import questions
-from rmqcluster.cli.session import Session, command_options, echo_result
+from rmqcluster.cli.runner import Question, RunOptions, confirm
+from rmqcluster.cli.session import echo_result, json_option, target_options
 from rmqcluster.cli.terminal import ended_in_order, say
 from rmqcluster.config import files
 from rmqcluster.config.sources import Reader
 from rmqcluster.config.table import SOURCE_PASSWORD
 from rmqcluster.errors import CommandFailed, ConfigurationError, ExitCode, RmqclusterError, WrongArgument
+from rmqcluster.operate.messages.files import LocalOperator
 from rmqcluster.operate.migration import addresses
-from rmqcluster.operate.migration.requests import answer
 from rmqcluster.operate.migration.run import MigrationRequest
-from rmqcluster.text import Say
+from rmqcluster.targets.base import ClusterTarget
 
-Ask = Callable[[MigrationRequest, Say], dict[str, Any]]
-Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
+Ask = Callable[[MigrationRequest], dict[str, Any]]
 _GOOD = ("forwarding", "finished", "aborted")
 _PATH = click.Path(path_type=Path, dir_okay=False)
-_OPTIONS = (
-    click.option("--from", "url", metavar="URL", help="The source's management API: https://USER@HOST:15671."),
-    click.option("--vhost", "vhosts", multiple=True, metavar="V", help="Only this vhost; may be repeated."),
-    click.option("--ca", type=_PATH, help="PEM certificates that verify the source; default: the system's."),
-    click.option("--amqp", multiple=True, metavar="URL", help="Its listener, amqps://HOST:PORT; one for each node."),
-    click.option("--write-definitions", "file", type=_PATH, help="Also write what is copied to this new file."),
-    click.option("--plan", "only_plan", is_flag=True, help="Only show what would happen."),
-    click.option("--finish", is_flag=True, help="Stop forwarding, if the source has no messages and no publishers."),
-    click.option("--abort", is_flag=True, help="Stop forwarding now. Definitions and messages stay where they are."),
-    click.option("--yes", is_flag=True, help="Do not ask."),
-)
 _HELP = f"""Move in from another RabbitMQ: copy its definitions, and forward its messages until the clients have moved.
 
 Run it again to copy what is new, and to see what remains. The password of the source's administrator comes from
@@ -47,20 +34,24 @@ Run it again to copy what is new, and to see what remains. The password of the s
 """
 
 
-def command(site: Callable[..., AbstractContextManager[Ask]], options: Decorator) -> click.Command:
-    """`options` adds `--json`, and passes to `site` what that needs."""
-
-    def run(*arguments: Any, as_json: bool, file: Path | None, yes: bool, **given: Any) -> int:
-        request = _request(has_file=file is not None, **given)
-        with site(*arguments) as ask:
-            asking = partial(ask, say=lambda line: say(line, err=True))  # type: ignore[call-arg]
-            request = replace(request, password=_password(asking, request))
-            return _migrate(asking, request, file, yes=yes, as_json=as_json)
-
-    decorated = options(run)
-    for option in reversed(_OPTIONS):
-        decorated = option(decorated)
-    return click.command("migrate", help=_HELP)(decorated)
+@click.command(help=_HELP)
+@click.option("--from", "url", metavar="URL", help="The source's management API: https://USER@HOST:15671.")
+@click.option("--vhost", "vhosts", multiple=True, metavar="V", help="Only this vhost; may be repeated.")
+@click.option("--ca", type=_PATH, help="PEM certificates that verify the source; default: the system's.")
+@click.option("--amqp", multiple=True, metavar="URL", help="Its listener, amqps://HOST:PORT; one for each node.")
+@click.option("--write-definitions", "file", type=_PATH, help="Also write what is copied to this new file.")
+@click.option("--plan", "only_plan", is_flag=True, help="Only show what would happen.")
+@click.option("--finish", is_flag=True, help="Stop forwarding, if the source has no messages and no publishers.")
+@click.option("--abort", is_flag=True, help="Stop forwarding now. Definitions and messages stay where they are.")
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@json_option
+@target_options()
+def migrate(target: ClusterTarget, as_json: bool, file: Path | None, yes: bool, **given: Any) -> int:
+    request = _request(has_file=file is not None, **given)
+    ask = partial(target.ask, operator=LocalOperator(lambda _: None, say=partial(say, err=True)))
+    with ended_in_order():
+        request = replace(request, password=_password(ask, request))
+        return _migrate(ask, request, file, yes=yes, as_json=as_json)
 
 
 def _request(
@@ -81,7 +72,7 @@ def _request(
     return MigrationRequest(verbs[0] if verbs else "start", None, url, amqp, trusted, vhosts)
 
 
-def _password(ask: Callable[[MigrationRequest], dict[str, Any]], request: MigrationRequest) -> str | None:
+def _password(ask: Ask, request: MigrationRequest) -> str | None:
     """It is asked for only with the name of the host that gets it."""
     is_needed = request.verb != "abort"
     reader = Reader(os.environ, None, lenient=False)
@@ -90,11 +81,9 @@ def _password(ask: Callable[[MigrationRequest], dict[str, Any]], request: Migrat
         raise ConfigurationError("\n".join(reader.problems))
     try:
         whose = addresses.api_address(request.url or ask(MigrationRequest("source"))["source"])
-    except RmqclusterError as error:
+    except RmqclusterError:
         if not is_needed:
             return None
-        if "KeyError: 'source'" in str(error):  # all that a container of an earlier release says
-            raise ConfigurationError("the stack's rmqcluster signs no journal: name the source with --from") from error
         raise
     if password is None and sys.stdin.isatty():
         return str(click.prompt(f"Password for {whose}", hide_input=True, err=True))
@@ -104,7 +93,7 @@ def _password(ask: Callable[[MigrationRequest], dict[str, Any]], request: Migrat
 
 
 def _migrate(
-    ask: Callable[[MigrationRequest], dict[str, Any]],
+    ask: Ask,
     request: MigrationRequest,
     file: Path | None,
     *,
@@ -122,8 +111,7 @@ def _migrate(
             return int(ExitCode.DEGRADED if planned["plan"]["refusals"] else ExitCode.OK)
         if planned["is_due"]:
             click.echo(planned["text"], err=as_json)
-            if not yes:
-                questions.confirm("Continue?", err=as_json)
+            confirm(Question(), RunOptions(yes=yes))
         request = replace(
             request, verb="start" if planned["is_due"] else "show", digest=None if yes else planned["digest"]
         )
@@ -138,12 +126,3 @@ def _write(file: Path, definitions: object) -> None:
     except OSError as error:
         raise CommandFailed(f"{file} cannot be written: {error.strerror}. Nothing was changed") from error
     say(f"wrote {file}; it has password hashes", err=True)
-
-
-@contextmanager
-def _here(session: Session) -> Iterator[Ask]:
-    with ended_in_order():
-        yield partial(answer, session)
-
-
-migrate = command(_here, command_options())

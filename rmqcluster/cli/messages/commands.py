@@ -1,25 +1,26 @@
-"""`messages peek | move | export | import`: the same four commands here and, as `swarm messages`, on a stack."""
+"""`messages peek | move | export | import`. Their files are those of this host, on every kind of cluster."""
 
 import base64
 import json
 import signal
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
-from functools import partial, wraps
+from contextlib import contextmanager
+from functools import wraps
 from itertools import count
 from pathlib import Path
 from typing import Any
 
 import click
 
-from rmqcluster.cli.session import Session, command_options, echo_json, echo_result, warn
+from rmqcluster.cli.session import echo_json, echo_result, json_option, target_options, warn
 from rmqcluster.cli.terminal import ended_in_order
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed, ExitCode
 from rmqcluster.operate.messages import files
 from rmqcluster.operate.messages.files import Ask
-from rmqcluster.operate.messages.requests import MessageRequest, answer
+from rmqcluster.operate.messages.requests import MessageRequest
+from rmqcluster.targets.base import ClusterTarget
 from rmqcluster.text import printable
 
 PEEKED, SHOWN_CHARACTERS = 10, 2000
@@ -176,27 +177,20 @@ PARAMETERS: dict[Callable[..., int], tuple[Decorator, ...]] = {
 }
 
 
-def group(site: Callable[..., AbstractContextManager[Ask]], options: Decorator) -> click.Group:
-    """`options` adds `--json`, and passes to `site` what that needs."""
-    commands = click.Group("messages", help="Look at, move, export and import the messages of a queue.")
-    for function, parameters in PARAMETERS.items():
+def _command(function: Callable[..., int], parameters: tuple[Decorator, ...]) -> click.Command:
+    @wraps(function)
+    def run(target: ClusterTarget, /, **given: Any) -> int:  # `move` has an argument named target
+        with ended_in_order():
+            return function(target.ask, **given)
 
-        @wraps(function)
-        def run(*arguments: Any, function: Callable[..., int] = function, **given: Any) -> int:
-            with site(*arguments) as ask:
-                return function(ask, **given)
-
-        command = options(run)
-        for parameter in reversed(parameters):
-            command = parameter(command)
-        commands.command(function.__name__.rstrip("_"))(command)
-    return commands
+    decorated: Callable[..., Any] = json_option(target_options()(run))
+    for parameter in reversed(parameters):
+        decorated = parameter(decorated)
+    return click.command(function.__name__.rstrip("_"))(decorated)
 
 
-@contextmanager
-def _here(session: Session) -> Iterator[Ask]:
-    with ended_in_order():
-        yield partial(answer, session)
-
-
-messages = group(_here, command_options())
+messages = click.Group(
+    "messages",
+    [_command(function, parameters) for function, parameters in PARAMETERS.items()],
+    help="Look at, move, export and import the messages of a queue.",
+)

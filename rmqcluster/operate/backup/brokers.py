@@ -1,13 +1,14 @@
 """What backup and restore ask of the brokers. Arguments and answers are JSON, so they pass into a container.
 
-There, `python3 -m rmqcluster.operate.backup.brokers REQUEST` reads the argument from its standard input.
+The command line of a release up to 0.10 runs `python3 -m rmqcluster.operate.backup.brokers REQUEST` there, with the
+argument on its standard input.
 """
 
 import json
 import os
 import sys
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
@@ -29,8 +30,15 @@ from rmqcluster.text import printable
 
 GROW_SECONDS, GROW_POLL_SECONDS = 30.0, 1.0  # a queue takes one new replica at a time
 EXACT_ROWS, EXCHANGE_TYPES = "exact rows", "exchange types"  # what "read" adds on request
-_ERRORS = (BrokerUnavailable, ConfigurationError, CommandFailed)
 _TYPED_AT_ONCE = 100
+
+
+@dataclass(frozen=True, slots=True)
+class BackupRequest:
+    """Its result is under the key "answer"."""
+
+    verb: str  # a key of REQUESTS
+    argument: Any = field(default=None, repr=False)  # definitions have password hashes
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,13 +135,6 @@ def main(request: str) -> None:
     except RmqclusterError as error:
         reply = {"error": str(error), "exit_code": error.exit_code}
     sys.stdout.write(json.dumps(reply))
-
-
-def unwrapped(reply: Mapping[str, Any]) -> Any:
-    """The answer in what `main` has printed; or raises its error here."""
-    if "error" in reply:
-        raise next((one for one in _ERRORS if one.exit_code == reply["exit_code"]), CommandFailed)(reply["error"])
-    return reply["answer"]
 
 
 if __name__ == "__main__":

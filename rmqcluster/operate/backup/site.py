@@ -1,26 +1,22 @@
 """The cluster and the database that a backup is taken of, or restored into."""
 
-import json
 import os
 import shutil
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from rmqcluster.commands import BUILD_UP, DemoCommand
+from rmqcluster.commands import DemoCommand
 from rmqcluster.config import table
 from rmqcluster.config.sources import Reader
 from rmqcluster.demo import state, tasks
 from rmqcluster.demo.layout import default_directory
-from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
-from rmqcluster.operate.backup import brokers
+from rmqcluster.errors import BrokerUnavailable, ConfigurationError
 from rmqcluster.operate.backup.contents import Inventory, QueueName, WaitingMessages, parse_contents
 from rmqcluster.operate.backup.database import TaskDatabase
 from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.session import Session
-from rmqcluster.strict_json import parse_json
 
 if TYPE_CHECKING:
     from rmqcluster.swarm.deploy.inside import Inside
@@ -49,42 +45,25 @@ class BackupSite:
         }
 
 
-def of_session(session: Session) -> BackupSite:
-    """Plain hosts, or the demo."""
-    return BackupSite(partial(brokers.answer, session), partial(_local_database, session))
+def stack_database(inside: "Inside") -> TaskDatabase | str:
+    """Its programs run in the stack's container, which has the password, the network and the right pg_dump."""
+    from rmqcluster.swarm.deploy import report
+    from rmqcluster.swarm.deploy.inside import POSTGRES, postgres_tool
+
+    engine = inside.engine
+    services = engine.services(inside.stack)
+    if POSTGRES not in services:
+        return report.why_absent(inside.stack, POSTGRES, services)
+
+    def tool(name: str, *arguments: str) -> Piped:
+        command = [engine.program(), "exec", "-i", inside.container(POSTGRES), *postgres_tool(name, *arguments)]
+        return Piped(name, command, engine.program_environment())
+
+    return TaskDatabase(tool)
 
 
-def of_stack(here: "Inside") -> BackupSite:
-    """Everything runs in the stack's containers, which have the passwords, the network and the right pg_dump."""
-    from rmqcluster.swarm.deploy import inside, report
-    from rmqcluster.swarm.facts import MEMBERS
-
-    def program(name: str, services: tuple[str, ...], argv: list[str]) -> Piped:
-        command = [here.engine.program(), "exec", "-i", here.container(*services), *argv]
-        return Piped(name, command, here.engine.program_environment())
-
-    def ask(request: str, argument: Any) -> Any:
-        helper = program("rmqcluster in the stack", MEMBERS, ["python3", "-m", brokers.__name__, request])
-        try:
-            reply = parse_json(helper.output(json.dumps(argument).encode()))
-        except ValueError as error:
-            raise BrokerUnavailable("the answer from the stack's container broke off. Try again") from error
-        except CommandFailed as error:
-            if "No module named" not in str(error):
-                raise BrokerUnavailable(str(error)) from error  # CommandFailed is for what RabbitMQ refuses
-            raise ConfigurationError(f"the stack runs an rmqcluster without backups. Type:  {BUILD_UP}") from error
-        return brokers.unwrapped(reply)
-
-    def database() -> TaskDatabase | str:
-        services = here.engine.services(here.stack)
-        if inside.POSTGRES not in services:
-            return report.why_absent(here.stack, inside.POSTGRES, services)
-        return TaskDatabase(lambda *argv: program(argv[0], (inside.POSTGRES,), inside.postgres_tool(*argv)))
-
-    return BackupSite(ask, database)
-
-
-def _local_database(session: Session) -> TaskDatabase | str:
+def local_database(session: Session) -> TaskDatabase | str:
+    """Of plain hosts, or the demo."""
     if session.demo and "postgres" not in state.load(default_directory()).tasks:
         return f"this demo has no tasks; they come with:  {DemoCommand('up --tasks')}"
     if not session.demo:

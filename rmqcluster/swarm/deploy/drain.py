@@ -7,7 +7,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
-from rmqcluster.commands import UP
+from rmqcluster.commands import UP, Command
 from rmqcluster.errors import CommandFailed
 from rmqcluster.retry import Retry
 from rmqcluster.status.format import aligned, duration
@@ -26,9 +26,7 @@ MARGIN_SECONDS = 60.0
 BRIEF_SECONDS = 10.0  # what `down` gives running tasks
 END_SECONDS = 30.0
 TASKS_SHOWN = 20
-HOW_TO_STOP = (
-    "To stop waiting: rmqcluster swarm task cancel ID ends a task; after Ctrl-C the workers drain all the same"
-)
+CANCEL = Command("task cancel ID")
 
 
 def draining(engine: Engine, stack: str) -> list[SwarmTask]:
@@ -75,7 +73,8 @@ def await_drained(inside: Inside, say: Say, monotonic: Callable[[], float] = tim
         tasks = _tasks(inside)
         now = len(workers), tasks and [one["id"] for one in tasks]
         if now != shown or monotonic() >= repeat_at:
-            hint = [HOW_TO_STOP] if shown is None or not shown[1] else []
+            how_to_stop = f"To stop waiting: {CANCEL} ends a task; after Ctrl-C the workers drain all the same"
+            hint = [how_to_stop] if shown is None or not shown[1] else []
             say("\n".join([*waiting_lines(workers, tasks, datetime.now(UTC)), *(hint if tasks != [] else ())]))
             repeat_at, shown = monotonic() + REPEAT_SECONDS, now
         ask_at = monotonic() + ASK_SECONDS

@@ -43,7 +43,7 @@ def test_it_waits_longer_than_a_rollout_would_and_says_for_what(monkeypatch):
 
     assert looks == [[]]
     assert "resize  0a1b  worker-small.manager1  has run 1m15s" in said
-    assert said.count("rmqcluster swarm task cancel ID") == 1
+    assert said.count("rmqcluster task cancel ID") == 1
     assert 1 < said.count("waiting for an old worker") < 10
 
 

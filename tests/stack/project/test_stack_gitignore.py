@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.cli.swarm import parts
+from rmqcluster.cli.maintain import backup
 from rmqcluster.demo import acts, layout
 from rmqcluster.swarm.deploy import rotation
 from rmqcluster.swarm.project import directory, gitignore
@@ -93,8 +93,7 @@ def test_a_file_that_git_cannot_read_gets_a_warning(run, make):
 def test_the_directory_of_an_earlier_release_gets_one(run, server, monkeypatch, words):
     run("init", ".")
     Path(".gitignore").unlink()
-    monkeypatch.setattr(parts, "of_stack", lambda here: None)
-    monkeypatch.setattr(parts, "run_backup", lambda site, file, *_, **__: write(file) or 0)
+    monkeypatch.setattr(backup, "run_backup", lambda site, file, *_, **__: write(file) or 0)
 
     assert run(*words, **server.environment)[0] == 0
     assert added() == {*directory.names(), ".gitignore"}
