@@ -5,7 +5,7 @@ an `envelope`. A new kind of request or a new field needs no new VERSION: a rele
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, fields
 from typing import Any
 
 from rmqcluster import __version__
@@ -26,7 +26,6 @@ from rmqcluster.text import printable
 
 MODULE = "rmqcluster.targets.requests"
 VERSION = 1  # of the envelope and the frames
-PURGE_SECONDS = 20.0  # for each queue
 NO_OPERATOR = LocalOperator(lambda _: None)  # for a request that has no file and reports no progress
 Answer = dict[str, Any]
 
@@ -54,7 +53,7 @@ def _migration(session: Session, request: MigrationRequest, operator: Operator) 
 
 
 def _purge(session: Session, request: PurgeRequest, _operator: Operator) -> Answer:
-    admin = replace(administrator(session), seconds=PURGE_SECONDS)
+    admin = administrator(session)
     if request.only_plan:
         return purge.summary(purge.plan(admin))
     try:
