@@ -6,10 +6,20 @@ Limits in a queue's own arguments are not reported: whoever declared it chose th
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from rmqcluster.broker.definitions.support import UNSUPPORTED, pattern_matches
+from rmqcluster.broker.definitions.policy_resolver import PolicyRule
+from rmqcluster.core.versions import series
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.doctor_checks import Finding, Level
-from rmqcluster.operate.doctor_queues import EXCHANGES, OWN_QUEUE, OWN_QUEUE_FIX, QUEUES, Row, as_mapping, named
+from rmqcluster.operate.doctor_queues import (
+    EXCHANGES,
+    OVERVIEW,
+    OWN_QUEUE,
+    OWN_QUEUE_FIX,
+    QUEUES,
+    Row,
+    as_mapping,
+    named,
+)
 from rmqcluster.status.format import shown
 from rmqcluster.status.queue_problems import queue_rows
 
@@ -28,7 +38,8 @@ class _Topology:
     queues: Mapping[Name, Row]
     exchanges: Mapping[Name, Row]
     bindings: Mapping[Name, Sequence[Row]]  # by source
-    policies: Mapping[Name, Row]
+    policies: Mapping[Name, PolicyRule]
+    version: str
 
 
 def queue_policies(ask: Callable[[str], object]) -> list[Finding]:
@@ -56,15 +67,25 @@ def _read(ask: Callable[[str], object]) -> _Topology:
     queues, exchanges, policies, rows = by_name(QUEUES), by_name(EXCHANGES), by_name(POLICIES), ask(BINDINGS)
     if not isinstance(rows, list):
         raise BrokerUnavailable("the broker reports no bindings")
+    version = str(as_mapping(ask(OVERVIEW)).get("rabbitmq_version"))
+    if series(version) is None:
+        raise BrokerUnavailable("the broker reports no version")
     bindings: dict[Name, list[Row]] = {}
     for row in map(as_mapping, rows):
         bindings.setdefault((str(row.get("vhost")), str(row.get("source"))), []).append(row)
-    return _Topology(queues, exchanges, bindings, policies)
+    return _Topology(queues, exchanges, bindings, {name: _rule(row) for name, row in policies.items()}, version)
+
+
+def _rule(row: Row) -> PolicyRule:
+    """Whatever types the broker's answer has."""
+    name, pattern, scope = (str(row.get(key)) for key in ("name", "pattern", "apply-to"))
+    priority = number if isinstance(number := row.get("priority"), int) else 0
+    return PolicyRule(name, pattern, scope, priority, as_mapping(row.get("definition")))
 
 
 def _findings(queue: Row, topology: _Topology) -> Iterator[Finding]:
     # An exclusive queue, like those of the bus, ends with its connection anyway.
-    if queue.get("type") not in UNSUPPORTED or queue.get("exclusive") is True:
+    if queue.get("type") not in ("classic", "quorum") or queue.get("exclusive") is True:
         return
     if queue.get("effective_policy_definition") is None:
         yield Finding(ABOUT, Level.UNKNOWN, "the broker reports no policies yet", "run this again in a few seconds")
@@ -116,8 +137,8 @@ def _dead_end(queue: Row, topology: _Topology) -> str:
     if exchange.get("type") == "direct" and key is not None:
         bindings = [row for row in bindings if row.get("routing_key") == key]
     if not bindings:
-        policy = as_mapping(topology.policies.get((vhost, str(exchange.get("policy"))), {}).get("definition"))
-        has_alternate = "alternate-exchange" in {*_arguments(exchange), *policy}
+        policy = topology.policies.get((vhost, str(exchange.get("policy"))))
+        has_alternate = "alternate-exchange" in {*_arguments(exchange), *(policy.definition if policy else ())}
         return "" if has_alternate else f"the exchange {shown(name)} has no binding for them"
     if all((row.get("destination_type"), row.get("destination")) == ("queue", queue["name"]) for row in bindings):
         return f"the exchange {shown(name)} leads only back to it"  # the broker breaks that cycle, except for a reject
@@ -127,27 +148,16 @@ def _dead_end(queue: Row, topology: _Topology) -> str:
 def _ignored_policies(queue: Row, topology: _Topology) -> Iterator[Risk]:
     """Those that were meant to keep this queue's messages, and would win if RabbitMQ did not ignore them."""
     kind, applied = str(queue["type"]), topology.policies.get((queue["vhost"], str(queue.get("policy"))))
-    for (vhost, name), policy in topology.policies.items():
-        keys = as_mapping(policy.get("definition")).keys()
-        unsupported = ", ".join(sorted(keys & UNSUPPORTED[kind]))
+    for (vhost, _), policy in topology.policies.items():
+        keys, unsupported = policy.definition, ", ".join(sorted(policy.voiding_keys(kind, topology.version)))
         lacking = [key for key in ("dead-letter-exchange", "overflow") if key in keys and _setting(queue, key) is None]
-        would_win = applied is None or _priority(policy) >= _priority(applied)
-        if vhost == queue["vhost"] and unsupported and lacking and would_win and _matches(policy, queue):
-            what = f"the policy {shown(str(name))} is ignored, with its {' and '.join(lacking)}"
+        is_meant = vhost == queue["vhost"] and policy.is_meant_for(kind)
+        would_win = applied is None or policy.priority >= applied.priority
+        # If the pattern cannot be judged, a needless warning is better than a missing one.
+        if is_meant and unsupported and lacking and would_win and policy.matches(str(queue["name"])) is not False:
+            what = f"the policy {shown(policy.name)} is ignored, with its {' and '.join(lacking)}"
             fix = f"give {kind} queues a policy without {unsupported}"
             yield f"{what}, because {kind} queues do not support {unsupported}", fix
-
-
-def _matches(policy: Row, queue: Row) -> bool:
-    if policy.get("apply-to") not in ("all", "queues", f"{queue['type']}_queues"):
-        return False
-    # A needless warning is better than a missing one.
-    return pattern_matches(str(policy.get("pattern")), str(queue["name"])) is not False
-
-
-def _priority(policy: Row) -> int:
-    priority = policy.get("priority")
-    return priority if isinstance(priority, int) else 0
 
 
 def _arguments(row: Row) -> Row:

@@ -1,7 +1,7 @@
 """What a queue does to its messages, and what that means for those that are held from it or written to it. Pure."""
 
 import math
-from collections.abc import Iterator, Sequence, Set
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from rmqcluster.text import printable
@@ -45,16 +45,16 @@ class Hazard:
     is_loss: bool = False  # one that is to be expected, and so refused
 
 
-def queue_traits(queue: Row, policies: Sequence[Sequence[Row]], major: int, unsupported: Set[str]) -> QueueTraits:
+def queue_traits(queue: Row, policies: Sequence[Sequence[Row]], version: str) -> QueueTraits:
     """The arguments are those of `drop_limits`."""
     keys = ("message-ttl", "expires", "dead-letter-exchange", "dead-letter-routing-key")
-    values = [[]] * len(keys) if queue["type"] == "stream" else possible_values(queue, policies, unsupported, keys)
+    values = [[]] * len(keys) if queue["type"] == "stream" else possible_values(queue, policies, version, keys)
     ttls, expiries, exchanges, routing_keys = values
     arguments = queue.get("arguments") or {}
     return QueueTraits(
         printable(queue["name"]),
         queue["type"],
-        drop_limits(queue, policies, major, unsupported),
+        drop_limits(queue, policies, version),
         ttl_seconds=min(ttls, default=math.inf) / 1000,
         expires_seconds=min(expiries, default=math.inf) / 1000,
         dead_letter_exchanges=frozenset(map(str, exchanges)),

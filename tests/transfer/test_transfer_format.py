@@ -125,9 +125,9 @@ def policy(definition, priority=0, pattern="^q$", kind="queues"):
     return {"vhost": "/", "pattern": pattern, "apply-to": kind, "priority": priority, "definition": definition}
 
 
-def limits(arguments=None, policies=(), operators=(), major=4, kind="quorum"):
+def limits(arguments=None, policies=(), operators=(), version="4.2.5", kind="quorum"):
     queue = {"vhost": "/", "name": "q", "type": kind, "arguments": arguments}
-    return drop_limits(queue, [policies, operators], major, {"ha-mode"})
+    return drop_limits(queue, [policies, operators], version)
 
 
 @pytest.mark.parametrize("pattern", [r"^\Qother\E", "^[[:digit:]]"])
@@ -143,9 +143,9 @@ def test_the_delivery_limit_in_force():
     three, lifted = policy({"delivery-limit": 3}), policy({"delivery-limit": 10**9})
 
     assert limits().deliveries == 20
-    assert limits(major=3).deliveries == limits(kind="classic").deliveries == math.inf
+    assert limits(version="3.13.7").deliveries == limits(kind="classic").deliveries == math.inf
     assert limits({"x-delivery-limit": -1}).deliveries == math.inf
-    assert limits({"x-delivery-limit": -1}, major=3).deliveries == 0
+    assert limits({"x-delivery-limit": -1}, version="3.13.7").deliveries == 0
     assert limits({"x-delivery-limit": -1}, [three], [lifted]).deliveries == 3
     assert limits(None, [three, policy({}, 1)], [lifted]).deliveries == 10**9
     assert limits(None, [three, policy({"ha-mode": "all"}, 1), policy({}, 2, "^other")], [lifted]).deliveries == 3

@@ -18,7 +18,7 @@ DEAD = {"x-dead-letter-exchange": "dlx"}
 def traits(arguments=None, policy=None, **fields):
     queue = {"vhost": "/", "name": "q", "type": "classic", "arguments": arguments, **fields}
     policies = [{"vhost": "/", "pattern": "^q$", "priority": 0, "definition": policy}] if policy else []
-    return queue_traits(queue, [policies, []], 4, set())
+    return queue_traits(queue, [policies, []], "4.2.5")
 
 
 def only(hazards):

@@ -2,20 +2,20 @@
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import product
 from typing import Any
 
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
-from rmqcluster.broker.definitions.patterns import pattern_matches
-from rmqcluster.broker.definitions.support import UNSUPPORTED, unsupported_keys
+from rmqcluster.broker.definitions.policy_resolver import PolicyRule, policy_rule, possible_policies
 from rmqcluster.core.versions import is_older
 
 Row = Mapping[str, Any]
 Sections = Mapping[str, Any]
 PolicyName = tuple[str, str, str]  # section, vhost, name
-_Pairs = Sequence[Sequence[Row]]  # each a policy and an operator policy
+_Pairs = Sequence[Sequence[Row]]  # each the definitions of a policy and of an operator policy
+_SECTIONS = ("policies", "parameters")
 _UNSET = "not set"
 _CONSEQUENCES = {
     "max-length": "drops the oldest messages above that number",
@@ -56,25 +56,9 @@ class LowerLimit:
         return {"max-length": messages, "max-length-bytes": size_bytes}.get(self.key, 0) > self.value
 
 
-def candidates(queue: Row, policies: Sequence[Row], unsupported: Set[str]) -> list[Row]:
-    """Those that may be in force: several if priorities are equal, or a pattern is undecided. {} stands for none."""
-    kinds = ("all", "queues", f"{queue['type']}_queues", f"{queue['type']}s")
-    fitting = [
-        (policy, policy.get("priority", 0), pattern_matches(policy["pattern"], queue["name"]))
-        for policy in policies
-        if policy["vhost"] == queue["vhost"]
-        and policy.get("apply-to", "all") in kinds
-        and unsupported.isdisjoint(policy["definition"])
-    ]
-    highest = max((priority for _, priority, matches in fitting if matches), default=-math.inf)
-    possible = [policy for policy, priority, matches in fitting if matches is not False and priority >= highest]
-    return possible if highest > -math.inf else [*possible, {}]
-
-
 def lower_limits(queues: Iterable[Row], present: Sections, imported: Sections, version: str) -> Iterator[LowerLimit]:
     """If `imported` is added to the `present` definitions. A queue's row has its "type" too."""
-    for queue, now, then in _affected(queues, present, imported, version):
-        causes = frozenset(policy["id"] for pair in (*now, *then) for policy in pair if policy.get("is_changed"))
+    for queue, now, then, causes in _affected(queues, present, imported, version):
         for key, value in _lowered(queue, now, then).items():
             yield LowerLimit(queue["vhost"], queue["name"], queue["type"], key, value, causes)
 
@@ -83,8 +67,8 @@ def other_changes(
     queues: Iterable[Row], present: Sections, imported: Sections, version: str
 ) -> Iterator[tuple[str, str, str]]:
     """As `lower_limits`: the vhost, the queue and each other change, such as a dead-letter exchange that is lost."""
-    for queue, now, then in _affected(queues, present, imported, version):
-        keys = {key for pair in (*now, *then) for policy in pair for key in policy.get("definition", ())}
+    for queue, now, then, _ in _affected(queues, present, imported, version):
+        keys = {key for pair in (*now, *then) for definition in pair for key in definition}
         for key in sorted(keys - _lowered(queue, now, then).keys()):
             old, new = (" or ".join(sorted({_shown(queue, key, pair) for pair in side})) for side in (now, then))
             if key == "delivery-limit" and queue["type"] == "quorum" and not is_older(version, "4.0.0"):
@@ -105,19 +89,25 @@ def queue_limits(parameters: Iterable[Row]) -> dict[str, float]:
 
 def _affected(
     queues: Iterable[Row], present: Sections, imported: Sections, version: str
-) -> Iterator[tuple[Row, _Pairs, _Pairs]]:
-    """Each queue that gets other policies, with those that it may have now, and then."""
+) -> Iterator[tuple[Row, _Pairs, _Pairs, frozenset[PolicyName]]]:
+    """Each queue that gets other policies, with those that it may have now and then, and the new or changed ones."""
     before = _policies(present)
     changed = {name: policy for name, policy in _policies(imported).items() if policy != before.get(name)}
-    after = before | {name: {**policy, "is_changed": True} for name, policy in changed.items()}
-    old, new = _by_place(before), _by_place(after)
+    old, new = _by_place(before), _by_place(before | changed)
     touched = {vhost for _, vhost, _ in changed}
     for queue in (queue for queue in queues if queue["vhost"] in touched):
-        kind, places = queue["type"], [(section, queue["vhost"]) for section in ("policies", "parameters")]
-        unsupported = unsupported_keys(kind, version) if kind in UNSUPPORTED else frozenset()
-        now, then = ([candidates(queue, side[place], unsupported) for place in places] for side in (old, new))
+        places = [(section, queue["vhost"]) for section in _SECTIONS]
+        now, then = (
+            {place: possible_policies(side[place], queue["name"], queue["type"], version) for place in places}
+            for side in (old, new)
+        )
         if now != then:
-            yield queue, list(product(*now)), list(product(*then))
+            names = ((*place, policy.name) for place, policies in then.items() for policy in policies if policy)
+            yield queue, _pairs(now.values()), _pairs(then.values()), frozenset(changed.keys() & names)
+
+
+def _pairs(sections: Iterable[Sequence[PolicyRule | None]]) -> _Pairs:
+    return [[policy.definition if policy else {} for policy in pair] for pair in product(*sections)]
 
 
 def _lowered(queue: Row, now: _Pairs, then: _Pairs) -> dict[str, int]:
@@ -128,7 +118,7 @@ def _lowered(queue: Row, now: _Pairs, then: _Pairs) -> dict[str, int]:
 def _values(queue: Row, key: str, policies: Sequence[Row]) -> list[object]:
     """That of its argument, of its policy and of its operator policy, as far as they have one."""
     own = (queue.get("arguments") or {}).get(f"x-{key}")
-    return [value for value in (own, *(row.get("definition", {}).get(key) for row in policies)) if value is not None]
+    return [value for value in (own, *(definition.get(key) for definition in policies)) if value is not None]
 
 
 def _shown(queue: Row, key: str, policies: Sequence[Row]) -> str:
@@ -139,22 +129,22 @@ def _shown(queue: Row, key: str, policies: Sequence[Row]) -> str:
     return " and ".join(dict.fromkeys(map(str, values))) or _UNSET
 
 
-def _policies(definitions: Sections) -> dict[PolicyName, Row]:
+def _policies(definitions: Sections) -> dict[PolicyName, PolicyRule]:
     """Also the operator's. What is malformed is left to the import, which refuses it."""
     given = [("policies", row, row) for row in definitions.get("policies", ())]
     parameters = (row for row in definitions.get("parameters", ()) if row.get("component") == "operator_policy")
     given += [("parameters", row, row["value"]) for row in parameters if isinstance(row.get("value"), dict)]
-    policies: dict[PolicyName, Row] = {}
+    policies: dict[PolicyName, PolicyRule] = {}
     for section, row, body in given:
         fields = {"pattern": None, "definition": None, "priority": 0, "apply-to": "all"}
         policy = {name: body.get(name, default) for name, default in fields.items()}
         if all(map(isinstance, policy.values(), (str, dict, int, str))):
             name = (section, row.get("vhost", ""), row.get("name", ""))
-            policies[name] = {**policy, "id": name, "vhost": name[1]}
+            policies[name] = policy_rule({**policy, "name": name[2]})
     return policies
 
 
-def _by_place(policies: Mapping[PolicyName, Row]) -> Mapping[tuple[str, str], list[Row]]:
+def _by_place(policies: Mapping[PolicyName, PolicyRule]) -> Mapping[tuple[str, str], list[PolicyRule]]:
     places = defaultdict(list)
     for (section, vhost, _), policy in policies.items():
         places[section, vhost].append(policy)

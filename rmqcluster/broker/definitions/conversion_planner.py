@@ -20,9 +20,10 @@ from rmqcluster.broker.definitions.conversion import (
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, VhostFacts
 from rmqcluster.broker.definitions.conversion_routing import VhostRouting
 from rmqcluster.broker.definitions.exchange_types import unknown_plugins
+from rmqcluster.broker.definitions.policy_resolver import merged
 from rmqcluster.broker.definitions.support import MIRRORING
 from rmqcluster.broker.definitions.translation import observed, quorum_arguments
-from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy, merged
+from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy
 from rmqcluster.commands import STATUS, Command
 from rmqcluster.core.queues import on_purpose
 from rmqcluster.core.queues.room import MOVER_MARGIN_BYTES, RESERVE, UNKNOWN_DISK_REMEDY

@@ -4,7 +4,6 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from rmqcluster.broker.definitions.patterns import pattern_matches as pattern_matches
 from rmqcluster.broker.definitions.reading import lacking_plugin
 from rmqcluster.core.versions import is_older, series
 
@@ -12,20 +11,6 @@ MIRRORING = (
     *("ha-mode", "ha-params", "ha-sync-mode", "ha-sync-batch-size"),
     *("ha-promote-on-shutdown", "ha-promote-on-failure"),
 )
-_STREAM_KEYS = ("max-age", "stream-max-segment-size-bytes", "initial-cluster-size")
-# RabbitMQ ignores a whole policy for a queue whose type does not support one of its keys.
-UNSUPPORTED = {
-    "quorum": frozenset({*_STREAM_KEYS, *MIRRORING, "max-priority", "queue-mode", "queue-master-locator"}),
-    "classic": frozenset(
-        {*_STREAM_KEYS, "delivery-limit", "dead-letter-strategy", "target-group-size"}
-        | {"max-in-memory-length", "max-in-memory-bytes"}
-    ),
-}
-
-
-def unsupported_keys(queue_type: str, version: str) -> frozenset[str]:
-    is_older_classic = queue_type == "classic" and is_older(version, "4.0.0")
-    return UNSUPPORTED[queue_type] | {"queue-leader-locator"} if is_older_classic else UNSUPPORTED[queue_type]
 
 
 @dataclass(frozen=True, slots=True)

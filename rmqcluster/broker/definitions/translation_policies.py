@@ -1,9 +1,8 @@
 """The policies that keep the effect of a vhost's policies for queues that become quorum queues. Pure.
 
-RabbitMQ applies one policy and one operator policy to a queue: that with the highest priority among those that match
-its name and type, and have no key that its type lacks. No given policy is changed here, since a file may import it
-again and other queues depend on it. One that stops applying gets a copy for quorum queues, which leaves out those
-that exist already. Queues that this does not help get a policy by their names.
+No given policy is changed here, since a file may import it again and other queues depend on it. One that stops
+applying gets a copy for quorum queues, which leaves out those that exist already. Queues that this does not help get
+a policy by their names.
 """
 
 import hashlib
@@ -17,8 +16,8 @@ from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, Concern, C
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.definitions.name_patterns import exactly, fits, respared
 from rmqcluster.broker.definitions.name_patterns import sparing as sparing
-from rmqcluster.broker.definitions.patterns import pattern_matches
-from rmqcluster.broker.definitions.support import MIRRORING, unsupported_keys
+from rmqcluster.broker.definitions.policy_resolver import PolicyRule, policy_rule, possible_policies, unsupported_keys
+from rmqcluster.broker.definitions.support import MIRRORING
 from rmqcluster.broker.definitions.translation import REJECT, REJECT_DLX
 from rmqcluster.core.upkeep import listed
 from rmqcluster.core.versions import is_older
@@ -35,27 +34,20 @@ _HARMLESS = frozenset(
 
 
 @dataclass(frozen=True, slots=True)
-class QueuePolicy:
+class QueuePolicy(PolicyRule):
     """A policy or an operator policy, with the `names` of the queues that its pattern matches."""
 
-    name: str
-    pattern: str
-    apply_to: str
-    priority: int
-    definition: Row
     names: frozenset[str]
 
     @classmethod
     def of(cls, row: Row, queues: Iterable[str]) -> "QueuePolicy":
         """A broker's own matches are in the row as "names". Without them, what cannot be decided is a match."""
-        matching = (name for name in queues if pattern_matches(row["pattern"], name) is not False)
-        names = row.get("names", matching)
-        scope, priority = row.get("apply-to", "all"), row.get("priority", 0)
-        return cls(row["name"], row["pattern"], scope, priority, row["definition"], frozenset(names))
+        rule = policy_rule(row)
+        names = row.get("names", (name for name in queues if rule.matches(name) is not False))
+        return cls(rule.name, rule.pattern, rule.apply_to, rule.priority, rule.definition, frozenset(names))
 
-    def fits(self, kind: str, version: str) -> bool:
-        is_meant = self.apply_to in ("all", "queues", f"{kind}_queues")
-        return is_meant and unsupported_keys(kind, version).isdisjoint(self.definition)
+    def matches(self, queue_name: str) -> bool:
+        return queue_name in self.names
 
     def row(self, vhost: str) -> Row:
         scope = {"pattern": self.pattern, "apply-to": self.apply_to, "priority": self.priority}
@@ -81,10 +73,8 @@ class PolicyTranslation:
 
     def winners(self, name: str, kind: str, more: Iterable[QueuePolicy] = ()) -> list[QueuePolicy]:
         """Several if their priorities are equal: RabbitMQ does not define which of them applies."""
-        matching = (*self._matching.get(name, ()), *(policy for policy in more if name in policy.names))
-        fitting = [policy for policy in matching if policy.fits(kind, self.version)]
-        highest = max((policy.priority for policy in fitting), default=0)
-        return [policy for policy in fitting if policy.priority == highest]
+        policies = (*self._matching.get(name, ()), *more)
+        return [policy for policy in possible_policies(policies, name, kind, self.version) if policy]
 
     def applied(self, queue: Row, kind: str) -> QueuePolicy | None:
         """A live queue's row says which of equal policies it has."""
@@ -232,14 +222,6 @@ class PolicyTranslation:
             if is_limited and not self._is_lifted(policy) and not policy.fits(CLASSIC, self.version):
                 words = f"new queues that match the policy {policy.name} get a delivery limit, as its quorum queues do"
                 yield Concern(ConcernKind.POLICY, words)
-
-
-def merged(policy: QueuePolicy | None, operator_policy: QueuePolicy | None) -> dict[str, Any]:
-    """The effective policy: of two numbers the lower one, else the operator's value."""
-    own: Mapping[str, Any] = policy.definition if policy else {}
-    imposed: Mapping[str, Any] = operator_policy.definition if operator_policy else {}
-    both = [key for key in own.keys() & imposed.keys() if type(own[key]) is type(imposed[key]) is int]
-    return {**own, **imposed, **{key: min(own[key], imposed[key]) for key in both}}
 
 
 def copy_name(source: str) -> str:

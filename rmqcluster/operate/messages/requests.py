@@ -13,9 +13,7 @@ from itertools import islice
 from typing import Any, Protocol
 
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
-from rmqcluster.broker.definitions.support import UNSUPPORTED
 from rmqcluster.broker.http import STATISTICS_SECONDS, ManagementClient, api_path
-from rmqcluster.broker.version import as_numbers
 from rmqcluster.commands import Command, shell_word
 from rmqcluster.errors import BrokerUnavailable, OperationRefused, RmqclusterError, WrongArgument
 from rmqcluster.operate.doctor_queues import UNREACHED_LIMIT, named
@@ -79,7 +77,6 @@ class _Queues:
         self._policies = admin.rows("/api/policies"), admin.rows("/api/operator-policies")
         version = admin.get("/api/overview?disable_stats=true&columns=rabbitmq_version").get("rabbitmq_version")
         self.version = str(version)
-        self._major = (as_numbers(str(version)) or (4,))[0]
 
     def find(self, name: str, vhost: str | None) -> Row:
         rows = [row for key, row in self.rows.items() if key[1] == name and vhost in (None, key[0])]
@@ -93,10 +90,10 @@ class _Queues:
         return rows[0]
 
     def limits(self, queue: Row) -> DropLimits:
-        return drop_limits(queue, self._policies, self._major, UNSUPPORTED.get(queue["type"], set()))
+        return drop_limits(queue, self._policies, self.version)
 
     def traits(self, queue: Row) -> QueueTraits:
-        return queue_traits(queue, self._policies, self._major, UNSUPPORTED.get(queue["type"], set()))
+        return queue_traits(queue, self._policies, self.version)
 
     def awaited_body_bytes(self, queue: Row, messages: int) -> float:
         """As `body_bytes`, after giving the statistics time to catch up."""

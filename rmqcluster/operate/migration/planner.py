@@ -9,8 +9,8 @@ from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Conc
 from rmqcluster.broker.definitions.conversion_queues import PROPERTIES_BYTES
 from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.definitions.leftovers import TAG
+from rmqcluster.broker.definitions.policy_resolver import policy_rule
 from rmqcluster.broker.definitions.reading import BUILT_IN, lacking_plugin
-from rmqcluster.broker.definitions.support import pattern_matches
 from rmqcluster.broker.definitions.translation import OLDEST
 from rmqcluster.core.queues.helpers import MIGRATION_ACCOUNT
 from rmqcluster.core.upkeep import listed
@@ -145,9 +145,10 @@ class _Planner:
         copied = {rows.key("policies", row) for row in definitions["policies"]}
         by_vhost = sections_by_vhost({"queues": new["queues"]})
         for policy in self._target.definitions["policies"]:
-            names = (row["name"] for row in by_vhost[policy["vhost"]]["queues"])
-            matched = tuple(name for name in names if pattern_matches(policy["pattern"], name) is not False)
-            if matched and rows.key("policies", policy) not in copied and policy.get("apply-to") != "exchanges":
+            rule, queues = policy_rule(policy), by_vhost[policy["vhost"]]["queues"]
+            fitting = (row["name"] for row in queues if rule.fits(row["arguments"][TYPE], self._target.cluster.version))
+            matched = tuple(name for name in fitting if rule.matches(name) is not False)
+            if matched and rows.key("policies", policy) not in copied:
                 words = f"this cluster's policy {policy['name']} may apply to it"
                 self.caveats += [Concern(ConcernKind.POLICY, words, "", policy["vhost"], name) for name in matched]
         return new | {"vhosts": new["vhosts"] + self._pinned}

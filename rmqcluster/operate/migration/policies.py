@@ -8,8 +8,9 @@ from dataclasses import replace
 
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, Concern, ConcernKind, Row
 from rmqcluster.broker.definitions.name_patterns import exactly, fits, sparing
+from rmqcluster.broker.definitions.patterns import pattern_matches
 from rmqcluster.broker.definitions.rows import digest
-from rmqcluster.broker.definitions.support import MIRRORING, Target, pattern_matches
+from rmqcluster.broker.definitions.support import MIRRORING, Target
 from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy
 from rmqcluster.core.upkeep import listed
 from rmqcluster.core.versions import is_older

@@ -9,14 +9,14 @@ from functools import cache
 from rmqcluster.broker.definitions import conversion_queues, translation
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Concern, ConcernKind, Row
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts
+from rmqcluster.broker.definitions.policy_resolver import merged
 from rmqcluster.broker.definitions.rows import in_words
-from rmqcluster.broker.definitions.support import UNSUPPORTED, Target
-from rmqcluster.broker.definitions.translation_policies import merged
+from rmqcluster.broker.definitions.support import Target
 from rmqcluster.commands import Command
 from rmqcluster.core.queues import on_purpose
 from rmqcluster.core.queues.helpers import PREFIX
 from rmqcluster.core.upkeep import listed
-from rmqcluster.core.versions import is_older, series
+from rmqcluster.core.versions import is_older
 from rmqcluster.operate.migration.binding_types import BindingTypes, has_lossy_value
 from rmqcluster.operate.migration.plan import MigratedQueue, Sections
 from rmqcluster.operate.migration.policies import SourcePolicies
@@ -239,14 +239,13 @@ class VhostQueues:
         """At the source. A release that cannot be told has the default limit."""
         if queue["type"] != QUORUM:
             return None
-        major = (series(self._source.version) or (4, 0))[0]
-        limit = drop_limits(queue, self._source_policies, major, UNSUPPORTED[QUORUM]).deliveries
+        limit = drop_limits(queue, self._source_policies, self._source.version).deliveries
         return None if limit == math.inf else int(limit)
 
     def _route(self, queue: Row, arguments: Row, policy: Row) -> ForwardedQueue:
         length, size = (translation.limit(arguments, policy, key) for key in ("max-length", "max-length-bytes"))
         here = {**queue, "type": arguments[TYPE], "arguments": arguments}
-        dropped_at = drop_limits(here, self._own_policies, 4, UNSUPPORTED[arguments[TYPE]]).messages
+        dropped_at = drop_limits(here, self._own_policies, self._target.version).messages
         if dropped_at < (math.inf if length is None else length):  # by a policy that only this cluster has
             length = int(dropped_at)
         exchange, key = (

@@ -9,7 +9,7 @@ from rmqcluster.broker.definitions import exchange_types
 from rmqcluster.broker.definitions.conversion import Concern, ConcernKind, Row
 from rmqcluster.broker.definitions.conversion_facts import ConversionFacts
 from rmqcluster.broker.definitions.exchange_types import DELAYED, Routing
-from rmqcluster.broker.definitions.support import pattern_matches
+from rmqcluster.broker.definitions.patterns import pattern_matches
 from rmqcluster.core.queues.helpers import MIGRATION_ACCOUNT
 from rmqcluster.core.upkeep import listed
 from rmqcluster.core.versions import is_older

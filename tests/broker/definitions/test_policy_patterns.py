@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from rmqcluster.broker.definitions.support import pattern_matches
+from rmqcluster.broker.definitions.patterns import pattern_matches
 from rmqcluster.transfer.limits import drop_limits
 
 NESTED = r"^([a-z]+\.?)+$"
@@ -44,8 +44,8 @@ def test_the_limits_of_a_queue_are_found_beside_such_a_policy():
     policy = {"vhost": "/", "pattern": NESTED, "priority": 0, "definition": {"max-length": 5}}
     queue = {"vhost": "/", "type": "classic"}
 
-    assert drop_limits(queue | {"name": NAME}, [[policy]], 4, set()).messages > 5
-    assert drop_limits(queue | {"name": NAME[:-1]}, [[policy]], 4, set()).messages == 5
+    assert drop_limits(queue | {"name": NAME}, [[policy]], "4.2.5").messages > 5
+    assert drop_limits(queue | {"name": NAME[:-1]}, [[policy]], "4.2.5").messages == 5
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,7 @@
 import pytest
 
 from rmqcluster.operate.doctor_policies import BINDINGS, POLICIES, queue_policies
-from rmqcluster.operate.doctor_queues import EXCHANGES, QUEUES
+from rmqcluster.operate.doctor_queues import EXCHANGES, OVERVIEW, QUEUES
 
 DLX = {"dead-letter-exchange": "dlx"}
 REJECT = {"x-overflow": "reject-publish"}
@@ -21,6 +21,7 @@ def findings(effective, name="q", policies=(), answers=(), **more):
         ],
         BINDINGS: [{**bound, "source": "dlx", "destination": "kept"}, {**bound, "source": "loop", "destination": name}],
         POLICIES: list(policies),
+        OVERVIEW: {"rabbitmq_version": "4.2.5"},
     }
     return queue_policies((broker | dict(answers)).get)
 
@@ -82,12 +83,19 @@ def test_a_dead_letter_exchange_does_not_help_our_own_queues(name):
     assert "narrow the policy's pattern" in finding.fix
 
 
+@pytest.mark.parametrize(("version", "level"), [("3.13.7", "warn"), ("4.0.0", "ok")])
+def test_a_leader_locator_voids_the_policy_of_a_classic_queue_only_before_4(version, level):
+    policy = {**MIRRORED, "definition": {"queue-leader-locator": "balanced", **DLX}}
+    [finding] = findings({}, policies=[policy], answers={OVERVIEW: {"rabbitmq_version": version}}, type="classic")
+    assert finding.level == level
+
+
 def test_names_are_a_strangers_text():
     [finding] = findings({"dead-letter-exchange": "x\x1b"}, "q\n")
     assert finding.found.isprintable()
 
 
-@pytest.mark.parametrize("path", [QUEUES, EXCHANGES, BINDINGS, POLICIES, None])
+@pytest.mark.parametrize("path", [QUEUES, EXCHANGES, BINDINGS, POLICIES, OVERVIEW, None])
 def test_a_missing_answer_is_unknown(path):
     assert [finding.level for finding in findings({} if path else None, answers={path: 1})] == ["unknown"]
 
