@@ -1,7 +1,8 @@
 """The one way in which a command changes something: show the plan, confirm, apply, print the result."""
 
 import functools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
@@ -38,7 +39,17 @@ class TypedName:
     given: str | None = None
 
 
-Confirmation = Question | TypedName
+@dataclass(frozen=True, slots=True)
+class TypedNames:
+    """Names that all have to be typed, in any order, or `given` with options. `--yes` never replaces them."""
+
+    prompt: str
+    expected: frozenset[str]
+    refusal: str
+    given: Sequence[str] = ()
+
+
+Confirmation = Question | TypedName | TypedNames
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +59,15 @@ class Printout:
     text: str
     document: object
     exit_code: ExitCode = ExitCode.OK
+    is_error: bool = False  # its text goes to the error output
+
+
+@dataclass(frozen=True, slots=True)
+class Offer:
+    """An extra that may be declined. After a yes, or with `--yes`, its `apply` runs in place of the proposal's."""
+
+    question: str
+    apply: Callable[[Say], Printout]
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +79,19 @@ class Proposal:
     doing: str
     confirmations: Sequence[Confirmation] = ()
     refusal: RmqclusterError | None = None
+    offer: Offer | None = None
+    only_result_on_stdout: bool = False  # plan and progress go to the error output, also without `--json`
+
+
+def plan_printout(
+    consequences: Sequence[str], fields: Mapping[str, object], refusal: RmqclusterError | None, options: RunOptions
+) -> Printout:
+    """A plan that consists of sentences. With `--plan` it includes the refusal, and has that exit code."""
+    refusals = [] if refusal is None else [str(refusal)]
+    outcome = "refused" if refusals else "planned"
+    document = {**fields, "outcome": outcome, "consequences": list(consequences), "refusals": refusals}
+    text = "\n".join([*consequences, *(refusals if options.only_plan else [])])
+    return Printout(text, document, ExitCode.OK if refusal is None else refusal.exit_code)
 
 
 def run_options(function: F) -> F:
@@ -79,15 +112,26 @@ def carry_out(proposal: Proposal, options: RunOptions) -> int:
     """
     if options.only_plan:
         return render(proposal.plan, options)
+    err = options.as_json or proposal.only_result_on_stdout
     if proposal.plan.text:
-        say(proposal.plan.text, err=options.as_json)
+        say(proposal.plan.text, err=err)
     if proposal.refusal is not None:
         raise proposal.refusal
     for confirmation in proposal.confirmations:
         confirm(confirmation, options)
-    with ended_in_order(), waiting_for(proposal.doing, functools.partial(say, err=options.as_json)) as progress:
-        result = proposal.apply(progress)
+    apply = proposal.apply
+    if proposal.offer and (options.yes or questions.confirm(proposal.offer.question, abort=False, err=True)):
+        apply = proposal.offer.apply
+    with applying(proposal.doing, err=err) as progress:
+        result = apply(progress)
     return render(result, options)
+
+
+@contextmanager
+def applying(doing: str, *, err: bool) -> Iterator[Say]:
+    """Around a change that was agreed to. Yields the function for its progress."""
+    with ended_in_order(), waiting_for(doing, functools.partial(say, err=err)) as progress:
+        yield progress
 
 
 def confirm(confirmation: Confirmation, options: RunOptions) -> None:
@@ -100,6 +144,10 @@ def confirm(confirmation: Confirmation, options: RunOptions) -> None:
             raise OperationRefused(
                 f"refused: {printable(typed, 200)!r} is not {printable(confirmation.expected)}. Nothing was changed"
             )
+    elif isinstance(confirmation, TypedNames):
+        names = confirmation.given or questions.prompt(confirmation.prompt, err=True).replace(",", " ").split()
+        if set(names) != confirmation.expected:
+            raise OperationRefused(confirmation.refusal)
     elif not options.yes:
         questions.confirm(confirmation.text, err=True)
     elif confirmation.refusal_for_yes:
@@ -111,5 +159,5 @@ def render(report: Printout, options: RunOptions) -> int:
     if options.as_json:
         echo_json(report.document)
     elif report.text:
-        say(report.text)
+        say(report.text, err=report.is_error)
     return int(report.exit_code)

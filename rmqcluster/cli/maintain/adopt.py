@@ -5,10 +5,13 @@ from collections.abc import Iterator, Sequence
 import click
 
 from rmqcluster.broker.admin.adoption_plan import CONSENT, CONVERSION, PlanItem
-from rmqcluster.cli.maintain.operation_commands import Mode, carry_out, nothing_to_do, operation_options
-from rmqcluster.cli.session import Session, echo_result
+from rmqcluster.cli.completing import full_member_names
+from rmqcluster.cli.maintain.operation_commands import Mode, nothing_to_do, operation_options, request_operation
+from rmqcluster.cli.runner import Printout, render
+from rmqcluster.cli.session import Session
 from rmqcluster.commands import ADOPT
 from rmqcluster.control import guards
+from rmqcluster.control.plans import Plan
 from rmqcluster.control.request import OperationRequest, refuse
 from rmqcluster.core.adoption import is_pending
 from rmqcluster.core.model import DiskKind
@@ -19,23 +22,28 @@ from rmqcluster.text import is_node_name
 
 
 @click.command()
-@click.option("--plan", is_flag=True, help="Only show what would differ. It needs no Redis and no converted member.")
-@click.option("--node", metavar="NAME", help="The running member to inspect, like rabbit@host; default is this one.")
+@click.option(
+    "--node",
+    metavar="NAME",
+    shell_complete=full_member_names,
+    help="The running member to inspect, like rabbit@host; default is this one.",
+)
 @operation_options()
-def adopt(session: Session, mode: Mode, plan: bool, node: str | None) -> int:
+def adopt(session: Session, mode: Mode, node: str | None) -> int:
     """Take over a cluster that was made by hand, once all its members run under rmqcluster.
 
     Until then no account, policy, queue or replica is changed. Run it with a member's settings and files.
+    With --plan it needs no Redis and no converted member.
     """
     if node is not None and not is_node_name(node):
         raise click.BadParameter("give a whole node name, like rabbit@host", param_hint="--node")
     nodes = [node] if node else sorted(session.brokers, key=lambda one: one != session.settings.node)
-    if plan:
+    if mode.only_plan:
         found = plan_adoption(session.settings, nodes)
         members = [f"{name}: RabbitMQ {version or 'unknown'}" for name, version in found.versions.items()]
         lines = [*members, *_in_words(found.items, CONVERSION), *_in_words(found.items, CONSENT)]
         lines += [f"warning: {line}" for line in found.warnings]
-        return echo_result(mode.as_json, found.as_json(), "\n".join(lines))
+        return render(Printout("\n".join(lines), found.as_json()), mode)
     view = session.store.snapshot()
     members_said = [one for one in view.announcements.values() if one.disk is DiskKind.DATA]
     if members_said and not is_pending(view.announcements.values()):
@@ -47,7 +55,8 @@ def adopt(session: Session, mode: Mode, plan: bool, node: str | None) -> int:
         *_in_words(found.items, CONSENT),
         "From then on rmqcluster also replaces lost members and moves leaders.",
     )
-    return carry_out(session, mode, session.store.snapshot(), OperationRequest(OperationKind.ADOPT), follows)
+    plan = Plan(OperationRequest(OperationKind.ADOPT), None, follows)
+    return request_operation(session, mode, session.store.snapshot(), plan)
 
 
 def _in_words(items: Sequence[PlanItem], when: str) -> Iterator[str]:

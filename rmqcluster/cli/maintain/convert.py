@@ -5,9 +5,10 @@ from collections.abc import Sequence
 import click
 
 from rmqcluster.broker.definitions.conversion import ConversionPlan
-from rmqcluster.cli import questions
-from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
-from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
+from rmqcluster.cli.completing import queue_names
+from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, applying, carry_out, render, run_options
+from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.terminal import say
 from rmqcluster.commands import CONVERT
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import ExitCode, OperationRefused
@@ -15,8 +16,9 @@ from rmqcluster.operate.conversion import running
 from rmqcluster.operate.conversion.planning import Selection, plan_selection
 from rmqcluster.operate.conversion.running import ConversionResult
 from rmqcluster.strict_json import parse_json
-from rmqcluster.text import printable
+from rmqcluster.text import Say, printable
 
+NOTHING = "nothing to convert"
 _TEXT_ARGUMENTS = ("x-dead-letter-exchange", "x-dead-letter-routing-key")  # also if they look like a number
 
 
@@ -40,14 +42,13 @@ def _keys(_context: click.Context, _option: click.Parameter, given: Sequence[str
 
 
 @click.command()
-@click.argument("queues", nargs=-1, metavar="[QUEUE]...")
+@click.argument("queues", nargs=-1, metavar="[QUEUE]...", shell_complete=queue_names)
 @click.option("--all", "is_all", is_flag=True, help="Every durable classic queue that loses nothing by it.")
 @click.option("--vhost", metavar="V", help="Only in this vhost; default is every vhost.")
 @click.option("--set", "assigned", multiple=True, metavar="KEY=VALUE", callback=_assignments, help="Set an argument.")
 @click.option("--unset", "removed", multiple=True, metavar="KEY", callback=_keys, help="Remove an argument.")
-@click.option("--plan", "only_plan", is_flag=True, help="Only show what would happen.")
-@click.option("--yes", is_flag=True, help="Do not ask.")
 @command_options()
+@run_options
 def convert(
     session: Session,
     queues: tuple[str, ...],
@@ -55,9 +56,7 @@ def convert(
     vhost: str | None,
     assigned: dict[str, object],
     removed: tuple[str, ...],
-    only_plan: bool,
-    yes: bool,
-    as_json: bool,
+    options: RunOptions,
 ) -> int:
     """Turn classic queues into quorum queues, with their messages, bindings and the effect of their policies.
 
@@ -71,54 +70,65 @@ def convert(
     begun = tuple(printable(" ".join(queue)) for queue in running.unfinished(session))
     if not (queues or is_all or begun):
         raise click.UsageError("no conversion is unfinished: name a QUEUE, or give --all")
-    if begun and only_plan:
+    if begun and options.only_plan:
         text = f"The conversion of {listed(begun)} is unfinished, so nothing else can be planned. Finish it: {CONVERT}"
-        echo_result(as_json, {"unfinished": begun}, text)
-        return int(ExitCode.TRY_AGAIN)
-    results = []
+        return render(Printout(text, {"unfinished": begun}, ExitCode.TRY_AGAIN), options)
+    continued = []
     if begun:  # it was agreed to when it began
-        say(f"Continuing the conversion of {listed(begun)}", err=as_json)
-        results.append(_carry_out(session, ConversionPlan(), as_json))
+        say(f"Continuing the conversion of {listed(begun)}", err=options.as_json)
+        with applying("the conversion", err=options.as_json) as progress:
+            continued.append(running.carry_out(session, ConversionPlan(), progress))
     selection = Selection(queues, vhost, assigned, removed)
     plan = plan_selection(session, selection) if queues or is_all else ConversionPlan()
-    if only_plan:
-        echo_result(as_json, plan.as_json(), str(plan) or "nothing to convert")
-        return int(ExitCode.DEGRADED if plan.refusals else ExitCode.OK)
-    _show_or_refuse(plan, as_json)
-    if not plan.is_empty:
-        if not yes:
-            questions.confirm("Continue?", err=as_json)
-            plan = _checked_again(session, selection, plan, as_json)
-        results.append(_carry_out(session, plan, as_json))
-    converted = tuple(queue for result in results for queue in result.queues)
-    total = ConversionResult(converted, max((result.pause_seconds for result in results), default=0.0))
-    text = _summary(total) if results else "nothing to convert"
-    return echo_result(as_json, {"outcome": "done", "text": text, **total.as_json(), "plan": plan.as_json()}, text)
+    try:
+        return carry_out(_proposal(session, selection, plan, continued, options), options)
+    except _PlanRefused as refusal:
+        if options.as_json:
+            echo_json({"outcome": "refused", "code": refusal.code, "plan": refusal.plan.as_json()})
+        raise
 
 
-def _show_or_refuse(plan: ConversionPlan, as_json: bool) -> None:
-    if text := str(plan):
-        click.echo(text, err=as_json)
-    if plan.refusals:
-        code = plan.refusals[0].kind
-        if as_json:
-            echo_json({"outcome": "refused", "code": code, "plan": plan.as_json()})
-        raise OperationRefused("refused for the reasons above. This plan has changed nothing", code=code)
+class _PlanRefused(OperationRefused):
+    def __init__(self, plan: ConversionPlan) -> None:
+        super().__init__("refused for the reasons above. This plan has changed nothing", code=plan.refusals[0].kind)
+        self.plan = plan
 
 
-def _checked_again(session: Session, selection: Selection, agreed: ConversionPlan, as_json: bool) -> ConversionPlan:
+def _proposal(
+    session: Session,
+    selection: Selection,
+    plan: ConversionPlan,
+    continued: Sequence[ConversionResult],
+    options: RunOptions,
+) -> Proposal:
+    def apply(progress: Say) -> Printout:
+        if plan.is_empty:
+            return _result(plan, continued)
+        current = plan if options.yes else _checked_again(session, selection, plan, progress)
+        return _result(current, [*continued, running.carry_out(session, current, progress)])
+
+    refusal = _PlanRefused(plan) if plan.refusals else None
+    text = str(plan) or (NOTHING if options.only_plan else "")
+    printout = Printout(text, plan.as_json(), ExitCode.DEGRADED if refusal else ExitCode.OK)
+    return Proposal(printout, apply, "the conversion", [] if plan.is_empty else [Question()], refusal)
+
+
+def _checked_again(session: Session, selection: Selection, agreed: ConversionPlan, progress: Say) -> ConversionPlan:
     """The question may have waited for hours."""
     plan = plan_selection(session, selection)
     if plan.refusals:
-        _show_or_refuse(plan, as_json)
+        progress(str(plan))
+        raise _PlanRefused(plan)
     if plan.changes != agreed.changes:
         raise OperationRefused("queues or policies have changed since this plan was made: run the command again")
     return plan
 
 
-def _carry_out(session: Session, plan: ConversionPlan, as_json: bool) -> ConversionResult:
-    with ended_in_order(), waiting_for("the conversion", lambda line: say(line, err=as_json)) as progress:
-        return running.carry_out(session, plan, progress)
+def _result(plan: ConversionPlan, results: Sequence[ConversionResult]) -> Printout:
+    converted = tuple(queue for result in results for queue in result.queues)
+    total = ConversionResult(converted, max((result.pause_seconds for result in results), default=0.0))
+    text = _summary(total) if results else NOTHING
+    return Printout(text, {"outcome": "done", "text": text, **total.as_json(), "plan": plan.as_json()})
 
 
 def _summary(result: ConversionResult) -> str:

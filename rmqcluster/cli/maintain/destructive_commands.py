@@ -2,12 +2,14 @@
 
 import click
 
-from rmqcluster.cli import questions
-from rmqcluster.cli.maintain.operation_commands import Mode, carry_out, operation_options
-from rmqcluster.cli.session import Session, warn
+from rmqcluster.cli.completing import full_member_names, member_names
+from rmqcluster.cli.maintain.operation_commands import Mode, member_argument, operation_options, request_operation
+from rmqcluster.cli.runner import TypedName, TypedNames
+from rmqcluster.cli.session import Session
 from rmqcluster.control import guards, members
 from rmqcluster.control.names import resolve
-from rmqcluster.control.request import OperationRequest, check_free, refuse
+from rmqcluster.control.plans import Plan
+from rmqcluster.control.request import OperationRequest
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.errors import OperationRefused
 from rmqcluster.operate.losses import losses
@@ -15,11 +17,12 @@ from rmqcluster.operate.status_sources import read_status
 from rmqcluster.status.format import name
 
 SAY_SO = "refused: this may lose data; confirm with --accept-data-loss. Nothing was changed"
+TYPE_THE_NAME = "Type the full node name to continue"
 accept_option = click.option("--accept-data-loss", is_flag=True, help="Accept the loss of what is listed as lost.")
 
 
 @click.command()
-@click.argument("node", metavar="N")
+@member_argument
 @click.option("--node", "typed", metavar="NAME", help="The full node name once more; required with --yes.")
 @accept_option
 @operation_options()
@@ -29,28 +32,36 @@ def forget(session: Session, mode: Mode, node: str, typed: str | None, accept_da
     Refused while a queue would lose its majority, and, without --accept-data-loss, while one would be lost. Replicas
     on running members that only have to catch up are waited for, for at most a minute.
     """
-    if mode.yes and typed is None:
+    if mode.yes and typed is None and not mode.only_plan:
         raise click.UsageError("--yes also needs --node with the full node name")
     view = session.store.snapshot()
     node = resolve(node, members.known(view))
-    refuse(guards.forget(view, node))
-    check_free(view)
+    wanted = OperationRequest(OperationKind.FORGET, node, consent=accept_data_loss)
+    if refusal := guards.forget(view, node):
+        return request_operation(session, mode, view, Plan(wanted, refusal))
     found = losses(session, view, frozenset({node}))
-    warn(
+    follows = (
         f"{name(node)} is removed from the cluster. If its disk returns, it is held and accepts no clients.",
         *found.sentences,
         "It is refused if a queue needs that node"
         + ("." if accept_data_loss else ", or has its only copy there and --accept-data-loss is not given."),
     )
-    if found.dying and not accept_data_loss:
-        raise OperationRefused(SAY_SO)
-    _typed_exactly(node, typed)
-    return carry_out(session, mode, view, OperationRequest(OperationKind.FORGET, node, consent=accept_data_loss), ())
+    missing_consent = OperationRefused(SAY_SO) if found.dying and not accept_data_loss else None
+    confirmations = [TypedName(TYPE_THE_NAME, node, typed)]
+    return request_operation(session, mode, view, Plan(wanted, None, follows), confirmations, missing_consent)
 
 
 @click.command()
-@click.option("--from", "source", metavar="N", required=True, help="The member whose disk is kept.")
-@click.option("--lost", metavar="NAME", multiple=True, help="A member that is lost for good; repeatable.")
+@click.option(
+    "--from", "source", metavar="N", required=True, shell_complete=member_names, help="The member whose disk is kept."
+)
+@click.option(
+    "--lost",
+    metavar="NAME",
+    multiple=True,
+    shell_complete=full_member_names,
+    help="A member that is lost for good; repeatable.",
+)
 @click.option("--node", "typed", metavar="NAME", help="The full node name once more, instead of a question.")
 @accept_option
 @operation_options()
@@ -61,40 +72,28 @@ def recover(
 
     The lost members are contacted directly for a minute before, and between the steps: any answer ends it.
     """
-    if mode.yes and (typed is None or not lost):
+    if mode.yes and (typed is None or not lost) and not mode.only_plan:
         raise click.UsageError("--yes also needs --node with the full node name, and --lost for each lost member")
     view = session.store.snapshot()
     node = resolve(source, members.known(view))
-    refuse(guards.recover(view, read_status(session).verdict, node))
-    check_free(view)
+    if refusal := guards.recover(view, read_status(session).verdict, node):
+        return request_operation(session, mode, view, Plan(OperationRequest(OperationKind.RECOVER, node), refusal))
     given_up = frozenset(view.announcements[node].listed | members.listed(view)) - {node}
-    refuse(None if given_up else f"{node} lists no other member: there is none to give up")
-    warn(
+    wanted = OperationRequest(OperationKind.RECOVER, node, consent=True, lost=given_up)
+    refusal = None if given_up else f"{node} lists no other member: there is none to give up"
+    follows = (
         f"{name(node)} continues ALONE with its disk. Given up: {', '.join(map(name, sorted(given_up))) or 'none'};",
         "if their disks return, they are held. Messages confirmed without a copy here are lost.",
         *losses(session, view, given_up).sentences,
         f"If one of them can be powered on with its disk, do that instead: {name(node)} is kept running in place.",
     )
-    if not accept_data_loss:
-        raise OperationRefused(SAY_SO)
-    _typed_exactly(node, typed)
-    _named_each(given_up, lost)
-    return carry_out(
-        session, mode, view, OperationRequest(OperationKind.RECOVER, node, consent=True, lost=given_up), ()
-    )
+    missing_consent = None if accept_data_loss else OperationRefused(SAY_SO)
+    confirmations = (TypedName(TYPE_THE_NAME, node, typed), _each_lost_member(given_up, lost))
+    return request_operation(session, mode, view, Plan(wanted, refusal, follows), confirmations, missing_consent)
 
 
-def _named_each(given_up: frozenset[str], lost: tuple[str, ...]) -> None:
-    """Raises OperationRefused unless exactly those were named: silence alone may be a network partition."""
-    asked = "Type the full name of each member that is lost for good"
-    named = set(lost or questions.prompt(asked, err=True).replace(",", " ").split())
-    if named != given_up:
-        wanted = " ".join(f"--lost {name(node)}" for node in sorted(given_up))
-        raise OperationRefused(f"refused: these would be given up; name each of them: {wanted}. Nothing was changed")
-
-
-def _typed_exactly(node: str, typed: str | None) -> None:
-    """Raises OperationRefused unless the full name was typed."""
-    given = typed if typed is not None else questions.prompt("Type the full node name to continue", err=True)
-    if given != node:
-        raise OperationRefused(f"refused: {name(str(given))!r} is not {name(node)}. Nothing was changed")
+def _each_lost_member(given_up: frozenset[str], lost: tuple[str, ...]) -> TypedNames:
+    """Exactly those have to be named: silence alone may be a network partition."""
+    options = " ".join(f"--lost {name(node)}" for node in sorted(given_up))
+    refusal = f"refused: these would be given up; name each of them: {options}. Nothing was changed"
+    return TypedNames("Type the full name of each member that is lost for good", given_up, refusal, lost)

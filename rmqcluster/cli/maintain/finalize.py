@@ -2,40 +2,46 @@
 
 import click
 
-from rmqcluster.cli.maintain.operation_commands import Mode, confirm, say
-from rmqcluster.cli.session import Session, command_options, echo_json
-from rmqcluster.cli.terminal import ended_in_order, waiting_for
+from rmqcluster.cli.maintain.operation_commands import escaping
+from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, render, run_options
+from rmqcluster.cli.session import Session, command_options
 from rmqcluster.core.queues import plugin_data
-from rmqcluster.errors import ExitCode
 from rmqcluster.operate import khepri
 from rmqcluster.operate.feature_flags import FeatureFlags, FlagSurvey
+from rmqcluster.text import Say
 
 
 @click.command()
-@click.option("--yes", is_flag=True, help="Do not ask.")
 @click.option("--keep-mnesia", is_flag=True, help="Do not migrate to Khepri.")
-@click.option("--plan", is_flag=True, help="Only show versions, feature flags, deprecated features, plugins' data.")
 @command_options()
-def finalize(session: Session, yes: bool, keep_mnesia: bool, plan: bool, as_json: bool) -> int:
+@run_options
+def finalize(session: Session, keep_mnesia: bool, options: RunOptions) -> int:
     """Enable the stable feature flags after an upgrade; from RabbitMQ 4.2 on also migrate to Khepri.
 
     This cannot be undone. All members have to serve with the same version. It may be interrupted and run again.
     The migration is refused while a plugin has data in Mnesia tables that RabbitMQ would delete.
+    --plan shows versions, feature flags, deprecated features and the plugins' data.
     """
     flags = FeatureFlags(session)
-    if plan:
-        found = flags.plan(keep_mnesia=keep_mnesia)
-        echo_json(found.as_json()) if as_json else click.echo(_in_words(found))
-        return int(ExitCode.OK)
-    found = flags.checked(keep_mnesia=keep_mnesia)
-    text = "nothing to do: all stable feature flags are enabled" + (", Khepri aside" if keep_mnesia else "")
-    if found.pending:
-        confirm(Mode(yes, True, as_json), _consequences(found))
-        with ended_in_order(), waiting_for("the feature flags", say) as tell:
-            flags.enable(found.address, found.pending, tell)
-        text = f"done: enabled {', '.join(found.pending)}"
-    echo_json({"outcome": "done", "text": text, "changed": found.pending}) if as_json else click.echo(text)
-    return int(ExitCode.OK)
+    if options.only_plan:
+        survey = flags.plan(keep_mnesia=keep_mnesia)
+        return render(Printout(_in_words(survey), survey.as_json()), options)
+    survey = flags.checked(keep_mnesia=keep_mnesia)
+    pending = survey.pending
+    if not pending:
+        text = "nothing to do: all stable feature flags are enabled" + (", Khepri aside" if keep_mnesia else "")
+        return render(_result(text, pending), options)
+
+    def apply(progress: Say) -> Printout:
+        flags.enable(survey.address, pending, escaping(progress))
+        return _result(f"done: enabled {', '.join(pending)}", pending)
+
+    plan = Printout("\n".join(_consequences(survey)), survey.as_json())
+    return carry_out(Proposal(plan, apply, "the feature flags", [Question()], only_result_on_stdout=True), options)
+
+
+def _result(text: str, changed: list[str] | None) -> Printout:
+    return Printout(text, {"outcome": "done", "text": text, "changed": changed})
 
 
 def _consequences(found: FlagSurvey) -> tuple[str, ...]:

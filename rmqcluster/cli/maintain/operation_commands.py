@@ -1,17 +1,27 @@
 """`failover`, `rebalance`, `drain`, `revive`, `replace`, `rejoin`: checked, confirmed, requested and followed."""
 
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import chain
 from typing import Any, TypeVar
 
 import click
 
-from rmqcluster.cli import questions
+from rmqcluster.cli.completing import member_names
 from rmqcluster.cli.durations import Seconds
-from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
-from rmqcluster.cli.terminal import waiting_for
+from rmqcluster.cli.runner import (
+    Confirmation,
+    Printout,
+    Proposal,
+    Question,
+    RunOptions,
+    carry_out,
+    plan_printout,
+    render,
+    run_options,
+)
+from rmqcluster.cli.session import Session, command_options
 from rmqcluster.commands import from_member
 from rmqcluster.control import guards, members, plans
 from rmqcluster.control.names import resolve
@@ -19,49 +29,55 @@ from rmqcluster.control.plans import Plan
 from rmqcluster.control.request import SENTENCE_CHARACTERS, OperationRequest, check_free, refuse
 from rmqcluster.core.model import StoreView
 from rmqcluster.core.operations import OperationKind
-from rmqcluster.errors import ExitCode
+from rmqcluster.errors import Busy, ExitCode, OperationRefused, RmqclusterError
 from rmqcluster.operate.losses import losses
 from rmqcluster.operate.operation_progress import OperationOutcome, ask
 from rmqcluster.operate.waiting import TIMEOUT_SECONDS, drain_when_safe, spread_replicas
 from rmqcluster.status.format import name, shown
+from rmqcluster.text import Say
 
 F = TypeVar("F", bound=Callable[..., Any])
 Guard = Callable[[StoreView, str], str | None]
 LOSSES = "what only its old disk has"
 DRAIN_SECONDS = 600.0
+member_argument = click.argument("node", metavar="N", shell_complete=member_names)
 
 
 @dataclass(frozen=True, slots=True)
-class Mode:
+class Mode(RunOptions):
     """How an operation is requested."""
 
-    yes: bool
-    follow: bool
-    as_json: bool
+    follow: bool = True
 
 
 def operation_options() -> Callable[[F], F]:
-    """Adds `--yes`, `--no-wait`, `--json` and `--demo`; the command gets a `Session` and a `Mode`."""
+    """Adds `--no-wait` to the options of the runner and the cluster; the command gets a `Session` and a `Mode`."""
 
     def decorate(function: F) -> F:
         @functools.wraps(function)
-        def with_mode(session: Session, *args: Any, yes: bool, no_wait: bool, as_json: bool, **options: Any) -> Any:
-            return function(session, Mode(yes, not no_wait, as_json), *args, **options)
+        def with_mode(session: Session, *args: Any, options: RunOptions, no_wait: bool, **others: Any) -> Any:
+            mode = Mode(options.only_plan, options.yes, options.as_json, follow=not no_wait)
+            return function(session, mode, *args, **others)
 
         decorated: Any = click.option("--no-wait", is_flag=True, help="Request it and return at once.")(with_mode)
-        decorated = click.option("--yes", is_flag=True, help="Do not ask.")(decorated)
-        return command_options()(decorated)  # type: ignore[no-any-return]
+        return command_options()(run_options(decorated))  # type: ignore[no-any-return]
 
     return decorate
 
 
 @click.command()
-@click.option("--to", "target", metavar="N", help="The member to become master; default is any other.")
+@click.option(
+    "--to",
+    "target",
+    metavar="N",
+    shell_complete=member_names,
+    help="The member to become master; default is any other.",
+)
 @operation_options()
 def failover(session: Session, mode: Mode, target: str | None) -> int:
     """Move the master label to another member. Joiners use the new master; queues and clients are not touched."""
     view = session.store.snapshot()
-    return _carry_out_plan(session, mode, view, plans.failover(view, target))
+    return request_operation(session, mode, view, plans.failover(view, target))
 
 
 @click.command()
@@ -72,17 +88,16 @@ def rebalance(session: Session, mode: Mode, replicas: bool, timeout: float) -> i
     """Spread the leaders of the quorum queues over the running members. Publishers may pause for a moment."""
     if not replicas:
         view = session.store.snapshot()
-        return _carry_out_plan(session, mode, view, plans.rebalance(view))
+        return request_operation(session, mode, view, plans.rebalance(view))
     if not mode.follow:
         raise click.UsageError("--replicas may take several operations, so it does not go with --no-wait")
-    confirm(mode, ("Replicas are copied to other members, then leaders move; publishers may pause for a moment.",))
-    with waiting_for("rebalance --replicas", say) as tell:
-        outcome = spread_replicas(session, timeout, tell)
-    return show(outcome, mode)
+    follows = ("Replicas are copied to other members, then leaders move; publishers may pause for a moment.",)
+    plan = Plan(OperationRequest(OperationKind.REBALANCE), None, follows)
+    return _run_plan(mode, plan, functools.partial(spread_replicas, session, timeout))
 
 
 @click.command()
-@click.argument("node", metavar="N")
+@member_argument
 @click.option("--wait", is_flag=True, help="While it is refused or another operation runs, retry until it is safe.")
 @click.option("--timeout", type=Seconds(0), default=DRAIN_SECONDS, show_default=True, help="For --wait.")
 @operation_options()
@@ -93,26 +108,23 @@ def drain(session: Session, mode: Mode, node: str, wait: bool, timeout: float) -
     view = session.store.snapshot()
     plan = plans.drain(view, node)
     if plan.is_so or not wait:
-        return _carry_out_plan(session, mode, view, plan)
-    confirm(mode, plan.follows)
-    with waiting_for(plan.request.words, say) as tell:
-        outcome = drain_when_safe(session, plan.request, timeout, tell)
-    return show(outcome, mode)
+        return request_operation(session, mode, view, plan)
+    return _run_plan(mode, plan, functools.partial(drain_when_safe, session, plan.request, timeout))
 
 
 def _of_member(kind: OperationKind, guard: Guard, help_text: str, *follows: str) -> click.Command:
     """A command about member N. `follows` is shown and confirmed first; {N} in it is the member's name."""
 
-    @click.argument("node", metavar="N")
+    @member_argument
     @operation_options()
     def run(session: Session, mode: Mode, node: str) -> int:
         view = session.store.snapshot()
         node = resolve(node, members.known(view))
-        refuse(guard(view, node))
-        lost = losses(session, view, frozenset({node})).sentences if LOSSES in follows else ()
+        refusal = guard(view, node)
+        lost = losses(session, view, frozenset({node})).sentences if LOSSES in follows and refusal is None else ()
         words = (lost if one is LOSSES else (one.replace("{N}", name(node)),) for one in follows)
         wanted = OperationRequest(kind, node, consent=bool(follows))
-        return carry_out(session, mode, view, wanted, tuple(chain.from_iterable(words)))
+        return request_operation(session, mode, view, Plan(wanted, refusal, tuple(chain.from_iterable(words))))
 
     return click.command(kind.value, help=help_text)(run)
 
@@ -138,8 +150,14 @@ rejoin = _of_member(
 
 
 @click.command()
-@click.argument("node", metavar="N")
-@click.option("--lost", metavar="NAME", multiple=True, help="A member whose newer disk is given up; repeatable.")
+@member_argument
+@click.option(
+    "--lost",
+    metavar="NAME",
+    multiple=True,
+    shell_complete=member_names,
+    help="A member whose newer disk is given up; repeatable.",
+)
 @operation_options()
 def accept(session: Session, mode: Mode, node: str, lost: tuple[str, ...]) -> int:
     """Go back to the old copy of the disk of member N, and give up what is newer.
@@ -148,48 +166,68 @@ def accept(session: Session, mode: Mode, node: str, lost: tuple[str, ...]) -> in
     replaced, and its data is kept aside. One that is present has to be named with --lost.
     """
     view = session.store.snapshot()
-    return _carry_out_plan(session, mode, view, plans.accept(view, node, lost))
+    return request_operation(session, mode, view, plans.accept(view, node, lost))
 
 
-def _carry_out_plan(session: Session, mode: Mode, view: StoreView, plan: Plan) -> int:
+def request_operation(
+    session: Session,
+    mode: Mode,
+    view: StoreView,
+    plan: Plan,
+    confirmations: Sequence[Confirmation] | None = None,
+    missing_consent: RmqclusterError | None = None,
+) -> int:
+    """Show the consequences, confirm, write the record, follow it. Raises Busy, also before confirming.
+
+    Without `confirmations`, it asks only if there are consequences. `missing_consent` is raised once they are shown.
+    """
     if plan.is_so:
         return nothing_to_do(mode, plan.is_so)
-    refuse(plan.refusal)
-    return carry_out(session, mode, view, plan.request, plan.follows)
+
+    def request(progress: Say) -> OperationOutcome:
+        return ask(session, plan.request, follow=mode.follow, say=progress)
+
+    try:
+        refuse(plan.refusal)
+        check_free(view)
+    except (OperationRefused, Busy) as refusal:
+        return _run_plan(mode, Plan(plan.request, plan.refusal), request, refusal=refusal)
+    return _run_plan(mode, plan, request, confirmations, missing_consent)
 
 
-def carry_out(session: Session, mode: Mode, view: StoreView, wanted: OperationRequest, follows: tuple[str, ...]) -> int:
-    """Show the consequences, confirm, write the record, follow it. Raises Busy, also before confirming."""
-    check_free(view)
-    confirm(mode, follows)
-    with waiting_for(wanted.words, say) as tell:
-        outcome = ask(session, wanted, follow=mode.follow, say=tell)
-    return show(outcome, mode)
+def _run_plan(
+    mode: Mode,
+    plan: Plan,
+    operate: Callable[[Say], OperationOutcome],
+    confirmations: Sequence[Confirmation] | None = None,
+    refusal: RmqclusterError | None = None,
+) -> int:
+    wanted, consequences = plan.request, plan.follows
+    if confirmations is None:
+        confirmations = [Question()] if consequences else []
+    if mode.only_plan and not consequences and refusal is None:
+        consequences = (f"This would request: {shown(wanted.words)}.",)
+    fields = {"operation": None, "kind": wanted.kind.value, "subject": wanted.subject, "target": wanted.target}
+    proposal = Proposal(
+        plan_printout(consequences, fields, refusal, mode),
+        lambda progress: outcome_printout(operate(escaping(progress))),
+        wanted.words,
+        confirmations,
+        refusal,
+        only_result_on_stdout=True,
+    )
+    return carry_out(proposal, mode)
 
 
-def confirm(mode: Mode, follows: tuple[str, ...]) -> None:
-    """Ask only if there are consequences. Raises click.Abort for a no."""
-    if not follows:
-        return
-    click.echo("\n".join(follows), err=True)
-    if not mode.yes:
-        questions.confirm("Continue?", err=True)
+def outcome_printout(outcome: OperationOutcome) -> Printout:
+    text = from_member(f"{outcome.word}: {shown(outcome.text, SENTENCE_CHARACTERS)}")
+    return Printout(text, outcome.as_json(), outcome.exit_code, is_error=outcome.exit_code is not ExitCode.OK)
 
 
-def show(outcome: OperationOutcome, mode: Mode) -> int:
-    """Print how it ended; returns the exit code."""
-    if mode.as_json:
-        echo_json(outcome.as_json())
-    else:
-        words = f"{outcome.word}: {shown(outcome.text, SENTENCE_CHARACTERS)}"
-        click.echo(from_member(words), err=outcome.exit_code is not ExitCode.OK)
-    return int(outcome.exit_code)
+def escaping(progress: Say) -> Say:
+    """For progress that may quote what came from Redis."""
+    return lambda line: progress(from_member(shown(line, SENTENCE_CHARACTERS)))
 
 
-def say(words: str) -> None:
-    """Progress goes to stderr; it may quote what came from Redis."""
-    click.echo(from_member(shown(words, SENTENCE_CHARACTERS)), err=True)
-
-
-def nothing_to_do(mode: Mode, words: str) -> int:
-    return echo_result(mode.as_json, {"operation": None, "outcome": "done", "text": words}, f"nothing to do: {words}")
+def nothing_to_do(options: RunOptions, reason: str) -> int:
+    return render(Printout(f"nothing to do: {reason}", {"operation": None, "outcome": "done", "text": reason}), options)

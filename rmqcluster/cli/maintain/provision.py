@@ -1,19 +1,26 @@
 """`provision`: compares the definitions with the cluster, applies them, and removes what is no longer configured."""
 
 import sys
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
+from functools import partial
 from pathlib import Path
 
 import click
 
 from rmqcluster.broker.definitions import reading
 from rmqcluster.broker.definitions.applied import DefinitionsSource
-from rmqcluster.cli import questions
-from rmqcluster.cli.maintain.operation_commands import Mode, carry_out, nothing_to_do, operation_options, say, show
-from rmqcluster.cli.session import Session, echo_json, warn
-from rmqcluster.cli.terminal import ended_in_order, waiting_for
+from rmqcluster.cli.maintain.operation_commands import (
+    Mode,
+    escaping,
+    operation_options,
+    outcome_printout,
+    request_operation,
+)
+from rmqcluster.cli.runner import Offer, Printout, Proposal, Question, carry_out, render
+from rmqcluster.cli.session import Session, warn
 from rmqcluster.commands import Command
 from rmqcluster.config import files, parse
+from rmqcluster.control.plans import Plan
 from rmqcluster.control.request import OperationRequest
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.remarks import NoteKind
@@ -25,13 +32,14 @@ from rmqcluster.operate.definitions.applying import Agreed
 from rmqcluster.operate.status_sources import read_status
 from rmqcluster.rollout.model import DefinitionsPlan
 from rmqcluster.rollout.text import definitions_text
+from rmqcluster.text import Say
 
 NO_LEFTOVERS = "there are no leftovers of an earlier configuration"
+CORRECT_DRIFT = "Correct the drift?"
 
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    only_plan: bool
     file: str | None
     quorum_vhosts: str | None
     edits_only: bool
@@ -40,7 +48,6 @@ class Asked:
 
 
 @click.command()
-@click.option("--plan", "only_plan", is_flag=True, help="Show each row that differs, and change nothing.")
 @click.option(
     "--file",
     type=click.Path(allow_dash=True),
@@ -59,42 +66,55 @@ def provision(session: Session, mode: Mode, prune: bool, **options: object) -> i
     Lists edits, drift, and leftovers of an earlier configuration. What an operator created by hand is never listed.
     """
     asked = Asked(**options)  # type: ignore[arg-type]
-    is_plain = asked == Asked(False, None, None, False, False, False)
+    is_plain = asked == Asked(None, None, False, False, False)
     if prune and not is_plain:
         raise click.UsageError("--prune goes with no option of the definitions; --remove-leftovers includes it")
     view = session.store.snapshot()
     left = [note.what for note in read_status(session).queue_notes if note.kind is NoteKind.LEFTOVERS]
-    if prune and left:
-        follows = (*left, "They are REMOVED; queues only if they are empty and have no consumers.")
-        return carry_out(session, mode, view, OperationRequest(OperationKind.PRUNE), follows)
     if prune:
-        return nothing_to_do(mode, NO_LEFTOVERS)
+        follows = (*left, "They are REMOVED; queues only if they are empty and have no consumers.")
+        pruning = Plan(OperationRequest(OperationKind.PRUNE), None, follows, is_so="" if left else NO_LEFTOVERS)
+        return request_operation(session, mode, view, pruning)
     try:
         examined = _examine(session, asked)
     except RmqclusterError as error:
-        if mode.yes or not is_plain:
+        if mode.yes or mode.only_plan or not is_plain:
             raise
         warn(f"the definitions were not compared: {error}")  # leftovers are known without a broker's tools
-        return _show(mode, left, None)
+        return render(_comparison(left, None), mode)
     plan = planning.summary(examined, remove_leftovers=asked.remove_leftovers)
     corrects = plan.can_correct and not asked.edits_only
     can_ask = mode.yes or asked.remove_leftovers or (sys.stdin.isatty() and not mode.as_json)
-    if asked.only_plan or not (plan.refusals or plan.is_due or corrects) or not can_ask:
-        _show(mode, left, plan)
-        return int(ExitCode.DEGRADED if plan.refusals and asked.only_plan else ExitCode.OK)
+    if mode.only_plan or not (plan.refusals or plan.is_due or corrects) or not can_ask:
+        exit_code = ExitCode.DEGRADED if plan.refusals and mode.only_plan else ExitCode.OK
+        return render(replace(_comparison(left, plan), exit_code=exit_code), mode)
     if not mode.follow:
         raise click.UsageError("applying definitions may take several operations, so it does not go with --no-wait")
-    if not mode.as_json:
-        warn(definitions_text(plan))
-    if plan.refusals:
-        raise OperationRefused("\n".join(["refused, and nothing was changed:", *plan.refusals]))
-    if not mode.yes:
-        if plan.is_due:
-            questions.confirm("Continue?", err=True)
-        corrects = corrects and questions.confirm("Correct the drift?", abort=not plan.is_due, err=True)
-    agreed = Agreed(not asked.no_conversion, corrects, plan.removes)
-    with ended_in_order(), waiting_for("the definitions", say) as tell:
-        return show(applying.apply(session, examined, agreed, tell), mode)
+
+    def apply(progress: Say, *, with_drift: bool) -> Printout:
+        agreed = Agreed(not asked.no_conversion, with_drift, plan.removes)
+        return outcome_printout(applying.apply(session, examined, agreed, escaping(progress)))
+
+    is_for_program = mode.yes and mode.as_json  # a rollout, which has shown the plan itself
+    text = "" if is_for_program else _plan_text(plan, is_drift_agreed=corrects and mode.yes)
+    refusal = "\n".join(["refused, and nothing was changed:", *plan.refusals])
+    proposal = Proposal(
+        Printout(text, asdict(plan)),
+        partial(apply, with_drift=not plan.is_due),  # where nothing else is due, the one question is about the drift
+        "the definitions",
+        [Question() if plan.is_due else Question(CORRECT_DRIFT)],
+        OperationRefused(refusal) if plan.refusals else None,
+        Offer(CORRECT_DRIFT, partial(apply, with_drift=True)) if plan.is_due and corrects else None,
+        only_result_on_stdout=True,
+    )
+    return carry_out(proposal, mode)
+
+
+def _plan_text(plan: DefinitionsPlan, *, is_drift_agreed: bool) -> str:
+    if plan.refusals or not is_drift_agreed:
+        return definitions_text(plan)
+    effects = (*(plan.correction or plan.conversion), "The drift will be corrected.")
+    return definitions_text(replace(plan, can_correct=False, conversion=effects))
 
 
 def _examine(session: Session, asked: Asked) -> planning.Examined:
@@ -120,17 +140,14 @@ def _examine(session: Session, asked: Asked) -> planning.Examined:
     return examined
 
 
-def _show(mode: Mode, left: list[str], plan: DefinitionsPlan | None) -> int:
-    is_idle = plan is None or not (plan.rows or plan.is_due)
-    if mode.as_json:
-        idle = {} if left or not is_idle else {"operation": None, "outcome": "done", "text": NO_LEFTOVERS}
-        echo_json({**idle, "leftovers": left, "definitions": plan and asdict(plan)})
-        return int(ExitCode.OK)
-    if is_idle and not left:
-        return nothing_to_do(mode, NO_LEFTOVERS if plan is None else f"all is as defined, and {NO_LEFTOVERS}")
+def _comparison(left: list[str], plan: DefinitionsPlan | None) -> Printout:
+    document = {"leftovers": left, "definitions": plan and asdict(plan)}
+    if not left and (plan is None or not (plan.rows or plan.is_due)):
+        reason = NO_LEFTOVERS if plan is None else f"all is as defined, and {NO_LEFTOVERS}"
+        idle = {"operation": None, "outcome": "done", "text": NO_LEFTOVERS}
+        return Printout(f"nothing to do: {reason}", {**idle, **document})
     lines = [definitions_text(plan), *(f"refused: {line}" for line in plan.refusals)] if plan else []
     lines += [*left, f"Remove them:  {Command('provision --prune')}"] if left else []
     if plan and (plan.is_due or plan.can_correct) and not plan.refusals:
         lines.append("To apply it, and to correct any drift, repeat the command with --yes.")
-    click.echo("\n".join(filter(None, lines)))
-    return int(ExitCode.OK)
+    return Printout("\n".join(filter(None, lines)), document)

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import click
 
-from rmqcluster.cli import questions
+from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, render, run_options
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.config.secrets import read_secret_file
 from rmqcluster.config.settings import Secret
@@ -13,35 +13,40 @@ from rmqcluster.config.table import ERLANG_COOKIE
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.operate.cookie_rotation import CookieRotation
 
+QUESTION = Question("Each member has to be configured with the new cookie afterwards. Continue?")
+SWITCHED = "switched. Now configure the new cookie, and restart one member at a time"
+
 
 @click.command("switch-cookie")
 @click.argument("file", required=False, type=click.Path(path_type=Path))
-@click.option("--plan", is_flag=True, help="Only check that all members can switch; change nothing.")
-@click.option("--yes", is_flag=True, help="Do not ask.")
 @command_options()
-def switch_cookie(session: Session, file: Path | None, plan: bool, yes: bool, as_json: bool) -> None:
+@run_options
+def switch_cookie(session: Session, file: Path | None, options: RunOptions) -> int:
     """Switch all running members to the Erlang cookie in FILE, without a restart.
 
     Then configure the new cookie on each member and restart them one at a time; until then they accept both. It needs
-    Erlang on this machine. On Swarm and the demo, `rotate cookie` does all of this.
+    Erlang on this machine. On Swarm and the demo, `rotate cookie` does all of this. --plan checks that all
+    members can switch, and needs no FILE.
     """
-    if file is None and not plan:
+    if file is None and not options.only_plan:
         raise click.UsageError("name the FILE with the new cookie")
     with closing(CookieRotation(session, _read(file) if file else None)) as rotation:
-        if not (plan or yes):
-            questions.confirm("Each member has to be configured with the new cookie afterwards. Continue?")
         try:
-            nodes = list(rotation.check()) if plan else rotation.run()
+            if options.only_plan:
+                return render(_members(list(rotation.check()), "can switch to another cookie"), options)
+            proposal = Proposal(
+                Printout("", None), lambda _: _members(rotation.run(), SWITCHED), "the members", [QUESTION]
+            )
+            return carry_out(proposal, options)
         except OperationRefused as refusal:
-            if as_json:
+            if options.as_json:
                 echo_json({"code": refusal.code})
             raise
-    switched = "switched. Now configure the new cookie, and restart one member at a time"
-    words = "can switch to another cookie" if plan else switched
-    if as_json:
-        echo_json({"members": nodes})
-    else:
-        click.echo(f"{', '.join(nodes)} {words}" if nodes else "the members use this cookie already")
+
+
+def _members(nodes: list[str], state: str) -> Printout:
+    text = f"{', '.join(nodes)} {state}" if nodes else "the members use this cookie already"
+    return Printout(text, {"members": nodes})
 
 
 def _read(file: Path) -> Secret:

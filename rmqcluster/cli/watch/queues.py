@@ -4,11 +4,12 @@ from dataclasses import asdict
 
 import click
 
-from rmqcluster.cli.maintain.operation_commands import Mode, carry_out
+from rmqcluster.cli.maintain.operation_commands import Mode, request_operation
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import echo
 from rmqcluster.commands import from_member
 from rmqcluster.control import guards
+from rmqcluster.control.plans import Plan
 from rmqcluster.control.request import OperationRequest, refuse
 from rmqcluster.core.adoption import NOT_ADOPTED, is_pending
 from rmqcluster.core.operations import OperationKind
@@ -32,7 +33,7 @@ def queues(session: Session, problems: bool, repair: bool, as_json: bool) -> int
     the provisioned virtual hosts are seen.
     """
     if repair:
-        return _repair(session, Mode(yes=True, follow=True, as_json=as_json))
+        return _repair(session, Mode(as_json=as_json))
     try:
         view = session.store.snapshot()
     except StoreUnavailable:
@@ -57,8 +58,7 @@ def queues(session: Session, problems: bool, repair: bool, as_json: bool) -> int
 
 def _repair(session: Session, mode: Mode) -> int:
     view = session.store.snapshot()
-    refuse(guards.grow(view))
-    return carry_out(session, mode, view, OperationRequest(OperationKind.GROW), ())
+    return request_operation(session, mode, view, Plan(OperationRequest(OperationKind.GROW), guards.grow(view)))
 
 
 def _cells(queue: Queue) -> tuple[str, ...]:

@@ -37,7 +37,7 @@ class Brokers:
 
 
 @pytest.fixture
-def brokers(monkeypatch):
+def brokers(bare, monkeypatch):
     made = Brokers()
     monkeypatch.setattr(planning, "read_facts", made.read_facts)
     monkeypatch.setattr(survey, "surveyed", lambda _session, plan: plan)
