@@ -63,7 +63,7 @@ class Printout:
 
 
 @dataclass(frozen=True, slots=True)
-class Offer:
+class OptionalChange:
     """An extra that may be declined. After a yes, or with `--yes`, its `apply` runs in place of the proposal's."""
 
     question: str
@@ -79,7 +79,7 @@ class Proposal:
     doing: str
     confirmations: Sequence[Confirmation] = ()
     refusal: RmqclusterError | None = None
-    offer: Offer | None = None
+    optional: OptionalChange | None = None
     only_result_on_stdout: bool = False  # plan and progress go to the error output, also without `--json`
 
 
@@ -120,8 +120,8 @@ def carry_out(proposal: Proposal, options: RunOptions) -> int:
     for confirmation in proposal.confirmations:
         confirm(confirmation, options)
     apply = proposal.apply
-    if proposal.offer and (options.yes or questions.confirm(proposal.offer.question, abort=False, err=True)):
-        apply = proposal.offer.apply
+    if proposal.optional and (options.yes or questions.confirm(proposal.optional.question, abort=False, err=True)):
+        apply = proposal.optional.apply
     with applying(proposal.doing, err=err) as progress:
         result = apply(progress)
     return render(result, options)

@@ -16,7 +16,7 @@ from rmqcluster.cli.maintain.operation_commands import (
     outcome_printout,
     request_operation,
 )
-from rmqcluster.cli.runner import Offer, Printout, Proposal, Question, carry_out, render
+from rmqcluster.cli.runner import OptionalChange, Printout, Proposal, Question, carry_out, render
 from rmqcluster.cli.session import Session, warn
 from rmqcluster.commands import Command
 from rmqcluster.config import files, parse
@@ -104,7 +104,7 @@ def provision(session: Session, mode: Mode, prune: bool, **options: object) -> i
         "the definitions",
         [Question() if plan.is_due else Question(CORRECT_DRIFT)],
         OperationRefused(refusal) if plan.refusals else None,
-        Offer(CORRECT_DRIFT, partial(apply, with_drift=True)) if plan.is_due and corrects else None,
+        OptionalChange(CORRECT_DRIFT, partial(apply, with_drift=True)) if plan.is_due and corrects else None,
         only_result_on_stdout=True,
     )
     return carry_out(proposal, mode)
