@@ -1,6 +1,6 @@
 """`python3 -m rmqcluster.swarm.contents` inside the stack: its queues and permissions, for the administrator.
 
-The command line runs it by this name in containers of other versions, too.
+The command line of a release up to 0.10 runs it by this name.
 """
 
 import sys
@@ -19,11 +19,15 @@ def main() -> int:
 
 
 def _show(client: ManagementClient) -> int:
+    sys.stdout.write(f"\n{tables(client)}\n")
+    return 0
+
+
+def tables(client: ManagementClient) -> str:
     queues, rights = client.rows("/api/queues"), client.rows("/api/permissions")
     users = [tuple(str(one[name.lower()]) or "-" for name in RIGHTS) for one in rights]
-    for title, rows in ((QUEUES, map(_queue, queues)), (RIGHTS, users)):
-        sys.stdout.write("\n".join(["", *aligned([title, *sorted(rows)]), ""]))
-    return 0
+    sections = ((QUEUES, map(_queue, queues)), (RIGHTS, users))
+    return "\n\n".join("\n".join(aligned([title, *sorted(rows)])) for title, rows in sections)
 
 
 def _queue(found: dict[str, Any]) -> tuple[str, ...]:

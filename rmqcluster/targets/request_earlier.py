@@ -14,8 +14,9 @@ from rmqcluster.operate.messages.files import LocalOperator
 from rmqcluster.operate.messages.requests import MessageRequest, Operator
 from rmqcluster.operate.migration.run import MigrationRequest
 from rmqcluster.process import programs
+from rmqcluster.process.programs import Completed
 from rmqcluster.strict_json import parse_json
-from rmqcluster.targets.requests import Answer, PurgeRequest, Request
+from rmqcluster.targets.requests import Answer, ContentsRequest, PurgeRequest, Request
 from rmqcluster.text import printable
 
 if TYPE_CHECKING:
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 
 MODULES: dict[type[Request], str] = {
     BackupRequest: "rmqcluster.operate.backup.brokers",
+    ContentsRequest: "rmqcluster.swarm.contents",
     MessageRequest: "rmqcluster.operate.messages.piped",
     MigrationRequest: "rmqcluster.operate.migration.requests",
     PurgeRequest: "rmqcluster.swarm.purge",
@@ -37,6 +39,8 @@ def ask(container: "MemberContainer", request: Request, operator: Operator) -> A
         raise ConfigurationError(f"the stack runs an rmqcluster without {missing}. Type:  {BUILD_UP}")
     if isinstance(request, BackupRequest):
         return _backup(container, request)
+    if isinstance(request, ContentsRequest):
+        return {"text": _script(container, ContentsRequest).out.strip("\n")}
     if isinstance(request, MigrationRequest):
         return _migration(container, request, operator)
     if isinstance(request, PurgeRequest):
@@ -89,8 +93,14 @@ def _purge_plan(container: "MemberContainer") -> Answer:
 
 def _purge(container: "MemberContainer") -> Answer:
     """It prints only text, so the queues are unknown."""
-    program = container.python("-m", MODULES[PurgeRequest])
-    done = programs.run(program.argv, SILENCE_SECONDS, env=program.environment)
-    if done.code != ExitCode.OK and not (done.code == ExitCode.DEGRADED and done.out):
-        raise BrokerUnavailable(f"the purge in the stack failed (exit {done.code}): {printable(done.err.strip())}")
+    done = _script(container, PurgeRequest)
     return {"queues": None, "is_complete": done.code == ExitCode.OK, "text": done.out.rstrip()}
+
+
+def _script(container: "MemberContainer", kind: type[Request]) -> Completed:
+    """Raises BrokerUnavailable, unless it has succeeded or has printed what it left undone."""
+    program = container.python("-m", MODULES[kind])
+    done = programs.run(program.argv, SILENCE_SECONDS, env=program.environment)
+    if done.code == ExitCode.OK or (done.code == ExitCode.DEGRADED and done.out):
+        return done
+    raise BrokerUnavailable(f"{program.name} failed (exit {done.code}): {printable(done.err.strip())}")

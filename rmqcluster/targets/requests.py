@@ -22,6 +22,7 @@ from rmqcluster.operate.migration import requests as migration
 from rmqcluster.operate.migration.run import MigrationRequest
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.vhost_access import administrator
+from rmqcluster.swarm import contents
 from rmqcluster.text import printable
 
 MODULE = "rmqcluster.targets.requests"
@@ -37,11 +38,20 @@ class PurgeRequest:
     only_plan: bool = False
 
 
-Request = BackupRequest | MessageRequest | MigrationRequest | PurgeRequest
+@dataclass(frozen=True, slots=True)
+class ContentsRequest:
+    """The queues and the permissions, as tables under the key "text"."""
+
+
+Request = BackupRequest | ContentsRequest | MessageRequest | MigrationRequest | PurgeRequest
 
 
 def _backup(session: Session, request: BackupRequest, _operator: Operator) -> Answer:
     return {"answer": brokers.answer(session, request.verb, request.argument)}
+
+
+def _contents(session: Session, _request: ContentsRequest, _operator: Operator) -> Answer:
+    return {"text": contents.tables(administrator(session))}
 
 
 def _migration(session: Session, request: MigrationRequest, operator: Operator) -> Answer:
@@ -52,14 +62,18 @@ def _migration(session: Session, request: MigrationRequest, operator: Operator) 
     return migration.answer(session, request, say)
 
 
-def _purge(session: Session, request: PurgeRequest, _operator: Operator) -> Answer:
+def _purge(session: Session, request: PurgeRequest, operator: Operator) -> Answer:
     admin = administrator(session)
     if request.only_plan:
         return purge.summary(purge.plan(admin))
+    entries = []
     try:
-        return purge.summary(list(purge.purge(admin)))
+        for entry in purge.purge(admin):
+            entries.append(entry)
+            operator.progress(0)  # so that Ctrl-C spares the remaining queues in a stack too
     except BrokerUnavailable as error:
         raise BrokerUnavailable(f"nothing was purged, or not all: {error}. Run it again") from error
+    return purge.summary(entries)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +84,7 @@ class _RequestKind:
 
 _KINDS: Mapping[type[Request], _RequestKind] = {
     BackupRequest: _RequestKind("backup", _backup),
+    ContentsRequest: _RequestKind("contents", _contents),
     MessageRequest: _RequestKind("messages", messages.answer),
     MigrationRequest: _RequestKind("migration", _migration),
     PurgeRequest: _RequestKind("purge", _purge),
