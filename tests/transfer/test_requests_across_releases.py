@@ -19,6 +19,7 @@ sys.path.append(str(Path(__file__).parents[1] / "stack"))
 
 from engine_server import HERE, TEMPLATE, engine_server
 
+from rmqcluster.broker.http import api_path
 from rmqcluster.cli import main
 from rmqcluster.targets.local import HostsTarget
 from rmqcluster.targets.requests import ContentsRequest
@@ -96,7 +97,7 @@ def test_messages_and_definitions_go_to_this_host_and_back(place, between, own, 
 def test_an_error_keeps_its_exit_code_and_advises_a_command_for_this_shell(between, own, stack):
     code, _, err = between(own, stack)("migrate", "--abort")
 
-    prefix = "rmqcluster --stack fog" if own == THIS else "rmqcluster swarm"
+    prefix = "rmqcluster --stack fog" if own == THIS else "rmqcluster"  # as they print their own stack's errors
     assert (code, f"Begin one:  {prefix} migrate --from URL --plan" in err) == (64, True), err
 
 
@@ -110,9 +111,15 @@ def test_only_a_stack_that_signs_its_journal_is_asked_for_the_source(between, st
     assert (result, words in err) == (code, True), err
 
 
+def admit_administrator(place):
+    rights = dict.fromkeys(("configure", "write", "read"), ".*")
+    place.admin.send("PUT", api_path("permissions", place.vhost, "admin"), rights)
+
+
 @pytest.mark.parametrize("stack", RELEASES)
 def test_a_purge_deletes_only_after_a_yes(place, between, stack):
     run = between(THIS, stack)
+    admit_administrator(place)
     place.queue("a", messages=numbered(3))
     place.queue("log", {"x-queue-type": "stream"})
 
@@ -128,9 +135,15 @@ def test_a_purge_deletes_only_after_a_yes(place, between, stack):
     assert (done["outcome"], done["queues"] is None) == ("done", stack != THIS)
 
 
-def test_plain_hosts_are_purged_too(place, capsys):
+def test_plain_hosts_are_purged_as_far_as_the_administrator_has_rights(place, capsys):
     place.queue("a", messages=numbered(3))
 
+    assert main.run(["purge", "--yes", "--json"]) == 1
+    result = json.loads(capsys.readouterr().out)
+    failures = [(entry["name"], entry["error"]) for entry in result["queues"] if entry["outcome"] == "failed"]
+    assert (result["outcome"], failures, place.count("a")) == ("incomplete", [("a", "HTTP 401")], 3)
+
+    admit_administrator(place)
     assert main.run(["purge", "--yes"]) == 0, capsys.readouterr()
     assert place.count("a") == 0
 
