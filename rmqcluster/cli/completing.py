@@ -38,20 +38,18 @@ _PLAIN_WORD = re.compile(r"[\w@%+=:,./-]+")
 
 def member_names(context: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
     """Short names where they fit what is typed, because bash ends a word at the `@` of a full one."""
-    nodes = _looked_up(context, Endpoint.REDIS, _members)
+    nodes = _looked_up(context, _members)
     return _offers((_shortened(node, nodes) for node in nodes), typed) or _offers(nodes, typed)
 
 
 def full_member_names(context: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
     """For a parameter that takes no short name."""
-    return _offers(_looked_up(context, Endpoint.REDIS, _members), typed)
+    return _offers(_looked_up(context, _members), typed)
 
 
-def queue_names(
-    context: click.Context, _parameter: click.Parameter, typed: str, endpoint: Endpoint = Endpoint.REDIS
-) -> list[str]:
-    """Of the vhost in the command's parameter `vhost`, if that is given. `endpoint` is the command's own."""
-    return _offers(_looked_up(context, endpoint, partial(_queues, vhost=context.params.get("vhost"))), typed)
+def queue_names(context: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
+    """Of the vhost in the command's parameter `vhost`, if that is given."""
+    return _offers(_looked_up(context, partial(_queues, vhost=context.params.get("vhost"))), typed)
 
 
 def _offers(names: Iterable[str], typed: str) -> list[str]:
@@ -72,13 +70,15 @@ def _shortened(node: str, nodes: list[str]) -> str:
     return node
 
 
-def _looked_up(context: click.Context, endpoint: Endpoint, read: Callable[[ClusterTarget], list[str]]) -> list[str]:
+def _looked_up(context: click.Context, read: Callable[[ClusterTarget], list[str]]) -> list[str]:
     names: list[str] = []
 
     def look_up() -> None:
         # Whatever goes wrong, the command itself reports it once it is run.
-        with suppress(Exception), open_target(chosen(_named(context), endpoint, Path.cwd(), os.environ)) as target:
-            names.extend(read(target))
+        with suppress(Exception):
+            choice = chosen(_named(context), Endpoint.REDIS, Path.cwd(), os.environ)
+            with open_target(choice) as target:
+                names.extend(read(target))
 
     thread = threading.Thread(target=look_up, name="completion", daemon=True)
     with redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):

@@ -52,3 +52,10 @@ def test_the_demo_is_named_with_its_directory(run, monkeypatch, tmp_path, words)
     monkeypatch.setitem(demo.commands, "asking", click.Command("asking", callback=ask))
 
     assert run(*words)[:2] == (1, f"Cluster: the demo in {tmp_path}/.demo. Continue? [y/N]: ")
+
+
+def test_maintenance_commands_ask_through_the_runner():
+    asking = re.compile(r"questions\.(confirm|prompt)\(")
+    files = {path.name for path in (PACKAGE / "cli" / "maintain").glob("*.py") if asking.search(path.read_text())}
+
+    assert files <= {"backup.py", "migrate.py"}

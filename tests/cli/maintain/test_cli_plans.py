@@ -1,0 +1,82 @@
+"""`--plan` changes nothing and asks nothing; what is shown before a change is what then happens."""
+
+import io
+import json
+
+import pytest
+from cli_bench import OPERATION_KEY
+from cli_scenes import alone, drained, forgotten, healthy, lost, pruned, restored, wiped
+
+from rmqcluster.cli.maintain import provision
+from rmqcluster.control.request import OperationRequest
+from rmqcluster.core.operations import OperationKind
+from rmqcluster.errors import ExitCode
+from rmqcluster.operate.operation_progress import OperationOutcome
+from rmqcluster.rollout.model import DefinitionsPlan
+
+pytestmark = pytest.mark.redis
+
+
+@pytest.mark.parametrize(
+    ("scene", "line", "refusal"),
+    [
+        (healthy, "failover", ""),
+        (healthy, "rebalance --replicas", ""),
+        (healthy, "drain b --wait", ""),
+        (healthy, "clear", ""),
+        (pruned, "provision --prune", ""),
+        (drained, "revive b", ""),
+        (lost, "forget c", ""),
+        (wiped, "replace c", ""),
+        (forgotten, "rejoin c", ""),
+        (restored, "accept c", ""),
+        (alone, "recover --from a --accept-data-loss", ""),
+        (alone, "recover --from a", "--accept-data-loss"),
+        (lost, "drain b", "rabbit@c is not heard"),
+        (healthy, "forget c", "rabbit@c is alive"),
+        (healthy, "clear --identity", "still alive"),
+    ],
+)
+def test_a_plan_is_one_document_and_changes_nothing(bench, run, scene, line, refusal):
+    scene(bench)
+    keys = set(bench.raw.keys())
+    code, text, errors = run(*line.split(), "--plan")
+    json_code, output, _ = run(*line.split(), "--plan", "--json", "--yes")
+    document = json.loads(output)
+
+    assert (code, json_code, document["outcome"]) == ((1, 1, "refused") if refusal else (0, 0, "planned"))
+    assert (text.splitlines(), errors) == (document["consequences"] + document["refusals"], "")
+    assert refusal in text
+    assert set(bench.raw.keys()) == keys
+    assert not bench.raw.exists(OPERATION_KEY)
+
+
+@pytest.mark.parametrize(
+    ("is_due", "options", "answers", "corrections"),
+    [
+        (False, "--yes", "", [True]),
+        (True, "--yes", "", [True]),
+        (True, "--yes --edits-only", "", [False]),
+        (True, "--remove-leftovers", "y\nn\n", [False]),
+        (True, "--remove-leftovers", "y\ny\n", [True]),
+        (False, "--remove-leftovers", "y\n", [True]),
+        (False, "--remove-leftovers", "n\n", []),
+    ],
+)
+def test_the_drift_is_corrected_as_announced(bench, run, monkeypatch, is_due, options, answers, corrections):
+    healthy(bench)
+    plan, applied = DefinitionsPlan(is_due=is_due, can_correct=True), []
+
+    def apply(_session, _examined, agreed, _say):
+        applied.append(agreed.corrects)
+        return OperationOutcome(None, OperationRequest(OperationKind.PRUNE), "", "done", "applied", ExitCode.OK)
+
+    monkeypatch.setattr(provision, "_examine", lambda *_: None)
+    monkeypatch.setattr(provision.planning, "summary", lambda *_, **__: plan)
+    monkeypatch.setattr(provision.applying, "apply", apply)
+    monkeypatch.setattr("sys.stdin", io.StringIO(answers))
+    code, _, shown = run("provision", *options.split())
+
+    assert (code, applied) == (0 if corrections else 1, corrections)
+    assert ("The drift will be corrected" in shown) is (options == "--yes")
+    assert ("The drift stays" in shown) is (options != "--yes")
