@@ -1,15 +1,14 @@
 """The move to Khepri as far as plugins are concerned: what it would delete, and the move that guards their data."""
 
-import os
 from collections.abc import Callable, Iterator
 from typing import Any
 
 from rmqcluster.broker.node import khepri_move
 from rmqcluster.broker.node.khepri_move import MoveOutcome, PluginSurvey
-from rmqcluster.broker.node.remote import Remote
 from rmqcluster.commands import FINALIZE, STATUS
 from rmqcluster.core.queues.plugin_data import DRAIN, MANUAL, PluginData, why_not_migrate
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused
+from rmqcluster.operate.broker_choice import evaluator, members_cookie
 from rmqcluster.operate.session import Session
 from rmqcluster.retry import Retry
 
@@ -77,7 +76,4 @@ def move(session: Session, node: str, seconds: float, still_running: Callable[[]
 
 
 def _evaluate(session: Session, node: str, expression: str) -> Any:
-    cookie = session.settings.cookie
-    if not cookie:
-        raise ConfigurationError("RABBITMQ_ERLANG_COOKIE is not set: give the members' cookie, or run this on a member")
-    return Remote(session.settings, os.environ, [cookie]).evaluate(node, cookie, expression, khepri_move.SECONDS)
+    return evaluator(session, members_cookie(session))(node, expression, khepri_move.SECONDS)

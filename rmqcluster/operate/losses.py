@@ -9,9 +9,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
-from rmqcluster.broker.conf.endpoints import management_endpoint
-from rmqcluster.broker.http import ManagementClient
-from rmqcluster.config.settings import Rights
+from rmqcluster.broker.admin.logins import administrator_logins
 from rmqcluster.control import members
 from rmqcluster.core.model import StoreView
 from rmqcluster.core.placement import classic_queues_on
@@ -20,6 +18,7 @@ from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.queues.plugin_data import PluginData
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable
+from rmqcluster.operate.broker_choice import read_api
 from rmqcluster.operate.khepri import read_plugins
 from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.operate.session import Session
@@ -101,18 +100,11 @@ def _classic(row: Mapping[str, object]) -> QueueFacts:
 
 
 def _ask_as_administrator(session: Session, view: StoreView, path: str) -> object:
-    admin = next((one for one in session.settings.accounts if one.rights is Rights.ADMINISTRATOR), None)
-    known, running = session.brokers, members.broker_views(view).keys()
-    if admin is None:
+    logins, known = administrator_logins(session.settings), session.brokers.keys()
+    running = members.broker_views(view).keys()
+    if not logins:
         return ask_a_broker(session, view if running else None, path, READ_SECONDS)
-    tls = management_endpoint(session.settings).tls
-    trouble = BrokerUnavailable("no broker is known to this machine; ask again on a host of a member")
-    for node in sorted(known.keys() & running or known):  # after a flush Redis names none
-        try:
-            return ManagementClient(known[node], admin.name, admin.password, tls, READ_SECONDS).get(path)
-        except BrokerUnavailable as error:
-            trouble = error
-    raise trouble
+    return read_api(session, sorted(known & running or known), logins, path, READ_SECONDS)  # a flushed Redis names none
 
 
 def queues_only_on(rows: object, gone: frozenset[str]) -> tuple[str, ...]:

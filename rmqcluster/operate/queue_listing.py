@@ -3,7 +3,7 @@
 from contextlib import suppress
 from dataclasses import dataclass
 
-from rmqcluster.config.settings import Account, Rights
+from rmqcluster.broker.admin.logins import Logins, administrator_logins
 from rmqcluster.core.model import StoreView
 from rmqcluster.core.queues import on_purpose
 from rmqcluster.errors import BrokerUnavailable
@@ -27,7 +27,7 @@ def list_queues(session: Session, view: StoreView | None) -> QueueListing:
 
     Raises BrokerUnavailable.
     """
-    admin = next((account for account in session.settings.accounts if account.rights is Rights.ADMINISTRATOR), None)
+    admin = administrator_logins(session.settings)
     rows = list(queue_rows(ask_a_broker(session, view, PATH, READ_SECONDS, prefer=admin)))
     parameters = _global_parameters(session, view, admin) if admin else None
     if parameters is None:
@@ -35,7 +35,7 @@ def list_queues(session: Session, view: StoreView | None) -> QueueListing:
     return QueueListing(queues_of(rows, parameters.get(on_purpose.PARAMETER)), 0)
 
 
-def _global_parameters(session: Session, view: StoreView | None, admin: Account) -> dict[object, object] | None:
+def _global_parameters(session: Session, view: StoreView | None, admin: Logins) -> dict[object, object] | None:
     """None if the brokers do not accept the administrator."""
     with suppress(BrokerUnavailable):
         rows = ask_a_broker(session, view, PARAMETERS_PATH, READ_SECONDS, prefer=admin)

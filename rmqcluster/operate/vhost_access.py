@@ -12,18 +12,14 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 from rmqcluster.broker.account import HASHING_ALGORITHM, password_hash
-from rmqcluster.broker.admin.admin_api import as_administrator, explained
-from rmqcluster.broker.conf.endpoints import amqps_context, amqps_port
-from rmqcluster.broker.http import LOOPBACK, ManagementClient, StatusError, api_path
-from rmqcluster.client.server import Server
+from rmqcluster.broker.admin.admin_api import explained
+from rmqcluster.broker.http import ManagementClient, StatusError, api_path
 from rmqcluster.client.servers import Servers
-from rmqcluster.commands import STATUS
-from rmqcluster.config import parse
 from rmqcluster.config.settings import Secret
 from rmqcluster.core.queues.helpers import MOVER_ACCOUNT, MOVER_EXCHANGE
-from rmqcluster.demo import clients, state
-from rmqcluster.demo.layout import default_directory
-from rmqcluster.errors import BrokerUnavailable, ConfigurationError, RmqclusterError, WrongArgument
+from rmqcluster.errors import RmqclusterError, WrongArgument
+from rmqcluster.operate.broker_choice import administrator as administrator
+from rmqcluster.operate.broker_choice import member_servers
 from rmqcluster.operate.session import Session
 from rmqcluster.text import printable
 
@@ -58,7 +54,7 @@ def vhost_access(session: Session, vhost: str) -> Iterator[VhostAccess]:
         raise WrongArgument(f"there is no virtual host {printable(vhost)}")
     user, password = f"{MOVER_ACCOUNT}{_now()}-{secrets.token_hex(4)}", Secret(secrets.token_urlsafe(32))
     account = {"password_hash": password_hash(password), "hashing_algorithm": HASHING_ALGORITHM, "tags": TAGS}
-    members = _members(session)
+    members = member_servers(session)
     servers = members.but(replace(one, user=user, password=password.value, vhost=vhost) for one in members.listed)
     access = VhostAccess(user, servers, replace(admin, user=user, password=password), admin, tuple(session.brokers))
     try:
@@ -93,34 +89,6 @@ def _sweep(access: VhostAccess, vhost: str, *, is_done: bool = False) -> None:
                 access.api.send("DELETE", api_path("exchanges", vhost, name))
 
 
-def administrator(session: Session) -> ManagementClient:
-    """At the first broker that answers, this machine's if possible."""
-    trouble = BrokerUnavailable("none is known here")
-    for _, address in sorted(session.brokers.items(), key=lambda one: one[0] != session.settings.node):
-        admin = replace(as_administrator(session.settings, address, "read and move messages"), bytes_max=2**26)
-        try:
-            with explained(address):
-                admin.get("/api/whoami")
-            return admin
-        except BrokerUnavailable as error:
-            trouble = error
-    raise BrokerUnavailable(f"no broker can be asked: {trouble}. See: {STATUS}") from trouble
-
-
 def _now() -> int:
     """Clocks that differ only keep a leftover longer, or fail a command that is just beginning."""
     return int(datetime.now(UTC).timestamp())
-
-
-def _members(session: Session) -> Servers:
-    """The hosts that may be given the administrator's password, never those of RMQCLUSTER_SERVERS."""
-    if session.demo:
-        return clients.servers(state.load(default_directory()))
-    settings, tls_port = session.settings, amqps_port(session.settings)
-    try:
-        context = amqps_context(settings) if tls_port else None
-    except OSError as error:
-        raise ConfigurationError(f"the certificates for AMQP cannot be used: {error}") from error
-    hosts = [parse.address(address)[0] for address in session.brokers.values()]
-    port, names = tls_port or settings.amqp_port, {LOOPBACK: settings.host}
-    return Servers((Server(host, port, tls=bool(tls_port), name=names.get(host, "")) for host in hosts), tls=context)

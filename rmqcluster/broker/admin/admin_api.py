@@ -5,10 +5,11 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
+from rmqcluster.broker.admin.logins import administrator_logins
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX, completed
 from rmqcluster.broker.http import DENIED, ManagementClient, StatusError, api_path
-from rmqcluster.config.settings import Rights, Settings
+from rmqcluster.config.settings import Settings
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed, ConfigurationError
 from rmqcluster.text import printable
 
@@ -23,13 +24,14 @@ _OTHER_ROWS_AT_ONCE = 200
 
 def as_administrator(settings: Settings, address: str, purpose: str) -> ManagementClient:
     """Raises ConfigurationError, which names the `purpose`."""
-    admin = next((account for account in settings.accounts if account.rights is Rights.ADMINISTRATOR), None)
-    if admin is None:
+    logins = administrator_logins(settings)
+    if not logins:
         raise ConfigurationError(
             f"only an administrator may {purpose}: set MQ_ADMIN_USER and MQ_ADMIN_PASS_FILE "
             "(or MQ_ADMIN_PASS) for this command"
         )
-    return ManagementClient(address, admin.name, admin.password, management_endpoint(settings).tls)
+    [(user, password)] = logins
+    return ManagementClient(address, user, password, management_endpoint(settings).tls)
 
 
 @contextmanager

@@ -4,13 +4,13 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from rmqcluster.broker.account import MONITOR_USER, monitor_passwords
 from rmqcluster.broker.admin.admin_api import as_administrator, explained
+from rmqcluster.broker.admin.logins import administrator_logins, get_with, monitor_logins
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.http import ManagementClient, ReplyLost, api_path
-from rmqcluster.config.settings import Rights, Settings
+from rmqcluster.config.settings import Settings
 from rmqcluster.core.versions import series
-from rmqcluster.errors import BrokerRefused, BrokerUnavailable
+from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.text import printable
 
 READ_SECONDS = 15.0
@@ -37,9 +37,7 @@ class FlagsApi:
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._tls = settings, management_endpoint(settings).tls
-        self._logins = [(MONITOR_USER, password) for password in monitor_passwords(settings)]
-        admins = [account for account in settings.accounts if account.rights is Rights.ADMINISTRATOR]
-        self._logins += [(admin.name, admin.password) for admin in admins[:1]]
+        self._logins = [*monitor_logins(settings), *administrator_logins(settings)]
 
     def features(self, address: str) -> Features:
         """Raises BrokerUnavailable if not even the version can be read."""
@@ -76,10 +74,4 @@ class FlagsApi:
 
     def _get(self, address: str, path: str) -> object:
         """3.10 shows its flags to administrators only."""
-        refusal = BrokerRefused("neither RABBITMQ_ERLANG_COOKIE nor MQ_ADMIN_USER is configured here")
-        for user, password in self._logins:
-            try:
-                return ManagementClient(address, user, password, self._tls, READ_SECONDS).get(path)
-            except BrokerRefused as error:
-                refusal = error
-        raise refusal
+        return get_with(self._logins, ManagementClient(address, tls=self._tls, seconds=READ_SECONDS), path)

@@ -1,6 +1,5 @@
 """Plans a conversion on the running cluster, with this machine's RabbitMQ tools. It changes nothing."""
 
-import os
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -10,12 +9,11 @@ from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, Memb
 from rmqcluster.broker.definitions.conversion_planner import decide, with_file_edits
 from rmqcluster.broker.definitions.mistakes import is_queue_argument
 from rmqcluster.broker.definitions.reading import load
-from rmqcluster.broker.node.remote import Remote
-from rmqcluster.commands import STATUS
 from rmqcluster.control import members
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.upkeep import listed
-from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, WrongArgument
+from rmqcluster.errors import ConfigurationError, WrongArgument
+from rmqcluster.operate.broker_choice import evaluator, first_evaluation, members_cookie, preferring
 from rmqcluster.operate.conversion import survey
 from rmqcluster.operate.session import Session
 from rmqcluster.text import printable
@@ -98,19 +96,15 @@ def _wanted(rows: Mapping[str, Row], selection: Selection, name: str) -> WantedQ
 
 def read_facts(session: Session, vhosts: Collection[str] | None) -> ConversionFacts:
     """From the first broker that answers, this machine's own first."""
-    settings = session.settings
-    if not settings.cookie:
-        raise ConfigurationError("RABBITMQ_ERLANG_COOKIE is not set: give the members' cookie, or run this on a member")
+    cookie = members_cookie(session)
     expression, view = conversion_facts.expression(vhosts), session.store.snapshot()
     announced = ConversionFacts([MemberFacts(node, said.version) for node, said in view.announcements.items()], ())
     if announced.is_too_old:  # it lacks what the expression calls
         return announced
     older = members.unaware_of(view, OperationKind.CONVERT)
-    remote, trouble = Remote(settings, os.environ, [settings.cookie]), "no member serves"
-    for node in sorted(members.serving(view), key=lambda node: (node != settings.node, node)):
-        try:
-            answer = remote.evaluate(node, settings.cookie, expression, conversion_facts.DEADLINE_SECONDS)
-            return replace(conversion_facts.parse(answer), older_members=older)
-        except CommandFailed as error:
-            trouble = str(error)
-    raise BrokerUnavailable(f"the queues could not be inspected: {trouble}. See: {STATUS}")
+    evaluate, nodes = evaluator(session, cookie), preferring(members.serving(view), session.settings.node)
+
+    def inspect(node: str) -> ConversionFacts:
+        return conversion_facts.parse(evaluate(node, expression, conversion_facts.DEADLINE_SECONDS))
+
+    return replace(first_evaluation(nodes, inspect, "the queues could not be inspected"), older_members=older)

@@ -14,12 +14,12 @@ from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues.helpers import JOURNAL
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable, Busy, CommandFailed, RmqclusterError
+from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.command_record import CommandRecord, is_taken_over
 from rmqcluster.operate.conversion.converting import VhostConversion
 from rmqcluster.operate.conversion.survey import steps_on
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
-from rmqcluster.operate.vhost_access import administrator
 from rmqcluster.retry import Retry
 from rmqcluster.rollout.background import repeating
 

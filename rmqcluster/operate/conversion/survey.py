@@ -1,20 +1,19 @@
 """What the fence would do to a vhost, as caveats and refusals. It is asked for the plan, and again before the fence."""
 
 import math
-import os
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 
 from rmqcluster.broker.definitions.conversion import Concern, ConcernKind, ConversionPlan
 from rmqcluster.broker.node.conversion_steps import ConversionSteps, VhostSurvey
-from rmqcluster.broker.node.remote import Remote
 from rmqcluster.commands import STATUS
 from rmqcluster.config.keyring import keyring
 from rmqcluster.control import members
 from rmqcluster.core.model import StoreView
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
+from rmqcluster.operate.broker_choice import evaluator, preferring
 from rmqcluster.operate.session import Session
 from rmqcluster.retry import Retry
 
@@ -24,10 +23,8 @@ SHORT_TTL_SECONDS = 30.0  # named whatever the estimate: some clients take long 
 
 
 def steps_on(session: Session, view: StoreView, run: str) -> ConversionSteps:
-    cookie, serving = keyring(session.settings).own or session.settings.cookie, members.serving(view)
-    remote = Remote(session.settings, os.environ, [cookie])
-    nodes = sorted(members.listed(view), key=lambda node: (node not in serving, node))
-    return ConversionSteps(lambda node, code, seconds: remote.evaluate(node, cookie, code, seconds), nodes, run)
+    cookie = keyring(session.settings).own or session.settings.cookie
+    return ConversionSteps(evaluator(session, cookie), preferring(members.listed(view), *members.serving(view)), run)
 
 
 def surveyed(session: Session, plan: ConversionPlan) -> ConversionPlan:

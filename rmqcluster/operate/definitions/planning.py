@@ -1,6 +1,5 @@
 """What applying a definitions file would do. It only reads a broker, with this machine's RabbitMQ tools."""
 
-import os
 import tempfile
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
@@ -17,7 +16,6 @@ from rmqcluster.broker.definitions.conversion import CLASSIC, TYPE, ConversionPl
 from rmqcluster.broker.definitions.conversion_planner import decide
 from rmqcluster.broker.definitions.translation_policies import copy_name
 from rmqcluster.broker.definitions.wanted_rows import QUORUM_VHOSTS
-from rmqcluster.broker.node.remote import Remote
 from rmqcluster.commands import STATUS, from_member
 from rmqcluster.config import files
 from rmqcluster.control import members
@@ -26,7 +24,8 @@ from rmqcluster.core.model import StoreView
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues import on_purpose
 from rmqcluster.core.queues.helpers import JOURNAL
-from rmqcluster.errors import BrokerUnavailable, Busy, CommandFailed, ConfigurationError, OperationRefused
+from rmqcluster.errors import Busy, ConfigurationError, OperationRefused
+from rmqcluster.operate.broker_choice import evaluator, first_evaluation, members_cookie, preferring
 from rmqcluster.operate.conversion import survey
 from rmqcluster.operate.conversion.planning import read_facts
 from rmqcluster.operate.session import Session
@@ -106,16 +105,9 @@ def summary(examined: Examined, *, remove_leftovers: bool) -> DefinitionsPlan:
 
 def on_a_broker(session: Session, view: StoreView, expression: str) -> Any:
     """The first answer, of the lease holder's if it gives one. Raises ConfigurationError, BrokerUnavailable."""
-    settings, holder = session.settings, view.lease.node if view.lease else None
-    if not settings.cookie:
-        raise ConfigurationError("RABBITMQ_ERLANG_COOKIE is not set: give the members' cookie, or run this on a member")
-    remote, trouble = Remote(settings, os.environ, [settings.cookie]), "no member serves"
-    for node in sorted(members.serving(view), key=lambda node: (node != holder, node)):
-        try:
-            return remote.evaluate(node, settings.cookie, expression, live.SECONDS)
-        except CommandFailed as error:
-            trouble = str(error)
-    raise BrokerUnavailable(f"no broker could be asked: {trouble}. See: {STATUS}")
+    evaluate = evaluator(session, members_cookie(session))
+    nodes = preferring(members.serving(view), view.lease.node if view.lease else None)
+    return first_evaluation(nodes, lambda node: evaluate(node, expression, live.SECONDS), "no broker could be asked")
 
 
 def conversion(session: Session, now: Compared, *, edits_only: bool) -> ConversionPlan:

@@ -1,14 +1,13 @@
 """Moves messages within a virtual host inside the brokers, where they keep the name of their exchange."""
 
-import os
 from collections.abc import Callable
 
 from rmqcluster.broker.definitions.translation import OLDEST
 from rmqcluster.broker.node import mover
 from rmqcluster.broker.node.mover import MoveSlice
-from rmqcluster.broker.node.remote import Remote
 from rmqcluster.core.versions import NEWEST, is_older, series
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
+from rmqcluster.operate.broker_choice import evaluator
 from rmqcluster.operate.session import Session
 from rmqcluster.text import printable
 from rmqcluster.transfer.link import TransferFailed
@@ -31,10 +30,10 @@ def connect(session: Session, version: str, node: str, vhost: str, source: str, 
 
     def next_slice(limit: int | None) -> MoveSlice:
         expression = mover.expression(vhost, source, target, limit)
-        return MoveSlice.of(remote.evaluate(node, cookie, expression, mover.SLICE_SECONDS))
+        return MoveSlice.of(evaluate(node, expression, mover.SLICE_SECONDS))
 
     try:
-        remote = Remote(session.settings, os.environ, [cookie])
+        evaluate = evaluator(session, cookie)
         next_slice(0)
     except (CommandFailed, ConfigurationError) as error:
         raise CannotMoveInside(str(error)) from error

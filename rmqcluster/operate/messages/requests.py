@@ -16,12 +16,13 @@ from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.http import STATISTICS_SECONDS, ManagementClient, api_path
 from rmqcluster.commands import Command, shell_word
 from rmqcluster.errors import BrokerUnavailable, OperationRefused, RmqclusterError, WrongArgument
+from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.doctor_queues import UNREACHED_LIMIT, named
 from rmqcluster.operate.messages import broker_mover
 from rmqcluster.operate.messages.notes import Notes
 from rmqcluster.operate.messages.room import MemberRooms
 from rmqcluster.operate.session import Session
-from rmqcluster.operate.vhost_access import administrator, vhost_access
+from rmqcluster.operate.vhost_access import vhost_access
 from rmqcluster.retry import Retry
 from rmqcluster.text import printable
 from rmqcluster.transfer import export_format

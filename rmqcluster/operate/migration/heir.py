@@ -8,11 +8,11 @@ from dataclasses import replace
 
 from rmqcluster.config.signatures import Signer
 from rmqcluster.errors import RmqclusterError
+from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.migration import journal
 from rmqcluster.operate.migration.forwarder import read_secrets
 from rmqcluster.operate.migration.journal import JournalTrust
 from rmqcluster.operate.session import Session
-from rmqcluster.operate.vhost_access import administrator
 
 
 def inherit(session: Session, signer: Signer) -> None:

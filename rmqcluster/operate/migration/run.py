@@ -18,6 +18,7 @@ from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues.helpers import MIGRATION
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable, OperationRefused, WrongArgument
+from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.command_record import CommandRecord
 from rmqcluster.operate.conversion.planning import read_facts
 from rmqcluster.operate.migration import addresses, journal, planner
@@ -29,7 +30,6 @@ from rmqcluster.operate.migration.queues import TargetFacts
 from rmqcluster.operate.migration.source import REPLY_SECONDS, QueueName, SourceBroker
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
-from rmqcluster.operate.vhost_access import administrator
 from rmqcluster.text import Say, printable
 from rmqcluster.transfer.forwarding import CONNECTION_NAME, Backlog, Counts
 from rmqcluster.transfer.link import RawLink, TransferFailed

@@ -1,0 +1,152 @@
+"""Chooses the broker that a command speaks to, and the login, for the management API, for Erlang and for AMQP.
+
+A caller states the members that it prefers and the logins that it may use; nothing here falls back to another account.
+A password goes only to the addresses in `Session.brokers`.
+"""
+
+import os
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from rmqcluster.broker.admin.admin_api import as_administrator, explained
+from rmqcluster.broker.admin.logins import Logins, get_with
+from rmqcluster.broker.conf.endpoints import amqps_context, amqps_port, management_endpoint
+from rmqcluster.broker.http import LOOPBACK, ManagementClient
+from rmqcluster.broker.node.remote import Remote
+from rmqcluster.commands import STATUS
+from rmqcluster.config import parse
+from rmqcluster.config.accounts import accounts_in
+from rmqcluster.config.settings import Secret
+from rmqcluster.config.sources import Reader
+from rmqcluster.demo import state
+from rmqcluster.demo.layout import default_directory
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, RmqclusterError
+from rmqcluster.operate.session import Session
+
+if TYPE_CHECKING:  # few commands need pika
+    from rmqcluster.client.servers import Servers
+
+Answer = TypeVar("Answer")
+
+
+def preferring(nodes: Iterable[str], *favorites: str | None) -> list[str]:
+    """The `favorites` among them come first. Within each group they are in the order of their names."""
+    return sorted(nodes, key=lambda node: (node not in favorites, node))
+
+
+def own_first(session: Session) -> list[str]:
+    """The members whose addresses are known without Redis, this machine's first."""
+    return sorted(session.brokers, key=lambda node: node != session.settings.node)
+
+
+def first_answer(
+    nodes: Iterable[str],
+    ask: Callable[[str], Answer],
+    *,
+    if_none: str,
+    failure: str = "",
+    passed_over: type[RmqclusterError] = BrokerUnavailable,
+) -> Answer:
+    """Asks each of `nodes` in turn, as long as `ask` raises `passed_over`.
+
+    Raises BrokerUnavailable with the last one's reason, or with `if_none` if there is nobody to ask. Given a `failure`,
+    the error begins with that and ends with advice.
+    """
+    cause: RmqclusterError | None = None
+    for node in nodes:
+        try:
+            return ask(node)
+        except passed_over as error:
+            cause = error
+    reason = if_none if cause is None else str(cause)
+    raise BrokerUnavailable(f"{failure}: {reason}. See: {STATUS}" if failure else reason) from cause
+
+
+def read_api(session: Session, nodes: Iterable[str], logins: Logins, path: str, seconds: float) -> object:
+    """From the first management API that answers one of the `logins`. Raises BrokerUnavailable."""
+    tls = management_endpoint(session.settings).tls
+
+    def read(node: str) -> object:
+        return get_with(logins, ManagementClient(session.brokers[node], tls=tls, seconds=seconds), path)
+
+    if_none = "no running broker is known to this machine's disk; ask again on a host of a member"
+    return first_answer(nodes, read, if_none=if_none)
+
+
+def first_known(session: Session, ask: Callable[[str, str], Answer]) -> Answer:
+    """`ask` gets a member and the address of its management API, in the order of `own_first`."""
+    return first_answer(
+        own_first(session),
+        lambda node: ask(node, session.brokers[node]),
+        if_none="none is known here",
+        failure="no broker can be asked",
+    )
+
+
+def administrator(session: Session) -> ManagementClient:
+    """At the first broker that accepts that account. Raises BrokerUnavailable and ConfigurationError."""
+
+    def log_in(_node: str, address: str) -> ManagementClient:
+        admin = replace(as_administrator(session.settings, address, "read and move messages"), bytes_max=2**26)
+        with explained(address):
+            admin.get("/api/whoami")
+        return admin
+
+    return first_known(session, log_in)
+
+
+def members_cookie(session: Session) -> Secret:
+    """Raises ConfigurationError."""
+    if not session.settings.cookie:
+        raise ConfigurationError("RABBITMQ_ERLANG_COOKIE is not set: give the members' cookie, or run this on a member")
+    return session.settings.cookie
+
+
+def evaluator(session: Session, cookie: Secret) -> Callable[[str, str, float], Any]:
+    """It takes a member, an Erlang expression and its seconds, and raises CommandFailed.
+
+    Raises ConfigurationError if this machine does not have RabbitMQ's tools.
+    """
+    remote = Remote(session.settings, os.environ, [cookie])
+    return lambda node, expression, seconds: remote.evaluate(node, cookie, expression, seconds)
+
+
+def first_evaluation(serving: Iterable[str], evaluate: Callable[[str], Answer], failure: str) -> Answer:
+    """As `first_answer`, for a question that goes through an `evaluator`."""
+    return first_answer(serving, evaluate, if_none="no member serves", failure=failure, passed_over=CommandFailed)
+
+
+def member_servers(session: Session) -> "Servers":
+    """For AMQP, in the order of `Session.brokers`: never those of RMQCLUSTER_SERVERS, which may be any hosts."""
+    from rmqcluster.client.server import Server
+    from rmqcluster.client.servers import Servers
+    from rmqcluster.demo import clients
+
+    if session.demo:
+        return clients.servers(state.load(default_directory()))
+    settings, tls_port = session.settings, amqps_port(session.settings)
+    try:
+        context = amqps_context(settings) if tls_port else None
+    except OSError as error:
+        raise ConfigurationError(f"the certificates for AMQP cannot be used: {error}") from error
+    hosts = [parse.address(address)[0] for address in session.brokers.values()]
+    port, names = tls_port or settings.amqp_port, {LOOPBACK: settings.host}
+    return Servers((Server(host, port, tls=bool(tls_port), name=names.get(host, "")) for host in hosts), tls=context)
+
+
+def application_login(session: Session) -> tuple[str, str] | None:
+    """The first account of the settings, which is the administrator's if there is one.
+
+    A password that comes from a file follows that file.
+    """
+    from rmqcluster.client.password_file import FilePassword
+    from rmqcluster.client.servers import DOTENV
+
+    account = next(iter(session.settings.accounts), None)
+    if account is None:
+        return None
+    reader, password = Reader(os.environ, DOTENV, lenient=True), account.password.value
+    rows = (row for row in accounts_in(reader.values) if reader.optional(row.user) == account.name)
+    file = next((reader.file_of(row.password) for row in rows), None)
+    return account.name, FilePassword.of(password, file.absolute()) if file else password
