@@ -13,7 +13,10 @@ from terminal import Terminal
 
 from rmqcluster.cli.swarm.group import place
 from rmqcluster.swarm.deploy import acts
+from rmqcluster.swarm.deploy.inside import Inside
 from rmqcluster.swarm.project import environment
+from rmqcluster.targets.choice import TheStack
+from rmqcluster.targets.stack import StackTarget
 
 TOP = Path(__file__).parent.parent.parent
 CHANGING = ("down", "restart", "purge", "redis-flush", "redis-clear-cluster", "postgres-drop-db")
@@ -25,7 +28,7 @@ def test_clean_with_another_name_changes_nothing(deployed: EngineServer, run: Ru
     code, _, err = run("clean", "--stack", typed, **deployed.environment)
 
     assert (code, deployed.changes) == (1, [])
-    assert f"{typed!r} is not the name of this stack. Nothing was changed" in err
+    assert f"{typed!r} is not fog. Nothing was changed" in err
 
 
 def test_clean_wants_the_name_of_this_stack(deployed: EngineServer, run: Run) -> None:
@@ -53,7 +56,7 @@ def test_clean_without_an_image_changes_nothing(deployed: EngineServer, run: Run
     code, _, err = run("clean", "--stack", "fog", **deployed.environment)
 
     assert (code, deployed.changes) == (78, [])
-    assert "make build" in err
+    assert "--stack fog build" in err
 
 
 def test_clean_works_with_the_image_that_is_deployed(
@@ -88,16 +91,19 @@ def test_without_a_yes_nothing_is_changed(
             monkeypatch.setattr("sys.stdin", typed)
             code, out, err = run(command, **deployed.environment)
         assert code == 1
-        assert "This " in out
+        assert "This " in out + err
         assert "stopped: nothing further was done" in err
     assert deployed.changes == []
 
 
 @pytest.mark.parametrize("code", [0, 1, 2, 78])
-def test_status_and_health_end_as_the_cluster_says(deployed: EngineServer, run: Run, code: int) -> None:
+def test_status_and_health_end_as_the_cluster_says(
+    deployed: EngineServer, run: Run, monkeypatch: pytest.MonkeyPatch, code: int
+) -> None:
     """The exit code of the command inside is the one outside."""
     deployed.answers["GET /exec/x1/json"] = (200, {"Running": False, "ExitCode": code})
-    deployed.commands += [frame("words\n"), frame("words\n")]
+    deployed.commands += [frame("words\n")]
+    monkeypatch.setattr(Inside, "attach_to", lambda *_, **__: code)
 
     assert run("status", **deployed.environment)[0] == code
     assert run("health", **deployed.environment)[:2] == (code, "words\n")
@@ -121,7 +127,7 @@ def test_what_cannot_be_reached_is_not_unhealthy(server: EngineServer, run: Run)
     assert [line for line in out.splitlines() if line.endswith(": unreachable")] == [
         f"{name}: unreachable" for name in ("rabbitmq1", "rabbitmq2", "rabbitmq3", "redis", "postgres")
     ]
-    assert "is not deployed. Type:  make up" in out
+    assert "is not deployed. Type:  rmqcluster --stack fog up" in out
 
 
 def test_the_health_report_is_refreshed_until_q(server: EngineServer, run: Run) -> None:
@@ -149,13 +155,19 @@ def test_without_an_engine(run: Run, arguments: tuple[str, ...]) -> None:
 
 def test_up_says_what_is_missing(server: EngineServer, run: Run) -> None:
     """Swarm, `.env`, labels, secrets, images: each with its command, and nothing is deployed."""
-    assert "make env" in run("up", **server.environment)[2]
+    assert "--stack fog init" in run("up", **server.environment)[2]
     server.answers["GET /info"] = (200, {"Swarm": {"LocalNodeState": "inactive"}})
     (made(Path.cwd()) / ".env").write_text("")
     code, _, err = run("up", **server.environment)
 
     assert (code, err) == (78, "rmqcluster: not ready: this engine is in no Swarm. Type:  docker swarm init\n")
     assert server.changes == []
+
+
+def advised(line: str) -> str:
+    """The command at the end of the line, without what stands before every one of them."""
+    command = line.rpartition("Type:  ")[2].split("  ")[0]
+    return command.replace(f"ENV_FILE={TOP / '.env.example'} rmqcluster ", "")
 
 
 def test_up_says_all_that_is_missing_at_once(server: EngineServer, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -172,9 +184,7 @@ def test_up_says_all_that_is_missing_at_once(server: EngineServer, run: Run, mon
     lines = err.splitlines()
 
     assert code == 78
-    assert [line.rpartition("Type:  ")[2].split("  ")[0] for line in lines[1:]] == [
-        *("make env", "make build", "make build", "make build", "make build", "make up SINGLE_HOST=1")
-    ]
+    assert [advised(line) for line in lines[1:]] == [*("init", "build", "build", "build", "build", "SINGLE_HOST=1 up")]
     assert server.changes == []
 
 
@@ -185,9 +195,7 @@ def test_before_a_build_images_are_no_lack(server: EngineServer, run: Run, monke
     server.answers["GET /nodes"] = (200, [node])
     code, _, err = run("check", "--before-build", ENV_FILE=str(TOP / ".env.example"), **server.environment)
     assert code == 78
-    assert [line.rpartition("Type:  ")[2].split("  ")[0] for line in err.splitlines()[1:]] == [
-        *("make env", "make up SINGLE_HOST=1")
-    ]
+    assert [advised(line) for line in err.splitlines()[1:]] == [*("init", "SINGLE_HOST=1 up")]
 
     filled = server.socket.with_name("filled.env")
     environment.write(TOP / ".env.example", filled)
@@ -222,7 +230,7 @@ def test_restart_of_nothing_is_refused(server: EngineServer, run: Run) -> None:
     code, out, err = run("restart", **server.environment)
 
     assert (code, out) == (1, "")
-    assert "is not deployed. Type:  make up" in err
+    assert "is not deployed. Type:  rmqcluster --stack fog up" in err
 
 
 def test_down_of_nothing_is_fine(server: EngineServer, run: Run) -> None:
@@ -271,7 +279,7 @@ def test_who_is_ended_by_a_signal_leaves_nothing_behind(
     found = signal.signal(number, usual)  # nohup leaves the one ignored, a shell's `&` the other
 
     def visit() -> None:
-        with place() as here:
+        with place(StackTarget(TheStack(Path.cwd()))) as here:
             assert here.container("rabbitmq1") == HERE
             os.kill(os.getpid(), number)
 
@@ -291,7 +299,7 @@ def test_who_ignores_a_closed_terminal_goes_on(
     monkeypatch.setenv("DOCKER_HOST", deployed.environment["DOCKER_HOST"])
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
-        with place():
+        with place(StackTarget(TheStack(Path.cwd()))):
             assert signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
     finally:
         signal.signal(signal.SIGHUP, before)

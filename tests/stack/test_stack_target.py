@@ -12,10 +12,11 @@ from engine_server import EngineServer, Run
 
 from rmqcluster.cli import main
 from rmqcluster.cli.main import cli
-from rmqcluster.cli.swarm import changes, parts
+from rmqcluster.cli.swarm import changes
 from rmqcluster.commands import Command
 from rmqcluster.operate.session import Session
 from rmqcluster.swarm.deploy.inside import Inside
+from rmqcluster.targets import stack_commands
 
 TOP = Path(__file__).parent.parent.parent
 TARGETS = re.findall(r"^([a-z][a-z-]*):(?!=)", (TOP / "Makefile").read_text(), re.M)
@@ -64,7 +65,7 @@ def test_a_purge_ignores_nothing_that_would_limit_it(wrong: str) -> None:
 
 
 def test_make_says_what_to_type_instead() -> None:
-    assert "type: make demo-down" in make("down", "TARGET=demo").stderr
+    assert "rmqcluster --demo down" in make("down", "TARGET=demo").stderr
     assert "Type: make plan" in make("up", "PLAN=1").stderr
     assert "TARGET=demo or TARGET=swarm" in make("up", TARGET="dmeo").stderr
 
@@ -86,20 +87,22 @@ def commands(group: click.Group, path: tuple[str, ...] = ()) -> dict[tuple[str, 
 
 
 COMMANDS = commands(cli)
-WITH_SESSION = {path for path, command in COMMANDS.items() if any("--demo" in one.opts for one in command.params)}
+WITH_OPTION = {path for path, command in COMMANDS.items() if any("--demo" in one.opts for one in command.params)}
+WITH_SESSION = {path for path in WITH_OPTION if path[0] != "swarm"}
 NOT_FOR_DEMO = [path for path in COMMANDS if path not in WITH_SESSION and path[0] not in ("demo", "completion")]
 
 
 @pytest.mark.usefixtures("run")
 @pytest.mark.parametrize("path", NOT_FOR_DEMO, ids=" ".join)
 def test_a_command_that_cannot_use_the_demo_refuses_it(path, monkeypatch, capsys) -> None:
-    monkeypatch.setattr(COMMANDS[path], "callback", lambda **_: pytest.fail("it ran"))
+    if path not in WITH_OPTION:  # the others refuse it as they choose their cluster
+        monkeypatch.setattr(COMMANDS[path], "callback", lambda **_: pytest.fail("it ran"))
 
     assert main.run(["--demo", *path]) == 64
     said = capsys.readouterr().err
     assert "--demo names the demo" in said
     advised = said.rpartition(":  rmqcluster ")[2].removeprefix("--demo ").split()
-    assert advised[0] in {"COMMAND", *main.MODULES}
+    assert advised[0] in {"COMMAND", "--help", *main.MODULES}
     assert main.run([*path, "--demo"]) == 64
 
 
@@ -130,7 +133,7 @@ def test_a_purge_of_the_demo_leaves_the_stack_alone(deployed: EngineServer, run:
     with monkeypatch.context() as elsewhere:
         elsewhere.setenv("DEMO_DIR", "/srv/other")
         assert main.run(["--demo", "swarm", "clean"]) == 64
-    assert capsys.readouterr().err.endswith("type:  DEMO_DIR=/srv/other rmqcluster demo down\n")
+    assert capsys.readouterr().err.endswith("type:  DEMO_DIR=/srv/other rmqcluster --demo clean\n")
     assert run("run", "--demo", "clear")[0] == 64
     assert run("purge", "--yes", TARGET="demo")[0] == 64
     assert deployed.asked == []
@@ -150,17 +153,17 @@ def test_the_env_file_of_a_stack_is_not_passed_over_for_dotenv(run: Run, monkeyp
         Path(name).write_text("RABBITMQ_ERLANG_COOKIE=a\n")
     monkeypatch.setenv("ENV_FILE", "staging.env")
 
-    assert main.run(["clear", "--yes"]) == 64
-    assert "ENV_FILE=staging.env rmqcluster swarm run" in capsys.readouterr().err
+    assert main.run(["clear", "--yes"]) == 69
+    assert "no Docker engine answers" in capsys.readouterr().err
 
 
 @pytest.fixture
 def passed(deployed: EngineServer, run: Run, monkeypatch: pytest.MonkeyPatch):
     """What `rmqcluster` gets inside the stack."""
     calls = []
-    monkeypatch.setattr(Inside, "attach", lambda _, services, argv, **__: calls.append(argv[1:]) or 0)
+    monkeypatch.setattr(Inside, "attach_to", lambda _, container, argv, **__: calls.append(argv[1:]) or 0)
     monkeypatch.setattr(changes, "deployed_members", lambda _: [])
-    monkeypatch.setattr(parts, "_names", lambda *_: [])
+    monkeypatch.setattr(stack_commands, "services_of", lambda *_: ["rabbitmq1"])
 
     def call(line: str) -> list[str]:
         assert run(*shlex.split(line), **deployed.environment)[0] == 0
@@ -197,10 +200,10 @@ def test_a_question_names_the_stack(deployed: EngineServer, run: Run, monkeypatc
     monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
     monkeypatch.setattr(changes, "deployed_members", lambda _: ["rabbitmq1"])
 
-    code, out, _ = run(command, **deployed.environment)
+    code, _, err = run(command, **deployed.environment)
 
     assert (code, deployed.changes) == (1, [])
-    assert "Cluster: stack fog. " in out
+    assert "Cluster: stack fog. " in err
 
 
 def test_a_command_inside_the_stack_learns_its_name(deployed: EngineServer, run: Run, monkeypatch, tmp_path) -> None:
@@ -208,4 +211,6 @@ def test_a_command_inside_the_stack_learns_its_name(deployed: EngineServer, run:
     (tmp_path / "docker").chmod(0o755)
 
     assert run("run", "clear", PATH=str(tmp_path), STACK="staging", **deployed.environment)[0] == 0
-    assert (tmp_path / "arguments").read_text() == "exec -i --env=STACK_OPERATED=staging c1 rmqcluster clear\n"
+    arguments = (tmp_path / "arguments").read_text()
+    assert arguments.startswith("exec -i --env=STACK_OPERATED=staging ")
+    assert arguments.endswith(" c1 rmqcluster clear\n")

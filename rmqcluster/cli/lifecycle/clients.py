@@ -12,6 +12,7 @@ from rmqcluster.cli.terminal import say
 from rmqcluster.config import table
 from rmqcluster.config.settings import Rights, TlsMode
 from rmqcluster.demo import state
+from rmqcluster.errors import ConfigurationError
 from rmqcluster.rollout.tls import TlsStage
 from rmqcluster.targets.base import ClusterTarget
 from rmqcluster.targets.local import DemoTarget, HostsTarget
@@ -52,10 +53,9 @@ def _member_hosts(target: HostsTarget) -> list[str]:
     refuse_inside_stack(target)
     hosts = sorted({node.partition("@")[2] for node in target.session.brokers})
     if len(hosts) < (size := target.session.settings.policy.size):
-        say(
-            f"warning: only {len(hosts)} of {size} members are known here. "
-            "Type this on a member's host, as a user who can read its data",
-            err=True,
+        raise ConfigurationError(
+            f"only {len(hosts)} of {size} members are known here. On plain hosts, type this on a member's host, "
+            "as a user who can read its data. Otherwise add --demo or --stack DIR"
         )
     return hosts
 

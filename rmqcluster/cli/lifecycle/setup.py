@@ -1,5 +1,6 @@
 """`init`, `build`, `check`, `render`, `haproxy` and `env`: a cluster's files, and what its clients need."""
 
+import os
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
@@ -24,6 +25,7 @@ from rmqcluster.commands import Command
 from rmqcluster.demo import change, rabbitmq, state
 from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.targets.base import ClusterTarget
+from rmqcluster.targets.choice import observe
 from rmqcluster.targets.local import DemoTarget, HostsTarget, LocalTarget
 
 if TYPE_CHECKING:
@@ -51,6 +53,9 @@ def init(target: ClusterTarget, directory: Path | None, overwrite: bool) -> None
 
 def _directory_of_named_stack(stack: "StackTarget", typed: Path | None) -> Path:
     if not stack.has_directory:
+        directory = typed or Path()
+        if stack.stack == (os.environ.get("STACK") or observe(directory, os.environ).stack_in_file):
+            return directory
         raise WrongArgument(
             "--stack names no directory with a stack's files. Nothing was done. "
             "For a new stack, leave out --stack, give its directory as DIR, and set STACK in the new .env"

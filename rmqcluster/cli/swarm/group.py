@@ -81,10 +81,9 @@ def env() -> None:
     keep_from_git()
 
 
-def keep_from_git(*also: Path) -> None:
+def keep_from_git() -> None:
     """Completes the stack's `.gitignore`; on standard error, as the command's output may be JSON."""
-    target = stack_target()
-    for line in gitignore.protect(target.directory, os.environ, also) if target.has_directory else ():
+    for line in gitignore.protect(stack_target().directory, os.environ):
         say(line, err=True)
 
 
@@ -167,13 +166,6 @@ def remove_with_data(target: StackTarget, progress: Say) -> bool:
 
 
 swarm.add_command(status)
-
-
-def say_status(here: Inside) -> int:
-    """The cluster's own status; the commands in it do not exist on this host."""
-    said = here.rmqcluster("status", "--stack")
-    say((said.out or said.err).rstrip())
-    return said.code
 
 
 @swarm.command("health")
