@@ -2,12 +2,14 @@
 
 import importlib.util
 import re
+import shlex
 from pathlib import Path
 from types import ModuleType
 
 import click
 import pytest
 
+from rmqcluster.cli.jobs import HIDDEN
 from rmqcluster.cli.main import cli
 from rmqcluster.errors import ExitCode
 from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
@@ -73,37 +75,62 @@ def test_make_targets_in_the_documents_exist() -> None:
     assert readme.index("make demo") < readme.index("make test") < 400
 
 
-def _mistake(words: list[str]) -> str:
-    """The first word of a command line that is no subcommand or option there."""
-    here = click.Context(cli)
-    for word in words:
-        command = here.command
-        if word.startswith("--"):
-            if not any(word in (*one.opts, *one.secondary_opts) for one in command.get_params(here)):
-                return word
-        elif isinstance(command, click.Group):
-            below = command.get_command(here, word)
-            if below is None:
-                return word
-            if command.name == "swarm" and word in (
-                "run",
-                "task",
-                "finalize",
-                "convert",
-            ):  # they pass arguments on
-                below = cli if word == "run" else cli.get_command(here, word)
-            here = click.Context(below, parent=here)
-    return ""
+def _pages(*left_out: str) -> dict[str, str]:
+    """What was written by hand: without the generated tables and screens."""
+    paths = [TOP / "README.md", TOP / "SECURITY.md", TOP / "CHANGELOG.md", *sorted((TOP / "docs").glob("*.md"))]
+    generated = re.compile(r"^<!-- ([\w ]+) -->$.*?^<!-- /\1 -->$", re.S | re.M)
+    return {path.name: generated.sub("", path.read_text()) for path in paths if path.name not in left_out}
 
 
-def test_commands_in_the_documents_exist() -> None:
-    """With their subcommands and options, in code blocks and in the text."""
-    pages = [TOP / "README.md", TOP / "CHANGELOG.md", *(TOP / "docs").glob("*.md")]
-    texts = [path.read_text() for path in pages if path.name != "commands.md"]
-    fenced = re.findall(r"^```(\w*)\n(.*?)^```$", "\n".join(texts), re.S | re.M)
-    blocks = "\n".join(block for language, block in fenced if not language)
-    lines = re.findall(r"^rmqcluster ([^#&\n]+)", blocks, re.M) + re.findall(r"`rmqcluster ([^`]+)`", "\n".join(texts))
+def _command_lines(text: str) -> list[str]:
+    """The arguments of each `rmqcluster …` in a block of shell commands, or between backticks."""
+    fenced = re.findall(r"^```(\w*)\n(.*?)^```$", text, re.S | re.M)
+    blocks = "\n".join(block for language, block in fenced if language in ("", "sh"))
+    in_blocks = re.findall(r"(?:^|\$\(|bin/)rmqcluster ((?:\"[^\"\n]*\"|[^#&|<>)\n])+)", blocks, re.M)
+    return in_blocks + re.findall(r"[`(]rmqcluster ([^`)]+)[`)]", re.sub(r"(?ms)^```.*?^```$", "", text))
 
-    assert len(lines) > 100
-    assert [line for line in lines if _mistake(line.replace("…", "").split())] == []
-    assert _mistake(["swarm", "run", "drain", "2", "--plan"]) == "--plan"
+
+def _mistake(line: str) -> str:
+    """What the command line's parser objects to. A sentence may leave out arguments, and values are placeholders."""
+    words, context = shlex.split(line.replace("…", "")), click.Context(cli)
+    while True:
+        command = context.command
+        context.allow_interspersed_args = command.allow_interspersed_args
+        try:
+            _, words, _ = command.make_parser(context).parse_args(words)
+        except click.UsageError as error:
+            return error.format_message()
+        if not words or words[0] in ("VERB", "COMMAND"):
+            return ""
+        below = command.get_command(context, words[0]) if isinstance(command, click.Group) else None
+        if below is None:
+            return "" if command.allow_extra_args and not isinstance(command, click.Group) else f"unexpected {words[0]}"
+        words, context = words[1:], click.Context(below, parent=context, **below.context_settings)
+
+
+def test_commands_in_the_documents_parse() -> None:
+    """With their subcommands, options and number of arguments, in code blocks and in the text."""
+    lines = [(page, line) for page, text in _pages().items() for line in _command_lines(text)]
+
+    assert len(lines) > 150
+    assert [(page, line, mistake) for page, line in lines if (mistake := _mistake(line))] == []
+
+
+@pytest.mark.parametrize("line", ["drain 2 --fast", "drain 2 3", "--demo stop", "task submits", "status --stack"])
+def test_a_wrong_command_is_noticed(line: str) -> None:
+    assert _mistake(line)
+
+
+def test_the_manual_uses_no_released_spelling() -> None:
+    """Only their table and the changelog name them. `make demo` stays, because it also installs what a demo needs."""
+    pages = _pages("CHANGELOG.md", "benchmarks.md")  # the benchmark names the commands that it has timed
+    pages["commands.md"] = re.sub(r"(?ms)^## Released spellings$.*?^## ", "", pages["commands.md"])
+    makefile = (TOP / "Makefile").read_text()
+    of_clusters = re.findall(r"^([a-z-]+):.*##", makefile[: makefile.index("##@ tests and tools")], re.MULTILINE)
+    targets = "|".join(sorted(set(of_clusters) - {"help", "setup", "demo"}))
+    released = re.compile(
+        rf"rmqcluster (?:--demo )?(?:{'|'.join(HIDDEN)})\b|`(?:swarm|demo) [a-z]+|[`\n]make (?:{targets})(?![\w-])"
+    )
+
+    assert released.search("`make demo-down`")
+    assert {page: spellings for page, text in pages.items() if (spellings := released.findall(text))} == {}
