@@ -86,7 +86,7 @@ def _command_lines(text: str) -> list[str]:
     """The arguments of each `rmqcluster …` in a block of shell commands, or between backticks."""
     fenced = re.findall(r"^```(\w*)\n(.*?)^```$", text, re.S | re.M)
     blocks = "\n".join(block for language, block in fenced if language in ("", "sh"))
-    in_blocks = re.findall(r"(?:^|\$\(|bin/)rmqcluster ((?:\"[^\"\n]*\"|[^#&|<>)\n])+)", blocks, re.M)
+    in_blocks = re.findall(r"(?:^|\$\(|\$HOME/\.local/bin/)rmqcluster ((?:\"[^\"\n]*\"|[^#&|<>)\n])+)", blocks, re.M)
     return in_blocks + re.findall(r"[`(]rmqcluster ([^`)]+)[`)]", re.sub(r"(?ms)^```.*?^```$", "", text))
 
 
@@ -116,7 +116,7 @@ def test_commands_in_the_documents_parse() -> None:
     assert [(page, line, mistake) for page, line in lines if (mistake := _mistake(line))] == []
 
 
-@pytest.mark.parametrize("line", ["drain 2 --fast", "drain 2 3", "--demo stop", "task submits", "status --stack"])
+@pytest.mark.parametrize("line", ["drain 2 --fast", "drain 2 3", "--demo stop", "task submits", "up --stack"])
 def test_a_wrong_command_is_noticed(line: str) -> None:
     assert _mistake(line)
 
