@@ -123,7 +123,7 @@ def test_a_wrong_command_is_noticed(line: str) -> None:
 
 def test_the_manual_uses_no_released_spelling() -> None:
     """Only their table and the changelog name them. `make demo` stays, because it also installs what a demo needs."""
-    pages = _pages("CHANGELOG.md", "benchmarks.md")  # the benchmark names the commands that it has timed
+    pages = _pages("CHANGELOG.md", "benchmarks.md", "failure-cases.md")  # code writes the last two
     pages["commands.md"] = re.sub(r"(?ms)^## Released spellings$.*?^## ", "", pages["commands.md"])
     makefile = (TOP / "Makefile").read_text()
     of_clusters = re.findall(r"^([a-z-]+):.*##", makefile[: makefile.index("##@ tests and tools")], re.MULTILINE)
