@@ -44,7 +44,9 @@ class SwarmTrial(Load):
     def __init__(self, target: SwarmTarget, ends: ExitStack, drawn: random.Random, say: Say) -> None:
         self._target, self._engine, self._stack = target, target.engine, target.project.stack
         if SCHEDULER not in self._engine.services(self._stack):
-            raise OperationRefused(f"stack {self._stack} has no schedulers. Set TASKS=1 in .env, and type:  make up")
+            raise OperationRefused(
+                f"stack {self._stack} has no schedulers. Set TASKS=1 in .env, and type:  rmqcluster up"
+            )
         argv = ["python3", "-c", _WITNESS]
         self._witness = ends.enter_context(containers.one_shot(self._engine, self._stack, SCHEDULER, argv))
         say("the workers are restarted with the program of the tasks")

@@ -63,7 +63,7 @@ def await_whole(inside: Inside, say: Callable[[str], None], when: str, seconds: 
 
     tell = changes(lambda words: say(f"  {when}: {words}"))
     if words := Retry(seconds, 1.0).until_gone(lambda: tell(lacking())):
-        raise OperationRefused(f"not within {seconds:g} s, {when}: {words}. See: make status")
+        raise OperationRefused(f"not within {seconds:g} s, {when}: {words}. See: rmqcluster status")
 
 
 class SwarmTarget:
@@ -85,7 +85,7 @@ class SwarmTarget:
             self._ends.callback(self.engine.close)
             self._inside = self._ends.enter_context(Inside(self.engine, self._stack))
             if not set(BROKERS) <= self.engine.services(self._stack).keys():
-                raise OperationRefused(f"stack {self._stack} is not deployed. Type:  make up")
+                raise OperationRefused(f"stack {self._stack} is not deployed. Type:  rmqcluster up")
             await_whole(self._inside, say, "before the test", WELL_SECONDS)
             self._host, self._ports = self._open_gate(further)
             Retry(WELL_SECONDS, POLL_SECONDS, (OSError, http.client.HTTPException)).call(self._pass_gate)

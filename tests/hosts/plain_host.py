@@ -34,7 +34,7 @@ class PlainHost:
         script = [
             f"hostname {name}",
             f"mount -t overlay etc -o lowerdir=/etc,upperdir={self.directory}/etc,workdir={self.directory}/work /etc",
-            *(f"mount --bind {source} {path}" for path, source in binds.items()),
+            *(f"mount --mkdir --bind {source} {path}" for path, source in binds.items()),
             "echo mounted; exec cat",
         ]
         with network.inside(name):
@@ -63,10 +63,24 @@ class PlainHost:
                 said += self._shell(f"cd /etc/rmqcluster 2>/dev/null || cd /\n{part}")
         return said
 
+    def run(self, argv, directory):
+        """One command as root, who answers no question. Its exit code is the caller's to judge."""
+        return subprocess.run(
+            [*self._enter, "env", "--chdir", str(directory), *argv],
+            env=self._root_environment(),
+            input="",
+            capture_output=True,
+            text=True,
+            timeout=COMMAND_SECONDS,
+        )
+
+    def _root_environment(self):
+        return {"PATH": PATH, "LANG": "C.UTF-8", "HOME": str(self.directory)}
+
     def _shell(self, script):
         done = subprocess.run(
             [*self._enter, "bash", "-ec", script],
-            env={"PATH": PATH, "LANG": "C.UTF-8", "HOME": str(self.directory)},
+            env=self._root_environment(),
             input="y\n" * 5,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

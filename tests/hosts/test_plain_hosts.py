@@ -1,20 +1,10 @@
 """docs/hosts.md and docs/rotate.md, typed on three hosts: install, and under load a new cookie and an upgrade."""
 
 import json
-import re
-import secrets
-import shutil
-import subprocess
-import sys
-import sysconfig
-import tempfile
-from contextlib import ExitStack, closing
-from pathlib import Path
 
 import pytest
-from network import Network, why_impossible
-from plain_host import PlainHost
-from support import rabbitmq_of, wait_until
+from hosts_rig import SECRETS, blocks, fresh_hosts, install_rmqcluster, network_with_redis, package_of, top_directory
+from support import wait_until
 
 from rmqcluster.client import Server, Servers
 from rmqcluster.client.ledger import Ledger
@@ -22,85 +12,26 @@ from rmqcluster.config.keyring import COOKIE_FILE, KEYRING_FILE
 
 pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(900)]
 
-TOP = Path(__file__).parents[2]
 NAMES = ("mq1", "mq2", "mq3")
-REDIS = "redis.example.org"
-SECRETS = {name: secrets.token_hex(24) for name in ("REDIS_PASSWORD", "COOKIE_SECRET", "ADMIN_PASSWORD")}
-SOURCE = "'rmqcluster @ git+https://HOST/PATH/rmqcluster.git'"
 NEW_PACKAGE = "# upgrade RabbitMQ and Erlang"
-
-
-def blocks(page):
-    text = (TOP / "docs" / page).read_text()
-    for placeholder, value in SECRETS.items():
-        text = text.replace(f"={placeholder}\n", f"={value}\n")
-    return re.findall(r"^```sh\n(.*?)^```$", text, re.DOTALL | re.MULTILINE)
-
-
-def package_of(series):
-    """In place of the package manager."""
-    return f"ln -sf {rabbitmq_of(series).path('rabbitmq-server')} /usr/local/sbin/"
-
-
-def wheel(top):
-    source = top / "source"
-    shutil.copytree(TOP / "rmqcluster", source / "rmqcluster", ignore=shutil.ignore_patterns("__pycache__"))
-    for name in ("pyproject.toml", "README.md", "LICENSE"):
-        shutil.copy(TOP / name, source)
-    build = ["wheel", "--quiet", "--no-deps", "--no-build-isolation", "--wheel-dir", top, source]
-    subprocess.run([sys.executable, "-m", "pip", *build], check=True, timeout=240)
-    return next(top.glob("*.whl"))
-
-
-def install_rmqcluster(host, lines, top):
-    """The hosts reach no index, so the dependencies are those of the tests."""
-    assert SOURCE in lines
-    host.type(lines.replace(SOURCE, f"--no-index --no-deps {wheel(top)}"))
-    [packages] = top.glob("opt/rmqcluster/lib/python*/site-packages")
-    shutil.copytree(sysconfig.get_path("purelib"), top / "dependencies", ignore=_only_dependencies)
-    (packages / "dependencies.pth").write_text(f"{top}/dependencies\n")
-
-
-def _only_dependencies(directory, names):
-    """A copy, since the broker's user may not be able to read the checkout."""
-    wanted = ("click", "dotenv", "pika", "prometheus_client", "redis", "tenacity", "async_timeout")
-    return [name for name in names if not name.startswith(wanted)] if directory == sysconfig.get_path("purelib") else []
 
 
 @pytest.fixture
 def top():
-    if reason := why_impossible():
-        pytest.skip(reason)
-    with tempfile.TemporaryDirectory(prefix="rmqhosts-") as name:
-        Path(name).chmod(0o755)
-        yield Path(name)
+    with top_directory() as directory:
+        yield directory
 
 
 @pytest.fixture
 def network(top):
-    with closing(Network([*NAMES, REDIS])) as found:
-        conf = f"bind {found.address(REDIS)}\nrequirepass {SECRETS['REDIS_PASSWORD']}\ndir {top}\n"
-        (top / "redis.conf").write_text(conf)
-        with found.inside(REDIS):
-            server = subprocess.Popen(["redis-server", top / "redis.conf"], stdout=subprocess.DEVNULL)
-        yield found
-        server.kill()
-        server.wait(30)
+    with network_with_redis(NAMES, top) as network:
+        yield network
 
 
 @pytest.fixture
 def hosts(network, top):
-    """Each as a package leaves it: with a random cookie, and no data."""
-    names = "".join(f"{network.address(name)} {name}\n" for name in network.machines)
-    with ExitStack() as stack:
-        found = [stack.enter_context(closing(PlainHost(name, network, top))) for name in NAMES]
-        for host in found:
-            host.type(f"echo '127.0.0.1 localhost\n{names}' > /etc/hosts; rm -rf /etc/rabbitmq /etc/rmqcluster")
-            host.type(f"echo {secrets.token_hex()} > /var/lib/rabbitmq/.erlang.cookie")
-            host.type("chown -R rabbitmq: /var/lib/rabbitmq /var/log/rabbitmq")
-        yield found
-        for host in (one for one in found if one.log.exists()):
-            print(f"--- {host.name}", *host.log.read_text(errors="replace").splitlines()[-40:], sep="\n")
+    with fresh_hosts(NAMES, network, top) as hosts:
+        yield hosts
 
 
 def features(host):

@@ -15,11 +15,10 @@ import pytest
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "matrix"))
 
-from images import OLDER_SERIES, Images, build
+from images import DEFAULT_SUITE, OLDER_SERIES, Images, build
 from network import why_impossible
 from swarms import Swarm
 
-DEFAULT_SUITE = "sid"
 BUILT = pytest.StashKey[Images]()
 
 

@@ -24,7 +24,7 @@ from rmqcluster.demo import rabbitmq
 
 PROJECT = Path(__file__).parents[2]
 CACHE = PROJECT / ".swarm-test"
-OFFICIAL = "official"
+DEFAULT_SUITE, OFFICIAL = "sid", "official"
 OLDER_SERIES = ("4.1", "4.2")  # from conda-forge's builds
 IMAGE = "rmqcluster:latest"
 SCHEDULER_IMAGE = "rmqcluster-scheduler"

@@ -93,8 +93,11 @@ class Stack:
         return self.swarm.manager.run(*self.swarm_command(words, directory), seconds=MAKE_SECONDS)
 
     def swarm_command(self, words: Sequence[str], directory: Path) -> list[str]:
+        return self.command(["swarm", *words], directory)
+
+    def command(self, words: Sequence[str], directory: Path) -> list[str]:
         variables = [f"PYTHONPATH={PROJECT}", *(f"{name}={text}" for name, text in self._variables.items() if text)]
-        return ["env", "--chdir", str(directory), *variables, sys.executable, "-m", "rmqcluster", "swarm", *words]
+        return ["env", "--chdir", str(directory), *variables, sys.executable, "-m", "rmqcluster", *words]
 
     def render(self) -> str:
         """The stack file as `make up` would deploy it now."""

@@ -132,7 +132,7 @@ def test_postgres_keeps_its_data_through_a_change_of_image(single: Swarm, engine
     assert database.sql("table kept") == "42"
 
     for command in [line.strip() for line in said.splitlines() if line.startswith("  ") and "scheduler=0" not in line]:
-        if command.startswith("make up"):
+        if re.search(r"rmqcluster up\b", command):
             assert database.refusal(PGDATA=ELSEWHERE) == ""
             database.deploy(PGDATA=ELSEWHERE)
             assert database.sql("show data_directory") == ELSEWHERE

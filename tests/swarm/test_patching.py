@@ -51,18 +51,18 @@ class Site:
         first.docker("node", "update", "--label-add", "worker1=true", second.name)
         first.docker("node", "update", "--label-add", "worker2=true", third.name)
         self._place.mkdir()
-        self.type(first, "rmqcluster swarm init .")
+        self.type(first, "rmqcluster init .")
         file = self._place / "compose.tasks.yml"
         assert file.read_text().count(WORKERS_TMP) == 1
         mount = f"    - {self._programs}:/etc/rmqcluster/tasks:ro\n"
         file.write_text(file.read_text().replace(WORKERS_TMP, WORKERS_TMP + mount))
-        self.type(first, "rmqcluster swarm up")
-        self.type(first, "rmqcluster swarm task definitions apply --yes -", said=DEFINITIONS)
+        self.type(first, "rmqcluster up")
+        self.type(first, "rmqcluster task definitions apply --yes -", said=DEFINITIONS)
 
     def run(self, host: Host, line: str, said: str = "") -> tuple[int, str]:
         words, began = shlex.split(line), time.monotonic()
-        is_ours = words[:2] == ["rmqcluster", "swarm"]
-        command = self.stack.swarm_command(words[2:], self._place) if is_ours else ["sh", "-c", line]
+        is_ours = words[0] == "rmqcluster"
+        command = self.stack.command(words[1:], self._place) if is_ours else ["sh", "-c", line]
         done = host.run(*command, seconds=MAKE_SECONDS, said=said)
         output = done.stdout + done.stderr
         print(f"{host.name}$ {line}  # exit {done.returncode}, {time.monotonic() - began:.0f} s\n{output}", flush=True)
@@ -79,7 +79,7 @@ class Site:
         """Starts a task; the name of its worker."""
         key = f"held{len(self.held)}"
         self.held.append(key)
-        self.type(operator, f"rmqcluster swarm task submit {name} --key {key}")
+        self.type(operator, f"rmqcluster task submit {name} --key {key}")
         query = f"select name from worker, task where worker.id = task.worker and key = '{key}' and state = 'running'"
         return wait_until(lambda: self.stack.sql(query).strip(), SERVE_SECONDS, f"{key} runs")
 
@@ -117,7 +117,7 @@ def test_every_host_is_patched_in_turn(three: Swarm, tmp_path: Path) -> None:
     assert len(keys) >= 10
     _assert_succeeded_once(stack, [*keys, *site.held])
     assert stack.status()["cluster_id"] == identity
-    assert "the running stack is up to date" in site.type(second, "rmqcluster swarm up")
+    assert "the running stack is up to date" in site.type(second, "rmqcluster up")
 
 
 def _patch(site: Site, host: Host, operator: Host, held: list[str], ledger) -> None:
@@ -140,7 +140,7 @@ def _patch(site: Site, host: Host, operator: Host, held: list[str], ledger) -> N
     assert has_postgres or all(map(site.is_released, held)), "the wait ended while a task ran"
     site.release(held)
     assert host.docker("ps", "--format", "{{.Names}}") == ""
-    assert "Type this on another manager" in site.type(host, "rmqcluster swarm run status", code=69)
+    assert "Type this on another manager" in site.type(host, "rmqcluster status", code=69)
 
     host.stop()
     goes_on(ledger)
@@ -162,7 +162,7 @@ def _patch(site: Site, host: Host, operator: Host, held: list[str], ledger) -> N
 def _is_healthy(site: Site, operator: Host) -> bool:
     code, health = site.run(operator, CHECK.strip())
     if code:
-        site.run(operator, "rmqcluster swarm status")  # only it says why
+        site.run(operator, "rmqcluster status")  # only it says why
     running = re.findall(r"^(?:scheduler|worker-\w+): (\d) of \1 running$", health, re.M)
     return code == 0 and running == ["2", "1", "1", "1"]
 

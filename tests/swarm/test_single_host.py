@@ -328,7 +328,7 @@ def test_what_cannot_be_deployed_is_refused_before(stack: Stack) -> None:
     second = stack.fails("up", STACK="my.second")
     print(second)
     assert "cannot be the name of a stack" in second
-    assert "a network fog-network already exists, of stack fog. Type:  make up FOG_NETWORK=" in second
+    assert re.search(r"a network fog-network already exists, of stack fog. Type:  FOG_NETWORK=.*rmqcluster up", second)
     assert "port 15674, which rabbitmq3 publishes, is taken on manager1" in second
     assert "POSTGRES_DB in .env differs from PostgreSQL's volume" in stack.fails("up", POSTGRES_DB="another_one")
     assert [stack.container(name, host) for name in SERVICES] == before

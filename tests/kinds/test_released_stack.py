@@ -1,0 +1,80 @@
+"""Commands of this checkout against a stack that a release deployed, and whose containers run that release."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+import pytest
+from cluster_kinds import Operator, deploy, one_manager
+from images import IMAGE, member_on
+from releases import unpack
+from stack import MAKE_SECONDS
+
+from rmqcluster import __version__
+from rmqcluster.errors import ExitCode
+
+pytestmark = [pytest.mark.broker, pytest.mark.timeout(1800)]  # the first Swarm on a machine builds its images
+
+RELEASE, QUEUE = "a4d8dd7a", "orders"
+ITS_IMAGE = f"""\
+FROM {member_on("newest")}
+USER root
+RUN rm -r /opt/rmqcluster/rmqcluster
+COPY rmqcluster /opt/rmqcluster/rmqcluster
+RUN python3 -m compileall -q /opt/rmqcluster/rmqcluster
+USER rabbitmq
+"""
+
+
+@pytest.fixture(scope="module")
+def operator(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Operator]:
+    top = tmp_path_factory.mktemp("released")
+    release = unpack(RELEASE, top / "release")
+    (release / "Dockerfile.test").write_text(ITS_IMAGE)
+    with one_manager() as manager:
+        options = "--network", "none", "--tag", IMAGE, "--file", str(release / "Dockerfile.test")
+        manager.docker("build", *options, str(release), seconds=MAKE_SECONDS)
+        operator = deploy(manager, top, release, ["swarm"])
+        member = manager.docker("ps", "--quiet", "--filter", "name=fog_rabbitmq1")
+        assert manager.docker("exec", member, "rmqcluster", "--version").split()[-1] != __version__
+        operator.write_definitions("definitions.json", QUEUE)
+        operator.run("provision --file definitions.json --yes")
+        yield operator
+
+
+def test_its_state_is_shown(operator: Operator) -> None:
+    assert operator.json("wait --whole")["verdict"] == "healthy"
+    assert "HEALTHY" in operator.run("status").stdout
+    assert operator.json("health")["verdict"] == "healthy"
+    assert "dlq" in [queue["name"] for queue in operator.json("queues")]
+    assert replace(operator, choice=["--stack", "fog"]).json("status")["verdict"] == "healthy"
+
+
+def test_its_advice_works_as_printed(operator: Operator) -> None:
+    operator.run("pause")
+    try:
+        status = operator.run("status", ExitCode.DEGRADED).stdout
+    finally:
+        operator.run("resume")
+
+    assert "rmqcluster --stack ../stack resume" in status
+
+
+def test_it_is_backed_up_and_restored(operator: Operator) -> None:
+    backup = operator.json("backup backup.zip")
+
+    assert backup["cluster_id"] == operator.json("status")["cluster_id"]
+    assert operator.json("restore backup.zip --plan")["definitions"] == []
+    operator.run("restore backup.zip --yes")
+
+
+def test_its_messages_are_imported_and_exported(operator: Operator) -> None:
+    operator.write_messages("in.jsonl", ["first", "second"])
+
+    operator.run(f"messages import {QUEUE} in.jsonl")
+    operator.run(f"messages export {QUEUE} out.jsonl --remove")
+
+    assert operator.read_messages("out.jsonl") == ["first", "second"]
+
+
+def test_a_conversion_is_planned(operator: Operator) -> None:
+    assert [queue["name"] for queue in operator.json(f"convert {QUEUE} --plan")["queues"]] == [QUEUE]

@@ -1,0 +1,146 @@
+"""The same commands on the demo, a Swarm and plain hosts. Only the choice of the cluster differs.
+
+One kind alone:  pytest tests/kinds/test_same_commands.py -k demo
+"""
+
+import tarfile
+import zipfile
+from collections.abc import Iterator
+from dataclasses import replace
+
+import pytest
+from cluster_kinds import KINDS, Operator
+from support import PATIENCE_SECONDS, wait_until
+
+from rmqcluster.errors import ExitCode
+
+pytestmark = [pytest.mark.broker, pytest.mark.timeout(1800)]  # the first Swarm on a machine builds its images
+
+QUEUE = "orders"  # classic, and empty between tests
+STATUS_KEYS = (
+    "change cluster_id do epoch lacking master members next operation paused reasons redis single_copies size verdict"
+)
+# The keys of the JSON object, or of each row of a list.
+READING = {
+    "status": STATUS_KEYS,
+    "wait --whole": STATUS_KEYS,
+    "health": "postgres rabbitmq redis verdict",
+    "queues": "auto_delete consumers durable growth_per_second leader mirrors name on_purpose online problem ready "
+    "replicas ring_buffer type unacknowledged vhost",
+    "history": "actor at code epoch id kind operation rule text values",
+    "explain": "do members monitor next now operation paused redis rules",
+    "doctor": "about found level mend",
+    "finalize --plan": "deprecated enabled pending plugins unmigrated versions",
+    f"convert {QUEUE} --plan": "caveats grants make_default operator_policies pause_seconds pinned_defaults policies "
+    "queues refusals stays_classic",
+}
+REFUSED = {
+    "convert missing --plan": (ExitCode.USAGE, "there is no queue missing"),
+    "messages peek missing": (ExitCode.USAGE, "there is no queue missing"),
+    "restore missing.zip --plan": (ExitCode.DEGRADED, "missing.zip cannot be read"),
+    "status --no-such-option": (ExitCode.USAGE, "No such option"),
+}
+
+
+@pytest.fixture(scope="module", params=KINDS)
+def kind(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def operator(kind: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Operator]:
+    with KINDS[kind](tmp_path_factory.mktemp(kind)) as operator:
+        operator.run("wait --whole")
+        operator.write_definitions("definitions.json", QUEUE)
+        operator.run("provision --file definitions.json --yes")
+        wait_until(lambda: QUEUE in queue_names(operator), PATIENCE_SECONDS, "the new queue is listed")
+        yield operator
+
+
+def queue_names(operator: Operator) -> list[str]:
+    return [queue["name"] for queue in operator.json("queues")]
+
+
+@pytest.mark.parametrize("line", READING)
+def test_a_command_that_reads_gives_text_and_the_same_json(operator: Operator, line: str) -> None:
+    document = operator.json(line)
+    rows = document if isinstance(document, list) else [document]
+
+    assert {" ".join(sorted(row)) for row in rows} == {READING[line]}
+    assert operator.run(line).stdout.strip()[0] not in "{["
+
+
+@pytest.mark.parametrize("line", REFUSED)
+def test_a_mistake_gets_the_same_exit_code_and_message(operator: Operator, line: str) -> None:
+    exit_code, message = REFUSED[line]
+
+    assert message in operator.run(line, exit_code).stderr
+
+
+def test_a_pause_shows_in_the_status_with_advice_for_this_cluster(operator: Operator) -> None:
+    assert set(operator.json("pause --why maintenance")) == {"paused", "seconds", "until"}
+    try:
+        status = operator.json("status", ExitCode.DEGRADED)
+        text = operator.run("status", ExitCode.DEGRADED).stdout
+    finally:
+        resumed = operator.json("resume")
+
+    assert status["paused"].endswith("maintenance")
+    assert " ".join(["rmqcluster", *operator.choice, "resume"]) in text
+    assert resumed == {"resumed": True, "was": status["paused"]}
+    operator.run("wait --whole")
+
+
+def test_provision_plans_with_a_file_of_this_host(operator: Operator) -> None:
+    operator.write_definitions("edited.json", "invoices")
+
+    plan = operator.json("provision --plan --file edited.json")
+
+    assert set(plan) == {"definitions", "leftovers"}
+    assert [row["name"] for row in plan["definitions"]["rows"] if row["action"] == "add"] == ["/fog invoices"]
+    assert "invoices" not in queue_names(operator)
+
+
+def test_a_backup_is_a_file_of_this_host(operator: Operator) -> None:
+    backup = operator.json("backup backup.zip")
+    plan = operator.json("restore backup.zip --plan")
+
+    assert " ".join(sorted(backup)) == (
+        "at bytes cluster_id database definitions file internal_exchanges_included is_exact lacking "
+        "messages_included not_saved rabbitmq rmqcluster"
+    )
+    assert zipfile.is_zipfile(operator.directory / "backup.zip")
+    assert " ".join(sorted(plan)) == "backup consequences database definitions overwrites refused replicas"
+    assert plan["backup"]["cluster_id"] == operator.json("status")["cluster_id"]
+    assert plan["definitions"] == []
+
+
+def test_messages_come_from_a_file_of_this_host_and_go_to_one(operator: Operator) -> None:
+    operator.write_messages("in.jsonl", ["first", "second"])
+
+    imported = operator.json(f"messages import {QUEUE} in.jsonl")
+    exported = operator.json(f"messages export {QUEUE} out.jsonl --remove")
+
+    for result in (imported, exported):
+        assert " ".join(sorted(result)) == "bytes exchanges messages notes queue vhost"
+        assert result["messages"] == 2
+    assert operator.read_messages("out.jsonl") == ["first", "second"]
+
+
+def test_a_bundle_is_a_file_of_this_host(operator: Operator) -> None:
+    file = operator.directory / "bundle.tar.gz"
+
+    assert operator.json(f"bundle {file.name}") == {"file": str(file)}
+    with tarfile.open(file) as bundle:
+        assert any("status" in name for name in bundle.getnames())
+
+
+def test_a_stack_is_chosen_by_its_name_without_its_files(operator: Operator, kind: str) -> None:
+    if kind != "swarm":
+        pytest.skip("only a stack has a name")
+    assert not (operator.directory / ".env").exists()
+
+    by_name = replace(operator, choice=["--stack", "fog"])
+
+    assert by_name.json("status")["cluster_id"] == operator.json("status")["cluster_id"]
+    assert QUEUE in queue_names(by_name)
