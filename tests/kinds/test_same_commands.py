@@ -34,6 +34,17 @@ READING = {
     f"convert {QUEUE} --plan": "caveats grants make_default operator_policies pause_seconds pinned_defaults policies "
     "queues refusals stays_classic",
 }
+ROLLOUT_KEYS = ""
+REMOVAL_KEYS = "deployed done removes_data target"
+# The keys of the plan, and what plain hosts are told to do instead.
+LIFECYCLE = {
+    "up": (ROLLOUT_KEYS, "systemctl enable --now rmqcluster"),
+    "scale 3": (ROLLOUT_KEYS, "RMQCLUSTER_SIZE"),
+    "restart": (ROLLOUT_KEYS, "systemctl restart rmqcluster"),
+    "rotate http-token": (ROLLOUT_KEYS, "change the secret"),
+    "down": (REMOVAL_KEYS, "systemctl stop rmqcluster"),
+    "clean": (REMOVAL_KEYS, "RABBITMQ_MNESIA_BASE"),
+}
 REFUSED = {
     "convert missing --plan": (ExitCode.USAGE, "there is no queue missing"),
     "messages peek missing": (ExitCode.USAGE, "there is no queue missing"),
@@ -125,6 +136,31 @@ def test_messages_come_from_a_file_of_this_host_and_go_to_one(operator: Operator
         assert " ".join(sorted(result)) == "bytes exchanges messages notes queue vhost"
         assert result["messages"] == 2
     assert operator.read_messages("out.jsonl") == ["first", "second"]
+
+
+def test_a_purge_deletes_nothing_as_a_plan_or_without_consent(operator: Operator) -> None:
+    operator.write_messages("kept.jsonl", ["kept"])
+    operator.run(f"messages import {QUEUE} kept.jsonl")
+
+    plan = operator.json("purge --plan")
+    operator.run("purge", ExitCode.DEGRADED)
+
+    operator.run(f"messages export {QUEUE} left.jsonl --remove")
+    assert operator.read_messages("left.jsonl") == ["kept"]
+    assert (set(plan), plan["outcome"]) == ({"outcome", "queues"}, "planned")
+    assert QUEUE in str(plan["queues"])
+
+
+@pytest.mark.parametrize("line", LIFECYCLE)
+def test_a_change_is_planned_or_plain_hosts_are_told_what_to_do(operator: Operator, kind: str, line: str) -> None:
+    keys, instead = LIFECYCLE[line]
+
+    if kind == "hosts":
+        assert instead in operator.run(f"{line} --plan", ExitCode.USAGE).stderr
+    else:
+        assert " ".join(sorted(operator.json(f"{line} --plan"))) == keys
+    status = operator.json("status")
+    assert (status["verdict"], status["size"]) == ("healthy", 1)
 
 
 def test_a_bundle_is_a_file_of_this_host(operator: Operator) -> None:
