@@ -10,22 +10,33 @@ import click
 
 from rmqcluster.cli.applications.brokers import servers_of
 from rmqcluster.cli.durations import Seconds
+from rmqcluster.cli.forwarding import command_line, has_terminal
 from rmqcluster.cli.session import Session, command_options, echo_result, warn
+from rmqcluster.cli.terminal import ended_in_order
 from rmqcluster.commands import STATUS
 from rmqcluster.errors import BrokerUnavailable, ExitCode
 
 if TYPE_CHECKING:
     from rmqcluster.client.ledger import Ledger, PublishOutcome, Summary
+    from rmqcluster.targets.stack import StackTarget
 
 PROGRESS_SECONDS = 5.0
 COUNTS = ("delivered", "lost", "duplicated", "unexpected")  # known only once the queues are read
+
+
+def _drill_of_stack(target: "StackTarget", **_: object) -> int:
+    from rmqcluster.swarm.deploy import drill as in_stack
+
+    _verb, *options = map(str, command_line(click.get_current_context()))
+    with ended_in_order():
+        return in_stack.run(target.inside, options, warn, terminal=has_terminal())
 
 
 @click.command()
 @click.option("--seconds", type=Seconds(1, 86400), default=60.0, show_default=True, help="Ctrl-C ends it, too.")
 @click.option("--queues", type=click.IntRange(1, 100), default=3, show_default=True, help="Quorum queues of its own.")
 @click.option("--publishers", type=click.IntRange(1, 100), default=3, show_default=True, help="Each has a connection.")
-@command_options()
+@command_options(on_stack=_drill_of_stack)
 def drill(session: Session, seconds: float, queues: int, publishers: int, as_json: bool) -> int:
     """Count every message while you kill members or pull cables. Exits 1 if a confirmed one is lost.
 

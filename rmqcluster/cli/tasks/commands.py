@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from rmqcluster.cli import questions
 from rmqcluster.cli.durations import Seconds, point_in_time
-from rmqcluster.cli.forwarding import TextOrFile
+from rmqcluster.cli.forwarding import TextOrFile, command_line, forward
+from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.tasks.definitions import dead, definitions
 from rmqcluster.cli.tasks.output import opened, plain, show_table, word
@@ -22,6 +22,7 @@ from rmqcluster.tasks.storage import listings
 from rmqcluster.text import printable
 
 if TYPE_CHECKING:
+    from rmqcluster.targets.stack import StackTarget
     from rmqcluster.tasks.client import TaskOutcome
 
 WAIT_SECONDS = 60.0
@@ -31,6 +32,17 @@ PRIORITY = click.Choice(["high", "normal", "low"], case_sensitive=False)
 @click.group()
 def task() -> None:
     """Tasks that workers run, once each, with their whole history."""
+
+
+def _submit_to_stack(target: "StackTarget", payload: str, **_: object) -> int:
+    """A file is read here, with the limit and the errors that it has on every other cluster."""
+    from rmqcluster.targets.stack_commands import SentFile
+
+    context = click.get_current_context()
+    if not payload.startswith("@"):
+        return forward(target, command_line(context), "scheduler")
+    group, verb, *rest = command_line(context, without={"payload"})
+    return forward(target, [group, verb, SentFile("payload", _payload(payload), "--payload=@"), *rest], "scheduler")
 
 
 @task.command()
@@ -46,7 +58,7 @@ def task() -> None:
 @click.option("--not-before", help="A time like 2026-12-24T18:00, in UTC, or from now like +60 or +5m.")
 @click.option("--deadline", help="The same; after it the task expires.")
 @click.option("--wait", is_flag=True, help="Until it has ended, and print what it wrote.")
-@command_options(Endpoint.DATABASE)
+@command_options(Endpoint.DATABASE, on_stack=_submit_to_stack)
 def submit(
     session: Session,
     name: str,
@@ -213,8 +225,7 @@ def audit(session: Session, limit: int, as_json: bool) -> int:
 def accept_empty(session: Session, yes: bool, as_json: bool) -> int:
     """Go on with a PostgreSQL that has started empty, instead of restoring a backup."""
     with opened(session) as tasks:
-        if not yes:
-            questions.confirm("Keep this database, and let backups of it replace earlier ones?", err=True)
+        confirm(Question("Keep this database, and let backups of it replace earlier ones?"), RunOptions(yes=yes))
         tasks.accept_empty()
     return echo_result(as_json, {"outcome": "done"}, "this is the cluster's task database from now on")
 

@@ -1,11 +1,13 @@
 """`task definitions` and `task dead`: what can be run, and messages that nobody would have."""
 
 from collections.abc import Callable
-from typing import IO
+from pathlib import Path
+from typing import IO, TYPE_CHECKING
 
 import click
 
-from rmqcluster.cli import questions
+from rmqcluster.cli.forwarding import command_line, forward
+from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, run_options
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.tasks.imports import env_file_option, imported_tables
 from rmqcluster.cli.tasks.output import opened, show_table
@@ -14,6 +16,10 @@ from rmqcluster.errors import ExitCode, WrongArgument
 from rmqcluster.targets.choice import Endpoint
 from rmqcluster.tasks.modules import as_toml
 from rmqcluster.tasks.storage import listings
+from rmqcluster.text import Say
+
+if TYPE_CHECKING:
+    from rmqcluster.targets.stack import StackTarget
 
 
 @click.group()
@@ -34,42 +40,62 @@ def _app_option(*, required: bool) -> Callable[[Callable[..., int]], Callable[..
     return click.option("--app", "modules", metavar="MODULE", multiple=True, required=required, help=words)
 
 
-@definitions.command()
-@click.argument("file", type=click.File("rb"), required=False)
-@_app_option(required=False)
-@env_file_option
-@click.option("--yes", is_flag=True, help="Do not ask.")
-@command_options(Endpoint.DATABASE)
-def apply(
-    session: Session,
-    file: IO[bytes] | None,
-    modules: tuple[str, ...],
-    env_file: IO[bytes] | None,
-    yes: bool,
-    as_json: bool,
-) -> int:
-    """Add or change the definitions of a TOML file (- for standard input) or of modules; shows the difference."""
-    from rmqcluster.tasks.definition import of_tables, read
-
+def _check_sources(file: IO[bytes] | None, modules: tuple[str, ...], env_file: IO[bytes] | None) -> None:
     if (file is None) != bool(modules):
         raise WrongArgument("give either a TOML file (- for standard input) or --app MODULE")
     if env_file is not None and not modules:
         raise WrongArgument("--env-file is for importing modules; give it with --app MODULE")
+
+
+def _name_of(file: IO[bytes]) -> str:
+    return str(getattr(file, "name", "<stdin>"))
+
+
+def _apply_to_stack(
+    target: "StackTarget", file: IO[bytes] | None, modules: tuple[str, ...], env_file: IO[bytes] | None, **_: object
+) -> int:
+    """Files and modules are on this host, so the scheduler's container gets the definitions as a file."""
+    from rmqcluster.targets.stack_commands import SentFile
+
+    _check_sources(file, modules, env_file)
+    if file is None:
+        sent = SentFile("definitions.toml", as_toml(imported_tables(modules, env_file)).encode())
+    else:
+        sent = SentFile(Path(_name_of(file)).name, files.read_stream(file, _name_of(file)))
+    words = command_line(click.get_current_context(), without={"file", "modules", "env_file"})
+    return forward(target, [*words, sent], "scheduler")
+
+
+@definitions.command()
+@click.argument("file", type=click.File("rb"), required=False)
+@_app_option(required=False)
+@env_file_option
+@command_options(Endpoint.DATABASE, on_stack=_apply_to_stack)
+@run_options
+def apply(
+    session: Session, file: IO[bytes] | None, modules: tuple[str, ...], env_file: IO[bytes] | None, options: RunOptions
+) -> int:
+    """Add or change the definitions of a TOML file (- for standard input) or of modules; shows the difference."""
+    from rmqcluster.tasks.definition import of_tables, read
+
+    _check_sources(file, modules, env_file)
     if file is None:
         wanted = of_tables(imported_tables(modules, env_file), ", ".join(modules))
     else:
-        name = str(getattr(file, "name", "<stdin>"))
+        name = _name_of(file)
         wanted = read(files.as_text(files.read_stream(file, name), name, replace=True), name)
     with opened(session) as tasks:
         differences = tasks.differences(wanted)
-        if not (as_json and yes):
-            click.echo("\n".join(differences) or "nothing differs", err=as_json)
-        if differences and not yes:
-            questions.confirm("Apply this?", err=True)
-        tasks.apply(wanted)
-    if as_json:
-        echo_json({"changed": differences})
-    return ExitCode.OK
+        document = {"changed": differences}
+
+        def store(_progress: Say) -> Printout:
+            tasks.apply(wanted)
+            return Printout("", document)
+
+        is_only_json = options.as_json and options.yes
+        plan = Printout("" if is_only_json else "\n".join(differences) or "nothing differs", document)
+        questions = [Question("Apply this?")] if differences else []
+        return carry_out(Proposal(plan, store, "the database", questions), options)
 
 
 @definitions.command("print")

@@ -1,13 +1,16 @@
 """`doctor`: checks everything that a cluster depends on, and says how to fix what is wrong."""
 
 from collections.abc import Callable
+from dataclasses import replace
 from functools import cache
+from typing import TYPE_CHECKING
 
 import click
 
+from rmqcluster.cli.forwarding import command_line, forward
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import say
-from rmqcluster.commands import from_member
+from rmqcluster.commands import STATUS, from_member
 from rmqcluster.core.model import StoreView
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode, StoreUnavailable
 from rmqcluster.operate import doctor_checks
@@ -17,18 +20,31 @@ from rmqcluster.operate.doctor_queues import delivery_limits
 from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.operate.status_sources import read_status
 
+if TYPE_CHECKING:
+    from rmqcluster.targets.stack import StackTarget
+
 READ_SECONDS = 10.0
+
+
+def _doctor_of_stack(target: "StackTarget", connect: bool, account: str | None, at: str | None, as_json: bool) -> int:
+    from rmqcluster.swarm.facts import EngineUnavailable
+
+    _check_usage(connect, account, at)
+    try:
+        return forward(target, command_line(click.get_current_context()))
+    except EngineUnavailable as error:
+        _print([Finding("stack", Level.WRONG, str(error), f"see where its services run: {STATUS}")], as_json)
+        return int(ExitCode.DEGRADED)
 
 
 @click.command()
 @click.option("--connect", is_flag=True, help="Also send a message through a broker and back.")
 @click.option("--account", metavar="NAME", help="With --connect: one of the accounts configured here.")
 @click.option("--at", metavar="HOST:PORT", help="With --connect: which broker; default is this member's.")
-@command_options()
+@command_options(on_stack=_doctor_of_stack)
 def doctor(session: Session, connect: bool, account: str | None, at: str | None, as_json: bool) -> int:
     """Configuration, Redis, DNS, cookie, ports, clock, versions. Exits 1 if something is wrong, 78 for settings."""
-    if not connect and (account or at):
-        raise click.UsageError("--account and --at go with --connect")
+    _check_usage(connect, account, at)
     try:
         found = _run_checks(session)
         found += doctor_checks.client(session.settings, account, at) if connect else []
@@ -38,11 +54,20 @@ def doctor(session: Session, connect: bool, account: str | None, at: str | None,
         fix = "correct the variable in the environment or .env"
         found = [Finding("configuration", Level.WRONG, line, fix) for line in str(error).splitlines()]
         code = ExitCode.CONFIGURATION
-    if as_json:
-        echo_json([{"about": f.about, "level": f.level, "found": f.found, "mend": from_member(f.fix)} for f in found])
-    else:
-        say(from_member("\n".join(map(_line, found))))
+    _print([replace(one, fix=from_member(one.fix), found=from_member(one.found)) for one in found], as_json)
     return int(code)
+
+
+def _check_usage(connect: bool, account: str | None, at: str | None) -> None:
+    if not connect and (account or at):
+        raise click.UsageError("--account and --at go with --connect")
+
+
+def _print(found: list[Finding], as_json: bool) -> None:
+    if as_json:
+        echo_json([{"about": f.about, "level": f.level, "found": f.found, "mend": f.fix} for f in found])
+    else:
+        say("\n".join(map(_line, found)))
 
 
 def _run_checks(session: Session) -> list[Finding]:

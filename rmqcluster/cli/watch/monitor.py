@@ -1,21 +1,50 @@
 """`monitor`: the companion that runs without a broker."""
 
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from typing import TYPE_CHECKING
 
 import click
 
 from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.terminal import ended_in_order
+from rmqcluster.commands import Command
 from rmqcluster.demo.state import HOST
-from rmqcluster.errors import ExitCode
+from rmqcluster.errors import ExitCode, OperationRefused
 from rmqcluster.operate.status_sources import read_status_again
 from rmqcluster.run.monitor import run_monitor
+
+if TYPE_CHECKING:
+    from rmqcluster.targets.stack import StackTarget
+
+KILLED = 137  # the exit code of a command whose container has ended, as a one-shot container does after an hour
+
+
+def _monitor_of_stack(target: "StackTarget", http: bool, port: int | None, as_json: bool) -> int:
+    """In a one-shot container, as a member's would take it along when it stops."""
+    from rmqcluster.swarm.deploy.inside import Inside
+    from rmqcluster.targets.stack_commands import BROKERS, run_in, services_of
+
+    if http or port is not None:
+        raise OperationRefused(
+            f"in a stack, the monitor has no port on this host. Leave out --http and --port. Each member serves "
+            f"the same page; for the addresses, type:  {Command('ui')}"
+        )
+    words = ["monitor", *(["--json"] if as_json else [])]
+    with suppress(KeyboardInterrupt, SystemExit), ended_in_order():  # the operator ends it like this
+        while True:
+            with Inside(target.inside.engine, target.stack) as inside:
+                code = run_in(inside, inside.one_shot(*services_of(inside, BROKERS)), words, terminal=False)
+            if code != KILLED:
+                return code
+    return ExitCode.OK
 
 
 @click.command()
 @click.option("--http", is_flag=True, help="Serve the status page, /status and /metrics on RMQCLUSTER_HTTP_PORT.")
 @click.option("--port", type=click.IntRange(1, 65535), help="Serve them on this port.")
-@command_options()
+@command_options(on_stack=_monitor_of_stack)
 def monitor(session: Session, http: bool, port: int | None, as_json: bool) -> int:
     """Follow and log the cluster's health until stopped, also while all members or Redis are down.
 

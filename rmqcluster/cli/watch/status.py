@@ -2,6 +2,7 @@
 
 import json
 import os
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING
@@ -9,7 +10,6 @@ from typing import TYPE_CHECKING
 import click
 
 from rmqcluster.cli import terminal
-from rmqcluster.cli.forwarding import command_line, forward
 from rmqcluster.cli.named_cluster import name_stack
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.terminal import say
@@ -30,6 +30,9 @@ if TYPE_CHECKING:
 REFRESH_SECONDS = 2.0
 PEERS_SECONDS = 0.5
 WITH_POSTGRES = "\0"  # no argument can be this
+watch_option = click.option(
+    "--watch", is_flag=True, help=f"Show it again every {REFRESH_SECONDS:g} s until Ctrl-C or q."
+)
 
 
 def _stack_or_postgres(context: click.Context, _option: click.Parameter, stack: str | None) -> bool:
@@ -39,17 +42,41 @@ def _stack_or_postgres(context: click.Context, _option: click.Parameter, stack: 
     return stack == WITH_POSTGRES
 
 
-def _status_of_stack(target: "StackTarget", watch: bool, stack: bool, as_json: bool) -> int:  # noqa: ARG001
-    """Only a manager knows where each service runs."""
-    from rmqcluster.swarm.deploy import report
+def _show(read: Callable[[], tuple[int, Sequence["Part"]]], watch: bool) -> int:
+    """Print a reading once, or again and again; returns its exit code."""
+    if watch:
+        return terminal.watch(read, REFRESH_SECONDS)
+    code, parts = read()
+    terminal.echo(*parts)
+    return code
 
-    if not (watch or as_json):
-        say(report.services_or_why(target.inside.engine, target.stack) + "\n")
-    return forward(target, [*command_line(click.get_current_context()), "--stack"])
+
+def _show_json(read: Callable[[], tuple[int, object]], watch: bool) -> int:
+    """A watcher gets one document on each line."""
+
+    def as_line() -> tuple[int, list["Part"]]:
+        code, document = read()
+        return code, [json.dumps(document)]
+
+    if watch:
+        return terminal.watch(as_line, REFRESH_SECONDS, full_screen=False)
+    code, document = read()
+    echo_json(document)
+    return code
+
+
+def _status_of_stack(target: "StackTarget", watch: bool, as_json: bool, **_: bool) -> int:
+    """A stack's status always includes its PostgreSQL."""
+    from rmqcluster.cli.watch import stack_status
+
+    with terminal.ended_in_order():
+        if as_json:
+            return _show_json(partial(stack_status.status_document, target), watch)
+        return _show(partial(stack_status.status, target), watch)
 
 
 @click.command()
-@click.option("--watch", is_flag=True, help=f"Show it again every {REFRESH_SECONDS:g} s until Ctrl-C or q.")
+@watch_option
 @command_options(on_stack=_status_of_stack)
 @click.option(
     "--stack",
@@ -62,11 +89,12 @@ def _status_of_stack(target: "StackTarget", watch: bool, stack: bool, as_json: b
 def status(session: Session, watch: bool, stack: bool, as_json: bool) -> int:
     """Verdict, members, facts, NEXT, DO. Exits 0 healthy, 1 degraded, 2 unavailable or unknown."""
 
-    def refresh() -> tuple[int, list["Part"]]:
-        found = read_status(session, stack)
-        found = found.reworded(from_member)
-        if as_json:
-            return int(found.exit_code), [json.dumps(found.as_json(), indent=None if watch else 2)]
+    def document() -> tuple[int, object]:
+        found = read_status(session, stack).reworded(from_member)
+        return int(found.exit_code), found.as_json()
+
+    def text() -> tuple[int, list["Part"]]:
+        found = read_status(session, stack).reworded(from_member)
         table = ["", member_table(found)] if found.members else []
         return int(found.exit_code), [
             status_text(found, datetime.now(UTC).timestamp()),
@@ -74,14 +102,7 @@ def status(session: Session, watch: bool, stack: bool, as_json: bool) -> int:
             *_peers(session, found),
         ]
 
-    if watch:
-        return terminal.watch(refresh, REFRESH_SECONDS, full_screen=not as_json)
-    code, parts = refresh()
-    if as_json:
-        click.echo(parts[0])
-    else:
-        terminal.echo(*parts)
-    return code
+    return _show_json(document, watch) if as_json else _show(text, watch)
 
 
 def _peers(session: Session, found: Status) -> list["Part"]:
@@ -95,19 +116,36 @@ def _peers(session: Session, found: Status) -> list["Part"]:
     return ["", [("ON THE BUS", "HOST", "VERSION", "CONSOLE"), *rows]] if rows else []
 
 
+def _health_of_stack(target: "StackTarget", watch: bool, as_json: bool) -> int:
+    from rmqcluster.cli.watch import stack_status
+
+    with terminal.ended_in_order():
+        if as_json:
+            return _show_json(partial(stack_status.health_document, target), watch)
+        return _show(partial(stack_status.health, target), watch)
+
+
 @click.command()
-@command_options()
-def health(session: Session, as_json: bool) -> int:
+@watch_option
+@command_options(on_stack=_health_of_stack)
+def health(session: Session, watch: bool, as_json: bool) -> int:
     """The health report: one line per service. Exit codes as for status; an unhealthy postgres counts as degraded."""
-    found = read_status(session)
-    word = "not configured" if session.demo else postgres_word(os.environ)
-    if as_json:
+
+    def read() -> tuple[int, Status, str]:
+        found = read_status(session)
+        postgres = "not configured" if session.demo else postgres_word(os.environ)
+        return int(max(found.exit_code, ExitCode.OK if postgres in WELL else ExitCode.DEGRADED)), found, postgres
+
+    def document() -> tuple[int, object]:
+        code, found, postgres = read()
         brokers = {member.node: member_word(member) for member in found.members}
-        echo_json({"verdict": found.verdict, "rabbitmq": brokers, "redis": redis_word(found), "postgres": word})
-    else:
-        say(health_text(found, word))
-    ill = word not in WELL
-    return int(max(found.exit_code, ExitCode.DEGRADED if ill else ExitCode.OK))
+        return code, {"verdict": found.verdict, "rabbitmq": brokers, "redis": redis_word(found), "postgres": postgres}
+
+    def text() -> tuple[int, list["Part"]]:
+        code, found, postgres = read()
+        return code, [health_text(found, postgres)]
+
+    return _show_json(document, watch) if as_json else _show(text, watch)
 
 
 @click.command()

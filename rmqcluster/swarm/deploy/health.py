@@ -14,10 +14,14 @@ def health_report(here: Inside, has_tasks: bool) -> tuple[int, str]:
     try:
         said = here.rmqcluster("health")
     except EngineUnavailable as error:
-        lines = [f"{name}: unreachable" for name in (*BROKERS, REDIS, POSTGRES)]
-        return int(ExitCode.UNAVAILABLE), "\n".join(["Service Health", *lines, f"why: {error}"])
+        return unreachable_report(error)
     of_tasks = report.schedulers_and_workers(here.engine, here.stack) if has_tasks else []
     return said.code, "\n".join([(said.out or said.err).rstrip(), *of_tasks])
+
+
+def unreachable_report(error: EngineUnavailable) -> tuple[int, str]:
+    lines = [f"{name}: unreachable" for name in (*BROKERS, REDIS, POSTGRES)]
+    return int(ExitCode.UNAVAILABLE), "\n".join(["Service Health", *lines, f"why: {error}"])
 
 
 def settled_health(here: Inside, has_tasks: bool, seconds: float) -> tuple[int, str]:

@@ -1,0 +1,102 @@
+"""The status and the health of a stack, also while none of its containers answers. Importing it needs Docker's SDK.
+
+Each reading finds a container again, so a watcher outlives the restart of any member.
+"""
+
+from datetime import UTC, datetime
+
+from rmqcluster.commands import Command
+from rmqcluster.errors import ConfigurationError, ExitCode
+from rmqcluster.status.model import Status, Verdict
+from rmqcluster.status.text import status_text
+from rmqcluster.strict_json import parse_json
+from rmqcluster.swarm.deploy import report
+from rmqcluster.swarm.deploy.health import health_report, unreachable_report
+from rmqcluster.swarm.facts import EngineUnavailable, Missing
+from rmqcluster.targets.stack import StackTarget
+from rmqcluster.text import printable
+
+Reading = tuple[int, list[str]]  # the exit code, and the paragraphs to print
+
+
+def status(target: StackTarget) -> Reading:
+    """Followed by where each service runs, which only a manager knows."""
+    try:
+        code, text = _ask(target, "status", "--stack")
+    except EngineUnavailable as error:
+        unknown = _unknown(target, error)
+        code, text = int(unknown.exit_code), status_text(unknown, datetime.now(UTC).timestamp())
+        if isinstance(error, Missing):
+            return code, [text]
+    return code, [text, "", services(target)]
+
+
+def status_document(target: StackTarget) -> tuple[int, object]:
+    try:
+        return _ask_for_json(target, "status", "--stack")
+    except EngineUnavailable as error:
+        unknown = _unknown(target, error)
+        return int(unknown.exit_code), unknown.as_json()
+
+
+def services(target: StackTarget) -> str:
+    try:
+        return report.services_text(target.inside.engine, target.stack)
+    except EngineUnavailable as error:
+        return f"Swarm's view is unreachable: {error}"
+
+
+def health(target: StackTarget) -> Reading:
+    may_have_tasks = target.project.has_tasks or not target.has_directory
+    try:
+        code, text = health_report(target.inside, may_have_tasks)
+    except EngineUnavailable as error:
+        code, text = unreachable_report(error)
+    return code, [text]
+
+
+def health_document(target: StackTarget) -> tuple[int, object]:
+    try:
+        return _ask_for_json(target, "health")
+    except EngineUnavailable:
+        document = {"verdict": Verdict.UNKNOWN, "rabbitmq": {}, "redis": "unknown", "postgres": "unknown"}
+        return int(Verdict.UNKNOWN.exit_code), document
+
+
+def _ask(target: StackTarget, *arguments: str) -> tuple[int, str]:
+    """Raises EngineUnavailable if the command gives no verdict, as when its container stops, and ConfigurationError."""
+    answer = target.inside.rmqcluster(*arguments)
+    if answer.code == ExitCode.CONFIGURATION:
+        raise ConfigurationError(f"in {target.name}: {answer.err.strip()}")
+    if not answer.out.strip() or answer.code not in {verdict.exit_code for verdict in Verdict}:
+        why = printable(answer.err.strip() or answer.out.strip() or "it gave no reason", 300)
+        raise EngineUnavailable(f"`{arguments[0]}` ended with exit code {answer.code} in its container: {why}")
+    return answer.code, answer.out.rstrip()
+
+
+def _ask_for_json(target: StackTarget, *arguments: str) -> tuple[int, object]:
+    code, text = _ask(target, *arguments, "--json")
+    try:
+        return code, parse_json(text)
+    except ValueError as error:
+        raise EngineUnavailable(f"`{arguments[0]} --json` printed no JSON in its container: {error}") from error
+
+
+def _unknown(target: StackTarget, error: EngineUnavailable) -> Status:
+    is_missing = isinstance(error, Missing)
+    return Status(
+        verdict=Verdict.UNKNOWN,
+        headline=f"UNKNOWN  no member of {target.name} could be read.",
+        reasons=(str(error),),
+        next=(),
+        do=(str(Command("up")) if is_missing else "check this host's engine and the Swarm: docker node ls",),
+        cluster_id=None,
+        size=target.project.size,
+        epoch=None,
+        master=None,
+        paused=None,
+        members=(),
+        redis_reachable=None,
+        redis_last_contact_seconds=None,
+        lacking=str(error),
+    )
