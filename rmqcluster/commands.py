@@ -4,17 +4,11 @@ Write one out when its message is made, never at import: the command line choose
 """
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-# Those that members advise. After any other word, `rmqcluster` is the subject of a sentence.
-ADVISED = (
-    *("accept", "adopt", "clear", "convert", "explain", "finalize", "forget", "migrate", "provision", "queues"),
-    *("recover", "rejoin", "replace", "restore", "resume", "retire", "revive", "status", "task", "wait"),
-)
-_ADVICE = re.compile(rf"(?<![\w/.-])rmqcluster ({'|'.join(ADVISED)})(?![\w-])")
 
-
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class Shell:
     """Where the operator types."""
 
@@ -28,8 +22,11 @@ class Shell:
         return f"{self.variables}{self.program} {self.option}".rstrip()
 
 
+PLAIN = Shell()  # how members write a command: they do not know who will read it, and where
+
+
 class Here:
-    shell = Shell()  # of this process
+    shell = PLAIN  # of this process
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,17 +42,17 @@ class Command:
         return cls(with_names(words, *names, **options))
 
     def __str__(self) -> str:
-        return f"{self.variables} {self._prefix()} {self.words}".lstrip()
+        return self.written_for(Here.shell)
 
-    def _prefix(self) -> str:
-        return Here.shell.prefix
+    def written_for(self, shell: Shell) -> str:
+        return f"{self.variables} {shell.prefix} {self.words}".lstrip()
 
 
 class DemoCommand(Command):
     """One that means the demo, whichever cluster is at hand."""
 
-    def _prefix(self) -> str:
-        return replace(Here.shell, option="--demo").prefix
+    def written_for(self, shell: Shell) -> str:
+        return super().written_for(replace(shell, option="--demo"))
 
 
 class Chain:
@@ -68,11 +65,43 @@ class Chain:
         return " && ".join(map(str, self.commands))
 
 
+class Advice(str):
+    """A sentence that keeps the commands in it as records, so that each reader can write them for its own shell.
+
+    It is a text to all that print, compare or store it. An f-string keeps only that text; `Advice(a, b)` keeps both.
+    """
+
+    parts: tuple[str | Command, ...]
+    shell: Shell
+
+    def __new__(cls, *parts: str | Command, shell: Shell = PLAIN) -> "Advice":
+        flat = tuple(inner for part in parts for inner in (part.parts if isinstance(part, Advice) else [part]) if inner)
+        advice = super().__new__(cls, "".join(p if isinstance(p, str) else p.written_for(shell) for p in flat))
+        advice.parts, advice.shell = flat, shell
+        return advice
+
+    @classmethod
+    def restored(cls, text: str, commands: Iterable[str]) -> "Advice":
+        """From its plain text and the words of its commands, in order. A command that was cut short stays text."""
+        parts: list[str | Command] = []
+        for command in map(Command, commands):
+            before, is_there, after = text.partition(command.written_for(PLAIN))
+            if is_there:
+                parts += [before, command]
+                text = after
+        return cls(*parts, text)
+
+    @property
+    def commands(self) -> list[Command]:
+        return [part for part in self.parts if isinstance(part, Command)]
+
+
 INIT, BUILD, UP, DOWN, DEMO = Command("init"), Command("build"), Command("up"), Command("down"), DemoCommand("up")
 BUILD_UP, DOWN_UP = Chain(BUILD, UP), Chain(DOWN, UP)
 STATUS, ADOPT, FINALIZE = Command("status"), Command("adopt"), Command("finalize")
 CONVERT, CONVERT_ALL = Command("convert"), Command("convert --all")
 MIGRATE = Command("migrate")
+PROVISION, REMOVE_LEFTOVERS = Command("provision"), Command("provision --remove-leftovers")
 
 
 def with_names(words: str, *names: str, **options: str) -> str:
@@ -98,6 +127,23 @@ def _escaped(character: str) -> str:
     return "".join(f"\\{byte:03o}" for byte in character.encode(errors="surrogatepass"))
 
 
-def from_member(text: str) -> str:
-    """Members know no shell, and what they wrote is stored and sent as text. This decodes the commands in it."""
-    return _ADVICE.sub(lambda advice: str(Command(advice[1])), text)
+# The only place that looks for commands in a text. It is for text that comes without their records: holds and notes
+# of earlier releases, and the events, troubles and errors of any member.
+_VERBS = (  # after any other word, `rmqcluster` is the subject of a sentence
+    "accept|adopt|clear|convert|explain|finalize|forget|migrate|provision|queues|"
+    "recover|rejoin|replace|restore|resume|retire|revive|status|task|wait"
+)
+_WORDS = rf"((?:{_VERBS})(?![\w-])(?: (?:--[a-z-]+|[\w.-]+@[\w-]+(?:\.[\w-]+)*))*)"
+
+
+def commands_in(text: str) -> list[str]:
+    """The words of each command in a member's text."""
+    return re.findall(rf"(?<![\w/.-])rmqcluster {_WORDS}", text)
+
+
+def from_member(text: str, shell: Shell | None = None) -> str:
+    """A member's text with its commands written for the shell, by default this one. Those that already are stay."""
+    prefix = (shell or Here.shell).prefix
+    return re.sub(
+        rf"(?<![\w/.-])(?:{re.escape(prefix)}|rmqcluster) {_WORDS}", lambda match: f"{prefix} {match[1]}", text
+    )

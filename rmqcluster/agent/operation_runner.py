@@ -185,7 +185,8 @@ class OperationRunner:
         report = self._inspect_queues()
         away = {n for n, a in (o.store or StoreView()).announcements.items() if a.drained} | report.drained
         if away := away - {self._me}:
-            raise OperationRefused(f"{', '.join(sorted(away))} is already in maintenance: rmqcluster revive it first")
+            revive = placement.reviving(away)
+            raise OperationRefused(f"{', '.join(sorted(away))} is already in maintenance. First type: {revive}")
         critical = q.critical_without(report, self._me)
         if critical:
             small = all(len(one.members) == 2 for one in report.queues if one.label in critical)

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from rmqcluster.api.operator_shell import shell_of
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.model import Observation, Policy
 from rmqcluster.core.records import Past, Snapshot
@@ -38,6 +39,7 @@ def status_of(snapshot: Snapshot, now: float, settings: Settings) -> Status:
             management=dict(peers),
             past=snapshot.past if store else Past(lost_seconds=missed),
             cluster_id=seen.seen_cluster_id,
+            shell=shell_of(settings),
         )
     )
 

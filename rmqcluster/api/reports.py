@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 from rmqcluster.api.answers import EVENTS, HTML, PROMETHEUS, Answer, Context, as_json, not_now, starting
 from rmqcluster.api.document import status_of
 from rmqcluster.api.metrics import metrics_text
+from rmqcluster.api.operator_shell import where_to_type
 from rmqcluster.api.page.document import POLICY, page_html
 from rmqcluster.core.records import Snapshot
 
@@ -47,6 +48,7 @@ def _page(context: Context, seen: Snapshot) -> Answer:
         context.settings.policy.ttl_seconds,
         datetime.now(UTC).timestamp(),
         outside=context.request.outside,
+        where=where_to_type(context.settings),
     )
     return Answer(200, HTML, text, (("Content-Security-Policy", POLICY),))
 

@@ -1,13 +1,32 @@
 """Hosts of members. The stack gives RMQCLUSTER_HOST_ID as `NAME:ID`, since a name may change or be reused."""
 
 import re
+from enum import Enum, auto
 
-_NAMED = re.compile(r"(?P<name>.+):(?P<id>[a-z0-9]{25})")  # the form of Swarm's node ids
+_SWARM_ID = re.compile(r"[a-z0-9]{25}")
+_NAMED = re.compile(rf"(?P<name>.+):(?P<id>{_SWARM_ID.pattern})")
+_OF_DEMO = re.compile(r"demo-host[0-9]+")
 # Names the members in a one-shot container, which has no disk to learn them from. Without our prefix, since earlier
 # releases refuse settings that they do not know.
 MEMBERS_VARIABLE = "STACK_MEMBERS"
 STACK_VARIABLE = "STACK_OPERATED"  # tells a command in a container the name of its stack, for its questions
 COMMAND_VARIABLE = "STACK_COMMAND"  # and how the operator spells rmqcluster for that stack, for its advice
+
+
+class Platform(Enum):
+    """What starts the members. Only advice depends on it."""
+
+    DEMO = auto()
+    SWARM = auto()
+    HOSTS = auto()
+
+
+def platform_of(*host_ids: str | None) -> Platform:
+    """The demo and the stack give their members host ids of a form of their own."""
+    ids = [_part(host_id, "id") for host_id in host_ids if host_id]
+    if any(map(_SWARM_ID.fullmatch, ids)):
+        return Platform.SWARM
+    return Platform.DEMO if any(map(_OF_DEMO.fullmatch, ids)) else Platform.HOSTS
 
 
 def is_same_host(one: str, other: str) -> bool:

@@ -10,6 +10,7 @@ from dataclasses import replace
 from enum import StrEnum
 from typing import TypeVar
 
+from rmqcluster.commands import Advice, commands_in
 from rmqcluster.core.model import Announcement, BrokerPhase
 from rmqcluster.core.records import Event
 from rmqcluster.core.remarks import DO, Blocker, BlockerKind, Code, Hold, HoldKind, NoteKind, QueueNote
@@ -45,14 +46,22 @@ EVENTS = {  # by the event's kind
 }
 
 
-def hold(text: str, code: str | None = None) -> Hold:
+def hold(text: str, code: str | None = None, commands: Iterable[str] | None = None) -> Hold:
     what, _, do = text.partition(DO)
-    return Hold(what, do, _kind(text, code, HOLDS, HoldKind.OTHER))
+    return Hold(what, _advice(do, commands), _kind(text, code, HOLDS, HoldKind.OTHER))
 
 
-def note(text: str, code: str | None = None) -> QueueNote:
+def note(text: str, code: str | None = None, commands: Iterable[str] | None = None) -> QueueNote:
     what, _, do = text.partition(DO)
-    return QueueNote(what, do, _kind(text, code, NOTES, NoteKind.UNKNOWN))
+    return QueueNote(what, _advice(do, commands), _kind(text, code, NOTES, NoteKind.UNKNOWN))
+
+
+def _advice(text: str, commands: Iterable[str] | None) -> Advice:
+    """Releases up to c3048f25 send no commands beside the text, and add in brackets what `status` works out itself."""
+    if commands is None:
+        text = text.partition(" (on Swarm: up")[0]
+        commands = commands_in(text)
+    return Advice.restored(text, commands)
 
 
 def blocker(text: str, code: str | None = None) -> Blocker:

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
-from rmqcluster.commands import CONVERT_ALL, Command
+from rmqcluster.commands import CONVERT_ALL, Chain, Command
 from rmqcluster.core.queues.facts import Move, QueueFacts, QueueKind, QueueReport, target
 from rmqcluster.core.queues.plugin_data import why_not_leave
 from rmqcluster.core.queues.room import DiskRoom, Withheld, reason, remedy
@@ -103,8 +103,13 @@ def why_not_retire(report: QueueReport, node: str, leaving: frozenset[str]) -> s
 def why_not_move(report: QueueReport, drained: frozenset[str]) -> str:
     """Why no replica may move now; "" if they may."""
     if down := ", ".join(sorted(report.members - report.running)):
-        return f"replicas move only while all members run: start {down}, or {Command('forget')} what is gone for good"
-    return f"{', '.join(sorted(drained))} is in maintenance: {Command('revive')} it first" if drained else ""
+        forget = Command("forget NODE")
+        return f"replicas move only while all members run: start {down}, or if one is gone for good: {forget}"
+    return f"{', '.join(sorted(drained))} is in maintenance. First type: {reviving(drained)}" if drained else ""
+
+
+def reviving(drained: Iterable[str]) -> Chain:
+    return Chain(*(Command(f"revive {node}") for node in sorted(drained)))
 
 
 def classic_queues_on(report: QueueReport, nodes: frozenset[str]) -> dict[str, tuple[str, ...]]:

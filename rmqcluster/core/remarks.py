@@ -6,6 +6,8 @@ The values of the kinds are announced and stored, so none is ever renamed.
 from dataclasses import dataclass
 from enum import StrEnum, auto
 
+from rmqcluster.commands import Advice
+
 DO = " DO: "  # between a fact and its advice, where both travel as one text
 
 
@@ -78,7 +80,12 @@ class Code(StrEnum):
 @dataclass(frozen=True, slots=True)
 class Remark:
     what: str
-    do: str = ""
+    do: str = ""  # an `Advice` if it names a command
+
+    @property
+    def commands(self) -> list[str]:
+        """The words of each command in `do`, as they are stored beside the text."""
+        return [command.words for command in Advice(self.do).commands]
 
     def __str__(self) -> str:
         return f"{self.what}{DO}{self.do}" if self.do else self.what

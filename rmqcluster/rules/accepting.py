@@ -1,5 +1,6 @@
 """The operator accepted old copies of disks: the newer disks are fenced off first, then the copies may boot."""
 
+from rmqcluster.commands import STATUS
 from rmqcluster.core import evidence as e
 from rmqcluster.core import generations as g
 from rmqcluster.core.actions import EndOperation, GiveUpDisks, RaiseGeneration
@@ -62,7 +63,7 @@ def wait_for_others(o: Observation) -> Outcome:
 def accept(o: Observation) -> Outcome:
     text = f"{o.me} continues with its present disk: the newer one is given up"
     if lost := ", ".join(sorted(_given_up(o))):
-        text = f"the old copies boot, then {lost} is replaced. Follow it with: rmqcluster status"
+        text = f"the old copies boot, then {lost} is replaced. Follow it with: {STATUS}"
     # A given-up member that is away may remember more of this disk than all who are heard.
     generation = _above_all(o, o.me) if lost else 1 + max(o.disk.generation or 0, g.newest(o, o.me) or 0)
     end = (EndOperation(under_way(o), "done", text),) if accepting(o) else ()

@@ -1,6 +1,6 @@
 """While the adoption of a cluster is pending: its queues are inspected, and nothing else is done to it."""
 
-from rmqcluster.commands import ADOPT
+from rmqcluster.commands import ADOPT, Advice
 from rmqcluster.core import evidence as e
 from rmqcluster.core.actions import EndOperation, WriteMarker
 from rmqcluster.core.adoption import BEFORE_CONSENT, NOT_ADOPTED, is_pending, unconverted
@@ -53,8 +53,11 @@ def all_converted(o: Observation) -> bool:
 def hold_until_adopted(o: Observation) -> Outcome:
     return holding(
         f"NO DATA of {o.me} on this volume, and no node joins a cluster that is not adopted yet. Nothing was done.",
-        f"mount its volume (RABBITMQ_MNESIA_BASE). For a new node: {ADOPT}; "
-        f"if it replaces a lost disk, first rabbitmqctl forget_cluster_node {o.me}",
+        Advice(
+            "mount its volume (RABBITMQ_MNESIA_BASE). For a new node: ",
+            ADOPT,
+            f"; if it replaces a lost disk, first rabbitmqctl forget_cluster_node {o.me}",
+        ),
     )
 
 

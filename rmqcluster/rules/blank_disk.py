@@ -1,5 +1,6 @@
 """A blank disk: it joins the existing cluster, or founds one when a majority is blank. Without Redis it waits."""
 
+from rmqcluster.commands import STATUS, Advice, Command
 from rmqcluster.core import evidence as e
 from rmqcluster.core.actions import AbandonClaim, ClaimFounding, ExitProcess, StartBroker
 from rmqcluster.core.evidence import claim_is_mine
@@ -125,14 +126,14 @@ def hold_all_blank(o: Observation) -> Outcome:
     return holding(
         f"Redis remembers cluster {cluster_name(record.cluster_id if record else None)}, "
         "but every disk that announced itself is blank.",
-        "start a member that has its disk; if all disks are gone for good: rmqcluster clear --identity",
+        Advice("start a member that has its disk; if all disks are gone for good: ", Command("clear --identity")),
     )
 
 
 def exit_without_master(o: Observation) -> Outcome:
     text = (
         f"no proven master for {o.policy.master_wait_seconds:g} s and the disk is blank: {missing_for_founding(o)}; "
-        "see `rmqcluster status` on a running member"
+        f"see `{STATUS}` on a running member"
     )
     return Outcome((ExitProcess(ExitCode.UNREACHABLE, text),), text, "failed")
 

@@ -1,5 +1,6 @@
 """Before any boot: who may use this node name, and whether this volume belongs to this cluster."""
 
+from rmqcluster.commands import Advice, Command
 from rmqcluster.core import evidence as e
 from rmqcluster.core.actions import ExitProcess, SetAside
 from rmqcluster.core.model import DiskKind, Observation
@@ -50,7 +51,11 @@ def announcements_may_be_old(o: Observation) -> bool:
 def hold_retired(o: Observation) -> Outcome:
     return holding(
         f"FORGOTTEN: {o.me} has retired from its cluster. Its disk is kept, client ports stay closed.",
-        f"stop it, or rmqcluster rejoin {o.me} (it joins as a new member; the old directory is kept beside it)",
+        Advice(
+            "stop it, or ",
+            Command(f"rejoin {o.me}"),
+            " (it joins as a new member; the old directory is kept beside it)",
+        ),
         HoldKind.FORGOTTEN,
     )
 
@@ -81,10 +86,11 @@ def hold_renamed(o: Observation) -> Outcome:
     if e.listed_by(o):
         other_way = f"mount the volume of {o.me}"
     else:
-        other_way = f"give {owner} up for good: rmqcluster forget {owner}, then rmqcluster rejoin {o.me} (keeps a copy)"
+        forget, rejoin = Command(f"forget {owner}"), Command(f"rejoin {o.me}")
+        other_way = Advice(f"give {owner} up for good: ", forget, ", then ", rejoin, " (keeps a copy)")
     return holding(
         f"ANOTHER NAME: this volume belongs to {', '.join(o.disk.others)}, not to {o.me}. Nothing was done.",
-        f"start it as {owner} (RABBITMQ_NODENAME, or that host name), or {other_way}",
+        Advice(f"start it as {owner} (RABBITMQ_NODENAME, or that host name), or ", other_way),
     )
 
 

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from rmqcluster.commands import Advice, Command
 from rmqcluster.core import evidence as e
 from rmqcluster.core import generations as g
 from rmqcluster.core.actions import EndOperation, StopBroker
@@ -101,7 +102,7 @@ def hold_lost_disk(o: Observation) -> Outcome:
     if not listing:
         what = "BLANK DISK under a name that queues still list; client ports CLOSED. "
         return holding(f"{what}Nothing was done: {found.what}", "remove that blocker; then it joins by itself")
-    do = f"mount its good disk again; only if that is gone for good: rmqcluster replace {o.me}"
+    do = Advice("mount its good disk again; only if that is gone for good: ", Command(f"replace {o.me}"))
     return holding(f"{what}Nothing was done: {found.what}", do)
 
 
@@ -124,13 +125,13 @@ def hold_old_disk(o: Observation) -> Outcome:
     back = rollback(o.store, o.me) if o.store is not None else None
     if back is None:
         do = "mount the newest volume, or start the other members; only if what is newer is gone for good: "
-        return holding(f"{_old_disk(o)}Nothing was done.", f"{do}rmqcluster accept {o.me}", HoldKind.OLD_COPY)
+        return holding(f"{_old_disk(o)}Nothing was done.", Advice(do, Command(f"accept {o.me}")), HoldKind.OLD_COPY)
     lost = sorted(back.given_up)
     keep = f"start {', '.join(lost)} with the newest volume"
     if back.newer:
-        keep = f"rmqcluster recover --from {min(back.newer)} --accept-data-loss"
-    accept = f"rmqcluster accept {min(back.old)} --lost {' --lost '.join(lost)}"
-    do = f"to keep the newer data: {keep}; to go back to the copy and lose all that came after it: {accept}"
+        keep = Advice(Command(f"recover --from {min(back.newer)} --accept-data-loss"))
+    accept = Command(f"accept {min(back.old)} --lost {' --lost '.join(lost)}")
+    do = Advice("to keep the newer data: ", keep, "; to go back to the copy and lose all that came after it: ", accept)
     return holding(f"{_old_disk(o)}Nothing was done.", do, HoldKind.ROLLBACK)
 
 

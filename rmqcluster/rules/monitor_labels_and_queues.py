@@ -4,6 +4,7 @@ Calling a member gone needs steady replies from Redis and the brokers' confirmat
 Nothing here starts or stops a broker; only a member whose disk is gone is removed from RabbitMQ.
 """
 
+from rmqcluster.commands import STATUS
 from rmqcluster.core import evidence as e
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import Provision, RemoveMember, Report, RestoreRecord, SetMaster, StartOperation
@@ -173,7 +174,7 @@ def provision(o: Observation) -> Outcome:
 def report_differences(o: Observation) -> Outcome:
     return Outcome(
         text=f"provisioning waits: {', '.join(differing_members(o))} and I differ in settings or version; "
-        "rmqcluster status says how",
+        f"{STATUS} says how",
         state="waiting",
     )
 

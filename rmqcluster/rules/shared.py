@@ -1,5 +1,6 @@
 """Conditions, outcomes and texts that several sections of the rule tables share."""
 
+from rmqcluster.commands import Advice, Command
 from rmqcluster.core import evidence as e
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import Inspect, Leave, Perform, StartBroker, StartOperation, TakeOwnership
@@ -176,7 +177,7 @@ def hold_forgotten(o: Observation) -> Outcome:
     return holding(
         f"FORGOTTEN: {', '.join(e.unlisted_by(o))} no longer list {o.me}, but its disk has data. "
         "Nothing was reset, client ports stay closed.",
-        f"rmqcluster rejoin {o.me} (it joins as a new member; the old directory is kept beside the new one)",
+        Advice(Command(f"rejoin {o.me}"), " (it joins as a new member; the old directory is kept beside the new one)"),
         HoldKind.FORGOTTEN,
     )
 
@@ -184,11 +185,11 @@ def hold_forgotten(o: Observation) -> Outcome:
 def hold_surplus(o: Observation) -> Outcome:
     taken = sorted(e.places(o))
     silent = [n for n in taken if o.store is not None and n not in o.store.heartbeats]
-    replaces = f"if it is to replace {silent[0]}: rmqcluster forget {silent[0]}; else " if silent else ""
+    replaces = Advice(f"if it is to replace {silent[0]}: ", Command(f"forget {silent[0]}"), "; else ") if silent else ""
     return holding(
         f"NO PLACE: {o.me} is none of the {len(taken)} members ({', '.join(taken)}), and RMQCLUSTER_SIZE is "
         f"{o.policy.size}. Nothing was done.",
-        f"{replaces}stop it, or to grow start it with RMQCLUSTER_SIZE={len(taken) + 1 + len(taken) % 2}",
+        Advice(replaces, f"stop it, or to grow start it with RMQCLUSTER_SIZE={len(taken) + 1 + len(taken) % 2}"),
     )
 
 

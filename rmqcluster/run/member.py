@@ -46,6 +46,7 @@ from rmqcluster.broker.node.boot import RabbitProcess
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.version import find_scripts
+from rmqcluster.commands import PLAIN, Here
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.differences import MemberFiles, member_files
@@ -89,6 +90,7 @@ class LockingSpawner:
 
 def run_entrypoint(environ: Mapping[str, str] | None = None) -> int:
     """Run one member until it is stopped. Returns the exit code; an expected error is one message."""
+    Here.shell = PLAIN  # what a member writes is read elsewhere
     environment = dict(os.environ if environ is None else environ)
     journal = Journal(environment.get("RABBITMQ_NODENAME", socket.gethostname()), environment.get("RMQCLUSTER_LOG", ""))
     # Before anything else: the kernel drops a SIGTERM to a PID 1 that has no handler for it.

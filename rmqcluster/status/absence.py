@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from rmqcluster.commands import Advice, Command
 from rmqcluster.core.model import BrokerPhase, DiskKind
 from rmqcluster.core.older_releases import seems_silent
 from rmqcluster.core.records import FROZEN, NO_MAJORITY, STOPPING
@@ -27,7 +28,7 @@ def held(picture: Picture) -> Iterator[Note]:
         yield Note(
             f"{node} HELD: {hold.what}",
             f"{node} stays held until an operator decides; its data is not touched",
-            f"{', '.join(alike)}: {hold.do or 'decide as its HELD line says'}" if node == alike[0] else "",
+            Advice(f"{', '.join(alike)}: ", hold.do or "decide as its HELD line says") if node == alike[0] else "",
             essential=True,
         )
 
@@ -46,7 +47,7 @@ def failed(picture: Picture) -> Iterator[Note]:
         if member is not None and (member.running or member.held or member.heartbeat_age_seconds is not None):
             continue
         fix = fix_of(cause) or "fix the cause on its FAILED line"
-        reason = f"{name(node)} FAILED {duration(age)} ago{picture.place(node)}: {in_full(cause)}"
+        reason = f"{name(node)} FAILED {duration(age)} ago{picture.place(node)}: {picture.quoted(cause)}"
         if picture.failure(node) is not None:
             yield Note(reason, "", f"{name(node)}: {fix}, then start it again", essential=True)
         elif _retries(picture, node):
@@ -90,7 +91,7 @@ def startable(picture: Picture) -> Iterator[Note]:
             continue
         is_reported = picture.said(node) is None and any(member.node == node for member in picture.members)
         reason = "" if is_reported else f"{node} does not run"
-        yield Note(reason, do=f"start {node}: {command}", harmless=is_reported, essential=True)
+        yield Note(reason, do=Advice(f"start {node}: ", command), harmless=is_reported, essential=True)
 
 
 def majority(picture: Picture) -> Iterator[Note]:
@@ -105,9 +106,9 @@ def majority(picture: Picture) -> Iterator[Note]:
     gone = [node for node in absent if _without_disk(picture, node)]
     useful = [node for node in absent if node not in gone]
     survivor = picture.up[0] if picture.up else None
-    asked = f"rmqcluster recover --from {survivor or 'NODE'}"
+    asked = Command(f"recover --from {survivor or 'NODE'}")
     lasts = picture.sources.store is not None and all(picture.may_be_gone(node) for node in useful)
-    recover = f". All these disks gone for good: {asked}" if lasts else ""
+    recover = Advice(". All these disks gone for good: ", asked) if lasts else ""
     places = [name(node) + picture.place(node) for node in useful]
     choosing = {node for node, hold in _holds(picture).items() if hold.kind is HoldKind.ROLLBACK}
     if len(useful) < wanted and choosing >= set(gone):  # their holds name both ways out
@@ -116,14 +117,14 @@ def majority(picture: Picture) -> Iterator[Note]:
         yield Note(
             f"{len(gone)} of {len(picture.listed)} disks are gone ({names(gone)}): a majority of the disks is lost",
             "nothing happens by itself; the remaining disks are kept as they are",
-            f"mount the good disks of {names(gone)}{recover}",
+            Advice(f"mount the good disks of {names(gone)}", recover),
         )
     else:
         whom = _some(wanted, places)
         silent = [node for node in useful if not (picture.said(node) or picture.failure(node))]
         unexplained = [node for node in silent if not picture.is_restarted(node) or picture.is_overdue(node)]
         off = [name(node) + picture.place(node) for node in unexplained]
-        power = f"power on {' OR '.join(off) if wanted == 1 else _some(wanted, off)}, or fix the network there{recover}"
+        power = f"power on {' OR '.join(off) if wanted == 1 else _some(wanted, off)}, or fix the network there"
         for node in picture.up:
             yield Note(f"{node} WAITING for {whom}")
         returning = "one of them" if wanted == 1 else f"{wanted} of them"
@@ -133,9 +134,10 @@ def majority(picture: Picture) -> Iterator[Note]:
         yield Note(
             "" if picture.up else f"WAITING for {whom}",
             f"it serves within {soon} of {returning} returning. Running brokers are kept running",
-            power if off else "",  # a member that announces itself is powered on: its own line says what it needs
+            # A member that announces itself is powered on: its own line says what it needs.
+            Advice(power, recover) if off else "",
         )
-    yield Note("", dont="docker volume rm, swarm clean, forget")
+    yield Note("", dont="docker volume rm, clean, forget")
 
 
 def _some(wanted: int, places: list[str]) -> str:
@@ -230,9 +232,11 @@ def _lost(picture: Picture, member: MemberStatus) -> Note:
     do = f"start the host or container of {node}; if it runs or keeps exiting, check its log and its network"
     do = "" if node in picture.sources.start_commands else do  # `startable` has the command
     if picture.serving >= picture.needed and picture.may_be_gone(node) and not picture.is_adopting:
-        given_up = (
-            f"Its disk gone for good: start {node} with a blank one and, if it is then held, "
-            f"rmqcluster replace {node}. Never to return: rmqcluster forget {node}"
+        given_up = Advice(
+            f"Its disk gone for good: start {node} with a blank one and, if it is then held, ",
+            Command(f"replace {node}"),
+            ". Never to return: ",
+            Command(f"forget {node}"),
         )
-        do = f"{do}. {given_up}" if do else given_up
+        do = Advice(f"{do}. ", given_up) if do else given_up
     return Note(reason, f"nothing is forgotten: {node} keeps its place until it returns with its disk", do)

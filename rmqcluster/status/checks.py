@@ -5,11 +5,13 @@ Each check covers one kind of trouble and yields notes: fact, what happens by it
 
 from collections.abc import Iterator
 
+from rmqcluster.commands import Advice, Command
 from rmqcluster.core.differences import differences
+from rmqcluster.core.hosts import Platform
 from rmqcluster.core.model import DiskKind
 from rmqcluster.core.records import FROZEN
 from rmqcluster.status.causes import SEE_LOG, fix_of
-from rmqcluster.status.format import in_full, name, shown
+from rmqcluster.status.format import name, shown
 from rmqcluster.status.members import known_views
 from rmqcluster.status.picture import Note, Picture
 
@@ -35,18 +37,20 @@ def redis(picture: Picture) -> Iterator[Note]:
 def postgres(picture: Picture) -> Iterator[Note]:
     if picture.sources.postgres:
         then = "the cluster serves without it; applications that need it wait"
-        yield Note(
-            f"postgres: {shown(picture.sources.postgres)}",
-            then,
-            "see: rmqcluster swarm show postgres",
-            restarts_fix=True,
-        )
+        is_service = picture.platform is Platform.SWARM
+        do = Advice("see: ", Command("show postgres")) if is_service else "see the log of PostgreSQL"
+        yield Note(f"postgres: {shown(picture.sources.postgres)}", then, do, restarts_fix=True)
     if picture.sources.tasks_lost:
         yield Note(
             f"postgres: started EMPTY at {shown(picture.sources.tasks_lost)}; earlier tasks and definitions are gone",
             "new tasks run; a restore replaces them",
-            "restore a backup (rmqcluster restore FILE --only tasks, see docs/backup.md), "
-            "or keep it empty (rmqcluster task accept-empty)",
+            Advice(
+                "restore a backup (",
+                Command("restore FILE --only tasks"),
+                ", see docs/backup.md), or keep it empty (",
+                Command("task accept-empty"),
+                ")",
+            ),
             restarts_fix=True,
             essential=True,
         )
@@ -88,7 +92,7 @@ def troubled(picture: Picture) -> Iterator[Note]:
         said = picture.said(member.node)
         if said is not None and said.trouble and said.state != FROZEN:
             yield Note(
-                f"{member.node} has trouble: {in_full(said.trouble)}",
+                f"{member.node} has trouble: {picture.quoted(said.trouble)}",
                 f"running brokers are not touched; {member.node} retries",
                 f"{member.node}: {fix_of(said.trouble) or SEE_LOG}",
                 restarts_fix=True,
@@ -231,11 +235,11 @@ def count(picture: Picture) -> Iterator[Note]:
     elif proven < size:
         yield Note(f"{proven} of {size} members are confirmed and registered")
     elif placed > size:
+        shrink = Command("retire NODE" if picture.platform is Platform.HOSTS else f"scale {size}")
         yield Note(
             f"{placed} members are known, RMQCLUSTER_SIZE is {size}",
             "",
-            f"to grow: set RMQCLUSTER_SIZE={placed} on every node; "
-            "to shrink: rmqcluster retire N (on Swarm: rmqcluster swarm scale)",
+            Advice(f"to grow: set RMQCLUSTER_SIZE={placed} on every node; to shrink: ", shrink),
         )
     if size % 2 == 0:
         yield Note(f"RMQCLUSTER_SIZE is {size}: an even size tolerates no more losses than {size - 1}", harmless=True)

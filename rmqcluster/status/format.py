@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
+from rmqcluster.commands import Advice, Shell
 from rmqcluster.text import TEXT_LIMIT, printable
 
 SHOWN_CHARACTERS = 400
@@ -17,6 +18,11 @@ def shown(text: str, limit: int = SHOWN_CHARACTERS) -> str:
 def in_full(text: str) -> str:
     """Like `shown`, with room for the longest text that a member can announce and the words around it."""
     return printable(text, TEXT_LIMIT + SHOWN_CHARACTERS)
+
+
+def advice_for(shell: Shell, *parts: str) -> Advice:
+    """Like `in_full`, with the commands in it written for this shell."""
+    return Advice(*(in_full(part) if isinstance(part, str) else part for part in Advice(*parts).parts), shell=shell)
 
 
 def name(node: str) -> str:

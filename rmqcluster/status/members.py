@@ -1,11 +1,13 @@
 """The rows of a status: known members, whose broker runs, and whose membership both sides confirm."""
 
 from collections.abc import Mapping
+from dataclasses import replace
 
 from rmqcluster.core.hosts import own_address
 from rmqcluster.core.model import Announcement, BrokerPhase, Policy, View
 from rmqcluster.core.records import FROZEN, STOPPING, UNRESPONSIVE
-from rmqcluster.status.format import in_full, name, shown
+from rmqcluster.core.remarks import Hold
+from rmqcluster.status.format import advice_for, in_full, name, shown
 from rmqcluster.status.model import MemberStatus, Sources
 
 
@@ -87,7 +89,7 @@ def _describe_member(node: str, sources: Sources, views: Mapping[str, View]) -> 
         version=_optional(said.version if said else None),
         http=_optional(own_address(node, said.http if said else None)),
         management=_optional(own_address(node, (said.management if said else None) or sources.management.get(node))),
-        held=in_full(str(said.held)) if said and said.held else None,
+        held=_held(said.held, sources) if said and said.held else None,
         held_kind=said.held.kind if said and said.held else None,
         drained=said.drained if said else None,
         tls=_optional(tls.mode if tls else None),
@@ -120,6 +122,10 @@ def _state(node: str, said: Announcement | None, sources: Sources, running: bool
     if _heartbeat_age(node, sources) is None:
         return "stopped" if node in sources.past.stopped_seconds else "lost"
     return "down" if running is False else None
+
+
+def _held(hold: Hold, sources: Sources) -> str:
+    return in_full(str(replace(hold, do=advice_for(sources.shell, hold.do))))
 
 
 def _optional(text: str | None) -> str | None:

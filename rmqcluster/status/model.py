@@ -11,6 +11,7 @@ from dataclasses import asdict, dataclass, field, replace
 from enum import StrEnum
 from typing import Any
 
+from rmqcluster.commands import PLAIN, Command, Here, Shell
 from rmqcluster.core.model import Announcement, Policy, StoreView, View
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues.single_copies import SingleCopies
@@ -55,7 +56,8 @@ class Sources:
     cluster_id: str | None = None  # from another source than Redis
     postgres: str = ""  # what is wrong with the database beside the cluster, if it was checked
     tasks_lost: str = ""  # when PostgreSQL started empty in place of a task database, as a scheduler reports
-    start_commands: Mapping[str, str] = field(default_factory=dict)  # of members that the platform knows not to run
+    start_commands: Mapping[str, str | Command] = field(default_factory=dict)  # of members that are known not to run
+    shell: Shell = field(default_factory=lambda: Here.shell)  # for which the advice is written
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +123,7 @@ class Status:
     headline: str
     reasons: tuple[str, ...]
     next: tuple[str, ...]
-    do: tuple[str, ...]
+    do: tuple[str, ...]  # each is an `Advice`
     cluster_id: str | None
     size: int
     epoch: int | None
@@ -149,6 +151,7 @@ class Status:
     redis_trouble: str = ""  # why Redis is not reachable
     redis_fix: str = ""
     single_copies: SingleCopies | None = None
+    shell: Shell = PLAIN  # for which its commands are written
 
     @property
     def exit_code(self) -> ExitCode:

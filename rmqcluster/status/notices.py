@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from rmqcluster.commands import ADOPT, FINALIZE
+from rmqcluster.commands import ADOPT, FINALIZE, Advice, Command
 from rmqcluster.core.differences import VERSIONS_DIFFER, by_node, differences
 from rmqcluster.core.queues.plugin_data import DRAIN, MANUAL, PluginData, why_not_migrate
 from rmqcluster.core.versions import KHEPRI
@@ -40,20 +40,20 @@ def versions(picture: Picture) -> Iterator[Note]:
 def _finalizing(flags: frozenset[str], data: PluginData | None) -> str:
     """The move to Khepri is advised only where it is known to lose nothing."""
     if KHEPRI not in flags or (data is not None and not why_not_migrate(data)):
-        return f"{FINALIZE}, to end the upgrade"
+        return Advice(FINALIZE, ", to end the upgrade")
     if data is None or not any(table.rows for table in data.unmigrated):
-        return f"{FINALIZE} --plan shows whether the upgrade can be ended without a loss"
+        return Advice(Command("finalize --plan"), " shows whether the upgrade can be ended without a loss")
     if flags - {KHEPRI}:
-        return f"{FINALIZE} --keep-mnesia, to enable the other flags"
+        return Advice(Command("finalize --keep-mnesia"), ", to enable the other flags")
     return f"before the move to Khepri, {DRAIN}: see {MANUAL}"
 
 
 def pending(picture: Picture) -> Iterator[Note]:
     if not picture.is_adopting:
         return
-    do = f"{ADOPT} (on Swarm: rmqcluster swarm adopt) shows what would change, and asks"
+    do = Advice(ADOPT, " shows what would change, and asks")
     if left := sorted(picture.unconverted):
-        do = f"convert {names(left, ', then ')} (first: rmqcluster wait --whole); then {do}"
+        do = Advice(f"convert {names(left, ', then ')} (first: ", Command("wait --whole"), "); then ", do)
         yield Note(f"not converted yet: {names(left)}", harmless=True, essential=True)
     reason = "ADOPTION PENDING: rmqcluster did not found this cluster, and changes no account, queue or replica"
     yield Note(reason, do=do, harmless=True, essential=True)

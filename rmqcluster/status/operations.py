@@ -2,6 +2,8 @@
 
 from collections.abc import Iterator
 
+from rmqcluster.commands import PROVISION, REMOVE_LEFTOVERS, UP, Advice, Command
+from rmqcluster.core.hosts import Platform
 from rmqcluster.core.model import Announcement, BrokerPhase
 from rmqcluster.core.operations import KINDS, By, OperationKind, in_words
 from rmqcluster.core.queues.helpers import PASSING_NOTES
@@ -15,6 +17,8 @@ from rmqcluster.status.picture import Note, Picture
 REPLACING_STEPS = 5
 RESTORED_SHOWN_SECONDS = 86400.0
 INSPECTED_SECONDS = 60.0  # how long an inspection of the queues counts
+# A container has the definitions that it was started with. Only `up` reads those in the stack's directory.
+ON_SWARM = {PROVISION: UP, REMOVE_LEFTOVERS: Command("up --remove-leftovers")}
 
 
 def paused(picture: Picture) -> Iterator[Note]:
@@ -23,7 +27,7 @@ def paused(picture: Picture) -> Iterator[Note]:
         yield Note(
             f"PAUSED: {shown(store.paused)}",
             "no automatic action until the pause expires; heartbeats continue",
-            "rmqcluster resume, when it is no longer needed",
+            Advice(Command("resume"), ", when it is no longer needed"),
         )
 
 
@@ -102,7 +106,8 @@ def _blocker(picture: Picture, node: str) -> tuple[str, bool]:
     """Why it is not replaced yet, as the lease holder announces it, and whether that passes by itself."""
     for blocker in picture.coordinator.findings if picture.coordinator else ():
         if blocker.node == node:
-            return shown(blocker.what) or "nothing blocks its replacement", blocker.kind is not BlockerKind.OPERATOR
+            what = picture.quoted(shown(blocker.what))
+            return what or "nothing blocks its replacement", blocker.kind is not BlockerKind.OPERATOR
     return "its queues have not been inspected yet", True
 
 
@@ -112,7 +117,7 @@ def maintenance(picture: Picture) -> Iterator[Note]:
             yield Note(
                 f"{member.node} DRAINED: in maintenance, no clients and no queue leaders on it",
                 f"{member.node} stays drained until it is revived or restarted",
-                f"rmqcluster revive {member.node}",
+                Advice(Command(f"revive {member.node}")),
             )
 
 
@@ -139,8 +144,13 @@ def queues(picture: Picture) -> Iterator[Note]:
             continue
         if note.kind is NoteKind.SINGLE_REPLICA and picture.single_copies is not None:
             continue  # it is for older releases; `single_copies` says more
-        command = note.do
+        command = _on_swarm(note.do) if picture.platform is Platform.SWARM else note.do
         if note.kind.disruptive and not (everybody and is_fresh):
             command = "check these queues again once all members are back" if is_fresh else ""
         then = note.kind.follows if by_itself and not any(other.kind.disruptive for other in notes) else ""
-        yield Note(shown(note.what), then, shown(command), harmless=note.kind.harmless, by_monitor=True)
+        what = picture.quoted(shown(note.what)) if note.kind is NoteKind.LINK_DOWN else shown(note.what)
+        yield Note(what, then, command, harmless=note.kind.harmless, by_monitor=True)
+
+
+def _on_swarm(do: str) -> str:
+    return Advice(*(ON_SWARM.get(part, part) if isinstance(part, Command) else part for part in Advice(do).parts))

@@ -2,15 +2,16 @@
 
 from dataclasses import dataclass
 
+from rmqcluster.commands import from_member
 from rmqcluster.core.adoption import is_pending
-from rmqcluster.core.hosts import host_name
+from rmqcluster.core.hosts import Platform, host_name, platform_of
 from rmqcluster.core.model import Announcement, BrokerPhase, ChangeNote, DiskKind
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.queues.facts import LASTING_SECONDS
 from rmqcluster.core.queues.plugin_data import PluginData
 from rmqcluster.core.queues.single_copies import SingleCopies
 from rmqcluster.core.versions import pending_flags
-from rmqcluster.status.format import name, short_name, shown
+from rmqcluster.status.format import in_full, name, short_name, shown
 from rmqcluster.status.members import describe_members, known_views
 from rmqcluster.status.model import MemberStatus, Sources
 
@@ -26,7 +27,7 @@ class Note:
 
     reason: str
     next: str = ""
-    do: str = ""
+    do: str = ""  # an `Advice` if it names a command
     harmless: bool = False
     restarts_fix: bool = False
     by_monitor: bool = False
@@ -213,6 +214,15 @@ class Picture:
         if store is None or self.coordinator is None:
             return None
         return {said.instance for said in store.announcements.values()} <= self.coordinator.whole
+
+    @property
+    def platform(self) -> Platform:
+        announced = self.sources.store.announcements if self.sources.store else {}
+        return platform_of(*(said.host for said in (*self.sources.reports.values(), *announced.values())))
+
+    def quoted(self, text: str) -> str:
+        """A member's error or trouble, which may name a command."""
+        return from_member(in_full(text), self.sources.shell)
 
     def place(self, node: str) -> str:
         """` (host manager2)`: where its supervisor runs, else where its good disk was last seen; or nothing."""

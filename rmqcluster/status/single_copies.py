@@ -2,12 +2,13 @@
 
 from collections.abc import Iterator
 
+from rmqcluster.commands import Advice, Command
 from rmqcluster.core.queues import plugin_data
 from rmqcluster.core.queues.single_copies import SingleCopies
 from rmqcluster.status.format import in_full, shown
 from rmqcluster.status.picture import Note, Picture
 
-CONVERT = "make classic queues survive the loss of a disk: rmqcluster convert --all --plan"
+CONVERT = Advice("make classic queues survive the loss of a disk: ", Command("convert --all --plan"))
 ADD_REPLICAS = "add replicas to single-replica queues with rabbitmq-queues add_member or rabbitmq-streams add_replica"
 
 

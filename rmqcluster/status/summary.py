@@ -6,6 +6,7 @@ The text follows the operator's view: facts first, then NEXT, then DO, with "not
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
+from rmqcluster.commands import Advice, Command
 from rmqcluster.core.model import BrokerPhase
 from rmqcluster.core.operations import in_words
 from rmqcluster.core.records import Moved
@@ -14,7 +15,7 @@ from rmqcluster.status import checks as checks
 from rmqcluster.status import notices, single_copies
 from rmqcluster.status import operations as acts
 from rmqcluster.status.checks import store_trouble
-from rmqcluster.status.format import duration, in_full, name, names, short_name, shown
+from rmqcluster.status.format import advice_for, duration, in_full, name, names, short_name, shown
 from rmqcluster.status.members import known_views
 from rmqcluster.status.model import DONT, MemberStatus, OperationStatus, Sources, Status, Verdict
 from rmqcluster.status.operations import uninspected
@@ -107,12 +108,14 @@ def summarise(sources: Sources) -> Status:
     verdict = _verdict(picture, bool(bad))
     found += single_copies.notes(picture, verdict is Verdict.HEALTHY)
     record = store.record if store else None
+    advice = [_advice(note, sources) for note in (*found, *bad, *_unexplained(found, bad))]
+    essential = [note for note in found if note.essential]
     return Status(
         verdict=verdict,
         headline=_headline(picture, verdict),
         reasons=_unique(note.reason for note in bad),
         next=_unique(note.next for note in (*found, *bad)),
-        do=_unique(_advice(note) for note in (*found, *bad, *_unexplained(found, bad))),
+        do=tuple(dict.fromkeys(filter(None, advice))),
         dont=_unique(note.dont for note in found),
         cluster_id=_cluster_id(sources, record.cluster_id if record else None),
         size=sources.policy.size,
@@ -130,7 +133,7 @@ def summarise(sources: Sources) -> Status:
         operation=_operation(picture),
         moved=_moved(sources),
         notes=_unique(note.reason for note in found if note.harmless),
-        findings=tuple((in_full(note.reason), in_full(_advice(note))) for note in bad if note.reason),
+        findings=tuple((in_full(note.reason), _advice(note, sources)) for note in bad if note.reason),
         inspected_seconds=picture.inspected_seconds,
         alarms=picture.alarms,
         lacking=lacking(picture),
@@ -139,19 +142,20 @@ def summarise(sources: Sources) -> Status:
         versions=frozenset(picture.versions.values()),
         pending_flags=picture.pending_flags,
         unconverted=picture.unconverted,
-        essential=frozenset(in_full(text) for note in found if note.essential for text in (note.reason, note.do)),
+        shell=sources.shell,
+        essential=frozenset(text for note in essential for text in (in_full(note.reason), _advice(note, sources))),
     )
 
 
-def _advice(note: Note) -> str:
-    return DONT + note.dont if note.dont else note.do
+def _advice(note: Note, sources: Sources) -> Advice:
+    return advice_for(sources.shell, DONT + note.dont if note.dont else note.do)
 
 
 def _unexplained(found: list[Note], bad: list[Note]) -> Iterator[Note]:
     """There is never nothing to do while something is wrong and nothing is under way."""
     advised = any(note.do for note in bad)
     if bad and not advised and not any(note.next for note in (*found, *bad)):
-        yield Note("", do="see what each member waits for: rmqcluster explain")
+        yield Note("", do=Advice("see what each member waits for: ", Command("explain")))
 
 
 def _verdict(picture: Picture, has_reasons: bool) -> Verdict:

@@ -86,8 +86,10 @@ def _mac(key: str, body: str, cookie: Secret) -> str:
 
 
 def _remarks(said: Announcement) -> dict[str, object]:
-    """Each as the text that every release reads, and its kind beside it."""
+    """Each as the text that every release reads, and its kind and its commands beside it."""
     fields: dict[str, object] = {"held": said.held and str(said.held), "held_kind": said.held and said.held.kind}
+    if said.held:
+        fields["held_commands"] = said.held.commands
     notes = said.notes[:REMARKS_LIMIT]
     lists: dict[str, Sequence[QueueNote | Blocker]] = {"findings": said.findings[:REMARKS_LIMIT]}
     lists["notes"] = [note for note in notes if note.kind not in LATER_NOTES]
@@ -96,6 +98,8 @@ def _remarks(said: Announcement) -> dict[str, object]:
     for name, remarks in lists.items():
         fields[name] = [printable(str(remark), REMARK_LIMIT) for remark in remarks]
         fields[f"{name}_kinds"] = [remark.kind for remark in remarks]
+        if commands := [remark.commands for remark in remarks if isinstance(remark, QueueNote)]:
+            fields[f"{name}_commands"] = commands
     return fields
 
 

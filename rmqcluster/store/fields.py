@@ -115,18 +115,27 @@ def _checked(value: Any, fits: bool, what: str) -> Any:
 
 
 def _announced(held: str | None, held_kind: str | None = None, **fields: Any) -> Announcement:
-    note = older_releases.note
-    for name, read in (("notes", note), ("later_notes", note), ("findings", older_releases.blocker)):
-        texts = fields.get(name, ())
-        kinds = fields.pop(f"{name}_kinds", [None] * len(texts))
-        fields[name] = tuple(map(read, texts, _checked(kinds, len(kinds) == len(texts), "one kind a remark")))
+    for name in ("notes", "later_notes"):
+        kinds, commands = _beside(fields, name, "kind"), _beside(fields, name, "command")
+        fields[name] = tuple(map(older_releases.note, fields.get(name, ()), kinds, commands))
     fields["notes"] += fields.pop("later_notes")
+    kinds = _beside(fields, "findings", "kind")
+    fields["findings"] = tuple(map(older_releases.blocker, fields.get("findings", ()), kinds))
     fields.setdefault("crash_loop", older_releases.is_crash_loop(fields.get("trouble", "")))
-    return Announcement(held=None if held is None else older_releases.hold(held, held_kind), **fields)
+    held_commands = fields.pop("held_commands", None)
+    return Announcement(held=None if held is None else older_releases.hold(held, held_kind, held_commands), **fields)
+
+
+def _beside(fields: dict[str, Any], name: str, what: str) -> Any:
+    """Takes out the list that has an entry for each remark; None for each if an earlier release left it out."""
+    count = len(fields.get(name, ()))
+    entries = fields.pop(f"{name}_{what}s", [None] * count)
+    return _checked(entries, len(entries) == count, f"one {what} a remark")
 
 
 _short = each(partial(text, characters=200))
 _remarks = each(partial(text, characters=REMARK_LIMIT), REMARKS_LIMIT)
+_commands = each(text, REMARKS_LIMIT)
 _single_copies = record(
     SingleCopies, {number: "queues classic messages uncounted on_purpose", _short: "largest"}, {number: "plugin_rows"}
 )
@@ -159,6 +168,8 @@ _ANNOUNCEMENT = record(
         each(counted): "generations",
         _remarks: "notes findings later_notes",
         _short: "hosts covers notes_kinds findings_kinds later_notes_kinds",
+        _commands: "held_commands",
+        each(_commands, REMARKS_LIMIT): "notes_commands later_notes_commands",
         record(TlsState, {word: "mode", maybe(number): "certificate_days ca_days"}): "tls",
         _single_copies: "single_copies",
         _plugin_data: "plugin_data",

@@ -10,6 +10,7 @@ from scenes import ALL, ME, context, snapshot, store
 from rmqcluster.api.answers import Answer, Request
 from rmqcluster.api.page.words import sentences
 from rmqcluster.api.routes import answer
+from rmqcluster.commands import Advice, Command
 from rmqcluster.core.model import ChangeNote, View
 from rmqcluster.core.records import Event, Snapshot
 from rmqcluster.core.remarks import Hold
@@ -30,7 +31,7 @@ def test_it_keeps_apart_what_must_not_be_typed() -> None:
     body = page(shown).body
 
     assert "<b>UNAVAILABLE</b>  1 of 3 up" in body
-    assert "<dt>DON&#x27;T</dt><dd><p>docker volume rm, swarm clean, forget</p></dd>" in body
+    assert "<dt>DON&#x27;T</dt><dd><p>docker volume rm, clean, forget</p></dd>" in body
 
 
 def test_it_escapes_what_comes_from_outside() -> None:
@@ -66,14 +67,12 @@ def test_what_is_unknown_is_not_said_to_be_missing() -> None:
 
 def test_each_command_can_be_copied_as_it_is_typed() -> None:
     """A button belongs to the command alone, without the sentence around it."""
-    text = sentences(
-        ("if it is held, rmqcluster replace rabbit@b.example. Else: rmqcluster recover --from rabbit@a, now",),
-        can_be_copied=True,
-    )
+    replacing, recovering = Command("replace rabbit@b.example"), Command("recover --from rabbit@a --accept-data-loss")
+    text = sentences((Advice("if it is held, ", replacing, ". Else: ", recovering, ", now"),), can_be_copied=True)
 
     assert re.findall("<code>(.*?)</code><button", text) == [
         "rmqcluster replace rabbit@b.example",
-        "rmqcluster recover --from rabbit@a",
+        "rmqcluster recover --from rabbit@a --accept-data-loss",
     ]
     assert sentences(()) == "<p>nothing</p>"
 

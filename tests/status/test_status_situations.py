@@ -279,7 +279,7 @@ SITUATIONS: dict[str, tuple[Status, Verdict, str, str, str]] = {
         Verdict.DEGRADED,
         "3 members are known, RMQCLUSTER_SIZE is 1",
         "",
-        "to grow: set RMQCLUSTER_SIZE=3 on every node; to shrink: rmqcluster retire N",
+        "to grow: set RMQCLUSTER_SIZE=3 on every node; to shrink: rmqcluster retire NODE",
     ),
 }
 

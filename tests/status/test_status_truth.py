@@ -198,7 +198,7 @@ STATES: dict[str, tuple[Status, Verdict, str, str, str]] = {
         Verdict.DEGRADED,
         "postgres: starting",
         "the cluster serves without it",
-        "see: rmqcluster swarm show postgres",
+        "see the log of PostgreSQL",
     ),
 }
 

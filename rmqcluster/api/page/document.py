@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from html import escape
 from pathlib import Path
 
+from rmqcluster.api.operator_shell import ANYWHERE
 from rmqcluster.api.page.members import card
 from rmqcluster.api.page.recent_events import SHAPES, last_events, last_hour
 from rmqcluster.api.page.words import SIGNS, loud, sentences
@@ -20,10 +21,6 @@ from rmqcluster.status.model import DONT, Status
 SCRIPT = Path(__file__).with_name("page.js").read_text("utf-8")
 STYLE = Path(__file__).with_name("page.css").read_text("utf-8")
 REFRESH_SECONDS = 5  # without a script
-WHERE = (
-    "Commands work where rmqcluster runs. On Swarm, <code>rmqcluster swarm cli rabbitmq</code> opens a shell. "
-    "On the demo, add <code>--demo</code>."
-)
 
 
 def _hash(text: str) -> str:
@@ -37,11 +34,19 @@ POLICY = (
 
 
 def page_html(
-    status: Status, node: str, events: Sequence[Event], ttl_seconds: float, unix_seconds: float, *, outside: bool
+    status: Status,
+    node: str,
+    events: Sequence[Event],
+    ttl_seconds: float,
+    unix_seconds: float,
+    *,
+    outside: bool,
+    where: str = ANYWHERE,
 ) -> str:
     """All external text is escaped here once more, for HTML. Addresses of members lead nowhere `outside`."""
     sign = SIGNS[status.verdict]
     members = "".join(card(member, status, ttl_seconds, is_linked=not outside) for member in status.members)
+    recent = last_events(events, status.shell)
     return (
         '<!doctype html><html lang="en"><head><meta charset="utf-8">'
         '<meta name="viewport" content="width=device-width"><meta name="color-scheme" content="light dark">'
@@ -49,13 +54,13 @@ def page_html(
         f"<title>{sign} {status.verdict} - rmqcluster</title><style>{STYLE}</style></head><body>{SHAPES}"
         '<p id="silent" role="alert"></p><p id="said" role="status"></p><main>'
         f'<header class="{status.verdict}"><i aria-hidden="true">{sign}</i><div><h1>{loud(status.headline)}</h1>'
-        f"<ul>{_facts(status)}</ul></div></header>{_acts(status)}"
+        f"<ul>{_facts(status)}</ul></div></header>{_acts(status, where)}"
         f'<section aria-labelledby="m"><h2 id="m">Members</h2><ul class="members">{members}</ul></section>'
         '<div class="pair" id="work" data-kept></div>'
         f"{last_hour(events, status.members, unix_seconds)}"
         '<div class="pair"><section aria-labelledby="q"><h2 id="q">Queues with a problem</h2>'
         '<div id="queues" data-kept><a href="/queues">as JSON</a></div></section>'
-        f'<section aria-labelledby="w"><h2 id="w">What happened</h2><ul class="events">{last_events(events)}</ul>'
+        f'<section aria-labelledby="w"><h2 id="w">What happened</h2><ul class="events">{recent}</ul>'
         f'<a href="/history">all that is remembered</a></section></div><footer>{_identity(status, node)}</footer>'
         f"</main><script>{SCRIPT}</script></body></html>\n"
     )
@@ -65,19 +70,19 @@ def _facts(status: Status) -> str:
     return "".join(f"<li>{loud(fact)}</li>" for fact in (*status.reasons, *status.notes))
 
 
-def _acts(status: Status) -> str:
+def _acts(status: Status, where: str) -> str:
     """What happens by itself, what to type, and what not to type."""
     to_do, donts = status.to_do
     rows = [("NEXT", "next", status.next), ("DO", "do", to_do)]
     if donts:
         rows.append((DONT.strip(), "dont", donts))
-    cells = (_act(title, kind, sentences(texts, can_be_copied=kind == "do")) for title, kind, texts in rows)
+    cells = (_act(title, kind, sentences(texts, can_be_copied=kind == "do"), where) for title, kind, texts in rows)
     return f'<dl class="acts">{"".join(cells)}</dl>'
 
 
-def _act(title: str, kind: str, text: str) -> str:
-    where = f'<p class="where">{WHERE}</p>' if "<button" in text else ""
-    return f'<div class="{kind}"><dt>{escape(title)}</dt><dd>{text}{where}</dd></div>'
+def _act(title: str, kind: str, text: str, where: str) -> str:
+    hint = f'<p class="where">{escape(where)}</p>' if "<button" in text else ""
+    return f'<div class="{kind}"><dt>{escape(title)}</dt><dd>{text}{hint}</dd></div>'
 
 
 def _identity(status: Status, node: str) -> str:

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from html import escape
 
+from rmqcluster.commands import Shell, from_member
 from rmqcluster.core.records import Event
 from rmqcluster.status.format import clock, name, short_name, shown
 from rmqcluster.status.model import MemberStatus
@@ -68,11 +69,11 @@ def _describe(span: Span) -> str:
     return f"{clock(span.begin)}{until} {NAMES[span.mark]}: {span.words}"
 
 
-def last_events(events: Sequence[Event]) -> str:
+def last_events(events: Sequence[Event], shell: Shell) -> str:
     """The newest first."""
     lines = [
         f"<li><time>{clock(one.at)}</time> {escape(name(one.actor))} {escape(shown(one.kind, 40))}: "
-        f"{escape(shown(one.text))}</li>"
+        f"{escape(from_member(shown(one.text), shell))}</li>"
         for one in reversed(events[-EVENTS_SHOWN:])
     ]
     return "".join(lines) or "<li>nothing that is remembered</li>"

@@ -4,10 +4,9 @@ import re
 from collections.abc import Sequence
 from html import escape
 
-SIGNS = {"healthy": "✓", "degraded": "!", "unavailable": "✕", "unknown": "?"}  # for who sees no colours
-# What follows the command's name: options, node names, and what stands for one.
-COMMAND = re.compile(r"(rmqcluster [a-z]+(?: (?:--[a-z]+|[\w.-]+@[\w-]+(?:\.[\w-]+)*|NODE\b|N\b))*)")
+from rmqcluster.commands import Advice
 
+SIGNS = {"healthy": "✓", "degraded": "!", "unavailable": "✕", "unknown": "?"}  # for who sees no colours
 LOUD = re.compile(r"\b[A-Z]{4,}(?: [A-Z]{4,})*\b")
 
 
@@ -22,8 +21,13 @@ def sentences(texts: Sequence[str], *, can_be_copied: bool = False) -> str:
 
 
 def _sentence(text: str, can_be_copied: bool) -> str:
-    parts = [escape(part) for part in COMMAND.split(text)]
-    for at in range(1, len(parts), 2):
-        button = f'<button type="button" aria-label="copy {parts[at]}">copy</button>' if can_be_copied else ""
-        parts[at] = f"<span><code>{parts[at]}</code>{button}</span>"
-    return "".join(parts)
+    advice = text if isinstance(text, Advice) else Advice(text)
+    return "".join(
+        escape(part) if isinstance(part, str) else _command(part.written_for(advice.shell), can_be_copied)
+        for part in advice.parts
+    )
+
+
+def _command(line: str, can_be_copied: bool) -> str:
+    button = f'<button type="button" aria-label="copy {escape(line)}">copy</button>' if can_be_copied else ""
+    return f"<span><code>{escape(line)}</code>{button}</span>"

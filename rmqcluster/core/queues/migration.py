@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from rmqcluster.commands import MIGRATE, Advice, Command
 from rmqcluster.core.remarks import NoteKind, QueueNote
 
 SILENT_SECONDS = 45.0  # the forwarder reports every 10 s, and a new lease holder has to start one first
 _TROUBLES_SHOWN, _TROUBLE_CHARACTERS = 3, 240
-_MIGRATE = "rmqcluster migrate"
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,12 +24,12 @@ def notes(migration: MigrationFacts | None) -> Iterator[QueueNote]:
         return
     subject = f"migration from {migration.source}"
     if not migration.vhosts:
-        do = f"if its command was interrupted, repeat that, or end it: {_MIGRATE} --abort"
+        do = Advice("if its command was interrupted, repeat that, or end it: ", Command("migrate --abort"))
         yield QueueNote(f"{subject}: nothing is forwarded", do, NoteKind.MIGRATING)
         return
     vhosts = migration.vhosts[0] if len(migration.vhosts) == 1 else f"{len(migration.vhosts)} vhosts"
     words = f"{subject} under way: {vhosts}, {migration.forwarded} messages forwarded"
-    yield QueueNote(words, f"see what remains: {_MIGRATE}", NoteKind.MIGRATING)
+    yield QueueNote(words, Advice("see what remains: ", MIGRATE), NoteKind.MIGRATING)
     if migration.silent_seconds > SILENT_SECONDS:
         words = f"{subject}: link DOWN, the forwarder does not report; messages wait at the source"
         yield QueueNote(words, "see the log of the lease holder", NoteKind.LINK_DOWN)

@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
+from rmqcluster.commands import CONVERT, PROVISION, REMOVE_LEFTOVERS, Advice, Command
 from rmqcluster.core.queues import facts as q
 from rmqcluster.core.queues import growth, migration, plugin_data
 from rmqcluster.core.queues.facts import QueueFacts, QueueReport
@@ -13,7 +14,7 @@ from rmqcluster.core.remarks import NoteKind, QueueNote
 LEFTOVERS_SHOWN = 8  # so many fit into a remark with the command
 LIST_CHARACTERS = 180  # a note is cut at 400, and its command comes last
 BIGGEST_SHOWN, ROWS_SHOWN = 2, 3
-PRUNE = "rmqcluster provision --prune"
+PRUNE = Advice(Command("provision --prune"))
 
 
 def full(report: QueueReport, before: frozenset[str]) -> frozenset[str]:
@@ -49,7 +50,7 @@ def _conversion(report: QueueReport) -> Iterator[QueueNote]:
         if waiting := [helper for helper in begun if helper.messages]:
             count, vhost = _many(sum(helper.messages for helper in waiting), "message"), waiting[0].vhost
             words += f"; helper queues hold {count}, and clients of {vhost} may be kept out so that none is overtaken"
-        yield QueueNote(words, "rmqcluster convert", NoteKind.CONVERTING)
+        yield QueueNote(words, Advice(CONVERT), NoteKind.CONVERTING)
 
 
 def _stuck(report: QueueReport) -> Iterator[QueueNote]:
@@ -131,12 +132,10 @@ def _messages(report: QueueReport, refusing: frozenset[str]) -> Iterator[QueueNo
 def _definitions(report: QueueReport) -> Iterator[QueueNote]:
     if report.drift:
         count, words = _many(len(report.drift), "difference"), _rows(report.drift)
-        do = "rmqcluster provision (on Swarm: up)"
-        yield QueueNote(f"{count} from the definitions: {words}", do, NoteKind.DRIFT)
+        yield QueueNote(f"{count} from the definitions: {words}", Advice(PROVISION), NoteKind.DRIFT)
     if report.other_leftovers:
         count, words = _many(len(report.other_leftovers), "leftover"), _rows(report.other_leftovers)
-        do = "rmqcluster provision --remove-leftovers (on Swarm: up --remove-leftovers)"
-        yield QueueNote(f"{count} of earlier definitions: {words}", do, NoteKind.OTHER_LEFTOVERS)
+        yield QueueNote(f"{count} of earlier definitions: {words}", Advice(REMOVE_LEFTOVERS), NoteKind.OTHER_LEFTOVERS)
 
 
 def _rows(rows: tuple[str, ...]) -> str:

@@ -34,8 +34,8 @@ def lost_at(connection: Connection) -> str:
 def loss_in_words(at: str) -> str:
     return (
         f"PostgreSQL started EMPTY at {at}, but this cluster had a task database: earlier tasks and definitions are "
-        f"gone. Bring its volume back, or type `{Command('restore')} FILE --only tasks` (on Swarm: `rmqcluster swarm "
-        f"restore …`). To go on without them: `{Command('task accept-empty')}`"
+        f"gone. Bring its volume back, or type `{Command('restore FILE --only tasks')}`. "
+        f"To go on without them: `{Command('task accept-empty')}`"
     )
 
 

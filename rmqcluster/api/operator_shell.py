@@ -1,0 +1,33 @@
+"""Where the reader of a member's page or status types the commands that it advises."""
+
+from pathlib import Path
+
+from rmqcluster.commands import PLAIN, Shell, shell_word
+from rmqcluster.config.settings import Settings
+from rmqcluster.core.hosts import Platform, platform_of
+
+DEMO_VARIABLE, DEMO_DEFAULT = "DEMO_DIR", ".demo"
+ANYWHERE = "Type these where you run rmqcluster for this cluster."
+
+
+def shell_of(settings: Settings) -> Shell:
+    """A stack's member is not told the name of its stack, so its commands are those for the stack's directory."""
+    if platform_of(settings.host_id) is not Platform.DEMO:
+        return PLAIN
+    directory = _demo_directory(settings)
+    variables = "" if directory.name == DEMO_DEFAULT else f"{DEMO_VARIABLE}={shell_word(str(directory))} "
+    return Shell(variables, option="--demo")
+
+
+def where_to_type(settings: Settings) -> str:
+    platform = platform_of(settings.host_id)
+    if platform is Platform.SWARM:
+        return "Type these on a manager, in the stack's directory."
+    if platform is Platform.HOSTS:
+        return ANYWHERE
+    directory = _demo_directory(settings)
+    return f"Type these in {directory.parent}." if directory.name == DEMO_DEFAULT else "Type these on this machine."
+
+
+def _demo_directory(settings: Settings) -> Path:
+    return settings.paths.home.parent
