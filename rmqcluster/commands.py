@@ -74,10 +74,11 @@ class Advice(str):
     parts: tuple[str | Command, ...]
     shell: Shell
 
-    def __new__(cls, *parts: str | Command, shell: Shell = PLAIN) -> "Advice":
+    def __new__(cls, *parts: str | Command, written_for: Shell = PLAIN) -> "Advice":
         flat = tuple(inner for part in parts for inner in (part.parts if isinstance(part, Advice) else [part]) if inner)
-        advice = super().__new__(cls, "".join(p if isinstance(p, str) else p.written_for(shell) for p in flat))
-        advice.parts, advice.shell = flat, shell
+        texts = (part if isinstance(part, str) else part.written_for(written_for) for part in flat)
+        advice = super().__new__(cls, "".join(texts))
+        advice.parts, advice.shell = flat, written_for
         return advice
 
     @classmethod

@@ -39,7 +39,7 @@ def status_of(snapshot: Snapshot, now: float, settings: Settings) -> Status:
             management=dict(peers),
             past=snapshot.past if store else Past(lost_seconds=missed),
             cluster_id=seen.seen_cluster_id,
-            shell=shell_of(settings),
+            operator_shell=shell_of(settings),
         )
     )
 

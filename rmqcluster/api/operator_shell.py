@@ -4,7 +4,7 @@ from pathlib import Path
 
 from rmqcluster.commands import PLAIN, Shell, shell_word
 from rmqcluster.config.settings import Settings
-from rmqcluster.core.hosts import Platform, platform_of
+from rmqcluster.core.hosts import ClusterKind, cluster_kind_of
 
 DEMO_VARIABLE, DEMO_DEFAULT = "DEMO_DIR", ".demo"
 ANYWHERE = "Type these where you run rmqcluster for this cluster."
@@ -12,7 +12,7 @@ ANYWHERE = "Type these where you run rmqcluster for this cluster."
 
 def shell_of(settings: Settings) -> Shell:
     """A stack's member is not told the name of its stack, so its commands are those for the stack's directory."""
-    if platform_of(settings.host_id) is not Platform.DEMO:
+    if cluster_kind_of(settings.host_id) is not ClusterKind.DEMO:
         return PLAIN
     directory = _demo_directory(settings)
     variables = "" if directory.name == DEMO_DEFAULT else f"{DEMO_VARIABLE}={shell_word(str(directory))} "
@@ -20,10 +20,10 @@ def shell_of(settings: Settings) -> Shell:
 
 
 def where_to_type(settings: Settings) -> str:
-    platform = platform_of(settings.host_id)
-    if platform is Platform.SWARM:
+    kind = cluster_kind_of(settings.host_id)
+    if kind is ClusterKind.SWARM:
         return "Type these on a manager, in the stack's directory."
-    if platform is Platform.HOSTS:
+    if kind is ClusterKind.HOSTS:
         return ANYWHERE
     directory = _demo_directory(settings)
     return f"Type these in {directory.parent}." if directory.name == DEMO_DEFAULT else "Type these on this machine."

@@ -13,7 +13,7 @@ STACK_VARIABLE = "STACK_OPERATED"  # tells a command in a container the name of 
 COMMAND_VARIABLE = "STACK_COMMAND"  # and how the operator spells rmqcluster for that stack, for its advice
 
 
-class Platform(Enum):
+class ClusterKind(Enum):
     """What starts the members. Only advice depends on it."""
 
     DEMO = auto()
@@ -21,12 +21,12 @@ class Platform(Enum):
     HOSTS = auto()
 
 
-def platform_of(*host_ids: str | None) -> Platform:
+def cluster_kind_of(*host_ids: str | None) -> ClusterKind:
     """The demo and the stack give their members host ids of a form of their own."""
     ids = [_part(host_id, "id") for host_id in host_ids if host_id]
     if any(map(_SWARM_ID.fullmatch, ids)):
-        return Platform.SWARM
-    return Platform.DEMO if any(map(_OF_DEMO.fullmatch, ids)) else Platform.HOSTS
+        return ClusterKind.SWARM
+    return ClusterKind.DEMO if any(map(_OF_DEMO.fullmatch, ids)) else ClusterKind.HOSTS
 
 
 def is_same_host(one: str, other: str) -> bool:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from rmqcluster.commands import Advice, Command
 from rmqcluster.core.differences import differences
-from rmqcluster.core.hosts import Platform
+from rmqcluster.core.hosts import ClusterKind
 from rmqcluster.core.model import DiskKind
 from rmqcluster.core.records import FROZEN
 from rmqcluster.status.causes import SEE_LOG, fix_of
@@ -37,7 +37,7 @@ def redis(picture: Picture) -> Iterator[Note]:
 def postgres(picture: Picture) -> Iterator[Note]:
     if picture.sources.postgres:
         then = "the cluster serves without it; applications that need it wait"
-        is_service = picture.platform is Platform.SWARM
+        is_service = picture.cluster_kind is ClusterKind.SWARM
         do = Advice("see: ", Command("show postgres")) if is_service else "see the log of PostgreSQL"
         yield Note(f"postgres: {shown(picture.sources.postgres)}", then, do, restarts_fix=True)
     if picture.sources.tasks_lost:
@@ -235,7 +235,7 @@ def count(picture: Picture) -> Iterator[Note]:
     elif proven < size:
         yield Note(f"{proven} of {size} members are confirmed and registered")
     elif placed > size:
-        shrink = Command("retire NODE" if picture.platform is Platform.HOSTS else f"scale {size}")
+        shrink = Command("retire NODE" if picture.cluster_kind is ClusterKind.HOSTS else f"scale {size}")
         yield Note(
             f"{placed} members are known, RMQCLUSTER_SIZE is {size}",
             "",

@@ -22,7 +22,9 @@ def in_full(text: str) -> str:
 
 def advice_for(shell: Shell, *parts: str) -> Advice:
     """Like `in_full`, with the commands in it written for this shell."""
-    return Advice(*(in_full(part) if isinstance(part, str) else part for part in Advice(*parts).parts), shell=shell)
+    return Advice(
+        *(in_full(part) if isinstance(part, str) else part for part in Advice(*parts).parts), written_for=shell
+    )
 
 
 def name(node: str) -> str:

@@ -125,7 +125,7 @@ def _state(node: str, said: Announcement | None, sources: Sources, running: bool
 
 
 def _held(hold: Hold, sources: Sources) -> str:
-    return in_full(str(replace(hold, do=advice_for(sources.shell, hold.do))))
+    return in_full(str(replace(hold, do=advice_for(sources.operator_shell, hold.do))))
 
 
 def _optional(text: str | None) -> str | None:

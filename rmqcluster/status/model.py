@@ -57,7 +57,7 @@ class Sources:
     postgres: str = ""  # what is wrong with the database beside the cluster, if it was checked
     tasks_lost: str = ""  # when PostgreSQL started empty in place of a task database, as a scheduler reports
     start_commands: Mapping[str, str | Command] = field(default_factory=dict)  # of members that are known not to run
-    shell: Shell = field(default_factory=lambda: Here.shell)  # for which the advice is written
+    operator_shell: Shell = field(default_factory=lambda: Here.shell)  # for which the advice is written
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,7 +151,7 @@ class Status:
     redis_trouble: str = ""  # why Redis is not reachable
     redis_fix: str = ""
     single_copies: SingleCopies | None = None
-    shell: Shell = PLAIN  # for which its commands are written
+    operator_shell: Shell = PLAIN  # for which its commands are written
 
     @property
     def exit_code(self) -> ExitCode:

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from rmqcluster.commands import PROVISION, REMOVE_LEFTOVERS, UP, Advice, Command
-from rmqcluster.core.hosts import Platform
+from rmqcluster.core.hosts import ClusterKind
 from rmqcluster.core.model import Announcement, BrokerPhase
 from rmqcluster.core.operations import KINDS, By, OperationKind, in_words
 from rmqcluster.core.queues.helpers import PASSING_NOTES
@@ -144,7 +144,7 @@ def queues(picture: Picture) -> Iterator[Note]:
             continue
         if note.kind is NoteKind.SINGLE_REPLICA and picture.single_copies is not None:
             continue  # it is for older releases; `single_copies` says more
-        command = _on_swarm(note.do) if picture.platform is Platform.SWARM else note.do
+        command = _on_swarm(note.do) if picture.cluster_kind is ClusterKind.SWARM else note.do
         if note.kind.disruptive and not (everybody and is_fresh):
             command = "check these queues again once all members are back" if is_fresh else ""
         then = note.kind.follows if by_itself and not any(other.kind.disruptive for other in notes) else ""

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from rmqcluster.commands import from_member
 from rmqcluster.core.adoption import is_pending
-from rmqcluster.core.hosts import Platform, host_name, platform_of
+from rmqcluster.core.hosts import ClusterKind, cluster_kind_of, host_name
 from rmqcluster.core.model import Announcement, BrokerPhase, ChangeNote, DiskKind
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.queues.facts import LASTING_SECONDS
@@ -216,13 +216,13 @@ class Picture:
         return {said.instance for said in store.announcements.values()} <= self.coordinator.whole
 
     @property
-    def platform(self) -> Platform:
+    def cluster_kind(self) -> ClusterKind:
         announced = self.sources.store.announcements if self.sources.store else {}
-        return platform_of(*(said.host for said in (*self.sources.reports.values(), *announced.values())))
+        return cluster_kind_of(*(said.host for said in (*self.sources.reports.values(), *announced.values())))
 
     def quoted(self, text: str) -> str:
         """A member's error or trouble, which may name a command."""
-        return from_member(in_full(text), self.sources.shell)
+        return from_member(in_full(text), self.sources.operator_shell)
 
     def place(self, node: str) -> str:
         """` (host manager2)`: where its supervisor runs, else where its good disk was last seen; or nothing."""

@@ -142,13 +142,13 @@ def summarise(sources: Sources) -> Status:
         versions=frozenset(picture.versions.values()),
         pending_flags=picture.pending_flags,
         unconverted=picture.unconverted,
-        shell=sources.shell,
+        operator_shell=sources.operator_shell,
         essential=frozenset(text for note in essential for text in (in_full(note.reason), _advice(note, sources))),
     )
 
 
 def _advice(note: Note, sources: Sources) -> Advice:
-    return advice_for(sources.shell, DONT + note.dont if note.dont else note.do)
+    return advice_for(sources.operator_shell, DONT + note.dont if note.dont else note.do)
 
 
 def _unexplained(found: list[Note], bad: list[Note]) -> Iterator[Note]:

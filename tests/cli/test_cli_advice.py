@@ -3,6 +3,7 @@
 import ast
 import os
 import re
+import shlex
 import subprocess
 import sys
 from pathlib import Path
@@ -11,17 +12,14 @@ import click
 import pytest
 
 import rmqcluster
-from rmqcluster import commands
 from rmqcluster.cli import shell
-from rmqcluster.cli.main import MODULES, cli
-from rmqcluster.commands import FINALIZE, Command, Here, Make, Shell, from_member
+from rmqcluster.cli.main import cli
+from rmqcluster.commands import Command, Here, Shell, commands_in, from_member
+from rmqcluster.targets.local import DemoTarget
 
 PACKAGE = Path(rmqcluster.__file__).parent
-ADVICE = (Command("revive rmq2@localhost"), Make("status"), Make("demo-start", NODE=2), Make("demo", TLS=1))
-# What they write reaches the operator as text, through `from_member`.
-OF_MEMBERS = ("agent", "broker", "client", "core", "rules", "status", "store")
-# They speak of another place than this shell, or name a connection.
-NOT_ADVICE = {"cli/watch/logs.py", "swarm/deploy/inside.py", "swarm/deploy/rotation.py", "tasks/storage/database.py"}
+ADVICE = (Command("revive rmq2@localhost"), Command("status"), Command("history", "NO_COLOR=1"))
+NOT_ADVICE = set()
 
 
 def texts():
@@ -46,21 +44,20 @@ def own_shell(monkeypatch):
         ("DO rmqcluster revive rmq2@localhost", "DO rmqcluster --demo revive rmq2@localhost"),
         ("`rmqcluster finalize`; a queue make up", "`rmqcluster --demo finalize`; a queue make up"),
         ("rmqcluster did not found it; make its volume writable", None),
-        ("on Swarm: rmqcluster swarm scale", None),
         ("rmqcluster --demo status", None),
     ],
 )
 def test_only_commands_are_changed_in_what_a_member_wrote(monkeypatch, text, printed):
     monkeypatch.setattr(shell.shutil, "which", lambda name: f"/usr/bin/{name}")
-    shell.choose_shell(for_demo=True)
+    shell.choose_shell(DemoTarget())
     assert from_member(text) == (printed or text)
 
 
-def test_in_a_checkout_the_demo_has_make_targets(monkeypatch):
-    monkeypatch.chdir(PACKAGE.parent)
-    assert (str(Make("status")), str(FINALIZE)) == ("make status", "rmqcluster finalize")
-    shell.choose_shell(for_demo=True)
-    assert (str(Make("status")), str(Make("demo-status"))) == ("make status TARGET=demo", "make demo-status")
+@pytest.mark.parametrize("own", [Shell(program="python -m rmqcluster"), Shell("STACK=a ")], ids=lambda own: own.prefix)
+def test_a_command_that_is_written_for_the_shell_stays_as_it_is(own):
+    printed = from_member("DO rmqcluster resume", own)
+    assert printed == f"DO {own.prefix} resume"
+    assert from_member(printed, own) == printed
 
 
 @pytest.mark.parametrize("advice", ADVICE, ids=str)
@@ -72,7 +69,7 @@ def test_a_command_finds_the_program_and_the_demo_from_any_directory(monkeypatch
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", os.defpath)
     monkeypatch.setenv("DEMO_DIR", str(directory))
-    shell.choose_shell(for_demo=True)
+    shell.choose_shell(DemoTarget())
     printed = str(advice)
     assert from_member(printed) == printed
 
@@ -80,16 +77,60 @@ def test_a_command_finds_the_program_and_the_demo_from_any_directory(monkeypatch
     assert f"{directory}/state.json is invalid" in done.stderr
 
 
-def test_a_message_names_a_command_by_its_record_unless_a_member_writes_it():
-    verbs = "|".join(MODULES.keys() - {"demo", "swarm", "scheduler", "worker", "bus", "entrypoint"})
-    for file, text in texts():
-        assert not re.search(rf"\bmake ({'|'.join(commands.ON_STACK)})(?![\w-])", text), file
-        named = set(re.findall(rf"(?<![\w/.-])rmqcluster ({verbs})(?![\w-])", text))
-        if file.parts[0] in OF_MEMBERS:
-            assert named <= {*commands.ADVISED, "doctor"}, file
-        else:
-            assert not named or str(file) in NOT_ADVICE, file
-    assert set(commands.ADVISED) <= MODULES.keys()
+def advised():
+    """The words of every `Command(…)` in the product, with its file. `1` stands for each value in an f-string."""
+    for file in PACKAGE.rglob("*.py"):
+        for node in ast.walk(ast.parse(file.read_text())):
+            maker = ast.unparse(node.func) if isinstance(node, ast.Call) and node.args else ""
+            if maker.removesuffix(".naming") not in ("Command", "DemoCommand"):
+                continue
+            first = node.args[0]
+            for words in [first.body, first.orelse] if isinstance(first, ast.IfExp) else [first]:
+                parts = words.values if isinstance(words, ast.JoinedStr) else [words]
+                if isinstance(parts[0], ast.Constant):  # else the verb is not known before it runs
+                    text = "".join(part.value if isinstance(part, ast.Constant) else "1" for part in parts)
+                    yield str(file.relative_to(PACKAGE)), text, maker.endswith(".naming") or len(parts) > 1
+
+
+def why_refused(words, *, has_values):
+    """What the real command line has against the words; "" if nothing. Values are not checked: they are examples."""
+    command, arguments, context = cli, shlex.split(words), click.Context(cli)
+    if arguments[0] in ("swarm", "demo"):
+        return "not the one spelling"
+    while isinstance(command, click.Group) and arguments and not arguments[0].startswith("-"):
+        name, *arguments = arguments
+        if (command := command.get_command(context, name)) is None:
+            return f"no command {name}"
+    try:
+        given, extra, _ = command.make_parser(click.Context(command)).parse_args(arguments)
+    except click.UsageError as error:
+        return error.format_message()
+    if has_values:  # a value may stand for several words, or for none
+        return ""
+    missing = [one.name for one in command.params if one.required and not isinstance(given.get(one.name), str | tuple)]
+    return f"extra {extra}, missing {missing}" if extra or missing else ""
+
+
+@pytest.mark.parametrize("words", ["swarm status", "no-such-verb", "task nothing", "status --no", "revive", "resume 1"])
+def test_the_check_of_advice_refuses_what_cannot_be_typed(words):
+    assert why_refused(words, has_values=False)
+
+
+def test_every_advised_command_parses():
+    commands = set(advised())
+    assert {"clear --identity", "task accept-empty", "forget 1"} <= {words for _, words, _ in commands}
+    refusals = {(file, words): why_refused(words, has_values=has_values) for file, words, has_values in commands}
+    assert {advice: why for advice, why in refusals.items() if why} == {}
+
+
+def test_no_message_has_another_spelling():
+    targets = "|".join(re.findall(r"^([a-z][\w-]*):", (PACKAGE.parent / "Makefile").read_text(), re.MULTILINE))
+    other = re.compile(rf"\(on Swarm: (?!up$)|\bmake ({targets})(?![\w-])|rmqcluster (swarm|demo) [a-z]")
+    assert [(str(file), text) for file, text in texts() if other.search(text)] == []
+
+
+def test_a_message_names_a_command_by_its_record():
+    assert {str(file) for file, text in texts() if commands_in(text)} <= NOT_ADVICE
 
 
 def test_no_command_is_written_out_before_the_shell_is_chosen():

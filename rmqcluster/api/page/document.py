@@ -46,7 +46,7 @@ def page_html(
     """All external text is escaped here once more, for HTML. Addresses of members lead nowhere `outside`."""
     sign = SIGNS[status.verdict]
     members = "".join(card(member, status, ttl_seconds, is_linked=not outside) for member in status.members)
-    recent = last_events(events, status.shell)
+    recent = last_events(events, status.operator_shell)
     return (
         '<!doctype html><html lang="en"><head><meta charset="utf-8">'
         '<meta name="viewport" content="width=device-width"><meta name="color-scheme" content="light dark">'
