@@ -6,6 +6,7 @@ import re
 import shlex
 import subprocess
 import sys
+from itertools import pairwise
 from pathlib import Path
 
 import click
@@ -19,7 +20,9 @@ from rmqcluster.targets.local import DemoTarget
 
 PACKAGE = Path(rmqcluster.__file__).parent
 ADVICE = (Command("revive rmq2@localhost"), Command("status"), Command("history", "NO_COLOR=1"))
-NOT_ADVICE = set()
+# A member's errors reach the operator as text, through `from_member`.
+OF_MEMBERS = ("broker", "client", "core", "store")
+NOT_ADVICE = {"cli/parts/local.py", "swarm/deploy/inside.py"}  # they speak of the shell that they open
 
 
 def texts():
@@ -80,7 +83,9 @@ def test_a_command_finds_the_program_and_the_demo_from_any_directory(monkeypatch
 def advised():
     """The words of every `Command(…)` in the product, with its file. `1` stands for each value in an f-string."""
     for file in PACKAGE.rglob("*.py"):
-        for node in ast.walk(ast.parse(file.read_text())):
+        nodes = list(ast.walk(ast.parse(file.read_text())))
+        continued = {id(call) for node in nodes if isinstance(node, ast.JoinedStr) for call in before_arguments(node)}
+        for node in nodes:
             maker = ast.unparse(node.func) if isinstance(node, ast.Call) and node.args else ""
             if maker.removesuffix(".naming") not in ("Command", "DemoCommand"):
                 continue
@@ -89,7 +94,15 @@ def advised():
                 parts = words.values if isinstance(words, ast.JoinedStr) else [words]
                 if isinstance(parts[0], ast.Constant):  # else the verb is not known before it runs
                     text = "".join(part.value if isinstance(part, ast.Constant) else "1" for part in parts)
-                    yield str(file.relative_to(PACKAGE)), text, maker.endswith(".naming") or len(parts) > 1
+                    has_values = maker.endswith(".naming") or len(parts) > 1 or id(node) in continued
+                    yield str(file.relative_to(PACKAGE)), text, has_values
+
+
+def before_arguments(sentence):
+    """The values of an f-string that are followed by another value, or by a placeholder such as FILE."""
+    for value, following in pairwise(sentence.values):
+        if isinstance(following, ast.Constant) and re.match(r" ($|[A-Z]+\b)", following.value):
+            yield value.value
 
 
 def why_refused(words, *, has_values):
@@ -129,8 +142,8 @@ def test_no_message_has_another_spelling():
     assert [(str(file), text) for file, text in texts() if other.search(text)] == []
 
 
-def test_a_message_names_a_command_by_its_record():
-    assert {str(file) for file, text in texts() if commands_in(text)} <= NOT_ADVICE
+def test_a_message_names_a_command_by_its_record_unless_it_is_a_members_error():
+    assert {str(file) for file, text in texts() if commands_in(text) and file.parts[0] not in OF_MEMBERS} <= NOT_ADVICE
 
 
 def test_no_command_is_written_out_before_the_shell_is_chosen():
