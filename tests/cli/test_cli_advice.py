@@ -23,6 +23,7 @@ ADVICE = (Command("revive rmq2@localhost"), Command("status"), Command("history"
 # A member's errors reach the operator as text, through `from_member`.
 OF_MEMBERS = ("broker", "client", "core", "store")
 NOT_ADVICE = {"cli/parts/local.py", "swarm/deploy/inside.py"}  # they speak of the shell that they open
+CONNECTION_NAME = "rmqcluster swarm up"  # in PostgreSQL's list of connections
 
 
 def texts():
@@ -139,7 +140,7 @@ def test_every_advised_command_parses():
 def test_no_message_has_another_spelling():
     targets = "|".join(re.findall(r"^([a-z][\w-]*):", (PACKAGE.parent / "Makefile").read_text(), re.MULTILINE))
     other = re.compile(rf"\(on Swarm: (?!up$)|\bmake ({targets})(?![\w-])|rmqcluster (swarm|demo) [a-z]")
-    assert [(str(file), text) for file, text in texts() if other.search(text)] == []
+    assert [(str(file), text) for file, text in texts() if other.search(text) and text != CONNECTION_NAME] == []
 
 
 def test_a_message_names_a_command_by_its_record_unless_it_is_a_members_error():
