@@ -34,7 +34,7 @@ READING = {
     f"convert {QUEUE} --plan": "caveats grants make_default operator_policies pause_seconds pinned_defaults policies "
     "queues refusals stays_classic",
 }
-ROLLOUT_KEYS = ""
+ROLLOUT_KEYS = "afterwards definitions differences effects refusals steps target warnings"
 REMOVAL_KEYS = "deployed done removes_data target"
 # The keys of the plan, and what plain hosts are told to do instead.
 LIFECYCLE = {

@@ -20,7 +20,7 @@ Stack = dict[str, Any]
 def read(path: Path) -> Stack:
     """The file as it stands, without the `x-…` that only hold anchors. Raises ConfigurationError with what to do."""
     if not path.exists():
-        words = "Run this in the project's directory; rmqcluster swarm init DIR makes one"
+        words = "Run this in the project's directory; rmqcluster init DIR makes one"
         raise ConfigurationError(f"{path} cannot be read: it does not exist. {words}")
     document = compose_yaml.parse(read_text(path, compose_yaml.BYTES_MAX), str(path))
     if not isinstance(document, dict) or not isinstance(document.get("services"), dict):
