@@ -19,7 +19,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No member reports a serving cluster: all are down, or cannot be reached"
-          description: "Check the hosts and their network, then: rmqcluster swarm status"
+          description: "Check the hosts and their network, then: rmqcluster status"
           runbook: docs/failure-cases.md#power-cut-of-all-members
 
       - alert: RabbitMQMemberLost
@@ -149,7 +149,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.node }} expires in {{ $value }} days"
-          description: "Then neither clients nor other members can connect to it. Renew it: rmqcluster swarm rotate certificates"
+          description: "Then neither clients nor other members can connect to it. Renew it: rmqcluster rotate certificates"
           runbook: docs/failure-cases.md#a-certificate-expires
 
       - alert: RabbitMQCAExpires
@@ -168,7 +168,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No scheduler leads: no task is started"
-          description: "The schedulers are down, or cannot reach PostgreSQL or the brokers. See: rmqcluster swarm status"
+          description: "The schedulers are down, or cannot reach PostgreSQL or the brokers. See: rmqcluster status"
           runbook: docs/failure-cases.md#tasks-wait-for-workers
 
       - alert: RabbitMQTasksStuck
@@ -185,7 +185,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "PostgreSQL has started empty: earlier tasks and definitions are gone"
-          description: "Restore them: rmqcluster swarm restore FILE --only tasks"
+          description: "Restore them: rmqcluster restore FILE --only tasks"
           runbook: docs/backup.md#when-postgresql-starts-empty
 
       # Silent until the first backup. A daily one may be two hours late.
@@ -194,5 +194,5 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The last backup is {{ $value | humanizeDuration }} old"
-          description: "See why it fails: rmqcluster swarm backup FILE"
+          description: "See why it fails: rmqcluster backup FILE"
           runbook: docs/backup.md#take-a-backup

@@ -14,7 +14,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 if ((BASH_VERSINFO[0] < 4)); then
-  echo "setup: this needs bash 4 or newer. Without it, type:  pipx install .  and use rmqcluster swarm in place of make" >&2
+  echo "setup: this needs bash 4 or newer. Without it, type:  pipx install .  and use rmqcluster in place of make" >&2
   exit 78
 fi
 

@@ -106,7 +106,7 @@ def agree(plan: RolloutPlan, options: PlanOptions) -> RolloutPlan:
     """Ask if a step needs consent, and raise click.Abort for anything but yes. Drift stays without a yes of its own."""
     reasons = dict.fromkeys(str(step.consent) for step in plan.steps if step.consent not in (None, *options.agreed))
     if reasons:
-        question = Question(f"This needs your consent ({'; '.join(reasons)}; --yes or YES=1 gives it). Continue?")
+        question = Question(f"This needs your consent ({'; '.join(reasons)}; --yes gives it). Continue?")
         confirm(question, RunOptions(yes=options.yes))
     is_offered = options.offers_correction and plan.definitions is not None and plan.definitions.can_correct
     if is_offered and (options.yes or _wants_correction()):

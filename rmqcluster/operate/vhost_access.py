@@ -18,8 +18,7 @@ from rmqcluster.client.servers import Servers
 from rmqcluster.config.settings import Secret
 from rmqcluster.core.queues.helpers import MOVER_ACCOUNT, MOVER_EXCHANGE
 from rmqcluster.errors import RmqclusterError, WrongArgument
-from rmqcluster.operate.broker_choice import administrator as administrator
-from rmqcluster.operate.broker_choice import member_servers
+from rmqcluster.operate.broker_choice import administrator, member_servers
 from rmqcluster.operate.session import Session
 from rmqcluster.text import printable
 

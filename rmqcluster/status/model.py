@@ -6,10 +6,9 @@ in `members.py`, the sentences in `summary.py` and the checks that it calls, the
 Unknown is `None` and counts as neither good nor bad.
 """
 
-from collections.abc import Callable, Mapping
-from dataclasses import asdict, dataclass, field, replace
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field
 from enum import StrEnum
-from typing import Any
 
 from rmqcluster.commands import PLAIN, Command, Here, Shell
 from rmqcluster.core.model import Announcement, Policy, StoreView, View
@@ -167,13 +166,6 @@ class Status:
         """`do` in two parts: what to type, and what not to."""
         forbidden = {DONT + item for item in self.dont}
         return tuple(item for item in self.do if item not in forbidden), self.dont
-
-    def reworded(self, reword: Callable[[str], str]) -> "Status":
-        """With `reword` applied to the texts that may name a command."""
-        members = tuple(replace(member, held=member.held and reword(member.held)) for member in self.members)
-        parts = ("reasons", "next", "do", "dont", "notes")
-        texts: dict[str, Any] = {name: tuple(map(reword, getattr(self, name))) for name in parts}
-        return replace(self, **texts, essential=frozenset(map(reword, self.essential)), members=members)
 
     def as_json(self) -> dict[str, object]:
         """The contract's JSON: these keys, this order, unknown as null."""

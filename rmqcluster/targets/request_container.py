@@ -29,13 +29,18 @@ class ContainerRelease:
     version: str
     modules: frozenset[str]  # of those that answer requests
 
+    @property
+    def is_earlier(self) -> bool:
+        """Up to 0.10: it knows neither `requests` nor the operator's shell."""
+        return requests.MODULE not in self.modules
+
 
 class MemberContainer:
     def __init__(self, engine: Engine, container: str) -> None:
         self._engine, self._container = engine, container
 
     def ask(self, request: Request, operator: Operator) -> Answer:
-        if requests.MODULE not in self.release.modules:
+        if self.release.is_earlier:
             return request_earlier.ask(self, request, operator)
         program = self.python("-m", requests.MODULE)
         return framing.checked(framing.exchange(program, requests.envelope(request), operator))

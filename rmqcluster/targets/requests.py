@@ -15,13 +15,13 @@ from rmqcluster.errors import BrokerUnavailable, ConfigurationError
 from rmqcluster.operate import framing
 from rmqcluster.operate.backup import brokers
 from rmqcluster.operate.backup.brokers import BackupRequest
+from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.messages import requests as messages
 from rmqcluster.operate.messages.files import LocalOperator
 from rmqcluster.operate.messages.requests import MessageRequest, Operator
 from rmqcluster.operate.migration import requests as migration
 from rmqcluster.operate.migration.run import MigrationRequest
 from rmqcluster.operate.session import Session
-from rmqcluster.operate.vhost_access import administrator
 from rmqcluster.swarm import contents
 from rmqcluster.text import printable
 

@@ -31,12 +31,16 @@ class StackTarget(ClusterTarget):
         self._asked: dict[str, MemberContainer] = {}  # each is probed once; during an update, their releases differ
 
     def ask(self, request: "Request", operator: "Operator | None" = None) -> "Answer":
-        from rmqcluster.targets.request_container import MemberContainer  # slow to import, and most commands send none
         from rmqcluster.targets.requests import NO_OPERATOR
 
+        return self.member().ask(request, operator or NO_OPERATOR)
+
+    def member(self) -> "MemberContainer":
+        """The container that stands for the members now. Raises EngineUnavailable."""
+        from rmqcluster.targets.request_container import MemberContainer  # slow to import, and most commands need none
+
         container = self.inside.container(*MEMBERS)
-        member = self._asked.setdefault(container, MemberContainer(self.inside.engine, container))
-        return member.ask(request, operator or NO_OPERATOR)
+        return self._asked.setdefault(container, MemberContainer(self.inside.engine, container))
 
     @property
     def name(self) -> str:

@@ -31,7 +31,7 @@ from support import wait_until
 
 from rmqcluster.demo import layout
 from rmqcluster.demo.tcp_ports import free_ports
-from rmqcluster.operate.backup.site import _local_database
+from rmqcluster.operate.backup.site import local_database
 from rmqcluster.operate.session import Session
 from rmqcluster.tasks import AsyncTasks, DatabaseUnavailable, StillRunning, Tasks, pooling, waiting
 from rmqcluster.tasks.definition import Definition
@@ -120,7 +120,7 @@ def test_an_operators_role_keeps_its_rights_through_a_restore(typed, monkeypatch
         fill(own)
         monkeypatch.setenv("RMQCLUSTER_DATABASE_URL", own.url)
         own.query("create role web login password 'p'")
-        database = _local_database(Session(False))
+        database = local_database(Session(False))
         earlier, later, web = [], [], url_of(own, "web", "p")
         database.dump(earlier.append)
         assert [typed("grant", name)[0] for name in ("public", "web", "web")] == [64, 0, 0]

@@ -17,6 +17,7 @@ from rmqcluster.core.adoption import is_pending
 from rmqcluster.core.model import DiskKind
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.operate.adoption import plan_adoption
+from rmqcluster.operate.broker_choice import own_first
 from rmqcluster.status.format import in_full
 from rmqcluster.text import is_node_name
 
@@ -37,7 +38,7 @@ def adopt(session: Session, mode: Mode, node: str | None) -> int:
     """
     if node is not None and not is_node_name(node):
         raise click.BadParameter("give a whole node name, like rabbit@host", param_hint="--node")
-    nodes = [node] if node else sorted(session.brokers, key=lambda one: one != session.settings.node)
+    nodes = [node] if node else own_first(session)
     if mode.only_plan:
         found = plan_adoption(session.settings, nodes)
         members = [f"{name}: RabbitMQ {version or 'unknown'}" for name, version in found.versions.items()]

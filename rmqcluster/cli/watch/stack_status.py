@@ -5,8 +5,8 @@ Each reading finds a container again, so a watcher outlives the restart of any m
 
 from datetime import UTC, datetime
 
-from rmqcluster.commands import Command
-from rmqcluster.errors import ConfigurationError, ExitCode
+from rmqcluster.commands import Command, from_member
+from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode
 from rmqcluster.status.model import Status, Verdict
 from rmqcluster.status.text import status_text
 from rmqcluster.strict_json import parse_json
@@ -28,15 +28,18 @@ def status(target: StackTarget) -> Reading:
         code, text = int(unknown.exit_code), status_text(unknown, datetime.now(UTC).timestamp())
         if isinstance(error, Missing):
             return code, [text]
-    return code, [text, "", services(target)]
+    return code, [_for_this_shell(target, text), "", services(target)]
 
 
 def status_document(target: StackTarget) -> tuple[int, object]:
     try:
-        return _ask_for_json(target, "status", "--stack")
+        code, document = _ask_for_json(target, "status", "--stack")
     except EngineUnavailable as error:
         unknown = _unknown(target, error)
         return int(unknown.exit_code), unknown.as_json()
+    if isinstance(document, dict) and isinstance(document.get("do"), list):
+        document["do"] = [_for_this_shell(target, str(advice)) for advice in document["do"]]
+    return code, document
 
 
 def services(target: StackTarget) -> str:
@@ -72,6 +75,17 @@ def _ask(target: StackTarget, *arguments: str) -> tuple[int, str]:
         why = printable(answer.err.strip() or answer.out.strip() or "it gave no reason", 300)
         raise EngineUnavailable(f"`{arguments[0]}` ended with exit code {answer.code} in its container: {why}")
     return answer.code, answer.out.rstrip()
+
+
+def _for_this_shell(target: StackTarget, text: str) -> str:
+    """An earlier release writes its advice without the option that chooses the stack."""
+    rewritten = from_member(text)
+    if rewritten == text:
+        return text
+    try:
+        return rewritten if target.member().release.is_earlier else text
+    except (BrokerUnavailable, EngineUnavailable):  # its container has just stopped
+        return text
 
 
 def _ask_for_json(target: StackTarget, *arguments: str) -> tuple[int, object]:

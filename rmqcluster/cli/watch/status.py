@@ -13,7 +13,7 @@ from rmqcluster.cli import terminal
 from rmqcluster.cli.named_cluster import name_stack
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.terminal import say
-from rmqcluster.commands import STATUS, from_member
+from rmqcluster.commands import STATUS
 from rmqcluster.core import bus_peers
 from rmqcluster.errors import BrokerUnavailable, ExitCode
 from rmqcluster.operate.management import ask_a_broker
@@ -90,11 +90,11 @@ def status(session: Session, watch: bool, stack: bool, as_json: bool) -> int:
     """Verdict, members, facts, NEXT, DO. Exits 0 healthy, 1 degraded, 2 unavailable or unknown."""
 
     def document() -> tuple[int, object]:
-        found = read_status(session, stack).reworded(from_member)
+        found = read_status(session, stack)
         return int(found.exit_code), found.as_json()
 
     def text() -> tuple[int, list["Part"]]:
-        found = read_status(session, stack).reworded(from_member)
+        found = read_status(session, stack)
         table = ["", member_table(found)] if found.members else []
         return int(found.exit_code), [
             status_text(found, datetime.now(UTC).timestamp()),

@@ -5,7 +5,6 @@ argument on its standard input.
 """
 
 import json
-import os
 import sys
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
@@ -16,13 +15,12 @@ from rmqcluster.broker.admin.admin_api import AdminApi
 from rmqcluster.broker.argument_types import EXACT
 from rmqcluster.broker.definitions.export import without_helpers
 from rmqcluster.broker.erlang import as_json
-from rmqcluster.broker.node.remote import Remote
-from rmqcluster.commands import STATUS
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, RmqclusterError
 from rmqcluster.operate.backup import exact
 from rmqcluster.operate.backup.contents import Row
 from rmqcluster.operate.backup.replica_room import fitting
 from rmqcluster.operate.backup.rings import IN_TURN
+from rmqcluster.operate.broker_choice import evaluator, first_known, members_cookie
 from rmqcluster.operate.session import Session
 from rmqcluster.retry import Retry
 from rmqcluster.strict_json import parse_json
@@ -49,30 +47,24 @@ class _Broker:
 
     def evaluate(self, expression: str) -> Any:
         """Raises ConfigurationError without the cookie or RabbitMQ's tools, and BrokerUnavailable."""
-        settings = self.session.settings
-        if not settings.cookie:
-            raise ConfigurationError("RABBITMQ_ERLANG_COOKIE is not set: give the members' cookie")
-        remote = Remote(settings, os.environ, [settings.cookie])
+        evaluate = evaluator(self.session, members_cookie(self.session))
         try:
-            return remote.evaluate(self.node, settings.cookie, expression, exact.SECONDS)
+            return evaluate(self.node, expression, exact.SECONDS)
         except CommandFailed as error:
             raise BrokerUnavailable(str(error)) from error  # CommandFailed is for what RabbitMQ refuses
 
 
 def answer(session: Session, request: str, argument: Any) -> Any:
     """By a broker that sees a majority: another may know less than its cluster. Raises BrokerUnavailable."""
-    trouble = "none is known here"
-    for node, address in sorted(session.brokers.items(), key=lambda one: one[0] != session.settings.node):
+
+    def with_majority(node: str, address: str) -> _Broker:
         api = AdminApi(session.settings, address)
-        try:
-            nodes = api.nodes()
-        except BrokerUnavailable as error:
-            trouble = str(error)
-            continue
-        if sum(nodes.values()) > len(nodes) // 2:
-            return REQUESTS[request](_Broker(session, node, api), argument)
-        trouble = f"the broker at {address} sees no majority of the members"
-    raise BrokerUnavailable(f"no broker can be asked: {trouble}. See: {STATUS}")
+        nodes = api.nodes()
+        if sum(nodes.values()) <= len(nodes) // 2:
+            raise BrokerUnavailable(f"the broker at {address} sees no majority of the members")
+        return _Broker(session, node, api)
+
+    return REQUESTS[request](first_known(session, with_majority), argument)
 
 
 def _read(broker: _Broker, extras: Collection[str] | None) -> dict[str, object]:

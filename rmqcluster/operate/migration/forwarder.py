@@ -19,12 +19,13 @@ from rmqcluster.commands import MIGRATE
 from rmqcluster.config.settings import Secret
 from rmqcluster.config.signatures import Signer
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError
+from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.messages.notes import check_bindings
 from rmqcluster.operate.messages.room import MemberRooms
 from rmqcluster.operate.migration import journal
 from rmqcluster.operate.migration.journal import ForwarderReport, JournalTrust, Migration
 from rmqcluster.operate.session import Session
-from rmqcluster.operate.vhost_access import administrator, vhost_access
+from rmqcluster.operate.vhost_access import vhost_access
 from rmqcluster.process import prctl
 from rmqcluster.strict_json import parse_json
 from rmqcluster.text import printable
