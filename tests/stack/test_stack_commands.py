@@ -13,7 +13,6 @@ from terminal import Terminal
 
 from rmqcluster.cli.swarm.group import place
 from rmqcluster.swarm.deploy import acts
-from rmqcluster.swarm.deploy.inside import Inside
 from rmqcluster.swarm.project import environment
 from rmqcluster.targets.choice import TheStack
 from rmqcluster.targets.stack import StackTarget
@@ -97,13 +96,10 @@ def test_without_a_yes_nothing_is_changed(
 
 
 @pytest.mark.parametrize("code", [0, 1, 2, 78])
-def test_status_and_health_end_as_the_cluster_says(
-    deployed: EngineServer, run: Run, monkeypatch: pytest.MonkeyPatch, code: int
-) -> None:
+def test_status_and_health_end_as_the_cluster_says(deployed: EngineServer, run: Run, code: int) -> None:
     """The exit code of the command inside is the one outside."""
     deployed.answers["GET /exec/x1/json"] = (200, {"Running": False, "ExitCode": code})
-    deployed.commands += [frame("words\n")]
-    monkeypatch.setattr(Inside, "attach_to", lambda *_, **__: code)
+    deployed.commands += [frame("words\n")] * 2
 
     assert run("status", **deployed.environment)[0] == code
     assert run("health", **deployed.environment)[:2] == (code, "words\n")

@@ -44,7 +44,7 @@ def show(target: ClusterTarget, part: str) -> int:
     from rmqcluster.cli.parts import stack
 
     with ended_in_order():
-        return stack.show(cast("StackTarget", target).inside, part)
+        return stack.show(cast("StackTarget", target), part)
 
 
 @click.command()

@@ -5,12 +5,14 @@ from collections.abc import Sequence
 import click
 
 from rmqcluster.cli.forwarding import has_terminal
-from rmqcluster.cli.parts.facts import POSTGRES, RABBITMQ, REDIS, print_result, show_postgres, show_redis
+from rmqcluster.cli.parts.facts import POSTGRES, RABBITMQ, REDIS, show_postgres, show_redis
 from rmqcluster.cli.terminal import say
 from rmqcluster.core.hosts import COMMAND_VARIABLE
+from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.swarm.deploy import report
 from rmqcluster.swarm.deploy.inside import MEMBER_SHELL, Inside, postgres_tool, redis_cli
 from rmqcluster.swarm.facts import EngineUnavailable
+from rmqcluster.targets.requests import ContentsRequest
 from rmqcluster.targets.stack import StackTarget
 from rmqcluster.targets.stack_commands import services_of
 
@@ -26,7 +28,8 @@ def shell(inside: Inside, part: str, arguments: Sequence[str]) -> int:
     return inside.attach_to(container, argv, terminal=has_terminal(), variables=typed_inside)
 
 
-def show(inside: Inside, part: str) -> int:
+def show(target: StackTarget, part: str) -> int:
+    inside = target.inside
     say("\n".join(histories(inside, services_of(inside, part))))
     click.echo("")
     if part == REDIS:
@@ -35,8 +38,12 @@ def show(inside: Inside, part: str) -> int:
         return show_postgres(lambda *arguments: inside.run(POSTGRES, postgres_tool("psql", *arguments)))
     status = inside.rmqcluster("status", "--stack")
     say((status.out or status.err).rstrip())
-    code = print_result(inside.member("python3", "-m", "rmqcluster.swarm.contents"))
-    return status.code or code
+    try:
+        click.echo(f"\n{target.ask(ContentsRequest())['text']}")
+    except BrokerUnavailable as error:
+        say(f"queues and users are unknown: {error}", err=True)
+        return status.code or int(error.exit_code)
+    return status.code
 
 
 def histories(inside: Inside, services: Sequence[str]) -> list[str]:

@@ -5,6 +5,7 @@ Each reading finds a container again, so a watcher outlives the restart of any m
 
 from datetime import UTC, datetime
 
+from rmqcluster.cli.terminal import say
 from rmqcluster.commands import Command, from_member
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode
 from rmqcluster.status.model import Status, Verdict
@@ -29,6 +30,14 @@ def status(target: StackTarget) -> Reading:
         if isinstance(error, Missing):
             return code, [text]
     return code, [_for_this_shell(target, text), "", services(target)]
+
+
+def say_released_status(target: StackTarget) -> int:
+    """For `swarm status`. Raises EngineUnavailable where `status` has the verdict UNKNOWN."""
+    say(f"{services(target)}\n")
+    code, text = _ask(target, "status", "--stack")
+    say(_for_this_shell(target, text))
+    return code
 
 
 def status_document(target: StackTarget) -> tuple[int, object]:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from rmqcluster.cli import terminal
-from rmqcluster.cli.named_cluster import name_stack
+from rmqcluster.cli.named_cluster import name_stack, named
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.terminal import say
 from rmqcluster.commands import STATUS
@@ -72,6 +72,8 @@ def _status_of_stack(target: "StackTarget", watch: bool, as_json: bool, **_: boo
     with terminal.ended_in_order():
         if as_json:
             return _show_json(partial(stack_status.status_document, target), watch)
+        if named(click.get_current_context()).swarm and not watch:
+            return stack_status.say_released_status(target)
         return _show(partial(stack_status.status, target), watch)
 
 

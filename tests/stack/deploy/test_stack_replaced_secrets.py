@@ -56,9 +56,9 @@ def test_the_operator_is_asked_and_may_go_back(stack, run, monkeypatch):
     rotated(run, stack, "MQ_ADMIN_PASS")
     monkeypatch.setattr("sys.stdin", io.StringIO("n\ny\n"))
 
-    code, out, _ = run("up")
+    code, _, err = run("up")
     assert (code, stack.changes) == (1, [])
-    assert "Put back what was rotated out (MQ_ADMIN_PASS)? [y/N]" in out
+    assert "Put back what was rotated out (MQ_ADMIN_PASS)? [y/N]" in err
 
     assert run("up")[0] == 0
     assert "deploy rabbitmq1" in stack.changes

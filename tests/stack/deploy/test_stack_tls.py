@@ -126,7 +126,7 @@ def test_both_stays_and_closing_needs_consent(operator, monkeypatch):
     operator.up(TLS="both")
     assert "up to date" in operator.up()
 
-    assert "This needs your consent (an outage" in operator.run("up", TLS="1")[1]
+    assert "This needs your consent (an outage" in operator.run("up", TLS="1")[2]
     assert "change 2 of 2" in operator.run("up", "--plan")[1]
     assert "cannot change at once" in operator.run("up", "--yes", REDIS_PASS="another-password")[2]
     assert operator.swarm.changes == []

@@ -182,7 +182,7 @@ def test_a_file_that_cannot_be_used_is_told(tmp_path: Path, text: str | None, wo
 
 def test_the_example_has_to_be_there(tmp_path: Path) -> None:
     """In another directory nothing is written, and the error says where to go."""
-    with pytest.raises(ConfigurationError, match="project's directory"):
+    with pytest.raises(ConfigurationError, match="stack's directory"):
         environment.write(tmp_path / "none", tmp_path / ".env")
     assert not (tmp_path / ".env").exists()
 
