@@ -24,6 +24,8 @@ def pytest_configure(config: pytest.Config) -> None:
         tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT = map(int, ports.split("-"))
     # Advice names the program by its path when it is not on PATH.
     os.environ["PATH"] += os.pathsep + os.path.dirname(sys.executable)
+    # In this directory a command means its stack, and the machine's engine may run a real one of that name.
+    os.environ["DOCKER_HOST"] = f"unix://{config.rootpath}/tests/no-engine.sock"
     try:
         rabbitmq.activate()
     except RmqclusterError as error:

@@ -60,7 +60,7 @@ def test_an_exported_series_upgrades_the_demo_only_with_consent(demo, monkeypatc
     before = demo.demo
 
     assert run(["demo", "up"]) == 1
-    assert "needs your consent (cannot be undone" in capsys.readouterr().out
+    assert "needs your consent (cannot be undone" in capsys.readouterr().err
     assert demo.demo == before
 
     assert run(["demo", "up", "--yes"]) == 0
@@ -81,7 +81,7 @@ def test_a_stopped_member_gets_an_older_patch_release_only_with_consent(demo, ca
     disk.write_marker(Marker("cluster", Stage.MEMBER, 1, version="4.1.8"))
 
     assert run(["demo", "up"]) == 1
-    assert "needs your consent (a downgrade" in capsys.readouterr().out
+    assert "needs your consent (a downgrade" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])

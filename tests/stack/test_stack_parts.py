@@ -131,9 +131,10 @@ def test_redis_that_refuses_is_no_success(deployed: EngineServer, run: Run) -> N
 
 @pytest.mark.parametrize("arguments", [("debug",), ("show", "rabbitmq")])
 def test_without_swarms_managers_this_host_is_looked_at(
-    deployed: EngineServer, run: Run, arguments: tuple[str, ...]
+    deployed: EngineServer, run: Run, monkeypatch: pytest.MonkeyPatch, arguments: tuple[str, ...]
 ) -> None:
     """Most managers are lost: what Swarm would say is said to be unreachable, and the container here is asked."""
+    monkeypatch.setattr("rmqcluster.targets.request_container.MemberContainer.ask", lambda *_: {"text": "its queues"})
     lost = (503, {"message": "The swarm does not have a leader"})
     deployed.answers |= {f"GET /{what}": lost for what in ("services", "tasks", "nodes")}
     deployed.commands += [frame(f"words {number}\n") for number in range(3)]
@@ -142,7 +143,7 @@ def test_without_swarms_managers_this_host_is_looked_at(
     assert code == 0
     assert "Swarm's view is unreachable: Docker refused: The swarm does not have a leader" in out
     assert "words 0" in out
-    assert ("words 2" in out) is (arguments == ("debug",))
+    assert ("words 2" if arguments == ("debug",) else "its queues") in out
 
 
 def test_consoles_and_pages_are_found_without_dotenv(deployed: EngineServer, run: Run) -> None:

@@ -80,7 +80,8 @@ def test_what_could_be_another_time_is_refused(text: str) -> None:
         point_in_time(text, now)
 
 
-def test_submit_takes_any_number_of_seconds_from_now(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_submit_takes_any_number_of_seconds_from_now(monkeypatch: pytest.MonkeyPatch, tmp_path) -> None:
+    monkeypatch.chdir(tmp_path)
     given = {}
     client = SimpleNamespace(now=now, submit=lambda *_, **options: given.update(options) or "id")
     monkeypatch.setattr("rmqcluster.cli.tasks.commands.opened", lambda _: nullcontext(client))
