@@ -76,6 +76,21 @@ def test_what_a_quorum_queue_does_differently_is_named_for_the_converted_ones():
     assert named(plan(queue("a"), queue("b", "quorum")), "conditional_delete") == {"a"}
 
 
+@pytest.mark.parametrize(
+    ("overflow", "own_policy", "length"),
+    [
+        ("reject-publish", {}, 6),
+        ("drop-head", {}, 5),
+        ("reject-publish", {"max-length": 5, "overflow": "drop-head"}, 5),
+    ],
+)
+def test_a_full_quorum_queue_that_refuses_takes_the_one_message_above_its_limit(overflow, own_policy, length):
+    policies = [policy("bounded", "^a", {"max-length": 5, "overflow": overflow})]
+    here = {"policies": [policy("own", "^a", own_policy)] if own_policy else []}
+
+    assert plan(queue("a", "quorum"), policies=policies, here=here).routes["shop"]["a"].max_length == length
+
+
 def test_a_policy_of_this_cluster_is_named_and_drops_nothing_that_is_forwarded():
     planned = plan(queue("a"), queue("b"), here={"policies": [policy("short", "^a", {"max-length": 2})]})
 

@@ -233,5 +233,3 @@ def test_a_killed_move_continues_without_a_duplicate(place):
 
     assert place.run("move", "a", "b")[0] == 0
     assert place.numbers("b") == [*range(8000)]
-    for account in place.leftovers():  # too young for the next command to remove
-        place.admin.send("DELETE", api_path("users", account))

@@ -103,6 +103,10 @@ class Place:
         self.mover.close()
         self.connection.close()
         self.admin.send("DELETE", api_path("vhosts", self.vhost))
+        # The account of a command that a test has killed is too young for the next test's commands to remove.
+        for row in self.admin.rows("/api/users"):
+            if row["name"].startswith("rmqcluster-mover"):
+                self.admin.send("DELETE", api_path("users", row["name"]))
 
     def queue(self, name, arguments=None, messages=(), **options):
         self.channel.queue_declare(name, durable=True, arguments=arguments, **options)

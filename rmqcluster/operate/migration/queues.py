@@ -248,6 +248,9 @@ class VhostQueues:
         dropped_at = drop_limits(here, self._own_policies, self._target.version).messages
         if dropped_at < (math.inf if length is None else length):  # by a policy that only this cluster has
             length = int(dropped_at)
+        overflows = {arguments.get("x-overflow"), policy.get("overflow")} - {None}
+        if length is not None and here["type"] == QUORUM and overflows == {"reject-publish"} and dropped_at == math.inf:
+            length += 1  # it refuses only above its limit, so a full one at the source has this many
         exchange, key = (
             translation.setting(arguments, policy, f"dead-letter-{part}") for part in ("exchange", "routing-key")
         )
