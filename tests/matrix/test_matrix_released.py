@@ -88,7 +88,7 @@ def test_k17_a_demo_with_tasks_is_updated_and_its_backup_and_programs_still_work
         assert [log for log in logs(demo) if "rmqcluster bug" in log.read_text()] == []
 
 
-@pytest.mark.parametrize(("commit", "version"), [("a4d8dd7a", "0.9.0")])
+@pytest.mark.parametrize(("commit", "version"), [("a4d8dd7a", "0.9.1")])
 def test_k17_a_demo_of_a_later_release_is_updated_under_load(commit: str, version: str) -> None:
     with checked_out(commit) as installed, demo_of(installed) as demo:
         assert releases_of_members(demo) == [version] * 3
