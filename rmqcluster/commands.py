@@ -15,6 +15,7 @@ class Shell:
     variables: str = ""  # that took part in choosing the cluster, with a space after each
     program: str = "rmqcluster"
     option: str = ""  # that chooses the cluster
+    has_files: bool = True  # False for a stack that is known only by its name
 
     @property
     def prefix(self) -> str:
@@ -53,6 +54,13 @@ class DemoCommand(Command):
 
     def written_for(self, shell: Shell) -> str:
         return super().written_for(replace(shell, option="--demo"))
+
+
+class DeployCommand(Command):
+    """One that needs a stack's files, so its name is not enough."""
+
+    def written_for(self, shell: Shell) -> str:
+        return super().written_for(shell if shell.has_files else replace(shell, option="--stack DIR"))
 
 
 class Chain:
@@ -97,7 +105,8 @@ class Advice(str):
         return [part for part in self.parts if isinstance(part, Command)]
 
 
-INIT, BUILD, UP, DOWN, DEMO = Command("init"), Command("build"), Command("up"), Command("down"), DemoCommand("up")
+BUILD, UP = DeployCommand("build"), DeployCommand("up")
+INIT, DOWN, DEMO = Command("init"), Command("down"), DemoCommand("up")
 BUILD_UP, DOWN_UP = Chain(BUILD, UP), Chain(DOWN, UP)
 STATUS, ADOPT, FINALIZE = Command("status"), Command("adopt"), Command("finalize")
 CONVERT, CONVERT_ALL = Command("convert"), Command("convert --all")

@@ -22,7 +22,7 @@ def choose_shell(target: "ClusterTarget | None" = None) -> None:
         Here.shell = Shell(program=_program())
     else:
         variables = "".join(f"{name}={shell_word(value)} " for name, value in target.variables.items())
-        Here.shell = Shell(variables, _program(), target.option)
+        Here.shell = Shell(variables, _program(), target.option, target.has_directory)
 
 
 def _program() -> str:

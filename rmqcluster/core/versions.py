@@ -147,9 +147,9 @@ def _flag_refusals(what: str, old: Series, new: Series, flags: Flags | None) -> 
         yield Refusal(f"{what}: its feature flags are unknown", f"when all members serve, {then}")
     missing = set(_missing(new, flags))
     if KHEPRI in missing:
-        yield Refusal(f"{what}: that requires Khepri, and the cluster uses Mnesia", f"run: {FINALIZE}; then {then}")
+        yield Refusal(f"{what}: that requires Khepri, and the cluster uses Mnesia", f"run: {FINALIZE} and then {then}")
     if others := missing - {KHEPRI}:
-        fix = f"upgrade to the last release of {_name(old)} and run: {FINALIZE}; then {then}"
+        fix = f"upgrade to the last release of {_name(old)} and run: {FINALIZE} and then {then}"
         yield Refusal(f"{what}: that requires the feature flags {', '.join(sorted(others))}", fix)
 
 
@@ -240,7 +240,7 @@ def _upgrade_refusal(what: str, back: str, old: Series, new: Series, flags: Flag
         fix = f"start it with {back}, then upgrade all members step by step, {path}; before each step run: {FINALIZE}"
         return Refusal(f"{what}: that upgrade skips a series", fix)
     if missing := _missing(new, flags):
-        fix = f"start it with {back}; when all members serve, run: {FINALIZE}; then upgrade again"
+        fix = f"start it with {back}; when all members serve, run: {FINALIZE} and then upgrade again"
         return Refusal(f"{what}: it requires the feature flags {', '.join(missing)}", fix)
     return None
 

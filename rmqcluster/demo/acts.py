@@ -48,7 +48,7 @@ def node_number(text: str) -> int:
     if plain.isascii() and plain.isdigit() and len(plain) < 4:
         return int(plain)
     given = f'"{text}" is not a node number' if text.strip() else "no node was named"
-    raise WrongArgument(f"{given}: give 1, 2, … for instance  {DemoCommand('kill 2')}")
+    raise WrongArgument(f"{given}: give a member's number, such as 2")
 
 
 def is_there(link: Path) -> bool:
@@ -174,7 +174,7 @@ def start(link: Path, number: int, say: Say) -> DemoState:
             f"{one.name} is already running (supervisor pid {one.supervisor and one.supervisor.pid})"
         )
     if not demo.redis.is_up or not demo.epmd.is_up:
-        raise OperationRefused(f"the demo's Redis or epmd does not run. Type: {DEMO}, which starts what is missing")
+        raise OperationRefused(f"the demo's Redis or epmd does not run. To start what is missing, type: {DEMO}")
     if edited := setups.edited(demo, one):
         say(f"{one.name} starts as it was. To roll out the edits of {', '.join(edited)}, type: {DEMO}")
     demo = start_supervisor(demo, number, layout.find_owner())

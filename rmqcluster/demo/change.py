@@ -83,7 +83,7 @@ def ordered_restart(target: DemoPlatform) -> RolloutPlan:
     demo = target.demo
     continues = bool(Intent.from_text(demo.intent).restart) and demo.redis.is_up and demo.epmd.is_up
     if not (acts.is_running(demo) or continues):
-        raise OperationRefused(f"not all parts of the demo run. Type: {DEMO}, which starts what is missing")
+        raise OperationRefused(f"not all parts of the demo run. To start what is missing, type: {DEMO}")
     request_restart(target)
     plan = Observer(target).plan()
     edited = sorted({name for one in demo.nodes for name in setups.edited(demo, one)})

@@ -17,12 +17,15 @@ from typing import Any, TypeVar
 from rmqcluster.api.document import FROM_MONITOR
 from rmqcluster.broker.admin.management import ManagementApi
 from rmqcluster.broker.http import ManagementClient
+from rmqcluster.commands import DEMO
 from rmqcluster.config import parse
 from rmqcluster.config.settings import Settings
 from rmqcluster.core import older_releases
 from rmqcluster.core.certificates import TlsState
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.core.records import FROZEN, UNRESPONSIVE, Past
+from rmqcluster.demo import state
+from rmqcluster.demo.layout import default_directory
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError, StoreUnavailable
 from rmqcluster.operate.postgres import WELL, postgres_word
 from rmqcluster.operate.session import Session
@@ -50,6 +53,8 @@ def read_status(session: Session, stack: bool = False) -> Status:
     word = postgres_word(os.environ) if stack else ""
     lost_at = tasks_lost_at(session.settings.scheduler) if stack or session.demo else ""
     sources = replace(sources, postgres="" if word in WELL else word, tasks_lost=lost_at)
+    if session.demo and not state.load(default_directory()).redis.is_up:
+        sources = replace(sources, store_fix=f"start it: {DEMO}")
     return summarise(replace(sources, start_commands=session.start_commands))
 
 

@@ -81,7 +81,7 @@ class Rollout:
                 if why := waiting.until_gone(lambda: self._tell(self._turn())):
                     raise NotReplicated(
                         f"no progress for {WAIT_SECONDS:g} s: {why}. Nothing further was changed. "
-                        f"See: {STATUS}; then type again: {self._command}"
+                        f"See: {STATUS} and then type again: {self._command}"
                     )
         except (RmqclusterError, KeyboardInterrupt, SystemExit) as error:  # the last one for SIGTERM and SIGHUP
             if not isinstance(error, RmqclusterError):

@@ -131,7 +131,9 @@ def hold_old_disk(o: Observation) -> Outcome:
     if back.newer:
         keep = Advice(Command(f"recover --from {min(back.newer)} --accept-data-loss"))
     accept = Command(f"accept {min(back.old)} --lost {' --lost '.join(lost)}")
-    do = Advice("to keep the newer data: ", keep, "; to go back to the copy and lose all that came after it: ", accept)
+    do = Advice(
+        "to keep the newer data: ", keep, " or, to go back to the copy and lose all that came after it: ", accept
+    )
     return holding(f"{_old_disk(o)}Nothing was done.", do, HoldKind.ROLLBACK)
 
 

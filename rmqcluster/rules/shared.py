@@ -185,7 +185,9 @@ def hold_forgotten(o: Observation) -> Outcome:
 def hold_surplus(o: Observation) -> Outcome:
     taken = sorted(e.places(o))
     silent = [n for n in taken if o.store is not None and n not in o.store.heartbeats]
-    replaces = Advice(f"if it is to replace {silent[0]}: ", Command(f"forget {silent[0]}"), "; else ") if silent else ""
+    replaces = (
+        Advice(f"if it is to replace {silent[0]}: ", Command(f"forget {silent[0]}"), " or else ") if silent else ""
+    )
     return holding(
         f"NO PLACE: {o.me} is none of the {len(taken)} members ({', '.join(taken)}), and RMQCLUSTER_SIZE is "
         f"{o.policy.size}. Nothing was done.",

@@ -86,12 +86,14 @@ def unresponsive(picture: Picture) -> Iterator[Note]:
 
 def startable(picture: Picture) -> Iterator[Note]:
     """Members that the platform knows not to run, each with the command that starts it."""
-    for node, command in sorted(picture.sources.start_commands.items()):
+    commands = picture.sources.start_commands
+    for node, command in sorted(commands.items()):
         if picture.is_restarted(node) and not picture.is_overdue(node):
             continue
         is_reported = picture.said(node) is None and any(member.node == node for member in picture.members)
         reason = "" if is_reported else f"{node} does not run"
-        yield Note(reason, do=Advice(f"start {node}: ", command), harmless=is_reported, essential=True)
+        started = ", ".join(other for other in sorted(commands) if commands[other] == command)
+        yield Note(reason, do=Advice(f"start {started}: ", command), harmless=is_reported, essential=True)
 
 
 def majority(picture: Picture) -> Iterator[Note]:

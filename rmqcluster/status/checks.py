@@ -45,11 +45,10 @@ def postgres(picture: Picture) -> Iterator[Note]:
             f"postgres: started EMPTY at {shown(picture.sources.tasks_lost)}; earlier tasks and definitions are gone",
             "new tasks run; a restore replaces them",
             Advice(
-                "restore a backup (",
+                "restore a backup (docs/backup.md): ",
                 Command("restore FILE --only tasks"),
-                ", see docs/backup.md), or keep it empty (",
+                " or keep it empty: ",
                 Command("task accept-empty"),
-                ")",
             ),
             restarts_fix=True,
             essential=True,

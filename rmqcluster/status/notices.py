@@ -40,20 +40,20 @@ def versions(picture: Picture) -> Iterator[Note]:
 def _finalizing(flags: frozenset[str], data: PluginData | None) -> str:
     """The move to Khepri is advised only where it is known to lose nothing."""
     if KHEPRI not in flags or (data is not None and not why_not_migrate(data)):
-        return Advice(FINALIZE, ", to end the upgrade")
+        return Advice("to end the upgrade: ", FINALIZE)
     if data is None or not any(table.rows for table in data.unmigrated):
-        return Advice(Command("finalize --plan"), " shows whether the upgrade can be ended without a loss")
+        return Advice("see whether the upgrade can be ended without a loss: ", Command("finalize --plan"))
     if flags - {KHEPRI}:
-        return Advice(Command("finalize --keep-mnesia"), ", to enable the other flags")
+        return Advice("to enable the other flags: ", Command("finalize --keep-mnesia"))
     return f"before the move to Khepri, {DRAIN}: see {MANUAL}"
 
 
 def pending(picture: Picture) -> Iterator[Note]:
     if not picture.is_adopting:
         return
-    do = Advice(ADOPT, " shows what would change, and asks")
+    do = Advice("see what would change, and confirm it: ", ADOPT)
     if left := sorted(picture.unconverted):
-        do = Advice(f"convert {names(left, ', then ')} (first: ", Command("wait --whole"), "); then ", do)
+        do = Advice(f"convert {names(left, ', then ')}, each after ", Command("wait --whole"), " and then ", do)
         yield Note(f"not converted yet: {names(left)}", harmless=True, essential=True)
     reason = "ADOPTION PENDING: rmqcluster did not found this cluster, and changes no account, queue or replica"
     yield Note(reason, do=do, harmless=True, essential=True)

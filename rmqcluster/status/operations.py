@@ -27,7 +27,7 @@ def paused(picture: Picture) -> Iterator[Note]:
         yield Note(
             f"PAUSED: {shown(store.paused)}",
             "no automatic action until the pause expires; heartbeats continue",
-            Advice(Command("resume"), ", when it is no longer needed"),
+            Advice("when the pause is no longer needed: ", Command("resume")),
         )
 
 

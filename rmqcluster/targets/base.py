@@ -30,6 +30,11 @@ class ClusterTarget(ExitStack, ABC):
         return ""
 
     @property
+    def has_directory(self) -> bool:
+        """False for a stack that is known only by its name, and so cannot be deployed."""
+        return True
+
+    @property
     def variables(self) -> dict[str, str]:
         """The variables that took part in the choice, which a printed command needs too."""
         return {}

@@ -13,6 +13,7 @@ import click
 import pytest
 
 import rmqcluster
+from rmqcluster import commands
 from rmqcluster.cli import shell
 from rmqcluster.cli.main import cli
 from rmqcluster.commands import Command, Here, Shell, commands_in, from_member
@@ -131,10 +132,31 @@ def test_the_check_of_advice_refuses_what_cannot_be_typed(words):
 
 
 def test_every_advised_command_parses():
-    commands = set(advised())
-    assert {"clear --identity", "task accept-empty", "forget 1"} <= {words for _, words, _ in commands}
-    refusals = {(file, words): why_refused(words, has_values=has_values) for file, words, has_values in commands}
+    advice = set(advised())
+    assert {"clear --identity", "task accept-empty", "forget 1"} <= {words for _, words, _ in advice}
+    refusals = {(file, words): why_refused(words, has_values=has_values) for file, words, has_values in advice}
     assert {advice: why for advice, why in refusals.items() if why} == {}
+
+
+def is_command(node):
+    node = node.value if isinstance(node, ast.FormattedValue) else node
+    if isinstance(node, ast.Name):
+        return isinstance(getattr(commands, node.id, None), Command | commands.Chain)
+    return isinstance(node, ast.Call) and ast.unparse(node.func) in ("Command", "DemoCommand")
+
+
+def test_no_punctuation_touches_the_end_of_a_command():
+    """It would be copied with the last word."""
+    touched = []
+    for file in PACKAGE.rglob("*.py"):
+        for node in ast.walk(ast.parse(file.read_text())):
+            is_advice = isinstance(node, ast.Call) and ast.unparse(node.func) == "Advice"
+            parts = node.args if is_advice else node.values if isinstance(node, ast.JoinedStr) else ()
+            for part, following in pairwise(parts):
+                text = following.values[0] if isinstance(following, ast.JoinedStr) else following
+                if is_command(part) and isinstance(text, ast.Constant) and re.match(r'[,.;:]|\)(?!")', text.value):
+                    touched.append(f"{file.relative_to(PACKAGE)}:{part.lineno}")
+    assert touched == []
 
 
 def test_no_message_has_another_spelling():

@@ -51,7 +51,7 @@ def test_a_node_is_named_by_number_or_name(text: str, number: int) -> None:
 @pytest.mark.parametrize("text", ["", "  ", "abc", "-1", "1.5", "99999999999", "²", "rabbit@x"])
 def test_what_names_no_node_is_a_usage_error(text: str) -> None:
     """Anything else is refused with an example and exit code 64."""
-    with pytest.raises(WrongArgument, match="--demo kill 2") as refused:
+    with pytest.raises(WrongArgument, match="number, such as 2") as refused:
         acts.node_number(text)
     assert refused.value.exit_code == 64
 

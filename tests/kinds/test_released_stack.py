@@ -58,7 +58,7 @@ def test_its_advice_works_as_printed(operator: Operator) -> None:
         operator.run("resume")
 
     assert "rmqcluster --stack ../stack resume" in status
-    assert any(line.startswith("rmqcluster --stack ../stack resume") for line in advice)
+    assert any("rmqcluster --stack ../stack resume" in line for line in advice)
 
 
 def test_it_is_backed_up_and_restored(operator: Operator) -> None:

@@ -217,7 +217,7 @@ def kill_member(node: str) -> None:
     link = layout.default_directory()
     with acts.exclusive(link), waiting_for("the other members", say) as tell:
         acts.kill(link, acts.node_number(node), tell)
-    say(f"See it: {DemoCommand('status')}.  Bring it back: {DemoCommand(f'start {acts.node_number(node)}')}")
+    say(f"See it: {DemoCommand('status')}\nBring it back: {DemoCommand(f'start {acts.node_number(node)}')}")
 
 
 @demo.command()
@@ -290,5 +290,5 @@ def _addresses(found: DemoState) -> list[str]:
         f"live page:  {page}/",
         f'request:  curl -X POST -H "Authorization: Bearer $(cat {token})" {page}/rebalance',
         f"change it:  edit rabbitmq.conf, definitions.json or enabled_plugins in {found.directory}, then {DEMO}",
-        f"next: {DemoCommand('status')}, {kill}, {start}, {DemoCommand('clean')}",
+        f"next:  {DemoCommand('status')}  or  {kill}  or  {start}  or  {DemoCommand('clean')}",
     ]

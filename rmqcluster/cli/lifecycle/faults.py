@@ -2,6 +2,7 @@
 
 import click
 
+from rmqcluster.cli.completing import member_names
 from rmqcluster.cli.demo import commands as demo
 from rmqcluster.cli.lifecycle.refusals import as_stack, not_for
 from rmqcluster.cli.session import target_options
@@ -11,19 +12,19 @@ from rmqcluster.targets.local import DemoTarget
 
 
 @click.command()
-@click.argument("node", default="")
+@click.argument("node", default="", shell_complete=member_names)
 @target_options()
 def kill(target: ClusterTarget, node: str) -> None:
     """SIGKILL the supervisor and the broker of the demo's NODE, and wait until the others have noticed."""
     if not isinstance(target, DemoTarget):
         stack = as_stack(target, "type on the member's host:  systemctl kill --signal=SIGKILL rmqcluster")
-        container = f"$(docker ps --quiet --filter name={stack.stack}_rabbitmq2)"
-        raise not_for(stack, f"To kill rabbitmq2, for example, type on its host:  docker kill {container}")
+        container = f"$(docker ps --quiet --filter name={stack.stack}_rabbitmq1)"
+        raise not_for(stack, f"To kill rabbitmq1, for example, type on its host:  docker kill {container}")
     demo.kill_member(node)
 
 
 @click.command()
-@click.argument("node", default="")
+@click.argument("node", default="", shell_complete=member_names)
 @target_options()
 def start(target: ClusterTarget, node: str) -> None:
     """Start a killed NODE of the demo again, and wait until it is a member."""

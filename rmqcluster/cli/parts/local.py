@@ -5,12 +5,13 @@ import shutil
 from collections.abc import Sequence
 from contextlib import chdir
 from dataclasses import dataclass, field
+from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
 import click
 
 from rmqcluster.broker.conf.env import tool_environment
-from rmqcluster.broker.version import DEBIAN_SCRIPTS
+from rmqcluster.broker.version import DEBIAN_SCRIPTS, Scripts
 from rmqcluster.cli.parts.facts import POSTGRES, RABBITMQ, REDIS, show_postgres, show_redis
 from rmqcluster.cli.watch import on_hosts
 from rmqcluster.cli.watch.queues import queues
@@ -19,7 +20,7 @@ from rmqcluster.commands import DEMO
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import state, tasks
 from rmqcluster.demo.state import ADMIN_USER, HOST
-from rmqcluster.errors import NotRunning
+from rmqcluster.errors import NotRunning, WrongArgument
 from rmqcluster.operate.status_sources import read_status
 from rmqcluster.process import programs
 from rmqcluster.process.programs import Completed
@@ -76,9 +77,9 @@ def show(target: LocalTarget, part: str) -> int:
 
 
 def _demo(target: LocalTarget, verb: str, part: str) -> DemoTarget:
-    """Raises OperationRefused on plain hosts."""
+    """Raises WrongArgument on plain hosts."""
     if isinstance(target, HostsTarget):
-        raise on_hosts.refusal(target, f"{verb} {part}", ON_HOSTS[part])
+        raise WrongArgument(on_hosts.advice(target, f"{verb} {part}", ON_HOSTS[part]))
     assert isinstance(target, DemoTarget), "there is no other local kind"
     return target
 
@@ -92,9 +93,8 @@ def _member_shell(target: DemoTarget, arguments: Sequence[str]) -> int:
     home = demo.node_directory(member.number)
     environment = state.client_environment(target.directory) | tool_environment(settings, os.environ)
     scripts = (member.setup or demo).rabbitmq_directory or str(DEBIAN_SCRIPTS)  # its wrappers change HOME
-    environment |= {
+    environment = Scripts(Path(scripts), None).first_on_path(environment) | {
         "HOME": str(home),
-        "PATH": os.pathsep.join([scripts, environment["PATH"]]),
         "RABBITMQ_CONF_ENV_FILE": str(home / "rabbitmq-env.conf"),
         "RABBITMQ_ENABLED_PLUGINS_FILE": str(home / "enabled_plugins"),
         "RABBITMQ_MNESIA_BASE": str(home / "mnesia"),

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, BinaryIO, cast
 
 import click
 
+from rmqcluster.cli.completing import member_names
 from rmqcluster.cli.maintain.pause import seconds_of
 from rmqcluster.cli.session import echo_json, json_option, target_options
 from rmqcluster.cli.terminal import echo
@@ -58,9 +59,16 @@ class Source:
 @click.option("--follow", is_flag=True, help="Print new lines as they come, until Ctrl-C.")
 @click.option("--lines", type=click.IntRange(1), help=f"How many of the last; default is {LINES}, or all with --since.")
 @click.option("--since", "seconds", callback=seconds_of, metavar="D", help="Not older than 90s, 10m, 2h.")
-@click.option("--member", "members", metavar="N", multiple=True, help="Only this member's; repeatable.")
+@click.option(
+    "--member",
+    "members",
+    metavar="N",
+    multiple=True,
+    shell_complete=member_names,
+    help="Only this member's; repeatable.",
+)
 @click.option("--level", type=click.Choice(LEVELS), default="info", help="Of brokers, only this and worse.")
-@click.argument("names", nargs=-1)
+@click.argument("names", nargs=-1, shell_complete=member_names)
 @json_option
 @target_options()
 def logs(
@@ -83,7 +91,7 @@ def logs(
         return _of_demo(state.load(target.directory), query)
     if isinstance(target, HostsTarget):
         instead = f"on plain hosts, each member's log is in its host's journal. There, type:  {_journalctl(query)}"
-        raise on_hosts.refusal(target, "logs", instead)
+        raise OperationRefused(on_hosts.advice(target, "logs", instead))  # exit code 1, as released
     from rmqcluster.cli.watch import stack_logs
 
     return stack_logs.show(cast("StackTarget", target).inside, query)

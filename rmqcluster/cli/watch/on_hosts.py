@@ -1,19 +1,16 @@
 """What a command says on plain hosts, if only the demo and a stack can do its job."""
 
 from rmqcluster.commands import Command
-from rmqcluster.errors import OperationRefused
 from rmqcluster.targets.local import HostsTarget
 
 
-def refusal(target: HostsTarget, words: str, instead: str) -> OperationRefused:
+def advice(target: HostsTarget, words: str, instead: str) -> str:
     """`words` are those of the command, and `instead` says what does its job on plain hosts."""
     if stack := target.enclosing_stack:
-        return OperationRefused(
-            f"this shell is inside stack {stack}. On a manager, type:  rmqcluster --stack {stack} {words}"
-        )
+        return f"this shell is inside stack {stack}. On a manager, type:  rmqcluster --stack {stack} {words}"
     if target.overriding:
-        return OperationRefused(
+        return (
             f"{target.overriding} names a cluster outside the stack, and wins over the directory. "
             f"For the stack, type:  {Command(f'--stack . {words}')}\n{instead}"
         )
-    return OperationRefused(instead)
+    return instead

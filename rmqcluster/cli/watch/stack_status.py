@@ -6,7 +6,7 @@ Each reading finds a container again, so a watcher outlives the restart of any m
 from datetime import UTC, datetime
 
 from rmqcluster.cli.terminal import say
-from rmqcluster.commands import Command, from_member
+from rmqcluster.commands import UP, from_member
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode
 from rmqcluster.status.model import Status, Verdict
 from rmqcluster.status.text import status_text
@@ -112,7 +112,7 @@ def _unknown(target: StackTarget, error: EngineUnavailable) -> Status:
         headline=f"UNKNOWN  no member of {target.name} could be read.",
         reasons=(str(error),),
         next=(),
-        do=(str(Command("up")) if is_missing else "check this host's engine and the Swarm: docker node ls",),
+        do=(str(UP) if is_missing else "check this host's engine and the Swarm: docker node ls",),
         cluster_id=None,
         size=target.project.size,
         epoch=None,

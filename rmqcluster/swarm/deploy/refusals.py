@@ -73,8 +73,8 @@ def _first_start(stack: stack_file.Stack, services: Mapping[str, Service], insid
     if said.code == 0 if "POSTGRES_PASS" in changed else "FATAL" in said.err:
         return (
             f"{' and '.join(changed)} in .env differs from PostgreSQL's volume, which keeps those of its first start. "
-            f"Put the old one back; or change it there first ({Command('shell postgres')}, "
-            f"for the password: \\password), then type {UP}"
+            f"Put the old one back; or change it there first, in  {Command('shell postgres')}  "
+            f"(for the password: \\password), then type {UP}"
         )
     return None
 
@@ -82,7 +82,7 @@ def _first_start(stack: stack_file.Stack, services: Mapping[str, Service], insid
 def _tls_with_rotation(stack: stack_file.Stack, services: Mapping[str, Service]) -> str | None:
     """Redis restarts before the members for new ports, and after them for a password."""
     if {change.key for change in _differences(stack, services, REDIS)} >= {"names.redis_pass", TLS_STAGE}:
-        return f"TLS and REDIS_PASS cannot change at once. Finish one with {UP}, then begin the other"
+        return f"TLS and REDIS_PASS cannot change at once. Finish one with {UP} and then begin the other"
     return None
 
 

@@ -154,7 +154,7 @@ def _refuse_other_certificates(project: Project, setup: TlsSetup, services: Mapp
     copy = f"{directory(project)} is not the one that the stack was last deployed with. Copy it from that manager"
     if why := tls_stages.distrust(setup, services):
         steps = (
-            f"Change the CA in three steps, each followed by {UP}: 1. {CA} names a file with the old and the new CA "
+            f"Change the CA in three steps, with {UP} after each: 1. {CA} names a file with the old and the new CA "
             f"(the local one is {directory(project) / 'ca.pem'}); 2. the new {CERT} and {KEY}; "
             f"3. only the new CA in {CA}"
         )

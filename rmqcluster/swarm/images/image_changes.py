@@ -165,12 +165,12 @@ def _other_owner(change: ImageChange, variables: Mapping[str, str]) -> str:
         return ""
     stay = f"Set {VARIABLES[change.role]} to an image of the same variant as before (Alpine, Debian or stand-in)."
     if change.role == BROKER_ROLE and owner in _VARIANT_BY_UID and not (variables.get(BASE) or change.new.is_standin):
-        stay = f"To stay, set {VARIANT}={_VARIANT_BY_UID[owner]} in .env and type {BUILD}."
+        stay = f"To stay, set {VARIANT}={_VARIANT_BY_UID[owner]} in .env and type {BUILD}"
     words = f"{_subject(change)}: the data belongs to uid {owner}, and the new image runs as uid {user}. {stay}"
     if change.role == POSTGRES_ROLE:  # the variants also sort text differently, which would corrupt indexes
         return f"{words} {_dump_and_restore(change)}"
     return (
-        f"{words} To change with an outage, type {DOWN}; then, for each of its volumes, on the host that has it:\n"
+        f"{words} To change with an outage, type {DOWN} and then, for each of its volumes, on the host that has it:\n"
         f"  docker run --rm -u 0 --entrypoint chown -v VOLUME:/data {change.reference} -R {user} /data\n"
         f"and then {UP}"
     )

@@ -170,7 +170,7 @@ class Project:
         if missing := sorted(one.upper() for one in wanted - stack["secrets"].keys()):
             raise ConfigurationError(
                 f"TASKS=1 needs accounts for scheduler and workers, and .env has no {', '.join(missing)}. "
-                f"Take their lines from {EXAMPLE}, then type {INIT}; or set TASKS=no"
+                f"Set TASKS=no; or take their lines from {EXAMPLE}, then type {INIT}"
             )
         worker_wiring.mount_secrets(wired, self.directory)
         worker_wiring.mount_env_file(wired, self.directory)

@@ -96,7 +96,7 @@ def test_the_status_says_what_to_type(bench, run):
 
     convert(bench, *NODES)
     found = json.loads(run("status", "--json")[1])
-    assert (found["lacking"], found["do"]) == ("", ["rmqcluster adopt shows what would change, and asks"])
+    assert (found["lacking"], found["do"]) == ("", ["see what would change, and confirm it: rmqcluster adopt"])
 
 
 def test_wait_tells_when_the_next_member_may_be_converted(bench, run):
