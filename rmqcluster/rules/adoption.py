@@ -56,7 +56,7 @@ def hold_until_adopted(o: Observation) -> Outcome:
         Advice(
             "mount its volume (RABBITMQ_MNESIA_BASE). For a new node: ",
             ADOPT,
-            f"; if it replaces a lost disk, first rabbitmqctl forget_cluster_node {o.me}",
+            f" and before that, if it replaces a lost disk, rabbitmqctl forget_cluster_node {o.me}",
         ),
     )
 

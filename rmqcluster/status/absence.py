@@ -237,7 +237,7 @@ def _lost(picture: Picture, member: MemberStatus) -> Note:
         given_up = Advice(
             f"Its disk gone for good: start {node} with a blank one and, if it is then held, ",
             Command(f"replace {node}"),
-            ". Never to return: ",
+            " or, if it is never to return: ",
             Command(f"forget {node}"),
         )
         do = Advice(f"{do}. ", given_up) if do else given_up

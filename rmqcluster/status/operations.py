@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from rmqcluster.commands import PROVISION, REMOVE_LEFTOVERS, UP, Advice, Command
+from rmqcluster.commands import PROVISION, REMOVE_LEFTOVERS, UP, Advice, Command, DeployCommand
 from rmqcluster.core.hosts import ClusterKind
 from rmqcluster.core.model import Announcement, BrokerPhase
 from rmqcluster.core.operations import KINDS, By, OperationKind, in_words
@@ -18,7 +18,7 @@ REPLACING_STEPS = 5
 RESTORED_SHOWN_SECONDS = 86400.0
 INSPECTED_SECONDS = 60.0  # how long an inspection of the queues counts
 # A container has the definitions that it was started with. Only `up` reads those in the stack's directory.
-ON_SWARM = {PROVISION: UP, REMOVE_LEFTOVERS: Command("up --remove-leftovers")}
+ON_SWARM = {PROVISION: UP, REMOVE_LEFTOVERS: DeployCommand("up --remove-leftovers")}
 
 
 def paused(picture: Picture) -> Iterator[Note]:

@@ -89,7 +89,7 @@ def advised():
         continued = {id(call) for node in nodes if isinstance(node, ast.JoinedStr) for call in before_arguments(node)}
         for node in nodes:
             maker = ast.unparse(node.func) if isinstance(node, ast.Call) and node.args else ""
-            if maker.removesuffix(".naming") not in ("Command", "DemoCommand"):
+            if maker.removesuffix(".naming") not in ("Command", "DemoCommand", "DeployCommand"):
                 continue
             first = node.args[0]
             for words in [first.body, first.orelse] if isinstance(first, ast.IfExp) else [first]:
@@ -142,7 +142,7 @@ def is_command(node):
     node = node.value if isinstance(node, ast.FormattedValue) else node
     if isinstance(node, ast.Name):
         return isinstance(getattr(commands, node.id, None), Command | commands.Chain)
-    return isinstance(node, ast.Call) and ast.unparse(node.func) in ("Command", "DemoCommand")
+    return isinstance(node, ast.Call) and ast.unparse(node.func) in ("Command", "DemoCommand", "DeployCommand")
 
 
 def test_no_punctuation_touches_the_end_of_a_command():

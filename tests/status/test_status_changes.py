@@ -150,7 +150,7 @@ def test_pending_flags_are_shown_with_their_command_and_degrade_nothing():
 
     assert (found.verdict, found.not_whole) == (Verdict.HEALTHY, "")
     assert found.notes == ("feature flags not enabled yet: khepri_db, rabbitmq_4.2.0",)
-    assert found.do[0].startswith("rmqcluster finalize")
+    assert found.do[0].endswith(": rmqcluster finalize --plan")
     assert "\nrmqcluster_feature_flags_pending 2.0\n" in metrics_text(found, None, 0.0)
     assert seen(upgraded, note=ChangeNote(TEXT)).do == ()
 

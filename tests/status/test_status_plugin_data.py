@@ -24,8 +24,8 @@ def upgraded(data, flags=FLAGS["4.1"]):
 @pytest.mark.parametrize(
     ("data", "advice"),
     [
-        (PluginData(), "rmqcluster finalize, to end the upgrade"),
-        (replace(FILLED, tables=(replace(TABLE, rows=0),)), "rmqcluster finalize, to end the upgrade"),
+        (PluginData(), "to end the upgrade: rmqcluster finalize"),
+        (replace(FILLED, tables=(replace(TABLE, rows=0),)), "to end the upgrade: rmqcluster finalize"),
         (FILLED, "rmqcluster finalize --keep-mnesia"),
         (PluginData(unread=frozenset({C})), "rmqcluster finalize --plan"),
         (None, "rmqcluster finalize --plan"),
@@ -34,7 +34,7 @@ def upgraded(data, flags=FLAGS["4.1"]):
 def test_the_move_to_khepri_is_advised_only_if_it_is_known_to_lose_nothing(data, advice):
     found = upgraded(data)
 
-    assert (found.verdict, [do[: len(advice)] for do in found.do]) == (Verdict.HEALTHY, [advice])
+    assert (found.verdict, [do[-len(advice) :] for do in found.do]) == (Verdict.HEALTHY, [advice])
 
 
 def test_with_only_khepri_left_it_says_what_is_in_the_way():

@@ -142,9 +142,7 @@ class VhostConversion:
             retry = Retry(10.0, AGAIN_SECONDS, PASSING, self._sleep, self._now)
             waiting = tuple(retry.call(lambda: self._steps.give_up(self._vhost)))
         except RmqclusterError:
-            return CommandFailed(
-                f"{stopped}. Its clients may be kept out. See:  {STATUS}  and then finish it: {CONVERT}"
-            )
+            return CommandFailed(f"{stopped}. Its clients may be kept out. See {STATUS} and then finish it: {CONVERT}")
         if not waiting:
             return CommandFailed(f"{stopped}. Clients are let in, and all messages are in their queues. Run it again")
         return CommandFailed(

@@ -165,7 +165,7 @@ def _other_owner(change: ImageChange, variables: Mapping[str, str]) -> str:
         return ""
     stay = f"Set {VARIABLES[change.role]} to an image of the same variant as before (Alpine, Debian or stand-in)."
     if change.role == BROKER_ROLE and owner in _VARIANT_BY_UID and not (variables.get(BASE) or change.new.is_standin):
-        stay = f"To stay, set {VARIANT}={_VARIANT_BY_UID[owner]} in .env and type {BUILD}"
+        stay = f"To stay, set {VARIANT}={_VARIANT_BY_UID[owner]} in .env and type {BUILD} again."
     words = f"{_subject(change)}: the data belongs to uid {owner}, and the new image runs as uid {user}. {stay}"
     if change.role == POSTGRES_ROLE:  # the variants also sort text differently, which would corrupt indexes
         return f"{words} {_dump_and_restore(change)}"
