@@ -66,7 +66,7 @@ def test_the_status_of_a_stack_that_is_not_deployed_is_unknown(typed: Run) -> No
     assert (code, json_code) == (2, 2)
     assert out.startswith("UNKNOWN  ")
     assert json.loads(document)["verdict"] == "unknown"
-    assert json.loads(document)["do"] == ["rmqcluster --stack fog up"]
+    assert json.loads(document)["do"] == ["rmqcluster --stack DIR up"]
 
 
 @pytest.mark.parametrize(("verb", "code"), [("status", 2), ("health", 2), ("doctor", 1)])

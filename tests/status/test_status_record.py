@@ -235,7 +235,7 @@ def test_status_text_of_a_lost_host() -> None:
         "NEXT nothing is forgotten: rabbit@c keeps its place until it returns with its disk\n"
         "DO   start the host or container of rabbit@c; if it runs or keeps exiting, check its log and its network. "
         "Its disk gone for good: start rabbit@c with a blank one and, if it is then held, "
-        "rmqcluster replace rabbit@c. Never to return: rmqcluster forget rabbit@c"
+        "rmqcluster replace rabbit@c or, if it is never to return: rmqcluster forget rabbit@c"
     )
 
 

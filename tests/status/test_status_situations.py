@@ -48,7 +48,7 @@ SITUATIONS: dict[str, tuple[Status, Verdict, str, str, str]] = {
         (
             "start the host or container of rabbit@c; if it runs or keeps exiting, check its log and its network. "
             "Its disk gone for good: start rabbit@c with a blank one and, if it is then held, "
-            "rmqcluster replace rabbit@c. Never to return: rmqcluster forget rabbit@c"
+            "rmqcluster replace rabbit@c or, if it is never to return: rmqcluster forget rabbit@c"
         ),
     ),
     "heartbeat gone, label not moved yet": (
