@@ -1,5 +1,6 @@
 """Status of real members, where their announcements and counters alone would mislead."""
 
+import json
 import re
 
 import pytest
@@ -17,6 +18,7 @@ RESUME_FOLLOWERS = "[sys:resume(One) || One <- persistent_term:get(followers)]."
 LOGS = "[sys:%s({ra_log_wal, Node}) || Node <- nodes()]."
 
 
+@pytest.mark.proves("L6")
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("block", "release", "writes"),
@@ -47,6 +49,31 @@ def test_a_queue_that_confirms_nothing_is_not_healthy(formed, block, release, wr
     wait_until(lambda: shown("verdict") == "healthy", seconds, "it clears")
     with formed.channel(1) as channel:
         channel.queue_delete("stuck")
+
+
+@pytest.mark.proves("L6")
+@pytest.mark.slow
+def test_next_holds_during_a_pause_and_after_it(formed):
+    """The master dies in a pause: status promises no new one, and none is named until the pause has expired."""
+    formed.heal()
+    lost = wait_until(lambda: formed.redis_dump()["master"], PATIENCE_SECONDS, "a master is named")
+    [master] = [number for number in formed.numbers if formed.name(number) == lost]
+    other = master % 3 + 1
+
+    def is_replaced():
+        has_moved = formed.redis_dump()["master"] not in (lost, None)
+        assert not (has_moved and json.loads(formed.cli(other, "status", "--json").stdout)["paused"])
+        return has_moved
+
+    formed.ask(other, "pause", "--for", "30s")
+    formed.kill(master)
+    wait_until(lambda: lost not in formed.redis_dump()["heartbeats"], PATIENCE_SECONDS, "its heartbeat ends")
+    promised = json.loads(formed.cli(other, "status", "--json").stdout)["next"]
+
+    assert "no automatic action until the pause expires; heartbeats continue" in promised
+    assert [step for step in promised if "the monitor" in step] == []
+    wait_until(is_replaced, PATIENCE_SECONDS, "another master is named")
+    formed.heal()
 
 
 def test_a_start_that_is_refused_before_any_boot_is_shown(cluster):

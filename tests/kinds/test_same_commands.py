@@ -51,6 +51,12 @@ REFUSED = {
     "restore missing.zip --plan": (ExitCode.DEGRADED, "missing.zip cannot be read"),
     "status --no-such-option": (ExitCode.USAGE, "No such option"),
 }
+# How a question names the cluster, options that name one that does not exist, and the error that they get.
+NAMES = {
+    "demo": ("the demo in /", "--stack absent", "no Docker engine answers"),
+    "swarm": ("stack fog.", "--stack absent", "stack absent is not deployed"),
+    "hosts": ("the one with the prefix rabbitmq in Redis at ", "--demo", "there is no demo in"),
+}
 
 
 @pytest.fixture(scope="module", params=KINDS)
@@ -189,3 +195,38 @@ def test_a_stack_is_chosen_by_its_name_without_its_files(operator: Operator, kin
 
     assert by_name.json("status")["cluster_id"] == operator.json("status")["cluster_id"]
     assert QUEUE in queue_names(by_name)
+
+
+@pytest.mark.proves("H6")
+def test_a_purge_names_its_cluster_and_never_falls_back_to_another(operator: Operator, kind: str) -> None:
+    name, absent, error = NAMES[kind]
+    operator.write_messages("spared.jsonl", ["spared"])
+    operator.run(f"messages import {QUEUE} spared.jsonl")
+
+    asked = operator.run("purge", ExitCode.DEGRADED)
+    misdirected = operator.execute([*absent.split(), "purge", "--yes"])
+    operator.run(f"messages export {QUEUE} still-there.jsonl --remove")
+
+    assert f"Cluster: {name}" in asked.stdout + asked.stderr
+    assert misdirected.returncode != 0
+    assert error in misdirected.stderr
+    assert operator.read_messages("still-there.jsonl") == ["spared"]
+
+
+@pytest.mark.proves("H6")
+def test_yes_does_not_put_back_a_secret_that_was_rotated_out(operator: Operator, kind: str) -> None:
+    if kind != "swarm":
+        pytest.skip("only a stack remembers its earlier secrets")
+    settings = operator.directory.with_name("stack") / ".env"
+    outdated = settings.read_text()
+    operator.run("rotate http-token --yes")
+    current = settings.read_text()
+
+    settings.write_text(outdated)
+    try:
+        refused = operator.run("up --yes", ExitCode.DEGRADED)
+    finally:
+        settings.write_text(current)
+
+    assert "--yes does not put back secrets that were rotated out (RMQCLUSTER_HTTP_TOKEN)" in refused.stderr
+    assert operator.json("up --plan")["steps"] == []
