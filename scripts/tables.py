@@ -10,7 +10,7 @@ import tomllib
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from itertools import pairwise
+from itertools import groupby, pairwise
 from pathlib import Path
 from typing import Any, get_overloads
 
@@ -29,6 +29,7 @@ from rmqcluster.status.model import MemberStatus, OperationStatus, Status, Verdi
 from rmqcluster.store.keys import CHANNELS, COMMANDS, KEYS
 from rmqcluster.tasks.scheduling import metrics as task_metrics
 from rmqcluster.tasks.scheduling.rules import RULES as TASK_RULES
+from tests import guarantees
 
 TOP = Path(__file__).parent.parent
 SHARED_BY = 4  # a flag with the same help in so many commands is explained once
@@ -197,6 +198,16 @@ def layers() -> str:
     return "\n".join(["```", *next(one["layers"] for one in contracts if one["type"] == "layers"), "```"])
 
 
+def proofs() -> str:
+    """The tests that are marked with each guarantee, by directory."""
+    lines, marked = ["| | tests |", "|---|---|"], guarantees.proofs()
+    for number in guarantees.numbered():
+        groups = groupby((proof for proof in marked if number in proof.guarantees), lambda proof: proof.directory)
+        cells = [f"{directory}: {' '.join(f'`{proof.name}`' for proof in group)}" for directory, group in groups]
+        lines.append(f"| {number} | {'; '.join(cells) or '**none**'} |")
+    return "\n".join(lines)
+
+
 def api() -> str:
     """What the public packages export, with signatures as they are written in the source."""
     parts = []
@@ -262,6 +273,7 @@ BLOCKS = {
         "tasks": lambda: settings(TASK_SETTINGS),
     },
     "docs/rules.md": {"member": lambda: rules(MEMBER_RULES), "monitor": lambda: rules(MONITOR_RULES)},
+    "docs/testing.md": {"proofs": proofs},
 }
 
 

@@ -40,6 +40,12 @@ def pytest_sessionstart() -> None:
     reset_signals()
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """For `-m 'proves(id="S8")'`: pytest matches only the keyword arguments of a marker."""
+    for guarantee in [name for marker in item.iter_markers("proves") for name in marker.args]:
+        item.add_marker(pytest.mark.proves(id=guarantee))
+
+
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """What needs no server runs first, then single brokers, then whole clusters: a mistake shows early."""
     items.sort(key=_slowness)

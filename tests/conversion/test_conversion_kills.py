@@ -74,6 +74,7 @@ def test_the_member_that_swaps_dies_in_the_swap(site, module, function):
     rig.assert_nothing_is_left(site)
 
 
+@pytest.mark.proves("H5")
 def test_the_cluster_finishes_what_a_dead_command_began(site):
     """Also in a pause, after a flush of Redis, and while a member restarts."""
     site.await_healthy()

@@ -157,6 +157,7 @@ def migrate(stack, member, ours, source, vhost):
     return plan
 
 
+@pytest.mark.proves("H2")
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_conversion_changes_only_what_its_plan_names(member, ours, version, seed):
     """Odd seeds name each queue, which also converts those that lose a feature."""
@@ -183,6 +184,7 @@ def test_a_conversion_changes_only_what_its_plan_names(member, ours, version, se
         assert_only_named_differences(applications, [ours.servers(control), ours.servers(changed)], plan)
 
 
+@pytest.mark.proves("H2")
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_migration_changes_only_what_its_plan_names(member, ours, source, version, seed):
     topology, (control, changed) = topologies.generate(seed, version), (f"staying-{seed}", f"migrated-{seed}")

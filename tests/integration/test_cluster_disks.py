@@ -28,6 +28,7 @@ def replicas_of(cluster: Cluster, asked: int, number: int) -> set[str]:
     return {row["name"] for row in rows if row["type"] == "quorum" and cluster.name(number) in row["members"]}
 
 
+@pytest.mark.proves("S4", "S11", "L2")
 def test_b2_a_wiped_master_is_replaced_by_itself(formed: Cluster) -> None:
     """B2 H1 H4: same host, no sole copy: forgotten, joined again, replicas back; no client in before, nothing lost."""
     master = master_of(formed)
@@ -79,6 +80,7 @@ def test_b2_wiped_on_another_host_is_held_until_its_disk_returns(formed: Cluster
     assert (formed.marker(2) or {})["cluster_id"] == (before or {})["cluster_id"]
 
 
+@pytest.mark.proves("S2")
 def test_b12_a_foreign_volume_is_held(formed: Cluster) -> None:
     """A disk of another cluster under a member's name is held with both ids, and stays as it is."""
     stranger = Cluster(1)
@@ -100,6 +102,7 @@ def test_b12_a_foreign_volume_is_held(formed: Cluster) -> None:
     formed.await_members(2, 3)
 
 
+@pytest.mark.proves("S1")
 def test_a12_a_blank_node_up_first_never_founds_beside_old_disks(formed: Cluster) -> None:
     """Two nodes hold data, Redis is empty, the blank third is up first: it founds nothing, the old cluster serves."""
     marker = formed.marker(1)

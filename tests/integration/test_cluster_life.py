@@ -111,6 +111,7 @@ def test_a_rejected_task_ends_in_the_dead_letter_queue(formed: Cluster) -> None:
         channel.basic_ack(dead[0].delivery_tag)
 
 
+@pytest.mark.proves("L2")
 def test_b7_a_crashed_broker_is_restarted_in_place(formed: Cluster) -> None:
     """kill -9 of a broker is noticed within a second and booted again by the same supervisor, without a reset."""
     number = 1
@@ -167,6 +168,7 @@ def test_a9_a_fast_restart_is_not_a_twin(formed: Cluster) -> None:
     assert not formed.logged(2, "another instance sends heartbeats")
 
 
+@pytest.mark.proves("S6")
 def test_an_orderly_stop_leaves_and_returns(formed: Cluster) -> None:
     """SIGTERM: labels are taken away at once, the broker stops in order, exit 0 within the budget; then it returns."""
     formed.terminate(3)

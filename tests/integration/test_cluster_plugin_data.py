@@ -84,6 +84,7 @@ def uses_khepri(cluster):
     return value(cluster, 1, "rabbit_khepri:is_enabled()")
 
 
+@pytest.mark.proves("H1")
 def test_finalize_waits_for_a_plugins_data_and_leaves_the_plugin_working(make_cluster):
     cluster = make_cluster(3, series="4.2")
     form(cluster, installed(cluster, rabbitmq_of("4.2")) | ON_MNESIA)

@@ -11,6 +11,7 @@ def whole(formed: Cluster) -> None:
     formed.heal()
 
 
+@pytest.mark.proves("S3")
 def test_c3_redis_killed_and_returned_empty(formed: Cluster) -> None:
     """Redis dies for longer than the TTL and returns empty: same brokers, same id, keys rebuilt."""
     before, found = formed.broker_pids(), formed.redis_dump()
@@ -51,6 +52,7 @@ def test_c7_redis_paused_beyond_the_ttl(formed: Cluster) -> None:
     assert formed.broker_pids() == before
 
 
+@pytest.mark.proves("S7")
 def test_e5_a_paused_supervisor_is_only_marked(formed: Cluster) -> None:
     """A supervisor that hangs loses its heartbeat, but its broker is seen: it stays registered."""
     pid = formed.supervisor_pid(2)
@@ -63,6 +65,7 @@ def test_e5_a_paused_supervisor_is_only_marked(formed: Cluster) -> None:
     formed.await_members()
 
 
+@pytest.mark.proves("S3")
 def test_b3_all_down_in_order_and_up_without_redis(formed: Cluster) -> None:
     """All are stopped in order, Redis goes, all start: they serve without it, and register when it returns."""
     marker = formed.marker(1)
@@ -80,6 +83,7 @@ def test_b3_all_down_in_order_and_up_without_redis(formed: Cluster) -> None:
         assert set(drain(channel, "tasks.normal")) == {b"no redis at all"}
 
 
+@pytest.mark.proves("S8")
 def test_b4_power_loss_of_everything(formed: Cluster) -> None:
     """All members and Redis are killed at once; started in any order they are the same cluster, with its messages."""
     marker = formed.marker(1)

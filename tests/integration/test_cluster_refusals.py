@@ -80,6 +80,7 @@ def test_a9_the_same_name_on_another_volume_is_refused(lone: Cluster) -> None:
     assert not (elsewhere / lone.name(1)).exists()
 
 
+@pytest.mark.proves("S10")
 def test_bad_settings_are_all_told_before_anything_starts(make_cluster: Callable[..., Cluster]) -> None:
     """An unknown name and a TTL under three beats are reported together: exit 78 and nothing was started or written."""
     cluster = make_cluster(1)

@@ -115,6 +115,7 @@ def later(cluster, before):
     return confirm(cluster, 1, "later", 200)
 
 
+@pytest.mark.proves("S4")
 def test_a_recent_snapshot_does_not_outvote_the_newest_disk(cluster, before):
     cluster.pause(3)
     snapshot(cluster, 3)

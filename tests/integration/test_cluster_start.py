@@ -9,6 +9,7 @@ from cluster import Cluster
 from support import PATIENCE_SECONDS, rabbitmq_of, slow_after_first, wait_until
 
 
+@pytest.mark.proves("S1", "L1")
 @pytest.mark.parametrize("seed", slow_after_first(range(4)))
 def test_a1_cold_start_race(cluster: Cluster, seed: int) -> None:
     """Three blank nodes and Redis start in a random order with random delays: exactly one cluster."""
@@ -25,6 +26,7 @@ def test_a1_cold_start_race(cluster: Cluster, seed: int) -> None:
     cluster.assert_one()
 
 
+@pytest.mark.proves("S10")
 def test_a5_a_blank_node_gives_up_on_redis_with_the_reason(make_cluster: Callable[..., Cluster]) -> None:
     """The wait of a blank node for Redis is bounded: exit 69, with the address that did not answer."""
     cluster = make_cluster(1, {"RMQCLUSTER_REDIS_WAIT_SECONDS": "2"})
@@ -72,6 +74,7 @@ def test_a11_the_founder_dies_while_founding(cluster: Cluster) -> None:
     cluster.assert_one()
 
 
+@pytest.mark.proves("S1")
 @pytest.mark.slow
 def test_a11_the_founder_hangs_while_founding_and_wakes_later(cluster: Cluster) -> None:
     """A founder that is paused beyond its claim founds nothing on waking: one cluster in the end."""

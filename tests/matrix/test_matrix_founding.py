@@ -35,6 +35,7 @@ def cluster() -> Iterator[Cluster]:
     made.close()
 
 
+@pytest.mark.proves("S11")
 def test_k3_the_operators_files_let_nobody_in_before_the_commit(cluster: Cluster) -> None:
     """Definitions in rabbitmq.conf and an account in conf.d, which sorts last: no client gets into the founding broker,
     each setting is reported once with its place, and the cluster that is committed does not know the account."""

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+import pytest
 from cluster import TTL_SECONDS, Cluster
 from redis import RedisError
 from scene import goes_on, identity, registered, under_load
@@ -73,6 +74,7 @@ def named_master(cluster: Cluster, by: int) -> int | None:
     return next((n for n in cluster.numbers if cluster.name(n) == said), None)
 
 
+@pytest.mark.proves("S13")
 def test_k18_an_intruder_in_redis(formed: Cluster) -> None:
     """No broker stops, no message is lost, a dead master is replaced although he goes on, and what he wrote goes."""
     before, disks = formed.broker_pids(), identity(formed)

@@ -66,6 +66,7 @@ def test_k31_a_member_that_hung_is_whole_again(formed: Cluster, load_of_messages
     goes_on(load_of_messages)
 
 
+@pytest.mark.proves("S5")
 def test_k14_a_forget_that_could_outlive_its_record_is_not_begun(formed: Cluster) -> None:
     """A command that is given up goes on in the broker, and another operation may begin at the deadline."""
     formed.kill(3)

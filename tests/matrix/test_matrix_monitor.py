@@ -44,6 +44,7 @@ def load(formed: Cluster) -> Iterator[Ledger]:
     assert identity(formed) == before
 
 
+@pytest.mark.proves("S12")
 def test_e1_one_of_all_monitors_acts(formed: Cluster) -> None:
     """The holder dies: one other takes the lease, with a higher epoch, and each act for the lost is reported once."""
     lost, high, began = holder_number(formed), epoch(formed), last_event(formed)
@@ -58,6 +59,7 @@ def test_e1_one_of_all_monitors_acts(formed: Cluster) -> None:
     assert int(removed[0]["epoch"]) > high
 
 
+@pytest.mark.proves("S12")
 def test_e2_a_holder_that_slept_does_nothing_on_waking(formed: Cluster) -> None:
     """Stopped beyond its lease while a member dies, the old holder finds another in its place and acts no more."""
     old = holder_number(formed)
@@ -114,6 +116,7 @@ def test_e5_a_supervisor_hangs_and_its_broker_runs(formed: Cluster, load: Ledger
         formed.resume_process(pid)
 
 
+@pytest.mark.proves("S14")
 def test_e6_a_member_is_lost(formed: Cluster, load: Ledger) -> None:
     """Heartbeat and broker are gone: it is taken out of Redis; no broker forgets it, however long it stays away."""
     lost = next(n for n in formed.numbers if n != holder_number(formed))
@@ -124,6 +127,7 @@ def test_e6_a_member_is_lost(formed: Cluster, load: Ledger) -> None:
     never(lambda: len(listed(formed, other)) != 3, 4 * TTL_SECONDS, "a broker forgot it")
 
 
+@pytest.mark.proves("L3")
 def test_e8_the_master_is_lost(formed: Cluster) -> None:
     """Only the label moves, to a live member, within TTL + 2 s; the survivors' brokers are not touched."""
     lost, began = master_number(formed), last_event(formed)
@@ -136,6 +140,7 @@ def test_e8_the_master_is_lost(formed: Cluster) -> None:
     assert sum(one["kind"] == "SetMaster" for one in events(formed, began)) == 1
 
 
+@pytest.mark.proves("L2")
 def test_e9_members_come_and_go_under_load(formed: Cluster) -> None:
     """No rebalance while a voter is away or behind, and at most one for each return; then the leaders are spread."""
     wait_until(lambda: whole(formed, 1), 30, "every queue has its replicas")

@@ -44,6 +44,7 @@ def load(networked: NetCluster) -> Iterator[Ledger]:
     assert identity(networked) == before
 
 
+@pytest.mark.proves("S8")
 def test_d1_a_minority_cut_off_from_peers_and_redis(networked: NetCluster, load: Ledger) -> None:
     """The majority serves and moves the labels; the minority serves nobody, and returns by itself with its disk.
 
@@ -81,6 +82,7 @@ def test_d2_a_minority_cut_off_from_its_peers_alone(networked: NetCluster, load:
     goes_on(load)
 
 
+@pytest.mark.proves("S7")
 @pytest.mark.parametrize("peers", [True, False], ids=["cut_off_from_peers_too", "peers_reachable"])
 def test_d3_only_the_minority_reaches_redis(networked: NetCluster, load: Ledger, peers: bool) -> None:
     """The majority's heartbeats end in Redis: nobody is taken out for it, and the majority serves on."""

@@ -55,6 +55,7 @@ def test_f1_clear_on_a_running_cluster(formed: Cluster, load: Ledger) -> None:
     assert formed.broker_pids() == before
 
 
+@pytest.mark.proves("S14")
 def test_f2_a_live_node_is_not_forgotten(formed: Cluster) -> None:
     """Refused while it has a heartbeat, while only its broker runs, and without its name typed; nothing is changed."""
     done = forget(formed, 3, 1)
@@ -73,6 +74,7 @@ def test_f2_a_live_node_is_not_forgotten(formed: Cluster) -> None:
     assert len(formed.member_names(1)) == 3
 
 
+@pytest.mark.proves("S6")
 def test_f6_the_node_that_queues_need_is_not_drained(formed: Cluster, load: Ledger) -> None:
     """One of three is down: `drain` of another is refused with the reason; `--wait` goes on when it is safe again."""
     formed.kill(3)
@@ -92,6 +94,7 @@ def test_f6_the_node_that_queues_need_is_not_drained(formed: Cluster, load: Ledg
     assert done.returncode == 0, words(done)
 
 
+@pytest.mark.proves("S5")
 def test_f7_two_operators_at_once(formed: Cluster) -> None:
     """One of two operations is done; the other asker is told who is busy and since when, or comes after it."""
     with ThreadPoolExecutor(2) as pool:
@@ -155,6 +158,7 @@ def test_h2_a_queue_with_one_copy(formed: Cluster, load: Ledger) -> None:
         _delete(formed, LONE)
 
 
+@pytest.mark.proves("S2")
 def test_h3_a_classic_queue_on_a_lost_node(formed: Cluster, load: Ledger) -> None:
     """`forget` names it and wants consent; a blank disk in its node's place is held; the good disk has its messages."""
     try:

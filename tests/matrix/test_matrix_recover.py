@@ -65,6 +65,7 @@ def ends(cluster: Cluster, after: str) -> list[str]:
     return [f"{one['kind']}: {one['text']}" for one in told if one["kind"] in ("done", "refused", "failed")]
 
 
+@pytest.mark.proves("S14")
 def test_k6_nothing_is_taken_from_a_member_that_boots(formed: Cluster) -> None:
     """Two are killed, and one of them starts while `recover` asks: refused, with its name; no queue is shrunk."""
     formed.heal()

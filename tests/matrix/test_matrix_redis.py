@@ -76,6 +76,7 @@ def test_c3_redis_is_restarted_empty(formed: Cluster, load: Ledger) -> None:
     assert formed.broker_pids() == before
 
 
+@pytest.mark.proves("S3", "S7")
 def test_c7_redis_hangs_for_longer_than_the_ttl(formed: Cluster, load: Ledger) -> None:
     """Every heartbeat expires while Redis hangs: nobody is taken out when it wakes."""
     before, began = formed.broker_pids(), last_event(formed)

@@ -176,6 +176,7 @@ def test_h4_nobody_gets_into_a_wiped_member_before_it_joined(formed: Cluster) ->
     wait_until(lambda: whole(formed, 1), 60, "every queue has its replicas again")
 
 
+@pytest.mark.proves("S4")
 def test_b17_disks_are_wiped_too_fast(formed: Cluster) -> None:
     """A second disk is lost before the first member has its replicas back: it is held, and nothing is forgotten for
     it; its good disk makes the cluster whole."""
@@ -218,6 +219,7 @@ def test_h3_a_wiped_member_with_a_classic_queue_is_held_until_it_is_given_up(for
         channel.queue_declare("only.here", passive=True)
 
 
+@pytest.mark.proves("S2")
 def test_b14_a_member_that_was_forgotten_while_it_was_down(formed: Cluster) -> None:
     """Its old disk returns: held before any boot, with words; `rejoin` makes it a member and keeps the old data."""
     formed.kill(3)

@@ -21,6 +21,7 @@ def is_healthy(cluster: Cluster) -> bool:
     return (cluster.status(1) or {}).get("verdict") == "healthy"
 
 
+@pytest.mark.proves("L6")
 def test_k27_a_full_queue_is_no_health(formed: Cluster) -> None:
     """Publishers are refused: it is reported within a minute, with the queue's name, until it has room again."""
     wait_until(lambda: is_healthy(formed), SEEN_SECONDS, "the cluster is healthy")

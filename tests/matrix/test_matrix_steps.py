@@ -25,6 +25,7 @@ def make_cluster() -> Iterator[Callable[[int], Cluster]]:
         one.close()
 
 
+@pytest.mark.proves("L1")
 def test_a1_five_blank_nodes_start_together(make_cluster: Callable[[int], Cluster]) -> None:
     """Five blank nodes and an empty Redis, all at once: one id, all confirmed, within 90 seconds."""
     cluster = make_cluster(5)
@@ -34,6 +35,7 @@ def test_a1_five_blank_nodes_start_together(make_cluster: Callable[[int], Cluste
     cluster.assert_one()
 
 
+@pytest.mark.proves("L1")
 def test_a2_nodes_that_come_late(make_cluster: Callable[[int], Cluster]) -> None:
     """One node alone founds nothing; the second makes the majority; the third joins long after."""
     cluster = make_cluster(3)
@@ -98,6 +100,7 @@ def test_b10_a_stop_at_each_step(make_cluster: Callable[[int], Cluster]) -> None
     cluster.assert_one()
 
 
+@pytest.mark.proves("S1")
 def test_b11_killed_at_each_step_of_a_founding(make_cluster: Callable[[int], Cluster]) -> None:
     """Killed before the claim, after it, and when up as the founder, each time started again: one cluster."""
     cluster = make_cluster(3)

@@ -44,6 +44,7 @@ def whole(stack: Stack) -> Iterator[None]:
     stack.await_whole()
 
 
+@pytest.mark.proves("S8", "L3")
 def test_a_lost_host_is_borne_and_comes_back(stack: Stack) -> None:
     """The master's host loses its power: another is master within the TTL, clients go on; with power it rejoins."""
     victim, master = _master_apart_from_redis(stack)

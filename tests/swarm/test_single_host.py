@@ -159,6 +159,7 @@ def test_x2_a_raw_deployment_restarts_all_at_once_and_recovers(stack: Stack) -> 
     assert after == {name: stack.container(name, host) for name in BROKERS}, "a broker was restarted again"
 
 
+@pytest.mark.proves("S6")
 def test_x4_docker_stop_leaves_in_order(stack: Stack) -> None:
     """X4: `docker stop` gives ten seconds: the broker has left before, exits 0, and is told as stopped, not as lost."""
     host = stack.swarm.manager
@@ -321,6 +322,7 @@ def test_what_destroys_asks_first(stack: Stack) -> None:
     assert stack.is_whole()
 
 
+@pytest.mark.proves("S10")
 def test_what_cannot_be_deployed_is_refused_before(stack: Stack) -> None:
     """Taken names and ports, and what PostgreSQL's volume does not have: with the fix, and nothing is touched."""
     host = stack.swarm.manager

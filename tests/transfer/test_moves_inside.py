@@ -137,6 +137,7 @@ def test_a_move_over_amqp_gives_retries_a_way_to_the_target(place, monkeypatch, 
     assert (place.count("source"), place.count("target")) == (0, 3)
 
 
+@pytest.mark.proves("H3", "H4")
 @pytest.mark.slow
 def test_a_move_and_a_conversion_stop_before_the_disk_alarm(place):
     place.queue("source", messages=numbered(3))

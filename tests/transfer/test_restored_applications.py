@@ -60,6 +60,7 @@ def routed(place):
     return {queue: place.numbers(queue) for queue in BINDINGS}
 
 
+@pytest.mark.proves("H2")
 def test_arguments_keep_their_types(place, command):
     declare(place)
     for queue, arguments in BINDINGS.items():
@@ -96,6 +97,7 @@ def test_the_plan_of_an_adoption_names_a_queue_that_would_lose_messages(place, c
     wait_until(lambda: f"refuse {place.vhost} orders: it has 5 messages" in said(), PATIENCE_SECONDS, "the refusal")
 
 
+@pytest.mark.proves("H1")
 def test_a_policy_that_would_drop_waiting_messages_is_refused(place, command):
     place.policy({"max-length": 2})
     assert command("backup", "b.zip", "--only", "definitions")[0] == 0

@@ -73,6 +73,7 @@ def test_holding_matters_only_to_a_queue_with_consumers():
     assert not [*holding_hazards(short, 0), *holding_hazards(bounded, 0)]
 
 
+@pytest.mark.proves("H1")
 @pytest.mark.broker
 def test_a_target_that_would_let_them_expire_is_refused(place):
     place.queue("a", messages=numbered(3))

@@ -113,6 +113,7 @@ def alarm_at(place, kind, room_bytes):
         set_limit(getattr(member, field))
 
 
+@pytest.mark.proves("H4")
 @pytest.mark.broker
 @pytest.mark.slow
 @pytest.mark.parametrize(
@@ -130,6 +131,7 @@ def test_holding_a_long_queue_stops_before_the_memory_alarm(place, words):
     assert place.numbers("a") == [*range(80_000)]
 
 
+@pytest.mark.proves("H4")
 @pytest.mark.broker
 @pytest.mark.slow
 def test_an_import_stops_before_the_memory_alarm_and_can_be_continued(place):

@@ -24,6 +24,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
         yield made
 
 
+@pytest.mark.proves("S8")
 @pytest.mark.timeout(900)
 def test_form_fail_over_replace_a_disk_and_run_tasks(cluster: Cluster) -> None:
     """An application publishes before, during and after the loss of the master and its disk, and loses nothing."""
