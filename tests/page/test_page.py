@@ -64,6 +64,11 @@ def assert_everybody_can_use(page: Page) -> None:
         page.set_viewport_size(before)
 
 
+def replacing(cluster: Cluster, number: int) -> str:
+    """The command as it can be pasted on this machine."""
+    return f"DEMO_DIR={cluster.demo.directory} rmqcluster --demo replace {cluster.name(number)}"
+
+
 def test_the_first_view_is_small_and_whole(browser: Browser, address: str, formed: Cluster) -> None:
     """All that it loads until it is complete, queue facts included, has at most 60 kB."""
     page = browser.new_page(viewport=VIEWPORT)
@@ -125,7 +130,7 @@ def test_a_lost_member_is_shown_until_it_returns(page: Page, formed: Cluster) ->
     row = page.get_by_role("img", name=re.compile(f"^{short_name(formed.name(2))}:"))
     expect(row).to_have_attribute("aria-label", re.compile("until now member away"))
     expect(page.locator(".members")).to_contain_text("replicas do not run", timeout=PATIENCE_MS)
-    expect(page.locator(".do")).to_contain_text("rmqcluster replace", timeout=60_000 + PATIENCE_MS)  # once it lasts
+    expect(page.locator(".do")).to_contain_text("--demo replace", timeout=60_000 + PATIENCE_MS)  # once it lasts
     picture(page, "lost-member")
     assert_everybody_can_use(page)
 
@@ -133,7 +138,7 @@ def test_a_lost_member_is_shown_until_it_returns(page: Page, formed: Cluster) ->
     page.keyboard.press("Enter")
     page.wait_for_timeout(1500)  # the page has read itself again, and the focus is where it was
     assert page.evaluate("document.activeElement.nodeName") == "BUTTON"
-    assert page.evaluate("navigator.clipboard.readText()") == f"rmqcluster replace {formed.name(2)}"
+    assert page.evaluate("navigator.clipboard.readText()") == replacing(formed, 2)
 
     formed.start(2)
     await_verdict(page, "HEALTHY")
@@ -149,7 +154,7 @@ def test_a_held_disk_names_its_command(page: Page, formed: Cluster) -> None:
 
     assert "HELD" in card(page, formed, 2)
     assert "its disk was last on demo-host2" in page.locator("header").inner_text()
-    expect(page.locator(".do code").first).to_have_text(f"rmqcluster replace {formed.name(2)}")
+    expect(page.locator(".do code").first).to_have_text(replacing(formed, 2))
     picture(page, "held-disk")
 
 
