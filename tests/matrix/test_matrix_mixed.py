@@ -58,7 +58,7 @@ def accept_old_copy(cluster: Cluster, its: Path, theirs: Path) -> None:
     shutil.rmtree(volume)
     copy.rename(volume)
     start(cluster, its, HELD)
-    await_hold(cluster, f"rmqcluster --demo accept {cluster.name(HELD)}")
+    await_hold(cluster, f" accept {cluster.name(HELD)}")
 
     command(cluster, theirs, "accept", cluster.name(HELD), "--yes").check_returncode()
     wait_until(lambda: cluster.has_broker(HELD), PATIENCE_SECONDS, "the accepted copy boots")
