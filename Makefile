@@ -57,7 +57,7 @@ export RABBITMQ ?= auto
 .PHONY: help setup client all plan up scale rotate finalize convert down render restart clean build env status health rabbitmq redis postgres rabbitmq-cli redis-cli \
 	postgres-cli logs logs-follow tasks workers submit debug monitor rabbitmq-ui rabbitmq-purge redis-flush redis-clear-cluster \
 	postgres-create-db postgres-drop-db backup restore demo demo-status demo-kill demo-start demo-down test test-slow test-smoke test-failover test-swarm \
-	test-versions test-matrix test-page test-all lint bench sim chaos mutants docs
+	test-versions test-matrix test-page test-all lint bench sim chaos mutants past-faults docs
 
 help: ## show this list
 	@printf 'usage: make TARGET\n'
@@ -257,6 +257,9 @@ sim: setup ## run seeded fault schedules in virtual time (SEEDS=1000), or replay
 
 mutants: setup ## break each condition of the rule tables in turn; exit 1 if a change fails no test (ONLY=830)
 	@$(PYTHON) -m tests.mutants $(if $(ONLY),--only '$(ONLY) ')
+
+past-faults: setup ## put each fault of the past back into a copy; exit 1 if its test misses it (ONLY=NAME; CHECK=1 only tries the patches)
+	@$(PYTHON) -m tests.past_faults $(foreach name,$(ONLY),'$(name)') $(if $(call is_on,$(CHECK)),--check)
 
 docs: ## rewrite the generated tables in the documents, and build the site: open site/index.html
 	@scripts/setup.sh docs
