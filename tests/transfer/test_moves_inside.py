@@ -20,6 +20,7 @@ from rmqcluster.cli.main import run
 from rmqcluster.config.load import load
 from rmqcluster.core.queues.room import ALLOW_UNKNOWN_DISK
 from rmqcluster.core.versions import is_older
+from rmqcluster.operate.conversion import running
 
 pytestmark = pytest.mark.broker
 PERSISTENT = {"delivery_mode": 2}
@@ -154,6 +155,27 @@ def test_a_move_and_a_conversion_stop_before_the_disk_alarm(place):
 
     assert code != 0
     assert "close to its disk alarm" in said
+    assert place.numbers("source") == [0, 1, 2]  # on the connection that it had before
+
+
+@pytest.mark.slow
+def test_a_disk_that_fills_after_the_plan_stops_a_conversion_before_it_disconnects_clients(place, monkeypatch, capsys):
+    place.queue("source", messages=numbered(3))
+    limit, carry_out = evaluate(place, "rabbit_disk_monitor:get_disk_free_limit()"), running.carry_out
+
+    def without_room(*arguments):
+        evaluate(place, "rabbit_disk_monitor:set_disk_free_limit(2 * rabbit_disk_monitor:get_disk_free())")
+        return carry_out(*arguments)
+
+    monkeypatch.setattr(running, "carry_out", without_room)
+    try:
+        code = run(["convert", "--vhost", place.vhost, "--yes", "source"])
+    finally:
+        evaluate(place, f"rabbit_disk_monitor:set_disk_free_limit({limit})")
+
+    output = "".join(capsys.readouterr())
+    assert "disconnecting clients" not in output
+    assert (code != 0, "no message could be moved" in output) == (True, True), output
     assert place.numbers("source") == [0, 1, 2]  # on the connection that it had before
 
 
