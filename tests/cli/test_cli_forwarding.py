@@ -42,3 +42,19 @@ def test_a_file_is_read_on_this_host(forwarded, tmp_path):
 
 def test_tasks_go_to_a_scheduler(forwarded):
     assert forwarded("--stack", "shop", "task", "summary") == (["task", "summary"], "scheduler")
+
+
+@pytest.mark.parametrize(("module", "words"), [("drill", "drill"), ("bus", "bus peers")])
+def test_an_applications_servers_win_over_a_stacks_directory(monkeypatch, tmp_path, module, words):
+    """They need no Redis, so none is named."""
+    (tmp_path / "compose.yml").write_text("services:\n  rabbitmq1:\n    image: rmqcluster\n")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("RMQCLUSTER_SERVERS", "amqp://127.0.0.1:1")
+
+    def end_before_connecting(_session):
+        raise SystemExit(7)
+
+    chooser = {"drill": "servers_of", "bus": "bus_of"}[module]
+    monkeypatch.setattr(f"rmqcluster.cli.applications.{module}.{chooser}", end_before_connecting)
+
+    assert main.run(words.split()) == 7

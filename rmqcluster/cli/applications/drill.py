@@ -15,6 +15,7 @@ from rmqcluster.cli.session import Session, command_options, echo_result, warn
 from rmqcluster.cli.terminal import ended_in_order
 from rmqcluster.commands import STATUS
 from rmqcluster.errors import BrokerUnavailable, ExitCode
+from rmqcluster.targets.choice import Endpoint
 
 if TYPE_CHECKING:
     from rmqcluster.client.ledger import Ledger, PublishOutcome, Summary
@@ -36,7 +37,7 @@ def _drill_of_stack(target: "StackTarget", **_: object) -> int:
 @click.option("--seconds", type=Seconds(1, 86400), default=60.0, show_default=True, help="Ctrl-C ends it, too.")
 @click.option("--queues", type=click.IntRange(1, 100), default=3, show_default=True, help="Quorum queues of its own.")
 @click.option("--publishers", type=click.IntRange(1, 100), default=3, show_default=True, help="Each has a connection.")
-@command_options(on_stack=_drill_of_stack)
+@command_options(Endpoint.BROKERS, on_stack=_drill_of_stack)
 def drill(session: Session, seconds: float, queues: int, publishers: int, as_json: bool) -> int:
     """Count every message while you kill members or pull cables. Exits 1 if a confirmed one is lost.
 
