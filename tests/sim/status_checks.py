@@ -23,7 +23,9 @@ if TYPE_CHECKING:
 LOOKS_SECONDS, READS_SECONDS = 2.0, 5.0  # how often the truth is looked at, and what a supervisor shows
 MEMBER_SECONDS = 30.0  # until a lost member has to show: a TTL, a heartbeat, and the next reading
 QUEUES_SECONDS = 90.0  # until a queue inspection has to show: none that counts is older than a minute
-SETTINGS: Any = SimpleNamespace(redis=SimpleNamespace(address="redis"), host="host", management_port=1, http_port=2)
+SETTINGS: Any = SimpleNamespace(
+    redis=SimpleNamespace(address="redis"), host="host", host_id="", management_port=1, http_port=2
+)
 
 
 class StatusChecker:
