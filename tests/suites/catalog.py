@@ -10,7 +10,7 @@ from pathlib import Path
 PYTEST = (sys.executable, "-m", "pytest")
 NO_TESTS = 5  # an exit code of pytest
 COLLECT_SECONDS = 300.0
-BY_DIRECTORY = ("swarm", "matrix", "kinds", "hosts", "versions", "page")
+BY_DIRECTORY = ("swarm", "robustness", "matrix", "kinds", "hosts", "versions", "page")
 BY_MARKER = {"slow": "slow", "fast": "not slow"}
 PROGRAMS = {"sim": "tests/sim/__main__.py", "mutants": "tests/mutants.py"}
 SUITES = (*BY_DIRECTORY, *BY_MARKER, *PROGRAMS)  # the longest begin, so that jobs side by side end together
