@@ -40,8 +40,11 @@ def pytest_sessionstart() -> None:
     reset_signals()
 
 
+@pytest.hookimpl(tryfirst=True)  # before the recorder reads the markers
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """For `-m 'proves(id="S8")'`: pytest matches only the keyword arguments of a marker."""
+    if item.get_closest_marker("release"):
+        item.add_marker(pytest.mark.slow)
+    # For `-m 'proves(id="S8")'`: pytest matches only the keyword arguments of a marker.
     for guarantee in [name for marker in item.iter_markers("proves") for name in marker.args]:
         item.add_marker(pytest.mark.proves(id=guarantee))
 
