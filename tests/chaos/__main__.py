@@ -9,6 +9,8 @@ from collections import Counter
 from collections.abc import Callable
 from types import FrameType
 
+from tests.failover.targets import Target
+
 from rmqcluster.cli.applications.drill import account_lines
 from rmqcluster.client.ledger import Ledger, Summary
 from rmqcluster.errors import RmqclusterError
@@ -16,7 +18,6 @@ from tests.chaos.swarm import on_swarm
 from tests.chaos.tasks import on_demo
 from tests.failover.__main__ import TARGETS
 from tests.failover.scenario import Missed, await_whole
-from tests.failover.targets import Target
 from tests.inherited_signals import reset_signals
 
 QUEUES = 6

@@ -12,13 +12,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 
 from psycopg.conninfo import make_conninfo
+from robustness.on_swarm import SwarmTarget, await_whole
 
 from rmqcluster.errors import CommandFailed, NotRunning, OperationRefused
 from rmqcluster.retry import Retry
 from rmqcluster.swarm.deploy.inside import BROKERS, POSTGRES, REDIS, SCHEDULER, Inside
 from rmqcluster.swarm.engine import containers
 from rmqcluster.swarm.facts import SERVICE_LABEL, SwarmTask
-from tests.failover.swarm import SwarmTarget, await_whole
 
 from .load import END_SECONDS, RECORD, SCHEDULERS, Load, Say
 

@@ -6,14 +6,19 @@ import sys
 from collections.abc import Callable
 from types import FrameType
 
+from robustness.driver import Driver
+from robustness.on_demo import DemoDriver
+from robustness.on_swarm import SwarmTarget
+
 from rmqcluster.errors import RmqclusterError
 from tests.inherited_signals import reset_signals
 
 from .scenario import lines, run
-from .swarm import SwarmTarget
-from .targets import DemoTarget, Target
 
-TARGETS: dict[str, Callable[[Callable[[str], None]], Target]] = {"demo": DemoTarget, "swarm": SwarmTarget}
+TARGETS: dict[str, Callable[[Callable[[str], None]], Driver]] = {
+    "demo": DemoDriver.of_user_or_new,
+    "swarm": SwarmTarget,
+}
 
 
 def main() -> int:

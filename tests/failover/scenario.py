@@ -7,14 +7,14 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
+from robustness.driver import Driver
+from robustness.observer import Observer
+
 from rmqcluster.cli.applications.drill import account_lines
 from rmqcluster.client.ledger import Ledger, Summary
 
-from .targets import Target, leaders, replicated
-
 POLL_SECONDS = 0.05
 QUEUES = 6
-REPLICAS = 3
 WARM_UP_MESSAGES = 200
 Say = Callable[[str], None]
 
@@ -50,7 +50,7 @@ class Report:
         return not self.missed and self.summary is not None and self.summary.is_clean
 
 
-def run(target: Target, say: Say, ledger: Ledger | None = None, limits: Limits | None = None) -> Report:
+def run(target: Driver, say: Say, ledger: Ledger | None = None, limits: Limits | None = None) -> Report:
     """The whole scenario. Deadlines that were missed and losses are in the report."""
     report, limits = Report(), limits or Limits()
     ledger = ledger or Ledger(target.servers(), queues=QUEUES, prefix="failover")
@@ -66,7 +66,7 @@ def run(target: Target, say: Say, ledger: Ledger | None = None, limits: Limits |
     return report
 
 
-def _under_load(target: Target, ledger: Ledger, report: Report, limits: Limits, say: Say) -> None:
+def _under_load(target: Driver, ledger: Ledger, report: Report, limits: Limits, say: Say) -> None:
     try:
         seconds = limits.start + target.settle_seconds
         _await(lambda: _is_whole(target, target.nodes()[0], ledger.queues), seconds, "no replicas or balance before")
@@ -93,11 +93,11 @@ def _delete(ledger: Ledger, report: Report) -> None:
         report.missed.append(str(error))
 
 
-def _fail_over(target: Target, ledger: Ledger, report: Report, limits: Limits, say: Say) -> None:
+def _fail_over(target: Driver, ledger: Ledger, report: Report, limits: Limits, say: Say) -> None:
     nodes = target.nodes()
     victim = report.victim = _master(target, nodes[0]) or nodes[0]
     survivors = [name for name in nodes if name != victim]
-    report.leaders["before"] = leaders(target, survivors[0], nodes)
+    report.leaders["before"] = Observer(target).leaders(survivors[0], nodes)
     say(f"killing the master {victim}")
     ledger.reset_pauses()
     killed_at = time.monotonic()
@@ -127,14 +127,14 @@ def _fail_over(target: Target, ledger: Ledger, report: Report, limits: Limits, s
         "balanced",
         killed_at,
         limit,
-        lambda: _is_balanced(target, survivors),
+        lambda: Observer(target).is_balanced(survivors),
         "leaders are spread over the survivors",
     )
     report.pause_at_kill_seconds = ledger.longest_pause_seconds()
-    report.leaders["during"] = leaders(target, survivors[0], survivors)
+    report.leaders["during"] = Observer(target).leaders(survivors[0], survivors)
 
 
-def _come_back(target: Target, ledger: Ledger, report: Report, limits: Limits, say: Say) -> None:
+def _come_back(target: Driver, ledger: Ledger, report: Report, limits: Limits, say: Say) -> None:
     nodes, victim = target.nodes(), report.victim
     asked = next(name for name in nodes if name != victim)
     say(f"starting {victim} again")
@@ -146,7 +146,7 @@ def _come_back(target: Target, ledger: Ledger, report: Report, limits: Limits, s
         "rejoined",
         started_at,
         limits.rejoin,
-        lambda: all(_is_member(target, name, victim) for name in (asked, victim)),
+        lambda: all(Observer(target).is_member(victim, by=name) for name in (asked, victim)),
         f"{victim} is a member again",
     )
     limit = report.times["rejoined"] + target.settle_seconds + limits.balance
@@ -158,21 +158,7 @@ def _come_back(target: Target, ledger: Ledger, report: Report, limits: Limits, s
         lambda: _is_whole(target, asked, ledger.queues),
         "replicas and balance over all members",
     )
-    report.leaders["after"] = leaders(target, asked, nodes)
-
-
-def await_whole(target: Target, queues: Sequence[str], seconds: float) -> None:
-    """Until every member says that all are members, and all replicas and leaders are where they should be.
-
-    Raises Missed.
-    """
-    nodes = target.nodes()
-
-    def is_whole() -> bool:
-        members = all(_is_member(target, asked, name) for asked in nodes for name in nodes)
-        return members and _is_whole(target, nodes[0], queues)
-
-    _await(is_whole, seconds, f"the cluster is not whole again within {seconds:.0f} s")
+    report.leaders["after"] = Observer(target).leaders(asked, nodes)
 
 
 def _timed(report: Report, what: str, since: float, limit: float, condition: Callable[[], bool], words: str) -> None:
@@ -189,12 +175,12 @@ def _await(condition: Callable[[], bool], seconds: float, missed: str) -> None:
         time.sleep(POLL_SECONDS)
 
 
-def _master(target: Target, asked: str) -> str | None:
+def _master(target: Driver, asked: str) -> str | None:
     status = target.status(asked)
     return str(status["master"]) if status is not None and status.get("master") else None
 
 
-def _misses(target: Target, asked: str, victim: str) -> bool:
+def _misses(target: Driver, asked: str, victim: str) -> bool:
     """Does `asked` no longer count the victim as a registered, beating, running member and master?"""
     status = target.status(asked)
     if status is None:
@@ -203,48 +189,26 @@ def _misses(target: Target, asked: str, victim: str) -> bool:
     return row is None or row["running"] is False or row["registered"] is False or status["master"] != victim
 
 
-def _is_registered(target: Target, asked: str, name: str) -> bool:
+def _is_registered(target: Driver, asked: str, name: str) -> bool:
     """By the word of `asked`; as long as it does not answer, nothing has changed."""
     status = target.status(asked)
     return status is None or any(row["node"] == name and row["registered"] is not False for row in status["members"])
 
 
-def _elected(target: Target, survivors: list[str], victim: str) -> bool:
+def _elected(target: Driver, survivors: list[str], victim: str) -> bool:
     masters = {_master(target, name) for name in survivors}
     return len(masters) == 1 and masters <= set(survivors) and victim not in masters
 
 
-def _is_member(target: Target, asked: str, name: str) -> bool:
-    status = target.status(asked)
-    rows = status["members"] if status is not None else []
-    row = next((row for row in rows if row["node"] == name), {})
-    beats = row.get("heartbeat_age_seconds") is not None
-    return beats and all(row.get(word) is True for word in ("registered", "mutual", "running"))
-
-
-def _is_at_rest(target: Target) -> bool:
+def _is_at_rest(target: Driver) -> bool:
     """Leaders look spread before their rebalance has ended; killed then, its executor keeps the record for a minute."""
     return all(status is not None and not status.get("operation") for status in map(target.status, target.nodes()))
 
 
-def _is_balanced(target: Target, running: list[str]) -> bool:
-    """Every queue has its leader on one of `running`, and none leads more than one more than another."""
-    try:
-        counts, all_queues = leaders(target, running[0], running), len(replicated(target, running[0]))
-    except OSError:
-        return False
-    return max(counts.values()) - min(counts.values()) <= 1 and sum(counts.values()) == all_queues
-
-
-def _is_whole(target: Target, asked: str, queues: Sequence[str]) -> bool:
+def _is_whole(target: Driver, asked: str, queues: Sequence[str]) -> bool:
     """The queues of the ledger have all their replicas online, and the leaders are spread over all members."""
-    try:
-        rows = {str(row.get("name")): row for row in replicated(target, asked)}
-    except OSError:
-        return False
-    replicas = min(REPLICAS, len(target.nodes()))
-    full = all(len(rows.get(name, {}).get("online") or ()) >= replicas for name in queues)
-    return full and _is_balanced(target, target.nodes())
+    seen = Observer(target)
+    return seen.has_replicas(asked, queues) and seen.is_balanced(target.nodes())
 
 
 def lines(report: Report) -> list[str]:

@@ -19,10 +19,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from failover.scenario import await_whole
-from failover.swarm import SwarmTarget
 from hosts import Host
 from images import OLDER_SERIES, PROJECT, tag_member
+from robustness.on_swarm import SwarmTarget
+from robustness.validator import await_whole
 from support import wait_until
 from swarms import Swarm
 

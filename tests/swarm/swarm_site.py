@@ -8,7 +8,7 @@ from pathlib import Path
 
 import conversion_rig as rig
 import lived_in
-from failover.swarm import HTTPS, MANAGEMENT
+from robustness.on_swarm import HTTPS, MANAGEMENT
 from support import PATIENCE_SECONDS
 
 # `docker exec` passes no signal on, so the command gets its SIGKILL when its input ends.

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 import lived_in
 import pytest
-from failover.swarm import MANAGEMENT
+from robustness.on_swarm import MANAGEMENT
 from stack import NAME, Stack
 
 from rmqcluster.broker.version import as_numbers

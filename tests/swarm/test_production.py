@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pika
 import pytest
-from failover.swarm import AMQPS, HTTPS, SUPERVISOR
+from robustness.on_swarm import AMQPS, HTTPS, SUPERVISOR
 from stack import BROKERS, NAME, POSTGRES, Stack, goes_on, loaded, settle
 from support import wait_until
 from swarms import Swarm

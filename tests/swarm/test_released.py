@@ -9,11 +9,11 @@ from pathlib import Path
 
 import engine_suite
 import pytest
-from failover.swarm import MANAGEMENT, SwarmTarget
 from hosts import Host
 from images import IMAGE, PROJECT, SCHEDULER_IMAGE, Images, member_on, tag_member
 from released_shop import WITH_FUNCTIONS, MadeByHand, Manual, Shop
 from releases import unpack
+from robustness.on_swarm import MANAGEMENT, SwarmTarget
 from stack import BROKERS, MAKE_SECONDS, POSTGRES, Stack, loaded, restarted, settle
 from swarms import Swarm
 

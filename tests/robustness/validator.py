@@ -1,0 +1,103 @@
+"""What has to hold after every fault and every change, once it is over."""
+
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+
+from support import PATIENCE_SECONDS, wait_until
+
+from rmqcluster.client.ledger import Ledger
+
+from .driver import Driver
+from .observer import Observer
+from .traffic import Traffic, goes_on
+
+
+@dataclass
+class Allowance:
+    """What a scenario declares while it runs. Everything else has to stay as it was."""
+
+    ledger: Ledger
+    restarted: set[str] = field(default_factory=set)  # members whose broker may have been started again
+
+
+@contextmanager
+def validated(driver: Driver, traffic: Traffic) -> Iterator[Allowance]:
+    """The block begins with a whole cluster and traffic that flows. Afterwards every fault is ended, and:
+
+    - the cluster gets whole by itself (L2), and messages are confirmed again;
+    - it is the same cluster (S1);
+    - no broker was restarted that the scenario has not named (S3, S6);
+    - every confirmed message is there (S8).
+    """
+    seen = Observer(driver)
+    await_whole(driver, traffic.queues)
+    identity, brokers = identity_of(driver), seen.brokers()
+    with traffic.flowing() as ledger:
+        allowance = Allowance(ledger)
+        try:
+            yield allowance
+        finally:
+            driver.heal()
+        await_whole(driver, traffic.queues)
+        goes_on(ledger)
+    summary = traffic.settle(ledger)
+    print(
+        f"{ledger.confirmed()} confirmed, {summary.duplicated} twice, longest pause {summary.longest_pause_seconds:.1f} s"
+    )
+    assert identity_of(driver) == identity, "it is another cluster"
+    _assert_untouched(brokers, seen.brokers(), allowance.restarted)
+
+
+def await_whole(driver: Driver, queues: Sequence[str] = (), seconds: float = PATIENCE_SECONDS) -> None:
+    """Until `why_not_whole` finds nothing. `queues` are quorum queues that have to be there."""
+    reasons: list[str] = []
+
+    def is_whole() -> bool:
+        reasons.append(why_not_whole(driver, queues))
+        return not reasons[-1]
+
+    with suppress(AssertionError):
+        wait_until(is_whole, seconds + driver.settle_seconds, "the cluster is whole")
+    assert not reasons[-1], f"the cluster is not whole within {seconds:g} s: {reasons[-1]}"
+
+
+def why_not_whole(driver: Driver, queues: Sequence[str]) -> str:
+    """Empty if all supervisors call it healthy and at rest, and the brokers agree with them."""
+    seen, nodes = Observer(driver), driver.nodes()
+    for node in nodes:
+        report = seen.report(node)
+        if report.get("verdict") != "healthy":
+            return f"{node} reports {report.get('verdict', 'nothing')}: {report.get('reasons')}"
+        if report.get("operation"):
+            return f"{node} reports an operation: {report['operation']}"
+        if absent := [other for other in nodes if not seen.is_member(other, by=node)]:
+            return f"{node} does not count {absent} as members"
+    for node in nodes:
+        if (listed := seen.listed(node)) != set(nodes):
+            return f"the broker of {node} lists {listed}"
+    if not seen.has_replicas(nodes[0], queues):
+        return "a replica is missing or offline"
+    return "" if seen.is_balanced(nodes) else "the leaders are not spread"
+
+
+def identity_of(driver: Driver) -> tuple[str, str]:
+    """Our id of the cluster and RabbitMQ's own. Fails unless all members agree on both."""
+    seen = Observer(driver)
+
+    def ids_at(node: str) -> tuple[str, str] | None:
+        with suppress(OSError, KeyError):
+            return seen.report(node)["cluster_id"], driver.api(node, "global-parameters/internal_cluster_id")["value"]
+        return None
+
+    ids = {
+        wait_until(lambda node=node: ids_at(node), PATIENCE_SECONDS, f"{node} names its cluster")
+        for node in driver.nodes()
+    }
+    assert len(ids) == 1, f"the members name different clusters: {ids}"
+    return ids.pop()
+
+
+def _assert_untouched(before: dict[str, object], after: dict[str, object], restarted: Collection[str]) -> None:
+    touched = [node for node in before.keys() - restarted if after.get(node) != before[node]]
+    assert not touched, f"the brokers of {touched} were restarted"
