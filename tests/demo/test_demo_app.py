@@ -181,7 +181,7 @@ def result(demo, name, *arguments):
 
 
 @pytest.mark.broker
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(900)
 def test_the_example_runs_and_follows_every_change(tmp_path):
     """From a directory that only its owner can enter, into a demo that has no tasks yet."""

@@ -6,7 +6,7 @@ from typed_demo import typed_demo
 
 from rmqcluster.demo import proc
 
-pytestmark = pytest.mark.broker
+pytestmark = [pytest.mark.broker, pytest.mark.release]
 
 
 def test_a_message_outlasts_down_but_not_clean():

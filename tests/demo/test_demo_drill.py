@@ -13,7 +13,7 @@ from typed_demo import typed_demo
 
 from rmqcluster.demo.state import HOST
 
-pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.timeout(600)]
 DRILL = [
     *("env", "--default-signal=INT"),  # what is started in the background ignores the interrupt that ends it
     *(sys.executable, "-m", "rmqcluster", "drill", "--seconds", "600", "--queues", "1", "--publishers", "1"),
