@@ -16,6 +16,7 @@ from support import PATIENCE_SECONDS, wait_until
 from rmqcluster.timed_http import login
 
 PLUGIN = "rabbitmq_shovel"
+PLUGINS = f"[rabbitmq_management,{PLUGIN}].\n"
 VHOST, USER, PASSWORD = "shop", "ada", "made by hand"
 EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
 QUORUM, CLASSIC = {"x-queue-type": "quorum"}, {"x-queue-type": "classic"}
@@ -63,6 +64,14 @@ class LivedIn:
                 assert _consume(channel, name, count) == _bodies(count), name
                 if name != "events":
                     _publish(channel, name, count)
+
+    def assert_waiting(self):
+        """Only counts the waiting messages, so that they stay as old as they are."""
+        self.assert_routes()
+        expected = {name: count for name, count in WAITING.items() if name != "events"}  # a stream gives no count
+        with self.channel() as channel:
+            counts = {name: channel.queue_declare(name, passive=True).method.message_count for name in expected}
+        assert counts == expected
 
     def assert_routes(self):
         """The user's message passes the internal exchange and the shovel. The idle queues stay idle."""

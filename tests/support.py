@@ -65,6 +65,11 @@ def series_with_mnesia() -> str:
     return rabbitmq.SYSTEM if as_numbers(find_scripts(os.environ).version) < (4, 2) else "4.1"
 
 
+def series_with_khepri() -> str:
+    """The one under test if its new clusters use Khepri, else the first series that does."""
+    return rabbitmq.SYSTEM if as_numbers(find_scripts(os.environ).version) >= (4, 2) else "4.2"
+
+
 def slow_after_first(cases: Iterable[object]) -> list[object]:
     """Parameters of which `make test` runs the first, and `make test-slow` the others."""
     first, *others = cases

@@ -117,6 +117,14 @@ class Cluster:
 
         What was logged until then is not `logged`, and no `history`: an earlier test may have caused it.
         """
+        self.end_faults()
+        self.await_members()
+        self._log_sizes = {number: self.demo.log_file(number).stat().st_size for number in self.numbers}
+        with self.redis() as client:
+            self._first_event = next((f"({event}" for event, _ in client.xrevrange("rabbitmq:events", count=1)), "-")
+
+    def end_faults(self) -> None:
+        """Good disks are back, and everything runs or is started."""
         self.redis_resume()
         if not self.demo.redis.is_up:
             self.redis_start()
@@ -128,10 +136,6 @@ class Cluster:
             if not self.demo.node(number).is_up:
                 self.kill(number)
                 self.start(number)
-        self.await_members()
-        self._log_sizes = {number: self.demo.log_file(number).stat().st_size for number in self.numbers}
-        with self.redis() as client:
-            self._first_event = next((f"({event}" for event, _ in client.xrevrange("rabbitmq:events", count=1)), "-")
 
     def kill(self, *numbers: int) -> None:
         """SIGKILL supervisors and brokers at once: the power is gone."""

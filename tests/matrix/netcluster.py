@@ -84,11 +84,11 @@ class NetCluster(Cluster):
         self.network.cable(machine(number), "down")
         self.kill(number)
 
-    def heal(self) -> None:
+    def end_faults(self) -> None:
         for number in self.numbers:
             self.network.cable(machine(number), "up")
         self.network.heal()
-        super().heal()
+        super().end_faults()
 
     # What `Cluster` does, done on the right machine
 

@@ -14,7 +14,7 @@ from typing import Any
 
 import redis
 
-from rmqcluster.client import Servers
+from rmqcluster.client import Server, Servers
 from rmqcluster.core.model import Policy
 from rmqcluster.timed_http import login
 
@@ -25,6 +25,8 @@ Finished = subprocess.CompletedProcess[str]
 
 class Driver(ABC):
     """A running cluster. Methods that start something return at once; those that end something, when it has ended."""
+
+    overhead_seconds = 0.0  # what the way to the cluster adds to a time that is measured from here
 
     @property
     @abstractmethod
@@ -157,6 +159,9 @@ class Hosts(Driver):
     def isolate_host(self, node: str) -> None:
         """Nothing passes between it and the other hosts. It can still be asked."""
 
+    def shares_host_with_redis(self, node: str) -> bool:
+        return False
+
 
 class Links(Hosts):
     """Redis has a host of its own as well, and each direction between two hosts can be cut."""
@@ -164,6 +169,14 @@ class Links(Hosts):
     @abstractmethod
     def drop(self, sender: str, receivers: Sequence[str]) -> None:
         """What `sender` sends to them vanishes without an error."""
+
+    @abstractmethod
+    def reconnect(self) -> None:
+        """Everything passes again."""
+
+    @abstractmethod
+    def supervisor(self, node: str) -> Server:
+        """For a client that looks the brokers up there."""
 
     def cut(self, one_side: Sequence[str], other_side: Sequence[str]) -> None:
         for sender in one_side:

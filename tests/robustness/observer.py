@@ -98,6 +98,24 @@ class Observer:
         except OSError:
             return None
 
+    def running(self, by: str) -> set[str]:
+        """The members that this broker sees running. Raises OSError."""
+        rows = self._driver.api(by, "nodes?disable_stats=true&columns=name,running")
+        return {row["name"] for row in rows if row["running"]}
+
+    def is_united(self) -> bool:
+        nodes = self._driver.nodes()
+        try:
+            return all(self.running(node) == set(nodes) for node in nodes)
+        except OSError:
+            return False
+
+    def uses_khepri(self, by: str) -> bool:
+        """Raises OSError."""
+        return any(
+            flag["name"] == "khepri_db" and flag["state"] == "enabled" for flag in self._driver.api(by, "feature-flags")
+        )
+
     def has_forgotten_one(self, by: str) -> bool:
         """Unknown is not forgotten."""
         listed = self.listed(by)

@@ -36,13 +36,22 @@ class DemoDriver(Processes):
         self._ends = ExitStack()
 
     @classmethod
+    def new(cls, say: Callable[[str], None]) -> Self:
+        """A demo that is made here, and removed by `close`."""
+        with ExitStack() as ends:
+            driver = cls(_make_demo(ends, say))
+            driver._ends = ends.pop_all()
+        return driver
+
+    @classmethod
     def of_user_or_new(cls, say: Callable[[str], None]) -> Self:
-        """The user's demo if all three of its members run, else one that is made here and removed by `close`.
+        """The user's demo if all three of its members run, else a new one.
 
         Raises Busy when a command is at work on the user's, NotRunning when its members are not well.
         """
         with ExitStack() as ends:
-            directory = _hold_users_demo(ends, say) or _make_demo(ends, say)
+            if (directory := _hold_users_demo(ends, say)) is None:
+                return cls.new(say)
             demo = state.load(directory)
             watch.await_members(demo, [member.number for member in demo.nodes], say, WELL_SECONDS)
             driver = cls(directory)

@@ -12,6 +12,8 @@ from .driver import Driver
 from .observer import Observer
 from .traffic import Traffic, goes_on
 
+RECOVERY_SECONDS = 60.0  # a consumer of 3.10 that finds no leader hangs for a minute
+
 
 @dataclass
 class Allowance:
@@ -40,11 +42,9 @@ def validated(driver: Driver, traffic: Traffic) -> Iterator[Allowance]:
         finally:
             driver.heal()
         await_whole(driver, traffic.queues)
-        goes_on(ledger)
+        goes_on(ledger, RECOVERY_SECONDS)
     summary = traffic.settle(ledger)
-    print(
-        f"{ledger.confirmed()} confirmed, {summary.duplicated} twice, longest pause {summary.longest_pause_seconds:.1f} s"
-    )
+    print(summary)
     assert identity_of(driver) == identity, "it is another cluster"
     _assert_untouched(brokers, seen.brokers(), allowance.restarted)
 

@@ -1,0 +1,8 @@
+"""The drivers use the rigs of the other suites."""
+
+import logging
+import sys
+from pathlib import Path
+
+sys.path += [str(Path(__file__).parents[1] / rig) for rig in ("integration", "matrix", "swarm")]
+logging.getLogger("pika").setLevel(logging.CRITICAL)  # every lost connection would be ten lines
