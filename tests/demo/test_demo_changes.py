@@ -3,8 +3,9 @@
 import json
 
 import pytest
+from robustness.traffic import counted, goes_on
 from support import PATIENCE_SECONDS, wait_until
-from typed_demo import goes_on, lived_in_demo, typed_demo, under_ledger
+from typed_demo import lived_in_demo, typed_demo
 
 from rmqcluster.demo import clients, layout, tasks
 from rmqcluster.process.procfs import read_file
@@ -46,7 +47,7 @@ def test_an_edited_file_is_rolled_out():
 
 @pytest.mark.timeout(2400)
 def test_two_upgrades_and_scaling_lose_nothing():
-    with lived_in_demo(3, "3.13") as demo, under_ledger(demo) as ledger:
+    with lived_in_demo(3, "3.13") as demo, counted(demo.servers()) as ledger:
         with demo.killed_when(lambda said: "step 2 of" in said, *UP, "--rabbitmq", "4.1", "--yes"):
             wait_until(lambda: "-> 4.1" in str(demo.json("demo", "status")["change"]), 10, "status names the change")
             second = [one for one in demo.state.nodes if one.setup.rabbitmq_series == "3.13"]
@@ -86,7 +87,7 @@ def test_two_upgrades_and_scaling_lose_nothing():
 
 @pytest.mark.timeout(2400)
 def test_what_would_fail_is_refused_or_rolled_back():
-    with typed_demo(3, "4.2") as demo, under_ledger(demo):
+    with typed_demo(3, "4.2") as demo, counted(demo.servers()):
         before, record = demo.brokers(), demo.state
         assert "downgrade" in demo.run(*UP, "--rabbitmq", "4.1", "--yes", code=1).partition(REFUSED)[2]
         with demo.edited("rabbitmq.conf", heartbeat("sixty")):
@@ -147,7 +148,7 @@ def test_tasks_follow_the_size_and_keep_their_data_while_stopped():
         return read_file(demo.state.tasks["worker1"].process.pid, "environ").count(b"amqp://")
 
     submit = ("--demo", "task", "submit", "hello", "--payload", "Ada", "--wait")
-    with typed_demo(1, "4.2") as demo, under_ledger(demo):
+    with typed_demo(1, "4.2") as demo, counted(demo.servers()):
         declare_stream(demo)
         demo.run(*UP, "--tasks")
         assert "Hello, Ada!" in demo.run(*submit)

@@ -5,8 +5,9 @@ import subprocess
 import pika
 import pytest
 import redis
+from robustness.traffic import counted, goes_on
 from support import PATIENCE_SECONDS, wait_until
-from typed_demo import goes_on, lived_in_demo, typed_demo, under_ledger
+from typed_demo import lived_in_demo, typed_demo
 
 from rmqcluster.client.servers import configured
 from rmqcluster.demo import node, state, tasks
@@ -69,7 +70,7 @@ def assert_rotated(demo, old, old_database, tmp_path):
 
 
 def test_a_rotation_continues_after_kills_of_the_command_and_a_member(tmp_path):
-    with lived_in_demo(3, "4.2", with_tasks=True) as demo, under_ledger(demo, with_password_file(demo)):
+    with lived_in_demo(3, "4.2", with_tasks=True) as demo, counted(with_password_file(demo)):
         old, old_database = secrets_of(demo), tasks.url(demo.state)
         demo.run("demo", "kill", "2")
         assert "rmq2 does not" in demo.run("demo", "rotate", "--all", code=1)
@@ -104,7 +105,7 @@ def assert_one_lease(events):
 
 
 def test_five_cookie_rotations_in_a_row_lose_nothing():
-    with typed_demo(3, "4.2") as demo, under_ledger(demo, with_password_file(demo)) as ledger:
+    with typed_demo(3, "4.2") as demo, counted(with_password_file(demo)) as ledger:
         cookies = {secrets_of(demo)["cookie"]}
         for _ in range(5):
             demo.run("demo", "rotate", "cookie")

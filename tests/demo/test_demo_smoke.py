@@ -6,11 +6,12 @@ It has TLS ports from the start, which saves one rolling restart. Longer tests b
 from contextlib import ExitStack
 
 import pytest
+from robustness.traffic import counted, goes_on
 from support import PATIENCE_SECONDS, rabbitmq_of
 from test_demo_backup import THERE, api, furnish, of_the_shop
 from test_demo_rotation import assert_rotated, secrets_of, with_password_file
 from test_demo_tls import certificates_of, closes_plain_ports, ports, runs_a_task
-from typed_demo import goes_on, typed_demo, under_ledger
+from typed_demo import typed_demo
 
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import tasks
@@ -48,7 +49,7 @@ def test_an_upgrade_to_khepri_loses_nothing(shared):
     old, new = rabbitmq_of("4.1").series, rabbitmq_of("4.2").series
     demo = shared.get(old)
     assert demo.series() == [old] * 3
-    with under_ledger(demo) as ledger:
+    with counted(demo.servers()) as ledger:
         demo.run(*UP, "--rabbitmq", new, "--yes")
         assert demo.series() == [new] * 3
         goes_on(ledger)
@@ -61,7 +62,7 @@ def test_all_secrets_rotate_and_the_old_ones_are_refused(shared, tmp_path):
     demo = shared.get()
     old, old_database = secrets_of(demo), tasks.url(demo.state)
     old_certificates = certificates_of(demo.state)
-    with under_ledger(demo, with_password_file(demo)):
+    with counted(with_password_file(demo)):
         demo.run("demo", "rotate", "--all", "--yes")
     assert old_certificates.isdisjoint(certificates_of(demo.state))
     assert_rotated(demo, old, old_database, tmp_path)
@@ -91,6 +92,6 @@ def test_a_restore_brings_back_what_was_deleted(shared):
 def test_closing_the_plain_ports_loses_nothing(shared):
     demo = shared.get()
     assert ports(demo.state) == ({True}, {True})
-    with under_ledger(demo):
+    with counted(demo.servers()):
         closes_plain_ports(demo)
     runs_a_task(demo)

@@ -11,7 +11,8 @@ import urllib.request
 
 import psycopg
 import pytest
-from typed_demo import goes_on, lived_in_demo, typed_demo, under_ledger
+from robustness.traffic import counted, goes_on
+from typed_demo import lived_in_demo, typed_demo
 
 from rmqcluster.client import Publisher
 from rmqcluster.client.topology import through_any
@@ -93,7 +94,7 @@ def test_a_running_demo_turns_tls_on_and_loses_nothing():
     with lived_in_demo(3, "4.2") as demo:
         servers = clients.servers(demo.state)  # they trust the CA that the demo is about to use
         servers.tls = ssl.create_default_context(cafile=tls.certificates(demo.directory / "pki")["member"].ca)
-        with under_ledger(demo, servers) as ledger:
+        with counted(servers) as ledger:
             assert re.search("TLS=1 .*--demo up", demo.run(*UP, "--tls"))
             assert ports(demo.state) == ({True}, {True})
             ledger.use(clients.servers(demo.state).listed)

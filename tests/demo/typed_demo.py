@@ -14,10 +14,8 @@ import lived_in
 import pika
 import pytest
 import redis
-from ledger_rig import counting
-from support import PATIENCE_SECONDS, broker_of, wait_until
+from support import broker_of, wait_until
 
-from rmqcluster.client.ledger import Ledger
 from rmqcluster.demo import acts, clients, layout, setups, state, watch
 from rmqcluster.demo.state import HOST
 from rmqcluster.timed_http import TimedConnection, ask, login
@@ -29,7 +27,7 @@ class TypedDemo:
     def __init__(self, top):
         self.top, self.directory = top, top / "demo"
         self.cwd = None
-        self.home = lived_in.LivedIn(lambda: clients.servers(self.state), self.management)
+        self.home = lived_in.LivedIn(self.servers, self.management)
         self.environment = {
             name: value for name, value in os.environ.items() if name not in ("RABBITMQ", "TASKS", "TLS")
         }
@@ -38,6 +36,9 @@ class TypedDemo:
     @property
     def state(self):
         return state.load(self.directory)
+
+    def servers(self):
+        return clients.servers(self.state)
 
     def run(self, *words, code=0):
         """What the command printed. Without `--yes` its questions are answered with no."""
@@ -115,21 +116,21 @@ class TypedDemo:
             client.flushall()
 
     def connection(self, number):
-        account = clients.servers(self.state).listed[0]
+        account = self.servers().listed[0]
         credentials = pika.PlainCredentials(account.user, account.password)
         port = self.state.node(number).amqp_port
         return pika.BlockingConnection(pika.ConnectionParameters(HOST, port, "/fog", credentials))
 
     def management(self):
         """A connection to the API of the first member, with TLS if all have it."""
-        first, context = self.state.node(1), clients.servers(self.state).tls
+        first, context = self.state.node(1), self.servers().tls
         if context is None:
             return http.client.HTTPConnection(HOST, first.management_port, timeout=60)
         return http.client.HTTPSConnection("localhost", first.management_tls_port, timeout=60, context=context)
 
     def plugins(self, number):
         """Those that its broker runs."""
-        account, one = clients.servers(self.state).listed[0], self.state.node(number)
+        account, one = self.servers().listed[0], self.state.node(number)
         connection = TimedConnection(HOST, one.management_port, timeout=30)
         _, body = ask(connection, "GET", f"/api/nodes/{one.name}", login(account.user, account.password), 2**22)
         return json.loads(body)["enabled_plugins"]
@@ -170,18 +171,3 @@ def lived_in_demo(size, series=None, **more):
         demo.home.move_in()
         yield demo
         demo.home.assert_intact()
-
-
-@contextmanager
-def under_ledger(demo, servers=None):
-    with counting(Ledger(servers or clients.servers(demo.state), queues=3, publishers=2)) as ledger:
-        yield ledger
-        goes_on(ledger)
-    ledger.delete()
-
-
-def goes_on(ledger):
-    before = ledger.confirmed()
-    wait_until(lambda: ledger.confirmed() > before + 50, PATIENCE_SECONDS, "publishing goes on")
-    print(f"longest pause: {ledger.longest_pause_seconds():.2f} s")
-    ledger.reset_pauses()

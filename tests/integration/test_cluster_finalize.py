@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 import pytest
-from ledger_rig import counting
+from robustness.traffic import counted, goes_on
 from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.core.versions import upgrade_refusals
@@ -65,7 +65,7 @@ def test_an_upgraded_cluster_migrates_to_khepri_and_loses_nothing(make_cluster):
     assert "rmqcluster finalize" in cluster.cli(1, "status").stdout
 
     brokers = cluster.broker_pids()
-    with counting(cluster.ledger()) as ledger:
+    with counted(cluster.servers()) as ledger:
         cluster.ask(1, "finalize", "--yes", "--keep-mnesia")
         assert plan(cluster)["pending"] == ["khepri_db"]
         await_safety(cluster)
@@ -76,8 +76,7 @@ def test_an_upgraded_cluster_migrates_to_khepri_and_loses_nothing(make_cluster):
         assert refusals("4.3.6", plan(cluster)) == ""
         wait_until(lambda: "not enabled yet" not in cluster.cli(1, "status").stdout, PATIENCE_SECONDS, "none pends")
         cluster.kill(2)
-        confirmed = ledger.confirmed()
-        wait_until(lambda: ledger.confirmed() > confirmed + 20, PATIENCE_SECONDS, "two members confirm")
+        goes_on(ledger)
         cluster.start(2)
         await_safety(cluster)
 

@@ -11,8 +11,9 @@ import pytest
 from cluster import await_ready, drain, get_message
 from released_shop import WITH_FUNCTIONS, MadeByHand, Manual, Shop, running
 from releases import ROOT, checked_out, python
+from robustness.traffic import counted
 from support import PATIENCE_SECONDS, wait_until
-from typed_demo import TypedDemo, under_ledger
+from typed_demo import TypedDemo
 
 from rmqcluster import __version__
 from rmqcluster.demo import acts, clients, layout, tasks, tcp_ports
@@ -61,7 +62,7 @@ def test_k17_a_demo_with_tasks_is_updated_and_its_backup_and_programs_still_work
         before = processes(demo)
         assert releases_of_members(demo) == ["0.5.0"] * 3
 
-        with under_ledger(demo), shop.taking_orders():
+        with counted(demo.servers()), shop.taking_orders():
             install_this_code(installed)
             demo.run("demo", "up")
         assert releases_of_members(demo) == [__version__] * 3
@@ -93,7 +94,7 @@ def test_k17_a_demo_of_a_later_release_is_updated_under_load(commit: str, versio
     with checked_out(commit) as installed, demo_of(installed) as demo:
         assert releases_of_members(demo) == [version] * 3
 
-        with under_ledger(demo):
+        with counted(demo.servers()):
             install_this_code(installed)
             demo.run("--demo", "up")
 

@@ -16,12 +16,11 @@ import pytest
 from chaos.load import SCHEDULERS
 from chaos.tasks import Trial
 from cluster import FAST, Cluster
-from ledger_rig import counting
 from releases import ROOT, checked_out, python
+from robustness.traffic import counted
 from scene import goes_on, identity, publish, take
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.client.ledger import Ledger
 from rmqcluster.demo import acts, layout, proc, state, tasks, tcp_ports
 from rmqcluster.process.procfs import read_file
 from rmqcluster.tasks import Tasks
@@ -64,7 +63,7 @@ def test_k17_members_without_generations_are_updated_one_by_one() -> None:
         before = identity(cluster)
         assert not any("generation" in said for said in announcements(cluster))
         publish(cluster, 1, b"from before")
-        with under_ledger(cluster) as ledger:
+        with counted(cluster.servers()) as ledger:
             for number in cluster.numbers:
                 update_member(cluster, number, old)
                 goes_on(ledger, PATIENCE_SECONDS)
@@ -84,7 +83,7 @@ def test_k17_members_schedulers_and_workers_are_updated_one_by_one() -> None:
             submitter.apply([Definition("later", "hello")])
             submitter.enable("later", enabled=False)
             waiting = submitter.submit("later", "Bob")
-            with under_ledger(cluster) as ledger, submitting(trial):
+            with counted(cluster.servers()) as ledger, submitting(trial):
                 # A new worker meets old schedulers, then an old worker meets new ones.
                 for number, services in ((1, ["worker1"]), (2, SCHEDULERS), (3, ["worker2"])):
                     update_member(cluster, number, old)
@@ -180,13 +179,6 @@ def submitting(trial: Trial) -> Iterator[None]:
         finally:
             done.set()
     running.result()
-
-
-@contextmanager
-def under_ledger(cluster: Cluster) -> Iterator[Ledger]:
-    with counting(cluster.ledger()) as ledger:
-        goes_on(ledger, PATIENCE_SECONDS)
-        yield ledger
 
 
 def announcements(cluster: Cluster) -> list[dict[str, object]]:
