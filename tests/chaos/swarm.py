@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 
 from psycopg.conninfo import make_conninfo
-from robustness.on_swarm import SwarmTarget, await_whole
+from robustness.on_swarm import SwarmDriver, await_caught_up
 
 from rmqcluster.errors import CommandFailed, NotRunning, OperationRefused
 from rmqcluster.retry import Retry
@@ -41,7 +41,7 @@ class SwarmTrial(Load):
     workers = ("worker-small", "worker-medium", "worker-large")
     brokers = BROKERS
 
-    def __init__(self, target: SwarmTarget, ends: ExitStack, drawn: random.Random, say: Say) -> None:
+    def __init__(self, target: SwarmDriver, ends: ExitStack, drawn: random.Random, say: Say) -> None:
         self._target, self._engine, self._stack = target, target.engine, target.project.stack
         if SCHEDULER not in self._engine.services(self._stack):
             raise OperationRefused(
@@ -91,7 +91,7 @@ class SwarmTrial(Load):
         for part in (*SCHEDULERS, *self.workers, *BROKERS, POSTGRES, REDIS):
             self._running(part)
         with Inside(self._engine, self._stack) as inside:
-            await_whole(inside, lambda words: None, "after a fault", END_SECONDS)
+            await_caught_up(inside, lambda words: None, "after a fault", END_SECONDS)
 
     def record(self) -> str:
         return containers.run(self._engine, self._witness, ["cat", NOTES]).out
@@ -111,5 +111,5 @@ class SwarmTrial(Load):
 @contextmanager
 def on_swarm(drawn: random.Random, say: Say) -> Iterator[Load]:
     """The stack that `make up` deployed from this directory."""
-    with closing(SwarmTarget(say, further=[DATABASE])) as target, ExitStack() as ends:
+    with closing(SwarmDriver(say, further=[DATABASE])) as target, ExitStack() as ends:
         yield SwarmTrial(target, ends, drawn, say)

@@ -8,7 +8,7 @@ from types import FrameType
 
 from robustness.driver import Driver
 from robustness.on_demo import DemoDriver
-from robustness.on_swarm import SwarmTarget
+from robustness.on_swarm import SwarmDriver
 
 from rmqcluster.errors import RmqclusterError
 from tests.inherited_signals import reset_signals
@@ -17,7 +17,7 @@ from .scenario import lines, run
 
 TARGETS: dict[str, Callable[[Callable[[str], None]], Driver]] = {
     "demo": DemoDriver.of_user_or_new,
-    "swarm": SwarmTarget,
+    "swarm": SwarmDriver,
 }
 
 

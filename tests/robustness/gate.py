@@ -6,10 +6,15 @@ Its text is what a one-shot container in that network runs; nothing of it is imp
 import asyncio
 import contextlib
 import sys
+from collections.abc import Sequence
 
 FIRST_PORT = 20000
 CONNECT_SECONDS = 3.0
 CHUNK = 65536
+
+
+def ports(targets: Sequence[str]) -> dict[str, int]:
+    return {target: FIRST_PORT + number for number, target in enumerate(targets)}
 
 
 async def pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -34,8 +39,8 @@ async def forward(target: str, reader: asyncio.StreamReader, writer: asyncio.Str
 
 async def main(targets: list[str]) -> None:
     servers = [
-        await asyncio.start_server(lambda r, w, to=target: forward(to, r, w), "0.0.0.0", FIRST_PORT + number)
-        for number, target in enumerate(targets)
+        await asyncio.start_server(lambda r, w, to=target: forward(to, r, w), "0.0.0.0", port)
+        for target, port in ports(targets).items()
     ]
     await asyncio.gather(*(server.serve_forever() for server in servers))
 

@@ -3,7 +3,7 @@
 stack = Stack(swarm, directory)          # make env
 stack.make("up")                         # what it printed; another exit code than 0 fails the test
 stack.fails("up")                        # the other way round
-with stack.under_load() as ledger:       # publishes in the meantime; no confirmed message may be missing afterwards
+with stack.under_load(restarts=BROKERS): # publishes in the meantime; `robustness.validator` judges afterwards
     ...
 stack.await_whole()
 """
@@ -15,14 +15,15 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
 from hosts import Host
 from images import OLDER_SERIES, PROJECT, tag_member
-from robustness.on_swarm import SwarmTarget
-from robustness.validator import await_whole
+from robustness.on_swarm import SwarmDriver
+from robustness.traffic import Traffic
+from robustness.validator import validated
 from support import wait_until
 from swarms import Swarm
 
@@ -36,7 +37,6 @@ MAKE_SECONDS = 1200.0  # growing to five members takes two joins and three resta
 GLIMPSE_SECONDS = 8.0
 SERVE_SECONDS = 60.0
 WHOLE_SECONDS = 180.0
-WARM_UP_MESSAGES = 50
 
 
 class Stack:
@@ -44,6 +44,7 @@ class Stack:
 
     def __init__(self, swarm: Swarm, directory: Path, **variables: str) -> None:
         self.swarm = swarm
+        self.directory = PROJECT  # of its files; make always takes those of the checkout
         self.env_file = directory / "stack.env"
         single = {"SINGLE_HOST": "1"} if len(swarm.hosts) == 1 else {"TASKS": "no"}
         self._variables = {"ENV_FILE": str(self.env_file), "YES": "1", **single, **variables}
@@ -88,9 +89,27 @@ class Stack:
         words = [f"{name}={value}" for name, value in {**self._variables, **variables}.items() if value]
         return ["make", "--directory", str(PROJECT), "--no-print-directory", *targets, *words]
 
-    def run_swarm(self, *words: str, directory: Path = PROJECT) -> "subprocess.CompletedProcess[str]":
-        """`rmqcluster swarm` in a project's directory."""
-        return self.swarm.manager.run(*self.swarm_command(words, directory), seconds=MAKE_SECONDS)
+    def init(self, directory: Path, *plugins: str) -> None:
+        """From here on its files are in a directory of its own, with further plugins enabled."""
+        self.directory = directory
+        directory.mkdir(exist_ok=True)
+        self.succeeds("init", ".")
+        if plugins:
+            (directory / "enabled_plugins").write_text(f"[{','.join(['rabbitmq_management', *plugins])}].\n")
+
+    def succeeds(self, *words: str, host: Host | None = None) -> str:
+        """The output of `rmqcluster swarm`; another exit code than 0 fails the test."""
+        done = self.run_swarm(*words, host=host)
+        print(f"$ swarm {' '.join(words)}\n{done.stdout}{done.stderr}", flush=True)
+        assert done.returncode == 0, f"swarm {' '.join(words)} exited with {done.returncode}: {done.stderr}"
+        return done.stdout
+
+    def run_swarm(
+        self, *words: str, directory: Path | None = None, host: Host | None = None
+    ) -> "subprocess.CompletedProcess[str]":
+        """`rmqcluster swarm` in the directory of its files, or in another."""
+        command = self.swarm_command(words, directory or self.directory)
+        return (host or self.swarm.manager).run(*command, seconds=MAKE_SECONDS)
 
     def swarm_command(self, words: Sequence[str], directory: Path) -> list[str]:
         return self.command(["swarm", *words], directory)
@@ -122,23 +141,24 @@ class Stack:
 
     # What it is asked
 
-    @contextmanager
-    def target(self, host: Host | None = None) -> Iterator[SwarmTarget]:
-        """The members' own ports, through a gate on that host."""
-        chosen = host or self.swarm.manager
-        environ = {**os.environ, **chosen.environment(), **{k: v for k, v in self._variables.items() if v}}
-        target = SwarmTarget(lambda words: None, environ)
-        try:
-            yield target
-        finally:
-            target.close()
+    def environment(self, host: Host | None = None) -> dict[str, str]:
+        """Of an operator's shell on that host."""
+        variables = {name: value for name, value in self._variables.items() if value}
+        return {**os.environ, **(host or self.swarm.manager).environment(), **variables}
+
+    def driver(self, host: Host | None = None) -> closing[SwarmDriver]:
+        """For a `with` block. It reaches the members through a gate on that host."""
+        return closing(SwarmDriver(lambda words: None, self.environment(host), directory=self.directory))
 
     @contextmanager
-    def under_load(self, host: Host | None = None, seconds: float = WHOLE_SECONDS) -> Iterator[Ledger]:
-        """Publishes in the meantime. Then the cluster has to get whole, and no confirmed message may be missing."""
-        with self.target(host) as target, loaded(target) as ledger:
-            yield ledger
-            settle(target, ledger, seconds)
+    def under_load(self, host: Host | None = None, *, restarts: Sequence[str]) -> Iterator[Ledger]:
+        """A block that the validator judges. `restarts` are the services whose brokers may be started again."""
+        with self.driver(host) as driver:
+            traffic = Traffic(driver.servers())
+            with validated(driver, traffic) as allowance:
+                allowance.restarted.update(f"rabbit@{name}" for name in restarts)
+                yield allowance.ledger
+            traffic.delete()
 
     def await_whole(self, host: Host | None = None, seconds: float = WHOLE_SECONDS) -> None:
         wait_until(lambda: self.is_whole(host), seconds, "every member serves and all replicas have caught up")
@@ -258,42 +278,3 @@ def assert_rejoined(stack: Stack, name: str, seen: list[str]) -> None:
     assert any(f"rabbit@{name}  boot" in line and "rejoins by itself" in line for line in new), new
     bad = [line for line in new if re.search(r"\b(reset|joining|forget|forgotten|replace|founding)\b", line)]
     assert not bad, bad
-
-
-@contextmanager
-def loaded(target: SwarmTarget) -> Iterator[Ledger]:
-    """A load that runs; it ends with the block, whatever happens there."""
-    ledger = Ledger(target.servers(), queues=3, publishers=2, prefix="swarm")
-    ledger.declare()
-    wait_until(lambda: _have_replicas(target, ledger.queues), SERVE_SECONDS, "every queue has its replicas")
-    ledger.start()
-    try:
-        wait_until(lambda: ledger.confirmed() > WARM_UP_MESSAGES, SERVE_SECONDS, "the load runs")
-        yield ledger
-    finally:
-        ledger.stop()
-
-
-def settle(target: SwarmTarget, ledger: Ledger, seconds: float = WHOLE_SECONDS) -> None:
-    """The cluster has to get whole and to go on; then no confirmed message may be missing."""
-    await_whole(target, ledger.queues, seconds)
-    goes_on(ledger)
-    ledger.stop()
-    summary = ledger.drain()
-    ledger.delete()
-    assert not summary.lost, f"{len(summary.lost)} confirmed messages are lost: {summary.outcomes}"
-    assert not summary.unexpected
-
-
-def goes_on(ledger: Ledger, seconds: float = SERVE_SECONDS) -> None:
-    """Messages are confirmed again."""
-    before = ledger.confirmed()
-    wait_until(lambda: ledger.confirmed() > before + WARM_UP_MESSAGES, seconds, "messages are confirmed again")
-
-
-def _have_replicas(target: SwarmTarget, names: list[str]) -> bool:
-    try:
-        rows = {row.get("name"): row for row in target.queues(target.nodes()[0])}
-    except OSError:
-        return False
-    return all(len(rows.get(name, {}).get("online") or ()) == len(BROKERS) for name in names)

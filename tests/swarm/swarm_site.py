@@ -8,7 +8,6 @@ from pathlib import Path
 
 import conversion_rig as rig
 import lived_in
-from robustness.on_swarm import HTTPS, MANAGEMENT
 from support import PATIENCE_SECONDS
 
 # `docker exec` passes no signal on, so the command gets its SIGKILL when its input ends.
@@ -17,21 +16,20 @@ KILLABLE = """exec 3<&0; PYTHONUNBUFFERED=1 rmqcluster "$@" </dev/null & command
 
 
 class SwarmSite:
-    def __init__(self, stack, place, target):
-        self.stack, self.place, self.target = stack, place, target
-        port = HTTPS if target.tls else MANAGEMENT
-        self.home = lived_in.LivedIn(target.servers, lambda: target.connection(target.nodes()[0], port, 60))
+    def __init__(self, stack, driver):
+        self.stack, self.place, self.driver = stack, stack.directory, driver
+        self.home = home_of(driver)
 
     def addresses(self):
-        return [(server.host, server.port) for server in self.target.servers().listed]
+        return [(server.host, server.port) for server in self.driver.servers().listed]
 
     def run(self, *words):
-        return swarm(self.stack, self.place, *words)
+        return self.stack.succeeds(*words)
 
     def running(self, *words):
         """In the container of a member that the test does not kill."""
         victim, host = rig.queues(self)[rig.BACKLOG].get("node"), self.stack.swarm.manager
-        service = next(node for node in self.target.nodes() if node != victim).partition("@")[2]
+        service = next(node for node in self.driver.nodes() if node != victim).partition("@")[2]
         argv = ["docker", "exec", "-i", self.stack.container(service, host), "sh", "-c", KILLABLE, "sh", *words]
         return self.in_background(argv, lambda command: command.stdin.close())
 
@@ -50,23 +48,20 @@ class SwarmSite:
                 print(Path(log.name).read_text(), flush=True)
 
     def kill_member(self, node):
-        self.target.kill(node)
-        self.target.start(node)
+        self.driver.kill(node)
+        self.driver.start(node)
 
     def wipe_member(self, node):
-        self.target.kill(node)
-        self.target.wipe(node)
-        self.target.start(node)
+        self.driver.kill(node)
+        self.driver.wipe(node)
+        self.driver.start(node)
 
     def await_healthy(self):
         try:
             self.stack.await_whole()
         finally:
-            print(self.stack.run_swarm("status", directory=self.place).stdout, flush=True)
+            print(self.stack.run_swarm("status").stdout, flush=True)
 
 
-def swarm(stack, place, *words):
-    done = stack.run_swarm(*words, directory=place)
-    print(done.stdout, done.stderr, flush=True)
-    assert done.returncode == 0
-    return done.stdout
+def home_of(driver):
+    return lived_in.LivedIn(driver.servers, lambda: driver.management(driver.nodes()[0], 60))

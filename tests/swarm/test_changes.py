@@ -4,7 +4,8 @@ import json
 
 import pytest
 from images import Images
-from stack import BROKERS, NAME, Stack, goes_on
+from robustness.traffic import goes_on
+from stack import BROKERS, NAME, Stack
 from swarms import Swarm
 
 from rmqcluster.swarm.facts import MEMBERS, ONE_SHOT_LABEL
@@ -26,7 +27,7 @@ def stack(upgrade_images: Images, three: Swarm, tmp_path_factory: pytest.TempPat
 def test_killed_changes_continue_from_another_manager(stack: Stack) -> None:
     """4.2 -> 4.3, then 3 -> 5 -> 3 members, under one ledger."""
     one, two, three = stack.swarm.hosts
-    with stack.under_load(one) as ledger:
+    with stack.under_load(one, restarts=BROKERS) as ledger:
         stack.choose_series("4.3")
         print(stack.killed("up", host=two, at=": restarted", after=15))
         print(stack.make("up", host=three))
@@ -55,7 +56,7 @@ def test_killed_changes_continue_from_another_manager(stack: Stack) -> None:
 def test_a_member_that_fails_is_rolled_back(stack: Stack) -> None:
     """On another host it finds no data, and is held."""
     before = stack.brokers()
-    with stack.under_load():
+    with stack.under_load(restarts=["rabbitmq2"]):
         said = stack.fails("up", RABBITMQ2_PLACEMENT="node.hostname == manager3")
         print(said)
     after = stack.brokers()

@@ -5,8 +5,8 @@ from contextlib import contextmanager
 
 import lived_in
 import pytest
-from robustness.on_swarm import MANAGEMENT
 from stack import NAME, Stack
+from swarm_site import home_of
 
 from rmqcluster.broker.version import as_numbers
 
@@ -21,63 +21,54 @@ def place(tmp_path_factory):
 @pytest.fixture(scope="module")
 def stack(single, place, tmp_path_factory):
     stack = Stack(single, tmp_path_factory.mktemp("stack"))
-    swarm(stack, place, "init", ".")
-    (place / "enabled_plugins").write_text(f"[rabbitmq_management,{lived_in.PLUGIN}].\n")
-    swarm(stack, place, "up", "--yes")
+    stack.init(place, lived_in.PLUGIN)
+    stack.succeeds("up", "--yes")
     assert all(as_numbers(row["version"]) >= (4, 3) for row in stack.status()["members"])
-    with home_of(stack) as home:
+    with visited(stack) as home:
         home.move_in()
     return stack
 
 
-def swarm(stack, place, *words):
-    done = stack.run_swarm(*words, directory=place)
-    print(done.stdout, done.stderr, flush=True)
-    assert done.returncode == 0
-    return done.stdout
-
-
 @contextmanager
-def home_of(stack):
-    with stack.target() as target:
-        home = lived_in.LivedIn(target.servers, lambda: target.connection(target.nodes()[0], MANAGEMENT, 60))
-        yield home
+def visited(stack):
+    with stack.driver() as driver:
+        yield home_of(driver)
 
 
-def test_a_rolling_restart_ends_healthy(stack, place):
-    swarm(stack, place, "restart", "--yes")
+def test_a_rolling_restart_ends_healthy(stack):
+    stack.succeeds("restart", "--yes")
 
-    assert "HEALTHY" in swarm(stack, place, "status")
-    with home_of(stack) as home:
+    assert "HEALTHY" in stack.succeeds("status")
+    with visited(stack) as home:
         home.assert_intact()
 
 
 def test_messages_travel_through_a_file_on_this_host(stack, place):
     lines = ['{"format":"rmqcluster-messages","version":1}', *(f'{{"body":"{n:01000}"}}' for n in range(2500))]
     (place / "in.jsonl").write_text("\n".join(lines))
-    with home_of(stack) as home:
+    with visited(stack) as home:
         for name in ("there", "back"):
             home.api("PUT", f"queues/%2Ffog/{name}", {"durable": True, "arguments": {"x-queue-type": "quorum"}})
 
-    assert "published 2,500" in swarm(stack, place, "messages", "import", "there", "in.jsonl")
-    assert "message 10: 1,000 bytes" in swarm(stack, place, "messages", "peek", "there")
-    assert "2,500 to back" in swarm(stack, place, "messages", "move", "there", "back")
-    swarm(stack, place, "messages", "export", "back", "out.jsonl", "--remove")
+    assert "published 2,500" in stack.succeeds("messages", "import", "there", "in.jsonl")
+    assert "message 10: 1,000 bytes" in stack.succeeds("messages", "peek", "there")
+    assert "2,500 to back" in stack.succeeds("messages", "move", "there", "back")
+    stack.succeeds("messages", "export", "back", "out.jsonl", "--remove")
 
     exported = (place / "out.jsonl").read_text().splitlines()[1:]
     assert [int(json.loads(line)["body"]) for line in exported] == [*range(2500)]
-    assert swarm(stack, place, "messages", "peek", "back") == ""
+    assert stack.succeeds("messages", "peek", "back") == ""
 
 
-def test_its_backup_restores_into_a_blank_stack(stack, place):
-    task = swarm(stack, place, "task", "submit", "hello", "--payload", "Ada").strip()
-    assert "Hello, Ada" in swarm(stack, place, "task", "wait", task)
-    swarm(stack, place, "backup", "backup.zip")
+def test_its_backup_restores_into_a_blank_stack(stack):
+    task = stack.succeeds("task", "submit", "hello", "--payload", "Ada").strip()
+    assert "Hello, Ada" in stack.succeeds("task", "wait", task)
+    stack.succeeds("backup", "backup.zip")
 
-    swarm(stack, place, "clean", "--stack", NAME)
-    swarm(stack, place, "up", "--yes")
-    swarm(stack, place, "restore", "backup.zip")
+    stack.succeeds("clean", "--stack", NAME)
+    stack.succeeds("up", "--yes")
+    stack.succeeds("restore", "backup.zip")
 
-    with home_of(stack) as home:
+    with visited(stack) as home:
         home.assert_routes()
-    assert "Hello, Ada" in swarm(stack, place, "task", "wait", task)
+    assert "Hello, Ada" in stack.succeeds("task", "wait", task)

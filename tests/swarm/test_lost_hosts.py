@@ -4,11 +4,15 @@ import re
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from datetime import UTC, datetime
 
 import pytest
 from hosts import Host
-from stack import BROKERS, NAME, REDIS, SERVICES, Stack, assert_rejoined, goes_on, loaded, settle
+from robustness.on_swarm_hosts import SwarmHostsDriver
+from robustness.traffic import Traffic, goes_on
+from robustness.validator import validated
+from stack import BROKERS, NAME, REDIS, SERVICES, Stack, assert_rejoined
 from support import wait_until
 from swarms import Swarm
 
@@ -50,7 +54,7 @@ def test_a_lost_host_is_borne_and_comes_back(stack: Stack) -> None:
     victim, master = _master_apart_from_redis(stack)
     asked = _others(stack, victim)[0]
     seen, identity = stack.history(asked), stack.status(asked)["cluster_id"]
-    with stack.under_load(asked) as ledger:
+    with stack.under_load(asked, restarts=[BROKERS[stack.swarm.hosts.index(victim)]]) as ledger:
         ledger.reset_pauses()
         victim.lose()
         lost_at = time.monotonic()
@@ -73,7 +77,7 @@ def test_the_coordinators_host_is_lost(stack: Stack) -> None:
     asked = _others(stack, victim)[0]
     identity = stack.status(asked)["cluster_id"]
     gone = next(f"rabbit@{name}" for name in BROKERS if stack.container(name, victim))
-    with stack.under_load(asked) as ledger:
+    with stack.under_load(asked, restarts=[BROKERS[stack.swarm.hosts.index(victim)]]) as ledger:
         victim.lose()
         lost_at = time.monotonic()
         stack.await_host_of(REDIS, victim, BACK_SECONDS)
@@ -95,7 +99,7 @@ def test_a_host_is_cut_off_and_healed(stack: Stack) -> None:
     asked = _others(stack, victim)[0]
     name = next(name for name in BROKERS if stack.container(name, victim))
     began, identity = f"{datetime.now(UTC):%Y-%m-%d %H:%M:%SZ}", stack.status(asked)["cluster_id"]
-    with stack.under_load(asked) as ledger:
+    with stack.under_load(asked, restarts=[BROKERS[stack.swarm.hosts.index(victim)]]) as ledger:
         cut_at = time.monotonic()
         victim.cut()
         try:
@@ -125,7 +129,9 @@ def test_x1_all_hosts_lose_their_power(stack: Stack) -> None:
     """X1: all hosts at once and back: names resolve before anybody is ready, it serves by itself, nothing is lost."""
     hosts = stack.swarm.hosts
     identity = stack.status()["cluster_id"]
-    with stack.target() as target, loaded(target) as ledger:
+    with closing(SwarmHostsDriver(stack)) as driver, validated(driver, Traffic(driver.servers())) as allowance:
+        ledger = allowance.ledger
+        allowance.restarted.update(driver.nodes())
         # A broker writes where a new queue's log is a second late: cut before, all would begin it again, empty.
         wait_until(lambda: all(_knows(host, ledger.queues) for host in hosts), 30, "the queues are on the disks")
         for host in hosts:
@@ -141,10 +147,6 @@ def test_x1_all_hosts_lose_their_power(stack: Stack) -> None:
         _tell("all names resolved after", powered_at)
         stack.await_whole(seconds=BACK_SECONDS)
         _tell("whole again after", powered_at)
-        stack.swarm.await_states("Ready")
-        with stack.target() as another:  # the first one's gate went with its host
-            ledger.use(another.servers().listed)
-            settle(another, ledger)
 
     print(f"names resolved after the last task ran: {delays}")
     assert not was_whole

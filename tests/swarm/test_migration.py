@@ -13,7 +13,7 @@ import stock
 from certificates import Authority
 from stack import NAME, Stack
 from support import rabbitmq_of
-from swarm_site import SwarmSite, swarm
+from swarm_site import SwarmSite
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2400)]
 CHUNK_BYTES = 65536  # more than a TLS record, so that nothing stays unread behind the selector
@@ -26,7 +26,7 @@ class MigrationSite(SwarmSite):
         return self.doors
 
     def migrate(self, *words, code=0):
-        done = self.stack.run_swarm("migrate", *words, directory=self.place)
+        done = self.stack.run_swarm("migrate", *words)
         print(done.stdout[:3000], done.stderr, flush=True)
         assert done.returncode == code
         return done.stdout
@@ -35,11 +35,11 @@ class MigrationSite(SwarmSite):
         return self.in_background(self.stack.swarm_command(["migrate", *words], self.place), subprocess.Popen.kill)
 
     def status(self):
-        return self.stack.run_swarm("status", directory=self.place).stdout
+        return self.stack.run_swarm("status").stdout
 
     def forwarding_member(self):
         host = self.stack.swarm.manager
-        for node in self.target.nodes():
+        for node in self.driver.nodes():
             container = self.stack.container(node.partition("@")[2], host)
             if (
                 "migration.forwarder"
@@ -80,14 +80,14 @@ def test_a_broker_moves_in_under_traffic(single, tmp_path_factory, monkeypatch):
     monkeypatch.setenv("RMQCLUSTER_SOURCE_PASSWORD", stock.PASSWORD)
     monkeypatch.chdir(place)
     stack.set(TLS="1")
-    swarm(stack, place, "init", ".")
-    swarm(stack, place, "up", "--yes")
+    stack.init(place)
+    stack.succeeds("up", "--yes")
     with ExitStack() as held:
         bridge = single.bridge_address
         source = held.enter_context(stock.stock_brokers(rabbitmq_of("3.13"), host=bridge, authority=authority))
-        site = MigrationSite(stack, place, held.enter_context(stack.target()))
+        site = MigrationSite(stack, held.enter_context(stack.driver()))
         site.await_healthy()
-        servers = site.target.servers()
+        servers = site.driver.servers()
         site.doors = [held.enter_context(plain_door(server, servers.tls)) for server in servers.listed]
         site.migrate("--from", source.url, "--plan", code=69)
 

@@ -4,14 +4,17 @@ import re
 import shlex
 import shutil
 import time
-from contextlib import ExitStack
+from contextlib import closing
 from pathlib import Path
 from threading import Timer
 
 import pytest
 from hosts import Host
 from images import PROJECT
-from stack import BROKERS, MAKE_SECONDS, POSTGRES, REDIS, SERVE_SECONDS, WHOLE_SECONDS, Stack, goes_on, loaded, settle
+from robustness.on_swarm_hosts import SwarmHostsDriver
+from robustness.traffic import Traffic, goes_on
+from robustness.validator import validated
+from stack import BROKERS, MAKE_SECONDS, POSTGRES, REDIS, SERVE_SECONDS, WHOLE_SECONDS, Stack
 from support import wait_until
 from swarms import Swarm
 
@@ -96,23 +99,20 @@ def test_every_host_is_patched_in_turn(three: Swarm, tmp_path: Path) -> None:
     stack, (first, second, third) = site.stack, three.hosts
     identity = stack.status()["cluster_id"]
     assert site.hold(first, "held-large") == f"worker-large.{third.name}"  # it runs through the first two reboots
-    with ExitStack() as gate:
-        target = gate.enter_context(stack.target(third))
-        with loaded(target) as ledger:
-            with stack.submitting(every_seconds=6) as keys:
-                site.hold(third)
-                _patch(site, first, third, site.held[1:], ledger)
+    with (
+        closing(SwarmHostsDriver(stack)) as driver,
+        validated(driver, Traffic(driver.servers())) as allowance,
+        stack.submitting(every_seconds=6) as keys,
+    ):
+        allowance.restarted.update(driver.nodes())
+        site.hold(third)
+        _patch(site, first, third, site.held[1:], allowance.ledger)
 
-                assert any(site.hold(third) == f"worker-small.{second.name}" for _ in range(SLOTS - 1))
-                _patch(site, second, third, site.held[2:], ledger)
+        assert any(site.hold(third) == f"worker-small.{second.name}" for _ in range(SLOTS - 1))
+        _patch(site, second, third, site.held[2:], allowance.ledger)
 
-                gate.close()  # the load reaches the brokers through a container, which a drain would end
-                target = gate.enter_context(stack.target(first))
-                ledger.use(target.servers().listed)
-                goes_on(ledger)
-                _patch(site, third, first, site.held[:1], ledger)
-            print(f"{ledger.confirmed()} messages confirmed, {len(keys)} short and {len(site.held)} long tasks")
-            settle(target, ledger)
+        _patch(site, third, first, site.held[:1], allowance.ledger)
+    print(f"{len(keys)} short and {len(site.held)} long tasks")
 
     assert len(keys) >= 10
     _assert_succeeded_once(stack, [*keys, *site.held])

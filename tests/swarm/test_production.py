@@ -3,12 +3,13 @@
 import json
 import ssl
 from contextlib import closing
-from dataclasses import replace
 
 import pika
 import pytest
-from robustness.on_swarm import AMQPS, HTTPS, SUPERVISOR
-from stack import BROKERS, NAME, POSTGRES, Stack, goes_on, loaded, settle
+from robustness.on_swarm import AMQPS, SUPERVISOR
+from robustness.traffic import Traffic
+from robustness.validator import validated
+from stack import BROKERS, NAME, POSTGRES, Stack
 from support import wait_until
 from swarms import Swarm
 
@@ -43,22 +44,22 @@ def stack(three: Swarm, tmp_path_factory: pytest.TempPathFactory) -> Stack:
 def test_all_secrets_rotate_under_load(stack: Stack) -> None:
     one, two, three = stack.swarm.hosts
     old = stack.secrets()
-    with stack.target(one) as target, loaded(target) as ledger, stack.submitting(every_seconds=8) as keys:
-        certificate = _certificate(target)
-        print(stack.killed("rotate", ALL="1", host=two, at=": restarted", after=15))
-        new = stack.secrets()
-        said = stack.make("rotate", ALL="1", host=three)
-        print(said)
-        assert "continuing the rotation" in said
-        assert stack.secrets() == new
-        ledger.use([replace(server, password=new["MQ_ADMIN_PASS"]) for server in target.servers().listed])
-        goes_on(ledger)
-        with stack.target(one) as again:  # the first one has borrowed the old secrets
-            settle(again, ledger)
-            assert _certificate(again) != certificate
-            assert not set(old.values()) & set(new.values())
-            assert _accepted(stack, again, old) == []
-            assert _accepted(stack, again, new) == sorted(new)
+    with stack.driver(one) as driver, stack.submitting(every_seconds=8) as keys:
+        certificate, traffic = _certificate(driver), Traffic(driver.servers())
+        with validated(driver, traffic) as allowance:
+            allowance.restarted.update(driver.nodes())
+            print(stack.killed("rotate", ALL="1", host=two, at=": restarted", after=15))
+            new = stack.secrets()
+            said = stack.make("rotate", ALL="1", host=three)
+            print(said)
+            assert "continuing the rotation" in said
+            assert stack.secrets() == new
+            allowance.ledger.use(driver.servers().listed)
+        traffic.delete()
+        assert _certificate(driver) != certificate
+        assert not set(old.values()) & set(new.values())
+        assert _accepted(stack, driver, old) == []
+        assert _accepted(stack, driver, new) == sorted(new)
     assert len(keys) >= 10
     query = "select key from task where state = 'succeeded'"
     wait_until(lambda: set(keys) <= set(stack.sql(query).split()), TASK_SECONDS, "every task has succeeded")
@@ -69,11 +70,11 @@ def test_all_secrets_rotate_under_load(stack: Stack) -> None:
 def test_a_backup_outlives_the_stack(stack: Stack, tmp_path) -> None:
     file, tasks = str(tmp_path / "fog.zip"), "select id, key, state, result from task order by number"
     stack.make("submit", NAME="hello", PAYLOAD="Ada")
-    with stack.target() as target:
-        _api(target, "PUT", "/api/users/by-hand", {"password": "kept-by-its-hash", "tags": "management"})
-        _api(target, "PUT", "/api/permissions/%2Ffog/by-hand", {"configure": "", "write": "", "read": ".*"})
-        _api(target, "PUT", "/api/queues/%2Ffog/by-hand", {"durable": True, "arguments": {"x-queue-type": "quorum"}})
-        before = _definitions(target), stack.sql(tasks)
+    with stack.driver() as driver:
+        _api(driver, "PUT", "/api/users/by-hand", {"password": "kept-by-its-hash", "tags": "management"})
+        _api(driver, "PUT", "/api/permissions/%2Ffog/by-hand", {"configure": "", "write": "", "read": ".*"})
+        _api(driver, "PUT", "/api/queues/%2Ffog/by-hand", {"durable": True, "arguments": {"x-queue-type": "quorum"}})
+        before = _definitions(driver), stack.sql(tasks)
     print(stack.make("backup", FILE=file, host=stack.swarm.hosts[1]))
 
     stack.make("clean", STACK=NAME)
@@ -81,18 +82,18 @@ def test_a_backup_outlives_the_stack(stack: Stack, tmp_path) -> None:
     assert stack.sql(tasks) == ""
     print(stack.make("restore", FILE=file, host=stack.swarm.hosts[2]))
 
-    with stack.target() as target:
-        assert (_definitions(target), stack.sql(tasks)) == before
-        assert _logs_in(target, "by-hand", "kept-by-its-hash")
+    with stack.driver() as driver:
+        assert (_definitions(driver), stack.sql(tasks)) == before
+        assert _logs_in(driver, "by-hand", "kept-by-its-hash")
     assert "Hello, Ada" in stack.make("submit", NAME="hello", PAYLOAD="Ada")
 
 
-def _accepted(stack: Stack, target, secrets: dict[str, str]) -> list[str]:
+def _accepted(stack: Stack, driver, secrets: dict[str, str]) -> list[str]:
     """Those that open anything."""
     cookie, token = secrets["RABBITMQ_ERLANG_COOKIE"], {"Authorization": f"Bearer {secrets['RMQCLUSTER_HTTP_TOKEN']}"}
     ping = ("sh", "-c", 'REDISCLI_AUTH=$(cat) redis-cli --tls --cacert /run/secrets/tls_ca -p 6380 --user "$0" ping')
     select = postgres_tool("psql", "-c", "select 1")
-    found = {name: _logs_in(target, user, secrets[name]) for name, user in ACCOUNTS.items()}
+    found = {name: _logs_in(driver, user, secrets[name]) for name, user in ACCOUNTS.items()}
     for name, user in REDIS_USERS.items():
         found[name] = "PONG" in stack.exec("redis", *ping, user, said=secrets[name]).stdout
     for name, role in POSTGRES_ROLES.items():
@@ -100,16 +101,16 @@ def _accepted(stack: Stack, target, secrets: dict[str, str]) -> list[str]:
         found[name] = stack.exec(POSTGRES, *select, said=secrets[name], **account).returncode == 0
     found["RABBITMQ_ERLANG_COOKIE"] = any(
         stack.exec(BROKERS[0], "python3", "-c", CONNECT_WITH_COOKIE, node, said=cookie).returncode == 0
-        for node in target.nodes()
+        for node in driver.nodes()
     )
-    supervisors = (TimedConnection(*target.address(f"{name}:{SUPERVISOR}"), timeout=30) for name in BROKERS)
+    supervisors = (TimedConnection(*driver.address(f"{name}:{SUPERVISOR}"), timeout=30) for name in BROKERS)
     found["RMQCLUSTER_HTTP_TOKEN"] = any(ask(one, "POST", "/resume", token)[0] != 401 for one in supervisors)
     return sorted(name for name in secrets if found[name])
 
 
-def _logs_in(target, user: str, password: str) -> bool:
-    options, account = pika.SSLOptions(target.tls, BROKERS[0]), pika.PlainCredentials(user, password)
-    place = (*target.address(f"{BROKERS[0]}:{AMQPS}"), "/fog", account)
+def _logs_in(driver, user: str, password: str) -> bool:
+    options, account = pika.SSLOptions(driver.tls, BROKERS[0]), pika.PlainCredentials(user, password)
+    place = (*driver.address(f"{BROKERS[0]}:{AMQPS}"), "/fog", account)
     try:
         pika.BlockingConnection(pika.ConnectionParameters(*place, ssl_options=options)).close()
     except pika.exceptions.ProbableAuthenticationError:
@@ -117,14 +118,14 @@ def _logs_in(target, user: str, password: str) -> bool:
     return True
 
 
-def _certificate(target) -> str:
-    return ssl.get_server_certificate(target.address(f"{BROKERS[0]}:{AMQPS}"), timeout=30)
+def _certificate(driver) -> str:
+    return ssl.get_server_certificate(driver.address(f"{BROKERS[0]}:{AMQPS}"), timeout=30)
 
 
-def _api(target, method: str, path: str, body: object = None):
-    account = target.servers().listed[0]
+def _api(driver, method: str, path: str, body: object = None):
+    account = driver.servers().listed[0]
     headers = login(account.user, account.password) | {"Content-Type": "application/json"}
-    with closing(target.connection(target.nodes()[0], HTTPS, 60)) as connection:
+    with closing(driver.management(driver.nodes()[0], 60)) as connection:
         connection.request(method, path, body and json.dumps(body), headers)
         answer = connection.getresponse()
         said = answer.read()
@@ -132,9 +133,9 @@ def _api(target, method: str, path: str, body: object = None):
     return json.loads(said) if said else None
 
 
-def _definitions(target) -> dict[str, list[str]]:
+def _definitions(driver) -> dict[str, list[str]]:
     """Without password hashes, whose salt changes when an account of `.env` is provisioned."""
-    found = _api(target, "GET", "/api/definitions")
+    found = _api(driver, "GET", "/api/definitions")
     found["users"] = [{**one, "password_hash": ""} for one in found["users"]]
     found["exchanges"] = [one for one in found["exchanges"] if not one["name"].startswith("amq.")]
     kinds = ("users", "permissions", "policies", "queues", "exchanges", "bindings")

@@ -13,8 +13,10 @@ from hosts import Host
 from images import IMAGE, PROJECT, SCHEDULER_IMAGE, Images, member_on, tag_member
 from released_shop import WITH_FUNCTIONS, MadeByHand, Manual, Shop
 from releases import unpack
-from robustness.on_swarm import MANAGEMENT, SwarmTarget
-from stack import BROKERS, MAKE_SECONDS, POSTGRES, Stack, loaded, restarted, settle
+from robustness.on_swarm import SwarmDriver
+from robustness.traffic import Traffic
+from robustness.validator import validated
+from stack import BROKERS, MAKE_SECONDS, POSTGRES, Stack, restarted
 from swarms import Swarm
 
 from rmqcluster import __version__
@@ -71,7 +73,7 @@ def test_members_of_a_release_are_updated_one_by_one(upgrade_images: Images, sin
     assert "the running stack is up to date" in typed(PROJECT, "up")
 
     tag_member(single.hosts, SERIES)
-    with stack.under_load():
+    with stack.under_load(restarts=BROKERS):
         said = typed(PROJECT, "up")
 
     assert sorted(restarted(said)) == list(BROKERS)
@@ -107,20 +109,21 @@ def test_a_stack_with_tasks_is_updated_and_its_backup_restores(images: Images, s
     before = releases_in(host)
     assert set(before.values()) == {"0.5.0"}
 
-    with closing(SwarmTarget(print, os.environ | host.environment() | variables, [DATABASE])) as target:
-        by_hand = MadeByHand(target.servers, lambda: target.connection(target.nodes()[0], MANAGEMENT, 60))
+    with closing(SwarmDriver(print, os.environ | host.environment() | variables, [DATABASE], place)) as driver:
+        by_hand = MadeByHand(driver.servers, lambda: driver.management(driver.nodes()[0], 60))
         by_hand.move_in()
-        shop.open(database_url(target, "app", "POSTGRES_APP_PASS"), database_url(target, "scheduler", "POSTGRES_PASS"))
+        shop.open(database_url(driver, "app", "POSTGRES_APP_PASS"), database_url(driver, "scheduler", "POSTGRES_PASS"))
         typed(release, "backup", backup)
 
-        with loaded(target) as ledger:
-            with shop.taking_orders():
-                assert START_SCRIPT in typed(PROJECT, "init", ".").partition("kept")[2]
-                (place / START_SCRIPT).unlink()
-                typed(PROJECT, "init", ".")
-                typed(PROJECT, "build")
-                said = typed(PROJECT, "up")
-            settle(target, ledger)
+        traffic = Traffic(driver.servers())
+        with validated(driver, traffic) as allowance, shop.taking_orders():
+            allowance.restarted.update(driver.nodes())
+            assert START_SCRIPT in typed(PROJECT, "init", ".").partition("kept")[2]
+            (place / START_SCRIPT).unlink()
+            typed(PROJECT, "init", ".")
+            typed(PROJECT, "build")
+            said = typed(PROJECT, "up")
+        traffic.delete()
         assert sorted(restarted(said)) == list(BROKERS)
         assert releases_in(host) == dict.fromkeys(before, __version__)
         assert "the running stack is up to date" in typed(PROJECT, "up")
@@ -134,9 +137,9 @@ def test_a_stack_with_tasks_is_updated_and_its_backup_restores(images: Images, s
         shop.run_the_manuals_programs(PROJECT)
 
 
-def database_url(target: SwarmTarget, user: str, password_variable: str) -> str:
-    host, port = target.address(DATABASE)
-    return f"postgresql://{user}:{target.project.variables[password_variable]}@{host}:{port}/schedulerdb"
+def database_url(driver: SwarmDriver, user: str, password_variable: str) -> str:
+    host, port = driver.address(DATABASE)
+    return f"postgresql://{user}:{driver.project.variables[password_variable]}@{host}:{port}/schedulerdb"
 
 
 def releases_in(host: Host) -> dict[str, str]:

@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 from hosts import Host
 from images import OFFICIAL, PROJECT, Images
-from stack import BROKERS, MAKE_SECONDS, NAME, POSTGRES, REDIS, SERVICES, Stack, assert_rejoined, goes_on, restarted
+from robustness.traffic import goes_on
+from stack import BROKERS, MAKE_SECONDS, NAME, POSTGRES, REDIS, SERVICES, Stack, assert_rejoined, restarted
 from support import wait_until
 from swarms import Swarm
 
@@ -89,7 +90,7 @@ def test_a_directory_takes_the_place_of_a_checkout(stack: Stack, tmp_path: Path)
 def test_a_killed_container_comes_back_by_itself(stack: Stack) -> None:
     """SIGKILL of a broker's container under load: Swarm starts it again, it rejoins with its disk, nothing is lost."""
     host, seen = stack.swarm.manager, stack.history()
-    with stack.under_load() as ledger:
+    with stack.under_load(restarts=["rabbitmq2"]) as ledger:
         old = stack.container("rabbitmq2", host)
         host.docker("kill", old)
         goes_on(ledger)
@@ -128,7 +129,7 @@ def test_x3_up_restarts_one_broker_after_the_other(stack: Stack) -> None:
     host, worker, password = stack.swarm.manager, "worker1", "another-password-of-the-worker"
     before = {name: stack.container(name, host) for name in BROKERS}
     stack.set(RMQCLUSTER_SETTLE_SECONDS="5", MQ_NODE1_PASS=password)
-    with stack.under_load():
+    with stack.under_load(restarts=BROKERS):
         said = stack.make("up")
     after = {name: stack.container(name, host) for name in BROKERS}
 
@@ -153,7 +154,7 @@ def test_x2_a_raw_deployment_restarts_all_at_once_and_recovers(stack: Stack) -> 
     stack.set(RMQCLUSTER_SETTLE_SECONDS="6")
     file = stack.env_file.with_suffix(".yml")
     file.write_text(stack.render())
-    with stack.under_load(seconds=COMES_BACK_SECONDS):
+    with stack.under_load(restarts=BROKERS):
         host.docker("stack", "deploy", "--resolve-image", "never", "-c", str(file), NAME, seconds=120)
         after = {name: stack.await_new_container(name, host, before[name], COMES_BACK_SECONDS) for name in BROKERS}
     assert after == {name: stack.container(name, host) for name in BROKERS}, "a broker was restarted again"
@@ -163,7 +164,7 @@ def test_x2_a_raw_deployment_restarts_all_at_once_and_recovers(stack: Stack) -> 
 def test_x4_docker_stop_leaves_in_order(stack: Stack) -> None:
     """X4: `docker stop` gives ten seconds: the broker has left before, exits 0, and is told as stopped, not as lost."""
     host = stack.swarm.manager
-    with stack.under_load():
+    with stack.under_load(restarts=["rabbitmq3"]):
         old = stack.container("rabbitmq3", host)
         started_at = time.monotonic()
         host.docker("stop", old)
@@ -209,24 +210,24 @@ def test_x6_a_second_task_on_the_volume_waits(stack: Stack) -> None:
 
 def test_what_a_dead_members_consumer_held_comes_soon_again(stack: Stack) -> None:
     """A message that a lost member's client holds is with another consumer in seconds, not in RabbitMQ's minute."""
-    with stack.target() as target:
-        first, second, _ = target.servers().listed
-        ledger = Ledger(target.servers(), queues=1, publishers=1, prefix="held")
+    with stack.driver() as driver:
+        first, second, _ = driver.servers().listed
+        ledger = Ledger(driver.servers(), queues=1, publishers=1, prefix="held")
         ledger.declare()
         [queue] = ledger.queues  # of its own: the stack's workers read the task queues
         stack.await_whole()
-        with Publisher(target.servers()) as publisher:
+        with Publisher(driver.servers()) as publisher:
             publisher.publish("", queue, b"held").result()
-        holder = Consumer(queue, target.servers().but([first]))
+        holder = Consumer(queue, driver.servers().but([first]))
         held = holder.get(HELD_SECONDS)
-        target.kill(target.nodes()[0])
+        driver.kill(driver.nodes()[0])
         try:
-            with Consumer(queue, target.servers().but([second])) as other:
+            with Consumer(queue, driver.servers().but([second])) as other:
                 again = other.get(HELD_SECONDS)
                 again.ack()
         finally:
             holder.close(0)
-            target.start(target.nodes()[0])
+            driver.start(driver.nodes()[0])
         stack.await_whole()
         ledger.delete()
     assert (held.body, again.body) == (b"held", b"held")
@@ -265,7 +266,7 @@ def _said(host: Host, container: str) -> str:
 def test_redis_is_killed_and_flushed_without_harm(stack: Stack) -> None:
     """A killed Redis is started again; an emptied one is filled again by the brokers; no message is lost."""
     host = stack.swarm.manager
-    with stack.under_load() as ledger:
+    with stack.under_load(restarts=[]) as ledger:
         old = stack.container(REDIS, host)
         host.docker("kill", old)
         stack.await_new_container(REDIS, host, old)
@@ -339,7 +340,7 @@ def test_what_cannot_be_deployed_is_refused_before(stack: Stack) -> None:
 def test_ports_are_published_one_broker_after_the_other(stack: Stack) -> None:
     """`PUBLISH=1` on a stack that runs: the new ports are named, no client notices, and the page asks for a login."""
     stack.set(PUBLISH="1")
-    with stack.under_load():
+    with stack.under_load(restarts=BROKERS):
         said = stack.make("up")
     print(said)
     assert "rabbitmq2: port 5673 for 5672: published" in said

@@ -71,7 +71,7 @@ def test_up_restarts_one_host_after_the_other(stack: Stack) -> None:
     first, second, last = stack.swarm.hosts
     before = {name: stack.container(name, _host_of(stack, name)) for name in BROKERS}
     stack.set(RMQCLUSTER_SETTLE_SECONDS="5")
-    with stack.under_load(first):
+    with stack.under_load(first, restarts=BROKERS):
         said = stack.make("up", host=last)
     after = {name: stack.container(name, _host_of(stack, name)) for name in BROKERS}
 
@@ -96,7 +96,7 @@ def test_x5_a_member_on_another_host_is_held_until_it_returns(stack: Stack) -> N
     """X5: a task that comes up blank on another host is held, with words; back home it rejoins with its old disk."""
     home, other = stack.swarm.hosts[1], stack.swarm.hosts[2]
     seen = stack.history()
-    with stack.under_load(stack.swarm.hosts[0]):
+    with stack.under_load(restarts=["rabbitmq2"]):
         _move(stack, "rabbitmq2", home, other)
         held = wait_until(lambda: member(stack.status(), "rabbitmq2").get("held"), MEMBER_SECONDS, "rabbitmq2 is held")
         status = stack.run_make("status", host=other)
@@ -116,7 +116,7 @@ def test_x5_a_member_on_another_host_is_held_until_it_returns(stack: Stack) -> N
 def test_a_person_may_replace_the_disk_of_a_member_on_another_host(stack: Stack) -> None:
     """`rmqcluster replace` of a held member: its old self is forgotten, it joins again, and no message is lost."""
     home, other = stack.swarm.hosts[1], stack.swarm.hosts[2]
-    with stack.under_load(stack.swarm.hosts[0]):
+    with stack.under_load(restarts=["rabbitmq2"]):
         _move(stack, "rabbitmq2", home, other)
         wait_until(lambda: member(stack.status(), "rabbitmq2").get("held"), MEMBER_SECONDS, "rabbitmq2 is held")
         wait_until(lambda: _is_replaced(stack, "rabbitmq2"), MEMBER_SECONDS, "nobody else is busy")

@@ -44,7 +44,7 @@ def test_an_invalid_configuration_is_refused(stack: Stack, tmp_path: Path) -> No
 
 
 def test_an_upgrade_waits_for_finalize_and_has_no_way_back(stack: Stack) -> None:
-    with stack.under_load():
+    with stack.under_load(restarts=BROKERS):
         stack.choose_series("4.2")
         plan = stack.make("plan")
         said = stack.make("up")
