@@ -231,10 +231,16 @@ test-swarm: setup ## deploy the stack to real Swarms in network namespaces and b
 	@scripts/setup.sh swarm
 	@$(PYTHON) -m pytest tests/swarm $(if $(call is_on,$(SMOKE)),-m smoke) $(if $(ROW),-k '_$(ROW)_')
 
+RUN_SUITES = $(PYTHON) -m tests.suites $(foreach name,$(ONLY),'$(name)') $(if $(call is_on,$(LIST)),--list) \
+	$(if $(call is_on,$(SKIP_STALE)),--skip-stale)
+
+test-release: setup ## what a release has to pass, in two hours, as root; goes on where it stopped (variables as for test-all; JOBS=1)
+	@$(if $(call is_on,$(LIST)),,scripts/setup.sh page swarm matrix)
+	@$(RUN_SUITES) --release --jobs '$(or $(JOBS),2)'
+
 test-all: setup ## every suite, for hours, as root; goes on where it stopped (LIST=1 only reports; ONLY=swarm or a path; SKIP_STALE=1; JOBS=2)
 	@$(if $(call is_on,$(LIST)),,scripts/setup.sh page swarm matrix && RABBITMQ=3.10 scripts/setup.sh packages)
-	@$(PYTHON) -m tests.suites $(foreach name,$(ONLY),'$(name)') $(if $(call is_on,$(LIST)),--list) \
-		$(if $(call is_on,$(SKIP_STALE)),--skip-stale) $(if $(JOBS),--jobs '$(JOBS)')
+	@$(RUN_SUITES) $(if $(JOBS),--jobs '$(JOBS)')
 
 chaos: setup ## random faults under load for MINUTES=10; exit 1 on a lost message (TARGET=demo|swarm SEED= TASKS=1)
 	@$(PYTHON) -m tests.chaos --target '$(TESTED)' --minutes '$(or $(MINUTES),10)' $(if $(SEED),--seed '$(SEED)') $(if $(call is_on,$(TASKS)),--tasks)

@@ -1,1 +1,1 @@
-"""`make test-all`: every suite, with a record of how each file last did."""
+"""`make test-all` and `make test-release`: the suites, with a record of how each test last did."""

@@ -1,6 +1,7 @@
-"""Runs the files of every suite that are failing, stale or never run, and says where all of them stand."""
+"""Runs the tests that have not passed on this code, and says where all of them stand."""
 
 import argparse
+import json
 import os
 import signal
 import subprocess
@@ -10,90 +11,111 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from threading import Event
+from urllib.parse import quote
 
 from tests.inherited_signals import reset_signals
 
-from . import catalog, report
-from .catalog import PROGRAMS, SUITES, SuiteFile
-from .results import DEFAULT_DIRECTORY, VARIABLE, Checkout, Result, Results, Standing, standing
+from . import catalog, report, schedule
+from .catalog import FAST, PROGRAMS, SUITES, Case
+from .report import Row
+from .results import DEFAULT_DIRECTORY, VARIABLE, Checkout, Result, Results, Standing
+from .schedule import Job
 
-# The port of a killed member looks free, so jobs that run at once must not draw from the same range.
-PORT_RANGES = ("20000-25999", "26000-32000")
-POLL_SECONDS = 0.5
+PORTS = "20000-32000"
+POLL_SECONDS, PROGRESS_SECONDS = 0.05, 2.0
 JOB_SECONDS, CLEAN_UP_SECONDS = 8 * 3600.0, 180.0
 # Tests run make themselves, and `make restore` has an ONLY of its own. MAKEFLAGS would bring it back.
-NOT_INHERITED = ("ONLY", "MAKEFLAGS")
+NOT_INHERITED = ("ONLY", "TESTS", "MAKEFLAGS")
 
 
 @dataclass(frozen=True, slots=True)
-class Job:
-    files: Sequence[SuiteFile]
+class Started:
+    job: Job
     process: "subprocess.Popen[bytes]"
     log: Path
     began: float
 
 
 class Run:
-    def __init__(self, root: Path, results: Results) -> None:
-        self._root, self._results, self._checkout = root, results, Checkout(root)
+    def __init__(self, root: Path, results: Results, checkout: Checkout) -> None:
+        self._root, self._results, self._checkout = root, results, checkout
+        self._shown: dict[str, Result | None] = {}
         self.interrupted = Event()
-        self.has_broken_job = False
+        self.broken_jobs: list[str] = []
 
-    def survey(self, files: Sequence[SuiteFile]) -> report.Survey:
-        last = {file: self._results.read(file) for file in files}
-        return {file: (standing(last[file], self._checkout.fingerprint(file)), last[file]) for file in files}
-
-    def run(self, files: Sequence[SuiteFile], port_ranges: Sequence[str]) -> None:
-        """One job at a time for each range of ports. Each result is printed as it comes."""
-        waiting, shown = catalog.jobs(files), dict(self.survey(files))
-        running: dict[str, Job] = {}
+    def run(self, rows: Sequence[Row], lanes: int) -> None:
+        self._shown = {row.case.id: row.result for row in rows}
+        seconds = {row.case.id: row.result.seconds for row in rows if row.result}
+        waiting = schedule.in_order(schedule.jobs([row.case for row in rows]), seconds)
+        running: dict[int, Started] = {}
+        shown_at = time.monotonic()
         try:
             while (waiting or running) and not self.interrupted.wait(POLL_SECONDS):
-                for ports in port_ranges:
-                    if ports in running and self._has_ended(running[ports]):
-                        del running[ports]
-                    if ports not in running and waiting:
-                        running[ports] = self._start(waiting.pop(0), ports)
-                for file, row in self.survey(files).items():
-                    if row != shown[file]:
-                        shown[file] = row
-                        print(report.line(file, *row), flush=True)
+                running = {lane: started for lane, started in running.items() if not self._has_ended(started)}
+                beside = [started.job for started in running.values()]
+                free = [lane for lane in range(lanes) if lane not in running]
+                if free and (job := schedule.next_job(waiting, beside)):
+                    waiting.remove(job)
+                    running[free[0]] = self._start(job, _ports(0, 1) if job.is_alone else _ports(free[0], lanes))
+                if time.monotonic() - shown_at > PROGRESS_SECONDS:
+                    shown_at = time.monotonic()
+                    for job in beside:
+                        self._show_progress(job)
         finally:
-            _interrupt([job.process for job in running.values()])
+            _interrupt([started.process for started in running.values()])
 
-    def _start(self, files: Sequence[SuiteFile], ports: str) -> Job:
-        log = self._results.directory / f"{files[0].suite}-{Path(files[0].path).stem}.log"
+    def _start(self, job: Job, ports: str) -> Started:
+        stem = self._results.directory / quote(job.name, safe="@")
+        log, selection = Path(f"{stem}.log"), Path(f"{stem}.selection")
         log.parent.mkdir(parents=True, exist_ok=True)
-        print(f"running {len(files)} of {files[0].suite}; output in {log}", flush=True)
-        # The mutants run pytest on code that they have broken, which is no result.
-        recording = "" if files[0].suite in PROGRAMS else str(self._results.top)
-        inherited = {name: text for name, text in os.environ.items() if name not in NOT_INHERITED}
+        print(f"running {len(job.cases)} of {job.name}; output in {log}", flush=True)
+        variables = {name: text for name, text in os.environ.items() if name not in (*NOT_INHERITED, VARIABLE)}
+        if job.suite not in PROGRAMS:  # the mutants run pytest on code that they have broken, which is no result
+            selection.write_text(json.dumps([case.id for case in job.cases]))
+            variables |= {**catalog.PLUGIN, catalog.SELECTION: str(selection), VARIABLE: str(self._results.top)}
         with log.open("wb") as output:
             process = subprocess.Popen(
-                catalog.command(files),
+                job.command,
                 cwd=self._root,
-                env={**inherited, "TEST_PORTS": ports, VARIABLE: recording},
+                env={**variables, "TEST_PORTS": ports},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.STDOUT,
                 start_new_session=True,  # it gets one interrupt, from us: a second would end its clean-up
             )
-        return Job(files, process, log, time.monotonic())
+        return Started(job, process, log, time.time())
 
-    def _has_ended(self, job: Job) -> bool:
-        seconds, first = time.monotonic() - job.began, job.files[0]
-        if seconds > JOB_SECONDS:
-            _interrupt([job.process])
-        if (code := job.process.poll()) is None:
+    def _has_ended(self, started: Started) -> bool:
+        job, now = started.job, time.time()
+        if now - started.began > JOB_SECONDS:
+            _interrupt([started.process])
+        if (code := started.process.poll()) is None:
             return False
-        if first.suite in PROGRAMS:
-            counts = (0, 1, 0) if code else (1, 0, 0)
-            result = Result(self._checkout.commit, self._checkout.fingerprint(first), seconds, *counts)
-            self._results.write(first, result, job.log.read_text(errors="replace") if code else "")
-        elif code:
-            self.has_broken_job = True
-            print(f"pytest ended with {code}; see {job.log}", flush=True)
+        if job.suite in PROGRAMS:
+            outcome, path = Standing.FAILING if code else Standing.PASSED, PROGRAMS[job.suite]
+            fingerprint = self._checkout.fingerprint(path)
+            result = Result(outcome, self._checkout.commit, fingerprint, now - started.began, started.began, now)
+            self._results.write(path, result, started.log.read_text(errors="replace") if code else "")
+        self._show_progress(job)
+        print(f"{job.name} ended with {code} after {(now - started.began) / 60:.1f} minutes", flush=True)
+        if code:
+            self.broken_jobs.append(job.name)
         return True
+
+    def _show_progress(self, job: Job) -> None:
+        if job.suite == FAST:  # it has thousands of tests
+            return
+        for row in report.survey(job.cases, self._results, self._checkout):
+            if row.result != self._shown[row.case.id]:
+                self._shown[row.case.id] = row.result
+                print(report.line(row), flush=True)
+
+
+def _ports(lane: int, lanes: int) -> str:
+    """The port of a killed member looks free, so jobs that run at once must not draw from the same range."""
+    first, last = map(int, (os.environ.get("TEST_PORTS") or PORTS).split("-"))
+    share = (last + 1 - first) // lanes
+    return f"{first + lane * share}-{first + (lane + 1) * share - 1}"
 
 
 def _interrupt(processes: "Sequence[subprocess.Popen[bytes]]") -> None:
@@ -109,52 +131,86 @@ def _interrupt(processes: "Sequence[subprocess.Popen[bytes]]") -> None:
             process.wait()
 
 
-def _chosen(root: Path, names: Sequence[str]) -> list[SuiteFile]:
-    """The files of the suites among `names`, and those at or below its paths; all when there are none."""
-    paths = [name for name in names if name not in SUITES]
-    suites = [suite for suite in SUITES if suite in names or paths or not names]
-    below = [path for path in paths if (root / path).exists()]
-    files = [file for suite in suites for file in catalog.files_of(root, suite, () if suite in names else below)]
-    for path in paths:
-        if not any(Path(file.path).is_relative_to(path) for file in files):
-            raise SystemExit(f'"{path}" is no suite and holds no tests: give {", ".join(SUITES)}, or a path in tests/')
-    return [
-        file for file in files if not paths or file.suite in names or any(map(Path(file.path).is_relative_to, paths))
-    ]
+def _collect(root: Path, only: Sequence[str], is_release: bool) -> list[Case]:
+    """The release suite is judged whole, whichever part of it is run."""
+    print("collecting the tests", flush=True)
+    if is_release:
+        cases = [case for case in catalog.cases_within(root, SUITES) if case.is_release]
+    else:
+        cases = catalog.cases_within(root, only or SUITES)
+    for name in only:
+        if name not in SUITES and not any(case.is_within(name) for case in cases):
+            tests = "tests of the release suite" if is_release else "tests"
+            raise SystemExit(
+                f'"{name}" is no suite and holds no {tests}: give {", ".join(SUITES)}, or a path in tests/'
+            )
+    return cases
 
 
-def main() -> int:
+def _chosen(rows: Sequence[Row], only: Sequence[str]) -> list[Row]:
+    return [row for row in rows if not only or any(map(row.case.is_within, only))]
+
+
+def _has_open_tests(rows: Sequence[Row]) -> bool:
+    """Some tests are meant for another platform, so a skip counts only where all of a file's tests were skipped."""
+    proved = {(row.case.suite, row.case.path) for row in rows if row.standing in (Standing.PASSED, Standing.STALE)}
+    return any(
+        row.standing in (Standing.FAILING, Standing.NEVER_RUN) or (row.case.suite, row.case.path) not in proved
+        for row in rows
+    )
+
+
+def _obstacle(collected: Checkout, current: Checkout, broken_jobs: Sequence[str]) -> str:
+    if broken_jobs:
+        return f"every test has passed, but {', '.join(broken_jobs)} ended with an error; see the log"
+    if current.commit.endswith("+"):
+        return "every test has passed, but on changes that are not committed. Commit them, and run this again"
+    if current.commit != collected.commit:
+        return "every test has passed, but the checkout has changed since they were collected. Run this again"
+    return ""
+
+
+def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tests.suites", description=__doc__)
-    parser.add_argument("only", nargs="*", help=f"suites ({', '.join(SUITES)}), directories or files")
+    parser.add_argument("only", nargs="*", help=f"suites ({', '.join(SUITES)}), directories, files or tests")
+    parser.add_argument("--release", action="store_true", help="the fast suite, and what is marked release or smoke")
     parser.add_argument("--list", action="store_true", help="run nothing")
     parser.add_argument("--skip-stale", action="store_true", help="leave out what has passed on other code")
     parser.add_argument("--jobs", type=int, choices=(1, 2), default=1, help="so many clusters at a time")
-    asked, root = parser.parse_args(), Path.cwd()
+    return parser.parse_args()
+
+
+def main() -> int:
+    asked, root = _arguments(), Path.cwd()
     reset_signals(pass_on_nohup=True)
-    results = Results(root / (os.environ.get(VARIABLE) or DEFAULT_DIRECTORY), os.environ)
-    print("collecting the tests", flush=True)
-    files, run = _chosen(root, asked.only), Run(root, results)
+    results, checkout = Results(root / (os.environ.get(VARIABLE) or DEFAULT_DIRECTORY), os.environ), Checkout(root)
+    cases, run = _collect(root, asked.only, asked.release), Run(root, results, checkout)
     if not asked.list:
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:  # under nohup it goes on
                 signal.signal(number, lambda *_: run.interrupted.set())
         done = (Standing.PASSED, Standing.STALE) if asked.skip_stale else (Standing.PASSED,)
-        run.run(
-            [file for file, (state, _) in run.survey(files).items() if state not in done], PORT_RANGES[: asked.jobs]
+        chosen = _chosen(report.survey(cases, results, checkout), asked.only)
+        run.run([row for row in chosen if row.standing not in done], asked.jobs)
+    current = Checkout(root)  # an edit during the run may have reached its tests
+    rows = report.survey(cases, results, current)
+    print(*report.open_tests(_chosen(rows, asked.only), results), "", *report.table(rows), sep="\n")
+    if asked.release:
+        has_passed, verdict = report.release_verdict(
+            rows, current.commit, _obstacle(checkout, current, run.broken_jobs)
         )
-    survey = run.survey(files)
-    print(report.summary(survey))
-    for file, (state, _) in survey.items():
-        if state is Standing.FAILING:
-            print(f"why {file.path} fails: {results.failures(file)}")
+        print(f"\n{verdict}")
+    else:
+        has_passed = not _has_open_tests(rows) and not run.broken_jobs
     if run.interrupted.is_set():
         return 128 + signal.SIGINT
-    is_open = any(state in (Standing.FAILING, Standing.NEVER_RUN) for state, _ in survey.values())
-    return 1 if is_open or run.has_broken_job else 0
+    return 0 if has_passed else 1
 
 
 if __name__ == "__main__":
     try:
         sys.exit(main())
+    except catalog.NotCollected as error:
+        sys.exit(str(error))
     except KeyboardInterrupt:  # while the tests are collected; later an interrupt ends the jobs in order
         sys.exit(128 + signal.SIGINT)

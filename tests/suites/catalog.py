@@ -1,61 +1,107 @@
-"""Which suites there are, which files they hold, and the command that runs some of them."""
+"""Which suites there are, and which tests they hold."""
 
-import re
+import json
+import os
 import subprocess
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from tempfile import NamedTemporaryFile
 
 PYTEST = (sys.executable, "-m", "pytest")
 NO_TESTS = 5  # an exit code of pytest
 COLLECT_SECONDS = 300.0
+PLUGIN = {"PYTEST_PLUGINS": "tests.suites.plugin"}
+LISTING, SELECTION = "TEST_LISTING", "TEST_SELECTION"  # the plugin's variables; each names a file
+FAST, SLOW = "fast", "slow"
 BY_DIRECTORY = ("swarm", "robustness", "matrix", "kinds", "hosts", "versions", "page")
-BY_MARKER = {"slow": "slow", "fast": "not slow"}
 PROGRAMS = {"sim": "tests/sim/__main__.py", "mutants": "tests/mutants.py"}
-SUITES = (*BY_DIRECTORY, *BY_MARKER, *PROGRAMS)  # the longest begin, so that jobs side by side end together
+SUITES = (*BY_DIRECTORY, SLOW, FAST, *PROGRAMS)
+
+
+class NotCollected(Exception):
+    """With what pytest said."""
 
 
 @dataclass(frozen=True, slots=True)
-class SuiteFile:
-    """The tests of one file that belong to one suite. A file can have both fast and slow ones."""
+class Case:
+    """A test as pytest has collected it. A program, or a directory that could not be collected, has its path as id."""
 
-    suite: str
-    path: str
+    id: str
+    markers: Sequence[str] = ()
+    group: str = ""  # its xdist_group: the tests of one share a cluster
+    proves: Sequence[str] = ()
+
+    @property
+    def path(self) -> str:
+        return path_of(self.id)
+
+    @property
+    def directory(self) -> str:
+        """The one directly below tests/, or nothing."""
+        name = self.path.partition("/")[2].partition("/")[0]
+        return "" if name.endswith(".py") else name
+
+    @property
+    def suite(self) -> str:
+        if self.directory in BY_DIRECTORY:
+            return self.directory
+        by_marker = SLOW if "slow" in self.markers or "release" in self.markers else FAST
+        return next((name for name, path in PROGRAMS.items() if path == self.id), by_marker)
+
+    @property
+    def is_release(self) -> bool:
+        return self.suite == FAST or "release" in self.markers or "smoke" in self.markers
+
+    def is_within(self, name: str) -> bool:
+        """`name` is a suite, a directory, a file, a class, a function or this very test."""
+        if name in SUITES:
+            return name == self.suite
+        name = name if "::" in name else os.path.normpath(name)
+        return self.id == name or self.id.startswith((f"{name}/", f"{name}::", f"{name}["))
 
 
-def suite_file(path: str, is_slow: bool) -> SuiteFile:
-    """Where a test of this file belongs."""
-    directory = Path(path).parts[1]
-    return SuiteFile(directory if directory in BY_DIRECTORY else "slow" if is_slow else "fast", path)
+def path_of(test_id: str) -> str:
+    return test_id.partition("::")[0]
 
 
-def files_of(root: Path, suite: str, below: Sequence[str] = ()) -> list[SuiteFile]:
-    """With `below`, it may leave out those that are elsewhere: collecting the whole tree takes long."""
-    if suite in PROGRAMS:
-        return [SuiteFile(suite, PROGRAMS[suite])]
-    if suite in BY_DIRECTORY:
-        paths = sorted((root / "tests" / suite).glob("test_*.py"))
-        return [SuiteFile(suite, str(path.relative_to(root))) for path in paths]
-    collecting = [*PYTEST, "--collect-only", "-qq", "-m", BY_MARKER[suite], *below]
-    done = subprocess.run(collecting, cwd=root, capture_output=True, text=True, timeout=COLLECT_SECONDS, check=False)
-    if done.returncode not in (0, NO_TESTS):
-        raise SystemExit(f"the {suite} tests could not be collected:\n{done.stdout}{done.stderr}")
-    files = [suite_file(path, suite == "slow") for path in re.findall(r"^(\S+\.py): \d+$", done.stdout, re.M)]
-    return [file for file in files if file.suite == suite]
+def collect(root: Path, paths: Sequence[str]) -> list[Case]:
+    """In the order in which pytest runs them. Without paths, what a plain `pytest` finds."""
+    with NamedTemporaryFile("r") as listing:
+        done = subprocess.run(
+            [*PYTEST, "--collect-only", "-qq", *paths],
+            cwd=root,
+            env={**os.environ, **PLUGIN, LISTING: listing.name, "TEST_RESULTS": ""},
+            capture_output=True,
+            text=True,
+            timeout=COLLECT_SECONDS,
+            check=False,
+        )
+        if done.returncode not in (0, NO_TESTS):
+            raise NotCollected(f"{' '.join(paths) or 'the tests'} could not be collected:\n{done.stdout}{done.stderr}")
+        return [Case(**fields) for fields in json.load(listing)]
 
 
-def jobs(files: Sequence[SuiteFile]) -> list[list[SuiteFile]]:
-    """The files of a suite that share a directory run in one process, since they may share a cluster."""
-    grouped: dict[tuple[str, str], list[SuiteFile]] = {}
-    for file in files:
-        grouped.setdefault((file.suite, Path(file.path).parent.parts[:2][-1]), []).append(file)
-    return list(grouped.values())
+def cases_within(root: Path, names: Sequence[str]) -> list[Case]:
+    """The tests of these suites and paths. Each suite with a directory is collected apart, as it is run."""
+    paths = [name for name in names if (root / path_of(name)).exists() and name not in SUITES]
+    cases = [Case(path) for path in PROGRAMS.values()]
+    for suite in BY_DIRECTORY:
+        directory = Path("tests", suite)
+        is_named = any(directory.is_relative_to(path) or Path(path).is_relative_to(directory) for path in paths)
+        if (suite in names or is_named) and (root / directory).is_dir():
+            cases += _cases_of_directory(root, str(directory))
+    ordinary = [path_of(path) for path in paths if Case(os.path.normpath(path)).suite in (FAST, SLOW)]
+    if (is_whole := FAST in names or SLOW in names) or ordinary:
+        cases += [case for case in collect(root, () if is_whole else ordinary) if case.suite in (FAST, SLOW)]
+    return [case for case in cases if any(map(case.is_within, names))]
 
 
-def command(job: Sequence[SuiteFile]) -> list[str]:
-    suite = job[0].suite
-    if suite in PROGRAMS:
-        return [sys.executable, "-m", f"tests.{suite}"]
-    marker = ["-m", BY_MARKER[suite]] if suite in BY_MARKER else []
-    return [*PYTEST, "--durations=15", *marker, *(file.path for file in job)]
+def _cases_of_directory(root: Path, directory: str) -> list[Case]:
+    """One that cannot be collected, such as the page's before its browser is installed, holds up no other."""
+    try:
+        return collect(root, [directory])
+    except NotCollected as error:
+        print(error)
+        return [Case(directory, ["release"])]

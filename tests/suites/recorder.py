@@ -1,59 +1,58 @@
-"""A pytest plugin that records each file as soon as it has ended, so that an interrupted run keeps what it did."""
+"""A pytest plugin that records each test as soon as it has ended, so that an interrupted run keeps what it did."""
 
 import os
-from collections import Counter, defaultdict
-from dataclasses import dataclass, field
+import re
+import time
+from collections import defaultdict
 from pathlib import Path
 
 import pytest
 
-from .catalog import SuiteFile, suite_file
-from .results import Checkout, Result, Results
-
-
-@dataclass
-class Progress:
-    remaining: set[str] = field(default_factory=set)
-    outcomes: Counter[str] = field(default_factory=Counter)
-    seconds: float = 0.0
-    failures: str = ""
+from .catalog import path_of
+from .results import Checkout, Result, Results, Standing
 
 
 class Recorder:
-    """Only a file that was selected whole is recorded: a part of it says nothing about the rest."""
+    """It reads only reports, so under pytest-xdist it belongs in the controller, which also learns of crashes."""
 
     def __init__(self, root: Path, directory: Path) -> None:
+        self._began = time.time()
         self._checkout, self._results = Checkout(root), Results(directory, os.environ)
-        self._files: dict[str, SuiteFile] = {}
-        self._progress: dict[SuiteFile, Progress] = defaultdict(Progress)
-
-    def pytest_itemcollected(self, item: pytest.Item) -> None:
-        file = suite_file(item.nodeid.partition("::")[0], item.get_closest_marker("slow") is not None)
-        self._files[item.nodeid] = file
-        self._progress[file].remaining.add(item.nodeid)
-
-    def pytest_collection_finish(self, session: pytest.Session) -> None:
-        config, selected = session.config, {item.nodeid for item in session.items}
-        picks_tests = any("::" in argument for argument in config.args) or config.getoption("lf", False)
-        self._progress = {
-            file: progress
-            for file, progress in self._progress.items()
-            if progress.remaining <= selected and not picks_tests
-        }
+        self._reports: dict[str, list[pytest.TestReport]] = defaultdict(list)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        file = self._files[report.nodeid]
-        if (progress := self._progress.get(file)) is None:
-            return
-        progress.seconds += report.duration
-        if report.when == "call" or not report.passed:
-            progress.outcomes[report.outcome] += 1
-        if report.failed:
-            sections = "".join(f"--- {title}\n{text}\n" for title, text in report.sections)
-            progress.failures += f"=== {report.nodeid} ({report.when})\n{report.longreprtext}\n{sections}"
+        """A failure counts at once, and a pass only after the teardown."""
+        reports = self._reports[report.nodeid]
+        reports.append(report)
         if report.when == "teardown":
-            progress.remaining.remove(report.nodeid)
-        if progress.failures or not progress.remaining:
-            counts = (progress.outcomes[outcome] for outcome in ("passed", "failed", "skipped"))
-            result = Result(self._checkout.commit, self._checkout.fingerprint(file), progress.seconds, *counts)
-            self._results.write(file, result, progress.failures)
+            del self._reports[report.nodeid]
+        elif not report.failed:
+            return
+        if failed := [phase for phase in reports if phase.failed]:
+            self._record(reports, Standing.FAILING, failure="".join(map(_failure, failed)))
+        elif skipped := [phase for phase in reports if phase.skipped]:
+            self._record(reports, Standing.SKIPPED, reason=_why_skipped(skipped[0]))
+        elif any(phase.when == "call" for phase in reports):  # --setup-only calls no test
+            self._record(reports, Standing.PASSED)
+
+    def _record(self, reports: list[pytest.TestReport], outcome: Standing, reason: str = "", failure: str = "") -> None:
+        test_id, seconds = _test_id(reports[0]), sum(report.duration for report in reports)
+        fingerprint = self._checkout.fingerprint(path_of(test_id))
+        result = Result(outcome, self._checkout.commit, fingerprint, seconds, self._began, time.time(), reason)
+        self._results.write(test_id, result, failure)
+
+
+def _test_id(report: pytest.TestReport) -> str:
+    """pytest-xdist appends `@group` to the id of a test whose worker has crashed."""
+    return re.sub(r"@[^@\]]*$", "", report.nodeid)
+
+
+def _failure(report: pytest.TestReport) -> str:
+    sections = "".join(f"--- {title}\n{text}\n" for title, text in report.sections)
+    return f"=== {report.nodeid} ({report.when})\n{report.longreprtext}\n{sections}"
+
+
+def _why_skipped(report: pytest.TestReport) -> str:
+    if hasattr(report, "wasxfail"):
+        return f"expected to fail: {report.wasxfail}"
+    return report.longrepr[2].removeprefix("Skipped: ")

@@ -1,37 +1,78 @@
-"""The text that says where every suite stands."""
+"""Where every test stands, and the text that says so."""
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 
-from .catalog import SUITES, SuiteFile
-from .results import Result, Standing
+from . import schedule
+from .catalog import SUITES, Case
+from .results import Checkout, Result, Results, Standing, standing, wall_seconds
 
-Survey = Mapping[SuiteFile, tuple[Standing, Result | None]]
-COLUMNS = (Standing.PASSED, Standing.STALE, Standing.FAILING, Standing.NEVER_RUN)
 COMMITS_SHOWN = 4
 
 
-def line(file: SuiteFile, standing: Standing, result: Result | None) -> str:
-    last = f"  {result.commit}, {result.seconds:.0f} s" if result else ""
-    skipped = f", {result.skipped} skipped" if result and result.skipped else ""
-    return f"{standing:<10} {file.suite:<9} {file.path}{last}{skipped}"
+@dataclass(frozen=True, slots=True)
+class Row:
+    case: Case
+    standing: Standing
+    result: Result | None
 
 
-def summary(survey: Survey) -> str:
-    """Each file that has not passed on this code, or has skipped tests, and then a row for each suite."""
-    lines = [
-        line(file, standing, result)
-        for wanted in COLUMNS
-        for file, (standing, result) in survey.items()
-        if standing is wanted and (standing is not Standing.PASSED or (result and result.skipped))
+def survey(cases: Sequence[Case], results: Results, checkout: Checkout) -> list[Row]:
+    records = {path: results.read(path) for path in {case.path for case in cases}}
+    last = [(case, records[case.path].get(case.id)) for case in cases]
+    return [Row(case, standing(result, checkout.fingerprint(case.path)), result) for case, result in last]
+
+
+def line(row: Row) -> str:
+    last = f"  {row.result.commit}, {row.result.seconds:.0f} s" if row.result else ""
+    reason = f": {row.result.reason}" if row.result and row.result.reason else ""
+    return f"{row.standing:<10} {row.case.suite:<10} {row.case.id}{last}{reason}"
+
+
+def open_tests(rows: Sequence[Row], results: Results) -> list[str]:
+    """Those that are stale or have never run by file, since they can be thousands."""
+    lines = []
+    for wanted in (Standing.STALE, Standing.NEVER_RUN):
+        files = Counter((row.case.suite, row.case.path) for row in rows if row.standing is wanted)
+        lines += [f"{wanted:<10} {suite:<10} {path}  ({count})" for (suite, path), count in files.items()]
+    lines += [line(row) for row in rows if row.standing is Standing.SKIPPED]
+    return lines + [
+        f"{line(row)}\n  why: {results.failure(row.case.id)}" for row in rows if row.standing is Standing.FAILING
     ]
-    lines += ["", f"{'suite':<9}{''.join(f'{name:>10}' for name in COLUMNS)}{'minutes':>9}  commits"]
-    for suite in SUITES:
-        if rows := [row for file, row in survey.items() if file.suite == suite]:
-            counts = Counter(standing for standing, _ in rows)
-            results = [result for _, result in rows if result]
-            commits = [commit for commit, _ in Counter(result.commit for result in results).most_common()]
-            shown = " ".join(commits[:COMMITS_SHOWN]) + (" …" if commits[COMMITS_SHOWN:] else "")
-            minutes = sum(result.seconds for result in results) / 60
-            lines.append(f"{suite:<9}{''.join(f'{counts[name]:>10}' for name in COLUMNS)}{minutes:>9.1f}  {shown}")
-    return "\n".join(lines)
+
+
+def table(rows: Sequence[Row]) -> list[str]:
+    """A row for each job, with the number of its tests in each standing."""
+    by_id = {row.case.id: row for row in rows}
+    jobs = sorted(schedule.jobs([row.case for row in rows]), key=lambda job: (SUITES.index(job.suite), job.name))
+    width = max(len(name) for name in ("job", *(job.name for job in jobs)))
+    lines = [f"{'job':<{width}}{''.join(f'{name:>10}' for name in Standing)}{'minutes':>9}  commits"]
+    for job in jobs:
+        own = [by_id[case.id] for case in job.cases]
+        counts = Counter(row.standing for row in own)
+        cells = "".join(f"{counts[name]:>10}" for name in Standing)
+        lines.append(f"{job.name:<{width}}{cells}{_minutes(own):>9.1f}  {_commits(own)}")
+    return lines
+
+
+def release_verdict(rows: Sequence[Row], commit: str, obstacle: str) -> tuple[bool, str]:
+    """Whether the release suite has passed, and the sentence. `obstacle` speaks against it although every test has."""
+    counts = Counter(row.standing for row in rows)
+    if missing := [f"{counts[name]} {name}" for name in Standing if counts[name] and name is not Standing.PASSED]:
+        return False, f"The release suite has NOT passed on {commit}: of {len(rows)} tests, {', '.join(missing)}."
+    if obstacle:
+        return False, f"The release suite has NOT passed on one commit: {obstacle}."
+    verdict = f"The release suite has passed whole on {commit}: {len(rows)} tests in {_minutes(rows):.1f} minutes."
+    if earlier := [row for row in rows if row.result and row.result.commit != commit]:
+        verdict += f" {len(earlier)} of them ran on {_commits(earlier)}, which differs in nothing that they depend on."
+    return True, verdict
+
+
+def _minutes(rows: Iterable[Row]) -> float:
+    return wall_seconds(row.result for row in rows if row.result) / 60
+
+
+def _commits(rows: Iterable[Row]) -> str:
+    commits = [commit for commit, _ in Counter(row.result.commit for row in rows if row.result).most_common()]
+    return " ".join(commits[:COMMITS_SHOWN]) + (" …" if commits[COMMITS_SHOWN:] else "")

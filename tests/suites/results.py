@@ -1,18 +1,20 @@
-"""How each file last did, and whether that still says something about the code as it is now."""
+"""How each test last did, and whether that still says something about the code as it is now."""
 
+import fcntl
 import hashlib
 import json
-import os
 import re
 import subprocess
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from enum import StrEnum
 from pathlib import Path
+from typing import IO
 from urllib.parse import quote
 
-from .catalog import SuiteFile
+from .catalog import path_of
 
 VARIABLE = "TEST_RESULTS"
 DEFAULT_DIRECTORY = ".test-results"
@@ -20,32 +22,44 @@ GIT_SECONDS = 60.0
 # The variables that choose what the tests run on, each with the values that mean its default.
 PLATFORM = {"RABBITMQ": ("auto", "4.2"), "SUITE": ("sid",), "ENGINE": (), "VERSIONS": ()}
 IMPORTED_TESTS = re.compile(rb"^\s*(?:from|import) [\w.]*\b(test_\w+)", re.MULTILINE)
+# Files that few tests read, by their suffix. They count only for a test file that holds this text.
+READ_BY_FEW = {".md": b".md", ".patch": b"past_faults"}
 
 
 class Standing(StrEnum):
-    NEVER_RUN = "never run"
-    FAILING = "failing"
-    STALE = "stale"
     PASSED = "passed"
+    STALE = "stale"
+    FAILING = "failing"
+    SKIPPED = "skipped"
+    NEVER_RUN = "never run"
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
+    outcome: str  # the Standing that it had then
     commit: str
     fingerprint: str
     seconds: float
-    passed: int
-    failed: int
-    skipped: int
+    process_began: float  # from then until `ended`, the wall time includes collecting and building images
+    ended: float
+    reason: str = ""
 
 
 def standing(result: Result | None, fingerprint: str) -> Standing:
-    """A file whose tests were all skipped has not run."""
-    if result is not None and result.failed:
-        return Standing.FAILING
-    if result is None or not result.passed:
+    if result is None:
         return Standing.NEVER_RUN
-    return Standing.PASSED if result.fingerprint == fingerprint else Standing.STALE
+    if result.outcome == Standing.PASSED and result.fingerprint != fingerprint:
+        return Standing.STALE
+    return Standing(result.outcome)
+
+
+def wall_seconds(results: Iterable[Result]) -> float:
+    """Without the pauses between runs. What ran side by side counts once."""
+    seconds, counted_until = 0.0, 0.0
+    for began, ended in sorted((result.process_began, result.ended) for result in results):
+        seconds += max(0.0, ended - max(began, counted_until))
+        counted_until = max(counted_until, ended)
+    return seconds
 
 
 class Checkout:
@@ -58,21 +72,24 @@ class Checkout:
         names = self._git("ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0")
         self._tests: dict[str, bytes] = {}
         self._by_module: dict[str, list[str]] = defaultdict(list)
-        self._pages, self._code = hashlib.sha256(), hashlib.sha256()
+        self._code, self._read_by_few = hashlib.sha256(), {suffix: hashlib.sha256() for suffix in READ_BY_FEW}
+        self._fingerprints: dict[str, str] = {}
         for name in sorted(name for name in names if (root / name).is_file()):
             content = (root / name).read_bytes()
             if Path(name).match("test_*.py"):
                 self._tests[name] = content
                 self._by_module[Path(name).stem].append(name)
             else:
-                digest = self._pages if name.endswith(".md") else self._code
+                digest = self._read_by_few.get(Path(name).suffix, self._code)
                 digest.update(name.encode() + hashlib.sha256(content).digest())
 
-    def fingerprint(self, file: SuiteFile) -> str:
-        """Changes with everything but the test files that it does not import, and the pages if it names none."""
-        own = b"".join(self._tests[name] for name in sorted(self._with_imports(file.path)))
-        pages = self._pages.digest() if b".md" in own else b""
-        return hashlib.sha256(self._code.digest() + pages + own).hexdigest()
+    def fingerprint(self, path: str) -> str:
+        """Changes with everything but the test files that this one does not import, and what it does not read."""
+        if path not in self._fingerprints:
+            own = b"".join(self._tests[name] for name in sorted(self._with_imports(path)))
+            read = b"".join(self._read_by_few[suffix].digest() for suffix, sign in READ_BY_FEW.items() if sign in own)
+            self._fingerprints[path] = hashlib.sha256(self._code.digest() + read + own).hexdigest()[:20]
+        return self._fingerprints[path]
 
     def _with_imports(self, path: str) -> set[str]:
         names, unread = set(), {path} & self._tests.keys()
@@ -90,7 +107,7 @@ class Checkout:
 
 
 class Results:
-    """A directory with one record for each file, so that runs side by side need no lock.
+    """A directory with one record for each test file. Each result adds a line, and the last about a test holds.
 
     What ran on another platform than the default one is kept in a subdirectory, such as `SUITE=trixie`.
     """
@@ -99,28 +116,53 @@ class Results:
         chosen = [name for name, defaults in PLATFORM.items() if variables.get(name, "") not in ("", *defaults)]
         self.top = top
         self.directory = top / ",".join(f"{name}={quote(variables[name], safe='')}" for name in chosen)
+        self._compacted: set[Path] = set()
 
-    def read(self, file: SuiteFile) -> Result | None:
-        """A record that cannot be read counts as none, so the file runs again."""
+    def read(self, path: str) -> dict[str, Result]:
+        """Of the tests of one file, by their ids."""
         try:
-            return Result(**json.loads(self._record(file).read_text()))
-        except (FileNotFoundError, ValueError, TypeError):
-            return None
+            with self._record(path).open() as record:
+                fcntl.flock(record, fcntl.LOCK_SH)
+                return _parse(record)
+        except FileNotFoundError:
+            return {}
 
-    def write(self, file: SuiteFile, result: Result, failures: str) -> None:
-        record = self._record(file)
-        record.parent.mkdir(parents=True, exist_ok=True)
-        if failures:
-            self.failures(file).write_text(failures, errors="replace")
+    def write(self, test_id: str, result: Result, failure: str = "") -> None:
+        path = self._record(path_of(test_id))
+        path.parent.mkdir(parents=True, exist_ok=True)
+        if failure:
+            self.failure(test_id).write_text(failure, errors="replace")
         else:
-            self.failures(file).unlink(missing_ok=True)
-        unfinished = record.with_suffix(f".{os.getpid()}")
-        unfinished.write_text(json.dumps(asdict(result)))
-        unfinished.replace(record)
+            self.failure(test_id).unlink(missing_ok=True)
+        with path.open("a+") as record:
+            fcntl.flock(record, fcntl.LOCK_EX)  # two lanes can run tests of one file
+            if path not in self._compacted:
+                self._compacted.add(path)
+                record.seek(0)
+                kept = _parse(record)
+                record.truncate(0)
+                record.writelines(_line(*row) for row in kept.items())
+            record.write(_line(test_id, result))
 
-    def failures(self, file: SuiteFile) -> Path:
-        """What the tests that failed said."""
-        return self._record(file).with_suffix(".txt")
+    def failure(self, test_id: str) -> Path:
+        """What the test said when it failed. The digest tells parameters apart that a file name cannot hold."""
+        name = re.sub(r"\W+", "-", test_id.partition("::")[2], flags=re.ASCII)[:80].strip("-")
+        digest = hashlib.sha256(test_id.encode()).hexdigest()[:8]
+        return self._record(path_of(test_id)).with_suffix(f".{name}.{digest}.txt")
 
-    def _record(self, file: SuiteFile) -> Path:
-        return self.directory / file.suite / Path(file.path).relative_to("tests").with_suffix(".json")
+    def _record(self, path: str) -> Path:
+        return self.directory / Path(path.removeprefix("tests/")).with_suffix(".jsonl")
+
+
+def _line(test_id: str, result: Result) -> str:
+    return json.dumps([test_id, asdict(result)]) + "\n"
+
+
+def _parse(record: IO[str]) -> dict[str, Result]:
+    """A line that cannot be read, as after a power cut, counts as none."""
+    results = {}
+    for line in record:
+        with suppress(ValueError, TypeError):
+            test_id, fields = json.loads(line)
+            results[test_id] = Result(**fields)
+    return results
