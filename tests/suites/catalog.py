@@ -70,7 +70,7 @@ def collect(root: Path, paths: Sequence[str]) -> list[Case]:
     """In the order in which pytest runs them. Without paths, what a plain `pytest` finds."""
     with NamedTemporaryFile("r") as listing:
         done = subprocess.run(
-            [*PYTEST, "--collect-only", "-qq", *paths],
+            [*PYTEST, "--collect-only", "-qq", "--assert=plain", *paths],
             cwd=root,
             env={**os.environ, **PLUGIN, LISTING: listing.name, "TEST_RESULTS": ""},
             capture_output=True,
