@@ -1,12 +1,13 @@
 """Puts each past fault back into a temporary copy of the checkout, and runs the one test that has to catch it."""
 
 import argparse
+import os
 import sys
 import time
 
-from tests.past_faults.faults import PATCHES, ROOT, Fault, Verdict, run, why_not_applicable
-
-LOGS = ROOT / ".test-results" / "past-faults"
+from tests.past_faults.faults import LOGS, PATCHES, ROOT, Fault, Verdict, run, why_not_applicable
+from tests.suites.catalog import NotCollected, collect, path_of
+from tests.suites.results import DEFAULT_DIRECTORY, VARIABLE
 
 
 def check(faults: list[Fault]) -> int:
@@ -20,14 +21,18 @@ def check(faults: list[Fault]) -> int:
 
 
 def hunt(faults: list[Fault]) -> int:
-    LOGS.mkdir(parents=True, exist_ok=True)
+    records = ROOT / (os.environ.get(VARIABLE) or DEFAULT_DIRECTORY)
+    try:
+        cases = collect(ROOT, sorted({path_of(fault.test) for fault in faults}))
+    except NotCollected as error:
+        raise SystemExit(str(error)) from error
     caught = 0
     for fault in faults:
         began = time.monotonic()
-        verdict, reason = run(fault, ROOT, LOGS / f"{fault.patch.stem}.log")
+        verdict, reason = run(fault, fault.catchers(cases), ROOT, records)
         caught += verdict is Verdict.CAUGHT
         print(f"{fault.patch.stem}: {verdict} in {time.monotonic() - began:.0f} s\n  {reason:.200}", flush=True)
-    print(f"{caught} of {len(faults)} faults caught; pytest's output is in {LOGS}")
+    print(f"{caught} of {len(faults)} faults caught; pytest's output is in {records / LOGS}")
     return 0 if caught == len(faults) else 1
 
 

@@ -1,20 +1,28 @@
 """Reads a fault's patch, applies it to a copy of the checkout, and judges the test that runs there."""
 
+import hashlib
 import os
 import shutil
 import signal
 import subprocess
 import sys
 import sysconfig
+import time
 import venv
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from xml.etree import ElementTree
 
+from tests.suites.catalog import Case, path_of
+from tests.suites.report import survey
+from tests.suites.results import VARIABLE, Checkout, Result, Results, Standing, standing
+
 ROOT = Path(__file__).resolve().parents[2]
 PATCHES = Path(__file__).resolve().parent
+LOGS = "past-faults"  # below the records
 TEST_SECONDS = 3600.0  # only for a pytest that hangs: each test has a timeout of its own
 CLEAN_UP_SECONDS = 120.0
 STALE_PATCH_ERRORS = ("ImportError", "ModuleNotFoundError", "NameError", "SyntaxError")
@@ -42,6 +50,18 @@ class Fault:
             raise ValueError(f"{patch} needs the lines `Fixed-by: COMMIT` and `Test: NODE_ID` above its diff")
         return cls(patch, fields["Fixed-by"], fields["Test"], fields.get("RabbitMQ"))
 
+    @property
+    def variables(self) -> dict[str, str]:
+        return {"RABBITMQ": self.rabbitmq} if self.rabbitmq else {}
+
+    def catchers(self, cases: Iterable[Case]) -> list[Case]:
+        """Its test, with those of its parameters that are in the release suite."""
+        return [case for case in cases if case.is_release and case.is_within(self.test)]
+
+
+def all_faults() -> list[Fault]:
+    return [Fault.read(patch) for patch in sorted(PATCHES.glob("*.patch"))]
+
 
 def why_not_applicable(fault: Fault, checkout: Path) -> str:
     """Git's complaint, or nothing if the patch applies. Changes no file."""
@@ -50,17 +70,42 @@ def why_not_applicable(fault: Fault, checkout: Path) -> str:
     return check.stderr.strip() if check.returncode else ""
 
 
-def run(fault: Fault, checkout: Path, log: Path) -> tuple[Verdict, str]:
-    """The verdict and its reason. pytest's output goes to `log`."""
+def run(fault: Fault, catchers: Sequence[Case], checkout: Path, records: Path) -> tuple[Verdict, str]:
+    """The verdict and its reason. A fault that was caught is recorded, like a test that has passed."""
     if complaint := why_not_applicable(fault, checkout):
         return Verdict.DOES_NOT_APPLY, complaint
+    if not catchers:
+        return Verdict.BROKEN, f"the release suite has no test {fault.test}"
+    code, results = Checkout(checkout), Results(records, {**os.environ, **fault.variables})
+    name, began = f"{LOGS}/{fault.patch.name}", time.time()
+    fingerprint = code.fingerprint(path_of(fault.test)) + hashlib.sha256(fault.patch.read_bytes()).hexdigest()
+    if (last := results.read(name).get(name)) and standing(last, fingerprint) is Standing.PASSED:
+        return Verdict.CAUGHT, f"as recorded on {last.commit}: {last.reason}"
+    if unproved := [row.case for row in survey(catchers, results, code) if row.standing is not Standing.PASSED]:
+        verdict, reason = _run_in_copy(fault, unproved, checkout, records, is_patched=False)
+        if verdict is not Verdict.NOT_CAUGHT:
+            return Verdict.BROKEN, f"the test does not pass without the patch: {reason}"
+    verdict, reason = _run_in_copy(fault, catchers, checkout, records, is_patched=True)
+    if verdict is Verdict.CAUGHT:
+        ended = time.time()
+        results.write(name, Result(Standing.PASSED, code.commit, fingerprint, ended - began, began, ended, reason))
+    return verdict, reason
+
+
+def _run_in_copy(
+    fault: Fault, cases: Sequence[Case], checkout: Path, records: Path, *, is_patched: bool
+) -> tuple[Verdict, str]:
+    log = records / LOGS / f"{fault.patch.stem}{'' if is_patched else '.unpatched'}.log"
+    log.parent.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(prefix="rmqcluster-fault-") as name:
         Path(name).chmod(0o755)  # root's brokers and tasks run as other users
         copy, report = Path(name) / "checkout", Path(name) / "report.xml"
         _copy_checkout(checkout, copy)
-        subprocess.run(["git", "apply", str(fault.patch)], cwd=copy, check=True)
+        if is_patched:
+            subprocess.run(["git", "apply", str(fault.patch)], cwd=copy, check=True)
         _make_venv(copy)
-        if not _run_test(fault, copy, report, log):
+        variables = {**fault.variables, VARIABLE: "" if is_patched else str(records)}
+        if not _run_pytest(copy, [f"--junitxml={report}", *(case.id for case in cases)], variables, log):
             return Verdict.BROKEN, f"pytest did not end within {TEST_SECONDS:g} s"
         return judge(report)
 
@@ -112,14 +157,12 @@ def _make_venv(copy: Path) -> None:
             copied.write_bytes(copied.read_bytes().replace(f"#!{sys.prefix}/".encode(), f"#!{target}/".encode(), 1))
 
 
-def _run_test(fault: Fault, copy: Path, report: Path, log: Path) -> bool:
+def _run_pytest(copy: Path, arguments: Sequence[str], variables: dict[str, str], log: Path) -> bool:
     """Whether pytest ended in time."""
     programs = copy / ".venv" / "bin"
-    environment = {name: value for name, value in os.environ.items() if name not in ("PYTHONPATH", "TEST_RESULTS")}
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | variables
     environment["PATH"] = f"{programs}{os.pathsep}{environment['PATH']}"
-    if fault.rabbitmq:
-        environment["RABBITMQ"] = fault.rabbitmq
-    argv = [str(programs / "python"), "-m", "pytest", "--exitfirst", "--tb=short", f"--junitxml={report}", fault.test]
+    argv = [str(programs / "python"), "-m", "pytest", "--exitfirst", "--tb=short", *arguments]
     with (
         log.open("w") as output,
         subprocess.Popen(argv, cwd=copy, env=environment, stdout=output, stderr=subprocess.STDOUT) as pytest,
