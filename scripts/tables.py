@@ -10,7 +10,7 @@ import tomllib
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from itertools import groupby, pairwise
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, get_overloads
 
@@ -199,13 +199,7 @@ def layers() -> str:
 
 
 def proofs() -> str:
-    """The tests that are marked with each guarantee, by directory."""
-    lines, marked = ["| | tests |", "|---|---|"], guarantees.proofs()
-    for number in guarantees.numbered():
-        groups = groupby((proof for proof in marked if number in proof.guarantees), lambda proof: proof.directory)
-        cells = [f"{directory}: {' '.join(f'`{proof.name}`' for proof in group)}" for directory, group in groups]
-        lines.append(f"| {number} | {'; '.join(cells) or '**none**'} |")
-    return "\n".join(lines)
+    return guarantees.table(guarantees.numbered(), guarantees.checked_cases())
 
 
 def api() -> str:

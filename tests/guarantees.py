@@ -1,79 +1,72 @@
-"""The numbered guarantees of the manual, and the tests that are marked `proves`.
+"""The numbered guarantees of the manual, and the tests that are marked `proves`."""
 
-The markers are read from the source: collecting every suite takes long, and some need root or a browser.
-"""
-
-import ast
 import re
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterable, Sequence
+from functools import cache
 from pathlib import Path
+
+from tests.past_faults.faults import all_faults
+from tests.suites.catalog import BY_DIRECTORY, Case, collect, path_of
 
 TOP = Path(__file__).parent.parent
 ROW = re.compile(r"^\| ([A-Z]\d+) \|", re.MULTILINE)
 # Their tests run real brokers without saying so. Elsewhere such a test is marked `broker`.
-REAL_DIRECTORIES = ("integration", "matrix", "swarm", "versions")
+REAL_DIRECTORIES = ("integration", *BY_DIRECTORY)
 
 
-@dataclass(frozen=True, slots=True)
-class Proof:
-    directory: str
-    name: str
-    guarantees: tuple[str, ...]
-    markers: frozenset[str]  # its own and its module's
-
-
-def numbered(top: Path = TOP) -> list[str]:
+def numbered() -> list[str]:
     """In the order of the manual."""
-    return ROW.findall((top / "docs" / "promises.md").read_text())
+    return ROW.findall((TOP / "docs" / "promises.md").read_text())
 
 
-def proofs(top: Path = TOP) -> list[Proof]:
-    """Raises ValueError for a marker that only pytest could read."""
-    return [proof for path in sorted((top / "tests").rglob("test_*.py")) for proof in _proofs_in(path, top / "tests")]
+@cache
+def checked_cases() -> list[Case]:
+    """The tests of the files that can prove a guarantee or catch a past fault. Collecting all would take long."""
+    paths = {path for fault in all_faults() if (path := TOP / path_of(fault.test)).exists()}
+    paths |= {path for path in (TOP / "tests").rglob("test_*.py") if "mark.proves" in path.read_text()}
+    paths |= set((TOP / "tests" / "robustness").glob("test_*.py"))  # they get their marks from other modules
+    return collect(TOP, sorted(str(path.relative_to(TOP)) for path in paths))
 
 
-def problems(top: Path = TOP) -> list[str]:
-    known, marked = numbered(top), proofs(top)
-    proved = {number for proof in marked for number in proof.guarantees}
-    messages = [f'{number} has no test: mark one with proves("{number}")' for number in known if number not in proved]
-    for proof in marked:
-        unknown = [number for number in proof.guarantees if number not in known]
-        messages += [f"{proof.name} names {number}, which is not in docs/promises.md" for number in unknown]
+def problems(known: Sequence[str], cases: Iterable[Case]) -> list[str]:
+    proofs = [case for case in cases if case.proves]
+    proved = {number for proof in proofs for number in proof.proves}
+    messages = [
+        f'{number} has no test in the release suite: mark one with proves("{number}") and release'
+        for number in known
+        if number not in proved
+    ]
+    for proof in proofs:
+        unknown = [number for number in proof.proves if number not in known]
+        messages += [f"{proof.id} names {number}, which is not in docs/promises.md" for number in unknown]
         if proof.directory not in REAL_DIRECTORIES and "broker" not in proof.markers:
-            messages.append(f"{proof.name} proves nothing on real servers: it is not marked broker")
-        if proof.markers & {"skip", "xfail"}:
-            messages.append(f"{proof.name} proves nothing while it is marked skip or xfail")
+            messages.append(f"{proof.id} proves nothing on real servers: it is not marked broker")
+        if {"skip", "xfail"} & set(proof.markers):
+            messages.append(f"{proof.id} proves nothing while it is marked skip or xfail")
     return messages
 
 
-def _proofs_in(path: Path, tests: Path) -> Iterator[Proof]:
-    source = path.read_text()
-    if "mark.proves" not in source:  # parsing every file would take seconds
-        return
-    module = ast.parse(source)
-    assignments = [node for node in module.body if isinstance(node, ast.Assign)]
-    inherited = [name for node in assignments if ast.unparse(node.targets[0]) == "pytestmark" for name in _marks(node)]
-    unread = _marks(module).count("proves")
-    for test in module.body:
-        if not isinstance(test, ast.FunctionDef | ast.AsyncFunctionDef) or not test.name.startswith("test_"):
-            continue
-        calls = [node for node in test.decorator_list if isinstance(node, ast.Call) and _is_proves(node)]
-        if calls:
-            unread -= len(calls)
-            guarantees = tuple(ast.literal_eval(argument) for call in calls for argument in call.args)
-            own = [name for node in test.decorator_list for name in _marks(getattr(node, "func", node))]
-            yield Proof(path.relative_to(tests).parts[0], test.name, guarantees, frozenset(own + inherited))
-    if unread:
-        raise ValueError(f'{path}: write each proves marker above a test function, as @pytest.mark.proves("S8")')
+def table(known: Sequence[str], cases: Iterable[Case]) -> str:
+    """The release suite's tests of each guarantee, a line for each directory."""
+    release = sorted((case for case in cases if case.is_release), key=lambda case: case.id)
+    lines = ["| | tests |", "|---|---|"]
+    for number in known:
+        proofs = [case for case in release if number in case.proves]
+        cells = [
+            f"{directory}: {_names([proof for proof in proofs if proof.directory == directory])}"
+            for directory in dict.fromkeys(proof.directory for proof in proofs)
+        ]
+        lines.append(f"| {number} | {'<br>'.join(cells) or '**none**'} |")
+    return "\n".join(lines)
 
 
-def _is_proves(call: ast.Call) -> bool:
-    are_literal = bool(call.args) and all(isinstance(argument, ast.Constant) for argument in call.args)
-    return ast.unparse(call.func) == "pytest.mark.proves" and are_literal
+def _names(proofs: Sequence[Case]) -> str:
+    return ", ".join(f"`{name}`" for name in dict.fromkeys(map(_name, proofs)))
 
 
-def _marks(tree: ast.AST) -> list[str]:
-    """Each NAME of a `pytest.mark.NAME` in it."""
-    attributes = (node for node in ast.walk(tree) if isinstance(node, ast.Attribute))
-    return [node.attr for node in attributes if isinstance(node.value, ast.Attribute) and node.value.attr == "mark"]
+def _name(proof: Case) -> str:
+    """The function's. In tests/robustness the parameter is the scenario, named once for all of its clusters."""
+    function, _, parameter = proof.id.removesuffix("]").partition("[")
+    if parameter and proof.directory == "robustness":
+        return parameter.removeprefix(f"{proof.group}_")
+    return function.rpartition("::")[2]

@@ -1,20 +1,30 @@
-"""Every numbered guarantee of the manual is proved on real servers, by a test that is marked with its number."""
+"""The release suite proves every numbered guarantee of the manual on real servers, and catches every past fault."""
 
 import re
 import subprocess
 import sys
 from pathlib import Path
 
-import guarantees
 import pytest
 
-PROMISES = "| | guarantee |\n|---|---|\n| S1 | One. |\n| S10 | Another. |\n"
+from tests import guarantees
+from tests.suites.catalog import Case, collect
+
+KNOWN = ("S1", "S10")
 BOTH = '@pytest.mark.proves("S1", "S10")\ndef test_it(): ...\n'
-NOT_REAL = "test_it proves nothing on real servers: it is not marked broker"
+ON_PARAMETERS = """
+import pytest
+
+pytestmark = [pytest.mark.release, pytest.mark.xdist_group("khepri")]
+FAULTS = {"khepri_kill": ["S1"], "khepri_cut": ["S1", "S10"]}
+
+@pytest.mark.parametrize("fault", [pytest.param(name, marks=pytest.mark.proves(*FAULTS[name])) for name in FAULTS])
+def test_fault(fault): ...
+"""
 
 
 def test_every_guarantee_is_proved_on_real_servers() -> None:
-    assert guarantees.problems() == []
+    assert guarantees.problems(guarantees.numbered(), guarantees.checked_cases()) == []
 
 
 def test_no_other_page_numbers_a_guarantee() -> None:
@@ -24,42 +34,40 @@ def test_no_other_page_numbers_a_guarantee() -> None:
     assert {page.name for page in pages if guarantees.ROW.search(page.read_text())} == {"promises.md", "testing.md"}
 
 
-def project(top: Path, directory: str, source: str) -> Path:
-    for name, text in {"docs/promises.md": PROMISES, f"tests/{directory}/test_it.py": source}.items():
-        (top / name).parent.mkdir(parents=True)
-        (top / name).write_text(text)
-    return top
-
-
 @pytest.mark.parametrize(
-    ("directory", "source", "expected"),
+    ("directory", "markers", "proves", "expected"),
     [
-        ("matrix", BOTH, []),
-        ("transfer", f"@pytest.mark.broker\n{BOTH}", []),
-        ("transfer", f"pytestmark = [pytest.mark.slow, pytest.mark.broker]\n{BOTH}", []),
-        ("matrix", BOTH.replace('"S1", ', ""), ['S1 has no test: mark one with proves("S1")']),
-        ("matrix", f'@pytest.mark.proves("S9")\n{BOTH}', ["test_it names S9, which is not in docs/promises.md"]),
-        ("sim", BOTH, [NOT_REAL]),
-        ("transfer", f"@pytest.mark.broker\ndef test_other(): ...\n{BOTH}", [NOT_REAL]),
-        ("matrix", f"@pytest.mark.skip()\n{BOTH}", ["test_it proves nothing while it is marked skip or xfail"]),
+        ("matrix", ["release"], KNOWN, []),
+        ("swarm", ["smoke"], KNOWN, []),
+        ("transfer", ["broker"], KNOWN, []),
+        ("transfer", ["broker", "slow", "release"], KNOWN, []),
+        ("matrix", ["release"], ["S10"], ["S1 has no test"]),
+        ("matrix", ["release"], [*KNOWN, "S9"], ["test_it names S9, which is not in docs/promises.md"]),
+        ("sim", [], KNOWN, ["test_it proves nothing on real servers: it is not marked broker"]),
+        ("matrix", ["release", "skip"], KNOWN, ["test_it proves nothing while it is marked skip or xfail"]),
     ],
 )
-def test_what_the_check_reports(tmp_path: Path, directory: str, source: str, expected: list[str]) -> None:
-    assert guarantees.problems(project(tmp_path, directory, source)) == expected
+def test_what_the_check_reports(directory: str, markers: list[str], proves: list[str], expected: list[str]) -> None:
+    problems = guarantees.problems(KNOWN, [Case(f"tests/{directory}/test_it.py::test_it", markers, proves=proves)])
+
+    assert all(part in problem for part, problem in zip(expected, problems, strict=True))
 
 
-@pytest.mark.parametrize(
-    "source",
-    [
-        'pytestmark = pytest.mark.proves("S1")',
-        "@pytest.mark.proves\ndef test_it(): ...",
-        "@pytest.mark.proves(*ALL)\ndef test_it(): ...",
-        '@pytest.mark.proves("S1")\ndef helper(): ...',
-    ],
-)
-def test_a_marker_that_cannot_be_read_from_the_source_is_refused(tmp_path: Path, source: str) -> None:
-    with pytest.raises(ValueError, match="above a test function"):
-        guarantees.proofs(project(tmp_path, "matrix", source))
+def test_the_table_has_the_release_suite_with_marks_on_parameters(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    monkeypatch.setenv("PYTHONPATH", str(guarantees.TOP))
+    sources = {"robustness": ON_PARAMETERS, "matrix": f"import pytest\n{BOTH}", "integration": ON_PARAMETERS}
+    for directory, source in sources.items():
+        (tmp_path / "tests" / directory).mkdir(parents=True)
+        (tmp_path / "tests" / directory / f"test_{directory}.py").write_text(source)
+
+    assert guarantees.table([*KNOWN, "S2"], collect(tmp_path, [])).splitlines()[2:] == [
+        "| S1 | integration: `test_fault`<br>robustness: `cut`, `kill` |",
+        "| S10 | integration: `test_fault`<br>robustness: `cut` |",
+        "| S2 | **none** |",
+    ]
 
 
 def test_the_tests_of_one_guarantee_can_be_selected(tmp_path: Path) -> None:
