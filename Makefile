@@ -221,7 +221,7 @@ test-failover: setup ## kill the master under load; exit 1 on a lost message or 
 
 test-matrix: setup $(if $(ROW),,test-slow) ## test-slow, then the failure matrix on real brokers; network partitions need root (ROW=d3)
 	@scripts/setup.sh matrix
-	@$(PYTHON) -m pytest tests/matrix $(if $(ROW),-k '_$(ROW)_')
+	@$(PYTHON) -m pytest tests/matrix tests/robustness/test_faults.py -k '(matrix_ or khepri_ or mnesia_) $(if $(ROW),and _$(ROW)_)'
 
 test-page: ## the status page in a browser, while a cluster loses its parts (SCREENSHOTS=1 takes those of docs/)
 	@scripts/setup.sh page

@@ -5,6 +5,8 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from robustness.faults import FAULTS
+
 TESTS = Path(__file__).parent
 REAL = ("integration", "matrix")  # `make test`, `make test-matrix`; what fakes and the simulation show proves no row
 REQUIRED = """
@@ -19,13 +21,15 @@ LOAD = "under_load"
 
 def test_every_required_row_has_a_test() -> None:
     """A row without a test of its name (`test_b2_…`) is a promise that nobody checks."""
-    proven = {row for room in REAL for test in _tests(room) for row in _rows(test)}
+    proven = {row for room in REAL for test in _tests(room) for row in _rows(test.name)}
+    proven |= {row for fault in FAULTS for row in _rows(f"test_{fault.name}")}
     assert sorted(set(REQUIRED) - proven) == []
 
 
 def test_every_test_of_the_matrix_names_its_row() -> None:
     """`make test-matrix ROW=d3` runs all that there is about a row."""
-    assert [test.name for test in _tests("matrix") if not _rows(test)] == []
+    assert [test.name for test in _tests("matrix") if not _rows(test.name)] == []
+    assert [fault.name for fault in FAULTS if not _rows(f"test_{fault.name}")] == []
 
 
 def test_h1_every_fault_strikes_under_load() -> None:
@@ -51,8 +55,8 @@ def _functions(path: Path) -> Iterator[ast.FunctionDef]:
     yield from (one for one in ast.parse(path.read_text()).body if isinstance(one, ast.FunctionDef))
 
 
-def _rows(test: ast.FunctionDef) -> list[str]:
-    found = ROWS.match(test.name)
+def _rows(name: str) -> list[str]:
+    found = ROWS.match(name)
     return found[1].rstrip("_").split("_") if found else []
 
 

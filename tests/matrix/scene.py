@@ -11,16 +11,15 @@ from typing import Any
 
 import pika
 from cluster import Cluster
+from robustness import traffic
 from support import broker_of, wait_until
 
 from rmqcluster.client.ledger import Ledger
-from rmqcluster.core.operations import OperationKind
 
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 QUEUE = "tasks.normal"
 SERVE_SECONDS = 30
 RECOVERY_SECONDS = 60
-WARM_UP_MESSAGES = 30
 UNHEARD = (OSError, http.client.HTTPException, ValueError, KeyError, TypeError)
 
 
@@ -28,21 +27,14 @@ UNHEARD = (OSError, http.client.HTTPException, ValueError, KeyError, TypeError)
 def under_load(cluster: Cluster) -> Iterator[Ledger]:
     """A ledger publishes through all members meanwhile. Then the cluster is healed, and no confirmed message may be
     missing (H1)."""
-    ledger = Ledger(cluster.servers(), queues=3, publishers=2, prefix="matrix")
-    ledger.declare()
-    wait_until(lambda: are_on_disk(cluster, ledger.queues), SERVE_SECONDS, "the queues are on all their disks")
-    ledger.start()
-    try:
-        wait_until(lambda: ledger.confirmed() > WARM_UP_MESSAGES, SERVE_SECONDS, "the load runs")
+    load = traffic.Traffic(cluster.servers(), prefix="matrix")
+    wait_until(lambda: are_on_disk(cluster, load.queues), SERVE_SECONDS, "the queues are on all their disks")
+    with load.flowing() as ledger:
         yield ledger
         cluster.heal()
         goes_on(ledger, RECOVERY_SECONDS)  # a consumer of 3.10 that finds no leader hangs for a minute
-    finally:
-        ledger.stop()
-    summary = ledger.drain()
-    ledger.delete()
-    assert not summary.lost, f"{len(summary.lost)} confirmed messages are lost: {summary.outcomes}"
-    assert not summary.unexpected
+    load.settle(ledger)
+    load.delete()
 
 
 def are_on_disk(cluster: Cluster, names: list[str]) -> bool:
@@ -71,8 +63,7 @@ def is_in_metadata(directory: Path, name: str) -> bool:
 
 def goes_on(ledger: Ledger, seconds: float = SERVE_SECONDS) -> None:
     """Messages are confirmed from now on."""
-    before = ledger.confirmed()
-    wait_until(lambda: ledger.confirmed() > before + WARM_UP_MESSAGES, seconds, "messages are confirmed")
+    traffic.goes_on(ledger, seconds)
 
 
 def publish(cluster: Cluster, number: int, *bodies: bytes, seconds: float = SERVE_SECONDS) -> None:
@@ -135,11 +126,6 @@ def holder_number(cluster: Cluster) -> int:
     return next(n for n in cluster.numbers if cluster.name(n) == holder)
 
 
-def master_number(cluster: Cluster) -> int:
-    master = wait_until(lambda: cluster.redis_dump()["master"], SERVE_SECONDS, "a master is named")
-    return next(n for n in cluster.numbers if cluster.name(n) == master)
-
-
 def epoch(cluster: Cluster) -> int:
     with cluster.redis() as client:
         return int(json.loads(client.get("rabbitmq:cluster:epoch") or '{"value": 0}')["value"])
@@ -156,12 +142,6 @@ def events(cluster: Cluster, after: str = "0-0") -> list[dict[str, Any]]:
     """What happened, oldest first."""
     with cluster.redis() as client:
         return [dict(fields) for _, fields in client.xrange("rabbitmq:events", min=f"({after}")]
-
-
-def rebalances(cluster: Cluster, after: str) -> list[dict[str, Any]]:
-    """The events with which one began. Only their text has the kind of operation."""
-    starts = [event for event in events(cluster, after) if event["kind"] == "operation"]
-    return [event for event in starts if event["text"].startswith(OperationKind.REBALANCE)]
 
 
 def reasons(cluster: Cluster, by: int, about: str = "") -> list[str]:

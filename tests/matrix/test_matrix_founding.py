@@ -66,6 +66,7 @@ def test_k3_advanced_config_is_refused(cluster: Cluster) -> None:
     assert cluster.marker(1) is None
 
 
+@pytest.mark.release
 def test_k3_an_account_that_somebody_made_ends_the_founding(cluster: Cluster) -> None:
     """Somebody types `add_user` on the founding broker: it is ended with words before anything is committed, and the
     next founding, without him, is the cluster."""

@@ -17,8 +17,6 @@ from rmqcluster.store.redis_store import RedisStore
 pytestmark = pytest.mark.mnesia
 HOSTILE = "k15\0$(id) '.*["
 GROWTH_SECONDS = 120
-GIVEN_UP_SECONDS = 30.0  # twice `net_ticktime`, and a little
-REUNION_SECONDS = 60.0
 
 
 @pytest.fixture(autouse=True)
@@ -35,34 +33,6 @@ def test_k13_a_broker_that_never_ends_its_stop_is_killed(formed: Cluster, load_o
     formed.pause_process(hung)
     wait_until(lambda: broker_pid(formed, 2) not in (hung, None), STOPPING_SECONDS + 30, "another broker runs")
     formed.await_members()
-    goes_on(load_of_messages)
-
-
-@pytest.mark.parametrize("subject", [1, 2])
-def test_k31_a_member_that_hung_is_whole_again(formed: Cluster, load_of_messages: Ledger, subject: int) -> None:
-    """Its peers gave it up, and Mnesia went on without it: all see each other again, and share what is declared.
-
-    RabbitMQ's `pause_minority` restarts it sometimes; when the connections are back too soon, its supervisor does.
-    """
-
-    def given_up() -> bool:
-        """By both peers; one that does not answer has reported nothing."""
-        seen = [formed.seen_by(number) for number in formed.numbers if number != subject]
-        return all(seen) and not any(formed.name(subject) in names for names in seen)
-
-    formed.pause(subject)
-    try:
-        goes_on(load_of_messages)
-        wait_until(given_up, GIVEN_UP_SECONDS, "its peers give it up")
-    finally:
-        formed.resume(subject)
-    wait_until(formed.is_united, REUNION_SECONDS, "all see each other")
-    formed.await_members()
-    with formed.channel(subject) as channel:
-        channel.exchange_declare("k31")
-    with formed.channel(subject % 3 + 1) as channel:
-        channel.exchange_declare("k31", passive=True)
-        channel.exchange_delete("k31")
     goes_on(load_of_messages)
 
 

@@ -56,6 +56,7 @@ def test_f1_clear_on_a_running_cluster(formed: Cluster, load: Ledger) -> None:
 
 
 @pytest.mark.proves("S14")
+@pytest.mark.release
 def test_f2_a_live_node_is_not_forgotten(formed: Cluster) -> None:
     """Refused while it has a heartbeat, while only its broker runs, and without its name typed; nothing is changed."""
     done = forget(formed, 3, 1)
@@ -75,6 +76,7 @@ def test_f2_a_live_node_is_not_forgotten(formed: Cluster) -> None:
 
 
 @pytest.mark.proves("S6")
+@pytest.mark.release
 def test_f6_the_node_that_queues_need_is_not_drained(formed: Cluster, load: Ledger) -> None:
     """One of three is down: `drain` of another is refused with the reason; `--wait` goes on when it is safe again."""
     formed.kill(3)
@@ -95,6 +97,7 @@ def test_f6_the_node_that_queues_need_is_not_drained(formed: Cluster, load: Ledg
 
 
 @pytest.mark.proves("S5")
+@pytest.mark.release
 def test_f7_two_operators_at_once(formed: Cluster) -> None:
     """One of two operations is done; the other asker is told who is busy and since when, or comes after it."""
     with ThreadPoolExecutor(2) as pool:
@@ -159,6 +162,7 @@ def test_h2_a_queue_with_one_copy(formed: Cluster, load: Ledger) -> None:
 
 
 @pytest.mark.proves("S2")
+@pytest.mark.release
 def test_h3_a_classic_queue_on_a_lost_node(formed: Cluster, load: Ledger) -> None:
     """`forget` names it and wants consent; a blank disk in its node's place is held; the good disk has its messages."""
     try:

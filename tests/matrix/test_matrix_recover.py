@@ -85,6 +85,7 @@ def test_k6_nothing_is_taken_from_a_member_that_boots(formed: Cluster) -> None:
     assert queues(formed, 1).keys() == members
 
 
+@pytest.mark.release
 def test_k6_whoever_lost_the_majority_for_good_goes_on_alone(own: Cluster) -> None:
     """Two disks are gone, and one of their members waits with an empty one: the last goes on, then both join it."""
     wait_until(lambda: whole(own, 1), 60, "every queue has its replicas")

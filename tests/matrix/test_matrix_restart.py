@@ -1,16 +1,11 @@
-"""Rows B: members that are killed, stopped, wiped and started again, under a load that counts every message (H1)."""
+"""Rows B: what Mnesia needs after a power cut, and disks that need the operator, under a load that counts (H1)."""
 
-import os
-import signal
 from collections.abc import Iterator
-from threading import Event, Thread
 
 import pika
 import pytest
 from cluster import TTL_SECONDS, Cluster, never
 from scene import (
-    UNHEARD,
-    broker_pid,
     forget,
     goes_on,
     identity,
@@ -25,10 +20,8 @@ from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.errors import ExitCode
-from rmqcluster.process.procfs import identify
 
 pytestmark = pytest.mark.mnesia
-WITHIN_STOP_SECONDS = 9.0  # the budget, and a process's end
 REPLACED_SECONDS = 90.0
 MNESIA_RUNS = "lists:keymember(mnesia, 1, application:which_applications())."
 
@@ -42,38 +35,6 @@ def load(formed: Cluster) -> Iterator[Ledger]:
         yield ledger
     formed.assert_one()
     assert identity(formed) == before
-
-
-def test_b1_one_member_restarts_without_redis(formed: Cluster, load: Ledger) -> None:
-    """Killed, and started while Redis is away: its broker rejoins from its own disk and serves; nobody joins again."""
-    formed.redis_kill()
-    formed.kill(2)
-    formed.start(2)
-    wait_until(lambda: formed.amqp_is_open(2), 60, "it serves without Redis")
-    wait_until(lambda: _lists(formed, 2) == 3, 20, "it lists all members")
-    goes_on(load)
-    formed.redis_start()
-    formed.await_members()
-
-
-@pytest.mark.parametrize("order", [(1, 2, 3), (3, 1, 2)], ids=str)
-def test_b3_all_stop_in_order_and_start_in_any(formed: Cluster, order: tuple[int, ...]) -> None:
-    """All are stopped at once; started one after another they wait for a majority, then serve; no disk is emptied."""
-    formed.terminate()
-    assert [formed.exit_code(number, WITHIN_STOP_SECONDS) for number in formed.numbers] == [0, 0, 0]
-    for number in order:
-        formed.start(number)
-        wait_until(lambda number=number: formed.has_broker(number), 20, "it boots before the others are there")
-    formed.await_members()
-
-
-def test_b4_h1_power_loss_of_all(formed: Cluster) -> None:
-    """All members and Redis are killed at once: the same cluster comes back, with every confirmed message."""
-    formed.redis_kill()
-    formed.kill()
-    formed.redis_start()
-    formed.start()
-    formed.await_members()
 
 
 def test_b5_power_loss_of_all_and_one_stays_away(formed: Cluster, load: Ledger) -> None:
@@ -91,14 +52,6 @@ def test_b5_power_loss_of_all_and_one_stays_away(formed: Cluster, load: Ledger) 
     never(lambda: len(listed(formed, 2)) < 3, 3 * TTL_SECONDS, "the third was forgotten")
 
 
-def _lists(cluster: Cluster, by: int) -> int:
-    """How many members this broker lists; none while it does not answer."""
-    try:
-        return len(cluster.member_names(by))
-    except UNHEARD:
-        return 0
-
-
 def _mnesia_has_ended(cluster: Cluster, number: int) -> bool:
     """A node that is stopping its applications may not say it yet."""
     try:
@@ -107,76 +60,8 @@ def _mnesia_has_ended(cluster: Cluster, number: int) -> bool:
         return False
 
 
-def test_b7_the_broker_crashes_again_and_again(formed: Cluster, load: Ledger) -> None:
-    """Every crash is followed by a boot of the same supervisor, later and later; meanwhile it says that it is down."""
-    supervisor = formed.supervisor_pid(1)
-    for _ in range(3):
-        pid = wait_until(lambda: broker_pid(formed, 1), 30, "a broker boots")
-        os.kill(pid, signal.SIGKILL)
-        wait_until(lambda: formed.row(1).get("running") is not True, 3, "its own report says that it does not run")
-        wait_until(lambda pid=pid: broker_pid(formed, 1) not in (None, pid), 30, "another broker boots")
-    assert formed.logged(1, "the broker exited")
-    goes_on(load)
-    formed.await_members()
-    assert formed.supervisor_pid(1) == supervisor
-
-
-def test_b8_a_supervisor_is_killed_alone(formed: Cluster) -> None:
-    """kill -9 of the supervisor while its broker hangs: the next supervisor ends that one first, then boots its own."""
-    broker = formed.broker_pid(3)
-    formed.pause_process(broker)  # so that it cannot end with its supervisor
-    formed.kill_supervisor(3)
-    formed.start(3)
-    wait_until(lambda: broker_pid(formed, 3) not in (None, broker), 30, "a broker of its own boots")
-    assert identify(broker) is None
-    formed.await_members()
-
-
-def test_b10_a_member_is_stopped(formed: Cluster) -> None:
-    """SIGTERM to a member: out of Redis at once, its broker ends in order, exit 0 within the budget."""
-    formed.terminate(3)
-    assert formed.exit_code(3, WITHIN_STOP_SECONDS) == 0
-    assert formed.name(3) not in registered(formed) | formed.redis_dump()["heartbeats"]
-    assert not formed.has_broker(3)
-
-
-def test_b2_a_member_returns_with_an_empty_disk(formed: Cluster) -> None:
-    """Its old self is forgotten and it joins again without an operator; every queue has all its replicas again."""
-    wait_until(lambda: whole(formed, 1), 30, "every queue has its replicas")
-    formed.kill(3)
-    formed.wipe_disk(3)
-    formed.start(3)
-    formed.await_members(seconds=REPLACED_SECONDS)
-    wait_until(lambda: whole(formed, 1), 60, "every queue has its replicas again")
-    assert all(len(formed.member_names(n)) == 3 for n in formed.numbers)
-
-
-def test_h4_nobody_gets_into_a_wiped_member_before_it_joined(formed: Cluster) -> None:
-    """The client port of a wiped member is looked at all the time: it is closed until the members list it again."""
-    wait_until(lambda: whole(formed, 1), 30, "every queue has its replicas")
-    formed.kill(2)
-    formed.wipe_disk(2)
-    strays: list[str] = []
-    over = Event()
-
-    def probe() -> None:
-        while not over.wait(0.05):
-            if formed.amqp_is_open(2) and len(listed(formed, 2)) < 3:
-                strays.append("open, and alone")
-
-    prober = Thread(target=probe)
-    prober.start()
-    try:
-        formed.start(2)
-        formed.await_members(seconds=REPLACED_SECONDS)
-    finally:
-        over.set()
-        prober.join()
-    assert not strays
-    wait_until(lambda: whole(formed, 1), 60, "every queue has its replicas again")
-
-
 @pytest.mark.proves("S4")
+@pytest.mark.release
 def test_b17_disks_are_wiped_too_fast(formed: Cluster) -> None:
     """A second disk is lost before the first member has its replicas back: it is held, and nothing is forgotten for
     it; its good disk makes the cluster whole."""
@@ -220,6 +105,7 @@ def test_h3_a_wiped_member_with_a_classic_queue_is_held_until_it_is_given_up(for
 
 
 @pytest.mark.proves("S2")
+@pytest.mark.release
 def test_b14_a_member_that_was_forgotten_while_it_was_down(formed: Cluster) -> None:
     """Its old disk returns: held before any boot, with words; `rejoin` makes it a member and keeps the old data."""
     formed.kill(3)

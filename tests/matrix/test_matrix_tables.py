@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 import pytest
-from cluster import TTL_SECONDS, Cluster, never
-from scene import SERVE_SECONDS, goes_on, identity, is_in_metadata, listed, under_load
+from cluster import Cluster
+from scene import SERVE_SECONDS, identity, is_in_metadata, under_load
 from support import wait_until
 
 from rmqcluster.client.ledger import Ledger
@@ -22,23 +22,6 @@ def load(formed: Cluster) -> Iterator[Ledger]:
         yield ledger
     formed.assert_one()
     assert identity(formed) == before
-
-
-def lose_power_at_once(cluster: Cluster) -> None:
-    for number in cluster.numbers:
-        cluster.pause_process(cluster.broker_pid(number))
-    cluster.kill()
-
-
-def test_b5_power_is_lost_at_once_and_one_stays_away(formed: Cluster, load: Ledger) -> None:
-    """Two return: they hold a majority of the disks, serve, and forget nobody; the third rejoins them later."""
-    lose_power_at_once(formed)
-    formed.start(2, 3)
-    wait_until(lambda: all(map(formed.amqp_is_open, (2, 3))), RETURNED_SECONDS, "two of three serve")
-    formed.await_members(2, 3)
-    assert (formed.status(2) or {})["verdict"] == "degraded"
-    goes_on(load)
-    never(lambda: len(listed(formed, 2)) < 3, TTL_SECONDS, "the third was forgotten")
 
 
 def test_b5_who_was_away_before_does_not_decide_what_there_was(formed: Cluster, load: Ledger) -> None:

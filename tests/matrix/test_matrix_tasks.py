@@ -42,6 +42,7 @@ def run(*argv: str, given: str = "") -> str:
     return subprocess.run(argv, input=given, stdout=subprocess.PIPE, text=True, timeout=60, check=True).stdout
 
 
+@pytest.mark.release
 def test_k34_a_high_task_takes_the_slot_of_a_low_one(trial: Trial, submitter: Tasks) -> None:
     """The low one says why it was ended, and has lost no try."""
     low = [submitter.submit("idle", "200") for _ in range(len(trial.workers) * len(os.sched_getaffinity(0)))]
@@ -53,6 +54,7 @@ def test_k34_a_high_task_takes_the_slot_of_a_low_one(trial: Trial, submitter: Ta
         submitter.cancel(one)
 
 
+@pytest.mark.release
 def test_k34_a_poison_task_uses_its_tries_and_no_more(submitter: Tasks) -> None:
     """What each of them wrote can be read."""
     submitter.apply([Definition("poison", "record", retries=2, backoff_seconds=0.1)])
@@ -87,6 +89,7 @@ def test_k34_a_backup_is_restored_under_a_running_leader(trial: Trial, submitter
     trial.await_whole()
 
 
+@pytest.mark.release
 def test_k34_a_task_outlasts_the_loss_of_all_brokers(trial: Trial, submitter: Tasks) -> None:
     """For longer than its lease; it may run only once, so giving its worker up would fail it."""
     task = submitter.submit("once", str(LEASE_SECONDS))

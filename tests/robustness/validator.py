@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 
 from support import PATIENCE_SECONDS, wait_until
 
+from rmqcluster.cli.applications.drill import account_lines
 from rmqcluster.client.ledger import Ledger
 
 from .driver import Driver
@@ -44,7 +45,7 @@ def validated(driver: Driver, traffic: Traffic) -> Iterator[Allowance]:
         await_whole(driver, traffic.queues)
         goes_on(ledger, RECOVERY_SECONDS)
     summary = traffic.settle(ledger)
-    print(summary)
+    print("\n".join(account_lines(summary)), flush=True)
     assert identity_of(driver) == identity, "it is another cluster"
     _assert_untouched(brokers, seen.brokers(), allowance.restarted)
 

@@ -35,6 +35,7 @@ def b1_a_member_restarts_without_redis(scene: Scene) -> None:
     wait_until(lambda: scene.seen.takes_clients(node), BOOT_SECONDS, "it serves without Redis")
     wait_until(lambda: scene.seen.listed(node) == set(scene.nodes), SOON_SECONDS, "it lists all members")
     scene.goes_on()
+    scene.driver.start_redis()
 
 
 def b2_h4_a_member_returns_with_an_empty_disk(scene: Scene) -> None:

@@ -1,0 +1,49 @@
+"""Faults of the one list, drawn from a seed, each followed by the validator."""
+
+import time
+from collections import Counter
+from collections.abc import Callable
+from random import Random
+
+from robustness.driver import Driver
+from robustness.faults import FAULTS
+from robustness.scene import Fault, Scene
+from robustness.traffic import Traffic
+from robustness.validator import validated
+
+QUEUES = 6
+AWAY_SECONDS_MAX = 40.0  # so that some faults end before the TTL and some long after
+REDIS_TOO = 1 / 3  # of the rounds
+Say = Callable[[str], None]
+
+
+def run(driver: Driver, random: Random, seconds: float, say: Say) -> int:
+    """The exit code. Each fault comes once before any comes again, and the first failure ends the run."""
+    faults = [fault for fault in FAULTS if fault.in_chaos]
+    traffic, ends_at = Traffic(driver.servers(), QUEUES, "chaos"), time.monotonic() + seconds
+    remaining: list[Fault] = []
+    struck: Counter[str] = Counter()
+    try:
+        while time.monotonic() < ends_at:
+            remaining = remaining or random.sample(faults, len(faults))
+            fault = remaining.pop()
+            struck[fault.name] += 1
+            say(f"round {struck.total()}: {fault.name}")
+            _strike(driver, traffic, fault, random)
+    except AssertionError as failure:
+        say(f"MISSED {failure}\nFAILED")
+        return 1
+    finally:
+        traffic.delete()
+    say("\n".join([*(f"{name:<50} {times} times" for name, times in sorted(struck.items())), "passed"]))
+    return 0
+
+
+def _strike(driver: Driver, traffic: Traffic, fault: Fault, random: Random) -> None:
+    """What the fault has left broken stays so for a while, and Redis may go in the meantime."""
+    with validated(driver, traffic) as allowance:
+        fault.strike(Scene(driver, allowance, random))
+        if random.random() < REDIS_TOO:
+            driver.kill_redis()
+            driver.start_redis()
+        time.sleep(random.uniform(0, AWAY_SECONDS_MAX))  # the fault itself
