@@ -3,61 +3,42 @@
 One alone: `pytest tests/robustness -k khepri_e8_`.
 """
 
-from contextlib import ExitStack, contextmanager
+from contextlib import closing
 from random import Random
 
 import pytest
-from lived_in import LivedIn
+
+from rmqcluster.client.topology import through_any
 
 from .faults import FAULTS
 from .kinds import KINDS
 from .scene import Scene
-from .traffic import Traffic
-from .validator import await_whole, validated
+from .sites import LongLived, lived_in_site
+from .validator import validated
 
 pytestmark = [pytest.mark.broker, pytest.mark.timeout(1200)]
 
 
-class Site:
-    """A cluster that has been lived in, and its traffic."""
-
-    def __init__(self, driver):
-        self.driver = driver
-        await_whole(driver)
-        self.traffic = Traffic(driver.servers())
-        self.home = LivedIn(driver.servers, lambda: driver.management(driver.nodes()[0], 60))
-        self.home.move_in()
-
-
-class Sites:
-    """Keeps one cluster until a scenario fails on it, or needs another kind."""
-
-    def __init__(self):
-        self._ends, self._kind, self._site = ExitStack(), None, None
-
-    @contextmanager
-    def use(self, kind):
-        if kind is not self._kind:
-            self.close()
-        with self._ends as ends:
-            site, self._site = self._site, None
-            self._kind, site = kind, site or Site(ends.enter_context(kind.start()))
-            yield site
-            self._ends, self._site = ends.pop_all(), site
-
-    def close(self):
-        """What was put there before the first fault has to be there after the last."""
-        with self._ends:
-            site, self._site = self._site, None
-            if site:
-                site.home.assert_intact()
-
-
 @pytest.fixture(scope="module")
-def sites():
-    sites = Sites()
-    yield sites
-    sites.close()
+def site_of():
+    with closing(LongLived()) as clusters:
+        yield lambda kind: clusters.use(kind.name, lambda: lived_in_site(kind.start))
+
+
+def restart_unannounced(site):
+    site.driver.kill(site.driver.nodes()[0])
+
+
+def purge(site):
+    through_any(site.driver.servers(), lambda channel: channel.queue_purge(site.traffic.queues[0]), "no purge")
+
+
+@pytest.mark.release
+@pytest.mark.xdist_group(KINDS[0].name)
+@pytest.mark.parametrize(("harm", "finding"), [(purge, "messages are lost"), (restart_unannounced, "were restarted")])
+def test_the_validator_finds_planted_harm(site_of, harm, finding):
+    with site_of(KINDS[0]) as site, pytest.raises(AssertionError, match=finding), validated(site.driver, site.traffic):
+        harm(site)
 
 
 def scenario(kind, fault):
@@ -71,8 +52,8 @@ def scenario(kind, fault):
 @pytest.mark.parametrize(
     ("kind", "fault"), [scenario(kind, fault) for kind in KINDS for fault in FAULTS if kind.can_bear(fault)]
 )
-def test_fault(sites, kind, fault):
-    with sites.use(kind) as site:
+def test_fault(site_of, kind, fault):
+    with site_of(kind) as site:
         with validated(site.driver, site.traffic) as allowance:
             fault.strike(Scene(site.driver, allowance, Random(f"{kind.name} {fault.name}")))
         site.home.assert_waiting()

@@ -1,0 +1,58 @@
+"""Long-lived clusters: one serves scenario after scenario, until one of them fails on it."""
+
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+from lived_in import LivedIn
+
+from .driver import Driver
+from .traffic import Traffic
+from .validator import await_whole
+
+MANAGEMENT_SECONDS = 60.0
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Site:
+    """A cluster that has been lived in, and its traffic."""
+
+    driver: Driver
+    traffic: Traffic
+    home: LivedIn
+
+
+@contextmanager
+def lived_in_site(start: Callable[[], AbstractContextManager[Driver]]) -> Iterator[Site]:
+    """What was put there before the first scenario has to be there after the last."""
+    with start() as driver:
+        await_whole(driver)
+        traffic = Traffic(driver.servers())
+        home = LivedIn(driver.servers, lambda: driver.management(driver.nodes()[0], MANAGEMENT_SECONDS))
+        home.move_in()
+        yield Site(driver, traffic, home)
+        home.assert_intact()
+
+
+class LongLived(Generic[T]):
+    """Holds one thing at a time. An error in a block that uses it ends it, and the next block gets a new one."""
+
+    def __init__(self) -> None:
+        self._ends = ExitStack()
+        self._held: dict[str, T] = {}
+
+    @contextmanager
+    def use(self, name: str, start: Callable[[], AbstractContextManager[T]]) -> Iterator[T]:
+        if name not in self._held:
+            self.close()
+        held, self._held = self._held, {}
+        with self._ends as ends:
+            held = held or {name: ends.enter_context(start())}
+            yield held[name]
+            self._ends, self._held = ends.pop_all(), held
+
+    def close(self) -> None:
+        self._held = {}
+        self._ends.close()
