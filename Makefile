@@ -48,6 +48,8 @@ INSTEAD_demo-down := Type: $(RMQCLUSTER) down
 
 UP = $(CHANGED) up $(if $(IS_DEMO),$(OF_DEMO))$(if $(call is_on,$(REMOVE_LEFTOVERS)), --remove-leftovers)
 SITE := NO_MKDOCS_2_WARNING=1 $(PYTHON) -m mkdocs build --strict
+# Two workers mostly wait for brokers, and two compute. See tests/parallel.py.
+IN_PARALLEL := --numprocesses=4 --dist=loadgroup --no-loadscope-reorder --max-worker-restart=0
 SEEDS ?= 1000
 export RABBITMQ ?= auto
 # What is given to make (STACK=, SINGLE_HOST=, any variable of .env.example) is in the environment of what it runs, and
@@ -204,7 +206,7 @@ demo-down: setup ## stop the demo and remove its data
 
 test: setup ## run the tests, those with real brokers beside the fast ones (TESTS=tests/core for some; RABBITMQ=)
 	@$(PYTHON) -m compileall -q rmqcluster # once, not in each of the hundreds of commands that the tests start
-	@$(PYTHON) $(if $(TESTS),-m pytest $(TESTS),scripts/test.py)
+	@env -u PYTHONDONTWRITEBYTECODE $(PYTHON) -m pytest $(or $(TESTS),-m 'not slow' --exitfirst --durations=15 $(IN_PARALLEL))
 
 test-slow: setup ## what make test leaves out: more schedules, and variants that take long and rarely break
 	@$(PYTHON) -m pytest -m slow

@@ -1,8 +1,11 @@
 """Makes `support` and `fakes` importable for the tests of every room, and puts the slow tests last."""
 
+import gc
 import os
 import sys
+from collections.abc import Iterator
 
+import parallel
 import pytest
 from inherited_signals import reset_signals
 from suites import results
@@ -20,8 +23,10 @@ def pytest_configure(config: pytest.Config) -> None:
     """
     if directory := os.environ.pop(results.VARIABLE, None):  # a pytest that a test starts records nothing
         config.pluginmanager.register(Recorder(config.rootpath, config.rootpath / directory))
-    if ports := os.environ.get("TEST_PORTS"):
-        tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT = map(int, ports.split("-"))
+    if plugin := parallel.plugin_for(config):
+        config.pluginmanager.register(plugin)
+    ports = os.environ.get("TEST_PORTS") or f"{tcp_ports.FIRST_PORT}-{tcp_ports.LAST_PORT}"
+    tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT = parallel.own_ports(config, *map(int, ports.split("-")))
     # Advice names the program by its path when it is not on PATH.
     os.environ["PATH"] += os.pathsep + os.path.dirname(sys.executable)
     # In this directory a command means its stack, and the machine's engine may run a real one of that name.
@@ -36,8 +41,19 @@ def pytest_report_header() -> str:
     return str(find_scripts(os.environ))
 
 
-def pytest_sessionstart() -> None:
-    reset_signals()
+def pytest_sessionstart(session: pytest.Session) -> None:
+    reset_signals(pass_on_nohup=session.config.pluginmanager.has_plugin("dsession"))  # to the workers of xdist
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Iterator[None]:
+    """The modules and their ten thousand tests stay to the end, so the garbage collector need not look at them."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 @pytest.hookimpl(tryfirst=True)  # before the recorder reads the markers

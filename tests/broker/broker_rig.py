@@ -2,7 +2,6 @@
 
 import os
 import pwd
-import random
 import select
 import shutil
 import socket
@@ -10,7 +9,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -25,11 +24,10 @@ from rmqcluster.broker.version import find_scripts
 from rmqcluster.config.settings import Paths, Secret, Settings
 from rmqcluster.core.model import BrokerPhase, Policy, Purpose
 from rmqcluster.core.records import Boot
-from rmqcluster.demo.tcp_ports import FIRST_PORT
+from rmqcluster.demo.tcp_ports import free_ports
 from rmqcluster.process.children import Child, Children
 
 REPOSITORY = Path(__file__).resolve().parents[2]
-UNUSED_PORTS = random.sample(range(12_000, FIRST_PORT), 4000)  # below those of the clusters that run beside these tests
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,19 +182,6 @@ class Rig:
     def environment_of_broker(self) -> Mapping[str, str]:
         content = Path(f"/proc/{self.process.pid}/environ").read_text()
         return dict(entry.split("=", 1) for entry in content.split("\0") if "=" in entry)
-
-
-def free_ports(count: int) -> list[int]:
-    """Ports that nobody listens on now, and that no other rig was given: it may not have started yet."""
-    with ExitStack() as stack:
-        found: list[int] = []
-        while len(found) < count:
-            port = UNUSED_PORTS.pop()
-            one = stack.enter_context(socket.socket())
-            with suppress(OSError):
-                one.bind(("127.0.0.1", port))
-                found.append(port)
-        return found
 
 
 @contextmanager
