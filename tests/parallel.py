@@ -41,7 +41,7 @@ class Controller:
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         self._failures += report.failed
-        if 0 < self._config.getoption("maxfail") <= self._failures:
+        if report.failed and self._failures == self._config.getoption("maxfail"):
             self._stop_file().touch()
 
     def pytest_keyboard_interrupt(self) -> None:

@@ -47,7 +47,7 @@ main()
 """
 RUNS = {
     "pytest": ["-m", "pytest", "tests/fast"],
-    "scripts/test.py": [ROOT / "scripts/test.py"],
+    "xdist": ["-m", "pytest", "-p", "xdist.plugin", "--numprocesses=1", "tests/fast"],
     "chaos": ["-c", WITH_TARGET.format("chaos")],
     "failover": ["-c", WITH_TARGET.format("failover")],
 }
@@ -55,9 +55,7 @@ RUNS = {
 
 def run_probe(project, arguments, inherit):
     """The exit code of the run, which the probe ends with a hangup, and what the probe saw."""
-    for part in ("fast", "sim", "integration"):
-        (project / "tests" / part).mkdir(parents=True)
-        (project / "tests" / part / f"test_{part}.py").write_text("def test_beside_the_probe(): pass")
+    (project / "tests/fast").mkdir(parents=True)
     (project / "tests/fast/test_probe.py").write_text(PROBE)
     shutil.copy(ROOT / "tests/conftest.py", project)
     paths = os.pathsep.join(map(str, (ROOT, ROOT / "tests", project / "tests/fast")))
