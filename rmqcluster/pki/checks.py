@@ -25,7 +25,7 @@ def check(files: PemFiles, leaf: Leaf) -> Trust:
     for one in path:
         _check_dates(one, files.cert if one in chain else files.ca)
     _check_usage(files.cert, chain[0], is_client=leaf.is_client)
-    if missing := [host for host in leaf.hosts if not _is_valid_for(host, files, is_client=leaf.is_client)]:
+    if missing := _uncovered_hosts(files, leaf):
         raise ConfigurationError(
             f"the certificate in {files.cert} is not valid for {', '.join(missing)}. "
             f"Have one issued with these subject alternative names: {', '.join(leaf.hosts)}"
@@ -92,22 +92,20 @@ def _check_usage(file: Path, certificate: x509.Certificate, *, is_client: bool) 
         )
 
 
-def _is_valid_for(host: str, files: PemFiles, *, is_client: bool) -> bool:
+def _uncovered_hosts(files: PemFiles, leaf: Leaf) -> list[str]:
     try:
-        _shake_hands(host, files, is_client=is_client)
+        server, client = _contexts(files, is_client=leaf.is_client)  # once: loading takes longer than a handshake
+        return [host for host in leaf.hosts if not _is_valid_for(host, server, client)]
     except ssl.SSLError as error:
-        if getattr(error, "verify_code", None) in _WRONG_HOST:
-            return False
         reason = getattr(error, "verify_message", None) or error.reason or "a file that OpenSSL cannot read"
         raise ConfigurationError(
             f"a strict TLS client refuses {files.cert} with {files.ca}: {reason}. Have the certificate, or its CA, "
             "issued again as RFC 5280 asks; this shows which:  "
             f"openssl verify -x509_strict -auth_level 2 -CAfile {files.ca} -untrusted {files.cert} {files.cert}"
         ) from None
-    return True
 
 
-def _shake_hands(host: str, files: PemFiles, *, is_client: bool) -> None:
+def _contexts(files: PemFiles, *, is_client: bool) -> tuple[ssl.SSLContext, ssl.SSLContext]:
     server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.hostname_checks_common_name = False
     for context in (server, client):
@@ -116,8 +114,18 @@ def _shake_hands(host: str, files: PemFiles, *, is_client: bool) -> None:
         if is_client or context is server:
             context.load_cert_chain(files.cert, files.key)
     server.verify_mode = ssl.CERT_REQUIRED if is_client else ssl.CERT_NONE
+    return server, client
+
+
+def _is_valid_for(host: str, server: ssl.SSLContext, client: ssl.SSLContext) -> bool:
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = client.wrap_bio(back, there, server_hostname=host), server.wrap_bio(there, back, server_side=True)
-    for end in ends * _FLIGHTS:
-        with suppress(ssl.SSLWantReadError):
-            end.do_handshake()
+    try:
+        for end in ends * _FLIGHTS:
+            with suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+    except ssl.SSLError as error:
+        if getattr(error, "verify_code", None) in _WRONG_HOST:
+            return False
+        raise
+    return True
