@@ -1,16 +1,32 @@
 """A Swarm in memory that takes real stack files, with a cluster that is whole as soon as its services run."""
 
 import base64
+import hashlib
 import json
 from dataclasses import asdict, dataclass, field, replace
 
-from ruamel.yaml import YAML
 from stack_fakes import FakeEngine, service, task
 
 from rmqcluster.process.programs import Completed
 from rmqcluster.rollout.survey import Survey, SurveyedMember
+from rmqcluster.swarm.compose import compose_yaml, stack_contents, stack_file, stack_label
 from rmqcluster.swarm.facts import MEMBERS, STACK_LABEL, Missing
+from rmqcluster.swarm.project import wanted
 from rmqcluster.swarm.project.preflight import fulfils
+
+
+def deploy_quickly(monkeypatch):
+    """For a `FakeSwarm`. YAML and scrypt would take most of the time; the tests of `compose/` use the real ones."""
+
+    def as_json(stack):
+        return json.dumps(compose_yaml._escape(stack), sort_keys=True)
+
+    def quick_hash(stack, value):
+        return hashlib.sha256(repr((stack, value)).encode()).hexdigest()[: stack_label.HASH_DIGITS]
+
+    monkeypatch.setattr(stack_file, "text", as_json)
+    for module in (stack_contents, stack_label, wanted):
+        monkeypatch.setattr(module, "slow_hash", quick_hash)
 
 
 @dataclass
@@ -35,7 +51,7 @@ class FakeSwarm(FakeEngine):
         return Api(self)
 
     def deploy(self, stack, text, directory):
-        found = YAML(typ="safe", pure=True).load(text.replace("$$", "$"))
+        found = json.loads(text.replace("$$", "$"))
         for one in found["configs"].values():
             with open(f"{directory}/{one['file']}", "rb") as file:
                 self.api.create_config(one["name"], file.read(), {STACK_LABEL: stack})

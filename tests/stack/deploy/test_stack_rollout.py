@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from stack_fakes import STACK, FakeEngine, node, task
 from stack_places import GIVEN, add, edit, made
-from stack_swarm import FakeSwarm
+from stack_swarm import FakeSwarm, deploy_quickly
 
 from rmqcluster.errors import CommandFailed, ConfigurationError, NotRunning, OperationRefused
 from rmqcluster.process.programs import Completed
@@ -63,6 +63,7 @@ class Operator:
 
 @pytest.fixture
 def swarm(monkeypatch: pytest.MonkeyPatch) -> FakeSwarm:
+    deploy_quickly(monkeypatch)
     found = FakeSwarm()
     monkeypatch.setattr(service_progress, "POLL_SECONDS", 0.001)
     monkeypatch.setattr(Probe, "invoke", found.invoke)

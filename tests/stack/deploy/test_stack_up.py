@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from stack_fakes import STACK, node
 from stack_places import GIVEN, add, edit, made
-from stack_swarm import Api, FakeSwarm
+from stack_swarm import Api, FakeSwarm, deploy_quickly
 
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.cli.swarm import changes as swarm_changes
@@ -65,6 +65,7 @@ class WholeSwarm(FakeSwarm):
 
 @pytest.fixture
 def swarm(run, monkeypatch):
+    deploy_quickly(monkeypatch)
     found = WholeSwarm()
     (made(Path.cwd()) / ".env").write_text("".join(f"{name}={value}\n" for name, value in GIVEN.items()))
     for name, value in (("SINGLE_HOST", "1"), ("BROKER_NOFILE", "1024")):
