@@ -76,6 +76,15 @@ def slow_after_first(cases: Iterable[object]) -> list[object]:
     return [first, *(pytest.param(case, marks=pytest.mark.slow) for case in others)]
 
 
+def release_first(cases: Iterable[object]) -> list[object]:
+    """Parameters of which `make test-release` runs the first, and `make test-slow` all."""
+    first, *others = cases
+    return [
+        pytest.param(first, marks=pytest.mark.release),
+        *(pytest.param(case, marks=pytest.mark.slow) for case in others),
+    ]
+
+
 def arguments_of(process: ProcessId) -> list[str]:
     """Its command line; empty when it has ended."""
     with suppress(OSError):

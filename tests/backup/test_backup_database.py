@@ -21,7 +21,7 @@ from rmqcluster.tasks.scheduling.store import PostgresStore
 from rmqcluster.tasks.storage.database import DatabaseUnavailable, Deposed, connect, migrate
 from rmqcluster.tasks.storage.schema import TABLES
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 BACKUP, RESTORE = ("backup", "b.zip"), ("restore", "b.zip")
 TASKS = "select id, payload, state from task order by number"
 

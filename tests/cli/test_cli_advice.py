@@ -27,10 +27,20 @@ NOT_ADVICE = {"cli/parts/local.py", "swarm/deploy/inside.py"}  # they speak of t
 CONNECTION_NAME = "rmqcluster swarm up"  # in PostgreSQL's list of connections
 
 
-def texts():
+@pytest.fixture(scope="module")
+def sources():
+    """The syntax nodes of each file of the product."""
+    return {file: list(ast.walk(ast.parse(file.read_text()))) for file in PACKAGE.rglob("*.py")}
+
+
+@pytest.fixture(scope="module")
+def texts(sources):
+    return list(strings(sources))
+
+
+def strings(sources):
     """Every string of the product that is no docstring, with its file."""
-    for file in PACKAGE.rglob("*.py"):
-        nodes = list(ast.walk(ast.parse(file.read_text())))
+    for file, nodes in sources.items():
         docstrings = {id(node.value) for node in nodes if isinstance(node, ast.Expr)}
         for node in nodes:
             if isinstance(node, ast.Constant) and isinstance(node.value, str) and id(node) not in docstrings:
@@ -82,10 +92,9 @@ def test_a_command_finds_the_program_and_the_demo_from_any_directory(monkeypatch
     assert f"{directory}/state.json is invalid" in done.stderr
 
 
-def advised():
+def advised(sources):
     """The words of every `Command(…)` in the product, with its file. `1` stands for each value in an f-string."""
-    for file in PACKAGE.rglob("*.py"):
-        nodes = list(ast.walk(ast.parse(file.read_text())))
+    for file, nodes in sources.items():
         continued = {id(call) for node in nodes if isinstance(node, ast.JoinedStr) for call in before_arguments(node)}
         for node in nodes:
             maker = ast.unparse(node.func) if isinstance(node, ast.Call) and node.args else ""
@@ -131,8 +140,8 @@ def test_the_check_of_advice_refuses_what_cannot_be_typed(words):
     assert why_refused(words, has_values=False)
 
 
-def test_every_advised_command_parses():
-    advice = set(advised())
+def test_every_advised_command_parses(sources):
+    advice = set(advised(sources))
     assert {"clear --identity", "task accept-empty", "forget 1"} <= {words for _, words, _ in advice}
     refusals = {(file, words): why_refused(words, has_values=has_values) for file, words, has_values in advice}
     assert {advice: why for advice, why in refusals.items() if why} == {}
@@ -145,11 +154,11 @@ def is_command(node):
     return isinstance(node, ast.Call) and ast.unparse(node.func) in ("Command", "DemoCommand", "DeployCommand")
 
 
-def test_no_punctuation_touches_the_end_of_a_command():
+def test_no_punctuation_touches_the_end_of_a_command(sources):
     """It would be copied with the last word."""
     touched = []
-    for file in PACKAGE.rglob("*.py"):
-        for node in ast.walk(ast.parse(file.read_text())):
+    for file, nodes in sources.items():
+        for node in nodes:
             is_advice = isinstance(node, ast.Call) and ast.unparse(node.func) == "Advice"
             parts = node.args if is_advice else node.values if isinstance(node, ast.JoinedStr) else ()
             for part, following in pairwise(parts):
@@ -159,14 +168,14 @@ def test_no_punctuation_touches_the_end_of_a_command():
     assert touched == []
 
 
-def test_no_message_has_another_spelling():
+def test_no_message_has_another_spelling(texts):
     targets = "|".join(re.findall(r"^([a-z][\w-]*):", (PACKAGE.parent / "Makefile").read_text(), re.MULTILINE))
     other = re.compile(rf"\(on Swarm: (?!up$)|\bmake ({targets})(?![\w-])|rmqcluster (swarm|demo) [a-z]")
-    assert [(str(file), text) for file, text in texts() if other.search(text) and text != CONNECTION_NAME] == []
+    assert [(str(file), text) for file, text in texts if other.search(text) and text != CONNECTION_NAME] == []
 
 
-def test_a_message_names_a_command_by_its_record_unless_it_is_a_members_error():
-    assert {str(file) for file, text in texts() if commands_in(text) and file.parts[0] not in OF_MEMBERS} <= NOT_ADVICE
+def test_a_message_names_a_command_by_its_record_unless_it_is_a_members_error(texts):
+    assert {str(file) for file, text in texts if commands_in(text) and file.parts[0] not in OF_MEMBERS} <= NOT_ADVICE
 
 
 def test_no_command_is_written_out_before_the_shell_is_chosen():

@@ -57,6 +57,7 @@ def hold(channel, queue, count):
 # A command that dies
 
 
+@pytest.mark.release
 @pytest.mark.proves("H5")
 def test_the_lease_holder_finishes_and_status_is_not_healthy_meanwhile(member, shop):
     shop.fill("orders", BACKLOG)
@@ -115,6 +116,7 @@ def test_goals_that_a_policymaker_adds_or_puts_back_are_not_pursued(member, shop
     assert (bystander.types(), bystander.count("mail")) == ({"mail": "quorum"}, 2)
 
 
+@pytest.mark.release
 @pytest.mark.proves("H3")
 def test_a_conversion_that_fails_for_good_is_not_tried_again(member, shop):
     shop.fill("orders", BACKLOG)
@@ -135,6 +137,7 @@ def test_a_conversion_that_fails_for_good_is_not_tried_again(member, shop):
 # Messages that expire
 
 
+@pytest.mark.release
 @pytest.mark.proves("H1", "H3")
 def test_overdue_messages_at_a_consumer_are_refused_in_any_queue(shop):
     shop.fill("orders", 1)

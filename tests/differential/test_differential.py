@@ -22,7 +22,7 @@ import topologies
 from application import Application
 from cluster import HOST, Cluster
 from differences import compare, named, unexcused
-from support import PATIENCE_SECONDS, slow_after_first, wait_until
+from support import PATIENCE_SECONDS, release_first, wait_until
 from topologies import PASSWORD, PLUGINS, USER
 
 from rmqcluster.broker.account import HASHING_ALGORITHM, password_hash
@@ -34,7 +34,7 @@ from rmqcluster.core.versions import is_older
 
 pytestmark = pytest.mark.broker
 FIRST, LAST = map(int, os.environ.get("DIFFERENTIAL_SEEDS", "1-6").split("-"))
-SEEDS = slow_after_first(range(FIRST, LAST + 1))
+SEEDS = release_first(range(FIRST, LAST + 1))
 ENABLED_PLUGINS = f"[rabbitmq_management,{','.join(PLUGINS)}].\n"
 PASSWORD_HASH = password_hash(Secret(PASSWORD))  # on both brokers, or a migration would take it for another account
 DEAD_LETTER_SECONDS = 5  # for the last ones to arrive, where the twins are meant to differ
@@ -206,6 +206,7 @@ def celery_vhost(stack, broker, vhost):
     return broker.url(vhost)
 
 
+@pytest.mark.release
 def test_celery_retries_a_backlog_that_was_converted(member, ours, tmp_path):
     with ExitStack() as stack:
         url = celery_vhost(stack, ours, "celery-converted")

@@ -13,7 +13,7 @@ from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client.ledger import Ledger
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 MEMBERS, MASTER = "rabbitmq:cluster:members", "rabbitmq:cluster:master"
 QUEUES = {"plain": {}, "mirrored": {}, "targeted": {"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}}
 

@@ -19,7 +19,7 @@ LOGS = "[sys:%s({ra_log_wal, Node}) || Node <- nodes()]."
 
 
 @pytest.mark.proves("L6")
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("block", "release", "writes"),
     [(FOLLOWERS, RESUME_FOLLOWERS, False), (LOGS % "suspend", LOGS % "resume", True)],
@@ -52,7 +52,7 @@ def test_a_queue_that_confirms_nothing_is_not_healthy(formed, block, release, wr
 
 
 @pytest.mark.proves("L6")
-@pytest.mark.slow
+@pytest.mark.release
 def test_next_holds_during_a_pause_and_after_it(formed):
     """The master dies in a pause: status promises no new one, and none is named until the pause has expired."""
     formed.heal()

@@ -12,7 +12,7 @@ from support import PATIENCE_SECONDS
 from rmqcluster.client import AsyncConsumer, AsyncPublisher, Backoff, DeadLetters, Refused, Returned, declare_queue
 from rmqcluster.client.topology import messages_in
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 
 QUEUE = "app1.asyncio"
 MESSAGES = 1500

@@ -105,6 +105,7 @@ def test_what_a_short_program_changes_is_heard(formed: Cluster, instances: list[
     wait_until(lambda: all(cache.get() == 2 for cache in caches), 5, "everybody has read the new value")
 
 
+@pytest.mark.release
 def test_all_know_each_other_again_after_each_kill(formed: Cluster, instances: list[Bus]) -> None:
     """Each member is killed, and returns: peers and copies are right again within 15 s."""
     for number in formed.numbers:

@@ -60,6 +60,7 @@ def test_b2_a_wiped_master_is_replaced_by_itself(formed: Cluster) -> None:
     assert any("replace" in text for text in formed.history("operation"))
 
 
+@pytest.mark.release
 def test_b2_wiped_on_another_host_is_held_until_its_disk_returns(formed: Cluster) -> None:
     """S4: on another host than its disk it is held, with one command; the good disk makes it a member again."""
     before = formed.marker(2)
@@ -80,6 +81,7 @@ def test_b2_wiped_on_another_host_is_held_until_its_disk_returns(formed: Cluster
     assert (formed.marker(2) or {})["cluster_id"] == (before or {})["cluster_id"]
 
 
+@pytest.mark.release
 @pytest.mark.proves("S2")
 def test_b12_a_foreign_volume_is_held(formed: Cluster) -> None:
     """A disk of another cluster under a member's name is held with both ids, and stays as it is."""
@@ -102,6 +104,7 @@ def test_b12_a_foreign_volume_is_held(formed: Cluster) -> None:
     formed.await_members(2, 3)
 
 
+@pytest.mark.release
 @pytest.mark.proves("S1")
 def test_a12_a_blank_node_up_first_never_founds_beside_old_disks(formed: Cluster) -> None:
     """Two nodes hold data, Redis is empty, the blank third is up first: it founds nothing, the old cluster serves."""

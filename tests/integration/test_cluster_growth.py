@@ -5,6 +5,8 @@ from cluster import Cluster, never
 from shared import shared
 from support import PATIENCE_SECONDS, wait_until
 
+pytestmark = pytest.mark.release
+
 
 @pytest.fixture
 def growing(request: pytest.FixtureRequest) -> Cluster:

@@ -82,6 +82,7 @@ def all_run(status: dict[str, Any]) -> bool:
     return all(row["running"] for row in status["members"])
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("number", [1, 2], ids=["its own supervisor", "another one"])
 def test_a_killed_broker_is_told_at_once(formed: Cluster, number: int) -> None:
     """Whichever member the page is open at, it shows the loss within two seconds."""

@@ -12,6 +12,7 @@ from support import PATIENCE_SECONDS, wait_until
 from rmqcluster.client import Server, Servers, topology
 from rmqcluster.client.ledger import Ledger, PublishOutcome
 
+pytestmark = pytest.mark.release
 MESSAGES = 30
 
 

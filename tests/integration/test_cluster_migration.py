@@ -35,6 +35,7 @@ def api(formed):
     api("DELETE", f"users/{USER}")
 
 
+@pytest.mark.slow
 def test_a_vhost_moves_in_with_its_backlog(formed, api, tmp_path, monkeypatch):
     environment, own = formed.environment, formed.servers().listed[0]
 

@@ -40,6 +40,7 @@ def test_c2_redis_flushed(formed: Cluster) -> None:
     assert formed.broker_pids() == before
 
 
+@pytest.mark.slow
 def test_c7_redis_paused_beyond_the_ttl(formed: Cluster) -> None:
     """Redis hangs until every heartbeat has expired: nobody is judged when it wakes."""
     before, found = formed.broker_pids(), formed.redis_dump()
@@ -65,6 +66,7 @@ def test_e5_a_paused_supervisor_is_only_marked(formed: Cluster) -> None:
     formed.await_members()
 
 
+@pytest.mark.release
 @pytest.mark.proves("S3")
 def test_b3_all_down_in_order_and_up_without_redis(formed: Cluster) -> None:
     """All are stopped in order, Redis goes, all start: they serve without it, and register when it returns."""
@@ -83,6 +85,7 @@ def test_b3_all_down_in_order_and_up_without_redis(formed: Cluster) -> None:
         assert set(drain(channel, "tasks.normal")) == {b"no redis at all"}
 
 
+@pytest.mark.slow
 @pytest.mark.proves("S8")
 def test_b4_power_loss_of_everything(formed: Cluster) -> None:
     """All members and Redis are killed at once; started in any order they are the same cluster, with its messages."""

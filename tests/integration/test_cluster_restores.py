@@ -136,6 +136,7 @@ def test_a_recent_snapshot_does_not_outvote_the_newest_disk(cluster, before):
     assert replaced(cluster) == {3}
 
 
+@pytest.mark.release
 def test_two_restored_volumes_wait_and_the_newer_disk_is_kept(cluster, before, later):
     cluster.kill()
     restore(cluster, 1, 2)

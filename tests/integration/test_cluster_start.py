@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import pytest
 from cluster import Cluster
-from support import PATIENCE_SECONDS, rabbitmq_of, slow_after_first, wait_until
+from support import PATIENCE_SECONDS, rabbitmq_of, release_first, wait_until
 
 
 @pytest.mark.proves("S1", "L1")
-@pytest.mark.parametrize("seed", slow_after_first(range(4)))
+@pytest.mark.parametrize("seed", release_first(range(4)))
 def test_a1_cold_start_race(cluster: Cluster, seed: int) -> None:
     """Three blank nodes and Redis start in a random order with random delays: exactly one cluster."""
     chooser = random.Random(seed)
@@ -61,6 +61,7 @@ def test_joining_by_rabbitmqctl(make_cluster: Callable[..., Cluster]) -> None:
     cluster.assert_one()
 
 
+@pytest.mark.release
 def test_a11_the_founder_dies_while_founding(cluster: Cluster) -> None:
     """The founder is killed when others may join it, and returns: the others take over, one cluster in the end."""
     cluster.redis_start()

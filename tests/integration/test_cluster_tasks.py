@@ -192,7 +192,7 @@ def test_a_cancelled_function_is_ended(caller: Tasks, trial: Trial) -> None:
     assert (run["log"], run["error"].startswith("cancelled by")) == ("lingering\n", True)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_log_of_a_hung_function_is_shown(caller: Tasks, trial: Trial) -> None:
     task = caller.submit(cluster_jobs.linger, "notes")
     wait_until(lambda: "lingering" in command(trial, "logs", task)[1], PATIENCE_SECONDS, "its log")
@@ -200,7 +200,7 @@ def test_the_log_of_a_hung_function_is_shown(caller: Tasks, trial: Trial) -> Non
     caller.cancel(task)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_tasks_that_wait_for_subtasks_in_every_slot_all_end(caller: Tasks) -> None:
     """More of them wait for a slot, and are older than the subtasks."""
     [row] = caller.rows("select sum(slots) as slots from worker where seen_at > now() - interval '5 seconds'")
@@ -227,6 +227,7 @@ def test_a_secret_reaches_its_task_alone_and_no_table(caller: Tasks, trial: Tria
     assert API_KEY.encode().hex() not in dump
 
 
+@pytest.mark.release
 def test_what_workers_and_strangers_say_is_checked(formed: Cluster, trial: Trial, submitter: Tasks) -> None:
     """A worker's account forges and spoils what it can: tasks end all the same, and only once."""
     trial.submit(0.5)  # meanwhile the scheduler buries what other tests have left in `dlq`
@@ -258,6 +259,7 @@ def test_what_workers_and_strangers_say_is_checked(formed: Cluster, trial: Trial
     trial.await_whole()
 
 
+@pytest.mark.release
 def test_every_task_ends_once_through_the_loss_of_each_process(formed: Cluster, trial: Trial) -> None:
     """Schedulers, workers and PostgreSQL are killed under load, and a member of the cluster."""
     for name in PROCESSES:

@@ -62,6 +62,7 @@ def test_a_supported_upgrade_starts_with_data_and_with_a_blank_disk(make_cluster
     await_held(cluster, 2, "no downgrade")
 
 
+@pytest.mark.release
 def test_a_skipped_series_never_starts_among_running_members(make_cluster):
     """A stand-in plays 4.3, which conda-forge does not have: only its version is read."""
     cluster = make_cluster(3, series="4.1")

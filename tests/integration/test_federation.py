@@ -16,6 +16,7 @@ from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client import Delivery, DeliveryLost, Federation, Servers
 
+pytestmark = pytest.mark.release
 QUEUE = "admin.jobs"
 JOBS = 300
 

@@ -38,7 +38,7 @@ from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.storage.database import connect
 from rmqcluster.tasks.storage.roles import ApplicationRole, provide
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 INSERT = "insert into task (id, definition, payload, submitted_by, {}) values (gen_random_uuid(), 'add', '', '', {})"
 FORBIDDEN = (
     "select token from task",

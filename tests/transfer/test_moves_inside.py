@@ -139,7 +139,7 @@ def test_a_move_over_amqp_gives_retries_a_way_to_the_target(place, monkeypatch, 
 
 
 @pytest.mark.proves("H3", "H4")
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_move_and_a_conversion_stop_before_the_disk_alarm(place):
     place.queue("source", messages=numbered(3))
     place.queue("target")
@@ -158,7 +158,7 @@ def test_a_move_and_a_conversion_stop_before_the_disk_alarm(place):
     assert place.numbers("source") == [0, 1, 2]  # on the connection that it had before
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_disk_that_fills_after_the_plan_stops_a_conversion_before_it_disconnects_clients(place, monkeypatch, capsys):
     place.queue("source", messages=numbered(3))
     limit, carry_out = evaluate(place, "rabbit_disk_monitor:get_disk_free_limit()"), running.carry_out

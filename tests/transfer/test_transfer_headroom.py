@@ -133,7 +133,7 @@ def test_holding_a_long_queue_stops_before_the_memory_alarm(place, words):
 
 @pytest.mark.proves("H4")
 @pytest.mark.broker
-@pytest.mark.slow
+@pytest.mark.release
 def test_an_import_stops_before_the_memory_alarm_and_can_be_continued(place):
     place.queue("a", QUORUM)
     with Path("in").open("wb") as file:

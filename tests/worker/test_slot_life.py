@@ -97,7 +97,7 @@ def test_the_time_limit_is_an_exception_first(caller, notes, name, how):
     assert "sleep(60)" in result.log
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_function_that_goes_on_is_killed(caller, notes):
     result = caller.run("hang", ["stubborn"], Limits(wall_seconds=0.4))
     assert (result.error, result.exit_code < 0, notes()[-1]) == ("ran for longer than 0.4 s", True, "interrupted")

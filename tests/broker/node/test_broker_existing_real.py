@@ -7,7 +7,7 @@ from broker_rig import rigs
 
 from rmqcluster.broker.node.existing import read_existing
 
-pytestmark = [pytest.mark.broker, pytest.mark.slow]
+pytestmark = [pytest.mark.release, pytest.mark.broker]
 
 
 def test_internal_exchanges_are_known_to_exist():

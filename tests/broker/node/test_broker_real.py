@@ -12,7 +12,7 @@ from signal import SIGKILL
 import pika
 import pytest
 from broker_rig import REPOSITORY, Rig, rigs
-from support import PATIENCE_SECONDS, slow_after_first, wait_until
+from support import PATIENCE_SECONDS, release_first, wait_until
 
 from rmqcluster.broker.account import MONITOR_USER, monitor_password
 from rmqcluster.broker.admin.provision import Provisioner
@@ -208,6 +208,7 @@ def rows(answer: object) -> list[dict[str, object]]:
     return answer
 
 
+@pytest.mark.slow
 def test_second_node_joins_while_booting() -> None:
     """A joiner keeps its ports closed until its target answers, then is a member, and queues grow onto it."""
     with rigs(2) as [one, two]:
@@ -242,7 +243,7 @@ def test_second_node_joins_while_booting() -> None:
         assert {len(queue.members) for queue in grower.queues().queues} == {2}
 
 
-@pytest.mark.parametrize("host", slow_after_first(["localhost", "127.0.0.1"]), ids=["short names", "long names"])
+@pytest.mark.parametrize("host", release_first(["localhost", "127.0.0.1"]), ids=["short names", "long names"])
 def test_join_by_command(host: str) -> None:
     """A broker that booted alone becomes a member by stop_app, join_cluster, start_app."""
     with rigs(2, host=host) as [one, two]:
@@ -270,6 +271,7 @@ def test_bad_configuration_is_told(line: str, said: str) -> None:
         assert ended.configuration
 
 
+@pytest.mark.release
 def test_port_in_use_is_told() -> None:
     """A broker whose AMQP port is taken says so; it may be free the next time, so it is no configuration error."""
     with rigs() as [rig], socket.create_server(("", rig.settings.amqp_port)):

@@ -12,7 +12,7 @@ from support import PATIENCE_SECONDS, wait_until
 from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.core.queues.notes import full
 
-pytestmark = pytest.mark.broker
+pytestmark = [pytest.mark.release, pytest.mark.broker]
 USER, PASSWORD = "admin", "admin-password"
 DEFINITIONS = {
     "vhosts": [{"name": "/fog"}],

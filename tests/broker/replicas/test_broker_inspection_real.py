@@ -25,6 +25,7 @@ def dead_letters_to(queue):
     return {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue}
 
 
+@pytest.mark.release
 def test_hanging_replicas_and_dead_letter_queues_are_found():
     """A replica hangs if it does not answer, or cannot write its log. A delay queue holds no dead letters."""
     with rigs() as [rig]:

@@ -102,6 +102,7 @@ def trio() -> Iterator[tuple[Rig, Rig, Rig]]:
         yield members
 
 
+@pytest.mark.release
 class TestOnOneCluster:
     """They share its formation; the last one deletes queues."""
 
@@ -201,7 +202,7 @@ class TestOnOneCluster:
         assert delivered(two) == len(QUEUES) * MESSAGES
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_stopped_application_is_told_from_one_that_waits_for_its_peers(monkeypatch: pytest.MonkeyPatch) -> None:
     """On Mnesia it stops without a majority and returns by itself; after a command or a failed start it does not."""
     monkeypatch.setenv("PATH", rabbitmq_of(series_with_mnesia()).first_on_path(os.environ)["PATH"])
