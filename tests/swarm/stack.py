@@ -36,6 +36,7 @@ SERVICES = (*BROKERS, REDIS, POSTGRES)
 MAKE_SECONDS = 1200.0  # growing to five members takes two joins and three restarts
 GLIMPSE_SECONDS = 8.0
 SERVE_SECONDS = 60.0
+COMES_BACK_SECONDS = 120.0
 WHOLE_SECONDS = 180.0
 
 

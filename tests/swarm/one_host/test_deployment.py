@@ -1,0 +1,118 @@
+"""From nothing to healthy, what is refused before, and how applications reach it."""
+
+import json
+import re
+import sys
+from pathlib import Path
+
+import pytest
+from hosts import Host
+from images import OFFICIAL, PROJECT, Images
+from stack import COMES_BACK_SECONDS, MAKE_SECONDS, SERVICES, Stack
+from support import wait_until
+
+from rmqcluster.broker.version import as_numbers
+
+pytestmark = [pytest.mark.timeout(900), pytest.mark.xdist_group("one-host")]
+
+
+@pytest.mark.smoke
+def test_up_ends_healthy_with_the_report_and_the_consoles(stack: Stack) -> None:
+    """From nothing, one command: everything is healthy when it ends, and it says where the consoles are."""
+    said = stack.make("up")
+
+    for line in ("Service Health", "rabbitmq2: healthy", "redis: healthy", "Redis Coordinator", "postgres: healthy"):
+        assert line in said.splitlines()
+    assert "Members: rabbit@rabbitmq1 rabbit@rabbitmq2 rabbit@rabbitmq3" in said
+    assert re.search(r"rabbitmq3 +http://[\d.]+:15674/", said)
+    assert "the running stack is up to date" in said
+
+
+@pytest.mark.smoke
+def test_the_brokers_are_as_new_as_their_suite(
+    stack: Stack, images: Images, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Debian unstable is the only source of RabbitMQ 4.3 for these tests."""
+    host = stack.swarm.manager
+    found = host.docker("exec", stack.container("rabbitmq1", host), "rabbitmqctl", "version").split()[-1]
+    with capsys.disabled():
+        print(f" RabbitMQ {found} ", end="")
+
+    assert as_numbers(found) >= ((4, 3) if images.suite == "sid" else (3, 10))
+
+
+@pytest.mark.smoke
+def test_a_task_runs(stack: Stack) -> None:
+    assert "Hello, Ada!" in stack.make("submit", NAME="hello", PAYLOAD="Ada")
+    assert {"small", "medium", "large"} <= set(stack.make("workers").split())
+
+
+@pytest.mark.smoke
+def test_a_directory_takes_the_place_of_a_checkout(stack: Stack, tmp_path: Path) -> None:
+    """`swarm init` writes the same stack: with the same `.env`, `swarm up` there finds the running one up to date."""
+    variables = {"PYTHONPATH": str(PROJECT), "ENV_FILE": str(stack.env_file), "SINGLE_HOST": "1"}
+    command = ["env", "--chdir", str(tmp_path), sys.executable, "-m", "rmqcluster", "swarm"]
+    for words in (["init", "."], ["up"]):
+        done = stack.swarm.manager.run(*command, *words, environment=variables, seconds=MAKE_SECONDS)
+        assert done.returncode == 0, f"{words}:\n{done.stdout}{done.stderr}"
+
+    assert "the running stack is up to date" in done.stdout
+
+    file, before = tmp_path / "definitions.json", stack.brokers()
+    edited = json.loads(file.read_text())
+    edited["queues"].append(
+        {"vhost": "/fog", "name": "added", "durable": True, "arguments": {"x-queue-type": "quorum"}}
+    )
+    file.write_text(json.dumps(edited))
+    done = stack.swarm.manager.run(*command, "up", environment=variables, seconds=MAKE_SECONDS)
+    assert (done.returncode, "add queue /fog added" in done.stdout) == (0, True), f"{done.stdout}{done.stderr}"
+    assert "done: 0 added, 0 changed, 1 removed" in stack.make("up", REMOVE_LEFTOVERS="1", YES="1")
+    assert stack.brokers() == before, "an edit of the definitions restarts no member"
+
+
+def test_all_checks_builds_and_deploys(stack: Stack, images: Images) -> None:
+    """`make all` from the same sources builds the same image, and finds that the running stack is up to date."""
+    said = stack.make("all", STANDIN="" if images.suite == OFFICIAL else images.suite)
+    for words in ("ready: Swarm, labels, secrets", "MB on top of its base", "the running stack is up to date"):
+        assert words in said
+
+
+@pytest.mark.release
+@pytest.mark.proves("S10")
+def test_what_cannot_be_deployed_is_refused_before(stack: Stack) -> None:
+    """Taken names and ports, and what PostgreSQL's volume does not have: with the fix, and nothing is touched."""
+    host = stack.swarm.manager
+    before = [stack.container(name, host) for name in SERVICES]
+    second = stack.fails("up", STACK="my.second")
+    print(second)
+    assert "cannot be the name of a stack" in second
+    assert re.search(r"a network fog-network already exists, of stack fog. Type:  FOG_NETWORK=.*rmqcluster up", second)
+    assert "port 15674, which rabbitmq3 publishes, is taken on manager1" in second
+    assert "POSTGRES_DB in .env differs from PostgreSQL's volume" in stack.fails("up", POSTGRES_DB="another_one")
+    assert [stack.container(name, host) for name in SERVICES] == before
+
+
+@pytest.mark.release
+def test_a_service_of_another_stack_connects_as_documented(stack: Stack, tmp_path: Path) -> None:
+    """The compose file of docs/applications.md, with a drill as the application; and once by way of a supervisor."""
+    host = stack.swarm.manager
+    [written] = re.findall(
+        r"```yaml\n(# docker stack deploy.*?)```", (PROJECT / "docs/applications.md").read_text(), re.S
+    )
+    image = host.docker("inspect", "--format", "{{.Image}}", stack.container("rabbitmq1", host))
+    drill = '[rmqcluster, drill, --seconds, "3"]'
+    file = tmp_path / "shop.yml"
+    (tmp_path / "app1.pass").write_text(stack.secrets()["MQ_APP1_PASS"])
+    for servers in ("dns+amqp://rabbitmq", "http://rabbitmq:15680"):
+        service = written.replace("image: shop", f"image: {image}\n    entrypoint: {drill}")
+        file.write_text(service.replace("dns+amqp://rabbitmq", servers))
+        host.docker("stack", "deploy", "--resolve-image", "never", "--compose-file", str(file), "shop")
+        try:
+            wait_until(lambda: "lost                 0" in _said_by_service(host), COMES_BACK_SECONDS, "it has counted")
+        finally:
+            host.docker("stack", "rm", "shop")
+            wait_until(lambda: not host.docker("ps", "--quiet", "--filter", "name=shop_"), 60, "it is gone")
+
+
+def _said_by_service(host: Host) -> str:
+    return host.run("docker", "service", "logs", "--raw", "shop_shop").stdout
