@@ -231,7 +231,7 @@ test-page: ## the status page in a browser, while a cluster loses its parts (SCR
 
 test-swarm: setup ## deploy the stack to real Swarms in network namespaces and break it, as root (SMOKE=1 for a short one; ENGINE=sid)
 	@scripts/setup.sh swarm
-	@$(PYTHON) -m pytest tests/swarm $(if $(call is_on,$(SMOKE)),-m smoke) $(if $(ROW),-k '_$(ROW)_')
+	@$(PYTHON) -m pytest tests/swarm $(if $(call is_on,$(SMOKE)),-m smoke,tests/robustness/test_faults.py) -k 'swarm$(if $(ROW), and _$(ROW)_)'
 
 RUN_SUITES = $(PYTHON) -m tests.suites $(foreach name,$(ONLY),'$(name)') $(if $(call is_on,$(LIST)),--list) \
 	$(if $(call is_on,$(SKIP_STALE)),--skip-stale)

@@ -10,7 +10,7 @@ from rmqcluster.client import Server, Servers
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.config.keyring import COOKIE_FILE, KEYRING_FILE
 
-pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.release, pytest.mark.broker, pytest.mark.timeout(900)]
 
 NAMES = ("mq1", "mq2", "mq3")
 NEW_PACKAGE = "# upgrade RabbitMQ and Erlang"

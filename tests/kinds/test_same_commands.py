@@ -14,7 +14,8 @@ from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.errors import ExitCode
 
-pytestmark = [pytest.mark.broker, pytest.mark.timeout(1800)]  # the first Swarm on a machine builds its images
+# The first Swarm on a machine builds its images.
+pytestmark = [pytest.mark.release, pytest.mark.broker, pytest.mark.timeout(1800)]
 
 QUEUE = "orders"  # classic, and empty between tests
 STATUS_KEYS = (

@@ -11,6 +11,7 @@ import time
 import urllib.request
 from pathlib import Path
 
+import pytest
 from axe_playwright_python.sync_playwright import Axe
 from cluster import Cluster
 from conftest import VIEWPORT, WATCHING
@@ -21,6 +22,8 @@ from rmqcluster.client import Bus, BusSettings
 from rmqcluster.core.model import Policy
 from rmqcluster.demo import proc, tasks
 from rmqcluster.status.format import short_name
+
+pytestmark = pytest.mark.release
 
 ASSETS = Path(__file__).parents[2] / "docs" / "assets"
 PICTURE_BYTES_MAX = FIRST_VIEW_BYTES_MAX = 60_000

@@ -10,13 +10,17 @@ import subprocess
 from abc import ABC, abstractmethod
 from collections.abc import Hashable, Mapping, Sequence
 from contextlib import closing
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import redis
 
 from rmqcluster.client import Server, Servers
 from rmqcluster.core.model import Policy
 from rmqcluster.timed_http import login
+
+if TYPE_CHECKING:
+    from hosts import Host
+    from stack import Stack
 
 REDIS = "redis"  # stands where a member's name can, in the faults of the network
 ANSWER_SECONDS = 3.0
@@ -161,6 +165,20 @@ class Hosts(Driver):
 
     def shares_host_with_redis(self, node: str) -> bool:
         return False
+
+
+class SwarmHosts(Hosts):
+    """They form a Swarm, which decides where Redis and the members run."""
+
+    stack: "Stack"
+
+    @abstractmethod
+    def host_of(self, node: str) -> "Host":
+        """The one with its label."""
+
+    @abstractmethod
+    def restore_hosts(self) -> None:
+        """The first half of `heal`: it returns when their engines answer."""
 
 
 class Links(Hosts):

@@ -10,8 +10,8 @@ from support import series_with_khepri, series_with_mnesia
 
 from rmqcluster.demo import setups
 
-from .driver import Driver, Hosts, Links, Processes
-from .faults import FAULTS, coordinator, members, monitor, network
+from .driver import Driver, Hosts, Links, Processes, SwarmHosts
+from .faults import FAULTS, coordinator, members, monitor, network, swarm
 from .on_demo import DemoDriver
 from .on_hosts import three_plain_hosts
 from .scene import Fault, Scene
@@ -65,13 +65,17 @@ _ON_SWARM = (
     coordinator.c3_redis_is_restarted,
     network.d1_a_host_loses_its_power,
     network.d1_a_host_is_cut_off,
-    network.b4_all_hosts_lose_their_power,
+    swarm.x3_an_update_that_fails_is_rolled_back,
+    swarm.c3_the_host_of_redis_loses_its_power,
+    swarm.x5_a_members_label_moves_to_another_host,
+    swarm.d1_the_host_of_redis_is_cut_off,
+    swarm.x1_names_resolve_after_all_hosts_lost_their_power,
 )
 _ON_MNESIA = [strike for strike in _ALL if strike not in _SAME_ON_BOTH_STORES]
 
 KINDS = (
     Kind("khepri", lambda: three_plain_hosts(series_with_khepri()), (Processes, Hosts, Links), _ALL),
     Kind("mnesia", lambda: three_plain_hosts(series_with_mnesia()), (Processes, Hosts, Links), _ON_MNESIA),
-    Kind("swarm", _swarm, (Hosts,), _ON_SWARM, is_alone=True),
+    Kind("swarm", _swarm, (Hosts, SwarmHosts), _ON_SWARM, is_alone=True),
     Kind("demo", _demo, (Processes,), ()),
 )

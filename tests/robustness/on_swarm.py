@@ -80,6 +80,8 @@ class SwarmDriver(Driver):
     It may be an operator's own stack, so `close` heals it and leaves nothing behind.
     """
 
+    overhead_seconds = 3.0  # Swarm reports the end of a task, and scales a service, only after a delay
+
     def __init__(
         self,
         say: Callable[[str], None],

@@ -23,13 +23,13 @@ from rmqcluster.swarm.deploy.inside import BROKERS
 from rmqcluster.swarm.engine.client import Engine
 
 from . import gate
-from .driver import Hosts
+from .driver import REDIS, SwarmHosts
 from .on_swarm import GATE, POLL_SECONDS, WELL_SECONDS, SwarmDriver, service_of
 
 GATES = "gates"
 
 
-class SwarmHostsDriver(SwarmDriver, Hosts):
+class SwarmHostsDriver(SwarmDriver, SwarmHosts):
     """Every host has a gate, which Swarm starts again with the host, on the same ports.
 
     A member is reached through the gate of the host with its label, so also while that host is isolated.
@@ -66,8 +66,10 @@ class SwarmHostsDriver(SwarmDriver, Hosts):
     def isolate_host(self, node: str) -> None:
         self.host_of(node).cut()
 
+    def shares_host_with_redis(self, node: str) -> bool:
+        return bool(self.stack.container(REDIS, self.host_of(node)))
+
     def restore_hosts(self) -> None:
-        """The first half of `heal`: it returns when their engines answer."""
         for host in self._swarm.hosts:
             host.heal()
             if not host.is_running():
@@ -125,6 +127,6 @@ def three_hosts() -> Iterator[SwarmHostsDriver]:
             stack.succeeds("up", "--yes", host=swarm.hosts[1])
             with closing(SwarmHostsDriver(stack)) as driver:
                 yield driver
-        except Exception:
+        except BaseException:
             print(swarm.describe())
             raise

@@ -16,6 +16,7 @@ import sys
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -254,6 +255,32 @@ class Stack:
         """What happened, as far as the coordinator remembers it."""
         return self.ask("history", host=host).stdout.splitlines()
 
+    def assert_rejoined(self, name: str, seen: list[str]) -> None:
+        """What has happened since: it came back with its disk, and no member was reset, forgotten or joined again."""
+        new = [line for line in self.history() if line not in seen]
+        assert any(f"rabbit@{name}  boot" in line and "rejoins by itself" in line for line in new), new
+        bad = [line for line in new if re.search(r"\b(reset|joining|forget|forgotten|replace|founding)\b", line)]
+        assert not bad, bad
+
+    def running_since(self, service: str, host: Host) -> float:
+        """When the service's task ran, which Swarm says of it after its first healthy probe."""
+
+        def timestamp() -> str:
+            running = ["--filter", "desired-state=running", "--format", "{{.ID}}"]
+            task = host.run("docker", "service", "ps", *running, f"{NAME}_{service}").stdout.strip()
+            status = "{{.Status.State}} {{json .Status.Timestamp}}"
+            state = host.run("docker", "inspect", "--format", status, task).stdout.split()
+            return state[1].strip('"') if state[:1] == ["running"] else ""
+
+        at = wait_until(timestamp, WHOLE_SECONDS, f"the task of {service} runs")
+        return datetime.fromisoformat(f"{at[:19]}+00:00").timestamp()
+
+    def move(self, service: str, label: str, old: Host, new: Host) -> None:
+        """The label that says where it runs; then its task is elsewhere."""
+        self.swarm.manager.docker("node", "update", "--label-rm", label, old.name)
+        self.swarm.manager.docker("node", "update", "--label-add", f"{label}=true", new.name)
+        self.await_host_of(service, old)
+
     def await_new_container(self, service: str, host: Host, old: str, seconds: float = SERVE_SECONDS) -> str:
         return wait_until(
             lambda: new if (new := self.container(service, host)) and new != old else "",
@@ -271,11 +298,3 @@ def member(status: Mapping[str, Any], name: str) -> dict[str, Any]:
 def restarted(said: str) -> list[str]:
     """The members that a rollout says it has restarted, in order."""
     return re.findall(r"^  (rabbitmq\d): restarted$", said, re.M)
-
-
-def assert_rejoined(stack: Stack, name: str, seen: list[str]) -> None:
-    """What has happened since: it came back with its disk, and no member was reset, forgotten or joined again."""
-    new = [line for line in stack.history() if line not in seen]
-    assert any(f"rabbit@{name}  boot" in line and "rejoins by itself" in line for line in new), new
-    bad = [line for line in new if re.search(r"\b(reset|joining|forget|forgotten|replace|founding)\b", line)]
-    assert not bad, bad

@@ -1,4 +1,4 @@
-"""Changes on three hosts that are killed or fail, under load. The tests follow each other, as a stack's life does."""
+"""Changes on three hosts that are killed, under load. The tests follow each other, as a stack's life does."""
 
 import json
 
@@ -10,7 +10,7 @@ from swarms import Swarm
 
 from rmqcluster.swarm.facts import MEMBERS, ONE_SHOT_LABEL
 
-pytestmark = pytest.mark.timeout(2400)
+pytestmark = [pytest.mark.timeout(2400), pytest.mark.alone]
 
 
 @pytest.fixture(scope="module")
@@ -51,20 +51,6 @@ def test_killed_changes_continue_from_another_manager(stack: Stack) -> None:
     assert "the running stack is up to date" in stack.make("up")
     assert not [name for name in one.docker("config", "ls", "--format", "{{.Name}}").split() if name.count("_") == 1]
     assert one.docker("service", "ls", "--quiet", "--filter", f"label={ONE_SHOT_LABEL}") == ""
-
-
-def test_a_member_that_fails_is_rolled_back(stack: Stack) -> None:
-    """On another host it finds no data, and is held."""
-    before = stack.brokers()
-    with stack.under_load(restarts=["rabbitmq2"]):
-        said = stack.fails("up", RABBITMQ2_PLACEMENT="node.hostname == manager3")
-        print(said)
-    after = stack.brokers()
-
-    assert "rabbitmq2 failed: " in said
-    assert "rabbitmq2 was rolled back, and serves again." in said
-    assert [name for name in BROKERS if before[name] != after[name]] == ["rabbitmq2"]
-    assert "the running stack is up to date" in stack.make("up")
 
 
 def test_a_stack_grows_again_over_old_volumes(stack: Stack) -> None:

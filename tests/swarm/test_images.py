@@ -69,6 +69,7 @@ class Database:
         wait_until(lambda: not self.host.docker("ps", "--quiet"), START_SECONDS, "PostgreSQL has stopped")
 
 
+@pytest.mark.release
 def test_the_facts_of_the_images(engine: Engine, images: Images) -> None:
     member, postgres = (image_facts.inspect(engine, images.names[name]) for name in ("IMAGE", "POSTGRES_IMAGE"))
 
@@ -81,6 +82,7 @@ def test_the_facts_of_the_images(engine: Engine, images: Images) -> None:
     assert not engine.api.volumes()["Volumes"]
 
 
+@pytest.mark.release
 def test_a_task_can_write_to_no_volume_of_the_image(single: Swarm) -> None:
     """Whatever a stack's files mount: the volumes that a worker inherits lie on the host's disk."""
     writable = "find / /var/lib/rabbitmq -xdev -type d -writable -prune 2>/dev/null; touch /var/lib/rabbitmq/a 2>&1 ||:"
@@ -92,6 +94,7 @@ def test_a_task_can_write_to_no_volume_of_the_image(single: Swarm) -> None:
     single.manager.docker(*run, IMAGE, "-c", "touch /var/lib/rabbitmq/a")
 
 
+@pytest.mark.release
 def test_an_interrupted_first_start_of_postgres_begins_again(single: Swarm, images: Images) -> None:
     """SIGKILL as soon as there is a PG_VERSION: long before the database and the rule for other hosts."""
     script = """

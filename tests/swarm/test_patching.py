@@ -18,7 +18,7 @@ from stack import BROKERS, MAKE_SECONDS, POSTGRES, REDIS, SERVE_SECONDS, WHOLE_S
 from support import wait_until
 from swarms import Swarm
 
-pytestmark = pytest.mark.timeout(3000)
+pytestmark = [pytest.mark.timeout(3000), pytest.mark.alone]
 DRAIN, AWAIT_CONTAINERS, BRING_BACK, CHECK = re.findall(
     r"^```\n(.*?)^```$", (PROJECT / "docs/patch-hosts.md").read_text(), re.S | re.M
 )

@@ -16,7 +16,7 @@ from swarms import Swarm
 from rmqcluster.swarm.deploy.inside import postgres_tool
 from rmqcluster.timed_http import TimedConnection, ask, login
 
-pytestmark = pytest.mark.timeout(3000)
+pytestmark = [pytest.mark.timeout(3000), pytest.mark.alone]
 TASK_SECONDS = 180.0
 ACCOUNTS = {"MQ_ADMIN_PASS": "admin", "MQ_SCHEDULER_PASS": "scheduler", "MQ_APP1_PASS": "app1"}
 ACCOUNTS |= {f"MQ_NODE{number}_PASS": f"worker{number}" for number in (1, 2, 3)}

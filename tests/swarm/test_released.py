@@ -5,6 +5,7 @@ import re
 import sys
 from collections.abc import Iterator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import engine_suite
@@ -22,6 +23,7 @@ from swarms import Swarm
 from rmqcluster import __version__
 
 RELEASE, SERIES = "8181eb3", "4.2"
+PREVIOUS = "c3048f25"
 ITS_IMAGE = f"""\
 FROM {member_on(SERIES)}
 USER root
@@ -43,6 +45,9 @@ BASES = {IMAGE: f"{SCHEDULER_IMAGE}:latest-build", SCHEDULER_IMAGE: SCHEDULER_IM
 DATABASE, START_SCRIPT = f"{POSTGRES}:5432", "image/postgres-start.sh"
 
 pytestmark = pytest.mark.timeout(1200)
+needs_cached_pip = pytest.mark.skipif(
+    bool(engine_suite.SUITE), reason="the hosts get pip only from the classic builder's cache"
+)
 
 
 @pytest.fixture
@@ -52,20 +57,40 @@ def single(images: Images) -> Iterator[Swarm]:
         yield swarm
 
 
+@pytest.mark.release
+@needs_cached_pip
+def test_a_stack_of_the_previous_release_is_updated(images: Images, single: Swarm, tmp_path: Path) -> None:
+    host, release, place = single.manager, unpack(PREVIOUS, tmp_path / "release"), tmp_path / "fog"
+    variables = {"ENV_FILE": str(place / ".env"), "SINGLE_HOST": "1", **images.names}
+    typed = partial(swarm_in, place, host, variables)
+    build_images_of(release, host)
+    place.mkdir()
+    typed(release, "init", ".")
+    typed(release, "up")
+    task = typed(release, "task", "submit", "hello", "--payload", "Ada").strip()
+    before = releases_in(host)
+    assert __version__ not in before.values()
+
+    driver = SwarmDriver(print, os.environ | host.environment() | variables, directory=place)
+    with closing(driver), validated(driver, Traffic(driver.servers())) as allowance:
+        allowance.restarted.update(driver.nodes())
+        typed(PROJECT, "init", ".")
+        typed(PROJECT, "build")
+        said = typed(PROJECT, "up")
+
+    assert sorted(restarted(said)) == list(BROKERS)
+    assert releases_in(host) == dict.fromkeys(before, __version__)
+    assert "the running stack is up to date" in typed(PROJECT, "up")
+    assert "Hello, Ada" in typed(PROJECT, "task", "wait", task)
+    assert "Hello, Bob" in typed(PROJECT, "task", "submit", "hello", "--wait", "--payload", "Bob")
+
+
 def test_members_of_a_release_are_updated_one_by_one(upgrade_images: Images, single: Swarm, tmp_path: Path) -> None:
     host, release = single.manager, unpack(RELEASE, tmp_path / "release")
     (release / "Dockerfile").write_text(ITS_IMAGE)
     host.docker("build", "--network", "none", "--tag", IMAGE, str(release), seconds=MAKE_SECONDS)
     variables = {"ENV_FILE": str(tmp_path / "stack.env"), "SINGLE_HOST": "1", "TASKS": "no"}
-
-    def typed(code: Path, *words: str) -> str:
-        """With that rmqcluster, in the release's directory."""
-        command = ["env", "--chdir", str(release), sys.executable, "-P", "-m", "rmqcluster", "swarm", *words]
-        done = host.run(*command, environment={"PYTHONPATH": str(code), **variables}, seconds=MAKE_SECONDS)
-        print(done.stdout, done.stderr)
-        assert done.returncode == 0
-        return done.stdout
-
+    typed = partial(swarm_in, release, host, variables)
     typed(release, "env")
     typed(release, "up")
     stack = Stack(single, tmp_path, TASKS="no")
@@ -83,24 +108,13 @@ def test_members_of_a_release_are_updated_one_by_one(upgrade_images: Images, sin
 
 
 @pytest.mark.timeout(1800)
-@pytest.mark.skipif(bool(engine_suite.SUITE), reason="the hosts get pip only from the classic builder's cache")
+@needs_cached_pip
 def test_a_stack_with_tasks_is_updated_and_its_backup_restores(images: Images, single: Swarm, tmp_path: Path) -> None:
     host, release = single.manager, unpack(WITH_FUNCTIONS, tmp_path / "release")
     place, backup = tmp_path / "fog", str(tmp_path / "fog.zip")
     variables = {"ENV_FILE": str(place / ".env"), "SINGLE_HOST": "1", **images.names}
-
-    def typed(code: Path, *words: str) -> str:
-        """With that rmqcluster, in the stack's directory."""
-        command = ["env", "--chdir", str(place), sys.executable, "-P", "-m", "rmqcluster", "swarm", *words]
-        done = host.run(*command, environment={"PYTHONPATH": str(code), **variables}, seconds=MAKE_SECONDS)
-        print(f"$ {code.name}: swarm {' '.join(words)}\n{done.stdout}{done.stderr}", flush=True)
-        assert done.returncode == 0
-        return done.stdout
-
-    for tag, base in BASES.items():
-        (release / "Dockerfile.test").write_text(WITH_PACKAGE.format(base=base))
-        options = "--network", "none", "--tag", tag, "--file", str(release / "Dockerfile.test")
-        host.docker("build", *options, str(release), seconds=MAKE_SECONDS)
+    typed = partial(swarm_in, place, host, variables)
+    build_images_of(release, host)
     shop = Shop(release, Manual(release), tmp_path / "shop")
     shop.install_from_wheels()
     place.mkdir()
@@ -135,6 +149,22 @@ def test_a_stack_with_tasks_is_updated_and_its_backup_restores(images: Images, s
         by_hand.assert_restored()
         shop.assert_restored(PROJECT)
         shop.run_the_manuals_programs(PROJECT)
+
+
+def swarm_in(place: Path, host: Host, variables: dict[str, str], code: Path, *words: str) -> str:
+    """The output of the rmqcluster in `code`."""
+    command = ["env", "--chdir", str(place), sys.executable, "-P", "-m", "rmqcluster", "swarm", *words]
+    done = host.run(*command, environment={"PYTHONPATH": str(code), **variables}, seconds=MAKE_SECONDS)
+    print(f"$ {code.name}: swarm {' '.join(words)}\n{done.stdout}{done.stderr}", flush=True)
+    assert done.returncode == 0
+    return done.stdout
+
+
+def build_images_of(release: Path, host: Host) -> None:
+    for tag, base in BASES.items():
+        (release / "Dockerfile.test").write_text(WITH_PACKAGE.format(base=base))
+        options = "--network", "none", "--tag", tag, "--file", str(release / "Dockerfile.test")
+        host.docker("build", *options, str(release), seconds=MAKE_SECONDS)
 
 
 def database_url(driver: SwarmDriver, user: str, password_variable: str) -> str:

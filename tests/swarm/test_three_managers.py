@@ -4,7 +4,7 @@ import re
 
 import pytest
 from hosts import Host
-from stack import BROKERS, NAME, POSTGRES, REDIS, SERVICES, Stack, assert_rejoined, member, restarted
+from stack import BROKERS, NAME, POSTGRES, REDIS, SERVICES, Stack, member, restarted
 from support import wait_until
 from swarms import Swarm
 
@@ -12,9 +12,8 @@ from rmqcluster.errors import ExitCode
 from rmqcluster.swarm.facts import ONE_SHOT_LABEL, STACK_LABEL
 
 MEMBER_SECONDS = 120.0
-ALONE = {"rabbitmq1": "manager-master", "rabbitmq2": "manager-rep1", "rabbitmq3": "manager-rep2"}
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.timeout(900), pytest.mark.alone]
 
 
 @pytest.fixture(scope="module")
@@ -92,32 +91,11 @@ def test_the_failover_test_passes_from_another_host(stack: Stack) -> None:
     print(said)
 
 
-def test_x5_a_member_on_another_host_is_held_until_it_returns(stack: Stack) -> None:
-    """X5: a task that comes up blank on another host is held, with words; back home it rejoins with its old disk."""
-    home, other = stack.swarm.hosts[1], stack.swarm.hosts[2]
-    seen = stack.history()
-    with stack.under_load(restarts=["rabbitmq2"]):
-        _move(stack, "rabbitmq2", home, other)
-        held = wait_until(lambda: member(stack.status(), "rabbitmq2").get("held"), MEMBER_SECONDS, "rabbitmq2 is held")
-        status = stack.run_make("status", host=other)
-        listed = [row["node"] for row in stack.status()["members"]]
-        _move(stack, "rabbitmq2", other, home)
-        stack.await_whole()
-
-    print(held, status.stdout, sep="\n")
-    assert all(host.name in str(held) for host in (home, other)), held
-    assert status.returncode != 0
-    assert re.search(r"^DO .*rmqcluster replace rabbit@rabbitmq2", status.stdout, re.M)
-    assert re.search(r"^rabbit@rabbitmq2 .*HELD", status.stdout, re.M)
-    assert listed == [f"rabbit@{name}" for name in BROKERS]
-    assert_rejoined(stack, "rabbitmq2", seen)
-
-
 def test_a_person_may_replace_the_disk_of_a_member_on_another_host(stack: Stack) -> None:
     """`rmqcluster replace` of a held member: its old self is forgotten, it joins again, and no message is lost."""
     home, other = stack.swarm.hosts[1], stack.swarm.hosts[2]
     with stack.under_load(restarts=["rabbitmq2"]):
-        _move(stack, "rabbitmq2", home, other)
+        stack.move("rabbitmq2", "manager-rep1", home, other)
         wait_until(lambda: member(stack.status(), "rabbitmq2").get("held"), MEMBER_SECONDS, "rabbitmq2 is held")
         wait_until(lambda: _is_replaced(stack, "rabbitmq2"), MEMBER_SECONDS, "nobody else is busy")
         stack.await_whole()
@@ -143,14 +121,6 @@ def test_clean_says_which_host_it_did_not_reach(stack: Stack) -> None:
     assert [_volumes(host) for host in stack.swarm.hosts] == ["", "", ""]
     for kind in ("service", "secret", "config"):
         assert one.docker(kind, "ls", "--filter", f"label={STACK_LABEL}={NAME}", "--quiet") == "", kind
-
-
-def _move(stack: Stack, name: str, old: Host, new: Host) -> None:
-    """The label that says where a broker runs; then its task is elsewhere."""
-    manager, label = stack.swarm.hosts[0], ALONE[name]
-    manager.docker("node", "update", "--label-rm", label, old.name)
-    manager.docker("node", "update", "--label-add", f"{label}=true", new.name)
-    stack.await_host_of(name, old)
 
 
 def _host_of(stack: Stack, name: str) -> Host:

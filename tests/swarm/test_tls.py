@@ -123,6 +123,7 @@ def test_the_way_back_opens_the_plain_ports_first(operator: Operator) -> None:
     operator.assert_task_runs()
 
 
+@pytest.mark.release
 def test_a_new_stack_starts_without_plain_ports_and_replicates_streams(undeployed: Operator) -> None:
     operator, queue = undeployed, "queues/%2Ffog/log"
     operator("clean", "--stack", NAME)

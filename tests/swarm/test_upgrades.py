@@ -9,7 +9,7 @@ from images import PROJECT, Images
 from stack import BROKERS, Stack, restarted
 from swarms import Swarm
 
-pytestmark = pytest.mark.timeout(1800)
+pytestmark = [pytest.mark.timeout(1800), pytest.mark.alone]
 
 
 @pytest.fixture(scope="module")

@@ -3,10 +3,10 @@
 Each is a function that causes it and asserts what is particular to it. The validator asserts what holds for all.
 """
 
-from robustness.driver import Hosts, Links, Processes
+from robustness.driver import Hosts, Links, Processes, SwarmHosts
 from robustness.scene import Fault
 
-from . import coordinator, members, monitor, network
+from . import coordinator, members, monitor, network, swarm
 
 FAULTS = (
     Fault(monitor.e8_the_master_is_lost, proves=("L3",), in_chaos=True),
@@ -46,4 +46,9 @@ FAULTS = (
     Fault(monitor.e9_a_member_comes_and_goes, proves=("L2",)),
     Fault(network.d1_clients_are_led_past_a_host_that_is_cut_off, (Links,)),
     Fault(monitor.h6_the_operator_moves_the_leaders),
+    Fault(swarm.x3_an_update_that_fails_is_rolled_back, (SwarmHosts,)),
+    Fault(swarm.c3_the_host_of_redis_loses_its_power, (SwarmHosts,), proves=("S3",)),
+    Fault(swarm.x5_a_members_label_moves_to_another_host, (SwarmHosts,)),
+    Fault(swarm.d1_the_host_of_redis_is_cut_off, (SwarmHosts,)),
+    Fault(swarm.x1_names_resolve_after_all_hosts_lost_their_power, (SwarmHosts,), proves=("S8",)),
 )

@@ -5,7 +5,7 @@ import time
 import pytest
 from hosts import Host
 from robustness.traffic import goes_on
-from stack import COMES_BACK_SECONDS, NAME, POSTGRES, REDIS, Stack, assert_rejoined
+from stack import COMES_BACK_SECONDS, NAME, POSTGRES, REDIS, Stack
 from support import wait_until
 
 from rmqcluster.client import Consumer, Publisher
@@ -27,7 +27,7 @@ def test_a_killed_container_comes_back_by_itself(stack: Stack) -> None:
         host.docker("kill", old)
         goes_on(ledger)
         new = stack.await_new_container("rabbitmq2", host, old)
-    assert_rejoined(stack, "rabbitmq2", seen)
+    stack.assert_rejoined("rabbitmq2", seen)
     last = stack.make("logs", NAME="rabbitmq2").splitlines()[-1].partition("| ")[2]
     assert last in _said(host, new), "the last line is not of the container that runs"
 
