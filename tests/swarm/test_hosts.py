@@ -15,6 +15,8 @@ from network import NAMESPACES, PREFIX
 from support import wait_until
 from swarms import RUNS, Swarm, remove_leftovers
 
+pytestmark = pytest.mark.alone
+
 SERVICE = "probe"
 NETWORK = "probes"
 CLIENT = "client"
