@@ -15,6 +15,7 @@ import asyncio
 import itertools
 import random
 import re
+import ssl
 import threading
 import time
 from collections import defaultdict
@@ -58,12 +59,15 @@ class Program:
 
     def __init__(self, clients, flow):
         self.clients, self.flow, self.ledger = clients, flow, clients.ledger
-        self.addresses = clients.addresses
+        self.addresses, self.ca = clients.addresses, clients.ca
         self.attempts = itertools.count(clients.flows.index(flow))
 
     def address(self):
         addresses = self.addresses()
         return addresses[next(self.attempts) % len(addresses)]
+
+    def tls(self):
+        return ssl.create_default_context(cafile=self.ca) if self.ca else None
 
     def run(self, role, stop):
         while not stop.is_set():
@@ -93,7 +97,10 @@ class Pika(Program):
     @contextmanager
     def channel(self):
         account = pika.PlainCredentials(self.clients.user, self.clients.password)
-        connection = pika.BlockingConnection(pika.ConnectionParameters(*self.address(), self.clients.vhost, account))
+        host, port = self.address()
+        tls = pika.SSLOptions(self.tls(), host) if self.ca else None
+        parameters = pika.ConnectionParameters(host, port, self.clients.vhost, account, ssl_options=tls)
+        connection = pika.BlockingConnection(parameters)
         try:
             channel = connection.channel()
             _declare(channel, self.flow)
@@ -139,8 +146,9 @@ class PyAmqp(Pika):
     @contextmanager
     def channel(self):
         clients, (host, port) = self.clients, self.address()
+        tls = {"ca_certs": self.ca, "cert_reqs": ssl.CERT_REQUIRED, "server_hostname": host} if self.ca else False
         connection = amqp.Connection(
-            f"{host}:{port}", clients.user, clients.password, virtual_host=clients.vhost, confirm_publish=True
+            f"{host}:{port}", clients.user, clients.password, virtual_host=clients.vhost, confirm_publish=True, ssl=tls
         )
         try:
             connection.connect()
@@ -219,8 +227,9 @@ class AioPika(Program):
                 self.given = given
 
         account = f"{quote(clients.user, '')}:{quote(clients.password, '')}"
-        url = f"amqp://{account}@localhost/{quote(clients.vhost, '')}?reconnect_interval={RECONNECT_SECONDS}"
-        async with await aio_pika.connect_robust(url, connection_class=Balanced) as connection:
+        scheme = "amqps" if self.ca else "amqp"
+        url = f"{scheme}://{account}@localhost/{quote(clients.vhost, '')}?reconnect_interval={RECONNECT_SECONDS}"
+        async with await aio_pika.connect_robust(url, connection_class=Balanced, ssl_context=self.tls()) as connection:
             channel = await connection.channel()
             channel.close_callbacks.add(self.closed)
             queue = await channel.declare_queue(self.flow.queue, durable=True)
@@ -265,20 +274,34 @@ PROGRAMS = {"pika": Pika, "py-amqp": PyAmqp, "aio-pika": AioPika}
 
 
 class OrdinaryClients:
-    def __init__(self, addresses, vhost, user, password, *, api=None, backlog=200, flows=FLOWS, outages=False):
+    def __init__(
+        self,
+        addresses,
+        vhost,
+        user,
+        password,
+        *,
+        api=None,
+        backlog=200,
+        flows=FLOWS,
+        outages=False,
+        ca=None,
+        ledger=None,
+    ):
         """`addresses`: (host, port) pairs, or a function that gives them.
 
         `api(method, path, document)` is an administrator's, as `LivedIn.api`: with it, a shovel is set up, which needs
         the plugin. `outages`: the programs also start over while the member that holds a classic queue is down, after
-        its 404 or a cancelled consumer.
+        its 404 or a cancelled consumer. `ca`: with this file, they use TLS. `ledger`: that of earlier programs on the
+        same queues, whose last messages may still arrive.
         """
         self.addresses = addresses if callable(addresses) else lambda: addresses
         self.vhost, self.user, self.password, self.outages = vhost, user, password, outages
-        self._api, self._backlog = api, backlog
+        self.ca, self._api, self._backlog = ca, api, backlog
         self._live = [*flows, *([SHOVEL] if api else [])]
         self.flows = [*self._live, WAITING]
         self.queues = [queue for flow in self.flows for queue in flow.queues]
-        self.ledger = Ledger()
+        self.ledger = ledger or Ledger()
         self.turns = {flow.name: threading.Lock() for flow in self.flows}  # held for each publish
         self._stops = {"publish": threading.Event(), "consume": threading.Event()}
         self._threads = defaultdict(list)
@@ -288,8 +311,9 @@ class OrdinaryClients:
         with filler.channel() as channel:
             for flow in self.flows:
                 _declare(channel, flow)
-            for number in range(self._backlog):
-                self.ledger.sent[BACKLOG].append(message := varied_message(number, self.user))
+            sent = self.ledger.sent[BACKLOG]
+            for _ in range(self._backlog):
+                sent.append(message := varied_message(len(sent), self.user))
                 filler.send(channel, message)
         if self._api:
             uri = f"amqp:///{quote(self.vhost, '')}"
@@ -323,11 +347,11 @@ class OrdinaryClients:
         assert not silent(), f"nothing new arrived within {seconds:g} s in {silent()}"
 
     @contextmanager
-    def moving(self, role, addresses):
+    def moving(self, role, addresses, ca=None):
         """The programs that publish, or consume, are stopped during the block, and then get these addresses."""
         self._stop(role)
         yield
-        self.addresses, self._stops[role] = addresses, threading.Event()
+        self.addresses, self.ca, self._stops[role] = addresses, ca, threading.Event()
         for flow in self._live:
             self._start(flow, role)
 
