@@ -18,6 +18,7 @@ from support import broker_of, wait_until
 
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client import Servers
+from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import acts, clients, layout, node, proc, services, state, watch
 from rmqcluster.demo.state import HOST, DemoState, NodeState
 
@@ -66,12 +67,17 @@ class DemoDriver(Processes):
     def settings(self) -> Mapping[str, str]:
         return self.demo.settings
 
+    @property
+    def command_environment(self) -> dict[str, str]:
+        """Without what `make` exports: `up` would take it for a wish to change the demo."""
+        inherited = {name: value for name, value in os.environ.items() if name not in ("RABBITMQ", "TASKS", "TLS")}
+        return inherited | {layout.DIRECTORY_VARIABLE: str(self.directory)}
+
     def nodes(self) -> list[str]:
         return [member.name for member in self.demo.nodes]
 
     def run(self, *words: str) -> Finished:
-        environment = os.environ | {layout.DIRECTORY_VARIABLE: str(self.directory)}
-        return _finished([sys.executable, "-m", "rmqcluster", "--demo", *words], env=environment)
+        return _finished([sys.executable, "-m", "rmqcluster", "--demo", *words], env=self.command_environment)
 
     def servers(self) -> Servers:
         return clients.servers(self.demo)
@@ -87,9 +93,7 @@ class DemoDriver(Processes):
         return http.client.HTTPSConnection("localhost", member.management_tls_port, timeout=seconds, context=context)
 
     def redis(self) -> "redis.Redis":
-        demo = self.demo
-        password = demo.secret_file("redis").read_text().strip()
-        return redis.Redis(HOST, demo.redis.port, password=password, decode_responses=True, socket_timeout=5)
+        return redis_client(self.demo, self.demo.secret_file("redis").read_text().strip())
 
     def broker_process(self, node: str) -> Hashable | None:
         return broker_of(self.demo, self._member(node).number)
@@ -172,6 +176,12 @@ class DemoDriver(Processes):
 
     def _signal_all(self, name: str, number: int) -> None:
         proc.send(node.processes(self.demo, self._member(name).number), number)
+
+
+def redis_client(demo: DemoState, password: str) -> "redis.Redis":
+    tls = {} if demo.redis_tls.mode is TlsMode.OFF else {"ssl": True, "ssl_ca_certs": str(demo.tls_file("ca"))}
+    port = services.redis_port(demo)
+    return redis.Redis(HOST, port, password=password, decode_responses=True, socket_timeout=5, **tls)
 
 
 def _hold_users_demo(ends: ExitStack, say: Callable[[str], None]) -> Path | None:
