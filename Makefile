@@ -211,8 +211,8 @@ test: setup ## run the tests, those with real brokers beside the fast ones (TEST
 test-slow: setup ## what make test leaves out: more schedules, and variants that take long and rarely break
 	@$(PYTHON) -m pytest -m slow
 
-test-smoke: setup ## of test-slow, one upgrade, rotation, restore, switch to TLS and conversion on three members
-	@$(PYTHON) -m pytest -m smoke --exitfirst --durations=5 tests/demo tests/integration
+test-smoke: setup ## one upgrade, switch to TLS, rotation, conversion and restore on three members
+	@$(PYTHON) -m pytest --exitfirst --durations=5 tests/robustness/test_smoke.py
 
 test-versions: setup ## form, fail over, replace a disk, run client and tasks on each RabbitMQ (VERSIONS="3.10 3.13 4.1 4.2")
 	@$(if $(filter 3.10,$(or $(VERSIONS),3.10)),RABBITMQ=3.10 scripts/setup.sh packages)

@@ -1,6 +1,7 @@
 """Earlier releases, from this repository's history."""
 
 import os
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -33,6 +34,13 @@ def checked_out(commit: str) -> Iterator[Path]:
         assert debian in finder.read_text()
         finder.write_text(finder.read_text().replace(debian, repr(str(find_scripts(os.environ).directory))))
         yield place
+
+
+def install_this_code(installed: Path) -> None:
+    """As pip or `git pull` does: in place, under the processes that run."""
+    shutil.copytree(ROOT / "rmqcluster", installed / "next", ignore=shutil.ignore_patterns("__pycache__"))
+    (installed / "rmqcluster").rename(installed / "previous")
+    (installed / "next").rename(installed / "rmqcluster")
 
 
 def python(release: Path | str, environment, *arguments: str) -> str:

@@ -1,12 +1,11 @@
 """Backup and restore with the commands that a person types, on real brokers and a real PostgreSQL."""
 
-import json
 import shutil
 import stat
-from contextlib import closing
-from urllib.parse import quote
 
 import pytest
+from backed_up_shop import PASSWORD, POLICY, SHOP, THERE, USER, furnish, of_the_shop
+from demo_checks import accepts_login
 from support import PATIENCE_SECONDS, wait_until
 from typed_demo import typed_demo
 
@@ -14,71 +13,9 @@ from rmqcluster.demo import acts, layout, tasks
 from rmqcluster.demo.state import HOST
 from rmqcluster.tasks.client import Tasks
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.timed_http import TimedConnection, ask, login
+from rmqcluster.timed_http import TimedConnection, ask
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(900)]
-SHOP = "shöp/1"
-THERE = quote(SHOP, "")
-EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
-POLICY = {"pattern": "^orders", "definition": {"max-length": 7}, "apply-to": "queues"}
-BY_HAND = {
-    f"vhosts/{THERE}": {"description": "the shop", "tags": "eu", "default_queue_type": "quorum"},
-    "users/ada": {"password": "of ada", "tags": "management"},
-    "user-limits/ada/max-connections": {"value": 5},
-    f"vhost-limits/{THERE}/max-queues": {"value": 50},
-    f"permissions/{THERE}/ada": EVERYTHING,
-    f"permissions/{THERE}/admin": EVERYTHING,
-    f"topic-permissions/{THERE}/ada": {"exchange": "amq.topic", "write": "^a", "read": "^b"},
-    f"policies/{THERE}/short": POLICY,
-    "global-parameters/region": {"value": {"name": "eu"}},
-    f"exchanges/{THERE}/inner": {"type": "topic", "durable": True, "internal": True},
-    f"queues/{THERE}/orders": {"durable": True},
-    f"queues/{THERE}/plain": {"durable": True, "arguments": {"x-queue-type": "classic"}},
-    f"queues/{THERE}/grown": {"durable": True, "arguments": {"x-quorum-initial-group-size": 1}},
-    f"queues/{THERE}/log": {"durable": True, "arguments": {"x-queue-type": "stream", "x-initial-cluster-size": 2}},
-}
-
-
-def api(demo, path, document=None, method="PUT", account=None):
-    account = account or ("admin", demo.state.secret_file("admin").read_text().strip())
-    with closing(TimedConnection(HOST, demo.state.node(1).management_port, timeout=60)) as connection:
-        body = None if document is None else json.dumps(document)
-        headers = login(*account) | {"Content-Type": "application/json"}
-        connection.request("GET" if document is None else method, f"/api/{path}", body, headers)
-        answer = connection.getresponse()
-        said = answer.read()
-    assert answer.status < 300, (path, said)
-    return json.loads(said or "null")
-
-
-def furnish(demo):
-    for path, document in BY_HAND.items():
-        api(demo, path, document)
-    api(demo, f"bindings/{THERE}/e/inner/q/orders", {"routing_key": "a.#"}, "POST")
-    api(demo, f"bindings/{THERE}/e/amq.topic/e/inner", {"routing_key": "#"}, "POST")
-    api(demo, f"topic-permissions/{THERE}/ada", {"exchange": "inner", "write": "^a", "read": "^b"})
-    api(demo, f"queues/quorum/{THERE}/grown/replicas/add", {"node": "rmq2@localhost"}, "POST")
-
-
-def of_the_shop(demo):
-    """Read by other routes than the export."""
-    columns = {
-        "queues": "name,type,arguments,members",
-        "exchanges": "name,type,internal",
-        "bindings": "source,destination,routing_key",
-        "policies": "name,pattern,definition",
-        "vhost-limits": "value",
-    }
-    found = {what: api(demo, f"{what}/{THERE}?disable_stats=true&columns={names}") for what, names in columns.items()}
-    found["queues"] = [{**row, "members": len(row.get("members", ()))} for row in found["queues"]]
-    found["others"] = [
-        api(demo, "users/ada"),
-        api(demo, "global-parameters/region"),
-        api(demo, f"vhosts/{THERE}?columns=description,tags,default_queue_type"),
-        *api(demo, f"vhosts/{THERE}/permissions"),
-        *api(demo, f"vhosts/{THERE}/topic-permissions"),
-    ]
-    return {what: sorted(json.dumps(row, sort_keys=True) for row in rows) for what, rows in found.items()}
 
 
 def program(demo, text):
@@ -93,16 +30,16 @@ def has_backup_age(demo):
 
 def test_a_new_demo_gets_accounts_queues_and_tasks_of_the_old_one():
     with typed_demo(3) as demo:
-        file = demo.top / "backup.zip"
+        file, api = demo.top / "backup.zip", demo.home.api
         demo.run("demo", "up", "--tasks")
-        furnish(demo)
+        furnish(api)
         program(demo, "sleep 600")
         with Tasks(tasks.database(demo.directory)) as submitter:
             submitter.apply([Definition("once", run="once", retries=0)])
             done, running = submitter.submit("hello", "Ada"), submitter.submit("once")
             greeting = submitter.wait(done, PATIENCE_SECONDS)
             wait_until(lambda: submitter.outcome(running).state == "running", PATIENCE_SECONDS, "it runs")
-        before = of_the_shop(demo)
+        before = of_the_shop(api)
         assert not has_backup_age(demo)
         assert "Queued messages are NOT in a backup" in demo.run("--demo", "backup", str(file))
         assert stat.S_IMODE(file.stat().st_mode) == 0o600
@@ -111,27 +48,27 @@ def test_a_new_demo_gets_accounts_queues_and_tasks_of_the_old_one():
         acts.up(demo.directory, 3, print)
         demo.run("demo", "up", "--tasks")
         program(demo, "echo again")
-        identity, saved = api(demo, "global-parameters/rmqcluster"), file.read_bytes()
+        identity, saved = api("GET", "global-parameters/rmqcluster"), file.read_bytes()
         assert "backup of another cluster" in demo.run("--demo", "backup", str(file), code=1)
         assert file.read_bytes() == saved
         demo.run("--demo", "restore", str(file))  # a blank cluster needs no consent
 
-        assert of_the_shop(demo) == before
-        assert api(demo, "whoami", account=("ada", "of ada"))["name"] == "ada"
-        assert api(demo, "global-parameters/rmqcluster") == identity
+        assert of_the_shop(api) == before
+        assert accepts_login(demo.servers(), USER, PASSWORD, SHOP)
+        assert api("GET", "global-parameters/rmqcluster") == identity
         with Tasks(tasks.database(demo.directory)) as submitter:
             assert submitter.outcome(done) == greeting
             assert submitter.wait(running, PATIENCE_SECONDS).output == b"again\n"
         again = demo.json("--demo", "restore", str(file), "--plan")
         assert ({row["effect"] for row in again["definitions"]}, again["replicas"]) == ({"keep"}, [])
 
-        api(demo, f"policies/{THERE}/short", POLICY | {"priority": 9})
-        api(demo, "users/ada", {"password": "changed", "tags": ""})
-        api(demo, f"vhosts/{THERE}", {"description": "changed"})
+        api("PUT", f"policies/{THERE}/short", POLICY | {"priority": 9})
+        api("PUT", f"users/{USER}", {"password": "changed", "tags": ""})
+        api("PUT", f"vhosts/{THERE}", {"description": "changed"})
         assert "overwrite  policies" in demo.run("--demo", "restore", str(file), code=1)
-        assert api(demo, f"policies/{THERE}/short")["priority"] == 9
+        assert api("GET", f"policies/{THERE}/short")["priority"] == 9
         demo.run("--demo", "restore", str(file), "--yes")
-        assert of_the_shop(demo) == before
+        assert of_the_shop(api) == before
         demo.run("--demo", "backup", str(file))
         demo.flush_redis()
         wait_until(lambda: has_backup_age(demo), PATIENCE_SECONDS, "the age of the backup is a metric")
@@ -150,7 +87,9 @@ def test_a_blank_postgres_is_noticed_until_it_is_restored_or_accepted():
         file = demo.top / "backup.zip"
         demo.run("demo", "up", "--tasks")
         task = demo.run("--demo", "task", "submit", "hello").strip()
-        wait_until(lambda: "scheduler.database" in str(api(demo, "exchanges")), PATIENCE_SECONDS, "it is remembered")
+        wait_until(
+            lambda: "scheduler.database" in str(demo.home.api("GET", "exchanges")), PATIENCE_SECONDS, "it is remembered"
+        )
         demo.run("--demo", "backup", str(file))
         saved = file.read_bytes()
 

@@ -1,9 +1,8 @@
-"""Turning TLS on and off with the real commands, on real brokers."""
+"""A demo without plain ports, and turning its TLS off. The journey in tests/robustness turns it on."""
 
 import json
 import re
 import shlex
-import socket
 import ssl
 import subprocess
 import sys
@@ -11,48 +10,17 @@ import urllib.request
 
 import psycopg
 import pytest
-from robustness.traffic import counted, goes_on
-from typed_demo import lived_in_demo, typed_demo
+from demo_checks import certificate, certificates_of, ports, tls_ports
+from typed_demo import typed_demo
 
-from rmqcluster.client import Publisher
-from rmqcluster.client.topology import through_any
 from rmqcluster.config.settings import TlsMode
-from rmqcluster.demo import clients, node, rabbitmq, tasks, tls
+from rmqcluster.demo import node, rabbitmq, tasks, tls
 from rmqcluster.demo.state import HOST
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(2400)]
 UP = ("demo", "up")
 WITH_PIKA = "import os, pika; pika.BlockingConnection(pika.URLParameters(os.environ['AMQP_URL'])).close()"
 WITH_LIBRARY = "from rmqcluster.client import declare_queue; declare_queue('app1.tls')"
-
-
-def is_open(port):
-    with socket.socket() as probe:
-        return probe.connect_ex((HOST, port)) == 0
-
-
-def ports(found):
-    """Whether its plain ports are open, and its TLS ports."""
-    plain = [found.redis.port, *(port for one in found.nodes for port in (one.amqp_port, one.management_port))]
-    secure = [
-        found.redis_tls_port,
-        *(port for one in found.nodes for port in (one.amqps_port, one.management_tls_port)),
-    ]
-    return set(map(is_open, plain)), set(map(is_open, secure))
-
-
-def certificate(port, ca, name="localhost"):
-    context = ssl.create_default_context(cafile=ca)
-    with socket.create_connection((HOST, port), 30) as plain, context.wrap_socket(plain, server_hostname=name) as one:
-        return one.getpeercert()["serialNumber"]
-
-
-def tls_ports(found):
-    return [found.redis_tls_port, found.node(1).amqps_port, found.node(1).management_tls_port]
-
-
-def certificates_of(found):
-    return {certificate(port, found.tls_file("ca")) for port in tls_ports(found)}
 
 
 def runs_a_task(demo):
@@ -69,37 +37,6 @@ def reaches_broker(found, arguments):
     environment = node.environment(found, found.node(1)) | {"RABBITMQ_CTL_ERL_ARGS": arguments}
     argv = [rabbitmq.of_demo(found).path("rabbitmq-diagnostics"), "ping"]
     return subprocess.run(argv, env=environment, capture_output=True, timeout=120, check=False).returncode == 0
-
-
-def replicates_a_stream(found):
-    """Streams have connections of their own between brokers, and confirm only what a majority has."""
-    servers = clients.servers(found)
-    arguments = {"x-queue-type": "stream"}
-    through_any(servers, lambda channel: channel.queue_declare("events", durable=True, arguments=arguments), "stream")
-    with Publisher(servers) as publisher:
-        publisher.publish("", "events", b"x", timeout=120).result()
-
-
-def closes_plain_ports(demo):
-    before = demo.brokers()
-    assert "needs your consent" in demo.run(*UP, "--tls", code=1)
-    assert demo.brokers() == before
-    demo.run(*UP, "--tls", "--yes")
-    assert ports(demo.state) == ({False}, {True})
-    assert [row["tls"] for row in demo.json("demo", "status")["members"]] == ["only"] * 3
-    replicates_a_stream(demo.state)
-
-
-def test_a_running_demo_turns_tls_on_and_loses_nothing():
-    with lived_in_demo(3, "4.2") as demo:
-        servers = clients.servers(demo.state)  # they trust the CA that the demo is about to use
-        servers.tls = ssl.create_default_context(cafile=tls.certificates(demo.directory / "pki")["member"].ca)
-        with counted(servers) as ledger:
-            assert re.search("TLS=1 .*--demo up", demo.run(*UP, "--tls"))
-            assert ports(demo.state) == ({True}, {True})
-            ledger.use(clients.servers(demo.state).listed)
-            goes_on(ledger)
-            closes_plain_ports(demo)
 
 
 @pytest.fixture(scope="module")

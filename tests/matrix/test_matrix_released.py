@@ -1,22 +1,21 @@
 """Row K17: a demo of an earlier release is updated as its user would, and what they had keeps working."""
 
 import re
-import shutil
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from urllib.request import ProxyHandler, build_opener
 
 import pytest
 from cluster import await_ready, drain, get_message
+from demo_checks import logs_with_bugs, print_logs, processes_of_rmqcluster, releases_of_members
 from released_shop import WITH_FUNCTIONS, MadeByHand, Manual, Shop, running
-from releases import ROOT, checked_out, python
+from releases import ROOT, checked_out, install_this_code, python
 from robustness.traffic import counted
 from support import PATIENCE_SECONDS, wait_until
 from typed_demo import TypedDemo
 
 from rmqcluster import __version__
-from rmqcluster.demo import acts, clients, layout, tasks, tcp_ports
+from rmqcluster.demo import acts, clients, tasks, tcp_ports
 from rmqcluster.demo.state import APP_ROLE, HOST
 from rmqcluster.process.procfs import read_file
 
@@ -59,15 +58,15 @@ def test_k17_a_demo_with_tasks_is_updated_and_its_backup_and_programs_still_work
         shop.open(tasks.url_as(demo.state, tasks.APP_USER, secret(demo, APP_ROLE)), tasks.url(demo.state))
         python(release, settings(demo), "-c", Manual(release).program("# An application, with pika") + GIVE_UP)
         demo.run("--demo", "backup", backup)
-        before = processes(demo)
-        assert releases_of_members(demo) == ["0.5.0"] * 3
+        before = processes_of_rmqcluster(demo.state)
+        assert releases_of_members(demo.state) == ["0.5.0"] * 3
 
         with counted(demo.servers()), shop.taking_orders():
             install_this_code(installed)
             demo.run("demo", "up")
-        assert releases_of_members(demo) == [__version__] * 3
+        assert releases_of_members(demo.state) == [__version__] * 3
         assert [process for process in before if process.is_alive()] == []
-        for process in processes(demo):
+        for process in processes_of_rmqcluster(demo.state):
             assert str(installed).encode() in read_file(process.pid, "environ")
         assert "already running" in demo.run("demo", "up")
         by_hand.assert_intact()
@@ -86,21 +85,21 @@ def test_k17_a_demo_with_tasks_is_updated_and_its_backup_and_programs_still_work
             demo.run("demo", "up", "--no-tasks")
             run_own_workers(demo, manual)
         assert manual.unused == set()
-        assert [log for log in logs(demo) if "rmqcluster bug" in log.read_text()] == []
+        assert logs_with_bugs(demo.directory) == []
 
 
 @pytest.mark.parametrize(("commit", "version"), [("a4d8dd7a", "0.9.1")])
 def test_k17_a_demo_of_a_later_release_is_updated_under_load(commit: str, version: str) -> None:
     with checked_out(commit) as installed, demo_of(installed) as demo:
-        assert releases_of_members(demo) == [version] * 3
+        assert releases_of_members(demo.state) == [version] * 3
 
         with counted(demo.servers()):
             install_this_code(installed)
             demo.run("--demo", "up")
 
-        assert releases_of_members(demo) == [__version__] * 3
+        assert releases_of_members(demo.state) == [__version__] * 3
         assert "HEALTHY" in demo.run("--demo", "status")
-        assert [log for log in logs(demo) if "rmqcluster bug" in log.read_text()] == []
+        assert logs_with_bugs(demo.directory) == []
 
 
 @contextmanager
@@ -115,38 +114,11 @@ def demo_of(installed):
             print(python(installed, demo.environment, "-c", command, "demo", "up", "--tasks"))
             yield demo
         except BaseException:
-            for log in logs(demo):
-                print(f"--- {log} ---", *layout.tail(log, 40), sep="\n")
+            print_logs(demo.directory)
             raise
         finally:
             if acts.is_there(demo.directory):
                 acts.down(demo.directory, print)
-
-
-def install_this_code(installed):
-    """As pip or `git pull` does: in place, under the processes that run."""
-    shutil.copytree(ROOT / "rmqcluster", installed / "next", ignore=shutil.ignore_patterns("__pycache__"))
-    (installed / "rmqcluster").rename(installed / "previous")
-    (installed / "next").rename(installed / "rmqcluster")
-
-
-def logs(demo):
-    return sorted([*demo.directory.glob("*.log"), *demo.directory.glob("node*/log/supervisor.log")])
-
-
-def processes(demo):
-    """Those that run rmqcluster."""
-    record = demo.state
-    services = [record.tasks[name].process for name in ("scheduler", *tasks.WORKERS)]
-    return [*(member.supervisor for member in record.nodes), *services]
-
-
-def releases_of_members(demo):
-    releases = []
-    for member in demo.state.nodes:
-        with build_opener(ProxyHandler({})).open(f"http://{HOST}:{member.http_port}/metrics", timeout=30) as answer:
-            releases += re.findall(r'^rmqcluster_build_info\{.*version="(.*?)"', answer.read().decode(), re.MULTILINE)
-    return releases
 
 
 def secret(demo, name):

@@ -1,0 +1,191 @@
+"""A lived-in demo with its applications, which goes from one stage to the next.
+
+with lives.at(stage) as life, life.serving():   # messages and tasks flow
+    life.run("convert", "--all", "--yes")
+# validated as after a fault, and the applications have missed nothing
+"""
+
+import json
+from collections.abc import Collection, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from threading import Event
+from typing import Any
+
+import lived_in
+from demo_checks import is_open, logs_with_bugs, print_logs
+from ordinary_clients import OrdinaryClients
+from ordinary_flows import FLOWS, Ledger
+from releases import ROOT, checked_out, python
+from support import rabbitmq_of
+
+from rmqcluster import __version__
+from rmqcluster.config.settings import TlsMode
+from rmqcluster.demo import acts, tasks, tcp_ports
+from rmqcluster.demo.state import APP_ROLE
+
+from .greetings import Greetings
+from .on_demo import DemoDriver
+from .traffic import Traffic
+from .validator import validated
+
+EARLIER_COMMIT, EARLIER_RELEASE = "a4d8dd7a", "0.9.1"
+APPLICATION = "app1"  # its account and its virtual host
+# RabbitMQ dead-letters at most once, so a restart may take what goes round a retry loop.
+WITHOUT_RETRIES = [flow for flow in FLOWS if not flow.retries]
+BACKLOG = 30
+LOOK_SECONDS = 0.5
+COMMAND = """
+from rmqcluster.__main__ import main
+from rmqcluster.demo import setups, tcp_ports
+tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT, setups.DEFAULT_PLUGINS = {!r}
+raise SystemExit(main())
+"""
+ON_FIRST_MEMBER = {
+    "pattern": ".*",
+    "apply-to": "classic_queues",
+    "priority": 1,
+    "definition": {"queue-leader-locator": "client-local"},
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Stage:
+    series: str = "4.2"
+    tls: TlsMode = TlsMode.OFF
+    size: int = 3
+    release: str = __version__
+
+
+class Life:
+    """`installed` is the rmqcluster that has made the demo in `top`. Every later command is this checkout's."""
+
+    def __init__(self, top: Path, installed: Path) -> None:
+        self.top, self.installed = top, installed
+        self.driver = driver = DemoDriver(top / "demo")
+        self.home = lived_in.LivedIn(driver.servers, lambda: driver.management(driver.nodes()[0], 60))
+        self.greetings = Greetings(
+            lambda: tasks.url_as(driver.demo, tasks.APP_USER, self._secret(APP_ROLE)), lambda: tasks.url(driver.demo)
+        )
+        self._ledger = Ledger()
+
+    def begin(self, stage: Stage) -> None:
+        rabbitmq_of(stage.series)
+        command = COMMAND.format((tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT, lived_in.PLUGINS))
+        options = ["--tasks", f"--nodes={stage.size}", f"--rabbitmq={stage.series}", f"--quorum-vhosts={APPLICATION}"]
+        options += {TlsMode.OFF: [], TlsMode.BOTH: ["--tls=both"], TlsMode.ONLY: ["--tls=1"]}[stage.tls]
+        print(python(self.installed, self.driver.command_environment, "-c", command, "demo", "up", *options))
+        self._servers = self.driver.servers()
+        self._traffic = Traffic(self._servers)
+        # A member that holds a classic queue could not leave.
+        placement = f"policies/{lived_in.VHOST}/placement"
+        self.home.api("PUT", f"vhosts/{lived_in.VHOST}", {})
+        self.home.api("PUT", placement, ON_FIRST_MEMBER)
+        self.home.move_in()
+        self.home.api("DELETE", placement)
+
+    @property
+    def stage(self) -> Stage:
+        demo = self.driver.demo
+        return Stage(demo.rabbitmq_series, demo.tls_in_use, len(demo.nodes), demo.node(1).release)
+
+    @property
+    def ca(self) -> Path | None:
+        """For a client of `addresses`."""
+        return None if self.stage.tls is TlsMode.OFF else self.driver.demo.tls_file("ca")
+
+    def addresses(self) -> list[tuple[str, int]]:
+        return [(server.host, server.port) for server in self.driver.servers().listed]
+
+    def run(self, *words: str, code: int = 0) -> str:
+        """Its standard output and error."""
+        finished = self.driver.run(*words)
+        print(f"$ rmqcluster --demo {' '.join(words)}\n{finished.stdout}{finished.stderr}", flush=True)
+        assert finished.returncode == code, finished.stderr or finished.stdout
+        return finished.stdout + finished.stderr
+
+    def json(self, *words: str) -> Any:
+        finished = self.driver.run(*words, "--json")
+        assert finished.returncode == 0, f"{' '.join(words)}: {finished.stdout}{finished.stderr}"
+        return json.loads(finished.stdout)
+
+    @contextmanager
+    def serving(self, restarted: Collection[str] = ()) -> Iterator[None]:
+        """The applications begin with the addresses that the cluster has now, and keep them during the block."""
+        servers = self.driver.servers()
+        self._servers.set(servers.listed)
+        self._servers.tls = servers.tls
+        account = APPLICATION, APPLICATION, self._secret("application")
+        clients = OrdinaryClients(
+            self.addresses(), *account, backlog=BACKLOG, flows=WITHOUT_RETRIES, ca=self.ca, ledger=self._ledger
+        )
+        with clients:
+            with self.greetings.submitting(), validated(self.driver, self._traffic) as allowance:
+                allowance.restarted.update(restarted)
+                yield
+                clients.password = self._secret("application")
+            result = clients.finish()
+        result.assert_intact()
+        print(f"{result.confirmed} messages of ordinary clients have arrived so far")
+        self.home.assert_waiting()
+        assert logs_with_bugs(self.driver.directory) == []
+
+    @contextmanager
+    def rolling(self) -> Iterator[None]:
+        """As `serving`. Each of the first three members is away at some time, and never two of them (S6)."""
+        ports, stop = [port for _, port in self.addresses()[:3]], Event()
+
+        def watch() -> set[tuple[int, ...]]:
+            closed = set()
+            while not stop.wait(LOOK_SECONDS):
+                closed.add(tuple(port for port in ports if not is_open(port)))
+            return closed
+
+        with self.serving(self.driver.nodes()), ThreadPoolExecutor(1) as pool:
+            watcher = pool.submit(watch)
+            try:
+                yield
+            finally:
+                stop.set()
+        assert watcher.result() - {()} == {(port,) for port in ports}
+
+    def _secret(self, name: str) -> str:
+        return self.driver.demo.secret_file(name).read_text().strip()
+
+
+class Lives:
+    """One life at a time. It ends with a step that fails, so the next step gets a new one."""
+
+    def __init__(self) -> None:
+        self._ends = ExitStack()
+        self._life: Life | None = None
+
+    @contextmanager
+    def at(self, stage: Stage) -> Iterator[Life]:
+        """The life so far if it has reached this stage, else one that begins there."""
+        try:
+            if self._life is None or self._life.stage != stage:
+                self.close()
+                self._life = self._new(stage)
+                self._life.begin(stage)
+            yield self._life
+        except BaseException:
+            if self._life is not None:
+                print_logs(self._life.driver.directory)
+            self.close()
+            raise
+
+    def close(self) -> None:
+        self._life = None
+        self._ends.close()
+
+    def _new(self, stage: Stage) -> Life:
+        installed = self._ends.enter_context(checked_out(EARLIER_COMMIT)) if stage.release == EARLIER_RELEASE else ROOT
+        top = Path(self._ends.enter_context(TemporaryDirectory(prefix="rmqcluster-test-")))
+        top.chmod(0o755)
+        life = Life(top, installed)
+        self._ends.callback(lambda: acts.is_there(life.driver.directory) and acts.down(life.driver.directory, print))
+        return life

@@ -1,0 +1,50 @@
+"""Five steps of the journey, for `make test-smoke`. TLS ports from the start save one rolling restart."""
+
+from contextlib import closing
+
+import pytest
+
+from rmqcluster.config.settings import TlsMode
+
+from . import changes
+from .life import Lives, Stage
+
+pytestmark = [
+    pytest.mark.smoke,
+    pytest.mark.slow,
+    pytest.mark.broker,
+    pytest.mark.xdist_group("smoke"),
+    pytest.mark.timeout(900),
+]
+ENCRYPTED = Stage(tls=TlsMode.ONLY)
+
+
+@pytest.fixture(scope="module")
+def lives():
+    with closing(Lives()) as shared:
+        yield shared
+
+
+def test_an_upgrade_to_khepri(lives):
+    with lives.at(Stage("4.1", TlsMode.BOTH)) as life:
+        changes.upgrade(life)
+
+
+def test_closing_the_plain_ports(lives):
+    with lives.at(Stage(tls=TlsMode.BOTH)) as life:
+        changes.close_plain_ports(life)
+
+
+def test_a_rotation(lives):
+    with lives.at(ENCRYPTED) as life:
+        changes.rotate(life)
+
+
+def test_a_conversion(lives):
+    with lives.at(ENCRYPTED) as life:
+        changes.convert(life)
+
+
+def test_a_restore(lives):
+    with lives.at(ENCRYPTED) as life:
+        changes.back_up_and_restore(life)
