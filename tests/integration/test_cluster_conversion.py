@@ -58,8 +58,7 @@ def take(home, queue, count):
         return [int(next(deliveries)[2]) for _ in range(count)]
 
 
-@pytest.mark.slow
-@pytest.mark.smoke
+@pytest.mark.release
 def test_clients_and_dead_letters_lose_nothing(formed, home):
     addresses = [(HOST, node.amqp_port) for node in formed.demo.nodes]
     with OrdinaryClients(addresses, VHOST, USER, PASSWORD) as clients:
