@@ -87,7 +87,7 @@ def hold_renamed(o: Observation) -> Outcome:
         other_way = f"mount the volume of {o.me}"
     else:
         forget, rejoin = Command(f"forget {owner}"), Command(f"rejoin {o.me}")
-        other_way = Advice(f"give {owner} up for good: ", forget, ", then ", rejoin, " (keeps a copy)")
+        other_way = Advice(f"give {owner} up for good: ", forget, " and then ", rejoin, " (keeps a copy)")
     return holding(
         f"ANOTHER NAME: this volume belongs to {', '.join(o.disk.others)}, not to {o.me}. Nothing was done.",
         Advice(f"start it as {owner} (RABBITMQ_NODENAME, or that host name), or ", other_way),

@@ -147,24 +147,75 @@ def test_every_advised_command_parses(sources):
     assert {advice: why for advice, why in refusals.items() if why} == {}
 
 
-def is_command(node):
-    node = node.value if isinstance(node, ast.FormattedValue) else node
-    if isinstance(node, ast.Name):
-        return isinstance(getattr(commands, node.id, None), Command | commands.Chain)
-    return isinstance(node, ast.Call) and ast.unparse(node.func) in ("Command", "DemoCommand", "DeployCommand")
+def ends_in_command(node, variables):
+    """`variables` are the names of those that hold a command."""
+    match node:
+        case ast.Name(name):
+            return name in variables or isinstance(getattr(commands, name, None), Command | commands.Chain)
+        case ast.FormattedValue(last) | ast.JoinedStr([*_, last]) | ast.Call(ast.Name("str" | "Advice"), [*_, last]):
+            return ends_in_command(last, variables)
+        case ast.IfExp(_, first, second):
+            return ends_in_command(first, variables) or ends_in_command(second, variables)
+        case ast.Call(maker):
+            return ast.unparse(maker).removesuffix(".naming") in ("Command", "DemoCommand", "DeployCommand", "Chain")
+    return False
+
+
+def command_variables(nodes):
+    """Those that may hold a command after these nodes, each with the indentation of its assignment."""
+    variables = {}
+    for node in sorted(nodes, key=lambda node: node.lineno):
+        match node:
+            case ast.Assign([ast.Tuple(targets)], ast.Tuple(values)):
+                pairs = zip(targets, values, strict=False)
+            case ast.Assign([target], value) | ast.AnnAssign(target, _, value) | ast.NamedExpr(target, value):
+                pairs = [(target, value)]
+            case _:
+                continue
+        for target, value in pairs:
+            if ends_in_command(value, variables):
+                variables[ast.unparse(target)] = node.col_offset
+            elif node.col_offset < variables.get(ast.unparse(target), 0):  # it replaces what a branch has assigned
+                del variables[ast.unparse(target)]
+    return variables
+
+
+def before_punctuation(node):
+    is_advice = isinstance(node, ast.Call) and ast.unparse(node.func) == "Advice"
+    for part, following in pairwise(node.args if is_advice else node.values if isinstance(node, ast.JoinedStr) else ()):
+        text = following.values[0] if isinstance(following, ast.JoinedStr) else following
+        if isinstance(text, ast.Constant) and re.match(r'[,.;:]|\)(?!")', text.value):
+            yield part
+
+
+def touched_lines(tree):
+    """The lines in which punctuation follows a command."""
+    module = tree.body
+    for scope in (inner for outer in module for inner in (outer.body if isinstance(outer, ast.ClassDef) else [outer])):
+        nodes = list(ast.walk(scope))
+        for part in (part for node in nodes for part in before_punctuation(node)):
+            earlier = [node for node in nodes if getattr(node, "end_lineno", part.lineno) < part.lineno]
+            if ends_in_command(part, command_variables([*module, *earlier])):
+                yield part.lineno
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "f'{UP}.'",
+        "Advice(Command.naming('convert', queue), ', then')",
+        "AGAIN = Command('up')\ndef advise(): return f'({AGAIN})'",
+        "def advise():\n first, second = 1, Command('up')\n return Advice(second, ', then')",
+        "def advise():\n fix = f'type {UP}' if is_down else ''\n return f'{fix}; then wait'",
+    ],
+)
+def test_the_check_of_punctuation_follows_a_command_into_a_variable(source):
+    assert list(touched_lines(ast.parse(source)))
 
 
 def test_no_punctuation_touches_the_end_of_a_command(sources):
     """It would be copied with the last word."""
-    touched = []
-    for file, nodes in sources.items():
-        for node in nodes:
-            is_advice = isinstance(node, ast.Call) and ast.unparse(node.func) == "Advice"
-            parts = node.args if is_advice else node.values if isinstance(node, ast.JoinedStr) else ()
-            for part, following in pairwise(parts):
-                text = following.values[0] if isinstance(following, ast.JoinedStr) else following
-                if is_command(part) and isinstance(text, ast.Constant) and re.match(r'[,.;:]|\)(?!")', text.value):
-                    touched.append(f"{file.relative_to(PACKAGE)}:{part.lineno}")
+    touched = [(file.relative_to(PACKAGE), line) for file, nodes in sources.items() for line in touched_lines(nodes[0])]
     assert touched == []
 
 

@@ -212,4 +212,6 @@ def to_load(names: Sequence[str], nodes: Sequence[Node], me: str) -> str:
     commands = [f"  docker save {' '.join(names)} | ssh {host} docker load" for host in others]
     commands += ["  (the hosts must use the same image store, classic or containerd, or image ids differ: docker info)"]
     push = Command("build", "REGISTRY=…")
-    return "\n".join([f"in no registry, so each host has to load them (or {push}):", *commands])
+    return "\n".join(
+        [f"these images are in no registry. Push them with  {push}  or load them on each host:", *commands]
+    )
