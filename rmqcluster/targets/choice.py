@@ -17,7 +17,7 @@ from rmqcluster.text import printable
 
 DEFAULT_STACK, COMPOSE, DOTENV = "fog", "compose.yml", ".env"
 _STACK_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
-_FIRST_MEMBER = re.compile(rb"""^[ \t]+["']?rabbitmq1["']?[ \t]*:""", re.MULTILINE)
+_FIRST_MEMBER = re.compile(r"""[\r\n][ \t]+["']?rabbitmq1["']?[ \t]*:""")
 _NOTHING_DONE = "Nothing was done"
 
 
@@ -95,10 +95,10 @@ def observe(path: Path, environ: Mapping[str, str]) -> Directory:
 def _has_stack_file(path: Path) -> bool:
     """An application's directory may have a Compose file of its own."""
     try:
-        content = files.read_bytes(path / COMPOSE)
+        text = files.decode(files.read_bytes(path / COMPOSE))  # a wrong byte must not choose another cluster
     except ConfigurationError:
         return False
-    return b"rmqcluster" in content and _FIRST_MEMBER.search(content) is not None
+    return "rmqcluster" in text and _FIRST_MEMBER.search(text) is not None
 
 
 def choose(

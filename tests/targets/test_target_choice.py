@@ -45,6 +45,20 @@ def test_a_stacks_directory_means_the_stack_with_or_without_its_env_file(stack, 
     assert choice(stack) == TheStack(stack)
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"], ids=ascii)
+def test_a_stacks_file_is_recognised_however_an_editor_saved_it(stack, line_end, encoding):
+    (stack / "compose.yml").write_text(COMPOSE.read_text(), encoding, newline=line_end)
+
+    assert choice(stack) == TheStack(stack)
+
+
+def test_a_stacks_file_with_a_wrong_byte_still_means_the_stack(stack):
+    (stack / "compose.yml").write_bytes(b"# caf\xe9\0\n" + COMPOSE.read_bytes())
+
+    assert choice(stack) == TheStack(stack)
+
+
 def test_an_applications_compose_file_is_no_stack(elsewhere):
     (elsewhere / "compose.yml").write_text("services:\n  web:\n    command: rmqcluster worker\n")
 
