@@ -4,9 +4,8 @@ from pathlib import Path
 
 from rmqcluster.commands import PLAIN, Shell, shell_word
 from rmqcluster.config.settings import Settings
-from rmqcluster.core.hosts import ClusterKind, cluster_kind_of
+from rmqcluster.core.hosts import DEFAULT_DEMO_DIRECTORY, DEMO_DIRECTORY_VARIABLE, ClusterKind, cluster_kind_of
 
-DEMO_VARIABLE, DEMO_DEFAULT = "DEMO_DIR", ".demo"
 ANYWHERE = "Type these where you run rmqcluster for this cluster."
 
 
@@ -15,8 +14,9 @@ def shell_of(settings: Settings) -> Shell:
     if cluster_kind_of(settings.host_id) is not ClusterKind.DEMO:
         return PLAIN
     directory = _demo_directory(settings)
-    variables = "" if directory.name == DEMO_DEFAULT else f"{DEMO_VARIABLE}={shell_word(str(directory))} "
-    return Shell(variables, option="--demo")
+    if directory.name == DEFAULT_DEMO_DIRECTORY:
+        return Shell(option="--demo")
+    return Shell(f"{DEMO_DIRECTORY_VARIABLE}={shell_word(str(directory))} ", option="--demo")
 
 
 def where_to_type(settings: Settings) -> str:
@@ -26,7 +26,9 @@ def where_to_type(settings: Settings) -> str:
     if kind is ClusterKind.HOSTS:
         return ANYWHERE
     directory = _demo_directory(settings)
-    return f"Type these in {directory.parent}." if directory.name == DEMO_DEFAULT else "Type these on this machine."
+    if directory.name == DEFAULT_DEMO_DIRECTORY:
+        return f"Type these in {directory.parent}."
+    return "Type these on this machine."
 
 
 def _demo_directory(settings: Settings) -> Path:

@@ -11,6 +11,7 @@ _OF_DEMO = re.compile(r"demo-host[0-9]+")
 MEMBERS_VARIABLE = "STACK_MEMBERS"
 STACK_VARIABLE = "STACK_OPERATED"  # tells a command in a container the name of its stack, for its questions
 COMMAND_VARIABLE = "STACK_COMMAND"  # and how the operator spells rmqcluster for that stack, for its advice
+DEMO_DIRECTORY_VARIABLE, DEFAULT_DEMO_DIRECTORY = "DEMO_DIR", ".demo"
 
 
 class ClusterKind(Enum):

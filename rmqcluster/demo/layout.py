@@ -24,11 +24,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from rmqcluster import assets
+from rmqcluster.core.hosts import DEFAULT_DEMO_DIRECTORY, DEMO_DIRECTORY_VARIABLE
 from rmqcluster.errors import NotRunning, OperationRefused
 from rmqcluster.process.privileges import BROKER_USER
 
-DIRECTORY_VARIABLE = "DEMO_DIR"
-DEFAULT_DIRECTORY = ".demo"
+DIRECTORY_VARIABLE = DEMO_DIRECTORY_VARIABLE
+DEFAULT_DIRECTORY = DEFAULT_DEMO_DIRECTORY
 STATE_FILE = "state.json"
 OPEN_PARENT = Path("/var/lib")
 LINKED_PREFIX = "rmqcluster-demo-"

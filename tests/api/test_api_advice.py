@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from scenes import ME, context, snapshot, store
 
-from rmqcluster.api import operator_shell
+import rmqcluster
 from rmqcluster.api.answers import Request
 from rmqcluster.api.routes import answer
 from rmqcluster.commands import REMOVE_LEFTOVERS, Advice, Command
@@ -73,6 +73,7 @@ def test_a_queue_with_the_name_of_a_command_is_no_command():
     assert advised(stored("demo-host1", notes=(note,)), "/src/.demo/node1") == []
 
 
-def test_the_demo_is_chosen_as_the_demo_itself_defines_it():
-    assert operator_shell.DEMO_VARIABLE == layout.DIRECTORY_VARIABLE
-    assert operator_shell.DEMO_DEFAULT == layout.DEFAULT_DIRECTORY
+@pytest.mark.parametrize("literal", [layout.DIRECTORY_VARIABLE, layout.DEFAULT_DIRECTORY])
+def test_what_chooses_the_demo_is_defined_once(literal):
+    files = Path(rmqcluster.__file__).parent.rglob("*.py")
+    assert [file.name for file in files if f'"{literal}"' in file.read_text()] == ["hosts.py"]

@@ -11,6 +11,7 @@ from rmqcluster import assets
 from rmqcluster.commands import Command
 from rmqcluster.config import files, private_files
 from rmqcluster.config.private_files import Private
+from rmqcluster.core.hosts import DEFAULT_DEMO_DIRECTORY
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.process import programs
 from rmqcluster.swarm.project import wanted as project
@@ -22,7 +23,7 @@ HEADING = "# Passwords, keys and backups of rmqcluster. To commit one anyway, pu
 PATTERNS = (
     *("*.env", "/*.env.*", "!/.env.example", "/*.env~"),  # with the copies that a rotation or an editor leaves
     ".*.new",  # what a killed command was writing
-    *("/tls/", "/secrets/", "/*.zip", "/backups/", "/postgres.sql", "/postgres.tar", ".demo"),
+    *("/tls/", "/secrets/", "/*.zip", "/backups/", "/postgres.sql", "/postgres.tar", DEFAULT_DEMO_DIRECTORY),
 )
 GIT_SECONDS = 10.0
 
