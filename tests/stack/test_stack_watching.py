@@ -6,12 +6,14 @@ import subprocess
 import sys
 import tarfile
 from contextlib import nullcontext
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from engine_server import TEMPLATE, EngineServer, Run, frame
 
 from rmqcluster.cli import main, terminal
+from rmqcluster.cli.watch import monitor as watching
 from rmqcluster.core.hosts import COMMAND_VARIABLE
 from rmqcluster.process import programs
 from rmqcluster.swarm.deploy import drill
@@ -137,11 +139,28 @@ def test_a_drill_gets_only_the_options_that_were_typed(typed: Run, monkeypatch: 
 
 def test_a_monitor_goes_on_in_another_one_shot_container(typed: Run, deployed: EngineServer, monkeypatch) -> None:
     names, codes, used = iter("ab"), iter([137, 78]), []
+    monkeypatch.setattr(watching, "STEADY_SECONDS", 0.0)
     monkeypatch.setattr(containers, "one_shot", lambda *_, **__: nullcontext(next(names)))
     monkeypatch.setattr(Inside, "attach_to", lambda _, container, *__, **___: used.append(container) or next(codes))
 
     assert (typed("monitor")[0], used) == (78, ["a", "b"])
     assert "rmqcluster --stack fog ui" in typed("monitor", "--http")[2]
+
+
+def test_a_monitor_that_is_always_killed_pauses_and_gives_up(typed: Run, deployed: EngineServer, monkeypatch) -> None:
+    pauses, codes = [], iter([137] * 100)
+    monkeypatch.setattr(
+        watching, "RESTARTING", replace(watching.RESTARTING, sleep=pauses.append, monotonic=lambda: sum(pauses))
+    )
+    monkeypatch.setattr(containers, "one_shot", lambda *_, **__: nullcontext("a"))
+    monkeypatch.setattr(Inside, "attach_to", lambda *_, **__: next(codes, 0))
+
+    code, _, err = typed("monitor")
+
+    assert code == 69
+    assert "was killed soon after its start" in err.splitlines()[-1]
+    assert 2 <= len(pauses) <= 10
+    assert min(pauses) >= 1
 
 
 def test_logs_are_chosen_by_member_level_and_time(typed: Run, deployed: EngineServer) -> None:

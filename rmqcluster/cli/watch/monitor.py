@@ -1,5 +1,6 @@
 """`monitor`: the companion that runs without a broker."""
 
+import time
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -8,17 +9,20 @@ from typing import TYPE_CHECKING
 import click
 
 from rmqcluster.cli.session import Session, command_options
-from rmqcluster.cli.terminal import ended_in_order
+from rmqcluster.cli.terminal import ended_in_order, say
 from rmqcluster.commands import Command
 from rmqcluster.demo.state import HOST
-from rmqcluster.errors import ExitCode, OperationRefused
+from rmqcluster.errors import ExitCode, NotRunning, OperationRefused
 from rmqcluster.operate.status_sources import read_status_again
+from rmqcluster.retry import Retry
 from rmqcluster.run.monitor import run_monitor
 
 if TYPE_CHECKING:
     from rmqcluster.targets.stack import StackTarget
 
 KILLED = 137  # the exit code of a command whose container has ended, as a one-shot container does after an hour
+STEADY_SECONDS = 60.0  # a monitor that is killed sooner would probably be killed again
+RESTARTING = Retry(60.0, 5.0, (NotRunning,))
 
 
 def _monitor_of_stack(target: "StackTarget", http: bool, port: int | None, as_json: bool) -> int:
@@ -32,10 +36,22 @@ def _monitor_of_stack(target: "StackTarget", http: bool, port: int | None, as_js
             f"the same page; for the addresses, type:  {Command('ui')}"
         )
     words = ["monitor", *(["--json"] if as_json else [])]
+
+    def run_in_new_container() -> int:
+        with Inside(target.inside.engine, target.stack) as inside:
+            container = inside.one_shot(*services_of(inside, BROKERS))
+            started_at = time.monotonic()
+            code = run_in(inside, container, words, terminal=False)
+            if code == KILLED and time.monotonic() - started_at < STEADY_SECONDS:
+                raise NotRunning(
+                    "the monitor's container was killed soon after its start. Check this host's free memory, and see:  "
+                    "docker events --since 10m --until 0s"
+                )
+            return code
+
     with suppress(KeyboardInterrupt, SystemExit), ended_in_order():  # the operator ends it like this
         while True:
-            with Inside(target.inside.engine, target.stack) as inside:
-                code = run_in(inside, inside.one_shot(*services_of(inside, BROKERS)), words, terminal=False)
+            code = RESTARTING.call(run_in_new_container, lambda _: say("the monitor was killed; retrying", err=True))
             if code != KILLED:
                 return code
     return ExitCode.OK
