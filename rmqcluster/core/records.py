@@ -8,6 +8,7 @@ from enum import Enum, auto
 from rmqcluster.core import actions as a
 from rmqcluster.core.model import Announcement, Decision, Observation, Purpose, View
 from rmqcluster.core.operations import Operation, OperationKind
+from rmqcluster.core.remarks import Code
 
 STOPPING = "stopping"  # state of a member whose stop was requested
 NO_MAJORITY = "without majority"  # state of a member whose broker paused (pause_minority)
@@ -80,6 +81,11 @@ class Event:
     id: str = ""
     code: str = ""  # a `Code`, possibly of a later release
     values: tuple[str, ...] = ()
+
+    @property
+    def shown_kind(self) -> str:
+        """An interruption is stored as `failed`, since earlier releases would not take another kind for an end."""
+        return "interrupted" if self.code == Code.INTERRUPTED else self.kind
 
 
 @dataclass(frozen=True, slots=True)

@@ -74,6 +74,7 @@ class Code(StrEnum):
     RESTORED = auto()
     LATE = auto()  # an operation was refused since it may have been carried out before
     UNFINISHED = auto()  # another operation has to continue this one
+    INTERRUPTED = auto()  # the command of an operation ended early; another one or the lease holder continues
     FIXABLE = auto()  # a wait that the operator can end, so it is announced as a trouble at once
 
 

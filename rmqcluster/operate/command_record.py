@@ -10,6 +10,7 @@ from rmqcluster.core.actions import EndOperation, RenewOperation, StartOperation
 from rmqcluster.core.model import StoreView
 from rmqcluster.core.operations import KINDS, By, Operation, OperationKind
 from rmqcluster.core.queues.helpers import PASSING_NOTES
+from rmqcluster.core.remarks import Code
 from rmqcluster.errors import Busy, OperationRefused, RmqclusterError, StoreUnavailable
 from rmqcluster.retry import Retry
 from rmqcluster.rollout.background import repeating
@@ -47,7 +48,7 @@ class CommandRecord:
             self.end("refused" if isinstance(error, OperationRefused) else "failed", str(error))
             raise
         except (KeyboardInterrupt, SystemExit):
-            self.end("failed", "its command was interrupted")
+            self.end("failed", "its command was interrupted", Code.INTERRUPTED)
             raise
 
     def begin(self) -> None:
@@ -58,7 +59,8 @@ class CommandRecord:
             view = self._store.snapshot()
             if (other := view.operation) is not None and other.id != self.id and KINDS[other.kind].by is By.COMMAND:
                 if view.operation_left_seconds < SECONDS - SILENT_SECONDS:
-                    self._store.apply(EndOperation(other, "failed", "its command has died; another one continues"))
+                    text = "its command has died; another one continues"
+                    self._store.apply(EndOperation(other, "failed", text, code=Code.INTERRUPTED))
                 elif other != first and not is_taken_over(view):  # it was renewed
                     raise Busy(guards.busy(view))
             return None if self._store.apply(self._start) else guards.busy(view) or JUST_NOW
@@ -72,9 +74,9 @@ class CommandRecord:
             if not self._store.apply(RenewOperation(self._operation, SECONDS)):
                 self._store.apply(self._start)
 
-    def end(self, outcome: str, text: str) -> None:
+    def end(self, outcome: str, text: str, code: str = "") -> None:
         with suppress(StoreUnavailable):  # it expires
-            self._store.apply(EndOperation(self._operation, outcome, text))
+            self._store.apply(EndOperation(self._operation, outcome, text, code=code))
 
     def await_inspection(self) -> None:
         """Until `status` shows the queues without what the conversion did to them meanwhile, if that is soon."""

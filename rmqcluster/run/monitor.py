@@ -50,7 +50,7 @@ class HealthLog:
         for event in events:
             if self._event_ids is not None and event.id not in self._event_ids:
                 text = f"{event.actor}: {event.text}"
-                self._journal.say(text, kind=shown(event.kind, 40), rule=event.rule, epoch=event.epoch)
+                self._journal.say(text, kind=shown(event.shown_kind, 40), rule=event.rule, epoch=event.epoch)
         self._event_ids = {event.id for event in events}
 
 

@@ -72,7 +72,7 @@ def _describe(span: Span) -> str:
 def last_events(events: Sequence[Event], shell: Shell) -> str:
     """The newest first."""
     lines = [
-        f"<li><time>{clock(one.at)}</time> {escape(name(one.actor))} {escape(shown(one.kind, 40))}: "
+        f"<li><time>{clock(one.at)}</time> {escape(name(one.actor))} {escape(shown(one.shown_kind, 40))}: "
         f"{escape(from_member(shown(one.text), shell))}</li>"
         for one in reversed(events[-EVENTS_SHOWN:])
     ]

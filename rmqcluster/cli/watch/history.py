@@ -64,4 +64,5 @@ def event_line(event: Event) -> str:
     """One event for a terminal; everything in it came from Redis and is escaped."""
     by = f"rule {event.rule} " if event.rule else ""
     epoch = f"epoch {event.epoch} " if event.epoch else ""
-    return f"{utc(event.at)}  {shown(event.actor, 120)}  {shown(event.kind, 60)}  {by}{epoch}{shown(event.text, 1000)}"
+    kind = shown(event.shown_kind, 60)
+    return f"{utc(event.at)}  {shown(event.actor, 120)}  {kind}  {by}{epoch}{shown(event.text, 1000)}"
