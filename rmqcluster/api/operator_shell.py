@@ -11,7 +11,7 @@ ANYWHERE = "Type these where you run rmqcluster for this cluster."
 
 def shell_of(settings: Settings) -> Shell:
     """A stack's member is not told the name of its stack, so its commands are those for the stack's directory."""
-    if cluster_kind_of(settings.host_id) is not ClusterKind.DEMO:
+    if cluster_kind_of((settings.node, settings.host_id)) is not ClusterKind.DEMO:
         return PLAIN
     directory = _demo_directory(settings)
     if directory.name == DEFAULT_DEMO_DIRECTORY:
@@ -20,7 +20,7 @@ def shell_of(settings: Settings) -> Shell:
 
 
 def where_to_type(settings: Settings) -> str:
-    kind = cluster_kind_of(settings.host_id)
+    kind = cluster_kind_of((settings.node, settings.host_id))
     if kind is ClusterKind.SWARM:
         return "Type these on a manager, in the stack's directory."
     if kind is ClusterKind.HOSTS:

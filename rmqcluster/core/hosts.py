@@ -6,6 +6,8 @@ from enum import Enum, auto
 _SWARM_ID = re.compile(r"[a-z0-9]{25}")
 _NAMED = re.compile(rf"(?P<name>.+):(?P<id>{_SWARM_ID.pattern})")
 _OF_DEMO = re.compile(r"demo-host[0-9]+")
+_NODE_OF_STACK = re.compile(r"rabbit@rabbitmq[0-9]")
+_NODE_OF_DEMO = re.compile(r"rmq[0-9]@localhost")
 # Names the members in a one-shot container, which has no disk to learn them from. Without our prefix, since earlier
 # releases refuse settings that they do not know.
 MEMBERS_VARIABLE = "STACK_MEMBERS"
@@ -22,12 +24,19 @@ class ClusterKind(Enum):
     HOSTS = auto()
 
 
-def cluster_kind_of(*host_ids: str | None) -> ClusterKind:
-    """The demo and the stack give their members host ids of a form of their own."""
-    ids = [_part(host_id, "id") for host_id in host_ids if host_id]
-    if any(map(_SWARM_ID.fullmatch, ids)):
-        return ClusterKind.SWARM
-    return ClusterKind.DEMO if any(map(_OF_DEMO.fullmatch, ids)) else ClusterKind.HOSTS
+def cluster_kind_of(*members: tuple[str, str | None]) -> ClusterKind:
+    """By each member's node name and host id, which the demo and the stack give a form of their own.
+
+    A plain host's id is its name, which may look like the id in the demo or in a stack of an earlier release.
+    """
+    for node, host_id in members:
+        if not host_id:
+            continue
+        if _NAMED.fullmatch(host_id) or (_SWARM_ID.fullmatch(host_id) and _NODE_OF_STACK.fullmatch(node)):
+            return ClusterKind.SWARM
+        if _OF_DEMO.fullmatch(host_id) and _NODE_OF_DEMO.fullmatch(node):
+            return ClusterKind.DEMO
+    return ClusterKind.HOSTS
 
 
 def is_same_host(one: str, other: str) -> bool:

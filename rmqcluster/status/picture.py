@@ -218,7 +218,9 @@ class Picture:
     @property
     def cluster_kind(self) -> ClusterKind:
         announced = self.sources.store.announcements if self.sources.store else {}
-        return cluster_kind_of(*(said.host for said in (*self.sources.reports.values(), *announced.values())))
+        return cluster_kind_of(
+            *((node, said.host) for node, said in (*self.sources.reports.items(), *announced.items()))
+        )
 
     def quoted(self, text: str) -> str:
         """A member's error or trouble, which may name a command."""

@@ -31,7 +31,8 @@ def advised(record, home="/var/lib/rabbitmq"):
     said = fields.announcement(record)
     shown = context(snapshot(store=replace(store(), announcements={**store().announcements, ME: said})))
     paths = replace(shown.settings.paths, home=Path(home))
-    shown = replace(shown, settings=replace(shown.settings, host_id=said.host, paths=paths))
+    node = "rmq1@localhost" if home.endswith("/node1") else ME
+    shown = replace(shown, settings=replace(shown.settings, node=node, host_id=said.host, paths=paths))
     page = answer(Request("GET", "/"), shown).body
     commands = list(map(unescape, re.findall("<code>(.*?)</code><button", page)))
     to_do = json.loads(answer(Request("GET", "/status"), shown).body)["do"]
@@ -66,6 +67,11 @@ def test_a_stack_gets_its_definitions_from_up(host, verb, is_of_earlier_release)
         del record["later_notes_commands"]
         record["later_notes"][0] += " (on Swarm: up --remove-leftovers)"
     assert advised(record) == [f"rmqcluster {verb} --remove-leftovers"]
+
+
+@pytest.mark.parametrize("host", ["rabbitmqproductionserver1", "demo-host1"])
+def test_a_plain_hosts_name_does_not_make_it_another_kind_of_cluster(host):
+    assert advised(stored(host, notes=(LEFTOVERS,))) == ["rmqcluster provision --remove-leftovers"]
 
 
 def test_a_queue_with_the_name_of_a_command_is_no_command():
