@@ -13,8 +13,9 @@ import click
 from rmqcluster.cli import forwarding
 from rmqcluster.cli.named_cluster import STACK_OPTION, current_target, demo_option, stack_option
 from rmqcluster.cli.terminal import say
-from rmqcluster.errors import ExitCode
+from rmqcluster.errors import BrokerUnavailable, ExitCode, NotRunning, StoreUnavailable
 from rmqcluster.operate.session import Session as Session
+from rmqcluster.targets.base import ClusterTarget
 from rmqcluster.targets.choice import Endpoint
 from rmqcluster.targets.local import LocalTarget
 
@@ -30,7 +31,8 @@ def target_options(endpoint: Endpoint = Endpoint.REDIS) -> Callable[[F], F]:
 
     def decorate(function: F) -> F:
         def with_target(*args: Any, **options: Any) -> Any:
-            return function(current_target(endpoint), *args, **options)
+            target = current_target(endpoint)
+            return _with_start_advice(target, lambda: function(target, *args, **options))
 
         return _choosing(with_target, function)
 
@@ -50,7 +52,7 @@ def command_options(
         def with_session(*args: Any, **options: Any) -> Any:
             target = current_target(endpoint)
             if isinstance(target, LocalTarget):
-                return function(target.session, *args, **options)
+                return _with_start_advice(target, lambda: function(target.session, *args, **options))
             if on_stack is not None:
                 return on_stack(target, *args, **options)
             words = forwarding.command_line(click.get_current_context())
@@ -60,6 +62,19 @@ def command_options(
         return json_option(_choosing(with_session, function))
 
     return decorate
+
+
+def _with_start_advice(target: ClusterTarget, command: Callable[[], Any]) -> Any:
+    """Runs the command. If it cannot reach a cluster that is stopped, its last line says how to start that."""
+    try:
+        result = command()
+    except (BrokerUnavailable, StoreUnavailable) as error:
+        if advice := target.how_to_start():
+            raise NotRunning(f"{error}\n{advice}") from error
+        raise
+    if result == ExitCode.UNREACHABLE and (advice := target.how_to_start()):
+        warn(advice)
+    return result
 
 
 def _choosing(wrapper: Callable[..., Any], function: F) -> F:

@@ -24,6 +24,10 @@ class ClusterTarget(ExitStack, ABC):
         Raises an error with the exit code of the one that was raised there.
         """
 
+    def how_to_start(self) -> str:
+        """Advice for when it cannot be reached; "" unless this host knows that it is stopped."""
+        return ""
+
     @property
     def option(self) -> str:
         """What a printed command needs in order to mean this cluster, such as `--demo`."""

@@ -4,8 +4,11 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from rmqcluster.commands import DEMO
 from rmqcluster.core.hosts import STACK_VARIABLE
+from rmqcluster.demo import state
 from rmqcluster.demo.layout import DEFAULT_DIRECTORY, DIRECTORY_VARIABLE, default_directory
+from rmqcluster.errors import OperationRefused
 from rmqcluster.operate.session import Session
 from rmqcluster.targets.base import ClusterTarget
 
@@ -33,6 +36,17 @@ class DemoTarget(LocalTarget):
     @property
     def name(self) -> str:
         return f"the demo in {self.directory.absolute()}"
+
+    def how_to_start(self) -> str:
+        try:
+            demo = state.load(self.directory)
+        except OperationRefused:
+            return ""
+        if any(node.is_up for node in demo.nodes):
+            return "" if demo.redis.is_up else f"the demo's Redis is stopped. To start it, type:  {DEMO}"
+        if demo.redis.is_up:
+            return f"the demo's members are stopped. To start them, type:  {DEMO}"
+        return f"the demo is stopped. To start it, type:  {DEMO}"
 
     @property
     def option(self) -> str:

@@ -1,0 +1,56 @@
+"""A command that needs the demo says how to start it."""
+
+import os
+from dataclasses import replace
+
+import pytest
+from redis_server import free_port
+
+from rmqcluster.config.table import SCHEDULER_ADDRESS
+from rmqcluster.demo import state
+from rmqcluster.demo.state import DemoState, NodeState, ServiceState
+from rmqcluster.process.procfs import identify
+
+START = "rmqcluster --demo up\n"
+
+
+@pytest.fixture
+def stopped(bare, tmp_path):
+    (tmp_path / ".demo/secrets").mkdir(parents=True)
+    node = NodeState(1, free_port(), free_port(), free_port(), free_port())
+    services = ServiceState(free_port()), ServiceState(free_port())
+    demo = DemoState(
+        "id", tmp_path / ".demo", 1, (node,), *services, {SCHEDULER_ADDRESS.name: f"127.0.0.1:{free_port()}"}
+    )
+    for name in state.SECRETS:
+        demo.secret_file(name).write_text(f"the-secret-value-of-{name}")
+    state.save(demo)
+    return demo
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("queues", "queues --json", "history", "drain rmq1", "pause", "wait --timeout 0.1", "convert --all --plan"),
+        *("finalize --plan", "backup saved.zip", "messages peek orders", "purge --yes"),
+    ],
+)
+def test_a_stopped_demo(stopped, run, line):
+    code, out, err = run("--demo", *line.split())
+
+    assert (code, START in out) == (69, False)
+    assert "the demo is stopped" in err
+    assert err.endswith(START)
+
+
+def test_the_part_that_is_stopped_is_named_and_a_running_demo_is_not_called_stopped(stopped, run):
+    with_member = stopped.with_node(replace(stopped.node(1), supervisor=identify(os.getpid())))
+    redis = replace(stopped.redis, process=identify(os.getpid()))
+
+    state.save(with_member)
+    assert "the demo's Redis is stopped" in run("--demo", "history")[2]
+    state.save(replace(stopped, redis=redis))
+    assert "the demo's members are stopped" in run("--demo", "queues")[2]
+    state.save(replace(with_member, redis=redis))
+    code, _, err = run("--demo", "queues")
+    assert (code, START in err) == (69, False)
