@@ -1,4 +1,4 @@
-"""Shell completion of the names of members and queues. Give one of the public functions as `shell_complete=`.
+"""Shell completion of members, queues and virtual hosts. Give one of the public functions as `shell_complete=`.
 
 Completion only reads, gives up after `SECONDS`, and offers nothing rather than print an error into the command line.
 """
@@ -10,9 +10,8 @@ import threading
 from collections.abc import Callable, Iterable
 from contextlib import redirect_stderr, redirect_stdout, suppress
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, TypeVar, cast
 
 import click
 
@@ -31,6 +30,7 @@ from rmqcluster.targets.opening import open_target
 if TYPE_CHECKING:  # it needs Docker's SDK, which the image does not have
     from rmqcluster.targets.stack import StackTarget
 
+T = TypeVar("T")
 SECONDS = 2.0
 SHELL_VARIABLE = "_RMQCLUSTER_COMPLETE"
 _PLAIN_WORD = re.compile(r"[\w@%+=:,./-]+")
@@ -49,7 +49,13 @@ def full_member_names(context: click.Context, _parameter: click.Parameter, typed
 
 def queue_names(context: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
     """Of the vhost in the command's parameter `vhost`, if that is given."""
-    return _offers(_looked_up(context, partial(_queues, vhost=context.params.get("vhost"))), typed)
+    vhost = context.params.get("vhost")
+    return _offers((name for its_vhost, name in _looked_up(context, _queues) if vhost in (None, its_vhost)), typed)
+
+
+def vhost_names(context: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
+    """Those that have a queue."""
+    return _offers((vhost for vhost, _ in _looked_up(context, _queues)), typed)
 
 
 def _offers(names: Iterable[str], typed: str) -> list[str]:
@@ -70,8 +76,8 @@ def _shortened(node: str, nodes: list[str]) -> str:
     return node
 
 
-def _looked_up(context: click.Context, read: Callable[[ClusterTarget], list[str]]) -> list[str]:
-    names: list[str] = []
+def _looked_up(context: click.Context, read: Callable[[ClusterTarget], list[T]]) -> list[T]:
+    names: list[T] = []
 
     def look_up() -> None:
         # Whatever goes wrong, the command itself reports it once it is run.
@@ -106,18 +112,19 @@ def _members(target: ClusterTarget) -> list[str]:
     return [f"rabbit@{service}" for service in inside.engine.services(inside.stack) if service in MEMBERS]
 
 
-def _queues(target: ClusterTarget, vhost: str | None) -> list[str]:
+def _queues(target: ClusterTarget) -> list[tuple[str, str]]:
+    """Vhost and name."""
     if not isinstance(target, LocalTarget):
-        return [name for its_vhost, name in _stack_queues(cast("StackTarget", target)) if vhost in (None, its_vhost)]
+        return _stack_queues(cast("StackTarget", target))
     try:
         view = target.session.store.snapshot()
     except StoreUnavailable:
         view = None  # the brokers can tell without it
-    return [queue.name for queue in list_queues(target.session, view).queues if vhost in (None, queue.vhost)]
+    return [(queue.vhost, queue.name) for queue in list_queues(target.session, view).queues]
 
 
 def _stack_queues(target: "StackTarget") -> list[tuple[str, str]]:
-    """Vhost and name. Only a member on this host is asked: a one-shot container would start too late, and be left."""
+    """Only a member on this host is asked: a one-shot container would start too late, and be left."""
     from rmqcluster.swarm.engine import containers
     from rmqcluster.swarm.facts import MEMBERS
 

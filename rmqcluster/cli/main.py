@@ -159,7 +159,10 @@ def _run(arguments: Sequence[str]) -> int:
 @click.command()
 @click.argument("shell", type=click.Choice(SHELLS))
 def completion(shell: str) -> None:
-    """Print the script for SHELL. In bash:  source <(rmqcluster completion bash)"""
+    """Print the script for SHELL. In bash:  source <(rmqcluster completion bash)
+
+    It also completes the cluster's members, its queues, and the virtual hosts that have queues.
+    """
     found = get_completion_class(shell)
     assert found is not None, "click knows these shells"
     root = click.get_current_context().find_root().command

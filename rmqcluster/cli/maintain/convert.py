@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import click
 
 from rmqcluster.broker.definitions.conversion import ConversionPlan
-from rmqcluster.cli.completing import queue_names
+from rmqcluster.cli.completing import queue_names, vhost_names
 from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, applying, carry_out, render, run_options
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import say
@@ -44,7 +44,7 @@ def _keys(_context: click.Context, _option: click.Parameter, given: Sequence[str
 @click.command()
 @click.argument("queues", nargs=-1, metavar="[QUEUE]...", shell_complete=queue_names)
 @click.option("--all", "is_all", is_flag=True, help="Every durable classic queue that loses nothing by it.")
-@click.option("--vhost", metavar="V", help="Only in this vhost; default is every vhost.")
+@click.option("--vhost", metavar="V", shell_complete=vhost_names, help="Only in this vhost; default is every vhost.")
 @click.option("--set", "assigned", multiple=True, metavar="KEY=VALUE", callback=_assignments, help="Set an argument.")
 @click.option("--unset", "removed", multiple=True, metavar="KEY", callback=_keys, help="Remove an argument.")
 @command_options()

@@ -13,7 +13,7 @@ from typing import Any
 
 import click
 
-from rmqcluster.cli.completing import queue_names
+from rmqcluster.cli.completing import queue_names, vhost_names
 from rmqcluster.cli.session import echo_json, echo_result, json_option, target_options, warn
 from rmqcluster.cli.terminal import ended_in_order
 from rmqcluster.core.upkeep import listed
@@ -28,7 +28,9 @@ PEEKED, SHOWN_CHARACTERS = 10, 2000
 PROGRESS_SECONDS = 5.0
 QUEUE = click.argument("queue", shell_complete=queue_names)
 FILE = click.argument("file", type=click.Path(path_type=Path))
-VHOST = click.option("--vhost", help="Needed if several virtual hosts have a queue of this name.")
+VHOST = click.option(
+    "--vhost", shell_complete=vhost_names, help="Needed if several virtual hosts have a queue of this name."
+)
 LIMIT = click.option("--limit", type=click.IntRange(1), help="Only the first so many messages.")
 FORCE = click.option(
     "--force", is_flag=True, help="Go on although a TTL, or a delivery or length limit, may drop messages."
@@ -159,7 +161,12 @@ PARAMETERS: dict[Callable[..., int], tuple[Decorator, ...]] = {
     peek: (QUEUE, VHOST, click.option("--limit", type=click.IntRange(1), default=PEEKED, show_default=True)),
     move: (
         *(QUEUE, click.argument("target", required=False, shell_complete=queue_names), VHOST),
-        click.option("--to-vhost", "target_vhost", help="The virtual host of TARGET, if it is another."),
+        click.option(
+            "--to-vhost",
+            "target_vhost",
+            shell_complete=vhost_names,
+            help="The virtual host of TARGET, if it is another.",
+        ),
         click.option("--back", is_flag=True, help="Send dead letters back."),
         click.option(
             "--return-exchange", is_flag=True, help="Give them an exchange that leads to TARGET, for retries."

@@ -1,4 +1,4 @@
-"""What the shell is offered for members and queues, on each kind of cluster."""
+"""What the shell is offered for members, queues and virtual hosts, on each kind of cluster."""
 
 import gc
 import json
@@ -54,6 +54,8 @@ def test_queues_of_plain_hosts(bench, complete, serve, monkeypatch):
 
     assert complete("convert ") == ["mail", "orders"]
     assert complete("convert --vhost b ") == complete("convert m") == ["mail"]
+    for line in ("convert --vhost ", "messages peek mail --vhost ", "messages move mail orders --to-vhost "):
+        assert complete(line) == ["a", "b"]
 
 
 def test_a_shell_that_quotes_gets_every_printable_name(bench, monkeypatch):
@@ -87,6 +89,8 @@ def test_members_and_queues_of_a_stack(complete, tmp_path):
         }
         engine.commands.append(frame(json.dumps(QUEUES)))
         assert complete("convert --stack shop ") == ["mail", "orders"]
+        engine.commands.append(frame(json.dumps(QUEUES)))
+        assert complete("convert --stack shop --vhost ") == ["a", "b"]
 
 
 @pytest.mark.parametrize("line", ["drain ", "--demo convert ", "--stack shop drain ", "--demo drain --stack shop "])
