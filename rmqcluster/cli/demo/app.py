@@ -5,6 +5,7 @@ from shlex import quote
 
 import click
 
+from rmqcluster.cli.app_environment import AppEnvironment, ReadByShell, echo_environment, say_left_out
 from rmqcluster.cli.rollout import app_options
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
 from rmqcluster.commands import DemoCommand
@@ -49,26 +50,25 @@ def app(modules: tuple[str, ...], source: str | None, secrets: str | None, env_f
 @click.command()
 def env() -> None:
     """Print an application's settings as shell commands: eval "$(rmqcluster --demo env)"."""
-    print_settings()
+    echo_environment(environment(), as_json=False)
 
 
-def print_settings() -> None:
+def environment() -> AppEnvironment:
     demo = state.load(layout.default_directory())
     if upgrade.lacks_accounts(demo):
         raise OperationRefused(change.TOO_OLD)
     mode = demo.tls_in_use
-    settings = {
+    settings: AppEnvironment = {
         "RMQCLUSTER_SERVERS": ",".join(one.amqp_address(mode) for one in demo.nodes),
         "RMQCLUSTER_USER": "app1",
         "RMQCLUSTER_PASSWORD_FILE": str(demo.secret_file("application")),
         **({} if mode is TlsMode.OFF else {"RMQCLUSTER_TLS_CA": str(demo.tls_file("ca"))}),
     }
-    for name, value in settings.items():
-        click.echo(f"export {name}={quote(value)}")
     if tasks.are_wanted(demo) and demo.secret_file(APP_ROLE).exists():
-        click.echo(f"export RMQCLUSTER_DATABASE_URL={_database(demo)}")
+        settings["RMQCLUSTER_DATABASE_URL"] = ReadByShell(_database(demo))
     else:
-        say(f"RMQCLUSTER_DATABASE_URL is left out. For tasks, first type: {DemoCommand('up --tasks')}", err=True)
+        say_left_out("RMQCLUSTER_DATABASE_URL", f"For tasks, first type: {DemoCommand('up --tasks')}")
+    return settings
 
 
 def _database(demo: DemoState) -> str:

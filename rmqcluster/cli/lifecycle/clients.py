@@ -2,11 +2,9 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
-from shlex import quote
 from typing import TYPE_CHECKING, cast
 
-import click
-
+from rmqcluster.cli.app_environment import AppEnvironment, ReadByShell, say_left_out
 from rmqcluster.cli.lifecycle.refusals import refuse_inside_stack
 from rmqcluster.cli.terminal import say
 from rmqcluster.config import table
@@ -60,21 +58,22 @@ def _member_hosts(target: HostsTarget) -> list[str]:
     return hosts
 
 
-def print_settings_of_hosts(target: HostsTarget) -> None:
+def environment_of_hosts(target: HostsTarget) -> AppEnvironment:
     hosts, settings = _member_hosts(target), target.session.settings
     scheme, port = ("amqps", settings.tls.amqp_port) if settings.tls.is_on else ("amqp", settings.amqp_port)
-    _export(table.SERVERS.name, ",".join(f"{scheme}://{host}:{port}" for host in hosts))
+    environment: AppEnvironment = {table.SERVERS.name: ",".join(f"{scheme}://{host}:{port}" for host in hosts)}
     if account := next((account for account in settings.accounts if account.rights is Rights.APPLICATION), None):
-        _export("RMQCLUSTER_USER", account.name)
-        _left_out("RMQCLUSTER_PASSWORD", f"Set it to the password of {account.name}")
+        environment["RMQCLUSTER_USER"] = account.name
+        say_left_out("RMQCLUSTER_PASSWORD", f"Set it to the password of {account.name}")
     else:
-        _left_out("RMQCLUSTER_USER", "For an account, give the members MQ_APP1_USER and MQ_APP1_PASS")
-    _export(table.VHOST.name, settings.vhost)
+        say_left_out("RMQCLUSTER_USER", "For an account, give the members MQ_APP1_USER and MQ_APP1_PASS")
+    environment[table.VHOST.name] = settings.vhost
     if settings.tls.is_on and settings.tls.ca:
-        _export(table.TLS_CA.name, str(settings.tls.ca))
+        environment[table.TLS_CA.name] = str(settings.tls.ca)
+    return environment
 
 
-def print_settings_of_stack(stack: "StackTarget") -> None:
+def environment_of_stack(stack: "StackTarget") -> AppEnvironment:
     """With the published addresses where there are any, as a shell is rarely inside the stack's network."""
     from rmqcluster.cli.swarm.group import project_to_deploy
     from rmqcluster.swarm.deploy import report, tls
@@ -86,24 +85,17 @@ def print_settings_of_stack(stack: "StackTarget") -> None:
     published = [f"{scheme}://{address}" for _, address in report.published(stack.inside.engine, stack.stack, port)]
     if not published:
         say(f"no member publishes AMQP, so the address works only inside {project.network}. See PUBLISH=1", err=True)
-    _export(table.SERVERS.name, ",".join(published) or f"dns+{scheme}://rabbitmq")
+    environment: AppEnvironment = {table.SERVERS.name: ",".join(published) or f"dns+{scheme}://rabbitmq"}
     user, variable = wanted.application_login(project)
-    _export("RMQCLUSTER_USER", user)
+    environment["RMQCLUSTER_USER"] = user
     if project.variables.get(variable) and (password := wanted.shell_reading(project, stack.dotenv, variable)):
-        click.echo(f'export RMQCLUSTER_PASSWORD="{password}"')
+        environment["RMQCLUSTER_PASSWORD"] = ReadByShell(f'"{password}"')
     else:
-        _left_out("RMQCLUSTER_PASSWORD", f"Set it to the value of {variable}")
-    _export(table.VHOST.name, project.vhost)
+        say_left_out("RMQCLUSTER_PASSWORD", f"Set it to the value of {variable}")
+    environment[table.VHOST.name] = project.vhost
     if project.uses_tls:
         own = project.variables.get(tls.CA)
-        _export(table.TLS_CA.name, str(project.directory / own if own else tls.directory(project) / "ca.pem"))
+        environment[table.TLS_CA.name] = str(project.directory / own if own else tls.directory(project) / "ca.pem")
     if project.has_tasks:
-        _left_out(table.DATABASE_URL.name, app_settings.how_to_submit(project, stack.dotenv))
-
-
-def _export(name: str, value: str) -> None:
-    click.echo(f"export {name}={quote(value)}")
-
-
-def _left_out(name: str, advice: str) -> None:
-    say(f"{name} is left out. {advice[0].upper()}{advice[1:]}", err=True)
+        say_left_out(table.DATABASE_URL.name, app_settings.how_to_submit(project, stack.dotenv))
+    return environment

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, cast
 import click
 
 from rmqcluster.cli import validate
+from rmqcluster.cli.app_environment import echo_environment
 from rmqcluster.cli.demo import app as demo_app
 from rmqcluster.cli.lifecycle import clients
 from rmqcluster.cli.lifecycle.refusals import (
@@ -135,16 +136,19 @@ def haproxy(target: ClusterTarget) -> None:
 
 
 @click.command()
+@json_option
 @target_options()
-def env(target: ClusterTarget) -> None:
+def env(target: ClusterTarget, as_json: bool) -> None:
     """Print an application's settings as shell commands: eval "$(rmqcluster env)".
 
-    No password is printed: the commands read it from its file. What is left out is said on standard error.
+    No password is printed: the commands read it from its file, and the JSON omits the settings that contain one.
+    What is left out is said on standard error.
     """
     note_overriding(target)
     if isinstance(target, DemoTarget):
-        demo_app.print_settings()
+        environment = demo_app.environment()
     elif isinstance(target, HostsTarget):
-        clients.print_settings_of_hosts(target)
+        environment = clients.environment_of_hosts(target)
     else:
-        clients.print_settings_of_stack(cast("StackTarget", target))
+        environment = clients.environment_of_stack(cast("StackTarget", target))
+    echo_environment(environment, as_json=as_json)
