@@ -51,7 +51,8 @@ def test_security_names_tests_that_exist() -> None:
     """Each row about an attacker stands beside a test, or a file of tests, that is there."""
     rows = re.findall(r"^\| (?!\|)[^|]+\. \| (.+) \|$", (TOP / "SECURITY.md").read_text(), re.MULTILINE)
     named = {name for row in rows for name in re.findall(r"`([^`]+)`", row)}
-    code = "\n".join(path.read_text() for path in (TOP / "tests").rglob("test_*.py"))
+    files = [*(TOP / "tests").rglob("test_*.py"), *(TOP / "tests/robustness/faults").glob("*.py")]
+    code = "\n".join(path.read_text() for path in files)
 
     assert len(rows) > 15
     assert not [n for n in named if f"def {n}(" not in code and not (n.startswith("tests/") and (TOP / n).exists())]

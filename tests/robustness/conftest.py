@@ -4,5 +4,8 @@ import logging
 import sys
 from pathlib import Path
 
+import pytest
+
+pytest.register_assert_rewrite("robustness.faults", "robustness.validator")  # their failures show the values
 sys.path += [str(Path(__file__).parents[1] / rig) for rig in ("integration", "matrix", "swarm")]
 logging.getLogger("pika").setLevel(logging.CRITICAL)  # every lost connection would be ten lines

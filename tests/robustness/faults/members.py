@@ -7,14 +7,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from threading import Event
 
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client.topology import through_any
 from rmqcluster.process.procfs import identify
 from robustness.scene import SOON_SECONDS, Scene, never
 
 STOP_SECONDS = 9.0  # the budget, and a process's end
-BOOT_SECONDS = 60.0
+REUNION_SECONDS = 60.0
 RETURN_SECONDS = 180.0  # on Mnesia, the third member is waited for a minute
 PROBE_SECONDS = 0.05
 
@@ -32,7 +32,7 @@ def b1_a_member_restarts_without_redis(scene: Scene) -> None:
     scene.driver.kill_redis()
     scene.kill(node)
     scene.driver.start(node)
-    wait_until(lambda: scene.seen.takes_clients(node), BOOT_SECONDS, "it serves without Redis")
+    wait_until(lambda: scene.seen.takes_clients(node), PATIENCE_SECONDS, "it serves without Redis")
     wait_until(lambda: scene.seen.listed(node) == set(scene.nodes), SOON_SECONDS, "it lists all members")
     scene.goes_on()
     scene.driver.start_redis()
@@ -148,7 +148,7 @@ def k31_a_member_hangs_until_it_is_given_up(scene: Scene) -> None:
     scene.goes_on()
     wait_until(lambda: all(map(is_given_up, scene.others(node))), SOON_SECONDS, "its peers give it up")
     scene.driver.thaw(node)
-    wait_until(scene.seen.is_united, BOOT_SECONDS, "all see each other")
+    wait_until(scene.seen.is_united, REUNION_SECONDS, "all see each other")
     scene.await_members(*scene.nodes)
     woken, other = (servers.but([servers.listed[scene.nodes.index(name)]]) for name in (node, scene.any_but(node)))
     exchange = f"{scene.ledger.exchange}.k31"
