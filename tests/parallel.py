@@ -1,5 +1,6 @@
 """What `make test` needs beside pytest-xdist: which tests share a worker, their ports, and an orderly end."""
 
+import os
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -62,6 +63,8 @@ class Worker:
 
     def __init__(self, stop_file: Path) -> None:
         self._stop_file = stop_file
+        for name in ("COLUMNS", "LINES"):  # readline exports them in the controller; tests have terminals of their own
+            os.environ.pop(name, None)
 
     @pytest.hookimpl(trylast=True)  # once all markers are set
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:

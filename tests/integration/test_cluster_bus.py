@@ -125,10 +125,11 @@ def test_all_know_each_other_again_once_a_hung_member_is_given_up(formed: Cluste
     formed.heal()
 
 
+@pytest.mark.release
 def test_a_flood_does_not_silence_the_others(instances: list[Bus]) -> None:
     """Somebody says more than a slow reader can take: what another says arrives all the same."""
     loud, quiet, reader, *_ = instances
-    begun, heard, never_set = Event(), Event(), Event()
+    begun, delivered, heard, never_set = Event(), Event(), Event(), Event()
 
     def read(message: Message) -> None:
         begun.set()
@@ -138,10 +139,13 @@ def test_a_flood_does_not_silence_the_others(instances: list[Bus]) -> None:
             never_set.wait(0.02)  # a slow reader: all of the loud one's messages would take minutes
 
     reader.on("news", read)
+    loud.on("sent", lambda message: delivered.set())
     for _ in range(5000):
         loud.publish("news", "x" * 1000)
     assert begun.wait(10)
     quiet.publish("news", "important")
+    quiet.publish("sent", True)
+    assert delivered.wait(PATIENCE_SECONDS)  # the time that the brokers take for the flood is not the reader's
     assert heard.wait(10)
     assert all_know_each_other(instances)
 
