@@ -4,11 +4,11 @@ The truth is set beside what each supervisor would show.
 """
 
 from collections.abc import Iterator
-from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from rmqcluster.agent.prober import ANSWER_SECONDS_MIN
 from rmqcluster.api.document import believed_seconds, status_of
+from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core.model import BrokerPhase
 from rmqcluster.core.records import Snapshot
 from rmqcluster.status.model import Status, Verdict
@@ -23,9 +23,7 @@ if TYPE_CHECKING:
 LOOKS_SECONDS, READS_SECONDS = 2.0, 5.0  # how often the truth is looked at, and what a supervisor shows
 MEMBER_SECONDS = 30.0  # until a lost member has to show: a TTL, a heartbeat, and the next reading
 QUEUES_SECONDS = 90.0  # until a queue inspection has to show: none that counts is older than a minute
-SETTINGS: Any = SimpleNamespace(
-    redis=SimpleNamespace(address="redis"), host="host", host_id="", management_port=1, http_port=2
-)
+SETTINGS = Settings("rabbit@host", Secret("cookie"))
 
 
 class StatusChecker:
