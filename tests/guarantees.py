@@ -30,7 +30,7 @@ def checked_cases() -> list[Case]:
 
 def problems(known: Sequence[str], cases: Iterable[Case]) -> list[str]:
     proofs = [case for case in cases if case.proves]
-    proved = {number for proof in proofs for number in proof.proves}
+    proved = {number for proof in proofs if proof.is_release for number in proof.proves}
     messages = [
         f'{number} has no test in the release suite: mark one with proves("{number}") and release'
         for number in known

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests import guarantees
+from tests.past_faults.faults import all_faults
 from tests.suites.catalog import Case, collect
 
 KNOWN = ("S1", "S10")
@@ -27,6 +28,11 @@ def test_every_guarantee_is_proved_on_real_servers() -> None:
     assert guarantees.problems(guarantees.numbered(), guarantees.checked_cases()) == []
 
 
+def test_the_test_of_each_past_fault_is_in_the_release_suite() -> None:
+    """It is here to share the collection. Mark the test `release`, or name another in the patch's `Test:` line."""
+    assert [fault.test for fault in all_faults() if not fault.catchers(guarantees.checked_cases())] == []
+
+
 def test_no_other_page_numbers_a_guarantee() -> None:
     """The check would not see it."""
     pages = [guarantees.TOP / "SECURITY.md", *(guarantees.TOP / "docs").glob("*.md")]
@@ -41,6 +47,8 @@ def test_no_other_page_numbers_a_guarantee() -> None:
         ("swarm", ["smoke"], KNOWN, []),
         ("transfer", ["broker"], KNOWN, []),
         ("transfer", ["broker", "slow", "release"], KNOWN, []),
+        ("transfer", ["broker", "slow"], KNOWN, ["S1 has no test in the release", "S10 has no test in the release"]),
+        ("robustness", [], KNOWN, ["S1 has no test in the release", "S10 has no test in the release"]),
         ("matrix", ["release"], ["S10"], ["S1 has no test"]),
         ("matrix", ["release"], [*KNOWN, "S9"], ["test_it names S9, which is not in docs/promises.md"]),
         ("sim", [], KNOWN, ["test_it proves nothing on real servers: it is not marked broker"]),
