@@ -29,6 +29,7 @@ CLEAN_UP_SECONDS = 10.0
 KILL_SECONDS = 30.0
 SOCKET_PATH_MAX = 107
 CGROUPS = Path("/sys/fs/cgroup")
+CPU_SHARES = 5 * 1024  # as five sessions: three members, Redis and PostgreSQL
 NAMESPACES = ["unshare", "--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]
 # The machine's own engine is not met: its sockets, pid files, settings and key are out of sight in here.
 BOOT = """\
@@ -224,6 +225,16 @@ def end_leftover(directory: Path) -> None:
         left = proc.end([ProcessId(int(words[0]), int(words[1]))], term_seconds=0, kill_seconds=KILL_SECONDS)
         assert not left, f"still there after SIGKILL: pid {words[0]} of {directory}"
     record.unlink(missing_ok=True)
+
+
+def weigh_cgroup(name: str) -> None:
+    """Against other work, a cgroup counts as one session, however many containers it has. In a demo each server is one.
+
+    Without this, a stack beside a demo gets so little of the processors that its members cannot found a cluster.
+    """
+    if (CGROUPS / "cpu").is_dir():  # cgroup v1
+        (CGROUPS / "cpu" / name).mkdir(exist_ok=True)
+        (CGROUPS / "cpu" / name / "cpu.shares").write_text(str(CPU_SHARES))
 
 
 def remove_cgroups(name: str) -> None:

@@ -27,7 +27,7 @@ from types import TracebackType
 from typing import ClassVar
 
 import network
-from engine import CGROUPS, end_leftover, remove_cgroups
+from engine import CGROUPS, end_leftover, remove_cgroups, weigh_cgroup
 from hosts import Host, HostNetwork, remove_rules
 from images import CACHE, Images
 from support import wait_until
@@ -120,6 +120,7 @@ class Swarm:
         cgroup = f"{self._network.name}-{name}"
         host = Host(name, self._directory / name, cgroup, self._network)
         self._last.callback(remove_cgroups, cgroup)
+        weigh_cgroup(cgroup)
         self._last.callback(host.kill)
         if images is not None:
             images.give(host)
