@@ -62,7 +62,16 @@ class Ledger:
     Each publisher begins at another of the servers, and may use all of them from its second message on.
     """
 
-    def __init__(self, servers: Servers, *, queues: int = 6, publishers: int = 3, prefix: str = "") -> None:
+    def __init__(
+        self,
+        servers: Servers,
+        *,
+        queues: int = 6,
+        publishers: int = 3,
+        prefix: str = "",
+        between_seconds: float = BETWEEN_SECONDS,
+    ) -> None:
+        self._between_seconds = between_seconds
         self._servers, first = servers, servers.listed
         name = self.exchange = (
             f"{first[0].user}.{prefix or 'ledger'}-{uuid.uuid4().hex[:6]}"  # one that an application may declare
@@ -182,7 +191,7 @@ class Ledger:
                 number += 1
                 if outcome is PublishOutcome.OK:
                     self._heard(index)
-                self._stopping.wait(BETWEEN_SECONDS if outcome is PublishOutcome.OK else PAUSE_SECONDS)
+                self._stopping.wait(self._between_seconds if outcome is PublishOutcome.OK else PAUSE_SECONDS)
 
     def _heard(self, index: int) -> None:
         now = time.monotonic()

@@ -13,6 +13,16 @@ REPLICAS = 3
 Row = Mapping[str, Any]
 
 
+def members_in(report: Row) -> set[str]:
+    """Those that are confirmed, registered and running, with a heartbeat."""
+    return {
+        row["node"]
+        for row in report.get("members", ())
+        if row.get("heartbeat_age_seconds") is not None
+        and all(row.get(fact) is True for fact in ("registered", "mutual", "running"))
+    }
+
+
 class Observer:
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
@@ -71,9 +81,7 @@ class Observer:
         return [reason for reason in self.report(by).get("reasons", ()) if about in reason]
 
     def is_member(self, node: str, by: str | None = None) -> bool:
-        row = self.row(node, by)
-        has_heartbeat = row.get("heartbeat_age_seconds") is not None
-        return has_heartbeat and all(row.get(fact) is True for fact in ("registered", "mutual", "running"))
+        return node in members_in(self.report(by or node))
 
     # Brokers
 

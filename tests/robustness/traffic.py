@@ -16,6 +16,7 @@ from rmqcluster.client.ledger import Ledger, Summary
 
 QUEUES, PUBLISHERS = 3, 2
 FLOWING_MESSAGES = 30
+BETWEEN_SECONDS = 0.025  # 80 messages a second; at a drill's rate, two clusters would leave no processor for a boot
 
 
 class Traffic:
@@ -31,7 +32,7 @@ class Traffic:
     @contextmanager
     def flowing(self) -> Iterator[Ledger]:
         """Messages are published during the block, and wait in their queues until `settle`."""
-        ledger = Ledger(self._servers, publishers=PUBLISHERS)
+        ledger = Ledger(self._servers, publishers=PUBLISHERS, between_seconds=BETWEEN_SECONDS)
         ledger.exchange, ledger.queues = self._declared.exchange, self.queues
         ledger.start()
         try:

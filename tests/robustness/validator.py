@@ -8,11 +8,13 @@ from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.cli.applications.drill import account_lines
 from rmqcluster.client.ledger import Ledger
+from rmqcluster.retry import Retry
 
 from .driver import Driver
-from .observer import Observer
+from .observer import Observer, members_in
 from .traffic import Traffic, goes_on
 
+LOOK_SECONDS = 0.5  # each look takes the processors from the recovery that it waits for
 RECOVERY_SECONDS = 60.0  # a consumer of 3.10 that finds no leader hangs for a minute
 
 
@@ -52,15 +54,8 @@ def validated(driver: Driver, traffic: Traffic) -> Iterator[Allowance]:
 
 def await_whole(driver: Driver, queues: Sequence[str] = (), seconds: float = PATIENCE_SECONDS) -> None:
     """Until `why_not_whole` finds nothing. `queues` are quorum queues that have to be there."""
-    reasons: list[str] = []
-
-    def is_whole() -> bool:
-        reasons.append(why_not_whole(driver, queues))
-        return not reasons[-1]
-
-    with suppress(AssertionError):
-        wait_until(is_whole, seconds + driver.settle_seconds, "the cluster is whole")
-    assert not reasons[-1], f"the cluster is not whole within {seconds:g} s: {reasons[-1]}"
+    reason = Retry(seconds + driver.settle_seconds, LOOK_SECONDS).until_gone(lambda: why_not_whole(driver, queues))
+    assert not reason, f"the cluster is not whole within {seconds:g} s: {reason}"
 
 
 def why_not_whole(driver: Driver, queues: Sequence[str]) -> str:
@@ -72,7 +67,7 @@ def why_not_whole(driver: Driver, queues: Sequence[str]) -> str:
             return f"{node} reports {report.get('verdict', 'nothing')}: {report.get('reasons')}"
         if report.get("operation"):
             return f"{node} reports an operation: {report['operation']}"
-        if absent := [other for other in nodes if not seen.is_member(other, by=node)]:
+        if absent := set(nodes) - members_in(report):
             return f"{node} does not count {absent} as members"
     for node in nodes:
         if (listed := seen.listed(node)) != set(nodes):
