@@ -76,6 +76,12 @@ def slow_after_first(cases: Iterable[object]) -> list[object]:
     return [first, *(pytest.param(case, marks=pytest.mark.slow) for case in others)]
 
 
+def release_after(count: int, cases: Iterable[object]) -> list[object]:
+    """Parameters of which `make test` runs the first `count`, and `make test-release` all."""
+    listed = list(cases)
+    return [*listed[:count], *(pytest.param(case, marks=pytest.mark.release) for case in listed[count:])]
+
+
 def release_first(cases: Iterable[object]) -> list[object]:
     """Parameters of which `make test-release` runs the first, and `make test-slow` all."""
     first, *others = cases

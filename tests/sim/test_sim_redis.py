@@ -10,6 +10,7 @@ from typing import Any
 import fakeredis
 import pytest
 from fakes.memory_store import MemoryState, MemoryStore
+from support import release_after
 
 from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core.actions import StoreAction
@@ -120,7 +121,7 @@ def differences(one: Any, other: Any, where: str = "") -> Iterable[str]:
         yield f"{where}: {one} {other}"
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("TWIN_SEEDS", "10"))))
+@pytest.mark.parametrize("seed", release_after(2, range(int(os.environ.get("TWIN_SEEDS", "10")))))
 def test_the_real_store_answers_alike(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whole schedules of faults: each act is done or refused by both, and each reading is the same."""
     clocks: list[MemoryState] = []

@@ -5,7 +5,6 @@ from itertools import permutations
 from unittest.mock import patch
 
 import pytest
-from support import slow_after_first
 
 from rmqcluster.core.model import BrokerPhase, Stage
 
@@ -20,8 +19,16 @@ SEED = 5
 COLD_START_SECONDS = 30.0
 WHOLE_AFTER_HANG_SECONDS = 60.0
 LOCAL_READS = ("volume.read", "broker.state")
+SAMPLE = 7  # `make test` takes every seventh case, and the release suite all
 # Neighbouring steps often differ in nothing but a fraction of a second; `make test-slow` runs those too.
-STEPS = pytest.mark.parametrize("every", [False, pytest.param(True, marks=pytest.mark.slow)], ids=["distinct", "every"])
+STEPS = pytest.mark.parametrize(
+    ("every", "stride"),
+    [
+        pytest.param(False, SAMPLE, id="sample"),
+        pytest.param(False, 1, id="distinct", marks=pytest.mark.release),
+        pytest.param(True, 1, id="every", marks=pytest.mark.slow),
+    ],
+)
 
 
 def new_world(**options: object) -> World:
@@ -135,7 +142,7 @@ def test_redis_late() -> None:
 
 
 @STEPS
-def test_founder_killed_at_each_port_call(every: bool) -> None:
+def test_founder_killed_at_each_port_call(every: bool, stride: int) -> None:
     """A founder that dies at any step of its founding leaves something that heals (S1, L2)."""
     node, calls = founder_of_a_quiet_start()
 
@@ -146,22 +153,25 @@ def test_founder_killed_at_each_port_call(every: bool) -> None:
 
         converge(strike_at_call(node, call, strike))
 
-    each(places_to_die(node, calls + 20, every), killed)
+    each(places_to_die(node, calls + 20, every)[::stride], killed)
 
 
-@pytest.mark.parametrize("broker_too", slow_after_first([True, False]))
-def test_founder_paused_at_each_port_call(broker_too: bool) -> None:
+@pytest.mark.parametrize(
+    ("broker_too", "stride"),
+    [(True, SAMPLE), pytest.param(True, 1, marks=pytest.mark.release), pytest.param(False, 1, marks=pytest.mark.slow)],
+)
+def test_founder_paused_at_each_port_call(broker_too: bool, stride: int) -> None:
     """A founder paused at any step, who wakes after another took over, founds no second cluster (S1, S12)."""
     node, calls = founder_of_a_quiet_start()
 
     def paused(call: int) -> None:
         converge(strike_at_call(node, call, lambda world: world.processes[node].stop_here(25.0, broker_too)))
 
-    each(range(1, calls + 20), paused)
+    each(range(1, calls + 20, stride), paused)
 
 
 @STEPS
-def test_joiner_killed_at_each_port_call(every: bool) -> None:
+def test_joiner_killed_at_each_port_call(every: bool, stride: int) -> None:
     """A joiner that dies at any step joins again, ghost or not (B11)."""
     founder, calls = founder_of_a_quiet_start()
     node = next(n for n in new_world().names if n != founder)
@@ -173,12 +183,12 @@ def test_joiner_killed_at_each_port_call(every: bool) -> None:
 
         converge(strike_at_call(node, call, strike))
 
-    each(places_to_die(node, calls + 20, every), killed)
+    each(places_to_die(node, calls + 20, every)[::stride], killed)
 
 
 @pytest.mark.parametrize("down_seconds", [0.0, 4.0])
 @STEPS
-def test_redis_emptied_at_each_step_of_the_cold_start(down_seconds: float, every: bool) -> None:
+def test_redis_emptied_at_each_step_of_the_cold_start(down_seconds: float, every: bool, stride: int) -> None:
     """Redis flushed, or restarted empty, between any two events of a cold start: one cluster (S1, C2, C3)."""
     quiet = new_world()
     quiet.kernel.run_until(12.0)
@@ -196,7 +206,7 @@ def test_redis_emptied_at_each_step_of_the_cold_start(down_seconds: float, every
         world.kernel.run_until(COLD_START_SECONDS)
         converge(world)
 
-    each(range(1, quiet.kernel.events) if every else sorted(noticing), emptied)
+    each((range(1, quiet.kernel.events) if every else sorted(noticing))[::stride], emptied)
 
 
 @pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
@@ -248,7 +258,8 @@ def test_wiped_master_is_held(broker_only: bool) -> None:
     assert world.state.master not in (None, master)
 
 
-def test_master_dies_while_others_join() -> None:
+@pytest.mark.parametrize("stride", [SAMPLE, pytest.param(1, marks=pytest.mark.release)])
+def test_master_dies_while_others_join(stride: int) -> None:
     """The master is killed at any quarter second while the third node joins through it (A11, E8)."""
 
     def killed(quarter: int) -> None:
@@ -261,7 +272,7 @@ def test_master_dies_while_others_join() -> None:
         world.kernel.run_until(60.0)
         converge(world)
 
-    each(range(40), killed)
+    each(range(0, 40, stride), killed)
 
 
 def test_second_volume_under_one_name_is_refused() -> None:

@@ -1,14 +1,18 @@
 """Four hundred fault schedules over founding, joining, restart and stop: nothing wrong happens, and it ends well."""
 
 import pytest
-from support import slow_after_first
+from support import release_after
 
 from .run import run_seed
 
-BLOCK = 100
+BLOCK = 25
+FIRST_SEEDS = [
+    *release_after(1, range(0, 100, BLOCK)),
+    *(pytest.param(n, marks=pytest.mark.slow) for n in range(100, 400, BLOCK)),
+]
 
 
-@pytest.mark.parametrize("first", slow_after_first(range(0, 400, BLOCK)))
+@pytest.mark.parametrize("first", FIRST_SEEDS)
 def test_no_schedule_breaks_a_promise(first: int) -> None:
     """With faults nothing that must never happen happens; without them the cluster becomes whole (S1-S12, L1, L2)."""
     failed = [result for result in map(run_seed, range(first, first + BLOCK)) if result.failure]
