@@ -168,6 +168,7 @@ def test_a9_a_fast_restart_is_not_a_twin(formed: Cluster) -> None:
     assert not formed.logged(2, "another instance sends heartbeats")
 
 
+@pytest.mark.release
 @pytest.mark.proves("S6")
 def test_an_orderly_stop_leaves_and_returns(formed: Cluster) -> None:
     """SIGTERM: labels are taken away at once, the broker stops in order, exit 0 within the budget; then it returns."""

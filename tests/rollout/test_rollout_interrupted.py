@@ -7,6 +7,7 @@ from itertools import count, product
 
 import pytest
 from rollout_world import BROKEN, Killed, Spec, World
+from support import release_after
 
 from rmqcluster.errors import NotRunning, OperationRefused, PlatformUnavailable
 from rmqcluster.rollout.loop import request_restart
@@ -41,10 +42,13 @@ def up_again(world):
     return world.up()
 
 
-CHANGES = [
-    pytest.param(old, new, edit, marks=[pytest.mark.slow] if 3 not in (old, new) or 7 in (old, new) else [])
-    for old, new, edit in product(SIZES, SIZES, EDITS)
-]
+def marks_of(old, new, edit):
+    if (old, new, edit) in ((3, 3, "upgrade"), (3, 5, "size"), (1, 3, "size"), (3, 1, "config")):
+        return []
+    return [pytest.mark.release if 3 in (old, new) and 7 not in (old, new) else pytest.mark.slow]
+
+
+CHANGES = [pytest.param(*change, marks=marks_of(*change)) for change in product(SIZES, SIZES, EDITS)]
 
 
 @pytest.mark.parametrize(("old", "new", "edit"), CHANGES)
@@ -114,7 +118,7 @@ def test_a_bad_configuration_reaches_one_member_wherever_the_command_is_killed()
     assert point > 8
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", release_after(5, range(20)))
 def test_a_life_of_changes_with_kills_and_a_platform_that_stumbles(seed):
     chance, world = random.Random(seed), World(Spec("3.13.7"), seed)
     versions = ["4.1.3", "4.2.5"]

@@ -87,6 +87,7 @@ def provisioner(rig: Rig, *accounts: Account) -> Provisioner:
     return Provisioner(settings, DEFINITIONS, rig.ctl)
 
 
+@pytest.mark.release
 def test_provisioning() -> None:
     """Accounts and topology come in once; a second run changes nothing; a new password is applied; leftovers can go."""
     with rigs() as [rig]:
@@ -290,6 +291,7 @@ def rig() -> Iterator[Rig]:
         yield one
 
 
+@pytest.mark.release
 class TestOnOneBlankBroker:
     """They share its boot; the last one ends it."""
 

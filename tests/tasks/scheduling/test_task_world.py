@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
-from support import slow_after_first
+from support import release_after, release_first
 from task_world import World, run_seed
 from task_world_workers import Broken, OldAssignments
 
@@ -18,15 +18,16 @@ from rmqcluster.worker.assignments import Assignments, AssignmentStage
 SEEDS, BUSY_SEEDS = 1000, 120
 
 
-@pytest.mark.parametrize("seeds", slow_after_first([range(SEEDS // 4), range(SEEDS // 4, SEEDS)]))
+@pytest.mark.parametrize("seeds", [range(50), *release_first([range(50, 250), range(250, SEEDS)])])
 def test_every_task_ends_once(seeds: range) -> None:
     """Processes die: one final state, success only after a run that succeeded, and what may run once runs once."""
     assert sum(map(run_seed, seeds)) > 20 * len(seeds)
 
 
-def test_a_lost_worker_leaves_one_task_per_slot_in_doubt() -> None:
+@pytest.mark.parametrize("seeds", release_after(1, [range(20), range(20, BUSY_SEEDS)]))
+def test_a_lost_worker_leaves_one_task_per_slot_in_doubt(seeds: range) -> None:
     """Among tasks of milliseconds, of which workers take many in advance; also beside earlier releases."""
-    assert run_busy_seeds() == 100 * BUSY_SEEDS
+    assert run_busy_seeds(seeds) == 100 * len(seeds)
     assert run_seed(981, is_busy=True) == 100  # a new leader reads announcements of a worker that never reports again
 
 
@@ -59,8 +60,8 @@ def test_a_planted_fault_is_found_among_tasks_that_steer(owner, name, fault, wor
         run_steering_seeds()
 
 
-def run_busy_seeds() -> int:
-    return sum(run_seed(seed, is_busy=True) for seed in range(BUSY_SEEDS))
+def run_busy_seeds(seeds: range) -> int:
+    return sum(run_seed(seed, is_busy=True) for seed in seeds)
 
 
 def run_seeds(count: int) -> int:
@@ -131,6 +132,7 @@ def starts_before_the_last_result_is_safe(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr(Assignments, "_start_next", OldAssignments._start_next)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("plant", "words"),
     [
@@ -143,4 +145,4 @@ def starts_before_the_last_result_is_safe(monkeypatch: pytest.MonkeyPatch) -> No
 def test_a_planted_fault_is_found_in_a_busy_world(plant, words, monkeypatch):
     plant(monkeypatch)
     with pytest.raises(Broken, match=words):
-        run_busy_seeds()
+        run_busy_seeds(range(BUSY_SEEDS))
