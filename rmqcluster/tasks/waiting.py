@@ -144,6 +144,8 @@ class TaskWait:
             raise (yield from self._still_running())
         if self._has_looked and len(self.pending) > MANY:
             yield Interval(COLLECT_SECONDS)
+        if self._has_looked and not self._board.is_listening:
+            yield Interval(0.0, self.event)  # starts the listener, also if the next poll is already due
         while True:
             self.event.clear()
             now = time.monotonic()

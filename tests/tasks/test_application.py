@@ -207,6 +207,20 @@ def test_threads_share_a_few_connections_and_one_listener(tasks, filled, no_poll
     await_no_sessions(filled)
 
 
+def test_a_wait_whose_look_ups_outlast_its_polls_begins_to_listen(tasks, filled, monkeypatch):
+    """As with thousands of waits or a busy database: the next poll is always due, which keeps both busy."""
+    monkeypatch.setattr(waiting, "POLL_SECONDS_MAX", 0.0)
+    monkeypatch.setattr(waiting, "POLL_SECONDS_EACH", 0.0)
+    one = tasks.submit(add, 1)
+    with ThreadPoolExecutor() as threads:
+        result = threads.submit(tasks.result, one, None)
+        try:
+            await_listener(filled)
+        finally:
+            finish(filled, [one])
+        assert result.result(SECONDS) == {"a": 1}
+
+
 def test_a_wait_outlasts_its_connections_and_ends_with_the_client(tasks, filled, no_polling):
     ids = tasks.map(add, range(2))
     with ThreadPoolExecutor() as threads:
