@@ -31,6 +31,7 @@ def test_a_lost_worker_leaves_one_task_per_slot_in_doubt(seeds: range) -> None:
     assert run_seed(981, is_busy=True) == 100  # a new leader reads announcements of a worker that never reports again
 
 
+@pytest.mark.release
 def test_tasks_that_share_slots_end_once_and_leave_one_per_seat_in_doubt() -> None:
     worlds = [World(seed, 60, shares=True) for seed in range(20)]
     worlds += [World(seed, 100, 2, is_busy=True, shares=True) for seed in range(10)]
@@ -105,7 +106,7 @@ def offers_functions_to_anybody(monkeypatch: pytest.MonkeyPatch) -> None:
     "plant",
     [
         *(believes_old_attempts, grants_twice, starts_without_a_grant, starts_on_an_old_grant),
-        *(forgets_its_memory_is_old, offers_functions_to_anybody),
+        *(pytest.param(forgets_its_memory_is_old, marks=pytest.mark.release), offers_functions_to_anybody),
     ],
 )
 def test_a_planted_fault_is_found(plant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch) -> None:
