@@ -450,12 +450,13 @@ def test_master_moves_within_the_ttl() -> None:
     assert world.kernel.now - died_at <= world.policy.ttl_seconds + 2.0
 
 
-def test_redis_back_after_an_hour_judges_nobody() -> None:
-    """Redis returns empty after an hour: all members register again, nobody is removed or restarted (C1, E7)."""
+@pytest.mark.parametrize("minutes", [5, pytest.param(60, marks=pytest.mark.release)])
+def test_redis_back_after_an_hour_judges_nobody(minutes: int) -> None:
+    """Redis returns empty after up to an hour: all members register again, nobody is removed or restarted (C1, E7)."""
     world = running_cluster()
     brokers = {n: p.broker.ready_at for n, p in world.processes.items()}
     world.state.available = False
-    world.kernel.run_until(world.kernel.now + 3600.0)
+    world.kernel.run_until(world.kernel.now + 60.0 * minutes)
     world.flush()
     world.state.available = True
     world.kernel.run_until(world.kernel.now + 30.0)
