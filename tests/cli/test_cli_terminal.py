@@ -12,7 +12,7 @@ from terminal import Terminal
 
 pytestmark = pytest.mark.redis
 COMMAND = ("-m", "rmqcluster")
-TIMES = re.compile(r"\d+s ago|\d\d:\d\d:\d\dZ")
+TIMES = re.compile(r"\d+s ago *|\d\d:\d\d:\d\dZ")  # with the padding, which shrinks when an age reaches 10s
 
 
 def test_the_command_line_loads_rich_only_to_draw() -> None:
