@@ -61,10 +61,7 @@ _SAME_ON_BOTH_STORES = (
 # Those in which Docker's engine or its overlay network takes part.
 _ON_SWARM = (
     members.b2_h4_a_member_returns_with_an_empty_disk,
-    members.b10_a_member_is_stopped,
-    coordinator.c3_redis_is_restarted,
     network.d1_a_host_loses_its_power,
-    network.d1_a_host_is_cut_off,
     swarm.x3_an_update_that_fails_is_rolled_back,
     swarm.c3_the_host_of_redis_loses_its_power,
     swarm.x5_a_members_label_moves_to_another_host,

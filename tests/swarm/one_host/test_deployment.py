@@ -47,7 +47,7 @@ def test_a_task_runs(stack: Stack) -> None:
     assert {"small", "medium", "large"} <= set(stack.make("workers").split())
 
 
-@pytest.mark.smoke
+@pytest.mark.release
 def test_a_directory_takes_the_place_of_a_checkout(stack: Stack, tmp_path: Path) -> None:
     """`swarm init` writes the same stack: with the same `.env`, `swarm up` there finds the running one up to date."""
     variables = {"PYTHONPATH": str(PROJECT), "ENV_FILE": str(stack.env_file), "SINGLE_HOST": "1"}
