@@ -11,7 +11,7 @@ from support import PATIENCE_SECONDS, wait_until
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.tasks import Tasks
 
-BETWEEN_SECONDS = 1.0
+BETWEEN_SECONDS = 1.5
 TIMES_ENDED = """
     select id, (select count(*) from history h where h.task = task.id and h.after::text = any(%s)) as ends from task"""
 

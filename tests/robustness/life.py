@@ -14,8 +14,10 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from threading import Event
 from typing import Any
+from unittest.mock import patch
 
 import lived_in
+import ordinary_clients
 from demo_checks import is_open, logs_with_bugs, print_logs
 from ordinary_clients import OrdinaryClients
 from ordinary_flows import FLOWS, Ledger
@@ -23,6 +25,7 @@ from releases import ROOT, checked_out, python
 from support import rabbitmq_of
 
 from rmqcluster import __version__
+from rmqcluster.client import ledger
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import acts, tasks, tcp_ports
 from rmqcluster.demo.state import APP_ROLE
@@ -38,6 +41,8 @@ APPLICATION = "app1"  # its account and its virtual host
 WITHOUT_RETRIES = [flow for flow in FLOWS if not flow.retries]
 BACKLOG = 30
 LOOK_SECONDS = 0.5
+# Between two messages of a publisher. At their own pace they take a core, which doubles the time of each restart.
+PACES = ((ledger, "BETWEEN_SECONDS", 0.1), (ordinary_clients, "PUBLISH_SECONDS", 0.5))
 COMMAND = """
 from rmqcluster.__main__ import main
 from rmqcluster.demo import setups, tcp_ports
@@ -183,6 +188,8 @@ class Lives:
         self._ends.close()
 
     def _new(self, stage: Stage) -> Life:
+        for pace in PACES:
+            self._ends.enter_context(patch.object(*pace))
         installed = self._ends.enter_context(checked_out(EARLIER_COMMIT)) if stage.release == EARLIER_RELEASE else ROOT
         top = Path(self._ends.enter_context(TemporaryDirectory(prefix="rmqcluster-test-")))
         top.chmod(0o755)
