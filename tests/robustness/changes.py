@@ -106,6 +106,7 @@ def convert(life: Life) -> None:
         classic |= {(WORKSHOP, name) for name in clients.queues}
         assert _durable_classic_queues(life) == classic
         life.run("convert", "--all", "--yes")
+        life.spread_leaders()
         result = clients.finish()
     result.assert_intact()
     queues = _queues(life)
@@ -130,6 +131,7 @@ def migrate(life: Life) -> None:
             with Mover(source.servers(*account)) as mover:
                 wait_until(lambda: not mover.count(old_shop.BULK), PATIENCE_SECONDS, "the backlog has left the source")
             life.run("migrate", "--finish")
+            life.spread_leaders()
             result = clients.finish()
         old_shop.assert_nothing_is_left(source.api)
     result.assert_intact()
@@ -160,6 +162,7 @@ def back_up_and_restore(life: Life) -> None:
         assert database.outcome(greeting.task) == greeting
         assert database.rows("select id from task where id = %s", (too_late,)) == []
         api("DELETE", f"vhosts/{shop.THERE}")  # its queues of two replicas would not outlast a member's restart
+        life.spread_leaders()
     life.home.assert_intact()
 
 

@@ -22,17 +22,17 @@ from demo_checks import is_open, logs_with_bugs, print_logs
 from ordinary_clients import OrdinaryClients
 from ordinary_flows import FLOWS, Ledger
 from releases import ROOT, checked_out, python
-from support import rabbitmq_of
+from support import PATIENCE_SECONDS, rabbitmq_of, wait_until
 
 from rmqcluster import __version__
-from rmqcluster.client import ledger
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import acts, tasks, tcp_ports
 from rmqcluster.demo.state import APP_ROLE
 
+from . import traffic
 from .greetings import Greetings
+from .observer import Observer
 from .on_demo import DemoDriver
-from .traffic import Traffic
 from .validator import validated
 
 EARLIER_COMMIT, EARLIER_RELEASE = "a4d8dd7a", "0.9.1"
@@ -41,8 +41,8 @@ APPLICATION = "app1"  # its account and its virtual host
 WITHOUT_RETRIES = [flow for flow in FLOWS if not flow.retries]
 BACKLOG = 30
 LOOK_SECONDS = 0.5
-# Between two messages of a publisher. At their own pace they take a core, which doubles the time of each restart.
-PACES = ((ledger, "BETWEEN_SECONDS", 0.1), (ordinary_clients, "PUBLISH_SECONDS", 0.5))
+# Between two messages of a publisher. At their usual pace they take most of a core from the restarts.
+PACES = ((traffic, "BETWEEN_SECONDS", 0.1), (ordinary_clients, "PUBLISH_SECONDS", 0.5))
 COMMAND = """
 from rmqcluster.__main__ import main
 from rmqcluster.demo import setups, tcp_ports
@@ -84,7 +84,7 @@ class Life:
         options += {TlsMode.OFF: [], TlsMode.BOTH: ["--tls=both"], TlsMode.ONLY: ["--tls=1"]}[stage.tls]
         print(python(self.installed, self.driver.command_environment, "-c", command, "demo", "up", *options))
         self._servers = self.driver.servers()
-        self._traffic = Traffic(self._servers)
+        self._traffic = traffic.Traffic(self._servers)
         # A member that holds a classic queue could not leave.
         placement = f"policies/{lived_in.VHOST}/placement"
         self.home.api("PUT", f"vhosts/{lived_in.VHOST}", {})
@@ -156,6 +156,17 @@ class Life:
             finally:
                 stop.set()
         assert watcher.result() - {()} == {(port,) for port in ports}
+
+    def spread_leaders(self) -> None:
+        """After queues have come or gone. While no member changes, the monitor may wait ten minutes before it does."""
+
+        def are_spread() -> bool:
+            if Observer(self.driver).is_balanced(self.driver.nodes()):
+                return True
+            self.driver.run("rebalance")  # refused while the monitor is at it
+            return False
+
+        wait_until(are_spread, PATIENCE_SECONDS, "the leaders are spread")
 
     def _secret(self, name: str) -> str:
         return self.driver.demo.secret_file(name).read_text().strip()
