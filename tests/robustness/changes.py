@@ -88,10 +88,9 @@ def scale(life: Life, size: int) -> None:
     nodes = {f"rmq{number}@localhost" for number in range(1, size + 1)}
     assert set(life.driver.nodes()) == nodes
     assert re.findall(r"\w+", life.driver.rabbitmqctl(min(nodes), "eval", MEMBERSHIPS)) == ["voter"] * size
-    queues = _queues(life).values()
-    replicas = [row["members"] for row in queues if row["type"] == "quorum"]
+    replicas = _replicas(life, "quorum")
     assert ({len(members) for members in replicas}, set().union(*replicas)) == ({REPLICAS}, nodes)
-    assert {frozenset(row["members"]) for row in queues if row["type"] == "stream"} == {frozenset(nodes)}
+    wait_until(lambda: _replicas(life, "stream") == {frozenset(nodes)}, PATIENCE_SECONDS, "all have each stream")
     assert [member.name for member in life.driver.demo.removed if checks.is_open(member.http_port)] == []
     _assert_nothing_to_do(life)
 
@@ -186,6 +185,10 @@ def _brokers(life: Life) -> list[tuple[str, bool]]:
 
 def _queues(life: Life) -> dict[tuple[str, str], Row]:
     return {(row["vhost"], row["name"]): row for row in life.home.api("GET", "queues?disable_stats=true")}
+
+
+def _replicas(life: Life, kind: str) -> set[frozenset[str]]:
+    return {frozenset(row["members"]) for row in _queues(life).values() if row["type"] == kind}
 
 
 def _durable_classic_queues(life: Life) -> set[tuple[str, str]]:
