@@ -238,6 +238,7 @@ RUN_SUITES = $(PYTHON) -m tests.suites $(foreach name,$(ONLY),'$(name)') $(if $(
 
 test-release: setup ## what a release has to pass, in two hours, as root; goes on where it stopped (variables as for test-all; JOBS=1)
 	@$(if $(call is_on,$(LIST)),,scripts/setup.sh page swarm matrix)
+	@$(PYTHON) -m compileall -q rmqcluster
 	@$(RUN_SUITES) --release --jobs '$(or $(JOBS),2)'
 
 test-all: setup ## every suite, for hours, as root; goes on where it stopped (LIST=1 only reports; ONLY=swarm or a path; SKIP_STALE=1; JOBS=2)

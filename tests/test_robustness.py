@@ -31,10 +31,10 @@ def start(log):
     return numbered
 
 
-def test_a_cluster_serves_until_another_kind_is_needed(start, log):
+def test_a_cluster_serves_until_it_does_not_fit(start, log):
     with closing(LongLived()) as clusters:
-        for kind in ("khepri", "khepri", "mnesia"):
-            with clusters.use(kind, start) as number:
+        for wanted in (1, 1, 2):
+            with clusters.use(wanted.__eq__, start) as number:
                 log.append(f"{number} used")
 
     assert log == ["1 used", "1 used", "1 ended", "2 used", "2 ended"]
@@ -42,11 +42,11 @@ def test_a_cluster_serves_until_another_kind_is_needed(start, log):
 
 def test_a_failed_scenario_ends_its_cluster_and_the_next_gets_a_new_one(start, log):
     with closing(LongLived()) as clusters:
-        with clusters.use("khepri", start):
+        with clusters.use(bool, start):
             pass
-        with pytest.raises(OSError, match="failed"), clusters.use("khepri", start):
+        with pytest.raises(OSError, match="failed"), clusters.use(bool, start):
             raise OSError("failed")
-        with clusters.use("khepri", start) as number:
+        with clusters.use(bool, start) as number:
             log.append(f"{number} used")
 
     assert log == ["1 saw the error", "2 used", "2 ended"]

@@ -8,7 +8,7 @@ with lives.at(stage) as life, life.serving():   # messages and tasks flow
 import json
 from collections.abc import Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -33,6 +33,7 @@ from . import traffic
 from .greetings import Greetings
 from .observer import Observer
 from .on_demo import DemoDriver
+from .sites import LongLived
 from .validator import validated
 
 EARLIER_COMMIT, EARLIER_RELEASE = "a4d8dd7a", "0.9.1"
@@ -172,38 +173,26 @@ class Life:
         return self.driver.demo.secret_file(name).read_text().strip()
 
 
-class Lives:
-    """One life at a time. It ends with a step that fails, so the next step gets a new one."""
-
-    def __init__(self) -> None:
-        self._ends = ExitStack()
-        self._life: Life | None = None
-
-    @contextmanager
-    def at(self, stage: Stage) -> Iterator[Life]:
-        """The life so far if it has reached this stage, else one that begins there."""
-        try:
-            if self._life is None or self._life.stage != stage:
-                self.close()
-                self._life = self._new(stage)
-                self._life.begin(stage)
-            yield self._life
-        except BaseException:
-            if self._life is not None:
-                print_logs(self._life.driver.directory)
-            self.close()
-            raise
-
-    def close(self) -> None:
-        self._life = None
-        self._ends.close()
-
-    def _new(self, stage: Stage) -> Life:
+@contextmanager
+def life_at(stage: Stage) -> Iterator[Life]:
+    """A new one that begins there."""
+    with ExitStack() as ends:
         for pace in PACES:
-            self._ends.enter_context(patch.object(*pace))
-        installed = self._ends.enter_context(checked_out(EARLIER_COMMIT)) if stage.release == EARLIER_RELEASE else ROOT
-        top = Path(self._ends.enter_context(TemporaryDirectory(prefix="rmqcluster-test-")))
+            ends.enter_context(patch.object(*pace))
+        installed = ends.enter_context(checked_out(EARLIER_COMMIT)) if stage.release == EARLIER_RELEASE else ROOT
+        top = Path(ends.enter_context(TemporaryDirectory(prefix="rmqcluster-test-")))
         top.chmod(0o755)
         life = Life(top, installed)
-        self._ends.callback(lambda: acts.is_there(life.driver.directory) and acts.down(life.driver.directory, print))
-        return life
+        ends.callback(lambda: acts.is_there(life.driver.directory) and acts.down(life.driver.directory, print))
+        try:
+            life.begin(stage)
+            yield life
+        except BaseException:
+            print_logs(life.driver.directory)
+            raise
+
+
+class Lives(LongLived[Life]):
+    def at(self, stage: Stage) -> AbstractContextManager[Life]:
+        """The life so far if it has reached this stage, else a new one."""
+        return self.use(lambda life: life.stage == stage, lambda: life_at(stage))

@@ -19,20 +19,21 @@ T = TypeVar("T")
 class Site:
     """A cluster that has been lived in, and its traffic."""
 
+    kind: str
     driver: Driver
     traffic: Traffic
     home: LivedIn
 
 
 @contextmanager
-def lived_in_site(start: Callable[[], AbstractContextManager[Driver]]) -> Iterator[Site]:
+def lived_in_site(kind: str, start: Callable[[], AbstractContextManager[Driver]]) -> Iterator[Site]:
     """What was put there before the first scenario has to be there after the last."""
     with start() as driver:
         await_whole(driver)
         traffic = Traffic(driver.servers())
         home = LivedIn(driver.servers, lambda: driver.management(driver.nodes()[0], MANAGEMENT_SECONDS))
         home.move_in()
-        yield Site(driver, traffic, home)
+        yield Site(kind, driver, traffic, home)
         home.assert_intact()
 
 
@@ -41,18 +42,19 @@ class LongLived(Generic[T]):
 
     def __init__(self) -> None:
         self._ends = ExitStack()
-        self._held: dict[str, T] = {}
+        self._held: T | None = None
 
     @contextmanager
-    def use(self, name: str, start: Callable[[], AbstractContextManager[T]]) -> Iterator[T]:
-        if name not in self._held:
+    def use(self, fits: Callable[[T], bool], start: Callable[[], AbstractContextManager[T]]) -> Iterator[T]:
+        """What it holds if that fits, else what `start` gives."""
+        if self._held is not None and not fits(self._held):
             self.close()
-        held, self._held = self._held, {}
+        held, self._held = self._held, None
         with self._ends as ends:
-            held = held or {name: ends.enter_context(start())}
-            yield held[name]
+            held = held if held is not None else ends.enter_context(start())
+            yield held
             self._ends, self._held = ends.pop_all(), held
 
     def close(self) -> None:
-        self._held = {}
+        self._held = None
         self._ends.close()

@@ -22,7 +22,9 @@ pytestmark = [pytest.mark.broker, pytest.mark.timeout(1200)]
 @pytest.fixture(scope="module")
 def site_of():
     with closing(LongLived()) as clusters:
-        yield lambda kind: clusters.use(kind.name, lambda: lived_in_site(kind.start))
+        yield lambda kind: clusters.use(
+            lambda site: site.kind == kind.name, lambda: lived_in_site(kind.name, kind.start)
+        )
 
 
 def restart_unannounced(site):

@@ -1,4 +1,7 @@
-"""Five steps of the journey, for `make test-smoke`. TLS ports from the start save one rolling restart."""
+"""Five steps of the journey, for `make test-smoke`. TLS ports from the start save one rolling restart.
+
+The release suite leaves them out, since it has the journey.
+"""
 
 from contextlib import closing
 
@@ -10,7 +13,6 @@ from . import changes
 from .life import Lives, Stage
 
 pytestmark = [
-    pytest.mark.smoke,
     pytest.mark.slow,
     pytest.mark.broker,
     pytest.mark.xdist_group("smoke"),
