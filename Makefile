@@ -236,7 +236,7 @@ test-swarm: setup ## deploy the stack to real Swarms in network namespaces and b
 RUN_SUITES = $(PYTHON) -m tests.suites $(foreach name,$(ONLY),'$(name)') $(if $(call is_on,$(LIST)),--list) \
 	$(if $(call is_on,$(SKIP_STALE)),--skip-stale)
 
-test-release: setup ## what a release has to pass, in two hours, as root; goes on where it stopped (variables as for test-all; JOBS=1)
+test-release: setup ## what a release has to pass, for hours, as root; goes on where it stopped (variables as for test-all; JOBS=1)
 	@$(if $(call is_on,$(LIST)),,scripts/setup.sh page swarm matrix)
 	@$(PYTHON) -m compileall -q rmqcluster
 	@$(RUN_SUITES) --release --jobs '$(or $(JOBS),2)'

@@ -12,7 +12,13 @@ from rmqcluster.config.settings import TlsMode
 from . import changes
 from .life import EARLIER_RELEASE, Lives, Stage
 
-pytestmark = [pytest.mark.release, pytest.mark.broker, pytest.mark.xdist_group("journey"), pytest.mark.timeout(1200)]
+pytestmark = [
+    pytest.mark.release,
+    pytest.mark.alone,
+    pytest.mark.broker,
+    pytest.mark.xdist_group("journey"),
+    pytest.mark.timeout(1200),
+]
 ENCRYPTED = Stage(tls=TlsMode.ONLY)
 
 
