@@ -1,4 +1,4 @@
-"""Erlang expressions: values in them, and the program that evaluates them on a broker.
+"""Erlang expressions: values in them, and the programs that evaluate them on a broker.
 
 No name of a queue or node can become code.
 """
@@ -22,6 +22,11 @@ case rpc:call(Node, erl_eval, exprs, [Parsed, []]) of
 # A broker drops a node that is silent for its own `net_ticktime`, and Erlang's default is a tick every 15 s. Four ticks
 # a second suit every broker. The caller's deadline ends the wait for a silent one.
 _TICKS = ("-kernel", "net_ticktime", "250", "net_tickintensity", "1000")
+# For a VM with one short job beside a broker: few threads, small tables, and no spinning while it waits.
+SMALL_VM = (
+    *("+S", "1", "+SDcpu", "1", "+SDio", "1", "+Q", "1024", "+P", "1024"),
+    *("+sbwt", "none", "+sbwtdcpu", "none", "+sbwtdio", "none"),
+)
 
 
 def evaluator(host: str, flags: str) -> list[str]:
@@ -32,7 +37,17 @@ def evaluator(host: str, flags: str) -> list[str]:
     """
     name = ["-name", f"undefined@{host}"] if "." in host else ["-sname", "undefined"]
     program = " ".join(_EVALUATE.split())
-    return ["erl", "-noshell", "-boot", "start_clean", *name, *_TICKS, *flags.split(), "-eval", program]
+    return ["erl", *SMALL_VM, "-noshell", "-boot", "start_clean", *name, *_TICKS, *flags.split(), "-eval", program]
+
+
+def direct_call(node: str, expression: str) -> tuple[list[str], bytes]:
+    """A command and its input that print what `evaluator` prints for a binary, at a hundredth of the cost.
+
+    It starts no VM, and so speaks plain TCP only. It reads the cookie in HOME, and gets its own name from the node.
+    """
+    name = "-name" if "." in node.partition("@")[2] else "-sname"
+    printing = rf'io:put_chars(["<<\"", begin {expression.removesuffix(".")} end, "\">>\n"]).'
+    return ["erl_call", name, node, "-R", "-e", "-fetch_stdout"], f"{printing}\n".encode()
 
 
 def quoted(text: str) -> str:

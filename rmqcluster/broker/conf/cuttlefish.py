@@ -7,12 +7,12 @@ from pathlib import Path
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf.installation import Installation
 from rmqcluster.broker.conf.operator_conf import ConfSetting, find
+from rmqcluster.broker.erlang import SMALL_VM
 from rmqcluster.errors import CommandFailed
 from rmqcluster.process.children import Children
 from rmqcluster.text import printable
 
 _SECONDS = 120.0  # it takes two on an idle machine
-_SMALL = ("+S", "1", "+SDcpu", "1", "+SDio", "1", "+Q", "1024", "+P", "1024")  # a member may run in the same container
 # Prints kind, key and reason of each error. Cuttlefish stops at the first phase that fails, so it is asked again
 # without the keys that it refused. The checks of the two directories would write into them.
 _PARSE = r"""
@@ -62,7 +62,7 @@ def problems(
     True where a plugin may know the setting. Raises CommandFailed if the parser gave no verdict.
     """
     files = [directory / conf.OPERATORS, directory / conf.GENERATED, *installed.schemas()]
-    argv = ["erl", *_SMALL, "-noinput", "-boot", "no_dot_erlang", "-eval", _PROGRAM, "-extra", *map(str, files)]
+    argv = ["erl", *SMALL_VM, "-noinput", "-boot", "no_dot_erlang", "-eval", _PROGRAM, "-extra", *map(str, files)]
     libraries = ":".join([*map(str, installed.places), environment.get("ERL_LIBS", "")]).rstrip(":")
     done = Children().run(argv, env={**environment, "ERL_LIBS": libraries}, cwd=directory, deadline_seconds=_SECONDS)
     rows = [line.split("\t", 2) for line in done.stdout.decode("latin-1").split("\n") if line.count("\t") >= 2]

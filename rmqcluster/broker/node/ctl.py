@@ -27,7 +27,7 @@ from rmqcluster.broker.conf.generated import FOUNDING_VHOST
 from rmqcluster.broker.definitions import leftovers
 from rmqcluster.broker.definitions.applied import stamp_in
 from rmqcluster.broker.definitions.leftovers import Thing
-from rmqcluster.broker.erlang import as_json, evaluator
+from rmqcluster.broker.erlang import as_json, direct_call, evaluator
 from rmqcluster.broker.replicas.commands import Replicas
 from rmqcluster.broker.replicas.mnesia import Tables
 from rmqcluster.broker.replicas.recovery import Recovery
@@ -102,6 +102,7 @@ class Ctl:
         self._scripts = scripts
         self._environment = tool_environment(settings, inherited)
         self._evaluator = evaluator(settings.host, self._environment.get("RABBITMQ_CTL_ERL_ARGS", ""))
+        self._speaks_plain_tcp = not any("-proto_dist" in flags for flags in self._environment.values())
         self._node = settings.node
         self.replicas = Replicas(self, settings.node, settings.policy.replicas)
         self.relocation = Relocation(self, self.replicas, settings.node)
@@ -147,8 +148,10 @@ class Ctl:
 
     def eval_json(self, expression: str, *, deadline_seconds: float = EVAL_SECONDS, node: str = "") -> Any:
         """The JSON result of an Erlang expression, encoded in base64 so that no other output is mistaken for it."""
-        flat = " ".join(expression.split()).encode()
-        output = self._run("an expression", self._evaluator, deadline_seconds, flat, node)
+        return self._answer_of(self._evaluator, _flat(expression).encode(), deadline_seconds, node)
+
+    def _answer_of(self, argv: list[str], input_bytes: bytes, deadline_seconds: float, node: str) -> Any:
+        output = self._run("an expression", argv, deadline_seconds, input_bytes, node)
         found = _ANSWER.findall(output)
         try:
             return parse_json(base64.b64decode(found[-1], validate=True))
@@ -160,9 +163,23 @@ class Ctl:
     def read_json(self, expression: str, *, deadline_seconds: float = EVAL_SECONDS, node: str = "") -> Any:
         """`eval_json` of what changes nothing: when it times out, no effect is unknown."""
         try:
-            return self.eval_json(expression, deadline_seconds=deadline_seconds, node=node)
+            return self._read(expression, deadline_seconds, node)
         except CommandFailed as error:
             raise CommandFailed(str(error)) from error
+
+    def _read(self, expression: str, deadline_seconds: float, node: str) -> Any:
+        """Directly if it can. After a failure the evaluator tries: it needs less of the machine's set-up, and says why.
+
+        Another member is left to the evaluator, which gives up on a silent host long before the deadline.
+        """
+        ends_at = time.monotonic() + deadline_seconds
+        if self._speaks_plain_tcp and node in ("", self._node):
+            try:
+                return self._answer_of(*direct_call(self._node, _flat(expression)), deadline_seconds, node)
+            except CommandFailed as error:
+                if error.timed_out or (deadline_seconds := ends_at - time.monotonic()) <= 0:
+                    raise
+        return self.eval_json(expression, deadline_seconds=deadline_seconds, node=node)
 
     def facts(self, node: str = "") -> dict[str, Any]:
         """members, running, alarms, ours ({cluster_id, stamp} or None), broker_cluster_id, users, vhosts, queues."""
@@ -236,6 +253,10 @@ class Ctl:
         """Delete accounts, permissions, and queues that are empty and unused. Returns those that stay."""
         expression = leftovers.REMOVE % as_json(list(things))
         return leftovers.read(self.eval_json(expression, deadline_seconds=leftovers.REMOVE_SECONDS))
+
+
+def _flat(expression: str) -> str:
+    return " ".join(expression.split())
 
 
 def _view(answer: Mapping[str, Any]) -> View:

@@ -41,14 +41,14 @@ class Tools:
         input_bytes: bytes = b"",
         cwd: Path | None = None,
     ) -> Completed:
-        command = ["eval"] if argv[0] == "erl" else list(argv[1:])
+        command = {"erl": ["eval"], "erl_call": ["call"]}.get(argv[0], list(argv[1:]))
         self.ran.append(command)
         self.inputs.append(input_bytes)
         return self.answers.get(command[0], Completed(0))
 
 
-def ctl(tools: Tools) -> Ctl:
-    return Ctl(Settings(ME, Secret("canary-cookie")), tools, Scripts(Path("/opt"), "3.10.8"), {})
+def ctl(tools: Tools, **settings: Any) -> Ctl:
+    return Ctl(Settings(ME, Secret("canary-cookie"), **settings), tools, Scripts(Path("/opt"), "3.10.8"), {})
 
 
 def term(value: object) -> bytes:
@@ -83,11 +83,35 @@ def test_a_timeout_is_unknown_not_failed() -> None:
     assert failed.value.timed_out
 
 
-def test_what_only_reads_leaves_no_doubt() -> None:
+@pytest.mark.parametrize(("silent", "ran"), [("call", [["call"]]), ("eval", [["call"], ["eval"]])])
+def test_what_only_reads_leaves_no_doubt(silent: str, ran: list[list[str]]) -> None:
     """An inspection that times out has changed nothing, so nothing has to wait for its end."""
+    tools = Tools({silent: Completed(-9, timed_out=True)})
     with pytest.raises(CommandFailed, match="did not end within") as failed:
-        ctl(Tools({"eval": Completed(-9, timed_out=True)})).replicas.queues()
+        ctl(tools).replicas.queues()
     assert not failed.value.timed_out
+    assert tools.ran == ran
+
+
+def test_a_read_of_its_own_broker_starts_no_vm() -> None:
+    tools = Tools({"call": Completed(0, stdout=term(1) + b"{ok, ok}")})
+
+    assert ctl(tools).read_json("x.") == 1
+    assert tools.ran == [["call"]]
+
+
+@pytest.mark.parametrize("failure", [Completed(1, stderr=b"can't resolve hostname"), Completed(0, b'{error, "eval"}')])
+def test_a_read_that_fails_directly_goes_to_the_evaluator(failure: Completed) -> None:
+    assert ctl(Tools({"call": failure, "eval": Completed(0, stdout=term(1))})).read_json("x.") == 1
+
+
+def test_another_member_and_another_protocol_are_left_to_the_evaluator() -> None:
+    tools = Tools({"eval": Completed(0, stdout=term(1))})
+
+    ctl(tools).read_json("x.", node="rabbit@two")
+    ctl(tools, variables=(("RABBITMQ_CTL_ERL_ARGS", "-proto_dist inet_tls"),)).read_json("x.")
+
+    assert tools.ran == [["eval"], ["eval"]]
 
 
 def test_nothing_is_begun_that_may_outlive_its_operation() -> None:
@@ -125,17 +149,17 @@ def test_an_import_that_was_taken_says_nothing() -> None:
 
 def test_join_never_touches_a_member() -> None:
     """`join_cluster` on a member resets it on Khepri, so a broker that lists others is left alone."""
-    tools = Tools({"eval": listing(ME, "rabbit@two")})
+    tools = Tools({"call": listing(ME, "rabbit@two")})
     with pytest.raises(CommandFailed, match="already lists rabbit@two"):
         ctl(tools).join("rabbit@three")
 
-    assert [command[0] for command in tools.ran] == ["eval"]
+    assert [command[0] for command in tools.ran] == ["call"]
 
 
 @pytest.mark.parametrize("target", [ME, "--help", "rabbit@a b", "x"])
 def test_join_needs_another_members_name(target: str) -> None:
     """A switch or the own name is no target."""
-    tools = Tools({"eval": listing(ME)})
+    tools = Tools({"call": listing(ME)})
     with pytest.raises(CommandFailed, match="not another member"):
         ctl(tools).join(target)
     assert tools.ran == []
@@ -143,11 +167,11 @@ def test_join_needs_another_members_name(target: str) -> None:
 
 def test_a_failed_join_starts_the_application_again() -> None:
     """Whatever join_cluster says, the broker does not stand still afterwards."""
-    tools = Tools({"eval": listing(ME), "join_cluster": Completed(69, stderr=b"Error:\nnodedown")})
+    tools = Tools({"call": listing(ME), "join_cluster": Completed(69, stderr=b"Error:\nnodedown")})
     with pytest.raises(CommandFailed, match="nodedown"):
         ctl(tools).join("rabbit@two")
 
-    assert [command[0] for command in tools.ran] == ["eval", "stop_app", "join_cluster", "start_app"]
+    assert [command[0] for command in tools.ran] == ["call", "stop_app", "join_cluster", "start_app"]
 
 
 @pytest.mark.parametrize("nodes", [[], {}, [{"name": 1}], [{"name": "x" * 300 + "@a"}], ["rabbit@one"]])

@@ -37,7 +37,8 @@ def d1_a_host_is_cut_off(scene: Scene) -> None:
     scene.driver.isolate_host(node)
     scene.await_unregistered(node, SEEN_SECONDS)
     wait_until(lambda: seen.master() in scene.others(node), scene.ttl + 5, "a live member is master")
-    _await_out_of_service(scene, node)
+    _await_closed_port(scene, node)
+    wait_until(lambda: seen.report(node).get("verdict") in ("unavailable", "unknown"), SEEN_SECONDS, "it says so")
     wait_until(lambda: seen.report(other).get("verdict") == "degraded", SEEN_SECONDS, "the majority says so")
     assert seen.listed(other) == set(scene.nodes)
     scene.goes_on()
@@ -56,12 +57,14 @@ def d1_clients_are_led_past_a_host_that_is_cut_off(scene: Scene) -> None:
 
 
 def d2_a_member_is_cut_off_from_its_peers_alone(scene: Scene) -> None:
-    """It still reaches Redis, but takes no lease there, and takes no member out."""
+    """It still reaches Redis, and learns there that the others serve. It takes no lease, and no member out."""
     node, seen = scene.any_but(scene.lease_holder()), scene.seen
     majority = scene.others(node)
     scene.may_restart(node)
     scene.driver.cut([node], majority)
-    _await_out_of_service(scene, node)
+    _await_closed_port(scene, node)
+    wait_until(lambda: all(seen.reasons(node, peer) for peer in majority), SEEN_SECONDS, "it names both its peers")
+    wait_until(lambda: seen.report(node).get("verdict") == "degraded", SEEN_SECONDS, "it knows that the others serve")
     never(lambda: seen.lease_holder() == node, 2 * scene.ttl, "the minority took the lease")
     assert set(majority) <= seen.registered()
     wait_until(lambda: seen.master() in majority, scene.ttl + 5, "the master is a member that serves")
@@ -153,9 +156,8 @@ def _apart_from_redis(scene: Scene) -> str:
     return scene.any_but(*shared) if master in shared else master
 
 
-def _await_out_of_service(scene: Scene, node: str) -> None:
+def _await_closed_port(scene: Scene, node: str) -> None:
     """Khepri keeps a minority's ports open, so there only its own report says it."""
     seen = scene.seen
     if not seen.uses_khepri(scene.any_but(node)):
         wait_until(lambda: not seen.takes_clients(node), SEEN_SECONDS, "the minority lets no client in")
-    wait_until(lambda: seen.report(node).get("verdict") in ("unavailable", "unknown"), SEEN_SECONDS, "it says so")
