@@ -36,6 +36,14 @@ def wait_until(condition: Callable[[], T], seconds: float, what: str) -> T:
     return answer
 
 
+def never(condition: Callable[[], object], seconds: float, what: str) -> None:
+    """Fails when `condition` becomes true within `seconds`: for what must not happen."""
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
+        assert not condition(), what
+        time.sleep(LONGEST_POLL_SECONDS)
+
+
 @contextmanager
 def child_process(argv: list[str], **options: Any) -> Iterator[subprocess.Popen[str]]:
     """A process that ends with the block. One that ignores SIGTERM is killed, and fails the test."""

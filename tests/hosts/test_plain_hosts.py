@@ -4,6 +4,7 @@ import json
 
 import pytest
 from hosts_rig import SECRETS, blocks, fresh_hosts, install_rmqcluster, network_with_redis, package_of, top_directory
+from robustness.traffic import SPARSE_SECONDS
 from support import wait_until
 
 from rmqcluster.client import Server, Servers
@@ -72,7 +73,7 @@ def test_install_rotate_upgrade_and_finalize_as_the_pages_say(hosts, network, to
     assert {version[:3] for version in features(first)["versions"].values()} == {"4.1"}
 
     servers = Servers(Server(network.address(name), 5672, "admin", SECRETS["ADMIN_PASSWORD"], "/fog") for name in NAMES)
-    ledger = Ledger(servers, queues=3)
+    ledger = Ledger(servers, queues=3, between_seconds=SPARSE_SECONDS)
     ledger.declare()
     said = []
 

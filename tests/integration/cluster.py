@@ -9,8 +9,7 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, ClassVar, Self
@@ -18,6 +17,7 @@ from typing import Any, ClassVar, Self
 import pika
 import redis
 from pika.adapters.blocking_connection import BlockingChannel
+from robustness.traffic import BETWEEN_SECONDS
 from support import PATIENCE_SECONDS, arguments_of, broker_of, rabbitmq_of, wait_until
 
 from rmqcluster.broker.account import MONITOR_USER, monitor_password
@@ -370,7 +370,7 @@ class Cluster:
 
     def ledger(self, *numbers: int, queues: int = 3) -> Ledger:
         """A load through these members that counts every message; not started."""
-        return Ledger(self.servers(*numbers), queues=queues, publishers=2)
+        return Ledger(self.servers(*numbers), queues=queues, publishers=2, between_seconds=BETWEEN_SECONDS)
 
     def servers(self, *numbers: int, user: str = "admin", secret: str = "admin", vhost: str = "/fog") -> Servers:
         """These members as a client reaches them; all by default."""
@@ -488,14 +488,6 @@ class Cluster:
             parts.append(f"--- {self.name(number)} ---")
             parts += watch.telling_lines(self.demo.log_file(number), 40)
         return "\n".join(parts)
-
-
-def never(condition: Callable[[], bool], seconds: float, what: str) -> None:
-    """Fails when `condition` becomes true within `seconds`: for what must not happen."""
-    deadline = time.monotonic() + seconds
-    while time.monotonic() < deadline:
-        assert not condition(), what
-        time.sleep(0.2)
 
 
 def publish_confirmed(cluster: Cluster, number: int, bodies: list[bytes]) -> None:

@@ -7,9 +7,10 @@ from contextlib import contextmanager
 
 import pika
 import pytest
-from cluster import HOST, PERSISTENT, drain, never
+from cluster import HOST, PERSISTENT, drain
 from hand_made import BOOT_SECONDS, OWNER, PASSWORD, USER, HandMade
-from support import PATIENCE_SECONDS, wait_until
+from robustness.traffic import SPARSE_SECONDS
+from support import PATIENCE_SECONDS, never, wait_until
 
 from rmqcluster.client.ledger import Ledger
 
@@ -95,7 +96,7 @@ def test_a_hand_made_cluster_is_adopted_unharmed_and_leaves_with_its_messages(ma
     stock, unconverted = HandMade(cluster), [1, 2]
     stock.form()
     furnish(cluster, stock)
-    ledger = Ledger(stock.servers(), queues=2, publishers=1)
+    ledger = Ledger(stock.servers(), queues=2, publishers=1, between_seconds=SPARSE_SECONDS)
     ledger.declare()
     before = stock.definitions(1)
     check_plan(cluster)  # Redis does not run yet

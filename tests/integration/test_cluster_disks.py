@@ -1,8 +1,8 @@
 """Disks that are lost, swapped or forgotten: replaced where that loses nothing, else held, with one command."""
 
 import pytest
-from cluster import Cluster, never
-from support import PATIENCE_SECONDS, wait_until
+from cluster import Cluster
+from support import PATIENCE_SECONDS, never, wait_until
 
 
 @pytest.fixture(autouse=True)

@@ -1,9 +1,9 @@
 """Nodes that start one by one: the tests share a cluster that grows from one to three, in this order."""
 
 import pytest
-from cluster import Cluster, never
+from cluster import Cluster
 from shared import shared
-from support import PATIENCE_SECONDS, wait_until
+from support import PATIENCE_SECONDS, never, wait_until
 
 pytestmark = pytest.mark.release
 

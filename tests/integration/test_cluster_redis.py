@@ -1,8 +1,8 @@
 """Redis is a coordinator that may go, lie or come back empty: brokers are never touched for it."""
 
 import pytest
-from cluster import TTL_SECONDS, Cluster, drain, never, publish_confirmed
-from support import PATIENCE_SECONDS, wait_until
+from cluster import TTL_SECONDS, Cluster, drain, publish_confirmed
+from support import PATIENCE_SECONDS, never, wait_until
 
 
 @pytest.fixture(autouse=True)

@@ -6,9 +6,9 @@ import subprocess
 
 import pika
 import pytest
-from cluster import PERSISTENT, Cluster, drain, never
+from cluster import PERSISTENT, Cluster, drain
 from shared import shared
-from support import PATIENCE_SECONDS, wait_until
+from support import PATIENCE_SECONDS, never, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 RECOVERY_SECONDS = 300.0

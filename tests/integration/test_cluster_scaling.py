@@ -8,8 +8,8 @@ from contextlib import contextmanager, suppress
 
 import pika
 import pytest
-from cluster import PERSISTENT, Cluster, never
-from support import wait_until
+from cluster import PERSISTENT, Cluster
+from support import never, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 STREAM, SECONDS = "scaling.stream", 180

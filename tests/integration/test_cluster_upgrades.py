@@ -3,8 +3,8 @@
 import json
 
 import pytest
-from cluster import drain, never, publish_confirmed
-from support import PATIENCE_SECONDS, wait_until
+from cluster import drain, publish_confirmed
+from support import PATIENCE_SECONDS, never, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 

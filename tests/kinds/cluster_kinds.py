@@ -128,4 +128,4 @@ def hosts(top: Path) -> Iterator[Operator]:
         yield Operator(top, [], lambda words: host.run(["rmqcluster", *words], top))
 
 
-KINDS = {"demo": demo, "swarm": swarm, "hosts": hosts}
+KINDS = {"swarm": swarm, "demo": demo, "hosts": hosts}

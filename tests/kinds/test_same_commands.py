@@ -17,6 +17,9 @@ from rmqcluster.errors import ExitCode
 # The first Swarm on a machine builds its images.
 pytestmark = [pytest.mark.release, pytest.mark.broker, pytest.mark.timeout(1800)]
 
+# pytest runs those together whose parameters have the same index, so the Swarm is the first of the kinds.
+only_a_stack = pytest.mark.parametrize("kind", ["swarm"], indirect=True, scope="module")
+
 QUEUE = "orders"  # classic, and empty between tests
 STATUS_KEYS = (
     "change cluster_id do epoch lacking master members next operation paused reasons redis single_copies size verdict"
@@ -187,9 +190,8 @@ def test_a_bundle_is_a_file_of_this_host(operator: Operator) -> None:
         assert any("status" in name for name in bundle.getnames())
 
 
-def test_a_stack_is_chosen_by_its_name_without_its_files(operator: Operator, kind: str) -> None:
-    if kind != "swarm":
-        pytest.skip("only a stack has a name")
+@only_a_stack
+def test_a_stack_is_chosen_by_its_name_without_its_files(operator: Operator) -> None:
     assert not (operator.directory / ".env").exists()
 
     by_name = replace(operator, choice=["--stack", "fog"])
@@ -215,9 +217,8 @@ def test_a_purge_names_its_cluster_and_never_falls_back_to_another(operator: Ope
 
 
 @pytest.mark.proves("H6")
-def test_yes_does_not_put_back_a_secret_that_was_rotated_out(operator: Operator, kind: str) -> None:
-    if kind != "swarm":
-        pytest.skip("only a stack remembers its earlier secrets")
+@only_a_stack
+def test_yes_does_not_put_back_a_secret_that_was_rotated_out(operator: Operator) -> None:
     settings = operator.directory.with_name("stack") / ".env"
     outdated = settings.read_text()
     operator.run("rotate http-token --yes")

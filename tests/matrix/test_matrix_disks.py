@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from cluster import Cluster, never
+from cluster import Cluster
 from scene import SERVE_SECONDS, identity, operation, publish, take, whole
-from support import wait_until
+from support import never, wait_until
 
 pytestmark = pytest.mark.timeout(600)  # a minute in which nothing may happen, and a replacement
 COPIED = 3

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 
 import pika
 import pytest
-from cluster import Cluster, never
-from support import wait_until
+from cluster import Cluster
+from support import never, wait_until
 
 from rmqcluster.demo import layout
 

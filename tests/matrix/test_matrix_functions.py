@@ -7,8 +7,8 @@ from pathlib import Path
 
 import cluster_jobs
 import pytest
-from cluster import Cluster, never
-from support import PATIENCE_SECONDS, child_process, wait_until
+from cluster import Cluster
+from support import PATIENCE_SECONDS, child_process, never, wait_until
 from test_matrix_update import WITH_TASKS, checked_out
 
 from rmqcluster.demo import app, layout, proc, tasks

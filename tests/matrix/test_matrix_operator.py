@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pika
 import pytest
-from cluster import TTL_SECONDS, Cluster, never
+from cluster import TTL_SECONDS, Cluster
 from scene import (
     SERVE_SECONDS,
     forget,
@@ -18,7 +18,7 @@ from scene import (
     whole,
     words,
 )
-from support import wait_until
+from support import never, wait_until
 
 from rmqcluster.client.ledger import Ledger
 

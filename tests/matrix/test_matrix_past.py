@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 
 import pytest
 import redis
-from cluster import Cluster, never
+from cluster import Cluster
 from scene import (
     SERVE_SECONDS,
     epoch,
@@ -17,7 +17,7 @@ from scene import (
     under_load,
     words,
 )
-from support import PATIENCE_SECONDS, wait_until
+from support import PATIENCE_SECONDS, never, wait_until
 
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.config.load import load as load_settings

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pika
 import pytest
-from cluster import TTL_SECONDS, Cluster, never
+from cluster import TTL_SECONDS, Cluster
 from scene import (
     forget,
     goes_on,
@@ -16,7 +16,7 @@ from scene import (
     whole,
     words,
 )
-from support import PATIENCE_SECONDS, wait_until
+from support import PATIENCE_SECONDS, never, wait_until
 
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.errors import ExitCode

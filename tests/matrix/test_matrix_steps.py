@@ -4,8 +4,8 @@ import time
 from collections.abc import Callable, Iterator
 
 import pytest
-from cluster import Cluster, never
-from support import wait_until
+from cluster import Cluster
+from support import never, wait_until
 
 STOP_SECONDS = 9.0  # the budget, and a process's end
 PREFIX = "rabbitmq"

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 from chaos.tasks import Trial
-from cluster import Cluster, drain, never
-from support import PATIENCE_SECONDS, wait_until
+from cluster import Cluster, drain
+from support import PATIENCE_SECONDS, never, wait_until
 
 from rmqcluster.demo import proc, tasks
 from rmqcluster.protocol.messages import PREEMPTED

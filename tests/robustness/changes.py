@@ -19,7 +19,7 @@ from rmqcluster.demo import tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.transfer.mover import Mover
 
-from .life import EARLIER_RELEASE, Life
+from .life import EARLIER_RELEASE, PUBLISH_SECONDS, Life
 from .observer import REPLICAS, Observer, Row
 
 MEMBERSHIPS = '[proplists:get_value(<<"Membership">>, Row) || Row <- rabbit_khepri:status()].'
@@ -100,7 +100,10 @@ def convert(life: Life) -> None:
     life.home.api("PUT", f"vhosts/{WORKSHOP}", {})
     life.home.api("PUT", f"permissions/{WORKSHOP}/{lived_in.USER}", lived_in.EVERYTHING)
     account = WORKSHOP, lived_in.USER, lived_in.PASSWORD
-    with OrdinaryClients(life.addresses, *account, ca=life.ca) as clients, life.serving():
+    with (
+        OrdinaryClients(life.addresses, *account, ca=life.ca, publish_seconds=PUBLISH_SECONDS) as clients,
+        life.serving(),
+    ):
         classic = {(lived_in.VHOST, "mail"), (lived_in.VHOST, "invoices")}
         classic |= {(WORKSHOP, name) for name in clients.queues}
         assert _durable_classic_queues(life) == classic
@@ -124,7 +127,7 @@ def migrate(life: Life) -> None:
     ):
         old_shop.furnish(source)
         old_shop.fill(source.servers(*account), old_shop.BULK, SOURCE_BACKLOG)
-        with OrdinaryClients(source.addresses, *account) as clients, life.serving():
+        with OrdinaryClients(source.addresses, *account, publish_seconds=PUBLISH_SECONDS) as clients, life.serving():
             life.run("migrate", "--from", source.url, "--yes")
             _move_consumers_then_publishers(life, clients)
             with Mover(source.servers(*account)) as mover:

@@ -14,10 +14,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from threading import Event
 from typing import Any
-from unittest.mock import patch
 
 import lived_in
-import ordinary_clients
 from demo_checks import is_open, logs_with_bugs, print_logs
 from ordinary_clients import OrdinaryClients
 from ordinary_flows import FLOWS, Ledger
@@ -42,8 +40,7 @@ APPLICATION = "app1"  # its account and its virtual host
 WITHOUT_RETRIES = [flow for flow in FLOWS if not flow.retries]
 BACKLOG = 30
 LOOK_SECONDS = 0.5
-# Between two messages of a publisher. At their usual pace they take most of a core from the restarts.
-PACES = ((traffic, "BETWEEN_SECONDS", 0.1), (ordinary_clients, "PUBLISH_SECONDS", 0.5))
+PUBLISH_SECONDS = 0.5  # at their usual pace, the applications take most of a core from the restarts
 COMMAND = """
 from rmqcluster.__main__ import main
 from rmqcluster.demo import setups, tcp_ports
@@ -85,7 +82,7 @@ class Life:
         options += {TlsMode.OFF: [], TlsMode.BOTH: ["--tls=both"], TlsMode.ONLY: ["--tls=1"]}[stage.tls]
         print(python(self.installed, self.driver.command_environment, "-c", command, "demo", "up", *options))
         self._servers = self.driver.servers()
-        self._traffic = traffic.Traffic(self._servers)
+        self._traffic = traffic.Traffic(self._servers, between_seconds=traffic.SPARSE_SECONDS)
         # A member that holds a classic queue could not leave.
         placement = f"policies/{lived_in.VHOST}/placement"
         self.home.api("PUT", f"vhosts/{lived_in.VHOST}", {})
@@ -126,7 +123,13 @@ class Life:
         self._servers.tls = servers.tls
         account = APPLICATION, APPLICATION, self._secret("application")
         clients = OrdinaryClients(
-            self.addresses(), *account, backlog=BACKLOG, flows=WITHOUT_RETRIES, ca=self.ca, ledger=self._ledger
+            self.addresses(),
+            *account,
+            backlog=BACKLOG,
+            flows=WITHOUT_RETRIES,
+            ca=self.ca,
+            ledger=self._ledger,
+            publish_seconds=PUBLISH_SECONDS,
         )
         with clients:
             with self.greetings.submitting(), validated(self.driver, self._traffic) as allowance:
@@ -177,8 +180,6 @@ class Life:
 def life_at(stage: Stage) -> Iterator[Life]:
     """A new one that begins there."""
     with ExitStack() as ends:
-        for pace in PACES:
-            ends.enter_context(patch.object(*pace))
         installed = ends.enter_context(checked_out(EARLIER_COMMIT)) if stage.release == EARLIER_RELEASE else ROOT
         top = Path(ends.enter_context(TemporaryDirectory(prefix="rmqcluster-test-")))
         top.chmod(0o755)

@@ -1,6 +1,5 @@
 """What a fault is, and what it works with."""
 
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
@@ -15,7 +14,6 @@ from .observer import Observer
 from .validator import Allowance
 
 SOON_SECONDS = 30.0  # for what takes a heartbeat or two
-LOOK_SECONDS = 0.2
 
 
 class Scene:
@@ -80,11 +78,3 @@ class Fault:
     @property
     def name(self) -> str:
         return self.strike.__name__
-
-
-def never(condition: Callable[[], object], seconds: float, what: str) -> None:
-    """Fails when `condition` becomes true within `seconds`: for what must not happen."""
-    deadline = time.monotonic() + seconds
-    while time.monotonic() < deadline:
-        assert not condition(), what
-        time.sleep(LOOK_SECONDS)

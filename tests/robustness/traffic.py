@@ -17,13 +17,17 @@ from rmqcluster.client.ledger import Ledger, Summary
 QUEUES, PUBLISHERS = 3, 2
 FLOWING_MESSAGES = 30
 BETWEEN_SECONDS = 0.025  # 80 messages a second; at a drill's rate, two clusters would leave no processor for a boot
+# For a test that restarts every broker several times, which then needs most of the processors.
+SPARSE_SECONDS = 0.1
 
 
 class Traffic:
     """Publishers on quorum queues that stay from one scenario to the next, as an application's do."""
 
-    def __init__(self, servers: Servers, queues: int = QUEUES, prefix: str = "traffic") -> None:
-        self._servers = servers
+    def __init__(
+        self, servers: Servers, queues: int = QUEUES, prefix: str = "traffic", between_seconds: float = BETWEEN_SECONDS
+    ) -> None:
+        self._servers, self._between_seconds = servers, between_seconds
         self._declared = Ledger(servers, queues=queues, prefix=prefix)
         self._declared.declare()
         self._earlier_ids: set[str] = set()
@@ -32,7 +36,7 @@ class Traffic:
     @contextmanager
     def flowing(self) -> Iterator[Ledger]:
         """Messages are published during the block, and wait in their queues until `settle`."""
-        ledger = Ledger(self._servers, publishers=PUBLISHERS, between_seconds=BETWEEN_SECONDS)
+        ledger = Ledger(self._servers, publishers=PUBLISHERS, between_seconds=self._between_seconds)
         ledger.exchange, ledger.queues = self._declared.exchange, self.queues
         ledger.start()
         try:

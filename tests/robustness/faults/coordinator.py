@@ -2,9 +2,9 @@
 
 import time
 
-from support import wait_until
+from support import never, wait_until
 
-from robustness.scene import Scene, never
+from robustness.scene import Scene
 
 REGISTER_SECONDS = 15.0
 SCAN_SECONDS = 2.0

@@ -7,11 +7,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from threading import Event
 
-from support import PATIENCE_SECONDS, wait_until
+from support import PATIENCE_SECONDS, never, wait_until
 
 from rmqcluster.client.topology import through_any
 from rmqcluster.process.procfs import identify
-from robustness.scene import SOON_SECONDS, Scene, never
+from robustness.scene import SOON_SECONDS, Scene
 
 STOP_SECONDS = 9.0  # the budget, and a process's end
 REUNION_SECONDS = 60.0

@@ -2,10 +2,10 @@
 
 import signal
 
-from support import wait_until
+from support import never, wait_until
 
 from rmqcluster.rules.monitor_operations import HANG_SECONDS
-from robustness.scene import Scene, never
+from robustness.scene import Scene
 from robustness.validator import await_whole
 
 ENDS = ("done", "failed", "refused")  # the events that close an operation, whichever epoch began it

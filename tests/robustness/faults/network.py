@@ -2,11 +2,11 @@
 
 import time
 
-from support import wait_until
+from support import never, wait_until
 
 from rmqcluster.client.server import look_up
 from robustness.driver import REDIS
-from robustness.scene import Scene, never
+from robustness.scene import Scene
 
 SEEN_SECONDS = 26.0  # a silent cut is noticed by the brokers, and then judged by the monitor
 GIVEN_UP_SECONDS = 6.0  # 2.6 s on a quiet machine
