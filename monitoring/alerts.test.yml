@@ -242,7 +242,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: 2 durable queues have one copy only, with 2500000 messages
-              description: "They are lost with one member's disk. Which ones: rmqcluster status. To replicate them: rmqcluster convert --all --plan"
+              description: "They are lost with one member's disk. The status names them. To replicate them: rmqcluster convert --all --plan"
               runbook: docs/monitoring.md#queues-with-one-copy
       - {alertname: RabbitMQQueuesWithOneCopy, eval_time: 80m, exp_alerts: []}
 

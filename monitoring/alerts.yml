@@ -87,7 +87,7 @@ groups:
           summary: >-
             {{ $value }} durable queues have one copy only
             {{- with query "max(rmqcluster_queues_single_copy_messages)" }}, with {{ . | first | value | printf "%.0f" }} messages{{ end }}
-          description: "They are lost with one member's disk. Which ones: rmqcluster status. To replicate them: rmqcluster convert --all --plan"
+          description: "They are lost with one member's disk. The status names them. To replicate them: rmqcluster convert --all --plan"
           runbook: docs/monitoring.md#queues-with-one-copy
 
       - alert: RabbitMQMemberHeld
@@ -177,7 +177,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A task has waited {{ $value | humanizeDuration }} for a worker"
-          description: "Who is there: rmqcluster task workers. What it waits for: rmqcluster task list --state waiting, then rmqcluster task explain ID"
+          description: "Who is there: rmqcluster task workers\nWhich tasks wait: rmqcluster task list --state waiting\nWhat one waits for: rmqcluster task explain ID"
           runbook: docs/failure-cases.md#tasks-wait-for-workers
 
       - alert: RabbitMQTaskDatabaseLost

@@ -7,7 +7,7 @@ from random import Random
 
 from robustness.driver import Driver
 from robustness.faults import FAULTS
-from robustness.scene import Fault, Scene
+from robustness.scene import Fault, Scene, Unfit
 from robustness.traffic import Traffic
 from robustness.validator import validated
 
@@ -27,9 +27,11 @@ def run(driver: Driver, random: Random, seconds: float, say: Say) -> int:
         while time.monotonic() < ends_at:
             remaining = remaining or random.sample(faults, len(faults))
             fault = remaining.pop()
-            struck[fault.name] += 1
-            say(f"round {struck.total()}: {fault.name}")
-            _strike(driver, traffic, fault, random)
+            say(f"round {struck.total() + 1}: {fault.name}")
+            if reason := _strike(driver, traffic, fault, random):
+                say(f"left out: {reason}")
+            else:
+                struck[fault.name] += 1
     except AssertionError as failure:
         say(f"MISSED {failure}\nFAILED")
         return 1
@@ -39,11 +41,15 @@ def run(driver: Driver, random: Random, seconds: float, say: Say) -> int:
     return 0
 
 
-def _strike(driver: Driver, traffic: Traffic, fault: Fault, random: Random) -> None:
-    """What the fault has left broken stays so for a while, and Redis may go in the meantime."""
+def _strike(driver: Driver, traffic: Traffic, fault: Fault, random: Random) -> str:
+    """What the fault has left broken stays so for a while, and Redis may go in the meantime. Says why it is unfit."""
     with validated(driver, traffic) as allowance:
-        fault.strike(Scene(driver, allowance, random))
+        try:
+            fault.strike(Scene(driver, allowance, random))
+        except Unfit as reason:
+            return str(reason)
         if random.random() < REDIS_TOO:
             driver.kill_redis()
             driver.start_redis()
         time.sleep(random.uniform(0, AWAY_SECONDS_MAX))  # the fault itself
+    return ""

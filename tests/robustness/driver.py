@@ -139,7 +139,11 @@ class Driver(ABC):
 
 
 class Processes(Driver):
-    """A member's supervisor and its broker can be struck separately."""
+    """A member's supervisor and its broker can be struck separately, and its disk can be read."""
+
+    @abstractmethod
+    def marker(self, node: str) -> Mapping[str, Any]:
+        """What its disk says it is; empty for a blank one."""
 
     @abstractmethod
     def signal_broker(self, node: str, number: int) -> None: ...

@@ -1,6 +1,7 @@
 """The driver of a demo."""
 
 import http.client
+import json
 import os
 import shutil
 import signal
@@ -137,6 +138,10 @@ class DemoDriver(Processes):
 
     def thaw_redis(self) -> None:
         proc.send([self.demo.redis.process], signal.SIGCONT)
+
+    def marker(self, node: str) -> Mapping[str, Any]:
+        file = self.demo.node_directory(self._member(node).number) / "mnesia/rmqcluster" / node / "marker.json"
+        return json.loads(file.read_text()) if file.exists() else {}
 
     def signal_broker(self, node: str, number: int) -> None:
         broker = broker_of(self.demo, self._member(node).number)

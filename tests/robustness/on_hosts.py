@@ -88,6 +88,9 @@ class HostsDriver(Processes, Links):
     def thaw_redis(self) -> None:
         self._cluster.redis_resume()
 
+    def marker(self, node: str) -> Mapping[str, Any]:
+        return self._cluster.marker(self._numbers[node]) or {}
+
     def signal_broker(self, node: str, number: int) -> None:
         os.kill(self._cluster.broker_pid(self._numbers[node]), number)
 

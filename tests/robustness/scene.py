@@ -16,6 +16,10 @@ from .validator import Allowance
 SOON_SECONDS = 30.0  # for what takes a heartbeat or two
 
 
+class Unfit(Exception):
+    """The fault would harm this cluster for good, and has not struck."""
+
+
 class Scene:
     """A whole cluster under traffic. A fault need not end what it causes: the validator does."""
 

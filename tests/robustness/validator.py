@@ -10,7 +10,7 @@ from rmqcluster.cli.applications.drill import account_lines
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.retry import Retry
 
-from .driver import Driver
+from .driver import Driver, Processes
 from .observer import Observer, members_in
 from .traffic import Traffic, goes_on
 
@@ -31,7 +31,7 @@ def validated(driver: Driver, traffic: Traffic) -> Iterator[Allowance]:
     """The block begins with a whole cluster and traffic that flows. Afterwards every fault is ended, and:
 
     - the cluster gets whole by itself (L2), and messages are confirmed again;
-    - it is the same cluster (S1);
+    - it is the same cluster, also on each disk (S1);
     - no broker was restarted that the scenario has not named (S3, S6);
     - every confirmed message is there (S8).
     """
@@ -49,6 +49,9 @@ def validated(driver: Driver, traffic: Traffic) -> Iterator[Allowance]:
     summary = traffic.settle(ledger)
     print("\n".join(account_lines(summary)), flush=True)
     assert identity_of(driver) == identity, "it is another cluster"
+    if isinstance(driver, Processes):
+        disks = {(marker.get("cluster_id"), marker.get("stage")) for marker in map(driver.marker, driver.nodes())}
+        assert disks == {(identity[0], "member")}, f"the disks say {disks}"
     _assert_untouched(brokers, seen.brokers(), allowance.restarted)
 
 
