@@ -43,6 +43,14 @@ def test_a_stopped_demo(stopped, run, line):
     assert err.endswith(START)
 
 
+@pytest.mark.parametrize("line", ["ui", "health", "health --json", "status"])
+def test_a_report_on_a_stopped_demo_says_once_how_to_start_it(stopped, run, line):
+    code, out, err = run("--demo", *line.split())
+
+    assert code == 2
+    assert (out + err).count(START) == 1
+
+
 def test_the_part_that_is_stopped_is_named_and_a_running_demo_is_not_called_stopped(stopped, run):
     with_member = stopped.with_node(replace(stopped.node(1), supervisor=identify(os.getpid())))
     redis = replace(stopped.redis, process=identify(os.getpid()))

@@ -57,7 +57,7 @@ def ui(target: ClusterTarget) -> int:
         from rmqcluster.cli.parts import stack
 
         consoles, notes = stack.addresses(cast("StackTarget", target))
-    say("\n".join(consoles) or f"no broker of {target.name} is seen to run. Type:  {STATUS}")
+    say("\n".join(consoles) or target.how_to_start() or f"no broker of {target.name} is seen to run. Type:  {STATUS}")
     click.echo("\n".join(notes))
     if consoles and os.environ.get("DISPLAY"):
         click.launch(consoles[0].split()[1])

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 import click
 
 from rmqcluster.cli import terminal
-from rmqcluster.cli.named_cluster import name_stack, named
-from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
+from rmqcluster.cli.named_cluster import current_target, name_stack, named
+from rmqcluster.cli.session import Session, command_options, echo_json, echo_result, warn
 from rmqcluster.cli.terminal import say
 from rmqcluster.commands import STATUS
 from rmqcluster.core import bus_peers
@@ -147,7 +147,10 @@ def health(session: Session, watch: bool, as_json: bool) -> int:
         code, found, postgres = read()
         return code, [health_text(found, postgres)]
 
-    return _show_json(document, watch) if as_json else _show(text, watch)
+    code = _show_json(document, watch) if as_json else _show(text, watch)
+    if code == ExitCode.UNAVAILABLE and (advice := current_target().how_to_start()):
+        warn(advice)
+    return code
 
 
 @click.command()
