@@ -23,7 +23,6 @@ class Kind:
     start: Callable[[], AbstractContextManager[Driver]]
     offers: tuple[type[Driver], ...]
     in_release: Sequence[Callable[[Scene], None]]
-    is_alone: bool = False
 
     def can_bear(self, fault: Fault) -> bool:
         return set(fault.needs) <= set(self.offers)
@@ -73,6 +72,6 @@ _ON_MNESIA = [strike for strike in _ALL if strike not in _SAME_ON_BOTH_STORES]
 KINDS = (
     Kind("khepri", lambda: three_plain_hosts(series_with_khepri()), (Processes, Hosts, Links), _ALL),
     Kind("mnesia", lambda: three_plain_hosts(series_with_mnesia()), (Processes, Hosts, Links), _ON_MNESIA),
-    Kind("swarm", _swarm, (Hosts, SwarmHosts), _ON_SWARM, is_alone=True),
+    Kind("swarm", _swarm, (Hosts, SwarmHosts), _ON_SWARM),
     Kind("demo", _demo, (Processes,), ()),
 )

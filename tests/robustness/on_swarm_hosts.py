@@ -27,6 +27,9 @@ from .driver import REDIS, SwarmHosts
 from .on_swarm import GATE, POLL_SECONDS, WELL_SECONDS, SwarmDriver, service_of
 
 GATES = "gates"
+# A manager that was cut off calls election after election, which it cannot win. Swarm can be without a leader for
+# over two minutes then, while the brokers serve.
+ELECTION_SECONDS = 300.0
 
 
 class SwarmHostsDriver(SwarmDriver, SwarmHosts):
@@ -79,7 +82,7 @@ class SwarmHostsDriver(SwarmDriver, SwarmHosts):
 
     def heal(self) -> None:
         self.restore_hosts()
-        self._swarm.await_states("Ready")
+        self._swarm.await_states("Ready", seconds=ELECTION_SECONDS)
         super().heal()
         wait_until(self._do_gates_run, WELL_SECONDS, "every host has its gate")
         with self.redis() as client:

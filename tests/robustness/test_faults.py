@@ -47,7 +47,6 @@ def scenario(kind, fault):
     marks = [pytest.mark.xdist_group(kind.name)]
     marks += [pytest.mark.proves(*fault.proves)] if fault.proves else []
     marks += [pytest.mark.release] if fault.strike in kind.in_release else []
-    marks += [pytest.mark.alone] if kind.is_alone else []
     return pytest.param(kind, fault, marks=marks, id=f"{kind.name}_{fault.name}")
 
 

@@ -14,7 +14,6 @@ from .life import EARLIER_RELEASE, Lives, Stage
 
 pytestmark = [
     pytest.mark.release,
-    pytest.mark.alone,
     pytest.mark.broker,
     pytest.mark.xdist_group("journey"),
     pytest.mark.timeout(1200),

@@ -61,7 +61,7 @@ def test_tasks_come_through_random_faults(stack: Stack) -> None:
 @pytest.mark.release
 @pytest.mark.proves("S6")
 def test_x4_docker_stop_leaves_in_order(stack: Stack) -> None:
-    """X4: `docker stop` gives ten seconds: the broker has left before, exits 0, and is shown as stopped, not as lost."""
+    """X4: `docker stop` gives ten seconds: the broker has left before, exits 0, and shows as stopped, not as lost."""
     host = stack.swarm.manager
     with stack.under_load(restarts=["rabbitmq3"]):
         old = stack.container("rabbitmq3", host)
