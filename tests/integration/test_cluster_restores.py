@@ -12,6 +12,7 @@ from support import PATIENCE_SECONDS, never, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 RECOVERY_SECONDS = 300.0
+ARGUMENT = r"(--\S+|\S+@\S+)"  # an option or a node
 
 
 def until_served(cluster, number, act):
@@ -78,7 +79,8 @@ def restore(cluster, *numbers):
 
 def advised(cluster, number, command):
     def named():
-        return re.search(rf"rmqcluster ({command} [^;]*--[^;]+)", cluster.row(number).get("held") or "")
+        advice = re.search(rf"rmqcluster --demo ({command}( {ARGUMENT})+)", cluster.row(number).get("held") or "")
+        return advice if advice and " --" in advice[1] else None  # it has options once the other disks are known
 
     return wait_until(named, PATIENCE_SECONDS, f"member {number} is held and names {command}")[1].split()
 
