@@ -13,8 +13,11 @@ FROM_MONITOR = "from_monitor"  # marks the /status of `rmqcluster monitor`, whic
 BELIEVED_SECONDS_MIN = 10.0  # a busy machine may delay the loop
 
 
-def status_of(snapshot: Snapshot, now: float, settings: Settings) -> Status:
-    """The cluster as this supervisor's newest observation shows it; `now` is monotonic seconds."""
+def status_of(snapshot: Snapshot, now: float, settings: Settings, *, names_clients: bool = False) -> Status:
+    """The cluster as this supervisor's newest observation shows it; `now` is monotonic seconds.
+
+    Accounts and addresses of clients are left out unless it `names_clients`.
+    """
     seen = snapshot.observation
     store, said, peer_views = seen.store, snapshot.said, seen.peer_views
     # After this process or its loop stood still, what it knew of the brokers may be long past.
@@ -24,6 +27,7 @@ def status_of(snapshot: Snapshot, now: float, settings: Settings) -> Status:
         said, peer_views = replace(said, view=None, mutual=None, answers=None), {}
     peers = seen.disk.marker.peers if seen.disk.marker else ()
     missed = {node: max(0.0, now - since) for node, since in seen.missed_since.items()}
+    workload = snapshot.workload
     return summarise(
         Sources(
             policy=seen.policy,
@@ -40,6 +44,7 @@ def status_of(snapshot: Snapshot, now: float, settings: Settings) -> Status:
             past=snapshot.past if store else Past(lost_seconds=missed),
             cluster_id=seen.seen_cluster_id,
             operator_shell=shell_of(settings),
+            workload=workload if names_clients or workload is None else workload.anonymous(),
         )
     )
 

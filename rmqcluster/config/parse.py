@@ -110,6 +110,15 @@ def seconds(low: float, high: float, *, or_zero: bool = False) -> Parser[float]:
     return parse
 
 
+def factor(low: float, high: float) -> Parser[float]:
+    def parse(text: str) -> float:
+        if not re.fullmatch(r"[0-9]{1,9}(\.[0-9]{1,9})?", text) or not low <= float(text) <= high:
+            raise ValueError(f"a number from {low:g} to {high:g}")
+        return float(text)
+
+    return parse
+
+
 def choice(*words: Word) -> Parser[Word]:
     def parse(text: str) -> Word:
         if text not in words:

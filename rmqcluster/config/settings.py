@@ -175,6 +175,7 @@ class Settings:
     tls: TlsSettings = field(default_factory=TlsSettings)
     other_cookies: tuple[Secret, ...] = ()  # of a rotation, for a command that runs beside no member's volume
     quorum_vhosts: tuple[str, ...] = ()  # names, or "all"
+    warning_patience: float = 1.0
 
     @property
     def host(self) -> str:

@@ -83,6 +83,8 @@ PEER_TIMEOUT = _general.shown(
 net_ticktime applies"""
 JOIN = _policy.shown("RMQCLUSTER_JOIN", "boot", parse.choice(*JoinMode), member_only=True, services=MEMBERS)
 """how a blank node joins: boot (the broker's own discovery, given the master) or rabbitmqctl"""
+WARNING_PATIENCE = _general.shown("RMQCLUSTER_WARNING_PATIENCE", "1", parse.factor(0.1, 10), services=MEMBERS)
+"""multiplies the times after which warnings about applications begin and end; below 1, normal work may raise some"""
 
 HTTP_BIND = _general.shown("RMQCLUSTER_HTTP_BIND", "0.0.0.0", parse.ip_address)  # noqa: S104 - it is never published
 """address that the supervisor's HTTP listens on"""

@@ -9,6 +9,7 @@ from rmqcluster.core import actions as a
 from rmqcluster.core.model import Announcement, Decision, Observation, Purpose, View
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.remarks import Code
+from rmqcluster.core.workload.report import WorkloadReport
 
 STOPPING = "stopping"  # state of a member whose stop was requested
 NO_MAJORITY = "without majority"  # state of a member whose broker paused (pause_minority)
@@ -189,3 +190,4 @@ class Snapshot:
     recovery_seconds: Histogram = field(default_factory=Histogram)  # from a member's loss to full replication
     past: Past = field(default_factory=Past)
     events: tuple[Event, ...] = ()  # the newest, oldest first
+    workload: WorkloadReport | None = None

@@ -24,6 +24,7 @@ from rmqcluster.core import older_releases
 from rmqcluster.core.certificates import TlsState
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.core.records import FROZEN, UNRESPONSIVE, Past
+from rmqcluster.core.workload.report import WorkloadReport
 from rmqcluster.demo import state
 from rmqcluster.demo.layout import default_directory
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError, StoreUnavailable
@@ -97,7 +98,20 @@ def _from_store(session: Session, store: StoreView, started_at: float) -> Source
         store_age_seconds=time.monotonic() - started_at,
         store_address=session.settings.redis.address,
         past=_past(session),
+        workload=read_workload(session),
     )
+
+
+def read_workload(session: Session) -> WorkloadReport | None:
+    """None if there is no report, or Redis cannot be read."""
+    try:
+        stored = session.store.read_workload()
+    except StoreUnavailable:
+        return None
+    if stored is None:
+        return None
+    report, age_seconds = stored
+    return report.aged(age_seconds)
 
 
 def _past(session: Session) -> Past:
@@ -140,6 +154,7 @@ def _directly(
         named=frozenset(node for row in rows if (node := _part(row, "node", str))),
         cluster_id=ids.pop() if len(ids) == 1 else None,
         past=_past(session) if store is not None else Past(),
+        workload=read_workload(session) if store is not None else None,
     )
 
 

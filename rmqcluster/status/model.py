@@ -16,7 +16,9 @@ from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues.single_copies import SingleCopies
 from rmqcluster.core.records import STOPPING, Moved, Past
 from rmqcluster.core.remarks import QueueNote
+from rmqcluster.core.workload.report import WorkloadReport
 from rmqcluster.errors import ExitCode
+from rmqcluster.status.warnings import warnings_json
 
 DONT = "DON'T "  # begins an item of `do` that must not be typed
 
@@ -57,6 +59,7 @@ class Sources:
     tasks_lost: str = ""  # when PostgreSQL started empty in place of a task database, as a scheduler reports
     start_commands: Mapping[str, str | Command] = field(default_factory=dict)  # of members that are known not to run
     operator_shell: Shell = field(default_factory=lambda: Here.shell)  # for which the advice is written
+    workload: WorkloadReport | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,6 +154,7 @@ class Status:
     redis_fix: str = ""
     single_copies: SingleCopies | None = None
     operator_shell: Shell = PLAIN  # for which its commands are written
+    workload: WorkloadReport | None = None  # its warnings change neither the verdict nor the exit code
 
     @property
     def exit_code(self) -> ExitCode:
@@ -192,4 +196,5 @@ class Status:
             "change": self.change,
             "lacking": self.lacking,
             "single_copies": single and asdict(single) | {"largest": list(single.largest)},
+            **warnings_json(self.workload, self.operator_shell),
         }

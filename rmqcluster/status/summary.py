@@ -12,7 +12,7 @@ from rmqcluster.core.operations import in_words
 from rmqcluster.core.records import Moved
 from rmqcluster.status import absence as absence
 from rmqcluster.status import checks as checks
-from rmqcluster.status import notices, single_copies
+from rmqcluster.status import notices, single_copies, warnings
 from rmqcluster.status import operations as acts
 from rmqcluster.status.checks import store_trouble
 from rmqcluster.status.format import advice_for, duration, in_full, name, names, short_name, shown
@@ -110,9 +110,10 @@ def summarise(sources: Sources) -> Status:
     record = store.record if store else None
     advice = [_advice(note, sources) for note in (*found, *bad, *_unexplained(found, bad))]
     essential = [note for note in found if note.essential]
+    warning_count = warnings.counted(sources.workload)
     return Status(
         verdict=verdict,
-        headline=_headline(picture, verdict),
+        headline=_headline(picture, verdict) + (f" {warning_count}." if warning_count else ""),
         reasons=_unique(note.reason for note in bad),
         next=_unique(note.next for note in (*found, *bad)),
         do=tuple(dict.fromkeys(filter(None, advice))),
@@ -143,6 +144,7 @@ def summarise(sources: Sources) -> Status:
         pending_flags=picture.pending_flags,
         unconverted=picture.unconverted,
         operator_shell=sources.operator_shell,
+        workload=sources.workload,
         essential=frozenset(text for note in essential for text in (in_full(note.reason), _advice(note, sources))),
     )
 

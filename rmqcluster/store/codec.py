@@ -17,6 +17,7 @@ from rmqcluster.config.settings import Secret
 from rmqcluster.core.model import Announcement, ChangeNote, Claim, Lease, NameOwner, Record
 from rmqcluster.core.operations import Operation
 from rmqcluster.core.remarks import LATER_NOTES, Blocker, QueueNote
+from rmqcluster.core.workload.report import WorkloadReport
 from rmqcluster.store.fields import REMARK_LIMIT, REMARKS_LIMIT, Malformed, Part, maybe, number, seconds
 from rmqcluster.strict_json import parse_json
 from rmqcluster.text import printable
@@ -25,7 +26,7 @@ VERSION = 2
 VALUE_LIMIT_BYTES = 64 * 1024
 MAC = ',"mac":"'
 
-Signed = Announcement | ChangeNote | Claim | Record | Lease | NameOwner | Operation | int | float | str
+Signed = Announcement | ChangeNote | Claim | Record | Lease | NameOwner | Operation | WorkloadReport | int | float | str
 
 
 class Foreign(Malformed):
@@ -51,10 +52,17 @@ def sign(key: str, value: Signed, until: float | None, cookie: Secret) -> str:
     return f'{body[:-1]}{MAC}{_mac(key, body, cookie)}"}}'
 
 
-def open_signed(key: str, raw: str, cookie: Secret | None, read: Part, others: Sequence[Secret] = ()) -> Opened:
+def open_signed(
+    key: str,
+    raw: str,
+    cookie: Secret | None,
+    read: Part,
+    others: Sequence[Secret] = (),
+    limit_bytes: int = VALUE_LIMIT_BYTES,
+) -> Opened:
     """Raises Foreign or Malformed. Without a cookie nothing is verified; `others` are those of a rotation."""
-    if len(raw.encode(errors="replace")) > VALUE_LIMIT_BYTES:
-        raise Malformed(f"longer than {VALUE_LIMIT_BYTES} bytes")
+    if len(raw.encode(errors="replace")) > limit_bytes:
+        raise Malformed(f"longer than {limit_bytes} bytes")
     head, _, mac = raw.rpartition(MAC)
     body = head + "}"
     cookies = () if cookie is None else (cookie, *others)

@@ -68,7 +68,7 @@ def clear_identity(s: Contents, cluster_id: str) -> tuple[str, ...]:
     data = [name for name, said in s.announcements.items() if said.has_identity]
     obstacles = tuple(sorted({*s.members, *alive, *data, *unclear(s)}))
     if not obstacles:
-        s.drop(s.keys.record, s.keys.founding, s.keys.roll_call)
+        s.drop(s.keys.record, s.keys.founding, s.keys.roll_call, s.keys.workload)
     return obstacles
 
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 EVENTS_KEPT = 1000  # about: XADD trims whole nodes of the stream
 EMPTIED_TTLS = 2  # how long after Redis was emptied an operation under way may be written down again
 WENT_BACK_SECONDS = 600  # how long the status shows that Redis went back to an older copy
+WORKLOAD_SECONDS = 3600  # warnings outlast an outage of all members for so long
 OWNER_TTLS = 4  # an owner outlives its heartbeat by this factor: a name is not free after one lost heartbeat
 
 COMMANDS = (
@@ -56,6 +57,8 @@ KEYS = (
     Key("cluster:change", "signed JSON", "as asked", "`up`", "the planned change that is under way, for `status`"),
     Key("cluster:operation", "signed JSON", "its deadline", "requester, executor", "the one disruptive operation"),
     Key("monitor:lease", "signed JSON", "TTL", "the monitor", "who acts for the cluster, and its epoch"),
+    Key("monitor:workload", "signed JSON", f"{WORKLOAD_SECONDS} s", "the monitor; any member restores it",
+        "warnings about applications, each member's room, and the busiest queues and accounts"),
     Key("events", "STREAM", f"{EVENTS_KEPT} kept", "all", "what happened, by whom, by which rule"),
 )  # fmt: skip
 
@@ -70,6 +73,7 @@ class Keys:
         self.roll_call, self.went_back = f"{cluster}:roll_call", f"{cluster}:went_back"
         self.operation, self.paused = f"{cluster}:operation", f"{cluster}:paused"
         self.change = f"{cluster}:change"
+        self.workload = f"{prefix}:monitor:workload"
         self.lease, self.events = f"{prefix}:monitor:lease", f"{prefix}:events"
 
     def heartbeat(self, node: str) -> str:

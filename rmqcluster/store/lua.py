@@ -96,6 +96,11 @@ end
 return {{redis.call('TIME'), sets, texts}}
 """)
 
+READ_LARGE = _script("""
+-- ARGV: a key; how many of its bytes to read at most
+return {ask('GETRANGE', ARGV[1], 0, ARGV[2]) or '', redis.call('PTTL', ARGV[1])}
+""")
+
 WRITE = _script(f"""
 -- ARGV: how many looks; kind, key and fingerprint of each; then changes: a command, how many arguments, the arguments
 local at = 1

@@ -22,18 +22,20 @@ from rmqcluster.core import actions as a
 from rmqcluster.core.model import Announcement, ChangeNote, Lease, StoreView
 from rmqcluster.core.operations import Operation
 from rmqcluster.core.records import Event, Heartbeat
+from rmqcluster.core.workload.report import WorkloadReport
 from rmqcluster.errors import StoreRefused, StoreUnavailable
 from rmqcluster.retry import Retry
-from rmqcluster.store import client, events, facts, lua, resign
+from rmqcluster.store import client, codec, events, facts, lua, resign, workload
 from rmqcluster.store.actor import Actor
 from rmqcluster.store.acts import carry_out
 from rmqcluster.store.address import read_address
 from rmqcluster.store.contents import Contents, NewerFormat, view_of
 from rmqcluster.store.expiry import Expiries
 from rmqcluster.store.facts import ServerFacts
+from rmqcluster.store.fields import Malformed
 from rmqcluster.store.founding import clear_identity
 from rmqcluster.store.heartbeat import write_heartbeat
-from rmqcluster.store.keys import EVENTS_KEPT, Keys
+from rmqcluster.store.keys import EVENTS_KEPT, WORKLOAD_SECONDS, Keys
 from rmqcluster.store.membership import clear
 from rmqcluster.store.reader import ReplyReader
 from rmqcluster.store.trouble import translated
@@ -147,6 +149,23 @@ class RedisStore:
         """
         with self._calling(self._listener):
             return self._expiries.wait(seconds)
+
+    def read_workload(self) -> tuple[WorkloadReport, float] | None:
+        """The report, and its age in seconds. None if there is none that a member has written."""
+        key, cookie = self._keys.workload, self._settings.cookie or None
+        raw, milliseconds_left = self._run(lua.READ_LARGE, [key, str(workload.BYTES_MAX)])
+        others = keyring(self._settings).accepted
+        try:
+            report = codec.open_signed(key, raw, cookie, workload.read, others, workload.BYTES_MAX).value
+        except Malformed:
+            return None
+        return report and (report, max(0.0, WORKLOAD_SECONDS - milliseconds_left / 1000))
+
+    def write_workload(self, report: WorkloadReport, age_seconds: float = 0.0) -> None:
+        key, milliseconds = self._keys.workload, max(1, int(1000 * (WORKLOAD_SECONDS - age_seconds)))
+        signed = codec.sign(key, report, None, keyring(self._settings).own or self._in_use)
+        with self._calling(self._redis):
+            self._redis.set(key, signed, px=milliseconds)
 
     def clear(self) -> None:
         """Delete members, master, heartbeats and the lease; record, epoch, announcements and history stay, and so

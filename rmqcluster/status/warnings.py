@@ -1,0 +1,73 @@
+"""Warnings about the workload, as lines for people and as JSON."""
+
+from dataclasses import asdict
+
+from rmqcluster.commands import Shell
+from rmqcluster.core.workload.report import Unchecked, WarningKind, WorkloadReport, WorkloadWarning
+from rmqcluster.status.format import utc
+
+NO_REPORT = Unchecked(tuple(WarningKind), "no member has reported on the workload yet, or Redis cannot be read")
+
+
+def counted(report: WorkloadReport | None) -> str:
+    """`2 warnings`; "" if there is none."""
+    count = len(report.warnings) + report.omitted if report else 0
+    return f"{count} warning{'s' * (count > 1)}" if count else ""
+
+
+def gaps(report: WorkloadReport | None) -> tuple[Unchecked, ...]:
+    return report.unchecked if report else (NO_REPORT,)
+
+
+def gap_line(gap: Unchecked) -> str:
+    kinds = "any warning" if len(gap.kinds) == len(WarningKind) else ", ".join(gap.kinds)
+    return f"not checked for {kinds}: {gap.reason}"
+
+
+def warning_lines(warning: WorkloadWarning, shell: Shell) -> list[str]:
+    """What can be pasted has a line of its own."""
+    doubt = "" if warning.confirmed else ", not confirmed at present"
+    lines = [f"WARNING {warning.kind}, since {utc(warning.since)}{doubt}", f"  {warning.text}"]
+    if warning.culprit:
+        lines.append(f"  {warning.culprit}")
+    for step in warning.remedy:
+        paste = step.to_paste(shell)
+        lines += [f"  - {step.text}:", f"      {paste}"] if paste else [f"  - {step.text}."]
+    return lines
+
+
+def warnings_text(report: WorkloadReport | None, shell: Shell) -> str:
+    """A paragraph for each warning, and one for what is missing; "" if everything was checked and is fine."""
+    paragraphs = [warning_lines(warning, shell) for warning in (report.warnings if report else ())]
+    if report and report.omitted:
+        paragraphs.append([f"{report.omitted} more of the same kinds are shown when these have ended"])
+    paragraphs.append([gap_line(gap) for gap in gaps(report)])
+    return "\n\n".join("\n".join(lines) for lines in paragraphs if lines)
+
+
+def warning_json(warning: WorkloadWarning, shell: Shell) -> dict[str, object]:
+    return {
+        "id": warning.id,
+        "kind": warning.kind.value,
+        "subject": asdict(warning.subject),
+        "since": warning.since,
+        "confirmed": warning.confirmed,
+        "text": warning.text,
+        "culprit": warning.culprit,
+        "clients": [asdict(client) for client in warning.clients],
+        "member": warning.member or None,
+        "queues": [asdict(queue) for queue in warning.queues],
+        "remedy": [
+            {"text": step.text, "command": step.to_paste(shell) if step.command else None, "row": step.row or None}
+            for step in warning.remedy
+        ],
+    }
+
+
+def warnings_json(report: WorkloadReport | None, shell: Shell) -> dict[str, object]:
+    """The fields that they add to the status."""
+    return {
+        "warnings": [warning_json(warning, shell) for warning in report.warnings] if report else None,
+        "warnings_omitted": report.omitted if report else 0,
+        "unchecked": [{"kinds": list(gap.kinds), "reason": gap.reason} for gap in gaps(report)],
+    }

@@ -1,0 +1,109 @@
+"""The report on the workload in Redis.
+
+It is no part of a reading of the cluster: it is large, and no action depends on it. Its age is read from what is left
+of its time to live, so no clocks are compared.
+"""
+
+from typing import Any
+
+from rmqcluster.core.workload import report as r
+from rmqcluster.store.fields import (
+    Malformed,
+    Part,
+    each,
+    flag,
+    maybe,
+    node,
+    number,
+    one_of,
+    record,
+    seconds,
+    text,
+    word,
+)
+
+BYTES_MAX = 2 * 1024 * 1024
+_KINDS = frozenset(kind.value for kind in r.WarningKind)
+
+
+def _name(value: object) -> str:
+    """Unescaped: it has to equal the broker's."""
+    if not isinstance(value, str):
+        raise Malformed("is not text")
+    return value
+
+
+def _sentence(value: object) -> str:
+    return text(value, BYTES_MAX)  # a command that was cut short could mean another queue
+
+
+def _amount(value: object) -> int:
+    if type(value) is not int or not 0 <= value < 2**64:
+        raise Malformed("is not an amount")
+    return value
+
+
+def _point(value: object) -> tuple[int, ...]:
+    if len(point := each(_amount, 2)(value)) != 2:
+        raise Malformed("is not a time with a value")
+    return point
+
+
+def _of_known_kinds(part: Part) -> Part:
+    """A later release may know further kinds, which must not hide the others."""
+
+    def is_known(entry: Any) -> bool:
+        return _name(entry.get("kind") if isinstance(entry, dict) else entry) in _KINDS
+
+    return lambda value: tuple(part(entry) for entry in each(lambda entry: entry)(value) if is_known(entry))
+
+
+_subject = record(r.Subject, {one_of(r.SubjectType): "type", _name: "vhost name"})
+_warning = record(
+    r.WorkloadWarning,
+    {
+        one_of(r.WarningKind): "kind",
+        _subject: "subject",
+        _sentence: "text culprit member basis",
+        each(record(r.Client, {_name: "account address connection"})): "clients",
+        each(record(r.Step, {_sentence: "text command row", flag: "names_client"})): "remedy",
+        each(_subject): "queues",
+        word: "id",
+        seconds: "since",
+        flag: "confirmed",
+        each(_point): "backlog",
+    },
+)
+_gauge = record(r.Gauge, {_amount: "value limit", each(_point): "history", maybe(seconds): "alarm_seconds"})
+_usage = record(r.Usage, {_amount: "used limit"})
+_member = record(r.MemberRoom, {node: "node", maybe(_gauge): "disk memory", maybe(_usage): "descriptors processes"})
+_queue = record(
+    r.BusyQueue,
+    {
+        _name: "vhost name type",
+        maybe(_amount): "ready unacknowledged consumers",
+        maybe(seconds): "publish_rate deliver_rate ack_rate redeliver_rate",
+    },
+)
+_account = record(
+    r.BusyAccount,
+    {
+        _name: "account address",
+        _amount: "connections channels",
+        maybe(seconds): "connect_rate publish_rate deliver_rate",
+    },
+)
+_unchecked = record(r.Unchecked, {_of_known_kinds(one_of(r.WarningKind)): "kinds", _sentence: "reason"})
+read = record(
+    r.WorkloadReport,
+    {
+        number: "serial omitted",
+        seconds: "at",
+        node: "author",
+        _of_known_kinds(_warning): "warnings",
+        each(_unchecked): "unchecked",
+        each(_member): "members",
+        each(_queue): "queues",
+        each(_account): "accounts",
+    },
+)
