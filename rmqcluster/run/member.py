@@ -32,6 +32,7 @@ from rmqcluster.agent.store_worker import StoreWorker
 from rmqcluster.agent.supervisor import Supervisor
 from rmqcluster.agent.threads import LongActRunner, Stepper
 from rmqcluster.agent.watcher import LISTEN_SECONDS, ExpiryWatcher, Watcher
+from rmqcluster.agent.workload_watch import WorkloadWatch
 from rmqcluster.api.lookups import Ask, lookups
 from rmqcluster.api.server import ApiServer
 from rmqcluster.broker.admin.life import signs_of_life
@@ -46,12 +47,14 @@ from rmqcluster.broker.node.boot import RabbitProcess
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.version import find_scripts
+from rmqcluster.broker.workload.sampler import Sampler
 from rmqcluster.commands import PLAIN, Here
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.differences import MemberFiles, member_files
 from rmqcluster.core.records import Identity, Snapshot
 from rmqcluster.errors import ConfigurationError, ExitCode, IdentityRefused, RmqclusterError, Stopped
+from rmqcluster.notify.delivery import Delivery
 from rmqcluster.process.children import Child, Children
 from rmqcluster.process.interpreter import Interpreter
 from rmqcluster.process.lock import DirectoryLock
@@ -59,6 +62,7 @@ from rmqcluster.process.notify import NotifySocket, ServiceManager
 from rmqcluster.process.privileges import BROKER_USER, confine, step_down
 from rmqcluster.process.reserve import raise_limit
 from rmqcluster.process.signals import Wakeup
+from rmqcluster.run.notifier import Notifier
 from rmqcluster.run.start import failure_recorded, settle_cookie
 from rmqcluster.store import client as store_client
 from rmqcluster.store.redis_store import RedisStore
@@ -227,10 +231,15 @@ def _run(site: Site, python: Interpreter) -> int:
         agent.tls_state = lambda: certificates.state
         steppers.append(Stepper("certificates", certificates.step, site.journal))
 
+    workload = _workload_watch(site, agent, ctl, store)
+    steppers.append(Stepper("workload", workload.step, site.journal))
+
     def snapshot() -> Snapshot | None:
         found = agent.snapshot
-        return replace(found, past=watcher.past(), events=watcher.events) if found is not None else None
+        return found and replace(found, past=watcher.past(), events=watcher.events, workload=workload.report)
 
+    delivery = Delivery(site.children, python, site.environment)
+    steppers += Notifier(settings, snapshot, delivery, worker.submit, site.journal).steppers()
     site.http.attach(snapshot, store, lookups(api.ask_own, _scheduler(settings.scheduler)))
     jobs = (forwarder(), heir(settings), finisher())
     _report_turns(
@@ -242,6 +251,17 @@ def _run(site: Site, python: Interpreter) -> int:
         agent, broker, site.children, site.wakeup, site.notify, worker, steppers, site.journal, budget
     )
     return supervisor.run()
+
+
+def _workload_watch(site: Site, agent: Agent, ctl: Ctl, store: RedisStore) -> WorkloadWatch:
+    return WorkloadWatch(
+        lambda: agent.snapshot,
+        Sampler(ctl.read_json, site.settings.node).take,
+        store,
+        site.journal,
+        patience=site.settings.warning_patience,
+        is_costly=not ctl.speaks_plain_tcp,
+    )
 
 
 def _report_turns(agent: Agent, site: Site, keepers: list[Keeper]) -> None:

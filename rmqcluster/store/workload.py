@@ -69,7 +69,7 @@ _warning = record(
         each(record(r.Step, {_sentence: "text command row", flag: "names_client"})): "remedy",
         each(_subject): "queues",
         word: "id",
-        seconds: "since",
+        seconds: "since pause_seconds",
         flag: "confirmed",
         each(_point): "backlog",
     },

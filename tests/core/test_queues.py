@@ -242,5 +242,5 @@ def test_an_alarm_is_told_with_what_is_left_and_what_is_large() -> None:
     assert notes_as_sent(seen, alarms=(f"disk {A}", f"memory {B}")) == (
         "rabbit@a: 1.8 GiB free, limit 2.0 GiB",
         "rabbit@b: 2.0 KiB of memory used, limit 1.0 KiB",
-        "biggest: / 1 1.0 MiB, 3 messages",
+        "biggest backlogs: / 1 1.0 MiB, 3 messages",
     )

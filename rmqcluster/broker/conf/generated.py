@@ -107,6 +107,8 @@ def _versioned(version: str | None, settings: Settings) -> list[str]:
         lines.append(f"quorum_queue.initial_cluster_size = {replicas}")
     if numbers >= (3, 13):
         lines.append(f"{overrides.RELAXED_CHECKS} = true")  # clients may declare a converted queue as they always did
+        # Warnings read the counters of channels, which otherwise exist only while the management plugin shows rates.
+        lines.append(f"{overrides.STATISTICS} = fine")
         reconciliation = "quorum_queue.continuous_membership_reconciliation"
         # No target for all: it would grow queues that have a single replica on purpose. Queues with a target of
         # their own are grown by RabbitMQ, all others by rmqcluster.

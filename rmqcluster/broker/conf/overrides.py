@@ -11,12 +11,14 @@ _RECONCILIATION = "quorum_queue.continuous_membership_reconciliation"
 _LEVELS = ("debug", "info", "notice", "warning", "error", "critical", "none")
 _GROUP = "quorum_queue.initial_cluster_size"
 RELAXED_CHECKS = "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration"
+STATISTICS = "collect_statistics"
 # Generated keys that are only defaults, with the values that the operator may give instead.
 _DEFAULTS = {
     "log.console.level": ("|".join(_LEVELS), f"one of {', '.join(_LEVELS)}"),
     _GROUP: (r"[1-9][0-9]{0,8}", "a whole number from 1"),
     f"{_RECONCILIATION}.interval": (r"[1-9][0-9]{0,11}", "a number of milliseconds"),
     RELAXED_CHECKS: ("true|false", "true or false"),
+    STATISTICS: ("none|coarse|fine", "none, coarse or fine"),
 }
 _PRINTED = "rmqcluster reads the broker's log and prints it (RMQCLUSTER_LOG chooses text or json); remove it"
 _INSTEAD = {

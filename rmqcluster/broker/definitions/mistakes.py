@@ -14,6 +14,7 @@ from rmqcluster.broker.definitions.support import MIRRORING
 from rmqcluster.broker.version import as_numbers
 from rmqcluster.commands import CONVERT_ALL
 from rmqcluster.core.queues import on_purpose
+from rmqcluster.core.workload import intended
 from rmqcluster.text import printable
 
 _CLOSE = 0.8  # how alike two names are if one is a typo of the other
@@ -171,6 +172,8 @@ def _of_fields(section: str, row: Row) -> Iterator[str]:
     yield from (f'has no "{name}"; add it' for name in _REQUIRED.get(section, ()) if name not in row)
     if section == "global_parameters" and row.get("name") == on_purpose.PARAMETER:
         yield from _of_values(row, {"value": _Shape(on_purpose.FORM, on_purpose.is_well_formed)})
+    if section == "global_parameters" and row.get("name") == intended.PARAMETER:
+        yield from _of_values(row, {"value": _Shape(intended.FORM, intended.is_well_formed)})
     if section == "queues":
         for name in row:
             if name in _ARGUMENTS[section]:

@@ -102,7 +102,7 @@ class Ctl:
         self._scripts = scripts
         self._environment = tool_environment(settings, inherited)
         self._evaluator = evaluator(settings.host, self._environment.get("RABBITMQ_CTL_ERL_ARGS", ""))
-        self._speaks_plain_tcp = not any("-proto_dist" in flags for flags in self._environment.values())
+        self.speaks_plain_tcp = not any("-proto_dist" in flags for flags in self._environment.values())
         self._node = settings.node
         self.replicas = Replicas(self, settings.node, settings.policy.replicas)
         self.relocation = Relocation(self, self.replicas, settings.node)
@@ -173,7 +173,7 @@ class Ctl:
         Another member is left to the evaluator, which gives up on a silent host long before the deadline.
         """
         ends_at = time.monotonic() + deadline_seconds
-        if self._speaks_plain_tcp and node in ("", self._node):
+        if self.speaks_plain_tcp and node in ("", self._node):
             try:
                 return self._answer_of(*direct_call(self._node, _flat(expression)), deadline_seconds, node)
             except CommandFailed as error:

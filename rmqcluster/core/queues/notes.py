@@ -155,7 +155,7 @@ def _room(report: QueueReport, alarms: frozenset[str]) -> Iterator[QueueNote]:
     large = sorted((one for one in report.queues if one.size_bytes), key=lambda one: -one.size_bytes)[:BIGGEST_SHOWN]
     if alarms and large:
         rows = (f"{one.label} {size_in_words(one.size_bytes)}, {_many(one.messages, 'message')}" for one in large)
-        yield QueueNote(f"biggest: {'; '.join(rows)}")
+        yield QueueNote(f"biggest backlogs: {'; '.join(rows)}")
 
 
 def _sorted(report: QueueReport) -> list[QueueFacts]:

@@ -74,6 +74,7 @@ class WorkloadWarning:
     member: str = ""  # without whose answer it cannot be checked
     queues: tuple[Subject, ...] = ()  # that cause an alarm, the main cause first
     basis: str = ""  # what its rule needs in order to follow it up, also on another member
+    pause_seconds: float = 0.0  # it ends when its cause has been seen to be absent for longer
     id: str = ""  # the same from its beginning to its end
     since: float = 0.0  # when it was raised
     confirmed: bool = True  # False while its cause cannot be observed

@@ -1,0 +1,1 @@
+"""Samples what applications do to the brokers."""

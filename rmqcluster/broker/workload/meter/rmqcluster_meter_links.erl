@@ -1,0 +1,42 @@
+%% The shovels and federation links on this broker.
+-module(rmqcluster_meter_links).
+-export([read/1, defined_shovels/0, reason/1]).
+-import(rmqcluster_meter_tools, [text/1]).
+
+%% {{Type, VHost, Name}, running | Reason}. `Errors` are the last failures of shovels, which a new attempt hides.
+read(Errors) ->
+    [shovel(element(1, Row), element(3, Row), Errors) || Row <- status(rabbit_shovel_status)]
+        ++ [federation(maps:from_list(Link)) || Link <- status(rabbit_federation_status)].
+
+status(Server) -> case whereis(Server) of undefined -> []; _ -> gen_server:call(Server, status, 1000) end.
+
+%% A shovel that has given up has no status.
+defined_shovels() ->
+    [{shovel, text(proplists:get_value(vhost, Row)), text(proplists:get_value(name, Row))}
+        || Row <- rabbit_runtime_parameters:list_component(<<"shovel">>)].
+
+shovel(Static, Status, Errors) when is_atom(Static) -> shovel({<<>>, Static}, Status, Errors);
+shovel({VHost, Name} = Shovel, Status, Errors) ->
+    {{shovel, text(VHost), text(Name)}, case Status of
+        {running, _} -> running;
+        {terminated, Reason} -> reason(Reason);
+        _ -> maps:get(Shovel, Errors, <<>>)
+    end}.
+
+federation(#{vhost := VHost, upstream := Upstream, status := Status} = Link) ->
+    {{federation, text(VHost), text(Upstream)}, case Status of
+        running -> running;
+        _ -> reason(maps:get(error, Link, []))
+    end}.
+
+%% An error term may hold the link's whole configuration, password included. So only its atoms are kept, the replies
+%% of a broker, and the plugins' own phrases.
+reason([Character | _] = Phrase) when is_integer(Character) -> iolist_to_binary(matching(Phrase, "^[a-z ]+$"));
+reason(Term) -> text(iolist_to_binary(lists:join(": ", lists:sublist(words(Term), 4)))).
+
+words(Atom) when is_atom(Atom) -> [atom_to_binary(Atom) || not lists:member(Atom, [error, shutdown, badmatch])];
+words(Tuple) when is_tuple(Tuple), tuple_size(Tuple) =< 3 -> lists:flatmap(fun words/1, tuple_to_list(Tuple));
+words(Other) ->
+    matching(Other, "^(ACCESS_REFUSED|NOT_FOUND|NOT_ALLOWED|PRECONDITION_FAILED|RESOURCE_LOCKED|CONNECTION_FORCED) - [^@]*$").
+
+matching(Text, Pattern) -> [Text || rmqcluster_meter_tools:attempt(fun() -> re:run(Text, Pattern, [{capture, none}]) end) =:= match].

@@ -1,0 +1,157 @@
+%% What is left of this broker's disk, memory, descriptors and processes, and which queues take them.
+%%
+%% Quorum queues share one write-ahead log. Until it is full and flushed, a queue's entries are in that log and in
+%% memory, and not in its own files. They are called unflushed here; those that the flush will keep are live.
+-module(rmqcluster_meter_room).
+-export([read/2, disk_bytes/2]).
+-import(rmqcluster_meter_tools, [now_ms/0, attempt/1, text/1, largest/3, limit/2, query_replica/2]).
+
+entries_weighed_max() -> 4000.  % in one reading, of all queues together
+live_bytes_min() -> 262144.  % a replica with fewer unflushed bytes is not asked how many are live
+entry_overhead_bytes() -> 400.
+baseline_ms() -> 300000.
+
+read(WeighsQueues, Before) ->
+    Unflushed = unflushed(maps:get(unflushed, Before, #{})),
+    Sum = fun(Key) -> lists:sum([map_get(Key, Replica) || Replica <- maps:values(Unflushed)]) end,
+    System = ra_system:fetch(quorum_queues),
+    LogBytes = attempt(fun() -> log_bytes(System) end),
+    Room = #{disk_free => integer(fun rabbit_disk_monitor:get_disk_free/0),
+             disk_limit => integer(fun rabbit_disk_monitor:get_disk_free_limit/0),
+             memory_used => integer(fun vm_memory_monitor:get_process_memory/0),
+             memory_limit => integer(fun vm_memory_monitor:get_memory_limit/0),
+             log_bytes => LogBytes, log_limit => log_limit(System, LogBytes, Sum(entries)),
+             unflushed_memory => Sum(memory), live_bytes => Sum(live),
+             bounded_streams => bounded_streams(),
+             descriptors => descriptors(),
+             processes => [erlang:system_info(process_count), erlang:system_info(process_limit)],
+             queue_count => max(ets:info(ra_state, size), ets:info(queue_coarse_metrics, size))},
+    State = #{unflushed => Unflushed},
+    case WeighsQueues of
+        true ->
+            {Footprints, Baselines} = footprints(State, maps:get(baselines, Before, [])),
+            {Room#{footprints => Footprints}, State#{baselines => Baselines}};
+        false -> {Room, State}
+    end.
+
+integer(Read) -> attempt(fun() -> trunc(Read()) end).
+
+%% Each socket is also one of Erlang's ports, which have a limit of their own.
+descriptors() ->
+    Limit = proplists:get_value(max_fds, lists:flatten(erlang:system_info(check_io))),
+    [Ports, PortLimit] = [erlang:system_info(port_count), erlang:system_info(port_limit)],
+    case prim_file:list_dir("/proc/self/fd") of
+        {ok, Open} when length(Open) / Limit < Ports / PortLimit -> [Ports, PortLimit];
+        {ok, Open} -> [length(Open), Limit];
+        {error, emfile} -> [Limit, Limit];
+        {error, _} -> null
+    end.
+
+log_bytes(#{data_dir := Default} = System) ->
+    Directory = maps:get(wal_data_dir, System, Default),
+    {ok, Names} = prim_file:list_dir(Directory),
+    lists:sum([size_of(filename:join(Directory, Name)) || Name <- Names, lists:suffix(".wal", Name)]).
+
+%% With small messages, the limit on its entries comes first.
+log_limit(#{wal_max_size_bytes := Limit, wal_max_entries := Most}, Bytes, Entries)
+        when is_integer(Most), is_integer(Bytes), Entries > 0 ->
+    min(Limit, Bytes * Most div Entries);
+log_limit(#{wal_max_size_bytes := Limit}, _, _) -> Limit.
+
+size_of(Path) ->
+    case prim_file:read_link_info(Path) of
+        {ok, Info} when element(3, Info) =:= directory ->
+            lists:sum([size_of(filename:join(Path, Name)) || {ok, Names} <- [prim_file:list_dir(Path)], Name <- Names]);
+        {ok, Info} -> element(2, Info);
+        {error, _} -> 0
+    end.
+
+%% [Bytes, Ceiling] of each stream with a size limit, which it exceeds by up to a segment.
+bounded_streams() ->
+    Names = [Name || {Role, {resource, _, _, _} = Name} <- maps:keys(osiris_counters:overview()),
+        Role =:= osiris_writer orelse Role =:= osiris_replica],
+    [[size_of(stream_directory(Q)), Limit + segment_bytes(Q)] || Name <- lists:usort(Names),
+        {ok, Q} <- [rabbit_amqqueue:lookup(Name)], Limit <- [limit(Q, <<"max-length-bytes">>)], Limit =/= null].
+
+segment_bytes(Q) -> case limit(Q, <<"stream-max-segment-size-bytes">>) of null -> 500000000; Bytes -> Bytes end.
+stream_directory(Q) -> osiris_log:directory(maps:with([name], amqqueue:get_type_state(Q))).
+
+%% Unflushed entries
+
+%% By the id of the replica. Only the entries since the last reading are weighed, and of many only a sample.
+unflushed(Before) ->
+    Tables = rmqcluster_meter_tools:grouped(
+        [{element(1, Row), element(tuple_size(Row), Row)} || Row <- ets:tab2list(ra_log_open_mem_tables)]),
+    Counted = [{Id, Own, total(size, Own), maps:get(Id, Before, #{entries => 0, last => 0, bytes => 0})}
+        || {Id, Own} <- maps:to_list(Tables)],
+    {Same, Changed} = lists:partition(fun({_, _, Entries, #{entries := Earlier}}) -> Entries =:= Earlier end, Counted),
+    Share = max(3, min(500, entries_weighed_max() div max(1, length(Changed)))),
+    Until = now_ms() + 2000,
+    maps:from_list([{Id, Earlier} || {Id, _, Entries, Earlier} <- Same, Entries > 0]
+        ++ [{Id, Replica} || {Id, Own, Entries, Earlier} <- Changed,
+            #{live := _} = Replica <- [case now_ms() < Until andalso attempt(fun() -> weigh(Id, Own, Entries, Earlier, Share) end) of
+                #{} = Weighed -> Weighed;
+                _ -> Earlier
+            end]]).
+
+total(What, Tables) -> lists:sum([Count || Table <- Tables, Count <- [ets:info(Table, What)], is_integer(Count)]).
+
+weigh(Id, Tables, Entries, #{entries := EntriesBefore, last := LastBefore, bytes := BytesBefore}, Share) ->
+    Server = ra_directory:name_of(quorum_queues, Id),
+    #{last_index := Last} = ra:key_metrics({Server, node()}),
+    New = max(0, min(Entries, Last - LastBefore)),
+    Offsets = if New =< Share -> lists:seq(1, New); true -> [rand:uniform(New) || _ <- lists:seq(1, Share)] end,
+    Sizes = [erlang:external_size(Entry) || Offset <- Offsets, Table <- Tables, Entry <- ets:lookup(Table, Last + 1 - Offset)],
+    Bytes = New * lists:sum(Sizes) div max(1, length(Sizes)) + (Entries - New) * BytesBefore div max(1, EntriesBefore),
+    Live = case Bytes >= live_bytes_min() of
+        true -> min(Bytes, live_bytes(query_replica(Server, fun rabbit_fifo:overview/1), Last, Bytes div Entries));
+        false -> 0
+    end,
+    #{entries => Entries, last => Last, bytes => Bytes, live => Live,
+      memory => Bytes + total(memory, Tables) * erlang:system_info(wordsize)}.
+
+%% From 4.3 on a log is compacted. Before, it is kept from its oldest message on.
+live_bytes(#{num_messages := 0}, _, _) -> 0;
+live_bytes(#{reclaimable_bytes_count := _, num_messages := Messages} = Queue, _, _) ->
+    #{enqueue_message_bytes := Ready, checkout_message_bytes := Held} = Queue,
+    Ready + Held + Messages * entry_overhead_bytes();
+live_bytes(#{smallest_raft_index := Oldest}, Last, EntryBytes) -> (Last + 1 - Oldest) * EntryBytes.
+
+%% Footprints
+
+disk_bytes(Q, State) -> attempt(fun() -> element(1, footprint(amqqueue:get_type(Q), Q, State)) end).
+
+%% The queues that are largest here or have grown most. Growth is since a baseline of up to ten minutes ago.
+footprints(State, Baselines) ->
+    Now = now_ms(),
+    Sizes = maps:from_list([{amqqueue:get_name(Q), Size} || Q <- rabbit_amqqueue:list(),
+        {_, _} = Size <- [attempt(fun() -> footprint(amqqueue:get_type(Q), Q, State) end)]]),
+    case Baselines of
+        [] -> {null, [{Now, Sizes}]};
+        [{NewestAt, _} = Newest | _] ->
+            {Since, Earlier} = lists:last(Baselines),
+            Rate = fun(Growth) -> Growth * 1000 div max(1, Now - Since) end,
+            Rows = [#{vhost => text(VHost), name => text(Queue), resource => Name, disk_bytes => Disk, memory_bytes => Memory,
+                      disk_rate => Rate(Disk - DiskBefore), memory_rate => Rate(Memory - MemoryBefore)}
+                || {{resource, VHost, _, Queue} = Name, {Disk, Memory}} <- maps:to_list(Sizes),
+                   {DiskBefore, MemoryBefore} <- [maps:get(Name, Earlier, {0, 0})]],
+            Largest = [Row || Key <- [disk_bytes, disk_rate, memory_bytes, memory_rate],
+                Row <- largest(3, fun(Candidate) -> map_get(Key, Candidate) end, Rows)],
+            {lists:usort(Largest), case Now - NewestAt > baseline_ms() of true -> [{Now, Sizes}, Newest]; false -> Baselines end}
+    end.
+
+%% {Disk, Memory}; it fails for a queue that is not on this broker.
+footprint(rabbit_quorum_queue, Q, #{unflushed := Unflushed}) ->
+    {Server, _} = amqqueue:get_pid(Q),
+    <<_/binary>> = Id = ra_directory:uid_of(quorum_queues, Server),
+    #{live := Live, memory := Memory} = maps:get(Id, Unflushed, #{live => 0, memory => 0}),
+    {size_of(ra_env:server_data_dir(quorum_queues, Id)) + Live, element(2, process_info(whereis(Server), memory)) + Memory};
+footprint(rabbit_stream_queue, Q, _) -> {size_of(stream_directory(Q)), 0};
+footprint(rabbit_classic_queue, Q, _) ->
+    {memory, Memory} = process_info(amqqueue:get_pid(Q), memory),
+    {resource, VHost, _, Queue} = Name = amqqueue:get_name(Q),
+    Metrics = ets:lookup_element(queue_metrics, Name, 2),
+    <<Hash:128>> = erlang:md5(<<"queue", VHost/binary, Queue/binary>>),
+    Files = size_of(filename:join([rabbit_vhost:msg_store_dir_path(VHost), "queues", integer_to_list(Hash, 36)])),
+    %% Large messages are in files that all classic queues of the vhost share.
+    {max(Files, proplists:get_value(message_bytes, Metrics, 0)), Memory + proplists:get_value(message_bytes_ram, Metrics, 0)}.

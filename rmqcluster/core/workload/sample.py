@@ -1,0 +1,171 @@
+"""One observation of what applications do to the brokers. Rates are per second, since the previous sample."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum, auto
+
+from rmqcluster.core.workload.report import Client, Subject, SubjectType, Usage
+
+
+@dataclass(frozen=True, slots=True)
+class Share:
+    """A client's part of a rate or a count."""
+
+    client: Client
+    amount: float
+
+
+@dataclass(frozen=True, slots=True)
+class Holder:
+    """A channel whose oldest unacknowledged delivery was the same in the previous sample."""
+
+    id: str  # of the channel and that delivery
+    client: Client | None
+    messages: int
+    held_seconds: int  # since that delivery has been its oldest
+    silent_seconds: int  # since it settled any message of this queue, at most `held_seconds`
+
+
+@dataclass(frozen=True, slots=True)
+class QueueSample:
+    vhost: str
+    name: str
+    type: str = "quorum"
+    leader: str = ""
+    is_uncounted: bool = False  # no leader has reported, so its counts are unknown
+    is_unprobed: bool = False  # it did not answer, so `holders`, `deliveries` and `head_expires` are unknown
+    ready: int = 0
+    unacknowledged: int = 0
+    consumers: int = 0
+    publish_rate: float = 0.0
+    deliver_rate: float = 0.0
+    ack_rate: float = 0.0
+    redeliver_rate: float = 0.0
+    publishers: tuple[Share, ...] = ()
+    redelivered_to: tuple[Share, ...] = ()
+    holders: tuple[Holder, ...] = ()
+    disk_bytes: int | None = None  # on its leader; measured only if it has holders
+    deliveries: int = 0  # of a quorum queue: the most returns of a message that is held or next
+    lowest_moves: int = 0  # of a classic queue: how often its oldest held message was seen to be delivered again
+    head_expires: bool = False
+    has_ttl: bool = False
+    dead_letters: bool = False  # it has a dead-letter exchange
+    drops_head: bool = False  # at a length limit
+    delivery_limit: int | None = None
+    policy: str = ""
+
+    @property
+    def subject(self) -> Subject:
+        return Subject(SubjectType.QUEUE, self.vhost, self.name)
+
+    @property
+    def messages(self) -> int:
+        return self.ready + self.unacknowledged
+
+
+@dataclass(frozen=True, slots=True)
+class QueuePolicy:
+    vhost: str
+    name: str
+    priority: int
+    definition: Mapping[str, object]
+
+
+@dataclass(frozen=True, slots=True)
+class Footprint:
+    """What a queue takes on one member, and how fast that grows."""
+
+    vhost: str
+    name: str
+    disk_bytes: int = 0
+    disk_rate: float = 0.0
+    memory_bytes: int = 0
+    memory_rate: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class MemberSample:
+    """Sizes are bytes. None is unknown."""
+
+    node: str
+    seconds: float | None = None  # that its rates cover; None in its first sample, which has none
+    counts_messages: bool = True  # `collect_statistics` is `fine`
+    unread: frozenset[str] = frozenset()  # the parts that failed: clients, room, queues, links
+    disk_free: int | None = None
+    disk_limit: int | None = None
+    memory_used: int | None = None
+    memory_limit: int | None = None
+    log_bytes: int | None = None  # of the write-ahead log that its quorum queues share
+    log_limit: int = 0  # at which that is flushed
+    live_bytes: int = 0  # what the flush will keep on disk
+    unflushed_memory: int = 0  # what the flush will free
+    bounded_streams: tuple[Usage, ...] = ()
+    descriptors: Usage | None = None
+    processes: Usage | None = None
+    queue_count: int = 0
+    most_connections: tuple[Share, ...] = ()
+    most_channels: tuple[Share, ...] = ()
+    dropped_at_limit: int = 0  # by a delivery limit without a dead-letter exchange, since the previous sample
+    footprints: tuple[Footprint, ...] | None = None  # the largest, from the second sample that weighs the queues
+
+
+@dataclass(frozen=True, slots=True)
+class DroppingExchange:
+    vhost: str
+    name: str
+    drop_rate: float
+    had_subscriber: bool  # a lasting queue or an exchange is or was bound to it
+    publishers: tuple[Share, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class ClientSample:
+    account: str
+    address: str | None  # None for the sum of the account's least busy addresses
+    connections: int = 0
+    channels: int = 0
+    connect_rate: float = 0.0
+    channel_rate: float = 0.0
+    publish_rate: float = 0.0
+    deliver_rate: float = 0.0
+    main_connections: Mapping[str, str] = field(default_factory=dict)  # by field: the name that has most of it
+
+
+class LimitScope(StrEnum):
+    ACCOUNT = auto()
+    VHOST = auto()
+    MEMBER = auto()
+    CONNECTION = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class LimitSample:
+    scope: LimitScope
+    name: str
+    measure: str  # connections or channels
+    used: int
+    limit: int
+    users: tuple[Share, ...]  # the largest
+
+
+@dataclass(frozen=True, slots=True)
+class DownLink:
+    type: SubjectType
+    vhost: str
+    name: str  # of the shovel, or of the federation's upstream
+    reason: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Sample:
+    members: tuple[MemberSample, ...]
+    down: frozenset[str] = frozenset()  # members that the broker has no link to
+    silent: frozenset[str] = frozenset()  # those that it has one to, and that gave no answer
+    queues: tuple[QueueSample, ...] = ()  # all but those that are known to be empty and idle
+    omitted_queues: int = 0  # the least busy of very many
+    policies: tuple[QueuePolicy, ...] = ()
+    exchanges: tuple[DroppingExchange, ...] = ()
+    clients: tuple[ClientSample, ...] = ()
+    limits: tuple[LimitSample, ...] = ()
+    links: tuple[DownLink, ...] = ()
+    intended: object = None  # the value of that global parameter

@@ -1,0 +1,1 @@
+"""Decides the warnings about applications from a series of samples. Pure."""

@@ -1,0 +1,93 @@
+"""When a member's disk or memory will reach its alarm.
+
+Both fill up under healthy traffic too: the write-ahead log grows until it is flushed, and a stream until it has its
+size. So two values are followed. All growth counts if the alarm would come before the flush, and otherwise only what
+the flush will leave.
+"""
+
+import math
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from rmqcluster.core.workload.report import Subject, SubjectType, WarningKind
+from rmqcluster.core.workload.sample import MemberSample
+from rmqcluster.workload.check import HOUR, MINUTE, Check
+from rmqcluster.workload.series import Trend
+
+DISK, MEMORY = (Subject(SubjectType.RESOURCE, "", name) for name in ("disk", "memory"))
+WINDOWS = (2.5 * MINUTE, 15 * MINUTE, HOUR, 6 * HOUR)
+REACH = 6  # a forecast looks ahead at most so many times as far as it has looked back
+_MEMORY_OF_UNFLUSHED = 2  # allocators take up to so many times the size of the entries
+
+
+@dataclass(frozen=True, slots=True)
+class Forecast:
+    resource: Subject
+    member: MemberSample
+    room: int  # bytes until the alarm
+    rate: float  # 0 if it is raised already
+    scale: int  # the window that shows it
+
+    @property
+    def seconds(self) -> float:
+        return self.room / self.rate if self.room > 0 else 0.0
+
+
+def forecasts(check: Check) -> list[Forecast]:
+    """The alarms that are raised or in sight, the soonest first."""
+    in_sight = [forecast for member in check.sample.members for forecast in _of_member(check, member) if forecast]
+    return sorted(in_sight, key=lambda forecast: forecast.seconds)
+
+
+def _of_member(check: Check, member: MemberSample) -> Iterator[Forecast | None]:
+    if member.log_bytes is None:
+        return
+    log = check.trend((WarningKind.ALARM, DISK, f"log {member.node}"), member.log_bytes, WINDOWS)
+    if member.disk_free is not None and member.disk_limit is not None:
+        room = member.disk_free - member.disk_limit
+        used = -member.disk_free - _bounded_bytes(member, room)
+        yield _forecast(check, Forecast(DISK, member, room, 0, 0), used, member.log_bytes - member.live_bytes, log)
+    if member.memory_used is not None and member.memory_limit is not None:
+        room, passing = member.memory_limit - member.memory_used, _MEMORY_OF_UNFLUSHED * member.unflushed_memory
+        yield _forecast(check, Forecast(MEMORY, member, room, 0, 0), member.memory_used, passing, log)
+
+
+def _bounded_bytes(member: MemberSample, room: int) -> int:
+    """Of the streams that will stop growing before the room is used up."""
+    bounded = 0
+    for stream in sorted(member.bounded_streams, key=lambda stream: stream.limit - stream.used):
+        room -= max(0, stream.limit - stream.used)
+        bounded += stream.used if room > 0 else 0
+    return bounded
+
+
+def _forecast(check: Check, present: Forecast, used: int, passing: int, log: Trend) -> Forecast | None:
+    resource, member, room = present.resource, present.member, present.room
+    everything = check.trend((WarningKind.ALARM, resource, f"all {member.node}"), used, WINDOWS)
+    lasting = check.trend((WarningKind.ALARM, resource, f"lasting {member.node}"), used - passing, WINDOWS)
+    if room <= 0:
+        return present
+    raised = check.raised(WarningKind.ALARM).get(resource)
+    for scale, window_seconds in enumerate(WINDOWS):
+        horizon = REACH * check.scaled(window_seconds)
+        is_followed = raised is not None and raised.basis == str(scale)
+        for trend, until in ((everything, _flush_seconds(member, log, scale)), (lasting, math.inf)):
+            window, recent = trend.windows[scale], trend.recent_rate(scale)
+            if recent * min(2 * horizon, until) < room:
+                continue
+            if window.rises() and window.rate * min(horizon * (2 if is_followed else 1), until) >= room:
+                return Forecast(resource, member, room, window.rate, scale)
+            if is_followed:
+                return Forecast(resource, member, room, recent, scale)
+    return None
+
+
+def _flush_seconds(member: MemberSample, log: Trend, scale: int) -> float:
+    """0 if the log was flushed within that window: then only what lasts says anything."""
+    first = log.windows[scale].floors[0]
+    if log.fell_at > first.at:
+        return 0.0
+    if log.value <= first.value:
+        return math.inf
+    rate = max(log.recent_rate(scale), (log.value - first.value) / (log.at - first.at))
+    return max(0.0, member.log_limit - log.value) / rate

@@ -1,0 +1,168 @@
+"""The next report and the next series, from the last ones and a new sample."""
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+
+from rmqcluster.core.workload import intended
+from rmqcluster.core.workload.report import Subject, SubjectType, WarningKind, WorkloadReport, WorkloadWarning
+from rmqcluster.core.workload.sample import Sample
+from rmqcluster.workload import (
+    alarm,
+    backlog,
+    connections,
+    dropped,
+    figures,
+    gaps,
+    links,
+    redelivery,
+    remedies,
+    resources,
+    unacknowledged,
+)
+from rmqcluster.workload.check import Check, Over
+from rmqcluster.workload.forecast import forecasts
+from rmqcluster.workload.series import GAP_SECONDS, Key, Series
+
+WARNINGS_OF_A_KIND = 10
+_RULES = (resources, dropped, unacknowledged, redelivery, backlog, connections, links)
+_Topic = tuple[WarningKind, Subject]  # there is one warning for each at most
+
+
+@dataclass(frozen=True, slots=True)
+class Moment:
+    monotonic: float
+    unix: float  # only shown
+
+
+def judge(
+    last: WorkloadReport | None, series: Series, sample: Sample, now: Moment, author: str, patience: float = 1.0
+) -> tuple[WorkloadReport, Series]:
+    """`last` may be another member's, with an empty series."""
+    last = last or WorkloadReport(0, now.unix, author)
+    if series.at is not None and now.monotonic - series.at > GAP_SECONDS:
+        series = Series()
+    check = Check(sample, series, last.warnings, now.monotonic, patience)
+    alarms = forecasts(check)
+    findings = [*alarm.findings(check, alarms), *(finding for rule in _RULES for finding in rule.findings(check))]
+    shown = _by_topic(sample, findings)
+    over = {finding.warning.id for finding in findings if isinstance(finding, Over)}
+    warnings, quiet_seconds = _follow_up(check, last.warnings, shown, over)
+    begun, omitted = _begin(shown.values(), warnings, now)
+    warnings = sorted([*warnings, *begun], key=lambda warning: list(WarningKind).index(warning.kind))
+    report = WorkloadReport(
+        last.serial + 1,
+        now.unix,
+        author,
+        tuple(_with_backlog(check, warning, now) for warning in warnings),
+        omitted,
+        gaps.unchecked(check),
+        figures.rooms(sample, alarms, last.members, now.unix),
+        figures.busiest_queues(sample),
+        figures.busiest_accounts(sample),
+    )
+    ended = set(map(_topic, last.warnings)) - set(map(_topic, warnings))
+    return report, replace(_next_series(check, ended), quiet_seconds=quiet_seconds, weigh_queues=bool(alarms))
+
+
+def unobserved(last: WorkloadReport | None, reason: str, now: Moment, author: str) -> WorkloadReport:
+    """The report when there is no sample."""
+    last = last or WorkloadReport(0, now.unix, author)
+    return replace(last.outdated(reason), serial=last.serial + 1, at=now.unix, author=author)
+
+
+def _topic(warning: WorkloadWarning) -> _Topic:
+    return warning.kind, warning.subject
+
+
+def _by_topic(sample: Sample, findings: Iterable[WorkloadWarning | Over]) -> dict[_Topic, WorkloadWarning]:
+    shown: dict[_Topic, WorkloadWarning] = {}
+    for finding in findings:
+        if isinstance(finding, WorkloadWarning) and not intended.is_intended(sample.intended, *_topic(finding)):
+            shown.setdefault(_topic(finding), finding)
+    return shown
+
+
+def _follow_up(
+    check: Check, raised: Sequence[WorkloadWarning], shown: dict[_Topic, WorkloadWarning], over: set[str]
+) -> tuple[list[WorkloadWarning], dict[str, float]]:
+    """The warnings that go on, and for how long the cause of each has been seen to be absent."""
+    elapsed = 0.0 if check.before.at is None else check.now - check.before.at
+    warnings, quiet_seconds = [], {}
+    for warning in raised:
+        quiet = check.before.quiet_seconds.get(warning.id, 0.0)
+        if intended.is_intended(check.sample.intended, *_topic(warning)):
+            continue
+        if fresh := shown.get(_topic(warning)):
+            backlog = warning.backlog if fresh.queues[:1] == warning.queues[:1] else ()
+            warnings.append(
+                replace(_completed(fresh), id=warning.id, since=warning.since, backlog=backlog, confirmed=True)
+            )
+        elif not gaps.is_observed(check, warning):
+            warnings.append(replace(warning, confirmed=False))
+            quiet_seconds[warning.id] = quiet
+        # One sample is never enough: a queue that restarts may count no message for a moment.
+        elif not quiet or (warning.id not in over and quiet + elapsed <= warning.pause_seconds):
+            warnings.append(replace(warning, confirmed=True))
+            quiet_seconds[warning.id] = quiet + elapsed
+    return warnings, quiet_seconds
+
+
+def _begin(
+    shown: Iterable[WorkloadWarning], going_on: Sequence[WorkloadWarning], now: Moment
+) -> tuple[list[WorkloadWarning], int]:
+    """The new warnings, and how many more there is no room for. None displaces another, which would seem to end."""
+    known, counts = set(map(_topic, going_on)), Counter(warning.kind for warning in going_on)
+    new = [warning for warning in shown if _topic(warning) not in known]
+    begun = []
+    for warning in new:
+        counts[warning.kind] += 1
+        if counts[warning.kind] <= WARNINGS_OF_A_KIND:
+            identifier = f"{warning.kind}-{now.unix:.0f}-{counts[warning.kind]}"
+            begun.append(replace(_completed(warning), id=identifier, since=now.unix))
+    return begun, len(new) - len(begun)
+
+
+def _completed(warning: WorkloadWarning) -> WorkloadWarning:
+    """With the last steps of every remedy. One that a rule only passes on has them already."""
+    if warning.id:
+        return warning
+    steps = list(warning.remedy)
+    if warning.kind in intended.KINDS:
+        steps.append(remedies.mark_intended(warning.kind, warning.subject))
+    if rows := [step for step in steps if step.row]:
+        steps.append(replace(remedies.APPLY, names_client=all(step.names_client for step in rows)))
+    return replace(warning, remedy=tuple(steps))
+
+
+def _with_backlog(check: Check, warning: WorkloadWarning, now: Moment) -> WorkloadWarning:
+    subject = warning.queues[0] if warning.queues else warning.subject
+    if subject.type is not SubjectType.QUEUE or gaps.hides(check, subject):
+        return warning
+    points, trend = warning.backlog, check.trends.get((WarningKind.BACKLOG, subject, ""))
+    if not points and trend:
+        points = tuple(
+            (int(now.unix - now.monotonic + floor.at), int(floor.value)) for floor in trend.windows[0].floors
+        )
+    messages = check.queues[subject].messages if subject in check.queues else 0
+    return replace(warning, backlog=figures.extended(points, now.unix, messages))
+
+
+def _next_series(check: Check, ended: set[_Topic]) -> Series:
+    """What was not seen again is forgotten, unless it could not be seen. What has ended starts anew."""
+    blind = gaps.blind_kinds(check)
+
+    def is_kept(key: Key, seen_at: float, pause_seconds: float = 0.0) -> bool:
+        kind, subject, _ = key
+        age = check.now - seen_at
+        if (kind, subject) in ended:
+            return False
+        return age <= pause_seconds or (age <= GAP_SECONDS and (kind in blind or gaps.hides(check, subject)))
+
+    trends, streaks = {**check.before.trends, **check.trends}, {**check.before.streaks, **check.streaks}
+    return Series(
+        check.now,
+        {key: trend for key, trend in trends.items() if is_kept(key, trend.at)},
+        {key: streak for key, streak in streaks.items() if is_kept(key, streak.at, streak.pause_seconds)},
+        check.queues,
+    )

@@ -1,0 +1,33 @@
+"""A shovel or federation link is down."""
+
+from rmqcluster.core.workload.report import Step, Subject, WarningKind, WorkloadWarning
+from rmqcluster.text import printable
+from rmqcluster.workload import words
+from rmqcluster.workload.check import MINUTE, Check, Findings
+
+KIND = WarningKind.LINK
+DOWN_SECONDS = 2 * MINUTE  # longer than a restart at either end
+_REMEDY = (
+    Step("Check that both ends run, and that the address, account, password and vhost in the link's URIs are right"),
+    Step("The brokers' log has the whole error", "logs"),
+)
+
+
+def findings(check: Check) -> Findings:
+    raised = check.raised(KIND)
+    for link in check.sample.links:
+        subject = Subject(link.type, link.vhost, link.name)
+        if check.converting and subject not in raised:  # it keeps links out too, wherever they are defined
+            continue
+        if check.streak((KIND, subject, "")).seconds < check.scaled(DOWN_SECONDS) and subject not in raised:
+            continue
+        # A broker's reply may name an account, so only its code is for everybody.
+        code, has_reply, _ = (reason := printable(link.reason)).partition(" - ")
+        yield WorkloadWarning(
+            KIND,
+            subject,
+            f"The {words.subject(subject)} is down, and moves no messages: {code or 'it does not start'}.",
+            f"In full: {reason}" if has_reply else "",
+            remedy=_REMEDY,
+            pause_seconds=check.scaled(MINUTE),
+        )
