@@ -30,11 +30,13 @@ JOBS = {
     "Watch": {
         "status": Listing("watch.status", "Show the cluster's state, what happens next and what to do."),
         "queues": Listing("watch.queues", "List the queues with their replicas and problems."),
+        "top": Listing("watch.top"),
         "history": Listing("watch.history", "Show what happened, oldest first."),
         "logs": Listing("watch.logs", "Show the logs, merged by time."),
         "doctor": Listing("watch.doctor", "Check settings, Redis, DNS, cookie, ports, clock, versions."),
         "health": Listing("watch.status"),
         "wait": Listing("watch.status"),
+        "notify": Listing("maintain.notify"),
         "ui": Listing("parts.commands"),
         "explain": Listing("watch.explain"),
         "bundle": Listing("watch.bundle"),

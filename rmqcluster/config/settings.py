@@ -176,6 +176,9 @@ class Settings:
     other_cookies: tuple[Secret, ...] = ()  # of a rotation, for a command that runs beside no member's volume
     quorum_vhosts: tuple[str, ...] = ()  # names, or "all"
     warning_patience: float = 1.0
+    notify_url: Secret | None = None
+    heartbeat_url: Secret | None = None
+    connections_max: int = 256  # of one account in the whole cluster; each costs a broker 100 KB and a descriptor
 
     @property
     def host(self) -> str:

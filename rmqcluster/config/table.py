@@ -5,7 +5,7 @@ The docstring below a row is its meaning in `docs/settings.md`. `.env.example` i
 
 from typing import Any
 
-from rmqcluster.config import parse
+from rmqcluster.config import parse, receivers
 from rmqcluster.config.accounts import ACCOUNTS, general
 from rmqcluster.config.settings import Paths, RedisSettings, Section, Settings, TlsMode, TlsSettings
 from rmqcluster.config.settings import Setting as Setting
@@ -85,6 +85,10 @@ JOIN = _policy.shown("RMQCLUSTER_JOIN", "boot", parse.choice(*JoinMode), member_
 """how a blank node joins: boot (the broker's own discovery, given the master) or rabbitmqctl"""
 WARNING_PATIENCE = _general.shown("RMQCLUSTER_WARNING_PATIENCE", "1", parse.factor(0.1, 10), services=MEMBERS)
 """multiplies the times after which warnings about applications begin and end; below 1, normal work may raise some"""
+NOTIFY_URL = _node.secret("RMQCLUSTER_NOTIFY_URL", None, receivers.notify_url, services=MEMBERS)
+"""the webhook (https://…) or mail server (smtp://…) that is told of a new verdict, and when a warning begins or ends"""
+HEARTBEAT_URL = _node.secret("RMQCLUSTER_HEARTBEAT_URL", None, receivers.heartbeat_url, services=MEMBERS)
+"""is called every minute while a majority serves, so that an outside service notices a total outage"""
 
 HTTP_BIND = _general.shown("RMQCLUSTER_HTTP_BIND", "0.0.0.0", parse.ip_address)  # noqa: S104 - it is never published
 """address that the supervisor's HTTP listens on"""
@@ -108,6 +112,10 @@ VHOST = _general.shown("RMQCLUSTER_VHOST", "/fog", parse.vhost, services=MEMBERS
 """the virtual host of the shipped topology and of tasks; for clients, where an address has none"""
 QUORUM_VHOSTS = _general.shown("RMQCLUSTER_QUORUM_VHOSTS", None, parse.vhosts, services=MEMBERS)
 """virtual hosts whose durable queues become quorum queues, also the existing ones: comma-separated names, or all"""
+CONNECTIONS_MAX = _general.shown(
+    "RMQCLUSTER_CONNECTIONS_MAX", "256", parse.whole_number(1, 1_000_000), services=MEMBERS
+)
+"""connections that each account of the settings may have in the whole cluster, except for the administrator"""
 TASKS = _node.shown("RMQCLUSTER_TASKS", "false", parse.boolean, services=MEMBERS)
 """provision the exchanges and queues of tasks even if the definitions file lacks them"""
 ADVERTISED_HOST = _node.shown("RMQCLUSTER_ADVERTISED_HOST", None, parse.host)

@@ -14,7 +14,7 @@ from rmqcluster.broker.version import Scripts, find_scripts
 from rmqcluster.commands import DEMO, DemoCommand
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.table import SCHEDULER_ADDRESS, WORKER_DRAIN
-from rmqcluster.demo import layout, node, proc, rabbitmq, services, setups, state, tasks, tls, watch
+from rmqcluster.demo import layout, node, passed_on, proc, rabbitmq, services, setups, state, tasks, tls, watch
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoState, NodeState, ServiceState
 from rmqcluster.demo.tcp_ports import free_ports
@@ -64,6 +64,7 @@ def up(
     choice: str | None = None,
     mode: TlsMode = TlsMode.OFF,
     quorum_vhosts: str = "",
+    settings: passed_on.Values | None = None,
 ) -> DemoState:
     """Form a new demo; returns when all members are there. Raises NotRunning naming what did not come up.
 
@@ -72,6 +73,8 @@ def up(
     owner, scripts = layout.find_owner(), rabbitmq.choose(choice or rabbitmq.SYSTEM, say)
     demo = create(link, size or DEFAULT_SIZE, owner, {}, scripts)
     demo = setups.pinned(replace(demo, quorum_vhosts=quorum_vhosts), owner)
+    for holder in (None, *demo.nodes):
+        passed_on.write(demo.settings_directory(holder), settings or {}, owner)
     demo = tls.from_the_start(demo, mode, owner)
     say(f"a new demo of {demo.size} nodes in {demo.directory}, with {scripts}")
     demo = start_missing(demo, owner, say)

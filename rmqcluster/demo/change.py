@@ -11,7 +11,20 @@ from rmqcluster.broker.version import Scripts
 from rmqcluster.commands import DEMO, DemoCommand
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.core import versions
-from rmqcluster.demo import acts, layout, node, platform, rabbitmq, rotation, setups, tasks, tls, upgrade, watch
+from rmqcluster.demo import (
+    acts,
+    layout,
+    node,
+    passed_on,
+    platform,
+    rabbitmq,
+    rotation,
+    setups,
+    tasks,
+    tls,
+    upgrade,
+    watch,
+)
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.platform import NUMBERS, SERVICES, TASKS, DemoPlatform, WantedDemo
 from rmqcluster.demo.state import MARKER, DemoState, NodeState, tls_environment
@@ -42,6 +55,7 @@ class DemoRequest:
     renew: bool = False
     quorum_vhosts: str | None = None  # "" for none
     remove_leftovers: bool = False
+    settings: passed_on.Values = field(default_factory=dict, repr=False)
 
 
 def first_plan(request: DemoRequest) -> RolloutPlan:
@@ -67,7 +81,9 @@ def planned(
     files, mode = setups.wanted_files(demo), tls.next_mode(demo, request.tls)
     wanted = WantedDemo(request.size or demo.size, scripts, files, with_tasks, new_secrets, mode, request.renew)
     wanted = replace(
-        wanted, quorum_vhosts=demo.quorum_vhosts if request.quorum_vhosts is None else request.quorum_vhosts
+        wanted,
+        quorum_vhosts=demo.quorum_vhosts if request.quorum_vhosts is None else request.quorum_vhosts,
+        settings={**passed_on.read(demo.settings_directory()), **request.settings},
     )
     checks = checked(demo, wanted)
     if say and not checks.refusals:

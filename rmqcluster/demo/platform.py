@@ -16,7 +16,21 @@ from rmqcluster.config.load import load
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.table import QUORUM_VHOSTS
 from rmqcluster.core.disk import Disk
-from rmqcluster.demo import acts, layout, node, proc, rabbitmq, rotation, services, setups, state, tasks, tls, watch
+from rmqcluster.demo import (
+    acts,
+    layout,
+    node,
+    passed_on,
+    proc,
+    rabbitmq,
+    rotation,
+    services,
+    setups,
+    state,
+    tasks,
+    tls,
+    watch,
+)
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import SECRET_SUFFIX, DemoState, NodeState, Setup, TlsUse
 from rmqcluster.demo.tcp_ports import free_ports
@@ -47,6 +61,7 @@ class WantedDemo:
     tls: TlsMode = TlsMode.OFF
     renew: bool = False  # the certificates
     quorum_vhosts: str = ""
+    settings: passed_on.Values = field(default_factory=dict, repr=False)
 
 
 class DemoPlatform:
@@ -81,6 +96,7 @@ class DemoPlatform:
                 tls=wanted.tls,
                 quorum_vhosts=wanted.quorum_vhosts,
             )
+            passed_on.write(demo.settings_directory(), wanted.settings, self._owner)
             if wanted.tls is not TlsMode.OFF:
                 demo = tls.issue(demo, self._owner, renew=wanted.renew)
                 self._tls = tls.use(demo, wanted.tls)
@@ -219,7 +235,9 @@ class DemoPlatform:
         own = {name: self.demo.secret_file(name, one) for name in state.SECRETS}
         kept = {name: path.read_bytes() for name, path in own.items() if path.suffix == SECRET_SUFFIX}
         copies = {f"{name}{SECRET_SUFFIX}": value for name, value in (self._secrets if wanted else kept).items()}
-        setups.copied(self.demo, replace(one, setup=setup), {**files, **copies}, self._owner)
+        settings = wanted.settings if wanted else passed_on.read(self.demo.settings_directory(one))
+        member = setups.copied(self.demo, replace(one, setup=setup), {**files, **copies}, self._owner)
+        passed_on.write(self.demo.settings_directory(member), settings, self._owner)
         return setup
 
     def _restart(self, number: int, setup: Setup) -> None:
@@ -280,6 +298,7 @@ class DemoPlatform:
         used = self._scripts(setup).directory
         found = [f"{name}: edited since the start" for name in setup.unknown]
         found += state.release_differences(one) + tls.differences(setup.tls, self._tls)
+        found += passed_on.differences(passed_on.read(self.demo.settings_directory(one)), wanted.settings)
         if used != wanted.scripts.directory:
             found.append(f"installation: {used.parent} -> {wanted.scripts.directory.parent}")
         for name, content in setups.files_of(self.demo, one).items():

@@ -13,7 +13,7 @@ from rmqcluster.commands import DEMO
 from rmqcluster.config.load import OTHER_COOKIES_VARIABLE
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.table import SCHEDULER_ADDRESS
-from rmqcluster.demo import layout
+from rmqcluster.demo import layout, passed_on
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.process.procfs import ProcessId
 from rmqcluster.strict_json import parse_json
@@ -183,6 +183,10 @@ class DemoState:
         own = self.files_directory(node) / f"{name}{SECRET_SUFFIX}" if node and node.setup else None
         return own if own and os.access(own, os.F_OK) else self.directory / "secrets" / name
 
+    def settings_directory(self, node: NodeState | None = None) -> Path:
+        """Of the settings that are `passed_on`: this member's, else the wanted ones."""
+        return self.files_directory(node) if node else self.directory / "secrets"
+
     def next_secret_file(self, name: str) -> Path:
         return self.directory / "secrets" / "next" / name
 
@@ -277,6 +281,7 @@ def common_environment(state: DemoState, node: NodeState | None = None) -> dict[
         **{f"MQ_NODE{number}_WORKER": f"worker{number}" for number in (1, 2, 3)},
         **{f"MQ_NODE{number}_PASS_FILE": str(state.secret_file("worker", node)) for number in (1, 2, 3)},
         **state.settings,
+        **passed_on.environment(state.settings_directory(node)),
     }
 
 

@@ -132,6 +132,7 @@ class Children:
         cwd: Path | None = None,
         user: str | None = None,
         output_bytes_max: int = OUTPUT_BYTES_MAX,
+        pass_fds: Sequence[int] = (),
     ) -> Completed:
         """Run a program to its end, from any thread; at the deadline its whole process group is ended.
 
@@ -140,7 +141,7 @@ class Children:
         """
         deadline = time.monotonic() + deadline_seconds
         with Pipes(None, input_bytes, output_bytes_max) as pipes:
-            child = self._start(Program(argv, env, cwd, user), *pipes.child_ends)
+            child = self._start(Program(argv, env, cwd, user, pass_fds), *pipes.child_ends)
             pipes.started(child.pid)
             while self._poll(child) is None and (left := deadline - time.monotonic()) > 0:
                 pipes.turn(left if pipes.sees_end else min(left, _POLL_SECONDS))

@@ -13,7 +13,7 @@ from rmqcluster import __version__
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cli.main import run
 from rmqcluster.config.settings import TlsMode
-from rmqcluster.demo import acts, change, layout, node, rabbitmq, services, setups, state, tasks, tls
+from rmqcluster.demo import acts, change, layout, node, passed_on, rabbitmq, services, setups, state, tasks, tls
 from rmqcluster.demo.platform import DemoPlatform, WantedDemo
 from rmqcluster.errors import ConfigurationError, OperationRefused
 from rmqcluster.rollout import planner
@@ -329,3 +329,24 @@ def test_tls_comes_and_goes_in_two_changes_each_and_an_interrupted_one_is_contin
         assert seats == [((f"TLS: {words}",), together)] * 3
         platform.deploy(members)
     assert "RMQCLUSTER_TLS" not in node.environment(rig.demo, rig.demo.node(1))
+
+
+def test_settings_of_the_shell_reach_a_member_with_its_restart_and_stay_until_given_empty(rig):
+    url, limit = "RMQCLUSTER_NOTIFY_URL", "RMQCLUSTER_CONNECTIONS_MAX"
+
+    def platform_for(environ):
+        settings = passed_on.read(rig.demo.settings_directory()) | passed_on.requested(environ)
+        platform = DemoPlatform(rig.demo, replace(rig.wanted(), settings=settings), rig.owner, print)
+        platform.commit()
+        return platform
+
+    platform = platform_for({url: "http://127.0.0.1/canary", limit: "900"})
+    assert platform.observe().seat("rmq1").differences == (f"{url}: set", f"{limit}: 256 -> 900")
+    platform.deploy(["rmq1"])
+    restarted, waiting = (node.environment(rig.demo, rig.demo.node(number)) for number in (1, 2))
+    file = Path(restarted[f"{url}_FILE"])
+    assert (file.read_text(), file.stat().st_mode & 0o077, restarted[limit]) == ("http://127.0.0.1/canary", 0, "900")
+    assert not waiting.keys() & {f"{url}_FILE", limit}
+    assert "canary" not in f"{restarted}{rig.demo}"
+    assert platform_for({}).observe().seat("rmq1").differences == ()
+    assert platform_for({url: ""}).observe().seat("rmq1").differences == (f"{url}: removed",)

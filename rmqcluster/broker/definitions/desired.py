@@ -43,7 +43,6 @@ _DISCONNECTED_TIMEOUT: dict[str, object] = {
     "definition": {"consumer-disconnected-timeout": DISCONNECTED_MILLISECONDS},
 }
 DELIVERY_LIMIT = 1_000_000_000
-CONNECTIONS_MAX = 256  # of one account in the whole cluster; each costs a broker 100 KB and a descriptor
 
 
 def vhosts(definitions: Definitions | None) -> list[str]:
@@ -102,7 +101,7 @@ def document(settings: Settings, definitions: Definitions | None, *, hashed: boo
     permissions = [row for row in given.get("permissions", []) if row.get("user") not in ours]
     own = [_user(MONITOR_USER, monitor_password(settings.cookie), MONITOR_TAGS, {})]
     for one in settings.accounts:
-        limits = {} if one.rights is Rights.ADMINISTRATOR else {"max-connections": CONNECTIONS_MAX}
+        limits = {} if one.rights is Rights.ADMINISTRATOR else {"max-connections": settings.connections_max}
         own.append(_user(one.name, one.password, (str(one.rights),), limits))
     users += map(with_hash, own) if hashed else own
     permissions += _permissions(settings.accounts, definitions)
@@ -119,7 +118,7 @@ def wanted_stamp(settings: Settings, definitions: Definitions | None) -> str:
         for account in settings.accounts
     ]
     content = {"format": 3, "accounts": accounts, "definitions": definitions, "size": settings.policy.size}
-    content |= {"connections": CONNECTIONS_MAX, "permissions": _permissions(settings.accounts, definitions)}
+    content |= {"connections": settings.connections_max, "permissions": _permissions(settings.accounts, definitions)}
     canonical = json.dumps(content, sort_keys=True, separators=(",", ":")).encode()
     return keyed_hash(settings.cookie, "provisioning stamp", hashlib.sha256(canonical).digest())[:32]
 

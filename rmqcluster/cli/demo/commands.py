@@ -19,7 +19,7 @@ from rmqcluster.commands import DEMO, DemoCommand
 from rmqcluster.config import parse
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.table import QUORUM_VHOSTS
-from rmqcluster.demo import acts, layout, state, tasks, tls, upgrade, watch
+from rmqcluster.demo import acts, layout, passed_on, state, tasks, tls, upgrade, watch
 from rmqcluster.demo.change import DemoRequest
 from rmqcluster.demo.state import ADMIN_USER, HOST, DemoState, NodeState
 from rmqcluster.errors import WrongArgument
@@ -92,14 +92,15 @@ def shape_options(function: F) -> F:
 def requested(
     nodes: str | None, tasks: bool | None, rabbitmq: str | None, with_tls: str | None, quorum_vhosts: str | None
 ) -> DemoRequest:
-    """Raises WrongArgument."""
+    """Raises WrongArgument or ConfigurationError."""
     size = None if nodes is None else size_of(nodes)
     goal = tls.mode_of(with_tls) if with_tls else None
     try:
         safe = None if quorum_vhosts is None else ",".join(parse.vhosts(quorum_vhosts))
     except ValueError as allowed:
         raise WrongArgument(f"--quorum-vhosts: give {allowed}") from None
-    return DemoRequest(size, rabbitmq, _tasks_variable() if tasks is None else tasks, tls=goal, quorum_vhosts=safe)
+    with_tasks, settings = _tasks_variable() if tasks is None else tasks, passed_on.requested(os.environ)
+    return DemoRequest(size, rabbitmq, with_tasks, tls=goal, quorum_vhosts=safe, settings=settings)
 
 
 @demo.command()
@@ -189,6 +190,7 @@ def bring_up(request: DemoRequest, options: PlanOptions) -> int:
                     choice=request.rabbitmq,
                     mode=mode,
                     quorum_vhosts=request.quorum_vhosts or "",
+                    settings=request.settings,
                 )
         found = state.load(link)
     code = _settled_status(found)

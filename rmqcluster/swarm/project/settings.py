@@ -20,7 +20,12 @@ from rmqcluster.text import printable
 SECRETS = PurePosixPath("/run/secrets")
 FILLED_IN_BY_SWARM = "{{"
 # In the place of a secret that is not made from .env: only the member can check that.
-UNREAD, UNREAD_URL = "the-value-of-a-secret", "redis://unread"
+UNREAD = "the-value-of-a-secret"
+UNREAD_URLS = {
+    table.REDIS_URL.name: "redis://unread",
+    table.NOTIFY_URL.name: "https://unread",
+    table.HEARTBEAT_URL.name: "https://unread",
+}
 ANSWER_SECONDS = 30.0
 
 
@@ -63,7 +68,7 @@ def _of_member(service: Mapping[str, Any], secrets: Mapping[str, str]) -> dict[s
         key = keys.get(PurePosixPath(str(value)))
         if key and name.endswith("_FILE") and table.is_known(name.removesuffix("_FILE")):
             secret = name.removesuffix("_FILE")
-            found[secret] = secrets.get(key, UNREAD_URL if secret == table.REDIS_URL.name else UNREAD)
+            found[secret] = secrets.get(key, UNREAD_URLS.get(secret, UNREAD))
         elif value is not None and FILLED_IN_BY_SWARM not in str(value):
             found[name] = str(value)
     return found

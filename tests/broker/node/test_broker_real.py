@@ -18,7 +18,6 @@ from rmqcluster.broker.account import MONITOR_USER, monitor_password
 from rmqcluster.broker.admin.provision import Provisioner
 from rmqcluster.broker.conf import limits
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST
-from rmqcluster.broker.definitions import desired
 from rmqcluster.broker.definitions.desired import wanted_stamp
 from rmqcluster.broker.definitions.reading import load
 from rmqcluster.broker.http import ManagementClient
@@ -82,8 +81,8 @@ def test_blank_boot_then_restart(monkeypatch: pytest.MonkeyPatch) -> None:
         assert rig.ctl.broker_facts(rig.settings.node) == of_command
 
 
-def provisioner(rig: Rig, *accounts: Account) -> Provisioner:
-    settings = replace(rig.settings, accounts=accounts)
+def provisioner(rig: Rig, *accounts: Account, connections_max: int = 256) -> Provisioner:
+    settings = replace(rig.settings, accounts=accounts, connections_max=connections_max)
     return Provisioner(settings, DEFINITIONS, rig.ctl)
 
 
@@ -169,7 +168,7 @@ def remove_leftovers(rig: Rig) -> None:
 
 
 @pytest.mark.slow
-def test_a_worker_has_a_limit_of_connections(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_worker_has_a_limit_of_connections() -> None:
     """Whoever has a worker's password cannot use up the connections; an existing account gets the limit."""
     with rigs() as [rig], ExitStack() as stack:
 
@@ -179,10 +178,8 @@ def test_a_worker_has_a_limit_of_connections(monkeypatch: pytest.MonkeyPatch) ->
             stack.enter_context(pika.BlockingConnection(where))
 
         rig.start_ready()
-        monkeypatch.setattr(desired, "CONNECTIONS_MAX", 1000)
-        provisioner(rig, ADMIN, WORKER).provision("c1")
-        monkeypatch.setattr(desired, "CONNECTIONS_MAX", 2)
-        provisioner(rig, ADMIN, WORKER).provision("c1")
+        provisioner(rig, ADMIN, WORKER, connections_max=1000).provision("c1")
+        provisioner(rig, ADMIN, WORKER, connections_max=2).provision("c1")
         for account in (WORKER, WORKER, ADMIN, ADMIN, ADMIN):
             connect(account)
         with pytest.raises(pika.exceptions.AMQPConnectionError):

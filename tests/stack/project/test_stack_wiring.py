@@ -208,3 +208,17 @@ def test_a_misspelt_name_is_a_warning_and_a_foreign_one_is_not(tmp_path):
 
     expected = tuple(f"{name}: not used; did you mean {right}?" for name, right in meant.items())
     assert project.find(tmp_path, {}).warnings == expected
+
+
+def test_only_members_get_the_urls_of_notifications_and_only_as_secrets(place):
+    urls = dict.fromkeys(("RMQCLUSTER_NOTIFY_URL", "RMQCLUSTER_HEARTBEAT_URL"), "https://chat/canary")
+    before = Project(place, EVERYTHING).render()
+    unset = dict.fromkeys(urls, "") | {"RMQCLUSTER_CONNECTIONS_MAX": "256"}
+    assert Project(place, EVERYTHING | unset).render() == before
+
+    _, stack, given = checked(place, **urls, RMQCLUSTER_CONNECTIONS_MAX="900")
+    assert {name for name in given if stack["services"][name] != before["services"][name]} == set(brokers(stack))
+    assert given["rabbitmq1"].items() - before["services"]["rabbitmq1"]["environment"].items() == {
+        ("RMQCLUSTER_CONNECTIONS_MAX", "900"),
+        *((f"{name}_FILE", f"/run/secrets/{name.lower()}") for name in urls),
+    }

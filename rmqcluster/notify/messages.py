@@ -1,0 +1,137 @@
+"""The words of notifications. Pure.
+
+Slack wants `<` as an entity, which Mattermost shows literally in a code block. So whatever a chat would act on is
+written as an escape of the language that it stands in, and a pasted command or row still means the same name.
+"""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from itertools import accumulate
+
+from rmqcluster.commands import STATUS, Advice, Shell
+from rmqcluster.core.workload.report import WorkloadWarning
+from rmqcluster.notify.conditions import condition_of
+from rmqcluster.status.format import utc
+from rmqcluster.status.model import Status
+from rmqcluster.status.warnings import warning_json, warning_lines
+from rmqcluster.text import printable
+
+CHAT_CHARACTERS = 3700  # Slack splits a text at 4,000, and the second part would be outside of the code block
+_ACTIVE = re.compile(
+    r"<|`(?=`)|&(?=(?:amp|lt|gt);)|(?<!\w)@(?=(?:all|channel|everyone|here)\b)|(?:(?<=http)|(?<=https)):(?=//)",
+    re.IGNORECASE,
+)
+_SHELL_PART = re.compile(r"""\$'[^']*'|'[^']*'|"'"|[\w@%+=:,./-]+""")  # as `shell_word` writes them
+
+
+@dataclass(frozen=True, slots=True)
+class Origin:
+    """How a reader finds the cluster."""
+
+    prefix: str
+    node: str
+    host: str
+    shell: Shell
+    where_to_type: str
+    cluster_id: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    summary: str  # has no name that a client chose, so it may go into a mail's header and the history
+    origin: Origin
+    details: tuple[str, ...]
+    fields: Mapping[str, object]
+
+    @property
+    def title(self) -> str:
+        return f"RabbitMQ cluster {self.origin.prefix} ({self.origin.host}): {self.summary}"
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        return (*self.details, *self._footer())
+
+    def as_json(self) -> dict[str, object]:
+        origin, footer = self.origin, self._footer()
+        room = CHAT_CHARACTERS - len("\n".join((self.title, *footer)))
+        # Whole lines only: a command that was cut short could mean another queue.
+        fitting = sum(length <= room for length in accumulate(len(line) + 1 for line in self.details))
+        details = self.details if fitting == len(self.details) else (*self.details[:fitting], "(status has the rest)")
+        return {
+            "text": "\n".join((self.title, "```", *details, *footer, "```")),
+            **self.fields,
+            "cluster": {"prefix": origin.prefix, "id": origin.cluster_id, "member": origin.node, "host": origin.host},
+            "parse": "none",  # or Slack makes a link of a queue named like a domain
+            "unfurl_links": False,
+        }
+
+    def _footer(self) -> tuple[str, ...]:
+        origin = self.origin
+        cluster = f", cluster id {origin.cluster_id}" if origin.cluster_id else ""
+        return (
+            "",
+            "For the present state:",
+            f"      {_command(STATUS.written_for(origin.shell))}",
+            _prose(origin.where_to_type),
+            _prose(f"Sent by {origin.node} on {origin.host}{cluster}."),
+        )
+
+
+def warning_began(warning: WorkloadWarning, origin: Origin) -> Message:
+    remedy = tuple(
+        replace(step, text=_prose(step.text), command=_command(step.command), row=_escaped(step.row, "\\u{:04x}"))
+        for step in warning.remedy
+    )
+    inert = replace(warning, text=_prose(warning.text), culprit=_prose(warning.culprit), remedy=remedy)
+    fields = {"event": "warning_began", "warning": warning_json(warning, origin.shell)}
+    return Message(f"WARNING {warning.kind}", origin, tuple(warning_lines(inert, origin.shell)), fields)
+
+
+def warning_ended(warning: WorkloadWarning, origin: Origin) -> Message:
+    details = (
+        f"ENDED {warning.kind}, which began at {utc(warning.since)}. There is nothing to do. It last said:",
+        *(f"  {_prose(sentence)}" for sentence in (warning.text, warning.culprit) if sentence),
+    )
+    fields = {"event": "warning_ended", "warning": warning_json(warning, origin.shell)}
+    return Message(f"warning ended: {warning.kind}", origin, details, fields)
+
+
+def verdict(status: Status, unix_seconds: float, origin: Origin) -> Message:
+    condition, (do, dont) = condition_of(status), status.to_do
+    details = (
+        f"{_prose(status.headline)} Seen at {utc(unix_seconds)}.",
+        *(f"  {_prose(reason)}" for reason in status.reasons),
+        *(f"DON'T {_prose(advice)}" for advice in dont),
+        *(f"DO    {_advice(advice)}" for advice in do),
+        *(f"NEXT  {_prose(step)}" for step in status.next),
+    )
+    fields = {"event": "verdict", "verdict": status.verdict.value, "condition": condition.name.lower()}
+    return Message(condition.name.replace("_", " "), origin, details, fields)
+
+
+def trial(origin: Origin) -> Message:
+    details = ("This is a test. You are told here when the verdict changes, and when a warning begins or ends.",)
+    return Message("test notification", origin, details, {"event": "test"})
+
+
+def _advice(advice: str) -> str:
+    if not isinstance(advice, Advice):
+        return _prose(advice)
+    parts = (
+        _prose(part) if isinstance(part, str) else _command(part.written_for(advice.shell)) for part in advice.parts
+    )
+    return "".join(parts)
+
+
+def _prose(text: str) -> str:
+    return _escaped(printable(text), "\\x{:02x}")
+
+
+def _command(text: str) -> str:
+    forms = {"$": "\\{:03o}", "'": "'$'\\{:03o}''"}  # by the quotes around the character
+    return _SHELL_PART.sub(lambda part: _escaped(part[0], forms.get(part[0][0], "$'\\{:03o}'")), text)
+
+
+def _escaped(text: str, form: str) -> str:
+    return _ACTIVE.sub(lambda active: form.format(ord(active[0])), text)

@@ -1,0 +1,73 @@
+"""What a receiver hears of a real cluster, with the real delays."""
+
+import json
+import time
+
+import pytest
+from receivers import TOKEN, Webhook
+from support import wait_until
+
+from rmqcluster.notify.conditions import LOOK_SECONDS
+from rmqcluster.notify.outbox import HANDOVER_SECONDS, TURN_SECONDS
+from rmqcluster.run.notifier import HEARTBEAT_SECONDS
+
+
+def lease_holder(cluster):
+    with cluster.redis() as redis:
+        wait_until(lambda: redis.exists("rabbitmq:monitor:lease"), 30, "a lease")
+        node = json.loads(redis.get("rabbitmq:monitor:lease"))["node"]
+    return next(number for number in cluster.numbers if cluster.name(number) == node)
+
+
+@pytest.mark.release
+@pytest.mark.timeout(900)
+def test_each_verdict_is_told_once_whatever_fails_and_the_heartbeat_stops_without_a_majority(cluster):
+    expected = []
+
+    def await_news(condition):
+        expected.append(condition)
+        wait_until(lambda: len(hook.conditions()) >= len(expected), 180, f"the notification {condition}")
+        assert hook.conditions() == expected
+
+    with Webhook() as hook:
+        file = str(cluster.write_secret("url", hook.url))
+        urls = {"RMQCLUSTER_NOTIFY_URL_FILE": file, "RMQCLUSTER_HEARTBEAT_URL_FILE": file}
+        cluster.demo.settings.update(urls)
+        cluster.form()
+        wait_until(lambda: all(cluster.status(n)["verdict"] == "healthy" for n in cluster.numbers), 90, "health")
+        time.sleep(2 * LOOK_SECONDS)  # until a member has seen that, it takes trouble for a part of its start
+        wait_until(lambda: hook.calls, 30, "the first heartbeat")
+        cluster.ask(1, "notify", "--test")
+        assert [post["event"] for post in hook.posts] == ["test"]
+
+        holder = lease_holder(cluster)
+        cluster.kill(holder)
+        await_news("degraded")
+        assert cluster.name(holder) in hook.posts[-1]["text"]
+
+        time.sleep(LOOK_SECONDS)
+        with cluster.redis() as redis:
+            redis.flushall()
+        time.sleep(HANDOVER_SECONDS + TURN_SECONDS + LOOK_SECONDS)
+        assert hook.conditions() == expected
+
+        cluster.redis_kill()
+        calls = len(hook.calls)
+        await_news("coordination_lost")
+        wait_until(lambda: len(hook.calls) > calls, HEARTBEAT_SECONDS, "a heartbeat without Redis")
+
+        cluster.redis_start()
+        cluster.start(holder)
+        await_news("healthy")
+        assert "sent the notification: COORDINATION LOST" in cluster.ask(1, "notify")
+        assert TOKEN not in cluster.process_text()
+
+        survivor = lease_holder(cluster)
+        cluster.kill(*(number for number in cluster.numbers if number != survivor))
+        await_news("unavailable")
+        calls = len(hook.calls)
+        time.sleep(HEARTBEAT_SECONDS + LOOK_SECONDS)
+        assert (len(hook.calls), hook.conditions()) == (calls, expected)
+        logs = "\n".join(line for number in cluster.numbers for line in cluster.log(number, 10_000))
+        assert TOKEN not in logs
+        assert "rmqcluster bug" not in logs

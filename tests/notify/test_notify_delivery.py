@@ -1,0 +1,156 @@
+"""The URLs, and the real child process against receivers on loopback."""
+
+import json
+import ssl
+from base64 import b64encode
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from certificates import Authority
+from receivers import TOKEN, MailServer, Webhook
+from support import wait_until
+
+from rmqcluster.cli.main import run
+from rmqcluster.commands import PLAIN
+from rmqcluster.config.load import load
+from rmqcluster.config.receivers import Receiver, receiver_at
+from rmqcluster.config.settings import Secret
+from rmqcluster.errors import ConfigurationError, ExitCode
+from rmqcluster.notify.delivery import Delivery
+from rmqcluster.notify.messages import Message, Origin
+from rmqcluster.process.children import Children
+from rmqcluster.process.interpreter import Interpreter
+
+NOTIFY, HEARTBEAT = "RMQCLUSTER_NOTIFY_URL", "RMQCLUSTER_HEARTBEAT_URL"
+MESSAGE = Message("news", Origin("shop", "rabbit@a", "a", PLAIN, ""), ("größe " * 200,), {"event": "test"})
+ADDRESSES = "from=mq@example.org&to=ops+mq@example.org,b@example.org"
+
+
+@pytest.fixture
+def delivery():
+    with closing(Interpreter()) as python:
+        yield Delivery(Children(), python, {NOTIFY: TOKEN})
+
+
+@pytest.fixture(scope="module")
+def tls(tmp_path_factory):
+    """A server's context, and the environment of a client that trusts it."""
+    authority, context = Authority(tmp_path_factory.mktemp("ca"), "ca"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*authority.sign("server", "DNS:localhost"))
+    return context, {"SSL_CERT_FILE": str(authority.certificate)}
+
+
+def loaded(variables):
+    return load({"RABBITMQ_ERLANG_COOKIE": "cookie", **variables}, None, hostname="a")
+
+
+@pytest.mark.parametrize(
+    ("url", "receiver"),
+    [
+        (" HTTPS://Chat/ü%20@b?x=1&y\n", Receiver("https", "chat", 443, path="/%C3%BC%20@b?x=1&y")),
+        ("http://[::1]:81", Receiver("http", "::1", 81, path="/")),
+        (
+            "smtp://a@b:p%2F@mail/?to=c@d&from=a@b",
+            Receiver("smtp", "mail", 587, "a@b", "p/", "", "a@b", ("c@d",), True),
+        ),
+    ],
+)
+def test_urls_as_people_write_them(url, receiver):
+    assert receiver_at(url) == receiver
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        *("host/X", "slack://X", "'https://h/X'", "https:///X", "https://h:X", "https://h:0/X", "https://[X"),
+        *("https://h/X\nhttps://h/X", "https://h/X,https://h/X", "https://u:X#@h", "https://u:1/X@h", "smtp://u:X@h"),
+        *(f"smtp://u:X@h?{ADDRESSES}{more}" for more in ("&tls=no", "&tls=X", "&to=a@b", "&X=1", "%0ABcc:a@b")),
+        f"smtp://X@h?{ADDRESSES}",
+    ],
+)
+def test_a_bad_url_is_refused_without_being_shown(url):
+    with pytest.raises(ConfigurationError, match=f"{NOTIFY}: .* give ") as refusal:
+        loaded({NOTIFY: url.replace("X", TOKEN)})
+    assert TOKEN not in str(refusal.value)
+
+
+def test_the_settings_show_no_url_and_a_heartbeat_is_no_mail():
+    assert TOKEN not in repr(loaded(dict.fromkeys((NOTIFY, HEARTBEAT), f"https://h/{TOKEN}")))
+    with pytest.raises(ConfigurationError, match=HEARTBEAT):
+        loaded({HEARTBEAT: f"smtp://h?{ADDRESSES}"})
+
+
+@pytest.mark.release
+def test_a_webhook_gets_json_and_its_login_only_with_a_trusted_certificate(delivery, tls):
+    with Webhook(tls=tls[0]) as hook:
+        url = Secret(hook.url.replace("://", "://me:p%40ss@"))
+        assert "certificate" in delivery.send(url, MESSAGE)
+        assert replace(delivery, environment=tls[1]).send(url, MESSAGE) == ""
+    assert hook.posts == [MESSAGE.as_json()]
+    assert hook.headers["Content-Type"] == "application/json"
+    assert hook.headers["Authorization"] == f"Basic {b64encode(b'me:p@ss').decode()}"
+
+
+def test_a_failure_names_its_cause_and_no_part_of_the_url(delivery):
+    with Webhook(302) as hook:
+        failures = [delivery.call(Secret(hook.url))]
+    with MailServer() as server:
+        failures.append(delivery.call(Secret(f"http://127.0.0.1:{server.port}/{TOKEN}")))
+    failures.append(delivery.call(Secret(hook.url)))
+    assert len(hook.calls) == 1
+    for failure, cause in zip(failures, ("HTTP 302", "no HTTP answer", "Connection refused"), strict=True):
+        assert cause in failure
+        assert not any(part in failure for part in (TOKEN, "127.0.0.1"))
+
+
+def test_a_waiting_child_shows_no_url_and_delays_no_heartbeat(delivery):
+    with ThreadPoolExecutor() as pool, Webhook(None) as silent, Webhook() as uptime:
+        sending = pool.submit(delivery.send, Secret(silent.url), MESSAGE)
+        wait_until(lambda: silent.posts, 10, "the request")
+        [pid] = delivery.children._living
+        assert not any(TOKEN in Path(f"/proc/{pid}/{part}").read_text() for part in ("cmdline", "environ"))
+        assert delivery.call(Secret(uptime.url)) == ""
+        assert not sending.done()
+        assert "within 0.2 s" in replace(delivery, seconds=0.2).call(Secret(silent.url))
+
+
+@pytest.mark.parametrize(("scheme", "offer"), [("smtp", "starttls"), ("smtps", "tls")])
+@pytest.mark.release
+def test_a_mail_password_goes_only_to_a_verified_server(delivery, tls, scheme, offer):
+    trusting = replace(delivery, environment=tls[1])
+    with MailServer(**{offer: tls[0]}) as server:
+        url = f"{scheme}://me:{TOKEN}@localhost:{server.port}?{ADDRESSES}"
+        assert "certificate" in delivery.send(Secret(url), MESSAGE)
+        assert trusting.send(Secret(url), MESSAGE) == ""
+        assert (server.logins, len(server.mails)) == (["me"], 1)
+        refusal = trusting.send(Secret(url.replace(TOKEN, "typo")), MESSAGE)
+    assert refusal == "the mail server refused the login; check user and password"
+
+
+def test_mail_goes_unencrypted_only_on_request(delivery):
+    with MailServer() as server:
+        url = f"smtp://127.0.0.1:{server.port}?{ADDRESSES}"
+        assert "no STARTTLS" in delivery.send(Secret(url), MESSAGE)
+        assert delivery.send(Secret(f"{url}&tls=no"), MESSAGE) == ""
+    [mail] = server.mails
+    assert (mail["Subject"], tuple(mail.get_content().splitlines())) == (MESSAGE.title, MESSAGE.lines)
+    assert server.recipients == ["ops+mq@example.org", "b@example.org"]
+
+
+def test_the_command_tries_both_urls_and_says_which_failed(monkeypatch, tmp_path, capsys):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("REDIS_HOST", "127.0.0.1")  # chooses plain hosts; a test does not contact it
+    for url, words in (("", "nothing was sent"), (TOKEN, "is not allowed")):
+        monkeypatch.setenv(NOTIFY, url)
+        assert run(["notify", "--test"]) == ExitCode.CONFIGURATION
+        assert words in capsys.readouterr().err
+    with Webhook() as hook, Webhook(404) as uptime:
+        monkeypatch.setenv(NOTIFY, hook.url)
+        monkeypatch.setenv(HEARTBEAT, uptime.url)
+        assert run(["notify", "--test", "--json"]) == 1
+    results = json.loads(capsys.readouterr().out)
+    assert (results[NOTIFY]["delivered"], [post["event"] for post in hook.posts]) == (True, ["test"])
+    assert "HTTP 404" in results[HEARTBEAT]["reason"]

@@ -1,0 +1,55 @@
+"""Names that clients chose stay text, and what is pasted still means them."""
+
+import json
+import re
+import subprocess
+from dataclasses import replace
+
+import pytest
+
+from rmqcluster.commands import Shell, with_names
+from rmqcluster.core.workload.report import Step, Subject, SubjectType, WarningKind, WorkloadWarning
+from rmqcluster.notify import messages
+from rmqcluster.status.warnings import warning_json
+
+ORIGIN = messages.Origin("shop", "rabbit@a", "manager1", Shell(option="--demo"), "Type these here.", "id-1")
+NAMES = ["orders", "<!channel>", "@here", "````*a*", "it's <b> &amp; \\<", "https://a.example", "\r\nBcc: <a>", "$'<ü"]
+
+
+def about(name):
+    remedy = (
+        Step(f"purge {name}", command=with_names("purge", name, vhost=name)),
+        Step("limit it", row=json.dumps({"name": name})),
+    )
+    queue = Subject(SubjectType.QUEUE, "/", name)
+    return WorkloadWarning(WarningKind.BACKLOG, queue, f"{name} grows", f"account {name} publishes", remedy=remedy)
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_a_name_is_no_mention_link_markup_or_header(name):
+    for worded in (messages.warning_began, messages.warning_ended):
+        document = worded(about(name), ORIGIN).as_json()
+        title, block, after = document["text"].split("```")
+        assert (title.strip(), after) == (worded(about("other"), ORIGIN).title, "")
+        assert not re.search(r"<|@here|&amp;|://|\r|\nBcc", block)
+        assert document["warning"] == warning_json(about(name), ORIGIN.shell)
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_a_pasted_remedy_means_the_same_name(name):
+    lines = messages.warning_began(about(name), ORIGIN).as_json()["text"].splitlines()
+    command, row, _ = (line for line in lines if line.startswith(" " * 6))
+    script = f"rmqcluster() {{ printf '%s\\0' \"$@\"; }}; {command}"
+    words = subprocess.run(["bash", "-c", script], capture_output=True, timeout=10, check=True).stdout.decode()
+    assert words.split("\0")[:-1] == ["--demo", "purge", "--vhost", name, "--", name]
+    assert json.loads(row) == {"name": name}
+
+
+def test_a_long_text_loses_whole_lines_and_keeps_the_culprit_and_the_way_to_the_cluster():
+    warning = about("q" * 255)
+    message = messages.warning_began(replace(warning, remedy=warning.remedy * 9), ORIGIN)
+    text = message.as_json()["text"]
+    assert len(text) < 4000
+    assert set(text.splitlines()) - set(message.lines) == {message.title, "```", "(status has the rest)"}
+    for part in (warning.culprit, "shop", "manager1", "id-1", "rmqcluster --demo status", "Type these here."):
+        assert part in text
