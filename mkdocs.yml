@@ -49,6 +49,8 @@ nav:
       - backup.md
       - restore-volumes.md
       - status-page.md
+      - warnings.md
+      - notifications.md
       - monitoring.md
       - troubleshooting.md
       - security.md

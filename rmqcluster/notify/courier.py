@@ -14,6 +14,7 @@ from contextlib import closing, suppress
 from types import SimpleNamespace
 
 from rmqcluster import __version__
+from rmqcluster.strict_json import parse_json
 
 _HTTP_ADVICE = {3: "redirects are not followed, so give the final URL", 4: "check the URL, and that it is still valid"}
 
@@ -92,4 +93,4 @@ def _deliver(order: SimpleNamespace) -> str:
 
 
 if __name__ == "__main__":
-    sys.stdout.write(_deliver(SimpleNamespace(**json.load(sys.stdin))))
+    sys.stdout.write(_deliver(SimpleNamespace(**parse_json(sys.stdin.read()))))

@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass
 from rmqcluster.config.receivers import receiver_at
 from rmqcluster.config.settings import Secret
 from rmqcluster.errors import CommandFailed
-from rmqcluster.notify.messages import Message
+from rmqcluster.notify.messages import Notification
 from rmqcluster.process.children import Children
 from rmqcluster.process.interpreter import Interpreter
 
@@ -16,7 +16,7 @@ _INHERITED = ("SSL_CERT_FILE", "SSL_CERT_DIR", "LD_LIBRARY_PATH", "PYTHONDONTWRI
 
 
 @dataclass(frozen=True, slots=True, repr=False)
-class Delivery:
+class Courier:
     """Its methods block for up to `seconds`, and return why they failed, without any part of the URL; else ""."""
 
     children: Children
@@ -24,7 +24,7 @@ class Delivery:
     environment: Mapping[str, str]
     seconds: float = DELIVERY_SECONDS
 
-    def send(self, url: Secret, message: Message) -> str:
+    def send(self, url: Secret, message: Notification) -> str:
         return self._run(url, subject=message.title, body="\n".join(message.lines), document=message.as_json())
 
     def call(self, url: Secret) -> str:
@@ -33,7 +33,7 @@ class Delivery:
     def _run(self, url: Secret, **order: object) -> str:
         inherited = {name: self.environment[name] for name in _INHERITED if name in self.environment}
         try:
-            courier = self.children.run(
+            child = self.children.run(
                 [*self.python.argv, "-m", "rmqcluster.notify.courier"],
                 env=self.python.environment(inherited),
                 deadline_seconds=self.seconds,
@@ -42,9 +42,7 @@ class Delivery:
             )
         except (CommandFailed, OSError) as error:
             return f"no process could be started for it: {error}"
-        if courier.timed_out:
+        if child.timed_out:
             return f"the receiver did not answer within {self.seconds:g} s; check scheme, port and firewall"
         # Its error output is not shown, since a traceback may quote the URL.
-        return (
-            f"the sending process ended with status {courier.code}; is memory short?" if courier.code else courier.out
-        )
+        return f"the sending process ended with status {child.code}; is memory short?" if child.code else child.out

@@ -38,7 +38,7 @@ class Origin:
 
 
 @dataclass(frozen=True, slots=True)
-class Message:
+class Notification:
     summary: str  # has no name that a client chose, so it may go into a mail's header and the history
     origin: Origin
     details: tuple[str, ...]
@@ -78,26 +78,26 @@ class Message:
         )
 
 
-def warning_began(warning: WorkloadWarning, origin: Origin) -> Message:
+def warning_began(warning: WorkloadWarning, origin: Origin) -> Notification:
     remedy = tuple(
         replace(step, text=_prose(step.text), command=_command(step.command), row=_escaped(step.row, "\\u{:04x}"))
         for step in warning.remedy
     )
     inert = replace(warning, text=_prose(warning.text), culprit=_prose(warning.culprit), remedy=remedy)
     fields = {"event": "warning_began", "warning": warning_json(warning, origin.shell)}
-    return Message(f"WARNING {warning.kind}", origin, tuple(warning_lines(inert, origin.shell)), fields)
+    return Notification(f"WARNING {warning.kind}", origin, tuple(warning_lines(inert, origin.shell)), fields)
 
 
-def warning_ended(warning: WorkloadWarning, origin: Origin) -> Message:
+def warning_ended(warning: WorkloadWarning, origin: Origin) -> Notification:
     details = (
         f"ENDED {warning.kind}, which began at {utc(warning.since)}. There is nothing to do. It last said:",
         *(f"  {_prose(sentence)}" for sentence in (warning.text, warning.culprit) if sentence),
     )
     fields = {"event": "warning_ended", "warning": warning_json(warning, origin.shell)}
-    return Message(f"warning ended: {warning.kind}", origin, details, fields)
+    return Notification(f"warning ended: {warning.kind}", origin, details, fields)
 
 
-def verdict(status: Status, unix_seconds: float, origin: Origin) -> Message:
+def verdict(status: Status, unix_seconds: float, origin: Origin) -> Notification:
     condition, (do, dont) = condition_of(status), status.to_do
     details = (
         f"{_prose(status.headline)} Seen at {utc(unix_seconds)}.",
@@ -107,12 +107,12 @@ def verdict(status: Status, unix_seconds: float, origin: Origin) -> Message:
         *(f"NEXT  {_prose(step)}" for step in status.next),
     )
     fields = {"event": "verdict", "verdict": status.verdict.value, "condition": condition.name.lower()}
-    return Message(condition.name.replace("_", " "), origin, details, fields)
+    return Notification(condition.name.replace("_", " "), origin, details, fields)
 
 
-def trial(origin: Origin) -> Message:
+def trial(origin: Origin) -> Notification:
     details = ("This is a test. You are told here when the verdict changes, and when a warning begins or ends.",)
-    return Message("test notification", origin, details, {"event": "test"})
+    return Notification("test notification", origin, details, {"event": "test"})
 
 
 def _advice(advice: str) -> str:

@@ -15,7 +15,7 @@ from rmqcluster.core.records import Event
 from rmqcluster.core.workload.report import WorkloadReport, WorkloadWarning
 from rmqcluster.notify import messages
 from rmqcluster.notify.conditions import FLAPPING_CHANGES, Condition, Damper, condition_of
-from rmqcluster.notify.messages import Message, Origin
+from rmqcluster.notify.messages import Notification, Origin
 from rmqcluster.status.model import Status
 
 DELIVERED, UNDELIVERED = "notified", "undelivered"  # kinds of events; the first is also the code of a receipt
@@ -45,7 +45,7 @@ def place_of(o: Observation, last_holder: str | None) -> Place:
 class Notice:
     topic: str  # VERDICT, or the id of a warning
     news: str  # the name of a condition, BEGAN or ENDED
-    message: Message
+    message: Notification
     noted_at: float
     failures: int = 0
 

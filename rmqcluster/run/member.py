@@ -54,7 +54,7 @@ from rmqcluster.config.settings import Settings
 from rmqcluster.core.differences import MemberFiles, member_files
 from rmqcluster.core.records import Identity, Snapshot
 from rmqcluster.errors import ConfigurationError, ExitCode, IdentityRefused, RmqclusterError, Stopped
-from rmqcluster.notify.delivery import Delivery
+from rmqcluster.notify.delivery import Courier
 from rmqcluster.process.children import Child, Children
 from rmqcluster.process.interpreter import Interpreter
 from rmqcluster.process.lock import DirectoryLock
@@ -238,8 +238,8 @@ def _run(site: Site, python: Interpreter) -> int:
         found = agent.snapshot
         return found and replace(found, past=watcher.past(), events=watcher.events, workload=workload.report)
 
-    delivery = Delivery(site.children, python, site.environment)
-    steppers += Notifier(settings, snapshot, delivery, worker.submit, site.journal).steppers()
+    courier = Courier(site.children, python, site.environment)
+    steppers += Notifier(settings, snapshot, courier, worker.submit, site.journal).steppers()
     site.http.attach(snapshot, store, lookups(api.ask_own, _scheduler(settings.scheduler)))
     jobs = (forwarder(), heir(settings), finisher())
     _report_turns(

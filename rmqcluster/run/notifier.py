@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from datetime import UTC, datetime
 from functools import partial
 
 from rmqcluster.agent.journal import Journal
@@ -20,7 +21,7 @@ from rmqcluster.config.table import HEARTBEAT_URL, NOTIFY_URL
 from rmqcluster.core.hosts import ClusterKind, cluster_kind_of, host_name
 from rmqcluster.core.records import Event, Snapshot
 from rmqcluster.notify.conditions import LOOK_SECONDS, Condition, condition_of
-from rmqcluster.notify.delivery import Delivery
+from rmqcluster.notify.delivery import Courier
 from rmqcluster.notify.messages import Origin
 from rmqcluster.notify.outbox import DELIVERED, UNDELIVERED, Outbox, place_of
 
@@ -43,12 +44,12 @@ class Notifier:
         self,
         settings: Settings,
         snapshot: Callable[[], Snapshot | None],
-        delivery: Delivery,
+        courier: Courier,
         record: Callable[[Event], None],
         journal: Journal,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._settings, self._snapshot, self._delivery = settings, snapshot, delivery
+        self._settings, self._snapshot, self._courier = settings, snapshot, courier
         self._record, self._journal, self._monotonic = record, journal, monotonic
         self._origin, self._told_file = origin_of(settings), DataVolume(settings).state_dir / TOLD_FILE
         self._saved = Condition.HEALTHY
@@ -86,7 +87,7 @@ class Notifier:
         with self._lock:
             self._outbox.see_place(now, place)
             self._outbox.see_history(now, snapshot.events)
-            self._outbox.see_verdict(now, status, time.time(), origin)
+            self._outbox.see_verdict(now, status, datetime.now(UTC).timestamp(), origin)
             self._outbox.see_warnings(now, snapshot.workload, origin)
             if dropped := self._outbox.give_up(now):
                 self._say(UNDELIVERED, f"{NOTIFY_URL.name}: gave up on {dropped} of the waiting notifications")
@@ -102,7 +103,7 @@ class Notifier:
                 notice = self._outbox.due(self._monotonic())
         if notice is None:
             return 2 * LOOK_SECONDS
-        failure = self._delivery.send(url, notice.message)
+        failure = self._courier.send(url, notice.message)
         with self._lock:
             if failure:
                 self._outbox.failed(self._monotonic(), notice)
@@ -115,7 +116,7 @@ class Notifier:
         began_at = self._monotonic()
         if began_at >= self._vouches_until:
             return LOOK_SECONDS
-        failure = self._delivery.call(url)
+        failure = self._courier.call(url)
         self._note_outcome(HEARTBEAT_URL.name, failure)
         return began_at + (HEARTBEAT_RETRY_SECONDS if failure else HEARTBEAT_SECONDS) - self._monotonic()
 

@@ -222,6 +222,7 @@ def test_no_secret_shows_in_the_settings():
     """Printing the settings or one of their parts shows no secret."""
     secrets = {setting.name.replace("<n>", "1"): CANARY for setting in SETTINGS if setting.secret}
     secrets |= {"REDIS_URL": f"redis://u:{CANARY}@redis:1", "RMQCLUSTER_HTTP_TOKEN": f"{CANARY}-of-sixteen"}
+    secrets |= dict.fromkeys(("RMQCLUSTER_NOTIFY_URL", "RMQCLUSTER_HEARTBEAT_URL"), f"https://chat/{CANARY}")
     users = {"MQ_ADMIN_USER": "a", "MQ_NODE1_WORKER": "b", "MQ_SCHEDULER_USER": "c", "MQ_APP1_USER": "d"}
     settings = accepted({**secrets, **users})
 

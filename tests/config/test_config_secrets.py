@@ -79,7 +79,7 @@ def test_unreadable_places_are_named(tmp_path: Path):
 @pytest.mark.parametrize("name", [setting.name.replace("<n>", "12") for setting in SETTINGS if setting.secret])
 def test_every_secret_can_come_from_a_file_but_not_from_two_places(name: str, secret_file: Path):
     """NAME_FILE works for each secret, and both given is an error that shows neither."""
-    secret_file.write_text("redis://:canary-77aa@redis")
+    secret_file.write_text(f"{'redis' if name == 'REDIS_URL' else 'https'}://:canary-77aa@host")
     users = {
         "MQ_ADMIN_PASS": "MQ_ADMIN_USER",
         "MQ_SCHEDULER_PASS": "MQ_SCHEDULER_USER",

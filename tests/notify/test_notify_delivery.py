@@ -19,20 +19,20 @@ from rmqcluster.config.load import load
 from rmqcluster.config.receivers import Receiver, receiver_at
 from rmqcluster.config.settings import Secret
 from rmqcluster.errors import ConfigurationError, ExitCode
-from rmqcluster.notify.delivery import Delivery
-from rmqcluster.notify.messages import Message, Origin
+from rmqcluster.notify.delivery import Courier
+from rmqcluster.notify.messages import Notification, Origin
 from rmqcluster.process.children import Children
 from rmqcluster.process.interpreter import Interpreter
 
 NOTIFY, HEARTBEAT = "RMQCLUSTER_NOTIFY_URL", "RMQCLUSTER_HEARTBEAT_URL"
-MESSAGE = Message("news", Origin("shop", "rabbit@a", "a", PLAIN, ""), ("größe " * 200,), {"event": "test"})
+MESSAGE = Notification("news", Origin("shop", "rabbit@a", "a", PLAIN, ""), ("größe " * 200,), {"event": "test"})
 ADDRESSES = "from=mq@example.org&to=ops+mq@example.org,b@example.org"
 
 
 @pytest.fixture
-def delivery():
+def courier():
     with closing(Interpreter()) as python:
-        yield Delivery(Children(), python, {NOTIFY: TOKEN})
+        yield Courier(Children(), python, {NOTIFY: TOKEN})
 
 
 @pytest.fixture(scope="module")
@@ -84,57 +84,57 @@ def test_the_settings_show_no_url_and_a_heartbeat_is_no_mail():
 
 
 @pytest.mark.release
-def test_a_webhook_gets_json_and_its_login_only_with_a_trusted_certificate(delivery, tls):
+def test_a_webhook_gets_json_and_its_login_only_with_a_trusted_certificate(courier, tls):
     with Webhook(tls=tls[0]) as hook:
         url = Secret(hook.url.replace("://", "://me:p%40ss@"))
-        assert "certificate" in delivery.send(url, MESSAGE)
-        assert replace(delivery, environment=tls[1]).send(url, MESSAGE) == ""
+        assert "certificate" in courier.send(url, MESSAGE)
+        assert replace(courier, environment=tls[1]).send(url, MESSAGE) == ""
     assert hook.posts == [MESSAGE.as_json()]
     assert hook.headers["Content-Type"] == "application/json"
     assert hook.headers["Authorization"] == f"Basic {b64encode(b'me:p@ss').decode()}"
 
 
-def test_a_failure_names_its_cause_and_no_part_of_the_url(delivery):
+def test_a_failure_names_its_cause_and_no_part_of_the_url(courier):
     with Webhook(302) as hook:
-        failures = [delivery.call(Secret(hook.url))]
+        failures = [courier.call(Secret(hook.url))]
     with MailServer() as server:
-        failures.append(delivery.call(Secret(f"http://127.0.0.1:{server.port}/{TOKEN}")))
-    failures.append(delivery.call(Secret(hook.url)))
+        failures.append(courier.call(Secret(f"http://127.0.0.1:{server.port}/{TOKEN}")))
+    failures.append(courier.call(Secret(hook.url)))
     assert len(hook.calls) == 1
     for failure, cause in zip(failures, ("HTTP 302", "no HTTP answer", "Connection refused"), strict=True):
         assert cause in failure
         assert not any(part in failure for part in (TOKEN, "127.0.0.1"))
 
 
-def test_a_waiting_child_shows_no_url_and_delays_no_heartbeat(delivery):
+def test_a_waiting_child_shows_no_url_and_delays_no_heartbeat(courier):
     with ThreadPoolExecutor() as pool, Webhook(None) as silent, Webhook() as uptime:
-        sending = pool.submit(delivery.send, Secret(silent.url), MESSAGE)
+        sending = pool.submit(courier.send, Secret(silent.url), MESSAGE)
         wait_until(lambda: silent.posts, 10, "the request")
-        [pid] = delivery.children._living
+        [pid] = courier.children._living
         assert not any(TOKEN in Path(f"/proc/{pid}/{part}").read_text() for part in ("cmdline", "environ"))
-        assert delivery.call(Secret(uptime.url)) == ""
+        assert courier.call(Secret(uptime.url)) == ""
         assert not sending.done()
-        assert "within 0.2 s" in replace(delivery, seconds=0.2).call(Secret(silent.url))
+        assert "within 0.2 s" in replace(courier, seconds=0.2).call(Secret(silent.url))
 
 
 @pytest.mark.parametrize(("scheme", "offer"), [("smtp", "starttls"), ("smtps", "tls")])
 @pytest.mark.release
-def test_a_mail_password_goes_only_to_a_verified_server(delivery, tls, scheme, offer):
-    trusting = replace(delivery, environment=tls[1])
+def test_a_mail_password_goes_only_to_a_verified_server(courier, tls, scheme, offer):
+    trusting = replace(courier, environment=tls[1])
     with MailServer(**{offer: tls[0]}) as server:
         url = f"{scheme}://me:{TOKEN}@localhost:{server.port}?{ADDRESSES}"
-        assert "certificate" in delivery.send(Secret(url), MESSAGE)
+        assert "certificate" in courier.send(Secret(url), MESSAGE)
         assert trusting.send(Secret(url), MESSAGE) == ""
         assert (server.logins, len(server.mails)) == (["me"], 1)
         refusal = trusting.send(Secret(url.replace(TOKEN, "typo")), MESSAGE)
     assert refusal == "the mail server refused the login; check user and password"
 
 
-def test_mail_goes_unencrypted_only_on_request(delivery):
+def test_mail_goes_unencrypted_only_on_request(courier):
     with MailServer() as server:
         url = f"smtp://127.0.0.1:{server.port}?{ADDRESSES}"
-        assert "no STARTTLS" in delivery.send(Secret(url), MESSAGE)
-        assert delivery.send(Secret(f"{url}&tls=no"), MESSAGE) == ""
+        assert "no STARTTLS" in courier.send(Secret(url), MESSAGE)
+        assert courier.send(Secret(f"{url}&tls=no"), MESSAGE) == ""
     [mail] = server.mails
     assert (mail["Subject"], tuple(mail.get_content().splitlines())) == (MESSAGE.title, MESSAGE.lines)
     assert server.recipients == ["ops+mq@example.org", "b@example.org"]

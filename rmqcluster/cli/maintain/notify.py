@@ -12,7 +12,7 @@ from rmqcluster.config.settings import Settings
 from rmqcluster.config.table import HEARTBEAT_URL, NOTIFY_URL
 from rmqcluster.errors import ConfigurationError, ExitCode
 from rmqcluster.notify import messages
-from rmqcluster.notify.delivery import Delivery
+from rmqcluster.notify.delivery import Courier
 from rmqcluster.notify.outbox import DELIVERED, UNDELIVERED
 from rmqcluster.process.children import Children
 from rmqcluster.process.interpreter import Interpreter
@@ -48,11 +48,11 @@ def notify(session: Session, test: bool, as_json: bool) -> int:
 def _test(settings: Settings, as_json: bool) -> int:
     failures = {}
     with closing(Interpreter()) as python:
-        delivery = Delivery(Children(), python, os.environ)
+        courier = Courier(Children(), python, os.environ)
         if settings.notify_url:
-            failures[NOTIFY_URL.name] = delivery.send(settings.notify_url, messages.trial(origin_of(settings)))
+            failures[NOTIFY_URL.name] = courier.send(settings.notify_url, messages.trial(origin_of(settings)))
         if settings.heartbeat_url:
-            failures[HEARTBEAT_URL.name] = delivery.call(settings.heartbeat_url)
+            failures[HEARTBEAT_URL.name] = courier.call(settings.heartbeat_url)
     if not failures:
         raise ConfigurationError(
             f"nothing was sent: neither {NOTIFY_URL.name} nor {HEARTBEAT_URL.name} is set. Give one to the members "
