@@ -13,6 +13,7 @@ from typing import Protocol
 
 from rmqcluster.agent.journal import Journal
 from rmqcluster.core import upkeep
+from rmqcluster.core.hosts import cluster_kind_of
 from rmqcluster.core.model import Observation
 from rmqcluster.core.records import Event, Snapshot
 from rmqcluster.core.versions import is_older
@@ -20,7 +21,7 @@ from rmqcluster.core.workload.report import WorkloadReport
 from rmqcluster.core.workload.sample import Sample
 from rmqcluster.errors import CommandFailed, StoreUnavailable
 from rmqcluster.text import printable
-from rmqcluster.workload.judge import Moment, judge, unobserved
+from rmqcluster.workload.judge import Author, Moment, judge, unobserved
 from rmqcluster.workload.series import Series
 
 OLDEST_RABBITMQ = "3.13.0"
@@ -124,7 +125,8 @@ class WorkloadWatch:
             self._keep(last, unobserved(last, self._trouble, self._now(), o.me))
             return
         is_first, self._trouble = self._series.at is None, ""
-        report, self._series = judge(last, self._series, sample, self._now(), o.me, self._patience)
+        author = Author(o.me, cluster_kind_of((o.me, o.host)), self._patience)
+        report, self._series = judge(last, self._series, sample, self._now(), author)
         self._keep(last, report)
         if is_first:
             self._sample_at = self._now().monotonic + _FIRST_RATES_SECONDS

@@ -12,12 +12,15 @@ KIND = WarningKind.BACKLOG
 LEAST_MESSAGES = 100
 WINDOWS = (15 * MINUTE, HOUR, 6 * HOUR)  # the longer ones are for publishers that come in bursts
 _UNEVEN_GROWTH = 1000  # messages, if the backlog also falls at times
+_CONSUMED_SECONDS = 2 * HOUR
 _PAUSE_SLICES = 4 / 3  # bursts that are further apart cannot make each slice grow
 
 
 def findings(check: Check) -> Findings:
     raised = check.raised(KIND)
-    backlogs = {subject: queue for subject, queue in check.queues.items() if _is_backlog(queue)}
+    backlogs = {
+        subject: queue for subject, queue in check.queues.items() if _is_backlog(check, queue, subject in raised)
+    }
     yield from (Over(warning) for subject, warning in raised.items() if subject not in backlogs)
     for subject, queue in backlogs.items():
         trend = check.trend((KIND, subject, ""), queue.messages, WINDOWS)
@@ -29,11 +32,21 @@ def findings(check: Check) -> Findings:
             yield _warning(check, queue, window.rate, _PAUSE_SLICES * window.slice_seconds)
 
 
-def _is_backlog(queue: QueueSample) -> bool:
-    """Not in a stream, a delay queue, or a queue that only keeps its newest messages."""
-    delays = queue.dead_letters and (queue.has_ttl or queue.head_expires)
-    is_store = queue.type == "stream" or (not queue.consumers and (delays or queue.drops_head))
-    return queue.messages >= LEAST_MESSAGES and not is_store and not queue.is_unprobed
+def _is_backlog(check: Check, queue: QueueSample, is_raised: bool) -> bool:
+    if queue.type == "stream" or queue.is_unprobed or (_is_store(check, queue) and not is_raised):
+        return False
+    return queue.messages >= LEAST_MESSAGES
+
+
+def _is_store(check: Check, queue: QueueSample) -> bool:
+    """A delay queue, or one that only keeps its newest messages. With a recent consumer, it is a work queue."""
+    if not (queue.drops_head or (queue.dead_letters and (queue.has_ttl or queue.head_expires))):
+        return False
+    key = (KIND, queue.subject, "consumed")
+    if queue.consumers and queue.ack_rate:
+        check.streak(key, check.scaled(_CONSUMED_SECONDS))
+    consumed = check.before.streaks.get(key)
+    return not queue.consumers and (consumed is None or consumed.seconds < check.scaled(MINUTE))
 
 
 def _is_expected(check: Check, queue: QueueSample) -> bool:

@@ -19,8 +19,9 @@ LEAKED = 50
 CHURN_SECONDS = 5 * MINUTE
 CHURN_RATE = 1.0
 _LEAST_LIMIT = 10  # a smaller one is meant to be used up
+_WORKERS_CONNECTION = "offers"  # a worker closes it whenever it is full, so that others get the offers
 _RAISING = {
-    (LimitScope.ACCOUNT, "connections"): "RMQCLUSTER_CONNECTIONS_MAX in .env, or the limit of a user that you defined",
+    (LimitScope.ACCOUNT, "connections"): "RMQCLUSTER_CONNECTIONS_MAX, or the limit of a user that you defined",
     (LimitScope.ACCOUNT, "channels"): "the user's max-channels",
     (LimitScope.VHOST, "connections"): "the vhost's max-connections",
     (LimitScope.MEMBER, "connections"): "connection_max in rabbitmq.conf",
@@ -40,7 +41,8 @@ def findings(check: Check) -> Findings:
             if row.address is not None and count:
                 yield from _leak(check, row, measure, count, raised.get(_account(row.account)))
     for row in rows:
-        yield from _churn(check, row, _account(row.account) in raised)
+        if row.main_connections.get("connect_rate") != _WORKERS_CONNECTION:
+            yield from _churn(check, row, _account(row.account) in raised)
 
 
 def _account(name: str) -> Subject:
@@ -58,9 +60,9 @@ def _close_to(check: Check, limit: LimitSample, is_raised: bool) -> Iterator[Wor
             f"{owner or f'The {limit.scope} {words.name(limit.name)}'} has {limit.used:,} of at most {limit.limit:,} "
             f"{limit.measure}. At the limit, new ones are refused."
         )
-        raising = f"If it needs so many, raise {_RAISING[limit.scope, limit.measure]}. Each costs memory. Then type"
+        raising = f"If it needs so many, raise {_RAISING[limit.scope, limit.measure]}. Each costs memory"
         culprit = f"{user.amount:,.0f} of them were opened by"
-        yield _warning(check, user.client, text, culprit, (Step(_CLOSE_THEM), Step(raising, "up")))
+        yield _warning(check, user.client, text, culprit, (Step(_CLOSE_THEM), Step(raising), remedies.TOP))
 
 
 def _leak(

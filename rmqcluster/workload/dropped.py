@@ -32,7 +32,10 @@ def _unroutable(subject: Subject, exchange: DroppingExchange, total: float, paus
     remedy = [Step("Correct the publisher's routing key. If it publishes as mandatory, it gets such messages back")]
     if exchange.name:
         row = {"vhost": exchange.vhost, "source": exchange.name, "destination": "QUEUE", "destination_type": "queue"}
-        text = 'If a binding is missing, add this row to "bindings" in definitions.json, with your QUEUE and KEY'
+        text = (
+            'If a binding is missing, add this row to "bindings" in definitions.json, with your QUEUE and KEY. '
+            "The file has to define that queue and the exchange"
+        )
         remedy.append(Step(text, row=json.dumps({**row, "routing_key": "KEY", "arguments": {}})))
     else:
         remedy.append(Step("See which queues exist", "queues"))
@@ -51,6 +54,7 @@ def _at_limit(check: Check, member: MemberSample, pause: float) -> WorkloadWarni
     """RabbitMQ counts these for a whole member. The queue is one that it leads, and whose messages have come back."""
     rows = (*check.queues.values(), *check.before.queues.values())
     suspects = [queue for queue in rows if queue.leader == member.node and _suspicion(check, queue)]
+    suspects = [queue for queue in suspects if _is_likely(check, queue)] or suspects
     queue = max(suspects, key=lambda queue: _suspicion(check, queue), default=None)
     subject = queue.subject if queue else _UNKNOWN_QUEUE
     lost = words.many(check.streak((KIND, subject, ""), pause, member.dropped_at_limit).total, "message")
@@ -77,6 +81,13 @@ def _at_limit(check: Check, member: MemberSample, pause: float) -> WorkloadWarni
         (declaration, policy),
         pause_seconds=pause,
     )
+
+
+def _is_likely(check: Check, queue: QueueSample) -> bool:
+    """A message was seen close to the limit, or one was returned often enough and never acknowledged."""
+    unsettled = (queue.deliver_rate - queue.redeliver_rate - queue.ack_rate) * check.sample_seconds
+    is_close = 2 * queue.deliveries > (queue.delivery_limit or 0)
+    return is_close or (unsettled - queue.unacknowledged > 0.5 and _suspicion(check, queue) > 0.9)
 
 
 def _suspicion(check: Check, queue: QueueSample) -> float:

@@ -17,6 +17,7 @@ from rmqcluster.workload.series import Trend
 DISK, MEMORY = (Subject(SubjectType.RESOURCE, "", name) for name in ("disk", "memory"))
 WINDOWS = (2.5 * MINUTE, 15 * MINUTE, HOUR, 6 * HOUR)
 REACH = 6  # a forecast looks ahead at most so many times as far as it has looked back
+_BEFORE_FLUSH = 2 / 3  # of the time until then; a closer race is within the noise, and is decided later
 _MEMORY_OF_UNFLUSHED = 2  # allocators take up to so many times the size of the entries
 
 
@@ -71,7 +72,8 @@ def _forecast(check: Check, present: Forecast, used: int, passing: int, log: Tre
     for scale, window_seconds in enumerate(WINDOWS):
         horizon = REACH * check.scaled(window_seconds)
         is_followed = raised is not None and raised.basis == str(scale)
-        for trend, until in ((everything, _flush_seconds(member, log, scale)), (lasting, math.inf)):
+        before_flush = _BEFORE_FLUSH * _flush_seconds(member, log, scale)
+        for trend, until in ((everything, before_flush), (lasting, math.inf)):
             window, recent = trend.windows[scale], trend.recent_rate(scale)
             if recent * min(2 * horizon, until) < room:
                 continue

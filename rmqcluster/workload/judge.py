@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
+from rmqcluster.core.hosts import ClusterKind
 from rmqcluster.core.workload import intended
 from rmqcluster.core.workload.report import Subject, SubjectType, WarningKind, WorkloadReport, WorkloadWarning
 from rmqcluster.core.workload.sample import Sample
@@ -25,6 +26,7 @@ from rmqcluster.workload.forecast import forecasts
 from rmqcluster.workload.series import GAP_SECONDS, Key, Series
 
 WARNINGS_OF_A_KIND = 10
+STREAKS_MAX = 5000  # they outlast their subjects, of which clients can make any number
 _RULES = (resources, dropped, unacknowledged, redelivery, backlog, connections, links)
 _Topic = tuple[WarningKind, Subject]  # there is one warning for each at most
 
@@ -35,17 +37,26 @@ class Moment:
     unix: float  # only shown
 
 
+@dataclass(frozen=True, slots=True)
+class Author:
+    """The member that judges."""
+
+    node: str
+    cluster: ClusterKind = ClusterKind.SWARM
+    patience: float = 1.0
+
+
 def judge(
-    last: WorkloadReport | None, series: Series, sample: Sample, now: Moment, author: str, patience: float = 1.0
+    last: WorkloadReport | None, series: Series, sample: Sample, now: Moment, author: Author
 ) -> tuple[WorkloadReport, Series]:
     """`last` may be another member's, with an empty series."""
-    last = last or WorkloadReport(0, now.unix, author)
+    last = last or WorkloadReport(0, now.unix, author.node)
     if series.at is not None and now.monotonic - series.at > GAP_SECONDS:
         series = Series()
-    check = Check(sample, series, last.warnings, now.monotonic, patience)
+    check = Check(sample, series, last.warnings, now.monotonic, author.patience)
     alarms = forecasts(check)
     findings = [*alarm.findings(check, alarms), *(finding for rule in _RULES for finding in rule.findings(check))]
-    shown = _by_topic(sample, findings)
+    shown = _by_topic(sample, findings, author.cluster)
     over = {finding.warning.id for finding in findings if isinstance(finding, Over)}
     warnings, quiet_seconds = _follow_up(check, last.warnings, shown, over)
     begun, omitted = _begin(shown.values(), warnings, now)
@@ -53,7 +64,7 @@ def judge(
     report = WorkloadReport(
         last.serial + 1,
         now.unix,
-        author,
+        author.node,
         tuple(_with_backlog(check, warning, now) for warning in warnings),
         omitted,
         gaps.unchecked(check),
@@ -75,11 +86,14 @@ def _topic(warning: WorkloadWarning) -> _Topic:
     return warning.kind, warning.subject
 
 
-def _by_topic(sample: Sample, findings: Iterable[WorkloadWarning | Over]) -> dict[_Topic, WorkloadWarning]:
+def _by_topic(
+    sample: Sample, findings: Iterable[WorkloadWarning | Over], cluster: ClusterKind
+) -> dict[_Topic, WorkloadWarning]:
     shown: dict[_Topic, WorkloadWarning] = {}
     for finding in findings:
         if isinstance(finding, WorkloadWarning) and not intended.is_intended(sample.intended, *_topic(finding)):
-            shown.setdefault(_topic(finding), finding)
+            is_passed_on = bool(finding.id)
+            shown.setdefault(_topic(finding), finding if is_passed_on else remedies.completed(finding, cluster))
     return shown
 
 
@@ -95,9 +109,7 @@ def _follow_up(
             continue
         if fresh := shown.get(_topic(warning)):
             backlog = warning.backlog if fresh.queues[:1] == warning.queues[:1] else ()
-            warnings.append(
-                replace(_completed(fresh), id=warning.id, since=warning.since, backlog=backlog, confirmed=True)
-            )
+            warnings.append(replace(fresh, id=warning.id, since=warning.since, backlog=backlog, confirmed=True))
         elif not gaps.is_observed(check, warning):
             warnings.append(replace(warning, confirmed=False))
             quiet_seconds[warning.id] = quiet
@@ -119,20 +131,8 @@ def _begin(
         counts[warning.kind] += 1
         if counts[warning.kind] <= WARNINGS_OF_A_KIND:
             identifier = f"{warning.kind}-{now.unix:.0f}-{counts[warning.kind]}"
-            begun.append(replace(_completed(warning), id=identifier, since=now.unix))
+            begun.append(replace(warning, id=identifier, since=now.unix))
     return begun, len(new) - len(begun)
-
-
-def _completed(warning: WorkloadWarning) -> WorkloadWarning:
-    """With the last steps of every remedy. One that a rule only passes on has them already."""
-    if warning.id:
-        return warning
-    steps = list(warning.remedy)
-    if warning.kind in intended.KINDS:
-        steps.append(remedies.mark_intended(warning.kind, warning.subject))
-    if rows := [step for step in steps if step.row]:
-        steps.append(replace(remedies.APPLY, names_client=all(step.names_client for step in rows)))
-    return replace(warning, remedy=tuple(steps))
 
 
 def _with_backlog(check: Check, warning: WorkloadWarning, now: Moment) -> WorkloadWarning:
@@ -160,9 +160,10 @@ def _next_series(check: Check, ended: set[_Topic]) -> Series:
         return age <= pause_seconds or (age <= GAP_SECONDS and (kind in blind or gaps.hides(check, subject)))
 
     trends, streaks = {**check.before.trends, **check.trends}, {**check.before.streaks, **check.streaks}
+    lasting = [(key, streak) for key, streak in streaks.items() if is_kept(key, streak.at, streak.pause_seconds)]
     return Series(
         check.now,
         {key: trend for key, trend in trends.items() if is_kept(key, trend.at)},
-        {key: streak for key, streak in streaks.items() if is_kept(key, streak.at, streak.pause_seconds)},
+        dict(sorted(lasting, key=lambda pair: pair[1].at)[-STREAKS_MAX:]),
         check.queues,
     )

@@ -3,13 +3,30 @@
 import json
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 
+from rmqcluster.core.hosts import ClusterKind
 from rmqcluster.core.workload import intended
-from rmqcluster.core.workload.report import Step, Subject, SubjectType, WarningKind
+from rmqcluster.core.workload.report import Step, Subject, SubjectType, WarningKind, WorkloadWarning
 from rmqcluster.core.workload.sample import QueueSample, Sample
 
-TOP = Step("Watch the rates", "top")
-APPLY = Step("After editing definitions.json, apply it", "up")
+TOP = Step("Watch the numbers", "top")
+
+
+def completed(warning: WorkloadWarning, cluster: ClusterKind) -> WorkloadWarning:
+    """With the last steps of every remedy."""
+    steps, text = list(warning.remedy), "After editing definitions.json, apply it"
+    if any(step.row for step in steps):
+        text = (
+            'The file has to list a row\'s vhost under "vhosts", which gives the accounts in .env their usual rights '
+            "there. Then apply it"
+        )
+    if warning.kind in intended.KINDS:
+        steps.append(_mark_intended(warning.kind, warning.subject))
+    if rows := [step for step in steps if step.row]:
+        command = "provision" if cluster is ClusterKind.HOSTS else "up"
+        steps.append(Step(text, command, names_client=all(step.names_client for step in rows)))
+    return replace(warning, remedy=tuple(steps))
 
 
 def exactly(name: str) -> str:
@@ -58,7 +75,7 @@ def dead_letter_queue(queue: QueueSample) -> tuple[Step, dict[str, object]]:
     return step, {"dead-letter-exchange": "", "dead-letter-routing-key": name}
 
 
-def mark_intended(kind: WarningKind, subject: Subject) -> Step:
+def _mark_intended(kind: WarningKind, subject: Subject) -> Step:
     row = {"name": intended.PARAMETER, "value": {kind: {subject.vhost or "*": [subject.name]}}}
     text = 'If this is intended, merge this row into "global_parameters" in definitions.json'
     return Step(text, row=json.dumps(row), names_client=subject.type is SubjectType.ACCOUNT)
