@@ -12,10 +12,11 @@ GAP = 2  # characters between two columns
 STYLES = {  # the words of the screens have the same colour everywhere
     r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|\+00:00)": "dim",
     r"(?m)^(?:HEALTHY|OK)\b": "bold green",
-    r"(?m)^(?:DEGRADED|BLOCKED|COORDINATION LOST|WARN)\b|\[warning\]": "bold yellow",
+    r"(?m)^(?:DEGRADED|BLOCKED|COORDINATION LOST|WARN|WARNING)\b|^warnings: \d+|\[warning\]": "bold yellow",
     r"(?m)^(?:UNAVAILABLE|UNKNOWN|WRONG)\b|\b(?:LOST|HELD)\b|\[(?:error|critical)\]": "bold red",
     r"(?m)(?<=: )healthy\b": "green",
     r"(?m)(?<=: )(?:down|unhealthy|unreachable)\b": "red",
+    r"(?m)^not checked\b|\b\d+ warnings?\.$": "yellow",
     r"(?m)^(?:NEXT|DO|DON'T)\b": "bold",
 }
 CELL_STYLES = {"no": "red", "?": "yellow"}

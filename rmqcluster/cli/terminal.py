@@ -76,7 +76,7 @@ def watch(refresh: Callable[[], tuple[int, Sequence["Part"]]], seconds: float, *
 
 @contextmanager
 def _screen(seconds: float, wanted: bool) -> Iterator[Callable[[Sequence["Part"]], None]]:
-    if not (wanted and _is_terminal(sys.stdout)):
+    if not (wanted and is_terminal(sys.stdout)):
         yield _echo_plain
         return
     from rmqcluster.cli import animation
@@ -103,9 +103,9 @@ def ended_in_order() -> Iterator[None]:
             signal.signal(one, before[one])
 
 
-def _is_terminal(stream: TextIO) -> bool:
+def is_terminal(stream: TextIO) -> bool:
     return stream.isatty() and os.environ.get("TERM") != "dumb"
 
 
 def _has_colours(stream: TextIO) -> bool:
-    return _is_terminal(stream) and not os.environ.get("NO_COLOR")
+    return is_terminal(stream) and not os.environ.get("NO_COLOR")

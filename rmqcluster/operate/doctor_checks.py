@@ -15,15 +15,18 @@ from rmqcluster.broker.conf.endpoints import amqps_context, amqps_port, manageme
 from rmqcluster.broker.definitions import reading as definitions
 from rmqcluster.broker.definitions.desired import admitted, vhosts
 from rmqcluster.broker.version import find_scripts
+from rmqcluster.commands import STATUS
 from rmqcluster.config import parse
 from rmqcluster.config.keyring import keyring
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.model import StoreView
+from rmqcluster.core.workload.report import WorkloadReport
 from rmqcluster.errors import ConfigurationError, StoreRefused, StoreUnavailable
 from rmqcluster.operate.status_sources import NoAnswer, fetch
 from rmqcluster.process.reserve import raise_limit
 from rmqcluster.status.format import shown
 from rmqcluster.status.model import Status
+from rmqcluster.status.warnings import gap_line, gaps, omitted_line, since_words, total
 from rmqcluster.store.facts import ServerFacts
 from rmqcluster.store.redis_store import RedisStore
 from rmqcluster.timed_http import resolved
@@ -141,6 +144,18 @@ def cluster(status: Status) -> Iterator[Finding]:
     level = Level.WRONG if status.cluster_id else Level.WARN  # before the first start none is expected
     yield from (Finding("cluster", level, reason, do) for reason, do in status.findings)
     yield from (Finding("cluster", Level.OK, note) for note in status.notes)
+
+
+def workload(report: WorkloadReport | None) -> Iterator[Finding]:
+    """Never WRONG, as warnings change no exit code."""
+    for warning in report.warnings if report else ():
+        words = f"{warning.kind}, {since_words(warning)}: {warning.text} {warning.culprit}".rstrip()
+        yield Finding("workload", Level.WARN, words, f"see its remedy: {STATUS}")
+    if report and report.omitted:
+        yield Finding("workload", Level.WARN, omitted_line(report))
+    yield from (Finding("workload", Level.UNKNOWN, gap_line(gap)) for gap in gaps(report))
+    if total(report) == 0:
+        yield Finding("workload", Level.OK, "no warnings")
 
 
 def peers(view: StoreView | None, settings: Settings) -> Iterator[Finding]:

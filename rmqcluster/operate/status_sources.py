@@ -104,14 +104,19 @@ def _from_store(session: Session, store: StoreView, started_at: float) -> Source
 
 def read_workload(session: Session) -> WorkloadReport | None:
     """None if there is no report, or Redis cannot be read."""
+    return read_workload_with_age(session)[0]
+
+
+def read_workload_with_age(session: Session) -> tuple[WorkloadReport | None, float]:
+    """The age is in seconds, and 0 without a report."""
     try:
         stored = session.store.read_workload()
     except StoreUnavailable:
-        return None
+        stored = None
     if stored is None:
-        return None
+        return None, 0.0
     report, age_seconds = stored
-    return report.aged(age_seconds)
+    return report.aged(age_seconds), age_seconds
 
 
 def _past(session: Session) -> Past:

@@ -11,11 +11,13 @@ from rmqcluster.api.feed import PASSING
 from rmqcluster.api.monitor import MonitorApi
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.records import Event
+from rmqcluster.core.workload.report import WarningKind
 from rmqcluster.errors import ConfigurationError, StoreUnavailable
 from rmqcluster.process.signals import Wakeup
 from rmqcluster.status.format import shown
 from rmqcluster.status.history import EVENTS_READ
 from rmqcluster.status.model import DONT, Status
+from rmqcluster.status.warnings import gap_line, gaps, warning_lines
 from rmqcluster.store.redis_store import RedisStore
 
 READ_SECONDS = 2.0
@@ -23,12 +25,14 @@ Read = Callable[[Mapping[str, str | None]], Status]  # is given the members seen
 
 
 class HealthLog:
-    """Logs the status when it changes, and each new event once."""
+    """Logs the status when it changes, and each warning and new event once."""
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
         self._status = ""
         self._event_ids: set[str] | None = None
+        self._warning_ids: set[str] = set()
+        self._unchecked: set[WarningKind] = set()
 
     def status(self, status: Status) -> None:
         to_do, donts = status.to_do
@@ -44,6 +48,21 @@ class HealthLog:
             self._status = without_durations
             for line in lines:
                 self._journal.say(line, kind="monitor", epoch=status.epoch or 0)
+
+    def warnings(self, status: Status) -> None:
+        """New figures in their sentences are no news. The end of a warning is an event."""
+        report, lines = status.workload, list[str]()
+        if report is not None:
+            for warning in report.warnings:
+                if warning.id not in self._warning_ids:
+                    lines += warning_lines(warning, status.operator_shell)
+            self._warning_ids = {warning.id for warning in report.warnings}
+        unchecked = {kind for gap in gaps(report) for kind in gap.kinds}
+        if unchecked != self._unchecked:
+            self._unchecked = unchecked
+            lines += [gap_line(gap) for gap in gaps(report)] or ["all kinds of warning are checked now"]
+        for line in lines:
+            self._journal.say(line, kind="monitor", epoch=status.epoch or 0)
 
     def events(self, events: tuple[Event, ...]) -> None:
         """The first call brings the history from before the start, which is no news."""
@@ -69,6 +88,7 @@ class _Follower:
                 self._log.events(self._events)
         self._api.show(status, self._events)
         self._log.status(status)
+        self._log.warnings(status)
         return READ_SECONDS
 
 

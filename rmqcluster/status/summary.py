@@ -111,6 +111,8 @@ def summarise(sources: Sources) -> Status:
     advice = [_advice(note, sources) for note in (*found, *bad, *_unexplained(found, bad))]
     essential = [note for note in found if note.essential]
     warning_count = warnings.counted(sources.workload)
+    if warning_count and not any(note.do for note in bad):  # the line is short, and a repair comes first
+        advice.insert(0, Advice("follow the remedy of each warning"))
     return Status(
         verdict=verdict,
         headline=_headline(picture, verdict) + (f" {warning_count}." if warning_count else ""),

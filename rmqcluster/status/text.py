@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from rmqcluster.status.format import clock, duration, short_name, utc
 from rmqcluster.status.model import DONT, MemberStatus, Status
+from rmqcluster.status.warnings import summary_line
 
 UP_STATES = ("running", "member", "drained")  # states that contradict a broker that is down
 LINES_MAX = 9  # before the table
@@ -44,6 +45,8 @@ def health_text(status: Status, postgres: str) -> str:
     lines.append(f"Members: {_members_word(status, registered)}")
     lines.append(f"Master:  {_master_word(status)}")
     lines.append(f"postgres: {postgres}")
+    if warnings := summary_line(status.workload, status.operator_shell):
+        lines.append(warnings)
     return "\n".join(lines)
 
 

@@ -8,6 +8,7 @@ import sys
 import pytest
 from cli_bench import Bench, Executor, Run
 from cli_scenes import A, C, healthy, lost
+from shown_reports import quiet
 from terminal import Terminal
 
 pytestmark = pytest.mark.redis
@@ -48,6 +49,7 @@ def test_colours_change_no_word(bench: Bench, run: Run) -> None:
 def test_a_table_that_does_not_fit_becomes_paragraphs(bench: Bench) -> None:
     """Nothing is cut, and no word is broken, where a phone shows 40 columns."""
     healthy(bench)
+    bench.store(A).write_workload(quiet())
     with Terminal(*COMMAND, "status", columns=40) as screen:
         screen.end()
     members = screen.plain.partition("\n\n")[2]

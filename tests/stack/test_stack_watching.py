@@ -260,3 +260,40 @@ def test_the_real_help_needs_no_stack(run: Run, words: tuple[str, ...], shown: s
 
     assert code == 0
     assert shown in out
+
+
+def exits_with(deployed: EngineServer, *codes: int) -> None:
+    remaining = iter(codes)
+    deployed.answers["GET /exec/x1/json"] = lambda: (200, {"Running": False, "ExitCode": next(remaining)})
+
+
+@pytest.mark.parametrize("form", [[], ["--json"]])
+def test_a_member_decides_whether_warnings_fail_the_status(typed: Run, deployed: EngineServer, form) -> None:
+    exits_with(deployed, 1)
+    deployed.commands.append(frame("{}"))
+
+    assert typed("status", "--fail-on-warning", *form)[0] == 1
+    assert deployed.bodies[0]["Cmd"] == ["rmqcluster", "status", "--fail-on-warning", "--stack", *form]
+
+
+@pytest.mark.parametrize("form", [[], ["--json"]])
+@pytest.mark.parametrize(("its_code", "expected"), [(0, 1), (2, 2)])
+def test_an_earlier_release_checks_no_warning(typed: Run, deployed: EngineServer, form, its_code, expected) -> None:
+    exits_with(deployed, 64, its_code)
+    deployed.commands += [frame(""), frame('{"verdict": "its own"}')]
+    code, out, _ = typed("status", "--fail-on-warning", *form)
+
+    assert code == expected
+    assert "its own" in out
+    assert "the stack runs an earlier release" in out
+
+
+@pytest.mark.parametrize("form", [[], ["--json"]])
+def test_top_is_that_of_a_member_or_says_why_not(typed: Run, deployed: EngineServer, form) -> None:
+    exits_with(deployed, 0, 64)
+    deployed.commands += [frame("{}"), frame("")]
+
+    assert typed("top", *form)[:2] == (0, "{}\n")
+    code, out, _ = typed("top", *form)
+    assert code == 69
+    assert "the stack runs an earlier release" in out

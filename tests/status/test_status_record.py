@@ -9,13 +9,16 @@ from test_status_situations import SITUATIONS
 
 from rmqcluster.core.model import BrokerPhase, Lease, Policy, StoreView
 from rmqcluster.core.records import Moved, Past
+from rmqcluster.core.workload.report import WarningKind
 from rmqcluster.status.format import clock, shown, utc
 from rmqcluster.status.members import is_running, membership_confirmed
 from rmqcluster.status.model import Sources, Verdict
 from rmqcluster.status.summary import summarise
 from rmqcluster.status.text import health_text, status_text
+from rmqcluster.status.warnings import NO_REPORT
 
 KEYS = ["verdict", "reasons", "next", "do", "cluster_id", "size", "epoch", "master", "paused", "members", "redis"]
+WARNING_KEYS = ["warnings", "warnings_omitted", "unchecked"]
 MEMBER_KEYS = [
     *("node", "role", "registered", "heartbeat_age_seconds", "running", "mutual", "state", "version", "http"),
     *("management", "held", "held_kind", "tls", "certificate_days", "ca_days"),
@@ -27,7 +30,7 @@ def test_json_has_exactly_the_contract_keys(name: str) -> None:
     """Every status document has the contract's keys, in its order, and is valid JSON."""
     document = json.loads(json.dumps(SITUATIONS[name][0].as_json()))
 
-    assert list(document) == [*KEYS, "operation", "change", "lacking", "single_copies"]
+    assert list(document) == [*KEYS, "operation", "change", "lacking", "single_copies", *WARNING_KEYS]
     assert list(document["redis"]) == ["reachable", "last_contact_seconds", "warnings", "trouble", "fix"]
     assert all(list(row) == MEMBER_KEYS for row in document["members"])
 
@@ -52,6 +55,9 @@ def test_healthy_document() -> None:
         "change": None,
         "lacking": NOT_SEEN,
         "single_copies": None,
+        "warnings": None,
+        "warnings_omitted": 0,
+        "unchecked": [{"kinds": list(WarningKind), "reason": NO_REPORT.reason}],
     }
     assert isinstance(rows, list)
     assert rows[0] == {

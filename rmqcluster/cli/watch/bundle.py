@@ -42,7 +42,8 @@ def _bundle_of_stack(target: "StackTarget", file: str | None, as_json: bool) -> 
 def bundle(session: Session, file: str | None, as_json: bool) -> int:
     """Write FILE (- for standard output), a .tar.gz with status, queues, history, rules, findings and settings.
 
-    No password, cookie or message is in it. Names of hosts, accounts and queues are.
+    No password, cookie or message is in it. Names of hosts, accounts and queues are, and so are the address and
+    the connection name of each client that a warning names.
     """
     return _write(file, _parts(session), as_json)
 

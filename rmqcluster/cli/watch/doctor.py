@@ -73,8 +73,12 @@ def _print(found: list[Finding], as_json: bool) -> None:
 def _run_checks(session: Session) -> list[Finding]:
     settings = session.settings
     found = [*doctor_checks.configuration(settings), *doctor_checks.redis_server(session.store, settings)]
-    view = _view(session)
-    found += [*doctor_checks.cluster(read_status(session)), *doctor_checks.peers(view, settings)]
+    view, status = _view(session), read_status(session)
+    found += [
+        *doctor_checks.cluster(status),
+        *doctor_checks.workload(status.workload),
+        *doctor_checks.peers(view, settings),
+    ]
     ask = _asking_once(session, view)
     found += [*delivery_limits(ask), *queue_policies(ask)]
     if not session.demo:  # the demo's members have their own directories and ports, all checked when it starts

@@ -7,23 +7,26 @@ import click
 from rmqcluster.cli.maintain.operation_commands import Mode, request_operation
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import echo
-from rmqcluster.commands import from_member
+from rmqcluster.commands import Here, from_member
 from rmqcluster.control import guards
 from rmqcluster.control.plans import Plan
 from rmqcluster.control.request import OperationRequest, refuse
 from rmqcluster.core.adoption import NOT_ADOPTED, is_pending
 from rmqcluster.core.operations import OperationKind
+from rmqcluster.core.workload.report import WarningKind
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.operate.queue_listing import list_queues
+from rmqcluster.operate.status_sources import read_workload
 from rmqcluster.status.format import short_name, shown
 from rmqcluster.status.queue_problems import Queue
+from rmqcluster.status.warnings import gap_line, gaps, kinds_of_queue, summary_line
 
 NAME_CHARACTERS = 80
 COLUMNS = ("QUEUE", "TYPE", "LEADER", "REPLICAS", "READY", "UNACKED", "CONSUMERS", "PROBLEM")
 
 
 @click.command()
-@click.option("--problems", is_flag=True, help="Only those with a problem.")
+@click.option("--problems", is_flag=True, help="Only those with a problem or a warning.")
 @click.option("--repair", is_flag=True, help="Add missing replicas now, which happens by itself unless it is paused.")
 @command_options()
 def queues(session: Session, problems: bool, repair: bool, as_json: bool) -> int:
@@ -41,14 +44,18 @@ def queues(session: Session, problems: bool, repair: bool, as_json: bool) -> int
     if view and is_pending(view.announcements.values()):
         refuse(from_member(NOT_ADOPTED))
     listing = list_queues(session, view)
-    found = listing.queues
-    chosen = [one for one in found if one.problem or not problems]
+    report = read_workload(session) if view else None
+    rows = [(queue, kinds_of_queue(report, queue.vhost, queue.name)) for queue in listing.queues]
+    chosen = [(queue, kinds) for queue, kinds in rows if queue.problem or kinds or not problems]
     if as_json:
-        echo_json([asdict(one) | {"problem": one.problem} for one in chosen])
+        echo_json([asdict(queue) | {"problem": queue.problem, "warnings": kinds} for queue, kinds in chosen])
     elif chosen:
-        echo([COLUMNS, *map(_cells, chosen)])
+        echo([COLUMNS, *(_cells(queue, kinds) for queue, kinds in chosen)])
     else:
-        click.echo(f"none of {len(found)} queues has a problem" if problems else "there are no queues to show")
+        click.echo(f"none of {len(rows)} queues has a problem" if problems else "there are no queues to show")
+    if problems:  # a warning may be about no queue, or about one that is not listed
+        for line in filter(None, (summary_line(report, Here.shell), *map(gap_line, gaps(report)))):
+            click.echo(line, err=True)
     if listing.unseen:
         words = "in virtual hosts that the definitions file does not name, or were declared just now"
         fix = "To see all, set MQ_ADMIN_USER and MQ_ADMIN_PASS_FILE to an account that the brokers accept"
@@ -61,7 +68,8 @@ def _repair(session: Session, mode: Mode) -> int:
     return request_operation(session, mode, view, Plan(OperationRequest(OperationKind.GROW), guards.grow(view)))
 
 
-def _cells(queue: Queue) -> tuple[str, ...]:
+def _cells(queue: Queue, kinds: list[WarningKind]) -> tuple[str, ...]:
+    warning = f"warning: {', '.join(kinds)}" if kinds else ""
     counts = (queue.ready, queue.unacknowledged, queue.consumers)
     return (
         shown(f"{queue.vhost} {queue.name}", NAME_CHARACTERS),
@@ -69,5 +77,5 @@ def _cells(queue: Queue) -> tuple[str, ...]:
         shown(short_name(queue.leader), NAME_CHARACTERS) if queue.leader else "-",
         f"{len(queue.online)}/{len(queue.replicas)}",
         *("?" if count is None else str(count) for count in counts),
-        shown(queue.problem) or "-",
+        "; ".join(filter(None, (shown(queue.problem), warning))) or "-",
     )

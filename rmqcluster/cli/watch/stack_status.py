@@ -1,4 +1,4 @@
-"""The status and the health of a stack, also while none of its containers answers. Importing it needs Docker's SDK.
+"""`status`, `health` and `top` of a stack, also while no container answers. Importing it needs Docker's SDK.
 
 Each reading finds a container again, so a watcher outlives the restart of any member.
 """
@@ -6,10 +6,13 @@ Each reading finds a container again, so a watcher outlives the restart of any m
 from datetime import UTC, datetime
 
 from rmqcluster.cli.terminal import say
-from rmqcluster.commands import UP, from_member
+from rmqcluster.commands import BUILD_UP, PLAIN, UP, from_member
+from rmqcluster.core.workload.report import Unchecked, WarningKind
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode
 from rmqcluster.status.model import Status, Verdict
 from rmqcluster.status.text import status_text
+from rmqcluster.status.top import top_json
+from rmqcluster.status.warnings import gap_json, gap_line, warnings_json
 from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm.deploy import report
 from rmqcluster.swarm.deploy.health import health_report, unreachable_report
@@ -18,12 +21,18 @@ from rmqcluster.targets.stack import StackTarget
 from rmqcluster.text import printable
 
 Reading = tuple[int, list[str]]  # the exit code, and the paragraphs to print
+VERDICT_CODES = frozenset(verdict.exit_code for verdict in Verdict)
+TOP_CODES = frozenset({ExitCode.OK, ExitCode.UNREACHABLE})
 
 
-def status(target: StackTarget) -> Reading:
+class NotUnderstood(EngineUnavailable):
+    """The container's release does not know the command, or one of its options."""
+
+
+def status(target: StackTarget, fail_on_warning: bool = False) -> Reading:
     """Followed by where each service runs, which only a manager knows."""
     try:
-        code, text = _ask(target, "status", "--stack")
+        code, text = _ask_for_status(target, fail_on_warning)
     except EngineUnavailable as error:
         unknown = _unknown(target, error)
         code, text = int(unknown.exit_code), status_text(unknown, datetime.now(UTC).timestamp())
@@ -32,17 +41,17 @@ def status(target: StackTarget) -> Reading:
     return code, [_for_this_shell(target, text), "", services(target)]
 
 
-def say_released_status(target: StackTarget) -> int:
+def say_released_status(target: StackTarget, fail_on_warning: bool = False) -> int:
     """For `swarm status`. Raises EngineUnavailable where `status` has the verdict UNKNOWN."""
     say(f"{services(target)}\n")
-    code, text = _ask(target, "status", "--stack")
+    code, text = _ask_for_status(target, fail_on_warning)
     say(_for_this_shell(target, text))
     return code
 
 
-def status_document(target: StackTarget) -> tuple[int, object]:
+def status_document(target: StackTarget, fail_on_warning: bool = False) -> tuple[int, object]:
     try:
-        code, document = _ask_for_json(target, "status", "--stack")
+        code, document = _ask_for_status_json(target, fail_on_warning)
     except EngineUnavailable as error:
         unknown = _unknown(target, error)
         return int(unknown.exit_code), unknown.as_json()
@@ -71,18 +80,67 @@ def health_document(target: StackTarget) -> tuple[int, object]:
     try:
         return _ask_for_json(target, "health")
     except EngineUnavailable:
-        document = {"verdict": Verdict.UNKNOWN, "rabbitmq": {}, "redis": "unknown", "postgres": "unknown"}
+        document: dict[str, object] = {
+            "verdict": Verdict.UNKNOWN,
+            "rabbitmq": {},
+            "redis": "unknown",
+            "postgres": "unknown",
+            "warnings": None,
+        }
         return int(Verdict.UNKNOWN.exit_code), document
 
 
-def _ask(target: StackTarget, *arguments: str) -> tuple[int, str]:
+def top(target: StackTarget) -> Reading:
+    try:
+        code, text = _ask(target, "top", codes=TOP_CODES)
+    except EngineUnavailable as error:
+        code, text = int(ExitCode.UNREACHABLE), gap_line(_gap(error))
+    return code, [text]
+
+
+def top_document(target: StackTarget) -> tuple[int, object]:
+    try:
+        return _ask_for_json(target, "top", codes=TOP_CODES)
+    except EngineUnavailable as error:
+        return int(ExitCode.UNREACHABLE), top_json(None, 0.0, PLAIN) | {"unchecked": [gap_json(_gap(error))]}
+
+
+def _ask_for_status(target: StackTarget, fail_on_warning: bool) -> tuple[int, str]:
+    if not fail_on_warning:
+        return _ask(target, "status", "--stack")
+    try:
+        return _ask(target, "status", "--fail-on-warning", "--stack")
+    except NotUnderstood as error:
+        code, text = _ask(target, "status", "--stack")
+        return max(code, int(ExitCode.DEGRADED)), f"{text}\n\n{gap_line(_gap(error))}"
+
+
+def _ask_for_status_json(target: StackTarget, fail_on_warning: bool) -> tuple[int, object]:
+    if not fail_on_warning:
+        return _ask_for_json(target, "status", "--stack")
+    try:
+        return _ask_for_json(target, "status", "--fail-on-warning", "--stack")
+    except NotUnderstood as error:
+        code, document = _ask_for_json(target, "status", "--stack")
+        if isinstance(document, dict):
+            document |= warnings_json(None, PLAIN) | {"unchecked": [gap_json(_gap(error))]}
+        return max(code, int(ExitCode.DEGRADED)), document
+
+
+def _gap(error: EngineUnavailable) -> Unchecked:
+    earlier = f"the stack runs an earlier release of rmqcluster. To update it: {BUILD_UP}"
+    return Unchecked(tuple(WarningKind), earlier if isinstance(error, NotUnderstood) else str(error))
+
+
+def _ask(target: StackTarget, *arguments: str, codes: frozenset[int] = VERDICT_CODES) -> tuple[int, str]:
     """Raises EngineUnavailable if the command gives no verdict, as when its container stops, and ConfigurationError."""
     answer = target.inside.rmqcluster(*arguments)
     if answer.code == ExitCode.CONFIGURATION:
         raise ConfigurationError(f"in {target.name}: {answer.err.strip()}")
-    if not answer.out.strip() or answer.code not in {verdict.exit_code for verdict in Verdict}:
+    if not answer.out.strip() or answer.code not in codes:
         why = printable(answer.err.strip() or answer.out.strip() or "it gave no reason", 300)
-        raise EngineUnavailable(f"`{arguments[0]}` ended with exit code {answer.code} in its container: {why}")
+        failure = NotUnderstood if answer.code == ExitCode.USAGE else EngineUnavailable
+        raise failure(f"`{arguments[0]}` ended with exit code {answer.code} in its container: {why}")
     return answer.code, answer.out.rstrip()
 
 
@@ -97,8 +155,8 @@ def _for_this_shell(target: StackTarget, text: str) -> str:
         return text
 
 
-def _ask_for_json(target: StackTarget, *arguments: str) -> tuple[int, object]:
-    code, text = _ask(target, *arguments, "--json")
+def _ask_for_json(target: StackTarget, *arguments: str, codes: frozenset[int] = VERDICT_CODES) -> tuple[int, object]:
+    code, text = _ask(target, *arguments, "--json", codes=codes)
     try:
         return code, parse_json(text)
     except ValueError as error:

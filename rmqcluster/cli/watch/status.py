@@ -22,6 +22,7 @@ from rmqcluster.operate.status_sources import read_status
 from rmqcluster.operate.waiting import wait_for_members
 from rmqcluster.status.model import Status
 from rmqcluster.status.text import health_text, member_table, member_word, redis_word, status_text
+from rmqcluster.status.warnings import needs_attention, total, warnings_text
 
 if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part
@@ -65,20 +66,23 @@ def _show_json(read: Callable[[], tuple[int, object]], watch: bool) -> int:
     return code
 
 
-def _status_of_stack(target: "StackTarget", watch: bool, as_json: bool, **_: bool) -> int:
+def _status_of_stack(target: "StackTarget", watch: bool, fail_on_warning: bool, as_json: bool, **_: bool) -> int:
     """A stack's status always includes its PostgreSQL."""
     from rmqcluster.cli.watch import stack_status
 
     with terminal.ended_in_order():
         if as_json:
-            return _show_json(partial(stack_status.status_document, target), watch)
+            return _show_json(partial(stack_status.status_document, target, fail_on_warning), watch)
         if named(click.get_current_context()).swarm and not watch:
-            return stack_status.say_released_status(target)
-        return _show(partial(stack_status.status, target), watch)
+            return stack_status.say_released_status(target, fail_on_warning)
+        return _show(partial(stack_status.status, target, fail_on_warning), watch)
 
 
 @click.command()
 @watch_option
+@click.option(
+    "--fail-on-warning", is_flag=True, help="Exit 1 also if there is a warning, or if nothing could be checked."
+)
 @command_options(on_stack=_status_of_stack)
 @click.option(
     "--stack",
@@ -88,19 +92,25 @@ def _status_of_stack(target: "StackTarget", watch: bool, as_json: bool, **_: boo
     metavar="[DIR|NAME]",
     help="Use this stack on Swarm. Without a value, include PostgreSQL (POSTGRES_HOST).",
 )
-def status(session: Session, watch: bool, stack: bool, as_json: bool) -> int:
-    """Verdict, members, facts, NEXT, DO. Exits 0 healthy, 1 degraded, 2 unavailable or unknown."""
+def status(session: Session, watch: bool, fail_on_warning: bool, stack: bool, as_json: bool) -> int:
+    """Verdict, members, facts, NEXT, DO, warnings. Exits 0 healthy, 1 degraded, 2 unavailable or unknown."""
+
+    def exit_code(reading: Status) -> int:
+        fails = fail_on_warning and needs_attention(reading.workload)
+        return int(max(reading.exit_code, ExitCode.DEGRADED if fails else ExitCode.OK))
 
     def document() -> tuple[int, object]:
         found = read_status(session, stack)
-        return int(found.exit_code), found.as_json()
+        return exit_code(found), found.as_json()
 
     def text() -> tuple[int, list["Part"]]:
         found = read_status(session, stack)
         table = ["", member_table(found)] if found.members else []
-        return int(found.exit_code), [
+        warnings = warnings_text(found.workload, found.operator_shell)
+        return exit_code(found), [
             status_text(found, datetime.now(UTC).timestamp()),
             *table,
+            *(["", warnings] if warnings else []),
             *_peers(session, found),
         ]
 
@@ -141,7 +151,13 @@ def health(session: Session, watch: bool, as_json: bool) -> int:
     def document() -> tuple[int, object]:
         code, found, postgres = read()
         brokers = {member.node: member_word(member) for member in found.members}
-        return code, {"verdict": found.verdict, "rabbitmq": brokers, "redis": redis_word(found), "postgres": postgres}
+        return code, {
+            "verdict": found.verdict,
+            "rabbitmq": brokers,
+            "redis": redis_word(found),
+            "postgres": postgres,
+            "warnings": total(found.workload),
+        }
 
     def text() -> tuple[int, list["Part"]]:
         code, found, postgres = read()

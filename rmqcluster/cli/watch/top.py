@@ -1,0 +1,65 @@
+"""`top`: the busiest queues and accounts, and each member's room."""
+
+import sys
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+import click
+
+from rmqcluster.cli import terminal
+from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.commands import Here
+from rmqcluster.core.workload.report import STALE_SECONDS, WorkloadReport
+from rmqcluster.errors import ExitCode
+from rmqcluster.operate.status_sources import read_workload_with_age
+from rmqcluster.status.top import top_json, top_parts
+
+if TYPE_CHECKING:
+    from rmqcluster.cli.drawing import Part
+    from rmqcluster.targets.stack import StackTarget
+
+REFRESH_SECONDS = 3.0
+
+
+def _top_of_stack(target: "StackTarget", as_json: bool) -> int:
+    from rmqcluster.cli.watch import stack_status
+
+    with terminal.ended_in_order():
+        if not as_json:
+            return _show(partial(stack_status.top, target))
+        code, document = stack_status.top_document(target)
+        echo_json(document)
+        return code
+
+
+@click.command()
+@command_options(on_stack=_top_of_stack)
+def top(session: Session, as_json: bool) -> int:
+    """Each member's room, and the busiest accounts and queues with their rates. Exits 69 without current figures.
+
+    On a terminal it refreshes until Ctrl-C or q; the members measure every 15 to 30 s. IN is published, OUT is
+    delivered, and AGAIN is redelivered. FILES and PROCESSES are shares of their limits.
+    """
+
+    def text() -> tuple[int, Sequence["Part"]]:
+        report, age_seconds = read_workload_with_age(session)
+        return _exit_code(report, age_seconds), top_parts(report, age_seconds, Here.shell)
+
+    if not as_json:
+        return _show(text)
+    report, age_seconds = read_workload_with_age(session)
+    echo_json(top_json(report, age_seconds, Here.shell))
+    return _exit_code(report, age_seconds)
+
+
+def _exit_code(report: WorkloadReport | None, age_seconds: float) -> int:
+    return int(ExitCode.OK if report and age_seconds <= STALE_SECONDS else ExitCode.UNREACHABLE)
+
+
+def _show(read: Callable[[], tuple[int, Sequence["Part"]]]) -> int:
+    if terminal.is_terminal(sys.stdout):
+        return terminal.watch(read, REFRESH_SECONDS)
+    code, parts = read()
+    terminal.echo(*parts)
+    return code
