@@ -25,6 +25,7 @@ class Request:
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)  # names in lower case
     client: str = ""  # its address
     outside: bool = False  # it came from outside of the cluster's network
+    has_token: bool = False  # verified; only then may an answer name clients
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +92,9 @@ class Context:
 
     @property
     def status(self) -> Status | None:
-        return status_of(self.snapshot, self.now, self.settings) if self.snapshot else None
+        if self.snapshot is None:
+            return None
+        return status_of(self.snapshot, self.now, self.settings, names_clients=self.request.has_token)
 
 
 def as_json(document: object, status: int = 200) -> Answer:

@@ -27,7 +27,7 @@ def status_of(snapshot: Snapshot, now: float, settings: Settings, *, names_clien
         said, peer_views = replace(said, view=None, mutual=None, answers=None), {}
     peers = seen.disk.marker.peers if seen.disk.marker else ()
     missed = {node: max(0.0, now - since) for node, since in seen.missed_since.items()}
-    workload = snapshot.workload
+    workload = snapshot.workload and snapshot.workload.aged(now - snapshot.tick_at)
     return summarise(
         Sources(
             policy=seen.policy,

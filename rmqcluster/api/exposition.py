@@ -1,7 +1,7 @@
 """One scrape for Prometheus, by its own library. What is unknown (None) has no sample."""
 
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import accumulate
 
 from prometheus_client import generate_latest
@@ -10,6 +10,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from rmqcluster.core.records import Histogram
 
 Value = float | bool | None
+Samples = Mapping[tuple[str, ...], Value]  # by the values of their labels
 
 
 class Scrape:
@@ -23,11 +24,14 @@ class Scrape:
 
     def labelled(self, name: str, text: str, label: str | None, samples: Mapping[str, Value]) -> None:
         """`samples` are keyed by the value of their label."""
+        self.with_labels(name, text, [label] if label else [], {(key,): value for key, value in samples.items()})
+
+    def with_labels(self, name: str, text: str, labels: Sequence[str], samples: Samples) -> None:
         kind = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
-        family = kind(name, text, labels=[label] if label else [])
+        family = kind(name, text, labels=labels)
         for key, value in samples.items():
             if value is not None:
-                family.add_metric([key], value)
+                family.add_metric(key, value)
         self._families.append(family)
 
     def histogram(self, name: str, text: str, found: Histogram) -> None:

@@ -4,11 +4,13 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 
 from rmqcluster import __version__
-from rmqcluster.api.exposition import Scrape, Value
+from rmqcluster.api.exposition import Samples, Scrape, Value
 from rmqcluster.core.model import BrokerPhase, Observation
 from rmqcluster.core.queues.facts import leaderless, short, stalled
 from rmqcluster.core.records import Counted, Snapshot
+from rmqcluster.core.workload.report import WarningKind, WorkloadReport
 from rmqcluster.status.model import MemberStatus, Status, Verdict
+from rmqcluster.status.warnings import gaps
 
 Read = Callable[[Status, Snapshot], Value]
 ReadOfCluster = Callable[[Status, Snapshot | None], Value]
@@ -74,6 +76,23 @@ def _held(row: MemberStatus) -> bool | None:
     return None if row.drained is None else row.held is not None
 
 
+def _warnings(report: WorkloadReport | None) -> Samples:
+    return {(kind.value,): report.count(kind) for kind in WarningKind} if report else {}
+
+
+def _unchecked(report: WorkloadReport | None) -> Samples:
+    return {(kind.value,): any(kind in gap.kinds for gap in gaps(report)) for kind in WarningKind}
+
+
+def _alarm_forecasts(report: WorkloadReport | None) -> Samples:
+    return {
+        (room.node, resource): gauge.alarm_seconds
+        for room in (report.members if report else ())
+        for resource, gauge in (("disk", room.disk), ("memory", room.memory))
+        if gauge is not None
+    }
+
+
 TICK = ("rmqcluster_loop_tick_age_seconds", "Age of the loop's last tick.")
 VERDICT = ("rmqcluster_verdict", "1 for the current verdict on the cluster.")
 OPERATION = ("rmqcluster_operation_seconds_left", "Until the deadline of that operation.")
@@ -130,6 +149,12 @@ SINGLE: tuple[tuple[str, str, Read], ...] = (
     ("rmqcluster_backup_age_seconds",
      "Since the last backup, if there was one; reported by the lease holder.", _as_lease_holder(_backup_age)),
 )
+OF_WORKLOAD: tuple[tuple[str, str, tuple[str, ...], Callable[[WorkloadReport | None], Samples]], ...] = (
+    ("rmqcluster_warnings", "Warnings of that kind that the status lists.", ("kind",), _warnings),
+    ("rmqcluster_warnings_unchecked", "May warnings of that kind be missing?", ("kind",), _unchecked),
+    ("rmqcluster_alarm_forecast_seconds", "Until its disk or memory alarm at the present rate, if one is in sight.",
+     ("node", "resource"), _alarm_forecasts),
+)
 # fmt: on
 OF_MEMBERS: tuple[tuple[str, str, Callable[[MemberStatus], Value]], ...] = (
     ("rmqcluster_member_drained", "Is it in maintenance?", lambda row: row.drained),
@@ -157,6 +182,8 @@ def metrics_text(status: Status | None, snapshot: Snapshot | None, tick_age_seco
             scrape.labelled(*OPERATION, "kind", {status.operation.kind: status.operation.seconds_left})
         for name, text, read in OF_MEMBERS:
             scrape.labelled(name, text, "node", {row.node: read(row) for row in status.members})
+        for name, text, labels, of_workload in OF_WORKLOAD:
+            scrape.with_labels(name, text, labels, of_workload(status.workload))
     if status is not None and snapshot is not None:
         for name, text, value in SINGLE:
             scrape.single(name, text, value(status, snapshot))

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from threading import Thread
 
@@ -45,7 +45,9 @@ class MonitorApi:
         }
 
     def show(self, status: Status, events: tuple[Event, ...]) -> None:
-        self._reading = _Reading(self._monotonic(), status, events)
+        """There is no login here, so no client is named."""
+        anonymous = replace(status, workload=status.workload and status.workload.anonymous())
+        self._reading = _Reading(self._monotonic(), anonymous, events)
         self._feed.wake()
 
     def respond(self, request: Request) -> Answer:

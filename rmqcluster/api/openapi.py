@@ -35,7 +35,7 @@ def _operation(route: Route) -> dict[str, object]:
         "summary": route.meaning,
         "parameters": [_parameter(one) for one in route.parameters],
         "responses": {**{str(status): good for status in (200, *route.statuses) if status < 400}, **refused},
-        "security": [{TOKEN: []}] if route.changes else [],
+        "security": [{TOKEN: []}] if route.changes else [{}, {TOKEN: []}] if route.names_clients else [],
     }
 
 

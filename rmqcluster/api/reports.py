@@ -1,4 +1,4 @@
-"""The routes that show what this supervisor knows. Nothing secret is in any of them."""
+"""The routes that show what this supervisor knows. They show no secret, and name clients only with the token."""
 
 from dataclasses import asdict, replace
 from datetime import UTC, datetime
@@ -32,23 +32,25 @@ def metrics(context: Context) -> Answer:
 
 def page(context: Context) -> Answer:
     """Made once for all pages that are open: each asks every second, and at every event."""
-    seen, outside = context.snapshot, context.request.outside
+    seen, request = context.snapshot, context.request
     if seen is None:
         early = starting()
         return replace(early, headers=(*early.headers, ("Refresh", "1")))
     newest = seen.events[-1].id if seen.events else ""
-    return context.reach.shared.answer((seen.tick_at, newest, outside), context.now, lambda: _page(context, seen))
+    key = (seen.tick_at, newest, request.outside, request.has_token)
+    return context.reach.shared.answer(key, context.now, lambda: _page(context, seen))
 
 
 def _page(context: Context, seen: Snapshot) -> Answer:
     text = page_html(
-        status_of(seen, context.now, context.settings),
+        status_of(seen, context.now, context.settings, names_clients=context.request.has_token),
         context.settings.node,
         seen.events,
         context.settings.policy.ttl_seconds,
         datetime.now(UTC).timestamp(),
         outside=context.request.outside,
         where=where_to_type(context.settings),
+        names_clients=context.request.has_token,
     )
     return Answer(200, HTML, text, (("Content-Security-Policy", POLICY),))
 

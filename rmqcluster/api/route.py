@@ -31,7 +31,8 @@ class Parameter:
 class Route:
     """`shape` is that of its document, see `shapes`; `statuses` are those besides 200 that `answer` gives.
 
-    Only a route that `changes` something takes a POST, and asks for the token.
+    Only a route that `changes` something takes a POST, and asks for the token. One that `names_clients` does so
+    only for a request with the token.
     """
 
     path: str
@@ -42,6 +43,7 @@ class Route:
     statuses: tuple[int, ...] = ()
     parameters: tuple[Parameter, ...] = ()
     changes: bool = False
+    names_clients: bool = False
 
     @property
     def methods(self) -> tuple[str, ...]:

@@ -35,7 +35,14 @@ NODE = Parameter("node", "the member: its node name, its host or its number", re
 TABLE = (
     Route("/livez", health.livez, "is the supervisor's loop alive?", TEXT, str, (503,)),
     Route("/readyz", health.readyz, "may clients connect to this member?", TEXT, str, (503,)),
-    Route("/status", reports.status, "the document of `status --json`", shape=shapes.STATUS, statuses=(503,)),
+    Route(
+        "/status",
+        reports.status,
+        "the document of `status --json`",
+        shape=shapes.STATUS,
+        statuses=(503,),
+        names_clients=True,
+    ),
     Route("/queues", reports.lookup, "the queues with a problem", shape=shapes.QUEUES, statuses=(503,)),
     Route("/peers", reports.lookup, "the instances on the bus, at most 100", shape=shapes.PEERS, statuses=(503,)),
     Route("/tasks", reports.lookup, "tasks by state, workers by tier", shape=shapes.TASKS, statuses=(503,)),
@@ -47,7 +54,7 @@ TABLE = (
     Route("/disk", reports.disk, "how new its disk is, for its peers", shape=shapes.DISK, statuses=(503,)),
     Route("/metrics", reports.metrics, "for Prometheus", PROMETHEUS, str),
     Route("/openapi.json", _description, "this table for programs", shape={}),
-    Route("/", reports.page, "the status for people, as it changes", HTML, str, (503,)),
+    Route("/", reports.page, "the status for people, as it changes", HTML, str, (503,), names_clients=True),
     _operation("/drain", verbs.drain, "take a member into maintenance", NODE),
     _operation("/revive", verbs.revive, "bring it back", NODE),
     _operation(
@@ -82,7 +89,8 @@ def answer(request: Request, context: Context) -> Answer:
     if request.method not in route.methods:
         allowed = ", ".join(route.methods)
         return Answer(405, TEXT, f"{request.path} takes {allowed}\n", (("Allow", allowed),))
-    context = replace(context, request=request)
+    has_token = request.has_token or _has_bearer_token(request, context)
+    context = replace(context, request=replace(request, has_token=has_token))
     if not route.changes:
         return route.answer(context)
     refused = _refusal(context)
@@ -107,7 +115,7 @@ def answer_after_login(request: Request, context: Context) -> Answer:
         return Answer(
             401, TEXT, ASKS_FOR_PASSWORD, (("WWW-Authenticate", 'Basic realm="rmqcluster", charset="UTF-8"'),)
         )
-    return answer(replace(request, outside=True), context)
+    return answer(replace(request, outside=True, has_token=True), context)
 
 
 def _password(encoded: str) -> str:
@@ -118,6 +126,14 @@ def _password(encoded: str) -> str:
         return ""
 
 
+def _has_bearer_token(request: Request, context: Context) -> bool:
+    token = context.settings.http_token
+    scheme, _, secret = request.headers.get("authorization", "").partition(" ")
+    if not token or scheme.lower() != "bearer":
+        return False
+    return hmac.compare_digest(secret.encode(), token.value.encode())
+
+
 def _refusal(context: Context) -> Answer | None:
     """Why this request may change nothing; None if it may."""
     token, headers = context.settings.http_token, context.request.headers
@@ -125,7 +141,6 @@ def _refusal(context: Context) -> Answer | None:
         return Answer(403, TEXT, OFF)
     if "origin" in headers and headers["origin"].partition("://")[2] != headers.get("host"):
         return Answer(403, TEXT, STRANGER)
-    scheme, _, secret = headers.get("authorization", "").partition(" ")
-    if not hmac.compare_digest(secret.encode(), token.value.encode()) or scheme.lower() != "bearer":
+    if not _has_bearer_token(context.request, context):
         return Answer(401, TEXT, ASKS_FOR_TOKEN, (("WWW-Authenticate", "Bearer"),))
     return None

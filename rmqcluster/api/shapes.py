@@ -1,11 +1,39 @@
 """The shapes of the JSON documents, written as types: `{name: type}` is an object with all these, `[type]` a list."""
 
+from dataclasses import dataclass
+
 from rmqcluster.core.bus_peers import BusPeer
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues.single_copies import SingleCopies
 from rmqcluster.core.records import Event
+from rmqcluster.core.workload.report import Client, Subject, Unchecked, WarningKind
 from rmqcluster.status.model import MemberStatus, OperationStatus, Verdict
 from rmqcluster.status.queue_problems import Problem
+
+
+@dataclass(frozen=True, slots=True)
+class _Step:
+    text: str
+    command: str | None
+    row: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class _Warning:
+    """A class, because only types can be joined with None."""
+
+    id: str
+    kind: WarningKind
+    subject: Subject
+    since: float
+    confirmed: bool
+    text: str
+    culprit: str
+    clients: tuple[Client, ...]
+    member: str | None
+    queues: tuple[Subject, ...]
+    remedy: tuple[_Step, ...]
+
 
 STATUS = {
     "verdict": Verdict,
@@ -29,6 +57,9 @@ STATUS = {
     "change": str | None,
     "lacking": str,
     "single_copies": SingleCopies | None,
+    "warnings": tuple[_Warning, ...] | None,
+    "warnings_omitted": int,
+    "unchecked": [Unchecked],
 }
 HISTORY = [Event]
 DISK = {"cluster_id": str | None, "generation": int | None, "generations": dict[str, int]}

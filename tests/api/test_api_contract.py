@@ -10,6 +10,7 @@ from hypothesis import Phase, assume, given, settings
 from scenes import TOKEN, Redis, snapshot
 from scenes import settings as supervisor_settings
 from schemathesis import BaseSchema, Case, GenerationMode
+from shown_reports import NO_LINKS, troubled
 
 from rmqcluster.api import feed
 from rmqcluster.api.lookups import UPTIMES, lookups
@@ -39,6 +40,7 @@ def described() -> Iterator[BaseSchema]:
     before, feed.STREAM_SECONDS = feed.STREAM_SECONDS, 0.01
     running = ApiServer(supervisor_settings())
     seen = snapshot(events=(Event("rabbit@a", "master", "moved", 850, 3, at=1.0, id="1-0"),))
+    seen = replace(seen, workload=replace(troubled(), unchecked=(NO_LINKS,)))
     running.attach(lambda: replace(seen, tick_at=time.monotonic()), Redis(), lookups(ask, ask))
     running.start()
     yield schemathesis.openapi.from_url(f"http://127.0.0.1:{running.port}/openapi.json")

@@ -97,7 +97,7 @@ def test_the_first_view_is_small_and_whole(browser: Browser, address: str, forme
 
 def test_the_last_hour_can_be_seen_and_read(page: Page, formed: Cluster) -> None:
     """A row for each member and one for the cluster, each with its words for who sees none of it."""
-    words = [str(one.get_attribute("aria-label")) for one in page.get_by_role("img").all()]
+    words = [str(one.get_attribute("aria-label")) for one in page.locator(".hour").get_by_role("img").all()]
 
     assert re.search("member away: LOST", words[1])
     assert re.search("member away: the broker exited", words[2])

@@ -13,9 +13,11 @@ from rmqcluster.api.operator_shell import ANYWHERE
 from rmqcluster.api.page.members import card
 from rmqcluster.api.page.recent_events import SHAPES, last_events, last_hour
 from rmqcluster.api.page.words import SIGNS, loud, sentences
+from rmqcluster.api.page.workload import room_section, warned_queues, warnings_section
 from rmqcluster.core.records import Event
 from rmqcluster.status.format import duration
 from rmqcluster.status.model import DONT, Status
+from rmqcluster.status.warnings import counted
 
 # Read on import: once the supervisor has given up root, it may not be allowed into the package's directory.
 SCRIPT = Path(__file__).with_name("page.js").read_text("utf-8")
@@ -42,8 +44,13 @@ def page_html(
     *,
     outside: bool,
     where: str = ANYWHERE,
+    names_clients: bool = False,
 ) -> str:
-    """All external text is escaped here once more, for HTML. Addresses of members lead nowhere `outside`."""
+    """All external text is escaped here once more, for HTML. Addresses of members lead nowhere `outside`.
+
+    Unless it `names_clients`, the caller has removed them from the status, and the page says so.
+    """
+    title = ", ".join(filter(None, (status.verdict, counted(status.workload))))
     sign = SIGNS[status.verdict]
     members = "".join(card(member, status, ttl_seconds, is_linked=not outside) for member in status.members)
     recent = last_events(events, status.operator_shell)
@@ -51,19 +58,25 @@ def page_html(
         '<!doctype html><html lang="en"><head><meta charset="utf-8">'
         '<meta name="viewport" content="width=device-width"><meta name="color-scheme" content="light dark">'
         f'<noscript><meta http-equiv="refresh" content="{REFRESH_SECONDS}"></noscript>'
-        f"<title>{sign} {status.verdict} - rmqcluster</title><style>{STYLE}</style></head><body>{SHAPES}"
+        f"<title>{sign} {title} - rmqcluster</title><style>{STYLE}</style></head><body>{SHAPES}"
         '<p id="silent" role="alert"></p><p id="said" role="status"></p><main>'
-        f'<header class="{status.verdict}"><i aria-hidden="true">{sign}</i><div><h1>{loud(status.headline)}</h1>'
+        f'<header class="{status.verdict}"><i aria-hidden="true">{sign}</i><div><h1>{_headline(status)}</h1>'
         f"<ul>{_facts(status)}</ul></div></header>{_acts(status, where)}"
         f'<section aria-labelledby="m"><h2 id="m">Members</h2><ul class="members">{members}</ul></section>'
+        f"{warnings_section(status, where, names_clients=names_clients)}"
         '<div class="pair" id="work" data-kept></div>'
-        f"{last_hour(events, status.members, unix_seconds)}"
+        f"{room_section(status)}{last_hour(events, status.members, unix_seconds)}"
         '<div class="pair"><section aria-labelledby="q"><h2 id="q">Queues with a problem</h2>'
-        '<div id="queues" data-kept><a href="/queues">as JSON</a></div></section>'
+        f'<div id="queues" data-kept><a href="/queues">as JSON</a></div>{warned_queues(status.workload)}</section>'
         f'<section aria-labelledby="w"><h2 id="w">What happened</h2><ul class="events">{recent}</ul>'
         f'<a href="/history">all that is remembered</a></section></div><footer>{_identity(status, node)}</footer>'
         f"</main><script>{SCRIPT}</script></body></html>\n"
     )
+
+
+def _headline(status: Status) -> str:
+    text, count = loud(status.headline), counted(status.workload)
+    return text.replace(count, f'<a class="degraded" href="#warnings">{count}</a>') if count else text
 
 
 def _facts(status: Status) -> str:

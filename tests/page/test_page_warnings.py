@@ -1,0 +1,69 @@
+"""Warnings in a browser. The supervisor's real HTTP server shows constructed reports, so no broker is needed."""
+
+import time
+from collections.abc import Iterator
+from dataclasses import replace
+from itertools import count
+from types import SimpleNamespace
+
+import pytest
+from api.scenes import NOW, TOKEN, settings, snapshot
+from playwright.sync_api import Page, expect
+from shown_reports import CLIENT, NO_LINKS, hostile, quiet, troubled
+from test_page import PATIENCE_MS, assert_everybody_can_use, picture
+
+from rmqcluster.api.server import ApiServer
+
+pytestmark = pytest.mark.release
+
+
+@pytest.fixture
+def member() -> SimpleNamespace:
+    return SimpleNamespace(report=quiet())
+
+
+@pytest.fixture
+def address(member: SimpleNamespace) -> Iterator[str]:
+    # Each snapshot is a new tick, as the clock stands still and a shared page would never expire.
+    ticks = count(NOW, -1e-6)
+    server = ApiServer(settings(), lambda: snapshot(workload=member.report, tick_at=next(ticks)), lambda: NOW)
+    server.start()
+    yield f"http://127.0.0.1:{server.port}/"
+    server.stop()
+
+
+def log_in(page: Page) -> None:
+    page.set_extra_http_headers({"Authorization": f"Bearer {TOKEN}"})
+    expect(page.locator("#warnings")).to_contain_text("publishes to it", timeout=PATIENCE_MS)
+
+
+def test_warnings_come_and_go_without_a_reload(page: Page, member: SimpleNamespace) -> None:
+    expect(page.locator("#warnings p")).to_have_text("none")
+    member.report = troubled(at=int(time.time()))
+    expect(page).to_have_title("✓ healthy, 2 warnings - rmqcluster", timeout=PATIENCE_MS)
+    assert CLIENT.account not in page.content()
+    log_in(page)
+
+    expect(page.locator("#warnings figure")).to_contain_text("412,000 messages in /fog invoices")
+    expect(page.locator("#room figure").first).to_contain_text("free disk 4.4 GiB, limit 2.0 GiB")
+    expect(page.locator("#room strong")).to_have_text(["alarm in 12m00s", "alarm in 30m00s"])
+    expect(page.locator(".forecast").first).to_be_visible()
+    page.set_viewport_size({"width": 1120, "height": 1050})
+    picture(page, "warnings")
+    assert_everybody_can_use(page)
+
+    member.report = replace(quiet(), unchecked=(NO_LINKS,))
+    expect(page.locator("article, .forecast")).to_have_count(0, timeout=PATIENCE_MS)
+    expect(page.locator("#warnings")).to_contain_text("not checked for link")
+
+
+def test_hostile_names_stay_text_and_are_copied_to_the_letter(page: Page, member: SimpleNamespace) -> None:
+    member.report = hostile()
+    log_in(page)
+    page.context.grant_permissions(["clipboard-read"])
+
+    for button, step in zip(page.locator("#warnings button").all(), hostile().warnings[0].remedy, strict=True):
+        button.click()
+        assert page.evaluate("navigator.clipboard.readText()") == step.to_paste()
+    expect(page.locator("img")).to_have_count(0)
+    assert_everybody_can_use(page)
