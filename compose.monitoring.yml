@@ -11,6 +11,7 @@ services:
     configs:
       - {source: prometheus, target: /etc/prometheus/prometheus.yml}
       - {source: alerts, target: /etc/prometheus/alerts.yml}
+      # - {source: broker_ca, target: /etc/prometheus/ca.pem} # with TLS=1
     networks: [fog-network]
     volumes:
       - {type: volume, source: prometheus_data, target: /prometheus}
@@ -54,6 +55,7 @@ volumes:
 configs:
   prometheus: {file: ./monitoring/prometheus.yml}
   alerts: {file: ./monitoring/alerts.yml}
+  # broker_ca: {file: ./tls/STACK/ca.pem} # with TLS=1: your stack's name, or the file in TLS_CA
   alertmanager: {file: ./monitoring/alertmanager.yml}
   grafana_sources: {file: ./monitoring/grafana-sources.yml}
   grafana_dashboards: {file: ./monitoring/grafana-dashboards.yml}

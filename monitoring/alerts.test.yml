@@ -1,6 +1,6 @@
 # promtool test rules monitoring/alerts.test.yml
 rule_files: [alerts.yml]
-evaluation_interval: 30s
+evaluation_interval: 1m
 
 tests:
   - name: A member dies, and comes back
@@ -254,3 +254,131 @@ tests:
       - {series: 'rmqcluster_queues_single_copy{instance="a"}', values: 9x70}
     alert_rule_test:
       - {alertname: RabbitMQQueuesWithOneCopy, eval_time: 65m, exp_alerts: []}
+
+  - name: Each kind of warning is one alert while it lasts, however many members report it
+    interval: 1m
+    input_series:
+      - {series: 'rmqcluster_warnings{instance="b", kind="alarm"}', values: 0 1 0x9}
+      - {series: 'rmqcluster_warnings{instance="a", kind="alarm"}', values: 0 1 0x9}
+      - {series: 'rmqcluster_warnings{instance="a", kind="resources"}', values: 0x1 1 0x9}
+      - {series: 'rmqcluster_warnings{instance="a", kind="dropped"}', values: 0x2 1 0x9}
+      - {series: 'rmqcluster_warnings{instance="a", kind="unacknowledged"}', values: 0x3 1 0x9}
+      - {series: 'rmqcluster_warnings{instance="a", kind="redelivery"}', values: 0x4 1 0x9}
+      - {series: 'rmqcluster_warnings{instance="a", kind="backlog"}', values: 0x5 1 0x9}
+      - {series: 'rmqcluster_warnings{instance="a", kind="connections"}', values: 0x6 1 0x9}
+      - {series: 'rmqcluster_warnings{instance="a", kind="link"}', values: 0x7 1 0x9}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: RabbitMQAlarmAhead
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "A disk or memory alarm is coming, and will block all publishers"
+              description: "When, which queues cause it, and the remedy: rmqcluster status"
+              runbook: docs/troubleshooting.md#warning-alarm
+      - {eval_time: 2m, alertname: RabbitMQAlarmAhead}
+      - eval_time: 2m
+        alertname: RabbitMQResourcesLow
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "A member is running out of file descriptors or Erlang processes"
+              description: "Which member, who uses most, and the remedy: rmqcluster status"
+              runbook: docs/troubleshooting.md#warning-resources
+      - {eval_time: 3m, alertname: RabbitMQResourcesLow}
+      - eval_time: 3m
+        alertname: RabbitMQMessagesDropped
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "Messages are dropped as unroutable, or by a delivery limit"
+              description: "Which exchange or queue, and the remedy: rmqcluster status"
+              runbook: docs/troubleshooting.md#warning-dropped
+      - {eval_time: 4m, alertname: RabbitMQMessagesDropped}
+      - eval_time: 4m
+        alertname: RabbitMQMessagesUnacknowledged
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "A consumer holds messages and acknowledges none"
+              description: "Which queue, which consumer, and the remedy: rmqcluster status"
+              runbook: docs/troubleshooting.md#warning-unacknowledged
+      - {eval_time: 5m, alertname: RabbitMQMessagesUnacknowledged}
+      - eval_time: 5m
+        alertname: RabbitMQRedeliveryLoop
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "The same messages are delivered over and over"
+              description: "Which queue, which consumer, and the remedy: rmqcluster status"
+              runbook: docs/troubleshooting.md#warning-redelivery
+      - {eval_time: 6m, alertname: RabbitMQRedeliveryLoop}
+      - eval_time: 6m
+        alertname: RabbitMQBacklogGrows
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "A backlog keeps growing"
+              description: "Which queue, who publishes to it, and the remedy: rmqcluster status"
+              runbook: docs/troubleshooting.md#warning-backlog
+      - {eval_time: 7m, alertname: RabbitMQBacklogGrows}
+      - eval_time: 7m
+        alertname: RabbitMQConnectionsMisused
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "Connections or channels leak, are opened for each message, or are close to a limit"
+              description: "Which account, from where, and the remedy: rmqcluster status"
+              runbook: docs/troubleshooting.md#warning-connections
+      - {eval_time: 8m, alertname: RabbitMQConnectionsMisused}
+      - eval_time: 8m
+        alertname: RabbitMQLinkDown
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "A shovel or federation link is down"
+              description: "Which link, why, and the remedy: rmqcluster status"
+              runbook: docs/troubleshooting.md#warning-link
+      - {eval_time: 9m, alertname: RabbitMQLinkDown}
+
+  - name: Nothing has ever been checked
+    interval: 1m
+    input_series:
+      - {series: 'rmqcluster_warnings_unchecked{instance="a", kind="alarm"}', values: 1x40}
+      - {series: 'rmqcluster_warnings_unchecked{instance="a", kind="link"}', values: 1x40}
+    alert_rule_test:
+      - {eval_time: 25m, alertname: RabbitMQWarningsUnchecked}
+      - eval_time: 35m
+        alertname: RabbitMQWarningsUnchecked
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "Warnings may be missing: not checked for half an hour"
+              description: "Which kinds, and why: rmqcluster status"
+              runbook: docs/warnings.md#what-is-not-checked
+
+  - name: One kind is no longer checked
+    interval: 1m
+    input_series:
+      - {series: 'rmqcluster_warnings_unchecked{instance="a", kind="alarm"}', values: 0x40}
+      - {series: 'rmqcluster_warnings_unchecked{instance="a", kind="link"}', values: 0 1x35 0x4}
+    alert_rule_test:
+      - {eval_time: 25m, alertname: RabbitMQWarningsUnchecked}
+      - eval_time: 35m
+        alertname: RabbitMQWarningsUnchecked
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "Warnings may be missing: not checked for half an hour"
+              description: "Which kinds, and why: rmqcluster status"
+              runbook: docs/warnings.md#what-is-not-checked
+      - {eval_time: 39m, alertname: RabbitMQWarningsUnchecked}
+
+  - name: An older broker, and a member without the report, alert nobody
+    interval: 1m
+    input_series:
+      - {series: 'rmqcluster_warnings_unchecked{instance="a", kind="alarm"}', values: 0x40}
+      - {series: 'rmqcluster_warnings_unchecked{instance="a", kind="link"}', values: 1x40}
+      - {series: 'rmqcluster_warnings_unchecked{instance="b", kind="alarm"}', values: 0 1x39}
+    alert_rule_test:
+      - {eval_time: 35m, alertname: RabbitMQWarningsUnchecked}

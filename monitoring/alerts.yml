@@ -196,3 +196,80 @@ groups:
           summary: "The last backup is {{ $value | humanizeDuration }} old"
           description: "See why it fails: rmqcluster backup FILE"
           runbook: docs/backup.md#take-a-backup
+
+      # The members have already waited before they warn, so these need no `for`.
+      - alert: RabbitMQAlarmAhead
+        expr: max(rmqcluster_warnings{kind="alarm"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A disk or memory alarm is coming, and will block all publishers"
+          description: "When, which queues cause it, and the remedy: rmqcluster status"
+          runbook: docs/troubleshooting.md#warning-alarm
+
+      - alert: RabbitMQResourcesLow
+        expr: max(rmqcluster_warnings{kind="resources"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A member is running out of file descriptors or Erlang processes"
+          description: "Which member, who uses most, and the remedy: rmqcluster status"
+          runbook: docs/troubleshooting.md#warning-resources
+
+      - alert: RabbitMQMessagesDropped
+        expr: max(rmqcluster_warnings{kind="dropped"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Messages are dropped as unroutable, or by a delivery limit"
+          description: "Which exchange or queue, and the remedy: rmqcluster status"
+          runbook: docs/troubleshooting.md#warning-dropped
+
+      - alert: RabbitMQMessagesUnacknowledged
+        expr: max(rmqcluster_warnings{kind="unacknowledged"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A consumer holds messages and acknowledges none"
+          description: "Which queue, which consumer, and the remedy: rmqcluster status"
+          runbook: docs/troubleshooting.md#warning-unacknowledged
+
+      - alert: RabbitMQRedeliveryLoop
+        expr: max(rmqcluster_warnings{kind="redelivery"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The same messages are delivered over and over"
+          description: "Which queue, which consumer, and the remedy: rmqcluster status"
+          runbook: docs/troubleshooting.md#warning-redelivery
+
+      - alert: RabbitMQBacklogGrows
+        expr: max(rmqcluster_warnings{kind="backlog"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A backlog keeps growing"
+          description: "Which queue, who publishes to it, and the remedy: rmqcluster status"
+          runbook: docs/troubleshooting.md#warning-backlog
+
+      - alert: RabbitMQConnectionsMisused
+        expr: max(rmqcluster_warnings{kind="connections"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Connections or channels leak, are opened for each message, or are close to a limit"
+          description: "Which account, from where, and the remedy: rmqcluster status"
+          runbook: docs/troubleshooting.md#warning-connections
+
+      - alert: RabbitMQLinkDown
+        expr: max(rmqcluster_warnings{kind="link"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A shovel or federation link is down"
+          description: "Which link, why, and the remedy: rmqcluster status"
+          runbook: docs/troubleshooting.md#warning-link
+
+      # No kind is checked, or one that was checked in the last day no longer is. Older brokers never allow them all.
+      - alert: RabbitMQWarningsUnchecked
+        expr: >-
+          min(rmqcluster_warnings_unchecked) == 1
+          or max(min by (kind) (rmqcluster_warnings_unchecked) - min by (kind) (min_over_time(rmqcluster_warnings_unchecked[1d]))) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Warnings may be missing: not checked for half an hour"
+          description: "Which kinds, and why: rmqcluster status"
+          runbook: docs/warnings.md#what-is-not-checked

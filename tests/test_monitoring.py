@@ -10,6 +10,8 @@ from pathlib import Path
 import pytest
 from ruamel.yaml import YAML
 
+from rmqcluster.core.workload.report import WarningKind
+
 TOP = Path(__file__).parent.parent
 MONITORING = TOP / "monitoring"
 OF_HISTOGRAMS = re.compile(r"_(bucket|sum|count)$")
@@ -58,3 +60,8 @@ def test_nothing_is_published_without_a_password() -> None:
     services = YAML(typ="safe").load(TOP / "compose.monitoring.yml")["services"]
     assert [name for name, one in services.items() if "ports" in one] == ["grafana"]
     assert "GF_SECURITY_ADMIN_PASSWORD__FILE" in services["grafana"]["environment"]
+
+
+def test_each_kind_of_warning_has_an_alert() -> None:
+    alerts = (MONITORING / "alerts.yml").read_text()
+    assert re.findall(r'rmqcluster_warnings\{kind="(\w+)"\}', alerts) == list(WarningKind)
