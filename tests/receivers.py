@@ -4,6 +4,7 @@ import email
 import email.policy
 import json
 import socketserver
+import ssl
 import threading
 from base64 import b64decode
 from contextlib import suppress
@@ -29,7 +30,7 @@ class _Receiver(socketserver.ThreadingTCPServer):
 class Webhook(_Receiver):
     """`posts` are JSON documents, and `calls` the paths of GETs. With the `status` None, it never answers."""
 
-    def __init__(self, status=200, tls=None):
+    def __init__(self, status: int | None = 200, tls: ssl.SSLContext | None = None) -> None:
         self.status, self.posts, self.calls, self.headers = status, [], [], {}
         super().__init__(_Http, tls)
         self.url = f"{'https://localhost' if tls else 'http://127.0.0.1'}:{self.port}/{TOKEN}"

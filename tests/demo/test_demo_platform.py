@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from receivers import Webhook
 from support import wait_until
 
 from rmqcluster import __version__
@@ -350,3 +351,11 @@ def test_settings_of_the_shell_reach_a_member_with_its_restart_and_stay_until_gi
     assert "canary" not in f"{restarted}{rig.demo}"
     assert platform_for({}).observe().seat("rmq1").differences == ()
     assert platform_for({url: ""}).observe().seat("rmq1").differences == (f"{url}: removed",)
+
+
+def test_a_test_notification_leads_to_the_demo(rig):
+    with Webhook() as hook:
+        demo = setups.pinned(rig.demo, rig.owner)
+        passed_on.write(demo.settings_directory(demo.node(1)), {"RMQCLUSTER_NOTIFY_URL": hook.url}, rig.owner)
+        assert run(["--demo", "notify", "--test"]) == 0
+    assert f"DEMO_DIR={rig.directory} rmqcluster --demo status" in hook.posts[0]["text"]

@@ -8,8 +8,10 @@ import click
 
 from rmqcluster.cli.session import Session, command_options, echo_result
 from rmqcluster.commands import Command
+from rmqcluster.config.load import load
 from rmqcluster.config.settings import Settings
 from rmqcluster.config.table import HEARTBEAT_URL, NOTIFY_URL
+from rmqcluster.demo import layout, node, state
 from rmqcluster.errors import ConfigurationError, ExitCode
 from rmqcluster.notify import messages
 from rmqcluster.notify.delivery import Courier
@@ -28,7 +30,7 @@ EVENTS_SHOWN = 20
 @command_options()
 def notify(session: Session, test: bool, as_json: bool) -> int:
     """Show the last notifications and failures to deliver one, or send a test. A failed test exits with 1."""
-    settings = session.settings
+    settings = _member_settings(session)
     is_set = {NOTIFY_URL.name: bool(settings.notify_url), HEARTBEAT_URL.name: bool(settings.heartbeat_url)}
     # To a command, a member's invalid setting is only a warning, and would look like one that is not set.
     unusable = tuple(name for name in is_set if not is_set[name])
@@ -43,6 +45,14 @@ def notify(session: Session, test: bool, as_json: bool) -> int:
     if not events:
         lines.append(f"the history has no notification. To send a test, type:  {Command('notify --test')}")
     return echo_result(as_json, {"set": is_set, "events": [asdict(event) for event in events]}, "\n".join(lines))
+
+
+def _member_settings(session: Session) -> Settings:
+    """Those of the demo's commands do not tell that it is a demo, so a test would advise another cluster's status."""
+    if not session.demo:
+        return session.settings
+    demo = state.load(layout.default_directory())
+    return load(node.environment(demo, demo.nodes[0]), None, role="client")
 
 
 def _test(settings: Settings, as_json: bool) -> int:
