@@ -8,7 +8,7 @@ with lives.at(stage) as life, life.serving():   # messages and tasks flow
 import json
 from collections.abc import Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -74,6 +74,7 @@ class Life:
             lambda: tasks.url_as(driver.demo, tasks.APP_USER, self._secret(APP_ROLE)), lambda: tasks.url(driver.demo)
         )
         self._ledger = Ledger()
+        self.validated_steps = 0
 
     def begin(self, stage: Stage) -> None:
         rabbitmq_of(stage.series)
@@ -141,6 +142,7 @@ class Life:
         print(f"{result.confirmed} messages of ordinary clients have arrived so far")
         self.home.assert_waiting()
         assert logs_with_bugs(self.driver.directory) == []
+        self.validated_steps += 1
 
     @contextmanager
     def rolling(self) -> Iterator[None]:
@@ -194,6 +196,10 @@ def life_at(stage: Stage) -> Iterator[Life]:
 
 
 class Lives(LongLived[Life]):
-    def at(self, stage: Stage) -> AbstractContextManager[Life]:
+    @contextmanager
+    def at(self, stage: Stage) -> Iterator[Life]:
         """The life so far if it has reached this stage, else a new one."""
-        return self.use(lambda life: life.stage == stage, lambda: life_at(stage))
+        with self.use(lambda life: life.stage == stage, lambda: life_at(stage)) as life:
+            before = life.validated_steps
+            yield life
+            assert life.validated_steps > before, "make the change inside life.serving() or life.rolling()"
