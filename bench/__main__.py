@@ -24,6 +24,7 @@ from bench import (
     rollout,
     scan,
     tasks,
+    watching,
 )
 from bench.rivals import Say
 from bench.table import Row, report
@@ -46,6 +47,7 @@ GROUPS = {
     "life": Group("Start and crash", life.measure, 3, "rounds"),
     "rest": Group("At rest", life.measure_rest, 2, "minutes"),
     "queues": Group("Many queues", queues.measure, 1500, "queues"),
+    "watching": Group("The lease holder", watching.measure, 1500, "queues"),
     "failover": Group("Failover", failover.measure, 2, "rounds of each kind"),
     "pause": Group("What a publisher sees", pause.measure, 10, "kills of each"),
     "rollout": Group("A rolling change", rollout.measure, 3, "rounds of each"),

@@ -1,4 +1,4 @@
-"""What many quorum queues cost: a supervisor at rest, the commands that read them, and the restart of a member.
+"""What many quorum queues cost: the commands that read them, and the restart of a member.
 
 One cluster is measured with a tenth of the queues, then grown and measured again. The queues are empty and unused.
 """
@@ -51,15 +51,15 @@ def measure(most: int, say: Say) -> list[Row]:
     with laid_out() as cluster, closing(cluster.store()) as store:
         cluster.form_supervised()
         for size in (most // 10, most):
-            _grow(cluster, size)
+            grow(cluster, size)
             say(f"after {time.monotonic() - began:.0f} s: {size} queues are declared")
-            keep(_at_rest(cluster, store, size))
+            cycle_costs(cluster, store, 1)  # returns once the cluster is at rest
             keep(_commands(cluster, size))
             keep(_restart(cluster, store, size))
     return rows
 
 
-def _grow(cluster: Cluster, size: int) -> None:
+def grow(cluster: Cluster, size: int) -> None:
     """To so many queues, the provisioned ones included."""
     cluster.make_whole()
     led, account, ends_at = cluster.leaders(1), cluster.account(), time.monotonic() + DECLARE_SECONDS
@@ -97,8 +97,8 @@ def _await_inspection(store: RedisStore, name: str) -> None:
     until(has_ended, f"an inspection of the queues by {name}", POLL_SECONDS)
 
 
-def _cycle_costs(cluster: Cluster, store: RedisStore) -> tuple[Cost, Cost]:
-    """Of the lease holder and of its broker, from the end of one inspection to the end of the next.
+def cycle_costs(cluster: Cluster, store: RedisStore, cycles: int) -> tuple[Cost, Cost]:
+    """Of the lease holder and of its broker, from the end of one inspection to the end of a later one.
 
     A window of a fixed length would hold one inspection more or fewer by chance.
     """
@@ -109,13 +109,14 @@ def _cycle_costs(cluster: Cluster, store: RedisStore) -> tuple[Cost, Cost]:
     _await_inspection(store, name)
     for _ in range(REST_ATTEMPTS):
         events, before, began = store.recent_events(1), list(map(_cpu_seconds, pids)), time.monotonic()
-        _await_inspection(store, name)
+        for _ in range(cycles):
+            _await_inspection(store, name)
         seconds = time.monotonic() - began
         ours, broker = (
             Cost(usage(pid)[2], 100 * (_cpu_seconds(pid) - used) / seconds)
             for pid, used in zip(pids, before, strict=True)
         )
-        if store.recent_events(1) == events and seconds > 0.9 * INSPECT_SECONDS_MAX:
+        if store.recent_events(1) == events and seconds > 0.9 * cycles * INSPECT_SECONDS_MAX:
             return ours, broker
     raise TooSlow(f"a cluster at rest; its last events: {store.recent_events(5)}")
 
@@ -124,16 +125,6 @@ def _cpu_seconds(pid: int) -> float:
     """Of the process and of the children that it has waited for."""
     fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
     return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
-
-
-def _at_rest(cluster: Cluster, store: RedisStore, size: int) -> list[Row]:
-    ours, broker = _cycle_costs(cluster, store)
-    return [
-        Row(f"{size:,} queues: lease holder's memory", f"{ours.mib:.1f} MiB", f"its broker: {broker.mib:,.0f} MiB",
-            f"{ours.mib / broker.mib:.2f}"),
-        Row(f"{size:,} queues: lease holder's CPU", f"{ours.cpu_percent:.1f} % of a core",
-            f"its broker: {broker.cpu_percent:.1f} %", f"{ours.cpu_percent / broker.cpu_percent:.2f}"),
-    ]  # fmt: skip
 
 
 def _run(cluster: Cluster, *argv: str, environment: dict[str, str] | None = None) -> tuple[float, str]:

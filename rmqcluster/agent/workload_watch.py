@@ -9,6 +9,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import UTC, datetime
 from typing import Protocol
 
 from rmqcluster.agent.journal import Journal
@@ -40,7 +41,7 @@ class ReportStore(Protocol):
 
 
 def _now() -> Moment:
-    return Moment(time.monotonic(), time.time())
+    return Moment(time.monotonic(), datetime.now(UTC).timestamp())
 
 
 class WorkloadWatch:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from rmqcluster.commands import with_names
 from rmqcluster.core.queues.room import size_in_words
 from rmqcluster.core.workload.report import Client, Step, Subject, SubjectType, WarningKind, WorkloadWarning
-from rmqcluster.core.workload.sample import Holder, QueueSample
+from rmqcluster.core.workload.sample import MessageHolder, QueueSample
 from rmqcluster.workload import remedies, words
 from rmqcluster.workload.check import MINUTE, Check, Findings
 from rmqcluster.workload.forecast import DISK, MEMORY, WINDOWS, Forecast
@@ -98,7 +98,7 @@ def _listed(causes: Sequence[_Cause]) -> str:
     )
 
 
-def _pinning_holder(check: Check, queue: QueueSample) -> Holder | None:
+def _pinning_holder(check: Check, queue: QueueSample) -> MessageHolder | None:
     """A quorum queue that grows though its messages are worked off keeps its log for an old one."""
     is_worked_off = queue.type == "quorum" and (queue.ack_rate > 0.9 * queue.publish_rate or not queue.ready)
     old = [holder for holder in queue.holders if holder.held_seconds >= check.scaled(MINUTE)]

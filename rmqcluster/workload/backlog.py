@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from rmqcluster.core.workload.report import Step, WarningKind, WorkloadWarning
-from rmqcluster.core.workload.sample import QueueSample, Share
+from rmqcluster.core.workload.sample import ClientShare, QueueSample
 from rmqcluster.workload import remedies, words
 from rmqcluster.workload.check import HOUR, MINUTE, Check, Findings, Over, is_ours
 from rmqcluster.workload.series import Trend, Window
@@ -53,7 +53,7 @@ def _is_expected(check: Check, queue: QueueSample) -> bool:
     return queue.vhost in check.converting or any(is_ours(share.client) for share in _publishers(check, queue)[:1])
 
 
-def _publishers(check: Check, queue: QueueSample) -> tuple[Share, ...]:
+def _publishers(check: Check, queue: QueueSample) -> tuple[ClientShare, ...]:
     """A queue's count is a few seconds behind the counters of its publishers."""
     return queue.publishers or check.before.queues.get(queue.subject, queue).publishers
 

@@ -2,7 +2,7 @@
 
 from rmqcluster.core.queues.room import size_in_words
 from rmqcluster.core.workload.report import Step, WarningKind, WorkloadWarning
-from rmqcluster.core.workload.sample import Holder, QueueSample
+from rmqcluster.core.workload.sample import MessageHolder, QueueSample
 from rmqcluster.workload import remedies, words
 from rmqcluster.workload.check import MINUTE, Check, Findings, is_ours
 
@@ -24,13 +24,13 @@ def findings(check: Check) -> Findings:
             yield raised[subject]
 
 
-def _is_stuck(check: Check, queue: QueueSample, holder: Holder) -> bool:
+def _is_stuck(check: Check, queue: QueueSample, holder: MessageHolder) -> bool:
     pins = queue.type == "quorum" and (queue.disk_bytes or 0) >= PINNED_BYTES and queue.messages < _LITTLE_BACKLOG
     seconds = holder.held_seconds if pins else holder.silent_seconds
     return seconds >= check.scaled(SILENT_SECONDS) and not is_ours(holder.client)
 
 
-def _warning(check: Check, queue: QueueSample, stuck: list[Holder]) -> WorkloadWarning:
+def _warning(check: Check, queue: QueueSample, stuck: list[MessageHolder]) -> WorkloadWarning:
     worst = stuck[0]
     if worst.silent_seconds >= check.scaled(SILENT_SECONDS):
         fault = (

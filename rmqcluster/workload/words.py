@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from rmqcluster.core.workload.report import Client, Subject, SubjectType
-from rmqcluster.core.workload.sample import Share
+from rmqcluster.core.workload.sample import ClientShare
 from rmqcluster.text import printable
 
 NAME_CHARACTERS = 255
@@ -25,7 +25,7 @@ def client(of: Client) -> str:
     return f"account {name(of.account)}{address}" + (f", connection {name(of.connection)}" if of.connection else "")
 
 
-def with_rates(introduction: str, shares: Iterable[Share]) -> str:
+def with_rates(introduction: str, shares: Iterable[ClientShare]) -> str:
     """A sentence; "" if no client is known."""
     listed = "; ".join(f"{client(share.client)} ({rate(share.amount)})" for share in shares)
     return f"{introduction} {listed}." if listed else ""

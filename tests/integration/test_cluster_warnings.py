@@ -93,6 +93,14 @@ def follow_remedy(apps, warning):
             apps.api("POST", "definitions", {"policies" if "pattern" in row else "queues": [row]})
 
 
+def test_the_meters_read_this_version_of_rabbitmq(formed):
+    formed.heal()
+    await_checked(formed)
+    with formed.redis() as client:
+        report = json.loads(client.get("rabbitmq:monitor:workload"))
+    assert [member["node"] for member in report["members"]] == [formed.name(number) for number in formed.numbers]
+
+
 @pytest.mark.parametrize(
     ("series", "conf"),
     [

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from rmqcluster.core.workload.report import Client, Usage
-from rmqcluster.core.workload.sample import MemberSample, QueueSample, Sample, Share
+from rmqcluster.core.workload.sample import ClientShare, MemberSample, QueueSample, Sample
 from rmqcluster.workload.judge import Author, Moment, judge
 from rmqcluster.workload.series import Series
 
@@ -12,7 +12,7 @@ MIB, GIB = 1024**2, 1024**3
 NODE, EPOCH = "rabbit@a", 1_800_000_000
 LOG_LIMIT = 512 * MIB
 CLIENT = Client("canary-account", "10.9.8.7", "canary-connection")
-BY_CLIENT = (Share(CLIENT, 5),)
+BY_CLIENT = (ClientShare(CLIENT, 5),)
 _IDLE = MemberSample(
     NODE, 15, disk_free=20 * GIB, disk_limit=2 * GIB, memory_used=200 * MIB, memory_limit=1228 * MIB, log_bytes=0,
     log_limit=LOG_LIMIT, descriptors=Usage(50, 1000), processes=Usage(500, 100_000), footprints=(),

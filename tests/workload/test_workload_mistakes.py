@@ -29,14 +29,14 @@ from rmqcluster.core.workload import intended
 from rmqcluster.core.workload.report import SubjectType, Usage, WarningKind
 from rmqcluster.core.workload.sample import (
     ClientSample,
+    ClientShare,
     DownLink,
     DroppingExchange,
     Footprint,
-    Holder,
     LimitSample,
     LimitScope,
-    QueuePolicy,
-    Share,
+    MessageHolder,
+    PolicySample,
 )
 from rmqcluster.store import codec, workload
 from rmqcluster.workload.judge import WARNINGS_OF_A_KIND, Author
@@ -62,7 +62,9 @@ def growing(t, **fields):
 
 
 def holding(t, silent=None, **fields):
-    return with_queue(unacknowledged=3, holders=(Holder("7", CLIENT, 3, t, t if silent is None else silent),), **fields)
+    return with_queue(
+        unacknowledged=3, holders=(MessageHolder("7", CLIENT, 3, t, t if silent is None else silent),), **fields
+    )
 
 
 def looping(**fields):
@@ -81,7 +83,7 @@ def of_client(**fields):
 
 
 def near_limit(used):
-    return (LimitSample(LimitScope.ACCOUNT, CLIENT.account, "connections", used, 256, (Share(CLIENT, used),)),)
+    return (LimitSample(LimitScope.ACCOUNT, CLIENT.account, "connections", used, 256, (ClientShare(CLIENT, used),)),)
 
 
 # The kind, the subject's name, the documented threshold, and the workload.
@@ -255,8 +257,8 @@ def test_a_forecast_comes_early_and_blames_the_queue_that_grows(rate, room):
 
 def test_a_pinned_log_is_blamed_on_the_holder_and_not_on_the_publisher():
     def pinned(t):
-        publishers = (Share(replace(CLIENT, account="innocent"), 9),)
-        holders = (Holder("7", CLIENT, 1, t, t),)
+        publishers = (ClientShare(replace(CLIENT, account="innocent"), 9),)
+        holders = (MessageHolder("7", CLIENT, 1, t, t),)
         return filling_disk(
             t, room=GIB, unacknowledged=1, publish_rate=9, ack_rate=9, publishers=publishers, holders=holders
         )
@@ -301,7 +303,7 @@ def test_a_leak_that_reaches_the_limit_stays_one_warning():
 
 
 def test_a_policy_keeps_what_the_present_one_says():
-    present = QueuePolicy("shop", "all", 7, {"dead-letter-exchange": "dlx"})
+    present = PolicySample("shop", "all", 7, {"dead-letter-exchange": "dlx"})
     watched = Watched().run(lambda t: replace(growing(t, policy="all"), policies=(present,)), 17 * MINUTE)
     row = json.loads(watched.report.warnings[0].remedy[1].row)
     assert (row["priority"], row["definition"]["dead-letter-exchange"]) == (8, "dlx")

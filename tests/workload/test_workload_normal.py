@@ -9,7 +9,7 @@ from simulated_workload import CLIENT, DAY, GIB, HOUR, LOG_LIMIT, MIB, MINUTE, W
 
 from rmqcluster.core.queues.helpers import MOVER_ACCOUNT, helper_name
 from rmqcluster.core.workload.report import Client, SubjectType, Usage
-from rmqcluster.core.workload.sample import ClientSample, DownLink, DroppingExchange, Holder, Share
+from rmqcluster.core.workload.sample import ClientSample, ClientShare, DownLink, DroppingExchange, MessageHolder
 
 MOVER = Client(f"{MOVER_ACCOUNT}1-abcdef01")
 
@@ -34,10 +34,10 @@ def queues(t, drawn):
         queue(
             "slow",
             unacknowledged=40,
-            holders=(Holder(str(t // 600), CLIENT, 40, t % 600, t % 600),),
+            holders=(MessageHolder(str(t // 600), CLIENT, 40, t % 600, t % 600),),
             redeliver_rate=3 * is_restart,
         ),
-        queue("countdown", unacknowledged=9, holders=(Holder("1", CLIENT, 9, t, 0),), disk_bytes=90 * MIB),
+        queue("countdown", unacknowledged=9, holders=(MessageHolder("1", CLIENT, 9, t, 0),), disk_bytes=90 * MIB),
         queue("second try", publish_rate=9, ack_rate=9, redeliver_rate=9, deliveries=drawn.randrange(3)),
         queue(
             "limited",
@@ -47,8 +47,8 @@ def queues(t, drawn):
             delivery_limit=20,
             dead_letters=True,
         ),
-        queue("migrated", ready=3 * t, publishers=(Share(MOVER, 3),)),
-        queue("exported", unacknowledged=50, holders=(Holder("2", MOVER, 50, t, t),)),
+        queue("migrated", ready=3 * t, publishers=(ClientShare(MOVER, 3),)),
+        queue("exported", unacknowledged=50, holders=(MessageHolder("2", MOVER, 50, t, t),)),
     )
 
 

@@ -18,7 +18,7 @@ def parse(answer: Row) -> s.Sample:
         silent=frozenset(answer["silent"]),
         queues=_queues(answer["queues"]),
         omitted_queues=answer["omitted_queues"],
-        policies=_records(s.QueuePolicy)(answer["policies"]),
+        policies=_records(s.PolicySample)(answer["policies"]),
         exchanges=_records(s.DroppingExchange, publishers=_shares)(answer["exchanges"]),
         clients=_records(s.ClientSample)(answer["clients"]),
         limits=_records(s.LimitSample, scope=s.LimitScope, users=_shares)(answer["limits"]),
@@ -35,8 +35,8 @@ def _records(kind: Callable[..., T], **readers: Callable[[Any], object]) -> Call
     return lambda rows: tuple(map(read, rows))
 
 
-def _shares(rows: Iterable[list[Any]]) -> tuple[s.Share, ...]:
-    return tuple(s.Share(Client(*client), amount) for *client, amount in rows)
+def _shares(rows: Iterable[list[Any]]) -> tuple[s.ClientShare, ...]:
+    return tuple(s.ClientShare(Client(*client), amount) for *client, amount in rows)
 
 
 def _usage(pair: list[int]) -> Usage:
@@ -47,7 +47,7 @@ _queues = _records(
     s.QueueSample,
     publishers=_shares,
     redelivered_to=_shares,
-    holders=_records(s.Holder, client=lambda names: Client(*names)),
+    holders=_records(s.MessageHolder, client=lambda names: Client(*names)),
 )
 _members = _records(
     s.MemberSample,

@@ -8,7 +8,7 @@ from rmqcluster.core.workload.report import Client, Subject, SubjectType, Usage
 
 
 @dataclass(frozen=True, slots=True)
-class Share:
+class ClientShare:
     """A client's part of a rate or a count."""
 
     client: Client
@@ -16,7 +16,7 @@ class Share:
 
 
 @dataclass(frozen=True, slots=True)
-class Holder:
+class MessageHolder:
     """A channel whose oldest unacknowledged delivery was the same in the previous sample."""
 
     id: str  # of the channel and that delivery
@@ -41,9 +41,9 @@ class QueueSample:
     deliver_rate: float = 0.0
     ack_rate: float = 0.0
     redeliver_rate: float = 0.0
-    publishers: tuple[Share, ...] = ()
-    redelivered_to: tuple[Share, ...] = ()
-    holders: tuple[Holder, ...] = ()
+    publishers: tuple[ClientShare, ...] = ()
+    redelivered_to: tuple[ClientShare, ...] = ()
+    holders: tuple[MessageHolder, ...] = ()
     disk_bytes: int | None = None  # on its leader; measured only if it has holders
     deliveries: int = 0  # of a quorum queue: the most returns of a message that is held or next
     lowest_moves: int = 0  # of a classic queue: how often its oldest held message was seen to be delivered again
@@ -64,7 +64,7 @@ class QueueSample:
 
 
 @dataclass(frozen=True, slots=True)
-class QueuePolicy:
+class PolicySample:
     vhost: str
     name: str
     priority: int
@@ -103,8 +103,8 @@ class MemberSample:
     descriptors: Usage | None = None
     processes: Usage | None = None
     queue_count: int = 0
-    most_connections: tuple[Share, ...] = ()
-    most_channels: tuple[Share, ...] = ()
+    most_connections: tuple[ClientShare, ...] = ()
+    most_channels: tuple[ClientShare, ...] = ()
     dropped_at_limit: int = 0  # by a delivery limit without a dead-letter exchange, since the previous sample
     footprints: tuple[Footprint, ...] | None = None  # the largest, from the second sample that weighs the queues
 
@@ -115,7 +115,7 @@ class DroppingExchange:
     name: str
     drop_rate: float
     had_subscriber: bool  # a lasting queue or an exchange is or was bound to it
-    publishers: tuple[Share, ...] = ()
+    publishers: tuple[ClientShare, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,7 +145,7 @@ class LimitSample:
     measure: str  # connections or channels
     used: int
     limit: int
-    users: tuple[Share, ...]  # the largest
+    users: tuple[ClientShare, ...]  # the largest
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,7 +163,7 @@ class Sample:
     silent: frozenset[str] = frozenset()  # those that it has one to, and that gave no answer
     queues: tuple[QueueSample, ...] = ()  # all but those that are known to be empty and idle
     omitted_queues: int = 0  # the least busy of very many
-    policies: tuple[QueuePolicy, ...] = ()
+    policies: tuple[PolicySample, ...] = ()
     exchanges: tuple[DroppingExchange, ...] = ()
     clients: tuple[ClientSample, ...] = ()
     limits: tuple[LimitSample, ...] = ()
