@@ -17,7 +17,7 @@ _TOKEN = re.compile(
 )
 _SECRET_NAME = re.compile(
     r"PASS|SECRET|TOKEN|COOKIE|CREDENTIAL|(?:^|[_.-])(?:(?:API)?KEY|PW|AUTH|DSN)(?:$|[_.-])|_PWD"
-    r"|^REDIS_URL$|DATABASE_URL$",
+    r"|^REDIS_URL$|DATABASE_URL$|^RMQCLUSTER_(?:NOTIFY|HEARTBEAT)_URL$",
     re.IGNORECASE,
 )
 _LOGIN = re.compile(r"://[^/@\s:]*:[^@\s]+@")

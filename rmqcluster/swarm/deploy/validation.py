@@ -19,6 +19,7 @@ from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm.compose.stack_file import Stack
 from rmqcluster.swarm.engine import containers, specs
 from rmqcluster.swarm.engine.client import Engine, docker_errors
+from rmqcluster.swarm.project.settings import UNREAD_URLS
 from rmqcluster.swarm.project.wanted import Project, brokers
 
 SECONDS = 180.0
@@ -92,9 +93,12 @@ def _files(
     engine: Engine, stack: Stack, service: Mapping[str, Any], directory: Path
 ) -> Iterator[tuple[str, bytes | None]]:
     """Path in the container, and content; None for a secret that cannot be read."""
+    urls = {_environment(service).get(f"{setting}_FILE"): url for setting, url in UNREAD_URLS.items()}
     for kind, path, declared in _mounted(stack, service):
         if declared.get("file"):
             yield path, (directory / declared["file"]).read_bytes()
+        elif path in urls:  # the usual stand-in would be refused
+            yield path, urls[path].encode()
         else:
             yield path, specs.config_content(engine, declared["name"]) if kind == "configs" else None
 

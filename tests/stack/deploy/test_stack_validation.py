@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from rmqcluster.config import table
 from rmqcluster.swarm.deploy import validation
 
 CURABLE, CERTAIN = "enabled_plugins line 1: xyzzy", "rabbitmq.conf line 2: a plugin's name is no number"
@@ -26,3 +27,11 @@ def test_a_mount_may_bring_a_plugin(monkeypatch, tmp_path, service, answer, prob
 
     assert validated.problems == problems
     assert len(validated.warnings) == len(answer["problems"]) - len(problems)
+
+
+@pytest.mark.parametrize("setting", [row for row in table.SETTINGS if row.secret], ids=lambda row: row.name)
+def test_a_member_accepts_the_stand_in_for_each_secret(setting, tmp_path):
+    service = {"environment": {f"{setting.name}_FILE": "/run/secrets/key"}, "secrets": ["key"]}
+    [(_, content)] = validation._files(None, {"secrets": {"key": {}}}, service, tmp_path)
+    stand_in = (content or validation.STAND_IN).decode()
+    assert setting.parse(stand_in) == stand_in
