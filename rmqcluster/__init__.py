@@ -1,3 +1,3 @@
 """The missing operator for RabbitMQ on Docker Swarm, coordinated by Redis."""
 
-__version__ = "0.11.2"
+__version__ = "0.12.0"

@@ -21,7 +21,10 @@ def _history(at: int, first: int, last: int) -> r.Points:
 
 def quiet(at: int = AT) -> r.WorkloadReport:
     disk, memory = r.Gauge(9000 * MIB, 2048 * MIB), r.Gauge(200 * MIB, 1024 * MIB)
-    rooms = (r.MemberRoom(f"rabbit@{host}", disk, memory, r.Usage(100, 1000), r.Usage(20, 1000)) for host in "abc")
+    rooms = (
+        r.MemberGauges(f"rabbit@{host}", disk, memory, r.LimitUsage(100, 1000), r.LimitUsage(20, 1000))
+        for host in "abc"
+    )
     return r.WorkloadReport(1, at, "rabbit@a", members=tuple(rooms))
 
 
@@ -37,8 +40,10 @@ def troubled(queue: str = "invoices", client: r.Client = CLIENT, at: int = AT) -
         printable(f"Account {client.account} publishes to it from {client.address}, as {client.connection}."),
         (client,),
         (
-            r.Step("Start its consumers, or look at what waits", with_names("messages peek", queue, vhost="/fog")),
-            r.Step(
+            r.RemedyStep(
+                "Start its consumers, or look at what waits", with_names("messages peek", queue, vhost="/fog")
+            ),
+            r.RemedyStep(
                 "Limit it in definitions.json; publishers without confirms then lose messages", row=json.dumps(policy)
             ),
         ),
@@ -53,7 +58,7 @@ def troubled(queue: str = "invoices", client: r.Client = CLIENT, at: int = AT) -
         "An account has 1,800 channels, and opens 60 more each minute.",
         f"It is {account}, at {printable(client.address)}.",
         (client,),
-        (r.Step(f"Let the application of {account} close its channels", names_client=True),),
+        (r.RemedyStep(f"Let the application of {account} close its channels", names_client=True),),
         id="w2",
         since=at - 300,
     )

@@ -34,7 +34,7 @@ def test_every_alert_leads_to_a_chapter() -> None:
     named = re.findall(r"runbook: (docs/\S+)#(\S+)", alerts)
     assert len(named) == alerts.count("- alert: ") > 5
     for page, anchor in named:
-        chapters = re.findall(r"^## (.*)$", (TOP / page).read_text(), re.MULTILINE)
+        chapters = re.findall(r"^###? (.*)$", (TOP / page).read_text(), re.MULTILINE)
         assert anchor in {re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-") for title in chapters}
 
 

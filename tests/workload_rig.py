@@ -19,6 +19,7 @@ from rmqcluster.demo.state import HOST
 
 VHOST, PASSWORD = "store", "canary-of-the-store"
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
+DIRECT_REPLY = pika.BasicProperties(reply_to="amq.rabbitmq.reply-to")
 
 
 class Applications:
@@ -139,6 +140,20 @@ def publishes_once(channel, key, exchange=""):
     yield 0
 
 
+def calls(channel, queue):
+    channel.basic_consume(DIRECT_REPLY.reply_to, lambda *_: None, auto_ack=True)
+    while True:
+        channel.basic_publish("", queue, b"question", DIRECT_REPLY)
+        yield 0.5
+
+
+def replies(channel, queue):
+    for method, properties, _ in channel.consume(queue, auto_ack=True, inactivity_timeout=0.2):
+        if method:
+            channel.basic_publish("", properties.reply_to, b"answer")
+        yield 0
+
+
 def opens_channels(channel, rate, most=2000):
     opened = []
     while len(opened) < most:
@@ -173,6 +188,7 @@ def make_mistakes(apps):
     apps.declare("audit")
     apps.exchange("events", "audit")
     apps.start("typist", publishes, "wrong", 5, exchange="events")
+    apps.start("misspeller", publishes, "odrers", 2)
     apps.declare("webhooks", delivery_limit=3)
     apps.start("caller", publishes, "webhooks", 1, body=b"poison")
     apps.start("sender", consumes, "webhooks", fails=is_poison)
@@ -191,6 +207,7 @@ def make_mistakes(apps):
         ("redelivery", "payments"): "payer",
         ("redelivery", "imports"): "importer",
         ("dropped", "events"): "typist",
+        ("dropped", ""): "misspeller",
         ("dropped", "clicks"): "script",
         ("dropped", "webhooks"): "sender",
         ("connections", "leaker"): "leaker",
@@ -237,6 +254,9 @@ def work_normally(apps, minute=60.0):
         apps.start(f"sensor-{overflow}", publishes, overflow, 5)
     apps.exchange("announcements")
     apps.start("announcer", publishes, "news", 5, exchange="announcements")
+    apps.declare("prices")
+    apps.start("asker", calls, "prices")
+    apps.start("answerer", replies, "prices")
     apps.declare("uploads")
     apps.start("uploader", publishes, "uploads", 10, body=bytes(100_000))
     apps.start("archiver", consumes, "uploads")

@@ -4,7 +4,7 @@ from dataclasses import asdict
 
 from rmqcluster.commands import Shell
 from rmqcluster.core.queues.room import size_in_words
-from rmqcluster.core.workload.report import BusyAccount, BusyQueue, Gauge, MemberRoom, Usage, WorkloadReport
+from rmqcluster.core.workload.report import BusyAccount, BusyQueue, Gauge, LimitUsage, MemberGauges, WorkloadReport
 from rmqcluster.status.format import duration, name, short_name, shown
 from rmqcluster.status.warnings import gap_line, gaps, kinds_of_queue, summary_line, warnings_json
 
@@ -44,7 +44,7 @@ def top_json(report: WorkloadReport | None, age_seconds: float, shell: Shell) ->
     }
 
 
-def _member_cells(room: MemberRoom) -> tuple[str, ...]:
+def _member_cells(room: MemberGauges) -> tuple[str, ...]:
     alarms = []
     for resource, gauge, towards_limit in (("disk", room.disk, -1), ("memory", room.memory, 1)):
         if gauge and (gauge.value - gauge.limit) * towards_limit >= 0:
@@ -82,7 +82,7 @@ def _against_limit(gauge: Gauge | None) -> str:
     return "?" if gauge is None else f"{size_in_words(gauge.value)}/{size_in_words(gauge.limit)}"
 
 
-def _share(usage: Usage | None) -> str:
+def _share(usage: LimitUsage | None) -> str:
     return "?" if usage is None else f"{usage.share:.0%}"
 
 

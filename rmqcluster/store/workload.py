@@ -66,7 +66,7 @@ _warning = record(
         _subject: "subject",
         _sentence: "text culprit member basis",
         each(record(r.Client, {_name: "account address connection"})): "clients",
-        each(record(r.Step, {_sentence: "text command row", flag: "names_client"})): "remedy",
+        each(record(r.RemedyStep, {_sentence: "text command row", flag: "names_client"})): "remedy",
         each(_subject): "queues",
         word: "id",
         seconds: "since pause_seconds",
@@ -75,8 +75,8 @@ _warning = record(
     },
 )
 _gauge = record(r.Gauge, {_amount: "value limit", each(_point): "history", maybe(seconds): "alarm_seconds"})
-_usage = record(r.Usage, {_amount: "used limit"})
-_member = record(r.MemberRoom, {node: "node", maybe(_gauge): "disk memory", maybe(_usage): "descriptors processes"})
+_usage = record(r.LimitUsage, {_amount: "used limit"})
+_member = record(r.MemberGauges, {node: "node", maybe(_gauge): "disk memory", maybe(_usage): "descriptors processes"})
 _queue = record(
     r.BusyQueue,
     {

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from rmqcluster.commands import with_names
 from rmqcluster.core.queues.room import size_in_words
-from rmqcluster.core.workload.report import Client, Step, Subject, SubjectType, WarningKind, WorkloadWarning
+from rmqcluster.core.workload.report import Client, RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
 from rmqcluster.core.workload.sample import MessageHolder, QueueSample
 from rmqcluster.workload import remedies, words
 from rmqcluster.workload.check import MINUTE, Check, Findings
@@ -118,20 +118,22 @@ def _culprit(check: Check, forecast: Forecast, main: _Cause | None) -> tuple[str
     return words.with_rates("Published by", publishers), tuple(share.client for share in publishers)
 
 
-def _remedy(check: Check, forecast: Forecast, main: _Cause | None) -> Iterator[Step]:
+def _remedy(check: Check, forecast: Forecast, main: _Cause | None) -> Iterator[RemedyStep]:
     if main is None:
         others = "other files on its volume" if forecast.resource == DISK else "many connections or channels"
-        yield Step(f"Look for many small backlogs and for {others}, or give the member more room", "top")
+        yield RemedyStep(f"Look for many small backlogs and for {others}, or give the member more room", "top")
     elif _pinning_holder(check, main.queue):
-        yield Step("Restart the consumer that holds the old message. That is delivered again, and the log can be freed")
+        yield RemedyStep(
+            "Restart the consumer that holds the old message. That is delivered again, and the log can be freed"
+        )
         yield remedies.TOP
     elif main.queue.type == "stream":
         row = remedies.policy_row(check.sample, main.queue, {"max-length-bytes": remedies.rounded_up(main.size)})
         text = 'To cap the stream, add this row to "policies" in definitions.json. Its oldest messages are then deleted'
-        yield Step(text, row=row)
+        yield RemedyStep(text, row=row)
     else:
         queue = main.queue
-        yield Step("Start more consumers of that queue, or slow down its publishers")
+        yield RemedyStep("Start more consumers of that queue, or slow down its publishers")
         export = with_names("messages export --remove", queue.name, "backlog.jsonl", vhost=queue.vhost)
-        yield Step("To move its messages to a file, where no consumer gets them until you import it", export)
+        yield RemedyStep("To move its messages to a file, where no consumer gets them until you import it", export)
         yield remedies.length_limit(check.sample, queue, queue.messages)

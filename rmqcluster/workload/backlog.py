@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from rmqcluster.core.workload.report import Step, WarningKind, WorkloadWarning
+from rmqcluster.core.workload.report import RemedyStep, WarningKind, WorkloadWarning
 from rmqcluster.core.workload.sample import ClientShare, QueueSample
 from rmqcluster.workload import remedies, words
 from rmqcluster.workload.check import HOUR, MINUTE, Check, Findings, Over, is_ours
@@ -95,7 +95,7 @@ def _warning(check: Check, queue: QueueSample, growth_rate: float, pause_seconds
         text,
         words.with_rates("Published by", publishers),
         tuple(share.client for share in publishers),
-        (Step(first), remedies.length_limit(check.sample, queue, 2 * queue.messages)),
+        (RemedyStep(first), remedies.length_limit(check.sample, queue, 2 * queue.messages)),
         basis=str(queue.messages),
         pause_seconds=pause_seconds,
     )

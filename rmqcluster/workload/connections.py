@@ -6,7 +6,7 @@ An account has one warning, so that a leak is not reported again when it nears t
 from collections.abc import Iterator
 from dataclasses import replace
 
-from rmqcluster.core.workload.report import Client, Step, Subject, SubjectType, WarningKind, WorkloadWarning
+from rmqcluster.core.workload.report import Client, RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
 from rmqcluster.core.workload.sample import ClientSample, LimitSample, LimitScope
 from rmqcluster.workload import remedies, words
 from rmqcluster.workload.check import MINUTE, Check, Findings, is_ours
@@ -62,7 +62,7 @@ def _close_to(check: Check, limit: LimitSample, is_raised: bool) -> Iterator[Wor
         )
         raising = f"If it needs so many, raise {_RAISING[limit.scope, limit.measure]}. Each costs memory"
         culprit = f"{user.amount:,.0f} of them were opened by"
-        yield _warning(check, user.client, text, culprit, (Step(_CLOSE_THEM), Step(raising), remedies.TOP))
+        yield _warning(check, user.client, text, culprit, (RemedyStep(_CLOSE_THEM), RemedyStep(raising), remedies.TOP))
 
 
 def _leak(
@@ -78,7 +78,7 @@ def _leak(
         grows = trend.change > 0 and window.rises(0.05) and window.growth >= LEAKED
     if grows:
         text = f"An application keeps opening {measure} without closing them. It has {count:,} now."
-        warning = _warning(check, _client(row, measure), text, "Opened by", (Step(_CLOSE_THEM), remedies.TOP))
+        warning = _warning(check, _client(row, measure), text, "Opened by", (RemedyStep(_CLOSE_THEM), remedies.TOP))
         yield replace(warning, basis=f"{leak} {count}", pause_seconds=4 / 3 * window.slice_seconds)
 
 
@@ -99,7 +99,7 @@ def _churn(check: Check, row: ClientSample, is_raised: bool) -> Iterator[Workloa
                 f"An application opens and closes {measure} all the time, {words.rate(rate)}. "
                 "Each costs the brokers far more than a message."
             )
-            advice = Step(
+            advice = RemedyStep(
                 f"Make it keep its {measure} open. If errors close them, the brokers' log has the reason", "logs"
             )
             yield _warning(check, _client(row, field), text, "Opened by", (advice,))
@@ -109,6 +109,6 @@ def _client(row: ClientSample, field: str) -> Client:
     return Client(row.account, row.address or "", row.main_connections.get(field, ""))
 
 
-def _warning(check: Check, client: Client, text: str, culprit: str, remedy: tuple[Step, ...]) -> WorkloadWarning:
+def _warning(check: Check, client: Client, text: str, culprit: str, remedy: tuple[RemedyStep, ...]) -> WorkloadWarning:
     sentence, pause = f"{culprit} {words.client(client)}.", check.scaled(2 * MINUTE)
     return WorkloadWarning(KIND, _account(client.account), text, sentence, (client,), remedy, pause_seconds=pause)

@@ -2,7 +2,7 @@
 
 import json
 
-from rmqcluster.core.workload.report import Step, Subject, SubjectType, WarningKind, WorkloadWarning
+from rmqcluster.core.workload.report import RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
 from rmqcluster.core.workload.sample import DroppingExchange, MemberSample, QueueSample
 from rmqcluster.workload import remedies, words
 from rmqcluster.workload.check import MINUTE, Check, Findings
@@ -29,16 +29,18 @@ def findings(check: Check) -> Findings:
 
 def _unroutable(subject: Subject, exchange: DroppingExchange, total: float, pause: float) -> WorkloadWarning:
     why = "no binding matches" if exchange.name else "name a queue that does not exist"
-    remedy = [Step("Correct the publisher's routing key. If it publishes as mandatory, it gets such messages back")]
+    remedy = [
+        RemedyStep("Correct the publisher's routing key. If it publishes as mandatory, it gets such messages back")
+    ]
     if exchange.name:
         row = {"vhost": exchange.vhost, "source": exchange.name, "destination": "QUEUE", "destination_type": "queue"}
         text = (
             'If a binding is missing, add this row to "bindings" in definitions.json, with your QUEUE and KEY. '
             "The file has to define that queue and the exchange"
         )
-        remedy.append(Step(text, row=json.dumps({**row, "routing_key": "KEY", "arguments": {}})))
+        remedy.append(RemedyStep(text, row=json.dumps({**row, "routing_key": "KEY", "arguments": {}})))
     else:
-        remedy.append(Step("See which queues exist", "queues"))
+        remedy.append(RemedyStep("See which queues exist", "queues"))
     return WorkloadWarning(
         KIND,
         subject,
@@ -61,7 +63,9 @@ def _at_limit(check: Check, member: MemberSample, pause: float) -> WorkloadWarni
     if queue is None:
         text = f"A quorum queue led by {member.node} has dropped {lost} at its delivery limit. They are lost."
         remedy = (
-            Step("Give a dead-letter exchange to each queue that has a delivery limit. These are named by", "doctor"),
+            RemedyStep(
+                "Give a dead-letter exchange to each queue that has a delivery limit. These are named by", "doctor"
+            ),
         )
         return WorkloadWarning(KIND, subject, text, remedy=remedy, pause_seconds=pause)
     text = (
@@ -71,7 +75,9 @@ def _at_limit(check: Check, member: MemberSample, pause: float) -> WorkloadWarni
     if others := sorted({suspect.subject for suspect in suspects} - {subject}):
         text += f" Some or all may have been those of the {words.subject(others[0])}."
     declaration, keys = remedies.dead_letter_queue(queue)
-    policy = Step('To send them there, add this row to "policies"', row=remedies.policy_row(check.sample, queue, keys))
+    policy = RemedyStep(
+        'To send them there, add this row to "policies"', row=remedies.policy_row(check.sample, queue, keys)
+    )
     return WorkloadWarning(
         KIND,
         subject,

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Sequence
 
-from rmqcluster.core.workload.report import BusyAccount, BusyQueue, Gauge, MemberRoom, Points
+from rmqcluster.core.workload.report import BusyAccount, BusyQueue, Gauge, MemberGauges, Points
 from rmqcluster.core.workload.sample import ClientSample, QueueSample, Sample
 from rmqcluster.workload.forecast import DISK, MEMORY, Forecast
 
@@ -21,8 +21,8 @@ def extended(points: Points, unix_seconds: float, value: int) -> Points:
 
 
 def rooms(
-    sample: Sample, forecasts: Sequence[Forecast], earlier: Sequence[MemberRoom], unix_seconds: float
-) -> tuple[MemberRoom, ...]:
+    sample: Sample, forecasts: Sequence[Forecast], earlier: Sequence[MemberGauges], unix_seconds: float
+) -> tuple[MemberGauges, ...]:
     alarms = {(forecast.member.node, forecast.resource): forecast.seconds for forecast in forecasts}
     by_node = {room.node: room for room in earlier}
 
@@ -31,12 +31,12 @@ def rooms(
             return None
         return Gauge(value, limit, extended(before.history if before else (), unix_seconds, value), alarm_seconds)
 
-    members = [MemberRoom(node) for node in sample.down | sample.silent]
+    members = [MemberGauges(node) for node in sample.down | sample.silent]
     for member in sample.members:
-        before = by_node.get(member.node, MemberRoom(member.node))
+        before = by_node.get(member.node, MemberGauges(member.node))
         disk = gauge(member.disk_free, member.disk_limit, before.disk, alarms.get((member.node, DISK)))
         memory = gauge(member.memory_used, member.memory_limit, before.memory, alarms.get((member.node, MEMORY)))
-        members.append(MemberRoom(member.node, disk, memory, member.descriptors, member.processes))
+        members.append(MemberGauges(member.node, disk, memory, member.descriptors, member.processes))
     return tuple(sorted(members, key=lambda room: room.node))
 
 

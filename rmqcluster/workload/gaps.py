@@ -18,7 +18,7 @@ def unchecked(check: Check) -> tuple[Unchecked, ...]:
     sample = check.sample
     gaps = list(_of_whole_kinds(check))
     if sample.down:
-        gaps.append(Unchecked(_OF_MEMBERS, f"{', '.join(sorted(sample.down))} cannot be reached"))
+        gaps.append(Unchecked(_OF_MEMBERS, f"{', '.join(sorted(sample.down))} does not serve"))
     # A new queue has no count for a moment.
     lasting = [
         key for key, queue in check.queues.items() if _is_unknown(queue) and _is_unknown(check.before.queues.get(key))

@@ -1,6 +1,6 @@
 """A shovel or federation link is down."""
 
-from rmqcluster.core.workload.report import Step, Subject, WarningKind, WorkloadWarning
+from rmqcluster.core.workload.report import RemedyStep, Subject, WarningKind, WorkloadWarning
 from rmqcluster.text import printable
 from rmqcluster.workload import words
 from rmqcluster.workload.check import MINUTE, Check, Findings
@@ -8,8 +8,10 @@ from rmqcluster.workload.check import MINUTE, Check, Findings
 KIND = WarningKind.LINK
 DOWN_SECONDS = 2 * MINUTE  # longer than a restart at either end
 _REMEDY = (
-    Step("Check that both ends run, and that the address, account, password and vhost in the link's URIs are right"),
-    Step("The brokers' log has the whole error", "logs"),
+    RemedyStep(
+        "Check that both ends run, and that the address, account, password and vhost in the link's URIs are right"
+    ),
+    RemedyStep("The brokers' log has the whole error", "logs"),
 )
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from rmqcluster.commands import with_names
-from rmqcluster.core.workload.report import Step, WarningKind, WorkloadWarning
+from rmqcluster.core.workload.report import RemedyStep, WarningKind, WorkloadWarning
 from rmqcluster.core.workload.sample import QueueSample
 from rmqcluster.workload import remedies, words
 from rmqcluster.workload.check import MINUTE, Check, Findings, is_ours
@@ -60,18 +60,18 @@ def _warning(check: Check, queue: QueueSample) -> WorkloadWarning:
     )
 
 
-def _remedy(check: Check, queue: QueueSample) -> Iterator[Step]:
-    yield Step("Read that consumer's log, and make it reject without requeueing what it can never handle")
+def _remedy(check: Check, queue: QueueSample) -> Iterator[RemedyStep]:
+    yield RemedyStep("Read that consumer's log, and make it reject without requeueing what it can never handle")
     if queue.type == "classic":
         text = "Only a quorum queue can limit deliveries. See what converting this one would change"
-        yield Step(text, with_names("convert --plan", queue.name, vhost=queue.vhost))
+        yield RemedyStep(text, with_names("convert --plan", queue.name, vhost=queue.vhost))
         return
     keys: dict[str, object] = {"delivery-limit": DELIVERIES}
     if not queue.dead_letters:
         declaration, dead_lettering = remedies.dead_letter_queue(queue)
         keys |= dead_lettering
         yield declaration
-    yield Step(
+    yield RemedyStep(
         f'To dead-letter a message after {DELIVERIES} returns, add this row to "policies". '
         "That also hits good messages while their consumer keeps failing. "
         "RabbitMQ 4.3 counts basic.reject and lost connections, but not basic.nack",

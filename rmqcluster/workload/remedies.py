@@ -7,10 +7,10 @@ from dataclasses import replace
 
 from rmqcluster.core.hosts import ClusterKind
 from rmqcluster.core.workload import intended
-from rmqcluster.core.workload.report import Step, Subject, SubjectType, WarningKind, WorkloadWarning
+from rmqcluster.core.workload.report import RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
 from rmqcluster.core.workload.sample import QueueSample, Sample
 
-TOP = Step("Watch the numbers", "top")
+TOP = RemedyStep("Watch the numbers", "top")
 
 
 def completed(warning: WorkloadWarning, cluster: ClusterKind) -> WorkloadWarning:
@@ -25,7 +25,7 @@ def completed(warning: WorkloadWarning, cluster: ClusterKind) -> WorkloadWarning
         steps.append(_mark_intended(warning.kind, warning.subject))
     if rows := [step for step in steps if step.row]:
         command = "provision" if cluster is ClusterKind.HOSTS else "up"
-        steps.append(Step(text, command, names_client=all(step.names_client for step in rows)))
+        steps.append(RemedyStep(text, command, names_client=all(step.names_client for step in rows)))
     return replace(warning, remedy=tuple(steps))
 
 
@@ -58,24 +58,24 @@ def rounded_up(amount: float) -> int:
     return (int(amount) // unit + 1) * unit
 
 
-def length_limit(sample: Sample, queue: QueueSample, messages: float) -> Step:
-    return Step(
+def length_limit(sample: Sample, queue: QueueSample, messages: float) -> RemedyStep:
+    return RemedyStep(
         'To cap the queue, add this row to "policies" in definitions.json. At the limit publishers are refused, and '
         "those that ask for no confirms lose their messages",
         row=policy_row(sample, queue, {"max-length": rounded_up(messages), "overflow": "reject-publish"}),
     )
 
 
-def dead_letter_queue(queue: QueueSample) -> tuple[Step, dict[str, object]]:
+def dead_letter_queue(queue: QueueSample) -> tuple[RemedyStep, dict[str, object]]:
     """The step that declares one, and the keys of a policy that lead to it."""
     name = f"{queue.name.encode()[:250].decode(errors='ignore')}.dead"
     row = {"vhost": queue.vhost, "name": name, "durable": True, "auto_delete": False}
     text = 'For a queue that keeps such messages, add this row to "queues" in definitions.json'
-    step = Step(text, row=json.dumps({**row, "arguments": {"x-queue-type": "quorum"}}))
+    step = RemedyStep(text, row=json.dumps({**row, "arguments": {"x-queue-type": "quorum"}}))
     return step, {"dead-letter-exchange": "", "dead-letter-routing-key": name}
 
 
-def _mark_intended(kind: WarningKind, subject: Subject) -> Step:
+def _mark_intended(kind: WarningKind, subject: Subject) -> RemedyStep:
     row = {"name": intended.PARAMETER, "value": {kind: {subject.vhost or "*": [subject.name]}}}
     text = 'If this is intended, merge this row into "global_parameters" in definitions.json'
-    return Step(text, row=json.dumps(row), names_client=subject.type is SubjectType.ACCOUNT)
+    return RemedyStep(text, row=json.dumps(row), names_client=subject.type is SubjectType.ACCOUNT)

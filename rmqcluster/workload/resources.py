@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from rmqcluster.core.workload.report import Step, Subject, SubjectType, Usage, WarningKind, WorkloadWarning
+from rmqcluster.core.workload.report import LimitUsage, RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
 from rmqcluster.core.workload.sample import MemberSample
 from rmqcluster.workload import words
 from rmqcluster.workload.check import MINUTE, Check, Findings
@@ -16,7 +16,7 @@ CLOSE_SECONDS = 30.0
 @dataclass(frozen=True, slots=True)
 class _Resource:
     name: str
-    usage: Callable[[MemberSample], Usage | None]
+    usage: Callable[[MemberSample], LimitUsage | None]
     setting: str
     # About so many are taken by:
     a_connection: int
@@ -50,7 +50,7 @@ def findings(check: Check) -> Findings:
 
 
 def _warning(
-    check: Check, subject: Subject, resource: _Resource, member: MemberSample, usage: Usage
+    check: Check, subject: Subject, resource: _Resource, member: MemberSample, usage: LimitUsage
 ) -> WorkloadWarning:
     text = (
         f"{member.node} uses {usage.used:,} of at most {usage.limit:,} {resource.name}. "
@@ -59,15 +59,18 @@ def _warning(
     users = [(share.amount * resource.a_connection, share, "connection") for share in member.most_connections]
     users += [(share.amount * resource.a_channel, share, "channel") for share in member.most_channels]
     largest = max(users, key=lambda user: user[0], default=None)
-    raising = Step(f"Or raise {resource.setting} for the members, which takes a restart of each")
+    raising = RemedyStep(f"Or raise {resource.setting} for the members, which takes a restart of each")
     warning = WorkloadWarning(KIND, subject, text, member=member.node, pause_seconds=check.scaled(MINUTE))
     if largest is None or largest[0] < member.queue_count * resource.a_queue:
         text += f" No client takes as many as its {words.many(member.queue_count, 'queue')}."
-        return replace(warning, text=text, remedy=(Step("Look for queues that nobody uses", "queues"), raising))
+        return replace(warning, text=text, remedy=(RemedyStep("Look for queues that nobody uses", "queues"), raising))
     _, share, thing = largest
     return replace(
         warning,
         culprit=f"Its largest user is {words.client(share.client)}, with {words.many(share.amount, thing)}.",
         clients=(share.client,),
-        remedy=(Step(f"Make its largest user keep fewer {thing}s open, and watch the numbers fall", "top"), raising),
+        remedy=(
+            RemedyStep(f"Make its largest user keep fewer {thing}s open, and watch the numbers fall", "top"),
+            raising,
+        ),
     )

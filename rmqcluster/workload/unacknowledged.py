@@ -1,7 +1,7 @@
 """A consumer holds messages and acknowledges none."""
 
 from rmqcluster.core.queues.room import size_in_words
-from rmqcluster.core.workload.report import Step, WarningKind, WorkloadWarning
+from rmqcluster.core.workload.report import RemedyStep, WarningKind, WorkloadWarning
 from rmqcluster.core.workload.sample import MessageHolder, QueueSample
 from rmqcluster.workload import remedies, words
 from rmqcluster.workload.check import MINUTE, Check, Findings, is_ours
@@ -43,7 +43,9 @@ def _warning(check: Check, queue: QueueSample, stuck: list[MessageHolder]) -> Wo
         text += f" The queue keeps {size_in_words(queue.disk_bytes)} on disk."
     clients = tuple(dict.fromkeys(holder.client for holder in stuck if holder.client))
     remedy = [
-        Step("Restart that consumer, and make it acknowledge or reject each message. What it holds is delivered again")
+        RemedyStep(
+            "Restart that consumer, and make it acknowledge or reject each message. What it holds is delivered again"
+        )
     ]
     if queue.type == "quorum":
         timeout = (
@@ -51,7 +53,7 @@ def _warning(check: Check, queue: QueueSample, stuck: list[MessageHolder]) -> Wo
             "It also cuts off a consumer that really needs longer for the messages that it has prefetched"
         )
         row = remedies.policy_row(check.sample, queue, {"consumer-timeout": _TIMEOUT_MILLISECONDS})
-        remedy.append(Step(timeout, row=row))
+        remedy.append(RemedyStep(timeout, row=row))
     return WorkloadWarning(
         KIND,
         queue.subject,

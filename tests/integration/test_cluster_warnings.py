@@ -156,7 +156,7 @@ def test_mistakes_are_named_among_normal_work_and_outlast_the_lease_holder(make_
             "definitions",
             {"global_parameters": [json.loads(warnings["dropped", "events"]["remedy"][-2]["row"])]},
         )
-        apps.stop("checkout", "reporter", "resizer", "importer", "leaker", "script", "pool")
+        apps.stop("checkout", "reporter", "resizer", "importer", "leaker", "script", "pool", "misspeller")
         rig.link(apps, rig.PASSWORD)
         await_told(webhook, topics, LATE_SECONDS, "warning_ended")
         with apps.connect("payer") as connection:
@@ -177,7 +177,7 @@ def test_descriptors_processes_and_memory_run_short(make_cluster, webhook):
     )
     with rig.Applications(cluster.demo, 2) as apps:
         apps.start("devices", rig.opens_connections, lambda: apps.connect("devices"), 840)
-        apps.start("gateway", rig.opens_channels, 100, 350)
+        apps.start("gateway", rig.opens_channels, 100, 600)
         warnings = await_told(webhook, [descriptors, processes], 30 + LATE_SECONDS)
         for warning in warnings.values():
             assert (warning["member"], warning["clients"][0]["account"]) == (cluster.name(2), "devices")

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from rmqcluster.commands import Shell, with_names
-from rmqcluster.core.workload.report import Step, Subject, SubjectType, WarningKind, WorkloadWarning
+from rmqcluster.core.workload.report import RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
 from rmqcluster.notify import messages
 from rmqcluster.status.warnings import warning_json
 
@@ -18,8 +18,8 @@ NAMES = ["orders", "<!channel>", "@here", "````*a*", "it's <b> &amp; \\<", "http
 
 def about(name):
     remedy = (
-        Step(f"purge {name}", command=with_names("purge", name, vhost=name)),
-        Step("limit it", row=json.dumps({"name": name})),
+        RemedyStep(f"purge {name}", command=with_names("purge", name, vhost=name)),
+        RemedyStep("limit it", row=json.dumps({"name": name})),
     )
     queue = Subject(SubjectType.QUEUE, "/", name)
     return WorkloadWarning(WarningKind.BACKLOG, queue, f"{name} grows", f"account {name} publishes", remedy=remedy)

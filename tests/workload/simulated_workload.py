@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from rmqcluster.core.workload.report import Client, Usage
+from rmqcluster.core.workload.report import Client, LimitUsage
 from rmqcluster.core.workload.sample import ClientShare, MemberSample, QueueSample, Sample
 from rmqcluster.workload.judge import Author, Moment, judge
 from rmqcluster.workload.series import Series
@@ -15,7 +15,7 @@ CLIENT = Client("canary-account", "10.9.8.7", "canary-connection")
 BY_CLIENT = (ClientShare(CLIENT, 5),)
 _IDLE = MemberSample(
     NODE, 15, disk_free=20 * GIB, disk_limit=2 * GIB, memory_used=200 * MIB, memory_limit=1228 * MIB, log_bytes=0,
-    log_limit=LOG_LIMIT, descriptors=Usage(50, 1000), processes=Usage(500, 100_000), footprints=(),
+    log_limit=LOG_LIMIT, descriptors=LimitUsage(50, 1000), processes=LimitUsage(500, 100_000), footprints=(),
 )  # fmt: skip
 
 

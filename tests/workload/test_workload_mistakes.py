@@ -26,7 +26,7 @@ from rmqcluster.broker.definitions import reading
 from rmqcluster.config.settings import Secret
 from rmqcluster.core.hosts import ClusterKind
 from rmqcluster.core.workload import intended
-from rmqcluster.core.workload.report import SubjectType, Usage, WarningKind
+from rmqcluster.core.workload.report import LimitUsage, SubjectType, WarningKind
 from rmqcluster.core.workload.sample import (
     ClientSample,
     ClientShare,
@@ -129,7 +129,7 @@ MISTAKES = {
         K.RESOURCES,
         "file descriptors",
         30,
-        lambda t: sample({"descriptors": Usage(800, 1000), "most_connections": BY_CLIENT}),
+        lambda t: sample({"descriptors": LimitUsage(800, 1000), "most_connections": BY_CLIENT}),
     ),
 }
 each_mistake = pytest.mark.parametrize("mistake", MISTAKES)

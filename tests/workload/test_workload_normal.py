@@ -8,7 +8,7 @@ import pytest
 from simulated_workload import CLIENT, DAY, GIB, HOUR, LOG_LIMIT, MIB, MINUTE, Watched, queue, sample
 
 from rmqcluster.core.queues.helpers import MOVER_ACCOUNT, helper_name
-from rmqcluster.core.workload.report import Client, SubjectType, Usage
+from rmqcluster.core.workload.report import Client, LimitUsage, SubjectType
 from rmqcluster.core.workload.sample import ClientSample, ClientShare, DownLink, DroppingExchange, MessageHolder
 
 MOVER = Client(f"{MOVER_ACCOUNT}1-abcdef01")
@@ -58,7 +58,7 @@ def member(t, drawn, log_rate):
     return {
         "disk_free": 9 * GIB - log - stream - 1000 * batch(t, 67 * MINUTE) - drawn.randrange(MIB),
         "log_bytes": log,
-        "bounded_streams": (Usage(stream, 4 * GIB + 500 * MIB),),
+        "bounded_streams": (LimitUsage(stream, 4 * GIB + 500 * MIB),),
         "memory_used": 200 * MIB + int(1.3 * log) + drawn.randrange(40 * MIB),
         "unflushed_memory": log,
     }

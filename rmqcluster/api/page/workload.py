@@ -7,7 +7,7 @@ from html import escape
 
 from rmqcluster.api.page.charts import backlog_chart, gauge_chart
 from rmqcluster.commands import STATUS, Shell
-from rmqcluster.core.workload.report import MemberRoom, Step, WorkloadReport, WorkloadWarning
+from rmqcluster.core.workload.report import MemberGauges, RemedyStep, WorkloadReport, WorkloadWarning
 from rmqcluster.status.format import NAME_CHARACTERS, clock, name, shown
 from rmqcluster.status.model import Status
 from rmqcluster.status.warnings import blamed_queues, gap_line, gaps, omitted_line, since_words
@@ -41,7 +41,7 @@ def _warning(warning: WorkloadWarning, shell: Shell) -> str:
     )
 
 
-def _step(step: Step, shell: Shell) -> str:
+def _step(step: RemedyStep, shell: Shell) -> str:
     if not (paste := escape(step.to_paste(shell))):
         return f"<li>{escape(step.text)}.</li>"
     button = f'<button type="button" aria-label="copy {paste if step.command else "the row"}">copy</button>'
@@ -57,7 +57,7 @@ def warned_queues(report: WorkloadReport | None) -> str:
 def room_section(status: Status) -> str:
     report, content = status.workload, '<p class="unknown">unknown: there is no current measurement</p>'
     if report and report.members:
-        rooms = {member.node: MemberRoom(member.node) for member in status.members}
+        rooms = {member.node: MemberGauges(member.node) for member in status.members}
         rooms |= {room.node: room for room in report.members}
         content = (
             f'<ul class="rooms">{"".join(_room(room, report.at) for room in rooms.values())}</ul>'
@@ -67,7 +67,7 @@ def room_section(status: Status) -> str:
     return f'<section id="room" aria-labelledby="r"><h2 id="r">Disk and memory</h2>{content}</section>'
 
 
-def _room(room: MemberRoom, at: float) -> str:
+def _room(room: MemberGauges, at: float) -> str:
     disk = gauge_chart("free disk", room.disk, at, alarm_is_below=True)
     memory = gauge_chart("memory", room.memory, at, alarm_is_below=False)
     return f"<li><b>{escape(name(room.node))}</b>{disk}{memory}</li>"

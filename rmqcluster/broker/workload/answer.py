@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeVar
 
 from rmqcluster.core.workload import sample as s
-from rmqcluster.core.workload.report import Client, SubjectType, Usage
+from rmqcluster.core.workload.report import Client, LimitUsage, SubjectType
 
 T = TypeVar("T")
 Row = Mapping[str, Any]
@@ -39,8 +39,8 @@ def _shares(rows: Iterable[list[Any]]) -> tuple[s.ClientShare, ...]:
     return tuple(s.ClientShare(Client(*client), amount) for *client, amount in rows)
 
 
-def _usage(pair: list[int]) -> Usage:
-    return Usage(*pair)
+def _usage(pair: list[int]) -> LimitUsage:
+    return LimitUsage(*pair)
 
 
 _queues = _records(

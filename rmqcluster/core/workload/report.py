@@ -51,7 +51,7 @@ class Client:
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class RemedyStep:
     """A part of a remedy: what to do and what follows from it, then what to paste."""
 
     text: str
@@ -70,7 +70,7 @@ class WorkloadWarning:
     text: str  # what happens; it names no account, address or connection
     culprit: str = ""  # a sentence that does
     clients: tuple[Client, ...] = ()  # those of `culprit`
-    remedy: tuple[Step, ...] = ()
+    remedy: tuple[RemedyStep, ...] = ()
     member: str = ""  # without whose answer it cannot be checked
     queues: tuple[Subject, ...] = ()  # that cause an alarm, the main cause first
     basis: str = ""  # what its rule needs in order to follow it up, also on another member
@@ -97,7 +97,7 @@ class Gauge:
 
 
 @dataclass(frozen=True, slots=True)
-class Usage:
+class LimitUsage:
     used: int
     limit: int
 
@@ -107,14 +107,14 @@ class Usage:
 
 
 @dataclass(frozen=True, slots=True)
-class MemberRoom:
+class MemberGauges:
     """None is unknown."""
 
     node: str
     disk: Gauge | None = None
     memory: Gauge | None = None
-    descriptors: Usage | None = None
-    processes: Usage | None = None
+    descriptors: LimitUsage | None = None
+    processes: LimitUsage | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,7 +158,7 @@ class WorkloadReport:
     warnings: tuple[WorkloadWarning, ...] = ()  # most urgent first
     omitted: int = 0  # further warnings, beyond the limit for each kind
     unchecked: tuple[Unchecked, ...] = ()
-    members: tuple[MemberRoom, ...] = ()
+    members: tuple[MemberGauges, ...] = ()
     queues: tuple[BusyQueue, ...] = ()  # busiest first
     accounts: tuple[BusyAccount, ...] = ()
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum, auto
 
-from rmqcluster.core.workload.report import Client, Subject, SubjectType, Usage
+from rmqcluster.core.workload.report import Client, LimitUsage, Subject, SubjectType
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,9 +99,9 @@ class MemberSample:
     log_limit: int = 0  # at which that is flushed
     live_bytes: int = 0  # what the flush will keep on disk
     unflushed_memory: int = 0  # what the flush will free
-    bounded_streams: tuple[Usage, ...] = ()
-    descriptors: Usage | None = None
-    processes: Usage | None = None
+    bounded_streams: tuple[LimitUsage, ...] = ()
+    descriptors: LimitUsage | None = None
+    processes: LimitUsage | None = None
     queue_count: int = 0
     most_connections: tuple[ClientShare, ...] = ()
     most_channels: tuple[ClientShare, ...] = ()
@@ -159,8 +159,8 @@ class DownLink:
 @dataclass(frozen=True, slots=True)
 class Sample:
     members: tuple[MemberSample, ...]
-    down: frozenset[str] = frozenset()  # members that the broker has no link to
-    silent: frozenset[str] = frozenset()  # those that it has one to, and that gave no answer
+    down: frozenset[str] = frozenset()  # members that cannot be reached, or are starting or stopping
+    silent: frozenset[str] = frozenset()  # others that gave no answer
     queues: tuple[QueueSample, ...] = ()  # all but those that are known to be empty and idle
     omitted_queues: int = 0  # the least busy of very many
     policies: tuple[PolicySample, ...] = ()

@@ -12,7 +12,7 @@ from terminal import Terminal
 from rmqcluster.cli import terminal
 from rmqcluster.cli.session import Session
 from rmqcluster.cli.watch import queues
-from rmqcluster.core.workload.report import STALE_SECONDS, Gauge, MemberRoom, WorkloadReport
+from rmqcluster.core.workload.report import STALE_SECONDS, Gauge, MemberGauges, WorkloadReport
 from rmqcluster.operate import doctor_checks
 from rmqcluster.operate.queue_listing import QueueListing
 from rmqcluster.operate.status_sources import read_status
@@ -119,7 +119,9 @@ def test_top_shows_no_old_figures(bench: Bench, run: Run, report: WorkloadReport
 
 
 def test_top_shows_a_limit_that_is_reached_and_a_member_that_is_unknown(bench: Bench, run: Run) -> None:
-    publish(bench, replace(quiet(), members=(MemberRoom("rabbit@a", Gauge(1, 2), Gauge(3, 2)), MemberRoom("rabbit@b"))))
+    publish(
+        bench, replace(quiet(), members=(MemberGauges("rabbit@a", Gauge(1, 2), Gauge(3, 2)), MemberGauges("rabbit@b")))
+    )
     *_, full, unknown = run("top")[1].splitlines()
 
     assert full.endswith("now (disk), now (memory)")

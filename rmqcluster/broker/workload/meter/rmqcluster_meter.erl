@@ -13,7 +13,8 @@ harvest_ms() -> 250.  % the management agent deletes the counters of closed chan
 exchanges_max() -> 20000.
 mailbox_max() -> 20000.
 
-read(Options) -> call({read, Options}).
+%% A query of the metadata can disturb a boot.
+read(Options) -> case rabbit_boot_state:get() of ready -> call({read, Options}); _ -> not_ready end.
 
 %% Those of the exchanges that a lasting queue or an exchange has been bound to.
 knows_subscriber(Exchanges) -> call({knows_subscriber, Exchanges}).
@@ -70,7 +71,8 @@ handle(_LateReply, State) -> State.
 
 %% Subscribers with temporary queues come and go by design.
 note_binding({Exchange, Destination}, Subscribed) ->
-    case not is_map_key(Exchange, Subscribed) andalso map_size(Subscribed) < exchanges_max() andalso lasts(Destination) of
+    HasRoom = map_size(Subscribed) < exchanges_max(),
+    case HasRoom andalso not is_map_key(Exchange, Subscribed) andalso lasts(Destination) of
         true -> Subscribed#{Exchange => true};
         false -> Subscribed
     end.

@@ -79,9 +79,13 @@ read(#{known := Known, opened := Opened} = State) ->
     Connections = [{Pid, Identity} || Pid <- alive(connection_created), #{} = Identity <- [of_connection(Pid, Known)]],
     Channels = [{Pid, Identity} || Pid <- alive(channel_created), #{} = Identity <- [of_channel(Pid, Known)]],
     Live = maps:from_list(Connections ++ Channels),
-    Open = sums([{{Client, VHost, Measure}, 1} || {Measure, Processes} <- [{connections, Connections}, {channels, Channels}],
+    Open = sums([{{Client, VHost, Measure}, 1}
+        || {Measure, Processes} <- [{connections, Connections}, {channels, Channels}],
         {_, #{client := Client, vhost := VHost}} <- Processes]),
-    Reading = #{flows => Flows, opened => Opened, open => Open, crowded => crowded(Channels, Live),
+    Receivers = lists:usort([{Account, Address} || {{Channel, {resource, _, queue, _}}, _} <- Counters,
+        #{client := {Account, Address, _}} <- [of_channel(Channel, Known)]]),
+    Reading = #{flows => Flows, receivers => Receivers, opened => Opened, open => Open,
+                crowded => crowded(Channels, Live),
                 connection_max => application:get_env(rabbit, connection_max, infinity)},
     {Reading, #{known => Live, counters => maps:from_list(Counters), flows => #{}, opened => #{}}}.
 

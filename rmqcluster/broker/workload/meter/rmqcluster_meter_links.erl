@@ -37,6 +37,8 @@ reason(Term) -> text(iolist_to_binary(lists:join(": ", lists:sublist(words(Term)
 words(Atom) when is_atom(Atom) -> [atom_to_binary(Atom) || not lists:member(Atom, [error, shutdown, badmatch])];
 words(Tuple) when is_tuple(Tuple), tuple_size(Tuple) =< 3 -> lists:flatmap(fun words/1, tuple_to_list(Tuple));
 words(Other) ->
-    matching(Other, "^(ACCESS_REFUSED|NOT_FOUND|NOT_ALLOWED|PRECONDITION_FAILED|RESOURCE_LOCKED|CONNECTION_FORCED) - [^@]*$").
+    Codes = "ACCESS_REFUSED|NOT_FOUND|NOT_ALLOWED|PRECONDITION_FAILED|RESOURCE_LOCKED|CONNECTION_FORCED",
+    matching(Other, "^(" ++ Codes ++ ") - [^@]*$").
 
-matching(Text, Pattern) -> [Text || rmqcluster_meter_tools:attempt(fun() -> re:run(Text, Pattern, [{capture, none}]) end) =:= match].
+matching(Text, Pattern) ->
+    [Text || rmqcluster_meter_tools:attempt(fun() -> re:run(Text, Pattern, [{capture, none}]) end) =:= match].

@@ -12,16 +12,21 @@ read(Room, Before) ->
     Until = now_ms() + probing_ms(),
     Earlier = maps:get(probes, Before, #{}),
     {Empty, Filled} = lists:partition(fun(Row) -> element(4, Row) =:= 0 end, ets:tab2list(queue_coarse_metrics)),
-    Led = [{Name, Q, Ready, Held} || {Name, Ready, Held, _, _} <- Filled, {ok, Q} <- [rabbit_amqqueue:lookup(Name)], leads(Q)],
+    Led = [{Name, Q, Ready, Held} || {Name, Ready, Held, _, _} <- Filled,
+        {ok, Q} <- [rabbit_amqqueue:lookup(Name)], leads(Q)],
     Probes = maps:from_list([{Name, Probe} || {Name, Q, Ready, Held} <- Led, now_ms() < Until,
-        #{} = Probe <- [attempt(fun() -> probe(amqqueue:get_type(Q), Q, Ready, Held, maps:get(Name, Earlier, #{})) end)]]),
+        #{} = Probe
+            <- [attempt(fun() -> probe(amqqueue:get_type(Q), Q, Ready, Held, maps:get(Name, Earlier, #{})) end)]]),
     Unprobed = maps:from_list([{Name, true} || {Name, _, _, _} <- Led, not is_map_key(Name, Probes)]),
     Holds = holds(Probes, Unprobed, maps:get(holds, Before, #{})),
     Holders = grouped([{Name, holder(Pid, Hold)} || {{Pid, Name}, #{client := _} = Hold} <- maps:to_list(Holds)]),
     Weighed = largest(weighed_max(), fun(Name) -> longest(map_get(Name, Holders)) end, maps:keys(Holders)),
     Row = fun(Name, Q, Ready, Held) ->
         Shown = maps:with([deliveries, head_expires, lowest_moves], maps:get(Name, Probes, #{})),
-        Bytes = case lists:member(Name, Weighed) of true -> rmqcluster_meter_room:disk_bytes(Q, Room); false -> null end,
+        Bytes = case lists:member(Name, Weighed) of
+            true -> rmqcluster_meter_room:disk_bytes(Q, Room);
+            false -> null
+        end,
         Shown#{ready => Ready, unacknowledged => Held, is_probed => is_map_key(Name, Probes), disk_bytes => Bytes,
                holders => largest(3, fun(#{silent_seconds := Silent, held_seconds := Age}) -> Silent + Age end,
                    maps:get(Name, Holders, []))}
@@ -29,10 +34,13 @@ read(Room, Before) ->
     Dropped = dropped_at_delivery_limit(),
     Reading = #{filled => maps:from_list([{Name, Row(Name, Q, Ready, Held)} || {Name, Q, Ready, Held} <- Led]),
                 empty => [element(1, Counts) || Counts <- Empty],
-                consumers => rmqcluster_meter_tools:sums(
-                    ets:select(consumer_created, [{{{'$1', '_', '_'}, '_', '_', '_', '_', '_', '_'}, [], [{{'$1', 1}}]}])),
+                consumers => consumer_counts(),
                 dropped => max(0, Dropped - maps:get(dropped, Before, Dropped))},
     {Reading, #{probes => Probes, holds => Holds, dropped => Dropped}}.
+
+consumer_counts() ->
+    Row = {{'$1', '_', '_'}, '_', '_', '_', '_', '_', '_'},
+    rmqcluster_meter_tools:sums(ets:select(consumer_created, [{Row, [], [{{'$1', 1}}]}])).
 
 leads(Q) ->
     case amqqueue:get_pid(Q) of
@@ -111,7 +119,8 @@ head_expires(Queue) ->
 
 has_expiry({message_properties, Expiry, _, _}) -> is_integer(Expiry);
 has_expiry(Tuple) when is_tuple(Tuple) -> lists:any(fun has_expiry/1, tuple_to_list(Tuple));
-has_expiry([{Priority, _} = Backing | Others]) when is_integer(Priority) -> has_expiry(Backing) orelse has_expiry(Others);
+has_expiry([{Priority, _} = Backing | Others]) when is_integer(Priority) ->
+    has_expiry(Backing) orelse has_expiry(Others);
 has_expiry([First | _]) -> has_expiry(First);
 has_expiry(_) -> false.
 
@@ -124,7 +133,8 @@ holds(Probes, Unprobed, Before) ->
         end} || {Name, #{held := Held}} <- maps:to_list(Probes), {Pid, Count, Oldest} <- Held],
     Lasting = grouped([{node(Pid), Key} || {{Pid, _} = Key, #{held_at := At}} <- Holds, At < Now]),
     Described = maps:from_list([Pair || {Node, Keys} <- maps:to_list(Lasting), lists:member(Node, [node() | nodes()]),
-        [_ | _] = Pairs <- [attempt(fun() -> erpc:call(Node, rmqcluster_meter_clients, describe_holders, [Keys], 1000) end)],
+        [_ | _] = Pairs
+            <- [attempt(fun() -> erpc:call(Node, rmqcluster_meter_clients, describe_holders, [Keys], 1000) end)],
         Pair <- Pairs]),
     Update = fun(Key, Hold) ->
         case {Described, Hold} of

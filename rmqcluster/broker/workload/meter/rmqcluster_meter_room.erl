@@ -87,12 +87,14 @@ unflushed(Before) ->
     {Same, Changed} = lists:partition(fun({_, _, Entries, #{entries := Earlier}}) -> Entries =:= Earlier end, Counted),
     Share = max(3, min(500, entries_weighed_max() div max(1, length(Changed)))),
     Until = now_ms() + 2000,
-    maps:from_list([{Id, Earlier} || {Id, _, Entries, Earlier} <- Same, Entries > 0]
-        ++ [{Id, Replica} || {Id, Own, Entries, Earlier} <- Changed,
-            #{live := _} = Replica <- [case now_ms() < Until andalso attempt(fun() -> weigh(Id, Own, Entries, Earlier, Share) end) of
-                #{} = Weighed -> Weighed;
-                _ -> Earlier
-            end]]).
+    Weigh = fun({Id, Own, Entries, Earlier}) ->
+        case now_ms() < Until andalso attempt(fun() -> weigh(Id, Own, Entries, Earlier, Share) end) of
+            #{} = Weighed -> {Id, Weighed};
+            _ -> {Id, Earlier}
+        end
+    end,
+    Replicas = [{Id, Earlier} || {Id, _, _, Earlier} <- Same] ++ lists:map(Weigh, Changed),
+    maps:from_list([Replica || {_, #{entries := Entries}} = Replica <- Replicas, Entries > 0]).
 
 total(What, Tables) -> lists:sum([Count || Table <- Tables, Count <- [ets:info(Table, What)], is_integer(Count)]).
 
@@ -101,7 +103,8 @@ weigh(Id, Tables, Entries, #{entries := EntriesBefore, last := LastBefore, bytes
     #{last_index := Last} = ra:key_metrics({Server, node()}),
     New = max(0, min(Entries, Last - LastBefore)),
     Offsets = if New =< Share -> lists:seq(1, New); true -> [rand:uniform(New) || _ <- lists:seq(1, Share)] end,
-    Sizes = [erlang:external_size(Entry) || Offset <- Offsets, Table <- Tables, Entry <- ets:lookup(Table, Last + 1 - Offset)],
+    Sizes = [erlang:external_size(Entry)
+        || Offset <- Offsets, Table <- Tables, Entry <- ets:lookup(Table, Last + 1 - Offset)],
     Bytes = New * lists:sum(Sizes) div max(1, length(Sizes)) + (Entries - New) * BytesBefore div max(1, EntriesBefore),
     Live = case Bytes >= live_bytes_min() of
         true -> min(Bytes, live_bytes(query_replica(Server, fun rabbit_fifo:overview/1), Last, Bytes div Entries));
@@ -131,13 +134,15 @@ footprints(State, Baselines) ->
         [{NewestAt, _} = Newest | _] ->
             {Since, Earlier} = lists:last(Baselines),
             Rate = fun(Growth) -> Growth * 1000 div max(1, Now - Since) end,
-            Rows = [#{vhost => text(VHost), name => text(Queue), resource => Name, disk_bytes => Disk, memory_bytes => Memory,
+            Rows = [#{vhost => text(VHost), name => text(Queue), resource => Name,
+                      disk_bytes => Disk, memory_bytes => Memory,
                       disk_rate => Rate(Disk - DiskBefore), memory_rate => Rate(Memory - MemoryBefore)}
                 || {{resource, VHost, _, Queue} = Name, {Disk, Memory}} <- maps:to_list(Sizes),
                    {DiskBefore, MemoryBefore} <- [maps:get(Name, Earlier, {0, 0})]],
             Largest = [Row || Key <- [disk_bytes, disk_rate, memory_bytes, memory_rate],
                 Row <- largest(3, fun(Candidate) -> map_get(Key, Candidate) end, Rows)],
-            {lists:usort(Largest), case Now - NewestAt > baseline_ms() of true -> [{Now, Sizes}, Newest]; false -> Baselines end}
+            Kept = case Now - NewestAt > baseline_ms() of true -> [{Now, Sizes}, Newest]; false -> Baselines end,
+            {lists:usort(Largest), Kept}
     end.
 
 %% {Disk, Memory}; it fails for a queue that is not on this broker.
@@ -145,7 +150,8 @@ footprint(rabbit_quorum_queue, Q, #{unflushed := Unflushed}) ->
     {Server, _} = amqqueue:get_pid(Q),
     <<_/binary>> = Id = ra_directory:uid_of(quorum_queues, Server),
     #{live := Live, memory := Memory} = maps:get(Id, Unflushed, #{live => 0, memory => 0}),
-    {size_of(ra_env:server_data_dir(quorum_queues, Id)) + Live, element(2, process_info(whereis(Server), memory)) + Memory};
+    {size_of(ra_env:server_data_dir(quorum_queues, Id)) + Live,
+        element(2, process_info(whereis(Server), memory)) + Memory};
 footprint(rabbit_stream_queue, Q, _) -> {size_of(stream_directory(Q)), 0};
 footprint(rabbit_classic_queue, Q, _) ->
     {memory, Memory} = process_info(amqqueue:get_pid(Q), memory),
@@ -154,4 +160,5 @@ footprint(rabbit_classic_queue, Q, _) ->
     <<Hash:128>> = erlang:md5(<<"queue", VHost/binary, Queue/binary>>),
     Files = size_of(filename:join([rabbit_vhost:msg_store_dir_path(VHost), "queues", integer_to_list(Hash, 36)])),
     %% Large messages are in files that all classic queues of the vhost share.
-    {max(Files, proplists:get_value(message_bytes, Metrics, 0)), Memory + proplists:get_value(message_bytes_ram, Metrics, 0)}.
+    {max(Files, proplists:get_value(message_bytes, Metrics, 0)),
+        Memory + proplists:get_value(message_bytes_ram, Metrics, 0)}.

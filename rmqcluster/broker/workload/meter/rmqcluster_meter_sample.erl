@@ -12,7 +12,8 @@ take(#{<<"mark">> := Mark} = Options) ->
     Members = rabbit_nodes:list_members(),
     Connected = [Node || Node <- Members, lists:member(Node, [node() | nodes()])],
     Answers = lists:zip(Connected, erpc:multicall(Connected, rmqcluster_meter, read, [Options], 10000)),
-    Readings = [{Node, Reading} || {Node, {ok, Reading}} <- Answers],
+    Readings = [{Node, Reading} || {Node, {ok, #{} = Reading}} <- Answers],
+    Running = Connected -- [Node || {Node, {ok, not_ready}} <- Answers],
     Flows = [{Key, Count / Seconds} || {_, #{clients := #{flows := Own}, seconds := Seconds}} <- Readings,
         Seconds =/= null, {Key, Count} <- maps:to_list(Own)],
     ByResource = grouped([{{Resource, Measure}, {Client, Rate}} || {{Resource, Measure, Client}, Rate} <- Flows]),
@@ -20,11 +21,11 @@ take(#{<<"mark">> := Mark} = Options) ->
     Queues = queues(Readings, ByResource),
     Shown = largest(queues_max(), fun({_, Row}) -> weight(Row) end, Queues),
     #{members => [member(Node, Reading, Open) || {Node, Reading} <- Readings],
-      down => Members -- Connected, silent => Connected -- [Node || {Node, _} <- Readings],
+      down => Members -- Running, silent => Running -- [Node || {Node, _} <- Readings],
       lacking_code => [Node || {Node, {error, {exception, undef, _}}} <- Answers],
       queues => [Row || {_, Row} <- Shown], omitted_queues => length(Queues) - length(Shown),
       policies => policies([Q || {Q, _} <- Shown]),
-      exchanges => exchanges(ByResource, [Node || {Node, _} <- Readings]),
+      exchanges => exchanges(ByResource, Readings),
       clients => clients(Readings, Open, Flows), limits => limits(Readings, Open), links => links(Readings),
       intended => attempt(fun() -> as_map(rabbit_runtime_parameters:value_global(binary_to_atom(Mark))) end)}.
 
@@ -108,7 +109,8 @@ weight(Row) ->
     {is_map_key(holders, Row) orelse is_map_key(redeliver_rate, Row),
      lists:sum(maps:values(maps:with([ready, unacknowledged, publish_rate], Row)))}.
 
-policy_name(Q) -> case amqqueue:get_policy(Q) of [_ | _] = Policy -> text(proplists:get_value(name, Policy)); _ -> null end.
+policy_name(Q) ->
+    case amqqueue:get_policy(Q) of [_ | _] = Policy -> text(proplists:get_value(name, Policy)); _ -> null end.
 
 policies(Queues) ->
     [#{vhost => text(VHost), name => text(Name), priority => Priority, definition => maps:from_list(Definition)}
@@ -118,8 +120,10 @@ policies(Queues) ->
 
 %% Exchanges: those that have dropped messages.
 
-exchanges(ByResource, Nodes) ->
-    Dropping = [{Name, Drops} || {{Name, dropped}, Drops} <- maps:to_list(ByResource)],
+exchanges(ByResource, Readings) ->
+    Nodes = [Node || {Node, _} <- Readings],
+    Dropping = [{Name, Drops} || {{Name, dropped}, Counted} <- maps:to_list(ByResource),
+        [_ | _] = Drops <- [without_replies(Name, Counted, Readings)]],
     Subscribed = maps:from_keys([Name || Dropping =/= [], {ok, Names}
         <- erpc:multicall(Nodes, rmqcluster_meter, knows_subscriber, [[Name || {Name, _} <- Dropping]], 2000),
         Name <- Names], true),
@@ -128,6 +132,16 @@ exchanges(ByResource, Nodes) ->
            had_subscriber => Exchange =:= <<>> orelse is_map_key(Name, Subscribed)}
             || {{resource, VHost, _, Exchange} = Name, Drops} <- Dropping]).
 
+%% Before 4.2, each direct reply counts as dropped by the default exchange. Only a client that receives can be replying.
+without_replies({resource, _, _, <<>>}, Drops, Readings) ->
+    case rabbit_feature_flags:is_enabled('rabbitmq_4.2.0', non_blocking) of
+        true -> Drops;
+        _ ->
+            Receivers = maps:from_keys([Host || {_, #{clients := #{receivers := Own}}} <- Readings, Host <- Own], true),
+            [Drop || {{Account, Address, _}, _} = Drop <- Drops, not is_map_key({Account, Address}, Receivers)]
+    end;
+without_replies(_, Drops, _) -> Drops.
+
 %% Clients: a row for each account and address. Beyond the busiest, an account's addresses share one row.
 
 clients(Readings, Open, Flows) ->
@@ -135,8 +149,9 @@ clients(Readings, Open, Flows) ->
                connections_opened => connect_rate, channels_opened => channel_rate},
     Amounts = [{Client, Measure, Count} || {_, {Client, _, Measure}, Count} <- Open]
         ++ [{Client, Field, Rate} || {{_, Measure, {_, _, _} = Client}, Rate} <- Flows, #{Measure := Field} <- [Fields]]
-        ++ [{Client, map_get(Measure, Fields), Count / Seconds} || {_, #{clients := #{opened := Own}, seconds := Seconds}}
-            <- Readings, Seconds =/= null, {{Client, Measure}, Count} <- maps:to_list(Own)],
+        ++ [{Client, map_get(Measure, Fields), Count / Seconds}
+            || {_, #{clients := #{opened := Own}, seconds := Seconds}} <- Readings,
+               Seconds =/= null, {{Client, Measure}, Count} <- maps:to_list(Own)],
     Weight = fun({_, Own}) -> lists:sum([urgency(Field) * Amount || {_, Field, Amount} <- Own]) end,
     ByAddress = grouped([{{Account, Address}, Amount} || {{Account, Address, _}, _, _} = Amount <- Amounts]),
     Busiest = largest(rows_max(), Weight, maps:to_list(ByAddress)),
@@ -156,8 +171,9 @@ client({Account, Address}, Amounts) ->
 %% Limits: those of which at least half is used, each with its largest user.
 
 limits(Readings, Open) ->
-    Scopes = grouped([{Scope, {host_of(Client), Count}} || {Node, {{Account, _, _} = Client, VHost, Measure}, Count} <- Open,
-        Scope <- [{account, Account, Measure}, {vhost, VHost, Measure}, {member, Node, Measure}]]),
+    Scopes = grouped([{Scope, {host_of(Client), Count}}
+        || {Node, {{Account, _, _} = Client, VHost, Measure}, Count} <- Open,
+           Scope <- [{account, Account, Measure}, {vhost, VHost, Measure}, {member, Node, Measure}]]),
     Shared = [{Scope, Name, Measure, Users, attempt(fun() -> limit_of(Key, Readings) end)}
         || {{Scope, Name, Measure} = Key, Users} <- maps:to_list(Scopes)],
     Own = [{connection, <<>>, channels, [{Client, Count}], Limit}
@@ -170,7 +186,8 @@ limits(Readings, Open) ->
 limit_of({account, Account, Measure}, _) ->
     map_get(<<"max-", (atom_to_binary(Measure))/binary>>, rabbit_auth_backend_internal:get_user_limits(Account));
 limit_of({vhost, VHost, connections}, _) -> element(2, rabbit_vhost_limit:connection_limit(VHost));
-limit_of({member, Node, connections}, Readings) -> map_get(connection_max, map_get(clients, proplists:get_value(Node, Readings)));
+limit_of({member, Node, connections}, Readings) ->
+    map_get(connection_max, map_get(clients, proplists:get_value(Node, Readings)));
 limit_of(_, _) -> null.
 
 %% Links: those that are down. A shovel runs on one member, and may have left an old status on another. An upstream
