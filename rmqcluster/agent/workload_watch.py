@@ -125,11 +125,11 @@ class WorkloadWatch:
             self._trouble = f"the broker of {o.me} gave no sample; its supervisor's log says why"
             self._keep(last, unobserved(last, self._trouble, self._now(), o.me))
             return
-        is_first, self._trouble = self._series.at is None, ""
+        self._trouble = ""
         author = Author(o.me, cluster_kind_of((o.me, o.host)), self._patience)
         report, self._series = judge(last, self._series, sample, self._now(), author)
         self._keep(last, report)
-        if is_first:
+        if any(member.seconds is None for member in sample.members):
             self._sample_at = self._now().monotonic + _FIRST_RATES_SECONDS
 
     def _keep(self, last: WorkloadReport | None, report: WorkloadReport) -> None:

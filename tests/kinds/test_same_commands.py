@@ -22,15 +22,16 @@ only_a_stack = pytest.mark.parametrize("kind", ["swarm"], indirect=True, scope="
 
 QUEUE = "orders"  # classic, and empty between tests
 STATUS_KEYS = (
-    "change cluster_id do epoch lacking master members next operation paused reasons redis single_copies size verdict"
+    "change cluster_id do epoch lacking master members next operation paused reasons redis single_copies size "
+    "unchecked verdict warnings warnings_omitted"
 )
 # The keys of the JSON object, or of each row of a list.
 READING = {
     "status": STATUS_KEYS,
     "wait --whole": STATUS_KEYS,
-    "health": "postgres rabbitmq redis verdict",
+    "health": "postgres rabbitmq redis verdict warnings",
     "queues": "auto_delete consumers durable growth_per_second leader mirrors name on_purpose online problem ready "
-    "replicas ring_buffer type unacknowledged vhost",
+    "replicas ring_buffer type unacknowledged vhost warnings",
     "history": "actor at code epoch id kind operation rule text values",
     "explain": "do members monitor next now operation paused redis rules",
     "doctor": "about found level mend",
@@ -89,6 +90,14 @@ def test_a_command_that_reads_gives_text_and_the_same_json(operator: Operator, l
 
     assert {" ".join(sorted(row)) for row in rows} == {READING[line]}
     assert operator.run(line).stdout.strip()[0] not in "{["
+
+
+def test_the_workload_is_checked_and_shown(operator: Operator) -> None:
+    wait_until(lambda: operator.json("status")["unchecked"] == [], PATIENCE_SECONDS, "every kind of warning is checked")
+
+    assert operator.json("status --fail-on-warning")["warnings"] == []
+    assert all(member["disk"] and member["memory"] for member in operator.json("top")["members"])
+    assert "DISK FREE" in operator.run("top").stdout
 
 
 @pytest.mark.parametrize("line", REFUSED)

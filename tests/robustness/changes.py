@@ -115,6 +115,7 @@ def convert(life: Life) -> None:
     assert {(queues[key]["type"], len(queues[key]["members"])) for key in classic} == {("quorum", REPLICAS)}
     assert not re.search(r"rmqcluster[._-](conver|mover)", str(life.home.api("GET", "definitions")))
     life.home.assert_intact()
+    wait_until(lambda: life.json("wait")["unchecked"] == [], PATIENCE_SECONDS, "the workload is checked, over TLS too")
 
 
 def migrate(life: Life) -> None:

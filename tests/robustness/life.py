@@ -142,6 +142,8 @@ class Life:
         print(f"{result.confirmed} messages of ordinary clients have arrived so far")
         self.home.assert_waiting()
         assert logs_with_bugs(self.driver.directory) == []
+        # Other work on this machine may really fill its disk.
+        assert [warning for warning in self.json("wait")["warnings"] or () if warning["kind"] != "alarm"] == []
         self.validated_steps += 1
 
     @contextmanager
