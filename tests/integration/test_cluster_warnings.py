@@ -13,6 +13,8 @@ from cluster import Cluster
 from receivers import Webhook
 from support import never, wait_until
 
+from rmqcluster.broker.version import find_scripts
+from rmqcluster.core.versions import is_older
 from rmqcluster.demo import node
 from rmqcluster.demo.state import HOST
 
@@ -94,6 +96,8 @@ def follow_remedy(apps, warning):
 
 
 def test_the_meters_read_this_version_of_rabbitmq(formed):
+    if is_older(find_scripts(formed.environment(1)).version, "3.13"):
+        pytest.skip("warnings need RabbitMQ 3.13")
     formed.heal()
     await_checked(formed)
     with formed.redis() as client:

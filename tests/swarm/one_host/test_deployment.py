@@ -47,6 +47,14 @@ def test_a_task_runs(stack: Stack) -> None:
     assert {"small", "medium", "large"} <= set(stack.make("workers").split())
 
 
+@pytest.mark.smoke
+def test_the_workload_is_checked(stack: Stack, images: Images) -> None:
+    """The meters read RabbitMQ's internals, so each new version has to be tried."""
+    if images.suite == "bookworm":
+        pytest.skip("warnings need RabbitMQ 3.13")
+    wait_until(lambda: stack.status().get("unchecked") == [], COMES_BACK_SECONDS, "every kind of warning is checked")
+
+
 @pytest.mark.release
 def test_a_directory_takes_the_place_of_a_checkout(stack: Stack, tmp_path: Path) -> None:
     """`swarm init` writes the same stack: with the same `.env`, `swarm up` there finds the running one up to date."""
