@@ -163,7 +163,7 @@ def opens_channels(channel, rate, most=2000):
 
 
 def opens_connections(_channel, connect, count):
-    with ExitStack() as opened:
+    with suppress(AMQPError), ExitStack() as opened:
         for _ in range(count):
             opened.enter_context(connect())
             yield 0

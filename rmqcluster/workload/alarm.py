@@ -46,6 +46,9 @@ def _warning(check: Check, forecast: Forecast, others: list[str]) -> WorkloadWar
             f"publisher: {size_in_words(forecast.room)} are left, "
             f"and {size_in_words(60 * forecast.rate)} go each minute."
         )
+        earliest, latest = words.time(forecast.earliest_seconds), words.time(forecast.latest_seconds)
+        if earliest != latest:
+            text += f" A flush of the broker's log may raise it for a moment in {earliest}; in {latest} it stays."
     else:
         text = f"The {resource} of {node} has reached its alarm, which blocks every publisher."
     if others:

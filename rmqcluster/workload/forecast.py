@@ -7,7 +7,7 @@ the flush will leave.
 
 import math
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from rmqcluster.core.workload.report import Subject, SubjectType, WarningKind
 from rmqcluster.core.workload.sample import MemberSample
@@ -28,10 +28,28 @@ class Forecast:
     room: int  # bytes until the alarm
     rate: float  # 0 if it is raised already
     scale: int  # the window that shows it
+    log_rate: float = 0.0  # of the write-ahead log, if its flushes take some of the room
+
+    @property
+    def latest_seconds(self) -> float:
+        return self.room / self.rate if self.room > 0 else 0.0
+
+    @property
+    def earliest_seconds(self) -> float:
+        """During a flush, the full log and its copy are both on disk. RabbitMQ may or may not look just then."""
+        member = self.member
+        if self.log_rate <= 0 or not member.log_limit:
+            return self.latest_seconds
+        unfilled = max(0, member.log_limit - (member.log_bytes or 0))
+        next_flush, period = unfilled / self.log_rate, member.log_limit / self.log_rate
+        too_full = (self.room - unfilled - member.live_bytes) / self.rate
+        return min(self.latest_seconds, next_flush + period * max(0, math.ceil((too_full - next_flush) / period)))
 
     @property
     def seconds(self) -> float:
-        return self.room / self.rate if self.room > 0 else 0.0
+        """The one figure whose relative error is the same for both."""
+        earliest, latest = self.earliest_seconds, self.latest_seconds
+        return 2 * earliest * latest / (earliest + latest) if latest else 0.0
 
 
 def forecasts(check: Check) -> list[Forecast]:
@@ -74,14 +92,25 @@ def _forecast(check: Check, present: Forecast, used: int, passing: int, log: Tre
         is_followed = raised is not None and raised.basis == str(scale)
         before_flush = _BEFORE_FLUSH * _flush_seconds(member, log, scale)
         for trend, until in ((everything, before_flush), (lasting, math.inf)):
-            window, recent = trend.windows[scale], trend.recent_rate(scale)
-            if recent * min(2 * horizon, until) < room:
+            window = trend.windows[scale]
+            log_rate = _log_rate(check, log) if trend is lasting and resource == DISK else 0.0
+            recent = Forecast(resource, member, room, trend.recent_rate(scale), scale, log_rate)
+            if recent.rate <= 0 or recent.earliest_seconds > min(2 * horizon, until):
                 continue
-            if window.rises() and window.rate * min(horizon * (2 if is_followed else 1), until) >= room:
-                return Forecast(resource, member, room, window.rate, scale)
+            steady = replace(recent, rate=window.rate) if window.rises() else None
+            if steady and steady.earliest_seconds <= min(horizon * (2 if is_followed else 1), until):
+                return steady
             if is_followed:
-                return Forecast(resource, member, room, recent, scale)
+                return recent
     return None
+
+
+def _log_rate(check: Check, log: Trend) -> float:
+    """Since its last flush, or over the shortest window."""
+    first = next((floor for floor in log.windows[0].floors if log.fell_at <= floor.at < log.at), None)
+    if first is None:
+        return max(0.0, log.change if log.change >= 0 else log.value) / max(1.0, check.sample_seconds)
+    return (log.value - first.value) / (log.at - first.at)
 
 
 def _flush_seconds(member: MemberSample, log: Trend, scale: int) -> float:

@@ -50,9 +50,9 @@ class Window:
     def rate(self) -> float:
         """Of one that rises. A single jump does not count."""
         if self.rises(0.1):
-            return self.growth / (self.floors[-1].at - self.floors[0].at)
-        rates = sorted((new.value - old.value) / (new.at - old.at) for old, new in pairwise(self.floors))
-        return rates[len(rates) // 2]
+            return self.growth / max(self.seconds, self.floors[-1].at - self.floors[0].at)
+        steps = sorted(new.value - old.value for old, new in pairwise(self.floors))
+        return steps[len(steps) // 2] / self.slice_seconds
 
 
 @dataclass(frozen=True, slots=True)

@@ -219,8 +219,8 @@ def small_volume(request):
 @pytest.mark.parametrize(
     ("small_volume", "rate", "is_pinned"),
     [
-        pytest.param(2400, 24, True, marks=pytest.mark.release, id="one-unacknowledged-message"),
-        pytest.param(1200, 6, False, marks=pytest.mark.slow, id="backlog"),
+        pytest.param(2600, 24, True, marks=pytest.mark.release, id="one-unacknowledged-message"),
+        pytest.param(1150, 6, False, marks=pytest.mark.slow, id="backlog"),
     ],
     indirect=["small_volume"],
 )

@@ -28,6 +28,7 @@ opened(channel, Pid, Connection, #{known := Known} = State) ->
 opened(connection, Pid, Identity, State) -> remember(connections_opened, Pid, Identity#{connection => Pid}, State).
 
 remember(_, _, null, State) -> State;
+remember(_, _, #{client := {<<"none">>, <<>>, _}}, State) -> State;  % a link that retries has its own warning
 remember(Measure, Pid, #{client := Client} = Identity, #{known := Known, opened := Opened} = State) ->
     case map_size(Known) < remembered_max() of
         true -> State#{known := Known#{Pid => Identity}, opened := add({Client, Measure}, 1, Opened)};
