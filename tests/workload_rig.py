@@ -86,7 +86,9 @@ class Applications:
     def declare(self, queue, kind="quorum", messages=0, **arguments):
         """A classic queue is on the member that the programs connect to."""
         given = {f"x-{key.replace('_', '-')}": value for key, value in arguments.items()} | {"x-queue-type": kind}
-        if kind == "classic":
+        if kind == "classic" and not self.api("GET", "overview?disable_stats=true")["rabbitmq_version"].startswith(
+            "3."
+        ):
             given["x-queue-leader-locator"] = "client-local"
         self.add_account("setup")
         with self.connect("setup") as connection:
