@@ -17,7 +17,8 @@ from rmqcluster.workload.series import Trend
 DISK, MEMORY = (Subject(SubjectType.RESOURCE, "", name) for name in ("disk", "memory"))
 WINDOWS = (2.5 * MINUTE, 15 * MINUTE, HOUR, 6 * HOUR)
 REACH = 6  # a forecast looks ahead at most so many times as far as it has looked back
-_BEFORE_FLUSH = 2 / 3  # of the time until then; a closer race is within the noise, and is decided later
+# Memory is noisy. So while messages are being consumed, its alarm has to come within this share of the time to a flush.
+_BEFORE_FLUSH = 2 / 3
 _MEMORY_OF_UNFLUSHED = 2  # allocators take up to so many times the size of the entries
 
 
@@ -87,10 +88,11 @@ def _forecast(check: Check, present: Forecast, used: int, passing: int, log: Tre
     if room <= 0:
         return present
     raised = check.raised(WarningKind.ALARM).get(resource)
+    is_doubtful = resource == MEMORY and 2 * member.live_bytes < log.value
     for scale, window_seconds in enumerate(WINDOWS):
         horizon = REACH * check.scaled(window_seconds)
         is_followed = raised is not None and raised.basis == str(scale)
-        before_flush = _BEFORE_FLUSH * _flush_seconds(member, log, scale)
+        before_flush = (_BEFORE_FLUSH if is_doubtful else 1) * _flush_seconds(member, log, scale)
         for trend, until in ((everything, before_flush), (lasting, math.inf)):
             window = trend.windows[scale]
             log_rate = _log_rate(check, log) if trend is lasting and resource == DISK else 0.0

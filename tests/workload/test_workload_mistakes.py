@@ -257,6 +257,15 @@ def test_a_forecast_comes_early_and_blames_the_queue_that_grows(rate, room):
     assert [subject.name for subject in warning.queues] == ["orders"]
 
 
+@pytest.mark.parametrize(("room", "is_named"), [(450 * MIB, True), (600 * MIB, False)])
+def test_a_backlog_in_memory_is_named_early_if_the_flush_comes_too_late(room, is_named):
+    def unflushed(t):
+        sizes = dict.fromkeys(("log_bytes", "live_bytes", "unflushed_memory"), t * MIB)
+        return sample({**sizes, "memory_used": (200 + t) * MIB, "memory_limit": 200 * MIB + room})
+
+    assert bool(Watched().run(unflushed, 3 * MINUTE).began) == is_named
+
+
 def test_a_pinned_log_is_blamed_on_the_holder_and_not_on_the_publisher():
     def pinned(t):
         publishers = (ClientShare(replace(CLIENT, account="innocent"), 9),)
