@@ -55,7 +55,9 @@ def _unroutable(subject: Subject, exchange: DroppingExchange, total: float, paus
 def _at_limit(check: Check, member: MemberSample, pause: float) -> WorkloadWarning:
     """RabbitMQ counts these for a whole member. The queue is one that it leads, and whose messages have come back."""
     rows = (*check.queues.values(), *check.before.queues.values())
-    suspects = [queue for queue in rows if queue.leader == member.node and _suspicion(check, queue)]
+    suspects = [queue for queue in rows if _suspicion(check, queue)]
+    # A new leader needs a few seconds to report.
+    suspects = [queue for queue in suspects if queue.leader in (member.node, "")] or suspects
     suspects = [queue for queue in suspects if _is_likely(check, queue)] or suspects
     queue = max(suspects, key=lambda queue: _suspicion(check, queue), default=None)
     subject = queue.subject if queue else _UNKNOWN_QUEUE

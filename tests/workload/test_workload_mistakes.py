@@ -266,6 +266,12 @@ def test_a_backlog_in_memory_is_named_early_if_the_flush_comes_too_late(room, is
     assert bool(Watched().run(unflushed, 3 * MINUTE).began) == is_named
 
 
+@pytest.mark.parametrize("leader", ["", "rabbit@former"])
+def test_a_drop_is_blamed_on_its_queue_before_a_new_leader_has_reported(leader):
+    moved = replace(dropping(0), queues=(replace(dropping(0).queues[1], leader=leader),))
+    assert [warning.subject.name for _, warning in Watched().run(lambda _: moved, 15).began] == ["orders"]
+
+
 def test_a_pinned_log_is_blamed_on_the_holder_and_not_on_the_publisher():
     def pinned(t):
         publishers = (ClientShare(replace(CLIENT, account="innocent"), 9),)
