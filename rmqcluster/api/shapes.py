@@ -27,6 +27,7 @@ class _Warning:
     subject: Subject
     since: float
     confirmed: bool
+    ends_at: float | None
     text: str
     culprit: str
     clients: tuple[Client, ...]

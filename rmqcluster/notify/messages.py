@@ -90,7 +90,8 @@ def warning_began(warning: WorkloadWarning, origin: Origin) -> Notification:
 
 def warning_ended(warning: WorkloadWarning, origin: Origin) -> Notification:
     details = (
-        f"ENDED {warning.kind}, which began at {utc(warning.since)}. It last said:",
+        f"ENDED {warning.kind}, which began at {utc(warning.since)}.",
+        "It has stopped, or was marked as intended. It last said:",
         *(f"  {_prose(sentence)}" for sentence in (warning.text, warning.culprit) if sentence),
     )
     fields = {"event": "warning_ended", "warning": warning_json(warning, origin.shell)}

@@ -11,7 +11,7 @@ from rmqcluster.core.workload.report import (
     WorkloadReport,
     WorkloadWarning,
 )
-from rmqcluster.status.format import utc
+from rmqcluster.status.format import clock, utc
 
 NO_REPORT = Unchecked(tuple(WarningKind), "no member has reported on the workload yet, or Redis cannot be read")
 
@@ -64,6 +64,8 @@ def omitted_line(report: WorkloadReport) -> str:
 
 
 def since_words(warning: WorkloadWarning) -> str:
+    if warning.ends_at is not None:
+        return f"since {utc(warning.since)}, has stopped, and ends by {clock(warning.ends_at)} unless it returns"
     return f"since {utc(warning.since)}{'' if warning.confirmed else ', not confirmed at present'}"
 
 
@@ -94,6 +96,7 @@ def warning_json(warning: WorkloadWarning, shell: Shell) -> dict[str, object]:
         "subject": asdict(warning.subject),
         "since": warning.since,
         "confirmed": warning.confirmed,
+        "ends_at": warning.ends_at,
         "text": warning.text,
         "culprit": warning.culprit,
         "clients": [asdict(client) for client in warning.clients],

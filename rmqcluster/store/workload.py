@@ -71,6 +71,7 @@ _warning = record(
         word: "id",
         seconds: "since pause_seconds",
         flag: "confirmed",
+        maybe(seconds): "ends_at",
         each(_point): "backlog",
     },
 )

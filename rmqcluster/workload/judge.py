@@ -58,7 +58,7 @@ def judge(
     findings = [*alarm.findings(check, alarms), *(finding for rule in _RULES for finding in rule.findings(check))]
     shown = _by_topic(sample, findings, author.cluster)
     over = {finding.warning.id for finding in findings if isinstance(finding, Over)}
-    warnings, quiet_seconds = _follow_up(check, last.warnings, shown, over)
+    warnings, quiet_seconds = _follow_up(check, last.warnings, shown, over, now)
     begun, omitted = _begin(shown.values(), warnings, now)
     warnings = sorted([*warnings, *begun], key=lambda warning: list(WarningKind).index(warning.kind))
     report = WorkloadReport(
@@ -98,7 +98,7 @@ def _by_topic(
 
 
 def _follow_up(
-    check: Check, raised: Sequence[WorkloadWarning], shown: dict[_Topic, WorkloadWarning], over: set[str]
+    check: Check, raised: Sequence[WorkloadWarning], shown: dict[_Topic, WorkloadWarning], over: set[str], now: Moment
 ) -> tuple[list[WorkloadWarning], dict[str, float]]:
     """The warnings that go on, and for how long the cause of each has been seen to be absent."""
     elapsed = 0.0 if check.before.at is None else check.now - check.before.at
@@ -109,13 +109,16 @@ def _follow_up(
             continue
         if fresh := shown.get(_topic(warning)):
             backlog = warning.backlog if fresh.queues[:1] == warning.queues[:1] else ()
-            warnings.append(replace(fresh, id=warning.id, since=warning.since, backlog=backlog, confirmed=True))
+            warnings.append(
+                replace(fresh, id=warning.id, since=warning.since, backlog=backlog, confirmed=True, ends_at=None)
+            )
         elif not gaps.is_observed(check, warning):
-            warnings.append(replace(warning, confirmed=False))
+            warnings.append(replace(warning, confirmed=False, ends_at=None))
             quiet_seconds[warning.id] = quiet
         # One sample is never enough: a queue that restarts may count no message for a moment.
         elif not quiet or (warning.id not in over and quiet + elapsed <= warning.pause_seconds):
-            warnings.append(replace(warning, confirmed=True))
+            ends_at = now.unix + max(0.0, warning.pause_seconds - quiet) if elapsed else None
+            warnings.append(replace(warning, confirmed=True, ends_at=ends_at))
             quiet_seconds[warning.id] = quiet + elapsed
     return warnings, quiet_seconds
 

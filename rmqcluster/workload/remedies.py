@@ -5,26 +5,31 @@ import re
 from collections.abc import Mapping
 from dataclasses import replace
 
-from rmqcluster.core.hosts import ClusterKind
+from rmqcluster.core.hosts import DEFAULT_DEMO_DIRECTORY, ClusterKind
 from rmqcluster.core.workload import intended
 from rmqcluster.core.workload.report import RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
 from rmqcluster.core.workload.sample import QueueSample, Sample
 
 TOP = RemedyStep("Watch the numbers", "top")
+_APPLYING = {
+    ClusterKind.SWARM: ("up", "the stack's definitions.json"),
+    ClusterKind.DEMO: ("up", f"the demo's definitions.json (by default in {DEFAULT_DEMO_DIRECTORY}/)"),
+    ClusterKind.HOSTS: ("provision", "/etc/rabbitmq/definitions.json"),
+}
 
 
 def completed(warning: WorkloadWarning, cluster: ClusterKind) -> WorkloadWarning:
     """With the last steps of every remedy."""
-    steps, text = list(warning.remedy), "After editing definitions.json, apply it"
+    steps = list(warning.remedy)
+    command, file = _APPLYING[cluster]
+    text = f"After editing {file}, apply it"
     if any(step.row for step in steps):
-        text = (
-            'The file has to list a row\'s vhost under "vhosts", which gives the accounts in .env their usual rights '
-            "there. Then apply it"
-        )
+        vhost = json.dumps({"name": (*warning.queues, warning.subject)[0].vhost})
+        text = f'If "vhosts" in {file} lacks {vhost}, add that too, which gives our accounts their rights there. '
+        text += "Then apply it"
     if warning.kind in intended.KINDS:
         steps.append(_mark_intended(warning.kind, warning.subject))
     if rows := [step for step in steps if step.row]:
-        command = "provision" if cluster is ClusterKind.HOSTS else "up"
         steps.append(RemedyStep(text, command, names_client=all(step.names_client for step in rows)))
     return replace(warning, remedy=tuple(steps))
 
@@ -77,5 +82,5 @@ def dead_letter_queue(queue: QueueSample) -> tuple[RemedyStep, dict[str, object]
 
 def _mark_intended(kind: WarningKind, subject: Subject) -> RemedyStep:
     row = {"name": intended.PARAMETER, "value": {kind: {subject.vhost or "*": [subject.name]}}}
-    text = 'If this is intended, merge this row into "global_parameters" in definitions.json'
+    text = 'Or, only if this is intended, silence it: merge this row into "global_parameters"'
     return RemedyStep(text, row=json.dumps(row), names_client=subject.type is SubjectType.ACCOUNT)

@@ -9,6 +9,7 @@ import pytest
 from simulated_workload import (
     BY_CLIENT,
     CLIENT,
+    EPOCH,
     GIB,
     HOUR,
     LOG_LIMIT,
@@ -23,6 +24,7 @@ from simulated_workload import (
 )
 
 from rmqcluster.broker.definitions import reading
+from rmqcluster.broker.definitions.mistakes import mistakes
 from rmqcluster.config.settings import Secret
 from rmqcluster.core.hosts import ClusterKind
 from rmqcluster.core.workload import intended
@@ -38,6 +40,8 @@ from rmqcluster.core.workload.sample import (
     MessageHolder,
     PolicySample,
 )
+from rmqcluster.status.format import clock
+from rmqcluster.status.warnings import since_words
 from rmqcluster.store import codec, workload
 from rmqcluster.workload.judge import WARNINGS_OF_A_KIND, Author
 from rmqcluster.workload.series import Series
@@ -220,7 +224,7 @@ def test_its_rows_fit_the_definitions_and_its_mark_ends_it(mistake):
     for step in (step for step in warning.remedy if step.row):
         document.setdefault(re.search(r'"(\w+)"', step.text)[1], []).append(json.loads(step.row))
     marks = [row["value"] for row in reading.check(document).get("global_parameters", [])]
-    assert all(map(intended.is_well_formed, marks))
+    assert [*mistakes(document, "3.13.7"), *mistakes(document, "4.3.6")] == []
     mark = marks[0] if marks else {warning.kind: {"*": ["*"]}}
     watched.run(lambda t: replace(samples(t), intended=mark), 15)
     assert bool(watched.ended) == (warning.kind not in (K.ALARM, K.RESOURCES))
@@ -270,6 +274,20 @@ def test_a_backlog_in_memory_is_named_early_if_the_flush_comes_too_late(room, is
 def test_a_drop_is_blamed_on_its_queue_before_a_new_leader_has_reported(leader):
     moved = replace(dropping(0), queues=(replace(dropping(0).queues[1], leader=leader),))
     assert [warning.subject.name for _, warning in Watched().run(lambda _: moved, 15).began] == ["orders"]
+
+
+def test_a_warning_whose_cause_has_stopped_says_when_it_ends():
+    watched, samples = raised("poison alone")
+    assert watched.run(idle, 30).run(samples, 15).report.warnings[0].ends_at is None
+    [warning] = watched.run(idle, 15).report.warnings
+    [(at, _)] = watched.run(idle, 5 * MINUTE).ended
+    assert warning.ends_at == EPOCH + at
+    assert f"ends by {clock(EPOCH + at)}" in since_words(warning)
+
+
+def test_a_misspelt_kind_is_named():
+    [problem] = mistakes({"global_parameters": [{"name": intended.PARAMETER, "value": {"redelivry": {}}}]})
+    assert "redelivry" in problem
 
 
 def test_a_pinned_log_is_blamed_on_the_holder_and_not_on_the_publisher():

@@ -173,11 +173,19 @@ def _of_fields(section: str, row: Row) -> Iterator[str]:
     if section == "global_parameters" and row.get("name") == on_purpose.PARAMETER:
         yield from _of_values(row, {"value": _Shape(on_purpose.FORM, on_purpose.is_well_formed)})
     if section == "global_parameters" and row.get("name") == intended.PARAMETER:
-        yield from _of_values(row, {"value": _Shape(intended.FORM, intended.is_well_formed)})
+        yield from _of_intended(row)
     if section == "queues":
         for name in row:
             if name in _ARGUMENTS[section]:
                 yield f'"{name}" has no effect here; move it into "arguments"'
+
+
+def _of_intended(row: Row) -> Iterator[str]:
+    mark = row.get("value")
+    if isinstance(mark, dict) and (unknown := [kind for kind in mark if kind not in intended.KINDS]):
+        yield f"{_shown(unknown[0])} is no kind of warning that can be marked; give one of {', '.join(intended.KINDS)}"
+    else:
+        yield from _of_values(row, {"value": _Shape(intended.FORM, intended.is_well_formed)})
 
 
 def _of_arguments(section: str, row: Row) -> Iterator[str]:

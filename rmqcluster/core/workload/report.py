@@ -78,6 +78,7 @@ class WorkloadWarning:
     id: str = ""  # the same from its beginning to its end
     since: float = 0.0  # when it was raised
     confirmed: bool = True  # False while its cause cannot be observed
+    ends_at: float | None = None  # at the latest, while its cause is seen to be absent
     backlog: Points = ()  # the messages in its queue, or in the first of `queues`
 
     def anonymous(self) -> "WorkloadWarning":
@@ -173,7 +174,7 @@ class WorkloadReport:
 
     def outdated(self, reason: str) -> "WorkloadReport":
         """Its warnings stand until somebody sees them end. Its figures do not."""
-        warnings = tuple(replace(warning, confirmed=False) for warning in self.warnings)
+        warnings = tuple(replace(warning, confirmed=False, ends_at=None) for warning in self.warnings)
         unchecked = (Unchecked(tuple(WarningKind), reason),)
         return replace(self, warnings=warnings, unchecked=unchecked, members=(), queues=(), accounts=())
 
