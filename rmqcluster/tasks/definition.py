@@ -15,9 +15,6 @@ from dataclasses import asdict, dataclass, field, fields, replace
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
-from zoneinfo import ZoneInfo
-
-from cronsim import CronSim, CronSimError
 
 from rmqcluster.config import parse
 from rmqcluster.errors import ConfigurationError
@@ -25,6 +22,7 @@ from rmqcluster.protocol.functions import SECRET, variable_of
 from rmqcluster.protocol.messages import CONCURRENCY, CONCURRENCY_MAX, VALUES, Limits, is_text
 from rmqcluster.protocol.queues import PRIORITIES, TIERS
 from rmqcluster.tasks.model import Abilities
+from rmqcluster.tasks.schedules import is_schedule, is_time_zone, next_run
 from rmqcluster.text import printable
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,99}", re.ASCII)
@@ -87,15 +85,8 @@ class Definition:
         return {key: value for key, value in asdict(self).items() if key != "name"}
 
     def next_run(self, after: datetime) -> datetime | None:
-        """When its schedule is due next.
-
-        A time of day that daylight saving skips is due when the gap ends; one that it repeats, the first time.
-        """
-        if not self.schedule:
-            return None
-        zone = UTC if self.time_zone == "UTC" else ZoneInfo(self.time_zone)
-        runs = (one.astimezone(UTC) for one in CronSim(self.schedule, after.astimezone(zone)))
-        return next(one for one in runs if one > after)  # in the repeated hour, the first may have passed
+        """When its schedule is due next, if ever. Raises ConfigurationError if it cannot be read here."""
+        return next_run(self.schedule, self.time_zone, after) if self.schedule else None
 
 
 _RANGES: Mapping[str, tuple[float, float]] = {
@@ -171,6 +162,9 @@ def _conflicts(given: Mapping[str, Any]) -> list[str]:
     found += [f"secrets: the variable {one} would be set twice; rename one" for one in twice]
     if given.get("concurrency", 1) > 1 and "function" not in given:
         found.append("concurrency: only tasks of an async function can share a slot; remove this")
+    zone = given.get("time_zone")
+    if zone and "schedule" in given and next_run(given["schedule"], zone, datetime.now(UTC)) is None:
+        found.append(f"schedule: it is never due in {zone}, whose clocks skip all of its times; choose another hour")
     idle = [key for key in ("time_zone", "payload", "overlap") if key in given and "schedule" not in given]
     return found + [f"{key}: it belongs to a schedule; add one, or remove this" for key in idle]
 
@@ -223,22 +217,6 @@ def _matches(pattern: re.Pattern[str], value: object) -> bool:
     return isinstance(value, str) and bool(pattern.fullmatch(value))
 
 
-def _is_schedule(value: Any) -> bool:
-    try:
-        next(CronSim(value, datetime(2026, 1, 1, tzinfo=UTC)))
-    except (CronSimError, TypeError, AttributeError, StopIteration):
-        return False
-    return len(value.split()) == 5  # a sixth would be seconds
-
-
-def _is_time_zone(value: Any) -> bool:
-    try:
-        ZoneInfo(value)
-    except (KeyError, ValueError, TypeError, OSError, RecursionError):
-        return False
-    return value not in ("localtime", "posixrules")  # each scheduler's host would have its own
-
-
 def _is_environment(value: object) -> bool:
     pairs = value.items() if isinstance(value, dict) and len(value) <= VARIABLES_MAX else [(None, None)]
     return all(_matches(VARIABLE, name) and is_text(one, VALUE_BYTES_MAX) for name, one in pairs)
@@ -252,8 +230,8 @@ def _are_secrets(value: object) -> bool:
 _FORMS: Mapping[str, tuple[Callable[[Any], bool], str]] = {
     "run": (partial(_matches, RUN), "the name of an executable, without its directory"),
     "function": (partial(_matches, FUNCTION), "a module and a function in it, like shop.jobs:resize"),
-    "schedule": (_is_schedule, "five fields as in a crontab, like 0 6 * * 1-5, or @daily"),
-    "time_zone": (_is_time_zone, "a name like Europe/Berlin or UTC"),
+    "schedule": (is_schedule, "five fields as in a crontab, like 0 6 * * 1-5, or @daily"),
+    "time_zone": (is_time_zone, "a name like Europe/Berlin or UTC"),
     "payload": (lambda value: is_text(value, PAYLOAD_BYTES_MAX), "text, or a table that becomes JSON; up to 64 KiB"),
     "environment": (
         _is_environment,

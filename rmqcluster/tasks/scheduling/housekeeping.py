@@ -13,12 +13,12 @@ from psycopg.errors import LockNotAvailable
 from rmqcluster.client.consumer import Delivery
 from rmqcluster.client.errors import Unknown
 from rmqcluster.client.publisher import BasicProperties, Publisher, Receipt
-from rmqcluster.errors import OperationRefused
+from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument
 from rmqcluster.protocol.messages import LOG_SECONDS, LOGS_MAX, Offer, Release, Result, RunLog, WorkerReport, decode
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.scheduling.rounds import Heard
 from rmqcluster.tasks.scheduling.rules import Undelivered
-from rmqcluster.tasks.storage import logs
+from rmqcluster.tasks.storage import logs, unique_keys
 from rmqcluster.tasks.storage.catalog import of_row
 from rmqcluster.tasks.storage.compatibility import DEFINITIONS
 from rmqcluster.tasks.storage.database import Connection, DatabaseUnavailable, audit, translated
@@ -51,6 +51,7 @@ class Upkeep:
         self._connection, self._retention_days = connection, retention_days
         self._due_at = self._refusals_at = 0.0
         self._requeued: dict[int, Future[Receipt]] = {}
+        self._unscheduled: dict[str, int] = {}  # the version of each definition that was reported
 
     def tick(self, publisher: Publisher) -> None:
         if time.monotonic() < self._due_at:
@@ -139,13 +140,26 @@ class Upkeep:
     def _run_schedule(self, row: Any) -> None:
         """It stays due while an open transaction has submitted a task under the same key."""
         definition = of_row(row)
+        try:
+            next_run = definition.next_run(row.now)
+        except ConfigurationError as error:  # it stays due, for a scheduler that can read it
+            self._report_unscheduled(row, str(error))
+            return
         is_missed = row.now - row.next_run > timedelta(seconds=MISSED_SECONDS)
         with translated(), self._connection.transaction():
             self._connection.execute("set local lock_timeout = '1ms'")
             if not (is_missed and definition.missed == "skip"):
                 self._submit(definition, row.next_run.astimezone(UTC))
-            values = definition.next_run(row.now.astimezone(UTC)), row.name, row.next_run
+            values = next_run, row.name, row.next_run
             self._connection.execute("update definition set next_run = %s where name = %s and next_run = %s", values)
+        if next_run is None:
+            self._report_unscheduled(row, f"it is never due again in {definition.time_zone}; change its schedule")
+
+    def _report_unscheduled(self, row: Any, reason: str) -> None:
+        if self._unscheduled.get(row.name) != row.version:
+            log.warning("%s has no next run: %s", row.name, reason)
+            audit(self._connection, SCHEDULE, "unscheduled", f"{row.name}: {reason}")
+            self._unscheduled[row.name] = row.version
 
     def _submit(self, definition: Definition, at: datetime) -> None:
         key, runs = f"{at:%Y-%m-%dT%H:%MZ}", {"name": definition.name, "by": SCHEDULE}
@@ -156,7 +170,7 @@ class Upkeep:
             return
         try:
             insert(self._connection, definition, definition.payload.encode(), by=SCHEDULE, key=key)
-        except OperationRefused as error:  # that key is taken
+        except (OperationRefused, WrongArgument) as error:  # that key is taken, or the definition was just deleted
             log.warning("a scheduled run is left out: %s", error)
 
     def _remove_old(self) -> None:
@@ -177,3 +191,4 @@ class Upkeep:
                 f" where {column} < now() - %s * interval '1 day' limit {REMOVED_AT_ONCE} for update skip locked))",
                 (days,),
             )
+        self._connection.execute(unique_keys.REMOVE_OLD, (self._retention_days, REMOVED_AT_ONCE))

@@ -86,6 +86,27 @@ def test_a_scheduled_run_has_its_payload_and_the_next_one_is_in_its_time_zone(ta
     assert row["next_run"].astimezone(ZoneInfo("Asia/Tokyo")).time() == time(6, 30)
 
 
+def test_a_stored_schedule_without_a_next_run_stops_no_other(tasks, connection):
+    names = ["ended", "foreign", "usual"]
+    ended, *others = (Definition(name, "job", schedule="0 0 1 1 *", time_zone="Europe/Berlin") for name in names)
+    tasks.apply([ended, *others])
+    change = "update definition set content = content || jsonb_build_object('schedule', %s::text) where name = %s"
+    connection.execute(change, ("* 2 * 3 0L", "ended"))
+    connection.execute(change, ("of a later release", "foreign"))
+    connection.execute("update definition set next_run = now() where name = any(%s)", [names])
+    upkeep = Upkeep(connection, 30)
+    for _ in range(2):
+        upkeep._run_schedules()
+
+    def column(query):
+        return [row[0] for row in connection.execute(query, [names])]
+
+    assert column("select definition from task where definition = any(%s) order by 1") == ["ended", "usual"]
+    assert column("select next_run > now() from definition where name = any(%s) order by name") == [None, False, True]
+    assert str(tasks.rows("select * from audit")).count("unscheduled") == 2
+    tasks.apply([replace(ended, schedule="* 2 * 3 0L", retries=9)])
+
+
 def test_a_scheduled_run_is_skipped_while_an_earlier_one_has_not_ended(tasks, connection, typed):
     tasks.apply([Definition("slow", "job", schedule="0 0 1 1 *", overlap="skip")])
     tasks.submit("slow")
