@@ -3,18 +3,20 @@
 import inspect
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
-from functools import cache
+from functools import partial
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 
-import rmqcluster.tasks
 from rmqcluster.django import calls, records
+from rmqcluster.django.database import client_of
 from rmqcluster.django.framework import backends, base, project_time, signals, update
 from rmqcluster.protocol.functions import ForeignTask, TaskFunction, TaskOptions
+from rmqcluster.tasks.transactions import call_when_submitted, submit_now
 
 _OF_ONE_TASK = {"name", "priority", "schedule", "time_zone", "payload", "missed", "overlap"}
-OPTIONS = ("database", *(key for key in TaskOptions.__annotations__ if key not in _OF_ONE_TASK))
+_OF_THE_BACKEND = ("database", "on_commit")
+OPTIONS = (*_OF_THE_BACKEND, *(key for key in TaskOptions.__annotations__ if key not in _OF_ONE_TASK))
 
 
 class DjangoTask(base.Task, ForeignTask):  # type: ignore[misc]
@@ -28,7 +30,7 @@ class DjangoTask(base.Task, ForeignTask):  # type: ignore[misc]
 
 
 class TaskBackend(backends.BaseTaskBackend):  # type: ignore[misc]
-    """Runs Django's tasks on rmqcluster's workers. `OPTIONS` has `database`, and keys of `rmqcluster.tasks.task`."""
+    """Runs Django's tasks on rmqcluster's workers. `OPTIONS` has `database`, `on_commit`, and keys of our `@task`."""
 
     task_class = DjangoTask
     supports_defer = True
@@ -40,14 +42,17 @@ class TaskBackend(backends.BaseTaskBackend):  # type: ignore[misc]
         super().__init__(alias, params)
         if unknown := sorted(self.options.keys() - set(OPTIONS)):
             raise ImproperlyConfigured(f"TASKS[{alias!r}] has no option {unknown[0]!r}; there are {', '.join(OPTIONS)}")
-        self.definition = {key: value for key, value in self.options.items() if key != "database"}
+        self.definition = {key: value for key, value in self.options.items() if key not in _OF_THE_BACKEND}
+        self._on_commit = self.options.get("on_commit", True)
+        if not isinstance(self._on_commit, bool):
+            raise ImproperlyConfigured(f"TASKS[{alias!r}]: on_commit is {self._on_commit!r}; give True or False")
 
     def validate_task(self, task: Any) -> None:
         super().validate_task(task)
         calls.function_of(task, self.definition)  # from now on `get_result` knows it
 
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-        """At once, also inside a transaction. Raises TypeError for arguments that do not fit, and as `Tasks.submit`."""
+        """Inside a transaction, on its commit. Raises TypeError for arguments that do not fit, and as `Tasks.submit`."""
         self.validate_task(task)
         result = calls.new_result(task, args, kwargs)
         try:
@@ -55,22 +60,24 @@ class TaskBackend(backends.BaseTaskBackend):  # type: ignore[misc]
         except TypeError as error:
             raise TypeError(f"{task.name}(): {error}") from None
         update(result, enqueued_at=project_time(datetime.now(UTC)))
-        task_id = _client(self.options.get("database")).submit(
+        task_id = client_of(self.options.get("database")).submit(
             calls.function_of(task, self.definition),
-            calls.call_of(result),
+            call=calls.call_of(result),
             priority="high" if task.priority > 0 else "low" if task.priority < 0 else "normal",
             not_before=task.run_after and task.run_after.astimezone(UTC),  # Django's naive times are local
+            on_commit=self._on_commit,
         )
         update(result, id=task_id)
-        signals.task_enqueued.send(type(self), task_result=result)
+        self._announce(result)
         return result
 
+    def _announce(self, result: Any) -> None:
+        """Not before the task exists: a receiver that read its result would submit it early."""
+        enqueued = signals.task_enqueued
+        if not call_when_submitted(result.id, partial(enqueued.send_robust, type(self), task_result=result)):
+            enqueued.send(type(self), task_result=result)
+
     def get_result(self, result_id: str) -> Any:
-        """Raises TaskResultDoesNotExist, and DatabaseUnavailable."""
-        return records.read(_client(self.options.get("database")), str(result_id).replace("-", ""))
-
-
-@cache
-def _client(database: str | None) -> "rmqcluster.tasks.Tasks":
-    """One for the process, as Django makes a backend for each thread. None is made at import, so before a fork."""
-    return rmqcluster.tasks.Tasks(database)
+        """Submits a task that waits for a commit. Raises TaskResultDoesNotExist, and DatabaseUnavailable."""
+        client = client_of(self.options.get("database"))
+        return records.read(client, submit_now(str(result_id).replace("-", "").lower()))

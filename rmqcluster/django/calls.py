@@ -87,7 +87,7 @@ def _runner(task: Any) -> Any:
         attempt.start()
         try:
             value = _normalized(attempt.call())
-        except (Exception, TimeLimitExceeded) as error:
+        except (Exception, SystemExit, TimeLimitExceeded) as error:
             attempt.fail(error)
             raise
         return attempt.succeed(value)
@@ -97,7 +97,7 @@ def _runner(task: Any) -> Any:
         await sync_to_async(attempt.start)()  # receivers of the signals may use the ORM
         try:
             value = _normalized(await attempt.call())
-        except (Exception, TimeLimitExceeded) as error:
+        except (Exception, SystemExit, TimeLimitExceeded) as error:
             trace = error.__traceback__
             await sync_to_async(attempt.fail)(error)
             error.__traceback__ = trace  # asgiref has raised it again in its thread

@@ -83,7 +83,7 @@ def _call_of(row: Mapping[str, Any]) -> Mapping[str, Any]:
 def _task_of(tasks: "Tasks", name: str) -> Any:
     """The module comes from the definition, which neither a worker nor an application's role can write."""
     if calls.declared(name) is None:
-        module, _, function = tasks.definition(name).function.partition(":")
+        module, _, function = tasks.definition(name, or_deleted=True).function.partition(":")
         if module and calls.name_of(f"{module}.{function}") == name:
             try:
                 import_module(module)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import update_wrapper
 from importlib import import_module
 from typing import Any, Generic, ParamSpec, TypedDict, TypeVar, Unpack, overload
+from weakref import WeakValueDictionary
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.protocol.values import payload_from
@@ -16,6 +17,8 @@ from rmqcluster.protocol.values import payload_from
 SECRET = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,99}", re.ASCII)
 P = ParamSpec("P")
 R = TypeVar("R")
+# For the results of a function that newer code has moved.
+BY_FIXED_NAME: "WeakValueDictionary[str, TaskFunction[..., Any]]" = WeakValueDictionary()
 
 
 class TaskOptions(TypedDict, total=False):
@@ -56,6 +59,7 @@ class TaskFunction(Generic[P, R]):
         self.function: Callable[P, R] = function
         self._options, self._signature = options, inspect.signature(function)
         self.name = options.get("name", function.__name__)
+        self.has_fixed_name = "name" in options
         self.reference = f"{function.__module__}:{function.__qualname__}"
         if unknown := sorted(options.keys() - TaskOptions.__optional_keys__):
             known = ", ".join(TaskOptions.__annotations__)
@@ -68,6 +72,12 @@ class TaskFunction(Generic[P, R]):
         if options.get("concurrency", 1) != 1 and not inspect.iscoroutinefunction(function):
             advice = "write async def, or remove concurrency and give the workers more slots"
             raise TypeError(f"@task {self.reference}: only an async function can share a slot; {advice}")
+        if self.has_fixed_name:
+            BY_FIXED_NAME[str(self.name)] = self
+
+    def with_options(self, **options: Any) -> "WithOptions[P, R]":
+        """For `submit` and `map`: these are the task's options, and all other keywords are the function's arguments."""
+        return WithOptions(self, options)
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
         return self.function(*args, **kwargs)
@@ -89,6 +99,16 @@ class TaskFunction(Generic[P, R]):
             is_rest = self._signature.parameters[name].kind is inspect.Parameter.VAR_KEYWORD
             named |= value if is_rest else {name: value}
         return payload_from(self, named)
+
+
+class WithOptions(Generic[P, R]):
+    """What `TaskFunction.with_options` returns."""
+
+    def __init__(self, function: TaskFunction[P, R], options: Mapping[str, Any]) -> None:
+        self.function, self.options = function, options
+
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
+        return self.function(*args, **kwargs)
 
 
 class ForeignTask(ABC):

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any, Literal, Self, TypeVar, overload
 
 from rmqcluster.tasks import calls, explanation, waiting
@@ -13,6 +13,7 @@ from rmqcluster.tasks.outcomes import TaskId, TaskOutcome, result_of
 from rmqcluster.tasks.pooling import CONNECTIONS, checked_size
 from rmqcluster.tasks.storage import catalog, records
 from rmqcluster.tasks.storage.database import configured_database
+from rmqcluster.tasks.storage.submit import submit_all, submit_one
 
 R = TypeVar("R")
 
@@ -55,15 +56,17 @@ class AsyncTasks:
         *,
         key: str | None = None,
         priority: str | None = None,
-        not_before: datetime | None = None,
-        deadline: datetime | None = None,
+        not_before: datetime | timedelta | None = None,
+        deadline: datetime | timedelta | None = None,
         connection: AsyncConnection | None = None,
+        unique_key: str | None = None,
     ) -> str: ...
     @calls.signed_as_submit  # type: ignore[misc]
     async def submit(self, /, *args: Any, **kwargs: Any) -> str:
-        """As `Tasks.submit`; `connection` is a psycopg `AsyncConnection`."""
+        """As `Tasks.submit`, but `on_commit` is refused; `connection` is a psycopg `AsyncConnection`."""
         pool = await self._pool()
-        return await pool.run(calls.submit(self._by, args, kwargs), kwargs.get("connection"))
+        call = calls.refuse_on_commit(calls.call_of_submit(self._by, args, kwargs))
+        return await pool.run(submit_one(call.submission, *call.payloads), call.connection)
 
     @overload
     async def map(
@@ -81,13 +84,16 @@ class AsyncTasks:
         /,
         *iterables: Iterable[Any],
         priority: str | None = None,
-        not_before: datetime | None = None,
-        deadline: datetime | None = None,
+        not_before: datetime | timedelta | None = None,
+        deadline: datetime | timedelta | None = None,
         connection: AsyncConnection | None = None,
+        on_commit: bool = False,
     ) -> list[Any]:
         pool = await self._pool()
         options = {"priority": priority, "not_before": not_before, "deadline": deadline, "connection": connection}
-        return await pool.run(calls.map_over(self._by, function, iterables, **options), connection)
+        call = calls.call_of_map(self._by, function, iterables, {**options, "on_commit": on_commit})
+        calls.refuse_on_commit(call)
+        return await pool.run(submit_all(call.submission, call.payloads), call.connection)
 
     @overload
     async def result(self, task: TaskId[R], timeout: float | None) -> R: ...

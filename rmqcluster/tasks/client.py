@@ -3,23 +3,28 @@
 import os
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any, Literal, Self, TypeVar, overload
 
 from rmqcluster.config.app_env import CONNECT_LATER
-from rmqcluster.tasks import calls, explanation, waiting
+from rmqcluster.errors import OperationRefused
+from rmqcluster.tasks import calls, explanation, transactions, waiting
 from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.deploys import DefinitionsPlan
 from rmqcluster.tasks.errors import StillRunning as StillRunning
 from rmqcluster.tasks.errors import TaskFailed
 from rmqcluster.tasks.outcomes import TaskId, result_of
 from rmqcluster.tasks.outcomes import TaskOutcome as TaskOutcome
 from rmqcluster.tasks.pooling import CONNECTIONS, checked_size
-from rmqcluster.tasks.storage import catalog, origin, records, roles
+from rmqcluster.tasks.storage import catalog, deletion, origin, projects, records, roles, selection
 from rmqcluster.tasks.storage.compatibility import query
 from rmqcluster.tasks.storage.database import Connection, audit_line, configured_database
 from rmqcluster.tasks.storage.schema import ACCEPT
+from rmqcluster.tasks.storage.selection import SelectedTasks, TaskFilter
 from rmqcluster.tasks.storage.steps import Statement
+from rmqcluster.tasks.storage.submit import TaskBatch, batch_of, store, submit_all, submit_one
 from rmqcluster.tasks.thread_pool import ThreadedPool
+from rmqcluster.tasks.transactions import submit_all_now, submit_now
 
 R = TypeVar("R")
 _REQUEUE = """
@@ -45,6 +50,7 @@ class Tasks:
         self._where = database if database is not None else configured_database()
         self._by, self._size = by or calls.this_user(), checked_size(connections)
         self._pools: dict[int, ThreadedPool] = {}  # by process: a child must neither use nor close its parent's
+        self._sender = transactions.CommitSender()
         if CONNECT_LATER not in os.environ:
             self._pool.check()
         weakref.finalize(self, _close, self._pools)
@@ -66,21 +72,28 @@ class Tasks:
         *,
         key: str | None = None,
         priority: str | None = None,
-        not_before: datetime | None = None,
-        deadline: datetime | None = None,
+        not_before: datetime | timedelta | None = None,
+        deadline: datetime | timedelta | None = None,
         connection: Connection | None = None,
+        unique_key: str | None = None,
+        on_commit: bool = False,
     ) -> str: ...
     @calls.signed_as_submit  # type: ignore[misc]
     def submit(self, /, *args: Any, **kwargs: Any) -> str:
         """`submit(function, *args, **kwargs)` or `submit(name, payload)`; returns the id of the task.
 
-        Both take the options `key`, `priority`, `not_before`, `deadline` and `connection`. The same key with the same
-        payload is the same task; with another payload it raises OperationRefused. With `connection`, a psycopg
-        connection to the task database, the task is part of that connection's transaction, which you commit.
+        Both take the options `key`, `unique_key`, `priority`, `not_before`, `deadline`, `connection` and `on_commit`.
+        The same key with the same payload is the same task; with another payload it raises OperationRefused.
+        A `unique_key` is free again once its task has ended. With `connection`, a psycopg connection to the task
+        database, the task is part of that connection's transaction, which you commit. With `on_commit`, it is
+        submitted when Django's open transactions have committed, or as soon as you ask about it.
 
         Raises WrongArgument if the definition was not applied, and TypeError for arguments that do not fit.
         """
-        return self._pool.run(calls.submit(self._by, args, kwargs), kwargs.get("connection"))
+        call = calls.call_of_submit(self._by, args, kwargs)
+        if call.on_commit and (connections := transactions.open_transactions()):
+            return self._defer(call, connections)[0]
+        return self._pool.run(submit_one(call.submission, *call.payloads), call.connection)
 
     @overload
     def map(
@@ -96,9 +109,10 @@ class Tasks:
         /,
         *iterables: Iterable[Any],
         priority: str | None = None,
-        not_before: datetime | None = None,
-        deadline: datetime | None = None,
+        not_before: datetime | timedelta | None = None,
+        deadline: datetime | timedelta | None = None,
         connection: Connection | None = None,
+        on_commit: bool = False,
     ) -> list[Any]:
         """Submit one task for each item, as the builtin `map` would call the function; returns their ids in order.
 
@@ -106,7 +120,17 @@ class Tasks:
         iterable of payloads.
         """
         options = {"priority": priority, "not_before": not_before, "deadline": deadline, "connection": connection}
-        return self._pool.run(calls.map_over(self._by, function, iterables, **options), connection)
+        call = calls.call_of_map(self._by, function, iterables, {**options, "on_commit": on_commit})
+        if call.on_commit and (connections := transactions.open_transactions()):
+            return self._defer(call, connections)
+        return self._pool.run(submit_all(call.submission, call.payloads), call.connection)
+
+    def _defer(self, call: calls.Call, connections: list[Any]) -> list[str]:
+        batch = self._pool.run(batch_of(call.submission, call.payloads))
+        # An empty batch meets the same errors, while the caller can still roll back.
+        self._pool.run(store(TaskBatch(call.submission)))
+        self._sender.defer(batch, lambda: self._pool.run(store(batch)), connections)
+        return list(batch.ids)
 
     @overload
     def result(self, task: TaskId[R], timeout: float | None) -> R: ...
@@ -135,7 +159,7 @@ class Tasks:
         Raises TaskFailed as soon as one has failed, while the others go on; `return_exceptions` puts it in the list.
         """
         pool = self._pool
-        return pool.run(waiting.gather(pool.board, tasks, timeout, return_exceptions))
+        return pool.run(waiting.gather(pool.board, submit_all_now(tasks), timeout, return_exceptions))
 
     def as_completed(
         self, tasks: Iterable[str], timeout: float | None, *, return_exceptions: bool = False
@@ -143,7 +167,7 @@ class Tasks:
         """Like `gather`, but yields each task's id and result once, as soon as it has ended."""
         pool = self._pool
         with pool.board.wait(timeout) as wait:
-            pool.run(wait.begin(tasks))
+            pool.run(wait.begin(submit_all_now(tasks)))
             while wait.pending:
                 for row in pool.run(wait.more()):
                     yield row.id.hex, result_of(row, return_exceptions)
@@ -151,15 +175,15 @@ class Tasks:
     def wait(self, task: str, timeout: float | None) -> TaskOutcome:
         """Until it has ended. Raises StillRunning, a TimeoutError."""
         pool = self._pool
-        return pool.run(waiting.outcome(pool.board, task, timeout))
+        return pool.run(waiting.outcome(pool.board, submit_now(task), timeout))
 
     def outcome(self, task: str) -> TaskOutcome:
         """Its state now, without waiting."""
-        return self._pool.run(records.outcome(task))
+        return self._pool.run(records.outcome(submit_now(task)))
 
     def cancel(self, task: str) -> None:
         """The leader ends it within a second. Raises OperationRefused for one that has ended."""
-        self._pool.run(records.cancel(task, self._by))
+        self._pool.run(records.cancel(submit_now(task), self._by))
 
     def retry(self, task: str) -> str:
         """A new task like one that has failed: what has ended stays as it is. Returns its id."""
@@ -171,8 +195,8 @@ class Tasks:
         """By PostgreSQL's clock, the only one that decides when a task is due."""
         return self._pool.run(records.now())
 
-    def definition(self, name: str) -> Definition:
-        return self._pool.run(catalog.definition(name))
+    def definition(self, name: str, *, or_deleted: bool = False) -> Definition:
+        return self._pool.run(catalog.definition(name, or_deleted=or_deleted))
 
     def rows(self, query: str, values: Sequence[Any] | dict[str, Any] = ()) -> list[dict[str, Any]]:
         """The result of a query: each row by column."""
@@ -180,11 +204,11 @@ class Tasks:
 
     def look(self, task: str) -> dict[str, Any]:
         """A task by column, and its attempts and history."""
-        return self._pool.run(records.look(task))
+        return self._pool.run(records.look(submit_now(task)))
 
     def explain(self, task: str) -> str:
         """What it waits for, or why it has ended."""
-        return self._pool.run(explanation.explain(task))
+        return self._pool.run(explanation.explain(submit_now(task)))
 
     # The operator's side
 
@@ -196,9 +220,45 @@ class Tasks:
         """What `apply` would change, line by line."""
         return self._pool.run(catalog.differences(definitions))
 
+    def plan_deploy(self, definitions: Sequence[Definition], project: str) -> DefinitionsPlan:
+        """What changes if these are all the definitions that the project has now."""
+        return self._pool.run(projects.plan(definitions, project))
+
+    def deploy(self, plan: DefinitionsPlan) -> None:
+        """Apply a project's definitions, and stop the schedules that it has removed."""
+        self._pool.run(projects.deploy(plan, self._by))
+
+    def deletion_blocker(self, name: str) -> OperationRefused | None:
+        """What `delete_definition` would raise now."""
+        return self._pool.run(deletion.blocker(name))
+
+    def delete_definition(self, name: str) -> None:
+        """Its tasks and their history stay. Raises OperationRefused unless they have all ended."""
+        self._pool.run(deletion.delete(name, self._by))
+
     def enable(self, name: str, enabled: bool) -> None:
         """Tasks of a definition that is not enabled wait."""
         self._pool.run(catalog.enable(name, enabled, self._by))
+
+    def newest(self, wanted: TaskFilter, limit: int) -> list[dict[str, Any]]:
+        """The newest tasks that match, each by column."""
+        return self._pool.run(selection.newest(wanted, limit))
+
+    def select_to_cancel(self, wanted: TaskFilter) -> SelectedTasks:
+        """Those that match and have not ended."""
+        return self._pool.run(selection.to_cancel(wanted))
+
+    def cancel_selected(self, selected: SelectedTasks) -> int:
+        """Returns how many the leader will end."""
+        return self._pool.run(selection.cancel(selected, self._by))
+
+    def select_to_retry(self, wanted: TaskFilter) -> SelectedTasks:
+        """Those that match and were not retried yet; the failed ones, unless states are given."""
+        return self._pool.run(selection.to_retry(wanted))
+
+    def retry_selected(self, selected: SelectedTasks) -> int:
+        """Returns how many it has submitted. No task is retried twice, even by two calls at once."""
+        return self._pool.run(selection.retry(selected, self._by))
 
     def grant(self, role: str) -> None:
         """Let a PostgreSQL role submit, read and cancel tasks."""

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, Generic, TypeVar
 
 from rmqcluster.errors import OperationRefused
+from rmqcluster.protocol.functions import BY_FIXED_NAME
 from rmqcluster.protocol.values import is_extended, value_of
 from rmqcluster.strict_json import parse_json
 from rmqcluster.tasks.errors import TaskFailed
@@ -51,7 +52,7 @@ def result_of(row: Any, return_exceptions: bool = False) -> Any:
         return row.result or b""
     result = row.result or b""
     try:
-        return value_of(result, _imported(row.function or "") if is_extended(result) else None)
+        return value_of(result, _function_of(row) if is_extended(result) else None)
     except ValueError as error:
         raise OperationRefused(
             f"the result of task {row.id.hex} cannot be read as JSON ({error}); outcome(id).output has its bytes"
@@ -62,6 +63,10 @@ def importable_name(script: str) -> str:
     """Of one of `SCRIPTS`."""
     module = sys.modules[script]
     return module.__spec__.name if module.__spec__ else Path(getattr(module, "__file__", "MODULE")).stem
+
+
+def _function_of(row: Any) -> Callable[..., Any] | None:
+    return _imported(row.function or "") or BY_FIXED_NAME.get(row.definition)
 
 
 def _imported(reference: str) -> Callable[..., Any] | None:

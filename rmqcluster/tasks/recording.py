@@ -5,9 +5,9 @@ Its steps yield a function with its arguments bound, and are sent what that retu
 
 import inspect
 import traceback
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
 from threading import RLock
 from typing import Any
@@ -16,15 +16,15 @@ from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.protocol import control, values
 from rmqcluster.protocol.functions import Postpone, TaskFunction, tables
 from rmqcluster.protocol.values import type_name
-from rmqcluster.tasks import calls
+from rmqcluster.tasks import calls, transactions
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.errors import StillRunning, TaskFailed
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.outcomes import TaskOutcome
 from rmqcluster.tasks.scheduling.rules import POSTPONED_MAX
 from rmqcluster.tasks.storage.records import digits_of
-from rmqcluster.tasks.storage.steps import Interval, Steps
-from rmqcluster.tasks.storage.submit import Submission, new_id, submit_all
+from rmqcluster.tasks.storage.steps import Steps, drive
+from rmqcluster.tasks.storage.submit import Submission, TaskBatch, batch_of, check_same_task
 
 
 @dataclass(slots=True)
@@ -37,12 +37,13 @@ class SubmittedTask:
     payload: bytes
     key: str | None
     priority: str | None
-    not_before: datetime | None
-    deadline: datetime | None
+    not_before: datetime | timedelta | None
+    deadline: datetime | timedelta | None
     state: State = State.WAITING
     attempts: int = 0
     _output: bytes = field(default=b"", repr=False)
     _failure: TaskFailed | None = field(default=None, repr=False)
+    unique_key: str | None = None
 
     @property
     def arguments(self) -> dict[str, Any]:
@@ -57,7 +58,7 @@ class Recording:
     def __init__(self) -> None:
         self.tasks: dict[str, SubmittedTask] = {}
         self._functions: dict[str, TaskFunction[..., Any]] = {}
-        self._by_key: dict[tuple[str, str | None], SubmittedTask] = {}
+        self._by_key: dict[tuple[str, str | None, str | None], SubmittedTask] = {}
         self._lock = RLock()
 
     def register(self, functions: Iterable[TaskFunction[..., Any]]) -> None:
@@ -66,38 +67,31 @@ class Recording:
             for task in self.tasks.values():
                 task.function = task.function or self._functions.get(task.name)
 
-    def submit(self, by: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
-        return self._add(calls.call_of_submit(by, args, kwargs))[0]
+    def add(self, call: calls.Call) -> list[str]:
+        batch = drive(batch_of(call.submission, call.payloads), lambda _: None)
+        if call.on_commit and (connections := transactions.open_transactions()):
+            transactions.CommitSender().defer(batch, partial(self._store, batch, call.function), connections)
+            return list(batch.ids)
+        return self._store(batch, call.function)
 
-    def map(self, by: str, target: Any, iterables: Sequence[Iterable[Any]], options: Mapping[str, Any]) -> list[str]:
-        return self._add(calls.call_of_map(by, target, iterables, options))
-
-    def _add(self, call: calls.Call) -> list[str]:
-        given, payloads = call.submission, []
-
-        def kept() -> Iterable[bytes]:
-            for payload in call.payloads:
-                payloads.append(payload)
-                yield payload
-
-        # The real client's checks, up to its first statement.
-        next(step for step in submit_all(given, kept()) if not isinstance(step, Interval))
+    def _store(self, batch: TaskBatch, function: TaskFunction[..., Any] | None) -> list[str]:
+        given = batch.submission
         with self._lock:
-            if earlier := self._by_key.get((given.name, given.key)):
-                if [earlier.payload] != payloads:
-                    advice = "with another payload: give a key of its own"
-                    raise OperationRefused(f"another task {given.name} has the key {given.key}, {advice}")
-                return [earlier.id]
-            function = call.function or self._functions.get(given.name)
+            holder = self._by_key.get(keys := (given.name, given.key, given.unique_key))
+            if holder is not None and not (given.unique_key and holder.state.is_final):
+                check_same_task(given, batch.payloads[0], holder.id, holder.payload)
+                return [holder.id]
+            function = function or self._functions.get(given.name)
             options = given.key, given.priority, given.not_before, given.deadline
-            added = [SubmittedTask(new_id(), given.name, function, payload, *options) for payload in payloads]
-            self.tasks.update({task.id: task for task in added})
-            if given.key is not None:
-                self._by_key[given.name, given.key] = added[0]
-        return [task.id for task in added]
+            for task_id, payload in zip(batch.ids, batch.payloads, strict=True):
+                task = SubmittedTask(task_id, given.name, function, payload, *options, unique_key=given.unique_key)
+                self.tasks[task_id] = task
+                if given.key or given.unique_key:
+                    self._by_key[keys] = task
+        return batch.ids
 
     def find(self, task: str) -> SubmittedTask:
-        if (digits := digits_of(task)) in self.tasks:
+        if (digits := digits_of(transactions.submit_now(task))) in self.tasks:
             return self.tasks[digits]
         matches = [recorded for recorded in list(self.tasks.values()) if recorded.id.startswith(digits)]
         if len(matches) != 1:
@@ -119,9 +113,8 @@ class Recording:
     def retry(self, given: str, by: str) -> str:
         if (task := self.find(given))._failure is None:
             raise OperationRefused(f"task {task.id} is {task.state}: only one that did not succeed can be tried again")
-        return self._add(calls.Call(Submission(task.name, by, priority=task.priority), [task.payload], task.function))[
-            0
-        ]
+        submission = Submission(task.name, by, priority=task.priority, unique_key=task.unique_key)
+        return self.add(calls.Call(submission, [task.payload], task.function))[0]
 
     def run_all(self, return_exceptions: bool) -> Steps[list[Any]]:
         results = []

@@ -9,7 +9,7 @@ import math
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from functools import wraps
 from typing import Any, Concatenate, NoReturn, ParamSpec, Self, TypeVar
 
@@ -43,6 +43,9 @@ class _Double:
         """Let tasks that are submitted by the names of these functions run, too."""
         self._recording.register(functions)
 
+    def _record(self, call: calls.Call) -> list[str]:
+        return self._recording.add(calls.refuse_on_commit(call) if isinstance(self, AsyncTasks) else call)
+
     def _ids(self, tasks: Iterable[str], timeout: float | None) -> list[str]:
         if timeout is not None and math.isnan(timeout):
             raise ValueError("the timeout is not a number")
@@ -64,7 +67,7 @@ class FakeTasks(_Double, Tasks):
 
     @calls.signed_as_submit
     def submit(self, /, *args: Any, **kwargs: Any) -> Any:
-        return self._recording.submit(self._by, args, kwargs)
+        return self._record(calls.call_of_submit(self._by, args, kwargs))[0]
 
     def map(  # type: ignore[override]
         self,
@@ -72,12 +75,13 @@ class FakeTasks(_Double, Tasks):
         /,
         *iterables: Iterable[Any],
         priority: str | None = None,
-        not_before: datetime | None = None,
-        deadline: datetime | None = None,
-        connection: Any = None,  # noqa: ARG002
+        not_before: datetime | timedelta | None = None,
+        deadline: datetime | timedelta | None = None,
+        connection: Any = None,
+        on_commit: bool = False,
     ) -> list[Any]:
-        options = {"priority": priority, "not_before": not_before, "deadline": deadline}
-        return self._recording.map(self._by, function, iterables, options)
+        options = {"priority": priority, "not_before": not_before, "deadline": deadline, "connection": connection}
+        return self._record(calls.call_of_map(self._by, function, iterables, {**options, "on_commit": on_commit}))
 
     def gather(self, tasks: Iterable[str], timeout: float | None, *, return_exceptions: bool = False) -> list[Any]:
         return [drive(self._recording.result(task, return_exceptions), _call) for task in self._ids(tasks, timeout)]

@@ -28,7 +28,7 @@ MANY, COLLECT_SECONDS = 50, 0.02  # while so many are left, their ends are colle
 # An extended one follows the annotations of `function`.
 # `limit` makes each a lookup by index: a join may read the whole table for every few hundred ids.
 _ENDED = f"""
-    select wanted.id, state, result, error, (
+    select wanted.id, definition, state, result, error, (
         select coalesce((
             select was_function from jsonb_to_recordset(content->'switches') as s (at timestamptz, was_function bool)
             where s.at > (select max(h.at) from history h where task = wanted.id and after = 'dispatched')

@@ -75,7 +75,7 @@ def database(server):  # noqa: F811
     url = url_of(server, "web", "web")
     with configured(database=url):
         yield server
-    import_module("rmqcluster.django.backend")._client(url).close()
+    import_module("rmqcluster.django.database").client_of(url).close()
 
 
 def execute(database, statement, *values):

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 SIDE_TABLES = (
     *("task_origin", "definition_extension", "worker_extension", "reservation"),
     *("worker_ability", "task_wait", "attempt_log"),
+    "task_unique_key",
 )
 CREATE_SIDE_TABLES = """
 -- `known`: the cluster had no database before this one, or the operator has restored or accepted it. One that
@@ -72,6 +73,15 @@ create table if not exists attempt_log (  -- what a run has written, while or th
     primary key (task, number)
 );
 create index if not exists attempt_log_at on attempt_log (at);
+create table if not exists task_unique_key (  -- applications write it
+    task uuid primary key,
+    definition text not null check (length(definition) <= 100),
+    key text not null check (octet_length(key) <= 1000),
+    is_held boolean not null default true,
+    at timestamptz not null default now()
+);
+create unique index if not exists task_unique_key_held on task_unique_key (definition, key) where is_held;
+create index if not exists task_unique_key_at on task_unique_key (at);
 """
 # For 8181eb3: its leader updates `worker` alone, so an extension holds only for the report of the same time.
 WORKERS = "worker left join worker_extension e using (id, seen_at)"
@@ -97,13 +107,16 @@ _EMPTY = {
         null::text[] as secrets, false as draining, now() as seen_at limit 0)""",
 }
 # `switches`: when it changed between an executable and a function, and which it was before. Results are read by that.
+# `former_functions`: applications that were not restarted since a function moved still submit those.
 _EXTEND = """
-    insert into definition_extension
+    insert into definition_extension as stored
     select name, version, %(later)s::jsonb || jsonb_build_object('switches', %(switches)s::jsonb
         || case when %(was_function)s <> %(is_function)s then jsonb_build_array(
             jsonb_build_object('at', clock_timestamp(), 'was_function', %(was_function)s)) else '[]' end)
     from definition where name = %(name)s
-    on conflict (name) do update set version = excluded.version, content = excluded.content"""
+    on conflict (name) do update set version = excluded.version, content = excluded.content || jsonb_build_object(
+        'former_functions', coalesce(stored.content->'former_functions', '[]') - %(former)s::text
+            || to_jsonb(%(former)s::text))"""
 
 
 def query(statement: Statement, *, after: Sequence[Statement] = ()) -> Steps[list[Any]]:
@@ -138,6 +151,7 @@ def extension(definition: "Definition", before: "Definition | None", switches: o
     later = _later_content(definition) | {"run": definition.run, "most_at_once": definition.most_at_once}
     was_function = bool((before or definition).function)
     values = {"name": definition.name, "later": json.dumps(later), "switches": json.dumps(switches)}
+    values["former"] = (before or definition).function
     return Statement(_EXTEND, values | {"was_function": was_function, "is_function": bool(definition.function)})
 
 

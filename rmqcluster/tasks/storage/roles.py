@@ -44,6 +44,10 @@ _LATER_RIGHTS = """
         loop
             execute format('grant select on worker_ability, attempt_log to %s', one);
             execute format('grant select, insert, update on task_wait to %s', one);
+            if to_regclass('task_unique_key') is not null then
+                execute format(
+                    'grant select, insert (task, definition, key), update (is_held) on task_unique_key to %s', one);
+            end if;
         end loop;
     end $$"""
 _REFUSE = """

@@ -1,113 +1,151 @@
 """How tasks come into being: one statement, for one or for many."""
 
-import os
-import time
 from collections.abc import Iterable
-from dataclasses import dataclass
-from datetime import datetime
+from dataclasses import dataclass, field
 from typing import Any
 
 from rmqcluster.commands import Command
 from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument
 from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX
-from rmqcluster.protocol.queues import PRIORITIES
+from rmqcluster.protocol.positions import is_same_call
+from rmqcluster.protocol.task_ids import new_id as new_id
+from rmqcluster.protocol.task_ids import positional_of
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.storage import catalog
+from rmqcluster.tasks.storage import catalog, unique_keys
 from rmqcluster.tasks.storage.compatibility import DEFINITIONS, query
 from rmqcluster.tasks.storage.database import Connection, execute
 from rmqcluster.tasks.storage.schema import STARTING, WAKE
 from rmqcluster.tasks.storage.steps import Interval, Statement, Steps, drive, listed
+from rmqcluster.tasks.storage.submission import ANY_FUNCTION as ANY_FUNCTION
+from rmqcluster.tasks.storage.submission import Submission as Submission
 from rmqcluster.text import printable
 
 MAP_TASKS_MAX, MAP_BYTES_MAX = 250_000, 256 * 1024 * 1024  # the statement must end within its timeout
 AT_ONCE = 200  # payloads that are encoded before an event loop gets its turn
-ANY_FUNCTION = ""
+KEY_TRIES = 10  # the task that has a key may give it up between two statements
 
+# A function with a fixed name also fits in another module, or if the definition had it before.
+_FITS = """%(function)s::text is null or (function <> '' and (%(function)s::text in (function, '')
+    or (%(may_have_moved)s and (split_part(%(function)s::text, ':', 2) = split_part(function, ':', 2)
+        or coalesce(content->'former_functions' ? %(function)s::text, false)))))"""
 # The payloads are one value, cut up by the server: a driver takes long to encode an array of them.
 # The subselects hide the lengths of the arrays, or the server would plan the statement again each time.
-_INSERT = f"""
+# A conflict is a key that is taken, or a batch that is sent again after a lost reply.
+_TEMPLATE = """
     with defined as (
         select name, coalesce(content->>'priority', 'normal') as priority, function, content->>'run' as run,
-            %(function)s::text is null or (function <> '' and %(function)s::text in (function, '')) as fits
-        from {DEFINITIONS}, coalesce(content->>'function', '') as function where name = %(name)s),
+            {fits} as fits
+        from {definitions}, coalesce(content->>'function', '') as function where name = %(name)s and {is_defined}),
+    admitted as ({admitted}),
     made as (
         insert into task (id, definition, key, payload, priority, ready_at, deadline, submitted_by)
         select id, name, %(key)s, substring(%(payloads)b::bytea from start for size), coalesce(%(priority)s, priority),
-            coalesce(%(not_before)s::timestamptz, now()), %(deadline)s::timestamptz, %(by)s::text
-        from defined, unnest((select %(ids)s::uuid[]), (select %(starts)s::int[]), (select %(sizes)s::int[]))
+            coalesce(%(not_before)s::timestamptz,
+                statement_timestamp() + make_interval(secs => %(not_before_seconds)s::float8), now()),
+            coalesce(%(deadline)s::timestamptz,
+                statement_timestamp() + make_interval(secs => %(deadline_seconds)s::float8)), %(by)s::text
+        from defined, admitted, unnest((select %(ids)s::uuid[]), (select %(starts)s::int[]), (select %(sizes)s::int[]))
             as given (id, start, size) where fits
-        on conflict (definition, key) where key is not null do nothing returning id),
+        on conflict do nothing returning id),
     lines as (
         insert into history (task, attempt, after, rule, reason, actor)
         select id, 0, 'waiting', %(rule)s, %(reason)s, %(by)s::text from made)
     select function, run, fits, is_new, case when is_new then pg_notify(%(channel)s, '') end as woken
-    from defined, (select exists (select from made) as is_new) as outcome"""  # noqa: S608 - made of constants
-_SAME = "select replace(id::text, '-', '') as id from task where definition = %s and key = %s and payload = %b"
+    from defined, (select exists (select from made) as is_new) as outcome"""
+_PARTS = {"fits": _FITS, "definitions": DEFINITIONS, "is_defined": catalog.IS_DEFINED}
+_INSERT = _TEMPLATE.format(**_PARTS, admitted="select")
+_INSERT_UNIQUE = _TEMPLATE.format(**_PARTS, admitted=unique_keys.TAKE)
+_WITH_KEY = "select id, payload from task where definition = %s and key = %s"
 # A plan that was made for a small table would read it whole to check the foreign key of each history line.
 _REPLAN = Statement("discard plans")
 
 
 @dataclass(frozen=True, slots=True)
-class Submission:
-    """What the tasks of one statement share. Raises ConfigurationError for what no task can be."""
+class TaskBatch:
+    """Tasks that are checked and have their ids, but are not stored yet."""
 
-    name: str
-    by: str
-    key: str | None = None
-    priority: str | None = None
-    not_before: datetime | None = None
-    deadline: datetime | None = None
-    function: str | None = None  # that the definition must have, if any
-    module: str = ""  # of that function
+    submission: Submission
+    ids: list[str] = field(default_factory=list)
+    starts: list[str] = field(default_factory=list)
+    sizes: list[str] = field(default_factory=list)
+    joined: bytearray = field(default_factory=bytearray)
 
-    def __post_init__(self) -> None:
-        key = self.key
-        if key is not None and not (isinstance(key, str) and key.isprintable() and 0 < len(key.encode()) <= 1000):
-            raise ConfigurationError("a key has up to 1000 bytes of printable text")
-        if self.priority is not None and self.priority not in PRIORITIES:
-            raise ConfigurationError(f"there is no priority {self.priority!r}; give {', '.join(PRIORITIES)}")
+    @property
+    def payloads(self) -> list[bytes]:
+        spans = zip(map(int, self.starts), map(int, self.sizes), strict=True)
+        return [bytes(self.joined[start - 1 : start - 1 + size]) for start, size in spans]
 
 
-def submit_one(submission: Submission, payload: bytes) -> Steps[str]:
-    """The id of the new task, or of the one that was submitted before under this key with the same payload.
+def submit_one(submission: Submission, payload: bytes, *, task_id: str | None = None) -> Steps[str]:
+    """The id of the new task, or of the one that has its key and the same payload.
 
     Raises OperationRefused when that one is another.
     """
-    if made := (yield from submit_all(submission, [payload])):
-        return made[0]
-    name, key = submission.name, submission.key
-    if not (found := (yield Statement(_SAME, (name, key, payload)))):
-        raise OperationRefused(f"another task {name} has the key {key}, with another payload: give a key of its own")
-    return str(found[0].id)
+    batch = yield from batch_of(submission, [payload])
+    batch.ids[0] = task_id or batch.ids[0]
+    name, key = submission.name, submission.key or submission.unique_key
+    for _ in range(KEY_TRIES):
+        if submission.unique_key is not None:
+            yield from unique_keys.free_if_ended(name, submission.unique_key)
+        if (yield from store(batch)) or key is None:
+            return batch.ids[0]
+        for holder in (yield Statement(_WITH_KEY if submission.key else unique_keys.HOLDER, (name, key))):
+            check_same_task(submission, payload, holder.id.hex, holder.payload)
+            return str(holder.id.hex)
+    raise OperationRefused(f"the key {key} of {name} kept passing to other tasks, so nothing was submitted; try again")
+
+
+def check_same_task(submission: Submission, payload: bytes, holder: str, holders_payload: bytes) -> None:
+    """Raises OperationRefused unless the task that has the key does what was asked for."""
+    if is_same_call(payload, holders_payload, min(submission.positional, positional_of(holder))):
+        return
+    advice = "give a key of its own" + ("" if submission.key else f", or wait until task {holder} has ended")
+    key = submission.key or submission.unique_key
+    raise OperationRefused(f"another task {submission.name} has the key {key}, with another payload: {advice}")
 
 
 def submit_all(submission: Submission, payloads: Iterable[bytes]) -> Steps[list[str]]:
     """Their ids in order; none if the key is taken. Raises WrongArgument unless the definition is the expected one."""
-    ids, starts, sizes, joined = [], [], [], bytearray()
+    batch = yield from batch_of(submission, payloads)
+    return batch.ids if (yield from store(batch)) else []
+
+
+def batch_of(submission: Submission, payloads: Iterable[bytes]) -> Steps[TaskBatch]:
+    """Needs no database. Raises ConfigurationError for what is too large."""
+    batch = TaskBatch(submission)
     for payload in payloads:
         if len(payload) > PAYLOAD_BYTES_MAX:
             raise ConfigurationError(f"the payload has {len(payload)} bytes; {PAYLOAD_BYTES_MAX} are possible")
-        ids.append(new_id())
-        starts.append(str(len(joined) + 1))
-        sizes.append(str(len(payload)))
-        joined += payload
-        if len(ids) > MAP_TASKS_MAX or len(joined) > MAP_BYTES_MAX:
+        batch.ids.append(new_id(submission.positional))
+        batch.starts.append(str(len(batch.joined) + 1))
+        batch.sizes.append(str(len(payload)))
+        batch.joined.extend(payload)
+        if len(batch.ids) > MAP_TASKS_MAX or len(batch.joined) > MAP_BYTES_MAX:
             most = f"{MAP_TASKS_MAX} tasks with {MAP_BYTES_MAX >> 20} MiB of payloads"
             raise ConfigurationError(f"one map takes up to {most}, so nothing was submitted; split it")
-        if len(ids) % AT_ONCE == 0:
+        if len(batch.ids) % AT_ONCE == 0:
             yield Interval()
+    return batch
+
+
+def store(batch: TaskBatch) -> Steps[bool]:
+    """Are its tasks new? Safe to repeat. Raises WrongArgument unless the definition is the expected one."""
+    submission = batch.submission
+    arrays = {"ids": batch.ids, "starts": batch.starts, "sizes": batch.sizes}
     values = {
         **{name: getattr(submission, name) for name in Submission.__slots__},
-        **{name: f"{{{','.join(one)}}}" for name, one in (("ids", ids), ("starts", starts), ("sizes", sizes))},
+        **submission.times(),
+        **{name: f"{{{','.join(array)}}}" for name, array in arrays.items()},
         **dict(zip(("rule", "reason"), STARTING, strict=True)),
-        **{"payloads": joined, "by": printable(submission.by, 200), "channel": WAKE},  # noqa: PIE800
+        **{"payloads": batch.joined, "by": printable(submission.by, 200), "channel": WAKE},  # noqa: PIE800
     }
-    rows = yield from query(Statement(_INSERT, values, is_frequent=True), after=[_REPLAN] if len(ids) > AT_ONCE else [])
+    statement = Statement(_INSERT if submission.unique_key is None else _INSERT_UNIQUE, values, is_frequent=True)
+    rows = yield from query(statement, after=[_REPLAN] if len(batch.ids) > AT_ONCE else [])
     if not rows and submission.function is None:
         yield from catalog.refuse_unknown(submission.name)
     if not rows or not rows[0].fits:
         raise WrongArgument(_misfit(submission, rows[0] if rows else None))
-    return ids if rows[0].is_new else []
+    return bool(rows[0].is_new)
 
 
 def _misfit(submission: Submission, defined: Any) -> str:
@@ -124,11 +162,3 @@ def insert(connection: Connection, definition: Definition, payload: bytes, *, by
     """`submit_one` on a scheduler's own connection."""
     steps = submit_one(Submission(definition.name, by, key), payload)
     return drive(steps, lambda step: execute(connection, listed(step)))
-
-
-def new_id() -> str:
-    """A UUID of version 7: random, and near those of the same time in an index. Nothing is ordered by it."""
-    milliseconds = time.time_ns() // 1_000_000
-    value = milliseconds << 80 | int.from_bytes(os.urandom(10))
-    value = value & ~(0xF << 76) | 7 << 76
-    return f"{value & ~(0x3 << 62) | 0x2 << 62:032x}"

@@ -1,0 +1,46 @@
+"""Keys that a task holds only until it has ended.
+
+The next submission frees a key, not the scheduler, so this also works while one of an earlier release leads.
+"""
+
+from collections.abc import Sequence
+
+from rmqcluster.errors import OperationRefused
+from rmqcluster.tasks.storage.compatibility import may_read
+from rmqcluster.tasks.storage.steps import Statement, Steps
+
+TABLE = "task_unique_key"
+# A part of the statement that inserts the task. It has a row if the key was free.
+TAKE = """
+    insert into task_unique_key (task, definition, key)
+    select (%(ids)s::uuid[])[1], name, %(unique_key)s from defined where fits on conflict do nothing returning true"""
+HOLDER = """
+    select id, payload from task_unique_key k join task on id = k.task
+    where k.definition = %s and k.key = %s and is_held"""
+# A foreign key would keep a backup of an earlier release from replacing the table of tasks.
+REMOVE_OLD = """
+    delete from task_unique_key where task = any(array(
+        select task from task_unique_key k
+        where at < now() - %s * interval '1 day' and not exists (select from task where id = k.task)
+        limit %s for update skip locked))"""
+_FREE = """
+    update task_unique_key k set is_held = false
+    where definition = %s and key = %s and is_held
+        and not exists (select from task where id = k.task and finished_at is null)"""
+
+
+def free_if_ended(name: str, key: str) -> Steps[None]:
+    """Raises OperationRefused for a database that has no such keys yet."""
+    if not (yield from may_read(TABLE)):
+        raise OperationRefused(
+            "a unique key needs schedulers of 0.13 or later, and none has led this database yet; update them first"
+        )
+    yield Statement(_FREE, (name, key))
+
+
+def of_tasks(ids: Sequence[str]) -> Steps[dict[str, str]]:
+    """By id, for those that were submitted with one."""
+    if not (yield from may_read(TABLE)):
+        return {}
+    rows = yield Statement("select task, key from task_unique_key where task = any(%s::uuid[])", (list(ids),))
+    return {row.task.hex: row.key for row in rows}
