@@ -12,12 +12,12 @@ from rmqcluster.cli.forwarding import TextOrFile, command_line, forward
 from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.tasks.definitions import dead, definitions
-from rmqcluster.cli.tasks.output import opened, plain, show_table, word
+from rmqcluster.cli.tasks.output import WAIT_SECONDS, opened, plain, show_table, word
+from rmqcluster.cli.tasks.selecting import cancel, list_tasks, retry
 from rmqcluster.config import files
 from rmqcluster.errors import ExitCode, WrongArgument
 from rmqcluster.protocol.values import as_plain_json
 from rmqcluster.targets.choice import Endpoint
-from rmqcluster.tasks.model import State
 from rmqcluster.tasks.storage import listings
 from rmqcluster.text import printable
 
@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from rmqcluster.targets.stack import StackTarget
     from rmqcluster.tasks.client import TaskOutcome
 
-WAIT_SECONDS = 60.0
 PRIORITY = click.Choice(["high", "normal", "low"], case_sensitive=False)
 
 
@@ -54,6 +53,7 @@ def _submit_to_stack(target: "StackTarget", payload: str, **_: object) -> int:
     help="What it reads on its standard input; @FILE for a file, - for this one's own.",
 )
 @click.option("--key", help="The same key with the same payload is the same task.")
+@click.option("--unique-key", help="Like --key, but free again once its task has ended.")
 @click.option("--priority", type=PRIORITY)
 @click.option("--not-before", help="A time like 2026-12-24T18:00, in UTC, or from now like +60 or +5m.")
 @click.option("--deadline", help="The same; after it the task expires.")
@@ -64,6 +64,7 @@ def submit(
     name: str,
     payload: str,
     key: str | None,
+    unique_key: str | None,
     priority: str | None,
     not_before: str | None,
     deadline: str | None,
@@ -73,7 +74,7 @@ def submit(
     """Submit a task of the definition NAME."""
     with opened(session) as tasks:
         first, last = (None if text is None else point_in_time(text, tasks.now) for text in (not_before, deadline))
-        found = tasks.submit(name, _payload(payload), key=key, priority=priority, not_before=first, deadline=last)
+        found = tasks.submit(name, _payload(payload), key=key, unique_key=unique_key, priority=priority, not_before=first, deadline=last)
         if wait:
             return _tell(tasks.wait(found, WAIT_SECONDS), as_json)
     return echo_result(as_json, {"task": found}, found)
@@ -104,21 +105,6 @@ def _tell(outcome: "TaskOutcome", as_json: bool) -> int:
         for line in outcome.traceback.splitlines():
             click.echo(printable(line), err=True)
     return ExitCode.OK if succeeded else ExitCode.DEGRADED
-
-
-@task.command("list")
-@click.option(
-    "--state",
-    type=click.Choice([state.value for state in State], case_sensitive=False),
-    help="Only those in this state.",
-)
-@click.option("--limit", type=click.IntRange(1, 10_000), default=20, show_default=True)
-@command_options(Endpoint.DATABASE)
-def list_tasks(session: Session, state: str | None, limit: int, as_json: bool) -> int:
-    """List the newest tasks."""
-    with opened(session) as tasks:
-        rows = tasks.rows(listings.TASKS, (state, state, limit))
-    return show_table(rows, as_json, "no task")
 
 
 @task.command()
@@ -172,27 +158,6 @@ def explain(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
 
 
 @task.command()
-@click.argument("id")
-@command_options(Endpoint.DATABASE)
-def cancel(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
-    """End a task, also while it runs."""
-    with opened(session) as tasks:
-        tasks.cancel(id)
-        outcome = tasks.wait(id, WAIT_SECONDS)
-    return echo_result(as_json, {"task": outcome.task, "state": outcome.state}, outcome.state)
-
-
-@task.command()
-@click.argument("id")
-@command_options(Endpoint.DATABASE)
-def retry(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
-    """Submit a task that has failed once more, as a new one."""
-    with opened(session) as tasks:
-        found = tasks.retry(id)
-    return echo_result(as_json, {"task": found}, found)
-
-
-@task.command()
 @command_options(Endpoint.DATABASE)
 def workers(session: Session, as_json: bool) -> int:
     """List the workers that were heard of lately."""
@@ -240,8 +205,8 @@ def grant(session: Session, role: str, as_json: bool) -> int:
     return echo_result(as_json, {"outcome": "done"}, f"{role} may submit, read and cancel tasks")
 
 
-for _group in (definitions, dead):
-    task.add_command(_group)
+for _command in (list_tasks, cancel, retry, definitions, dead):
+    task.add_command(_command)
 
 
 def _payload(given: str) -> bytes:

@@ -7,7 +7,7 @@ from typing import IO, TYPE_CHECKING
 import click
 
 from rmqcluster.cli.forwarding import command_line, forward
-from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, run_options
+from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, plan_printout, run_options
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.tasks.imports import env_file_option, imported_tables
 from rmqcluster.cli.tasks.output import opened, show_table
@@ -35,15 +35,16 @@ def list_definitions(session: Session, as_json: bool) -> int:
         return show_table(tasks.rows(listings.DEFINITIONS), as_json, "no definition")
 
 
-def _app_option(*, required: bool) -> Callable[[Callable[..., int]], Callable[..., int]]:
+def _app_option() -> Callable[[Callable[..., int]], Callable[..., int]]:
     words = "A module with functions under @task, like shop.jobs; it is imported, from this directory first."
-    return click.option("--app", "modules", metavar="MODULE", multiple=True, required=required, help=words)
+    words += " By default, the installed apps of the Django project here."
+    return click.option("--app", "modules", metavar="MODULE", multiple=True, help=words)
 
 
 def _check_sources(file: IO[bytes] | None, modules: tuple[str, ...], env_file: IO[bytes] | None) -> None:
-    if (file is None) != bool(modules):
+    if file is not None and modules:
         raise WrongArgument("give either a TOML file (- for standard input) or --app MODULE")
-    if env_file is not None and not modules:
+    if env_file is not None and file is not None:
         raise WrongArgument("--env-file is for importing modules; give it with --app MODULE")
 
 
@@ -68,38 +69,70 @@ def _apply_to_stack(
 
 @definitions.command()
 @click.argument("file", type=click.File("rb"), required=False)
-@_app_option(required=False)
+@_app_option()
 @env_file_option
+@click.option(
+    "--project",
+    metavar="NAME",
+    help="These are all the definitions of this project: stop the schedules that it had before and has removed.",
+)
 @command_options(Endpoint.DATABASE, on_stack=_apply_to_stack)
 @run_options
 def apply(
-    session: Session, file: IO[bytes] | None, modules: tuple[str, ...], env_file: IO[bytes] | None, options: RunOptions
+    session: Session,
+    file: IO[bytes] | None,
+    modules: tuple[str, ...],
+    env_file: IO[bytes] | None,
+    project: str | None,
+    options: RunOptions,
 ) -> int:
     """Add or change the definitions of a TOML file (- for standard input) or of modules; shows the difference."""
     from rmqcluster.tasks.definition import of_tables, read
 
     _check_sources(file, modules, env_file)
     if file is None:
-        wanted = of_tables(imported_tables(modules, env_file), ", ".join(modules))
+        wanted = of_tables(imported_tables(modules, env_file), ", ".join(modules) or "the installed apps")
     else:
         name = _name_of(file)
         wanted = read(files.as_text(files.read_stream(file, name), name, replace=True), name)
     with opened(session) as tasks:
-        differences = tasks.differences(wanted)
-        document = {"changed": differences}
+        deploy = None if project is None else tasks.plan_deploy(wanted, project)
+        differences = list(deploy.differences) if deploy else tasks.differences(wanted)
+        document: dict[str, object] = {"changed": differences}
+        if deploy:
+            document |= {"stopped": deploy.stopped, "waiting": deploy.waiting, "unclaimed": deploy.unclaimed}
 
         def store(_progress: Say) -> Printout:
-            tasks.apply(wanted)
+            tasks.deploy(deploy) if deploy else tasks.apply(wanted)
             return Printout("", document)
 
-        is_only_json = options.as_json and options.yes
-        plan = Printout("" if is_only_json else "\n".join(differences) or "nothing differs", document)
-        questions = [Question("Apply this?")] if differences else []
+        is_only_json, lines = options.as_json and options.yes, deploy.lines() if deploy else differences
+        plan = Printout("" if is_only_json else "\n".join(lines) or "nothing differs", document)
+        questions = [Question("Apply this?")] if differences or (deploy and deploy.stopped) else []
         return carry_out(Proposal(plan, store, "the database", questions), options)
 
 
+@definitions.command()
+@click.argument("name")
+@command_options(Endpoint.DATABASE)
+@run_options
+def delete(session: Session, name: str, options: RunOptions) -> int:
+    """Delete a definition whose tasks have all ended; their history stays."""
+    with opened(session) as tasks:
+        refusal, schedule = tasks.deletion_blocker(name), tasks.definition(name).schedule
+        consequences = [f"no more tasks of {name} can be submitted or retried; their history stays"]
+        consequences += [f"its schedule ({schedule}) stops"] if schedule else []
+
+        def remove(_progress: Say) -> Printout:
+            tasks.delete_definition(name)
+            return Printout(f"{name} is deleted", {"name": name, "outcome": "done"})
+
+        plan = plan_printout([] if refusal else consequences, {"name": name}, refusal, options)
+        return carry_out(Proposal(plan, remove, "the database", [Question(f"Delete {name}?")], refusal), options)
+
+
 @definitions.command("print")
-@_app_option(required=True)
+@_app_option()
 @env_file_option
 def print_definitions(modules: tuple[str, ...], env_file: IO[bytes] | None) -> int:
     """Print the definitions of modules as the TOML that `apply` reads. Needs no database."""

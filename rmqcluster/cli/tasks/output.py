@@ -17,6 +17,8 @@ from rmqcluster.text import printable
 if TYPE_CHECKING:
     from rmqcluster.tasks.client import Tasks
 
+WAIT_SECONDS = 60.0
+
 
 @contextmanager
 def opened(session: Session) -> Iterator["Tasks"]:

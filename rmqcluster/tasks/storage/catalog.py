@@ -1,9 +1,9 @@
 """Definitions in the database."""
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import fields
-from datetime import UTC
+from datetime import UTC, datetime
 from typing import Any, NoReturn
 
 from rmqcluster.commands import Command
@@ -12,14 +12,19 @@ from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.storage import compatibility
 from rmqcluster.tasks.storage.compatibility import DEFINITIONS, query
 from rmqcluster.tasks.storage.database import audit_line
+from rmqcluster.tasks.storage.listings import IS_DEFINED as IS_DEFINED
 from rmqcluster.tasks.storage.steps import Statement, Steps
 
+_NAMES = f"select name from {DEFINITIONS} where {IS_DEFINED} order by name limit 20"  # noqa: S608 - made of constants
 _NAMED = f"select * from {DEFINITIONS} where name = any(%s)"  # noqa: S608 - made of constants
 _WRITE = """
     insert into definition (name, content, next_run) values (%(name)s, %(content)s, %(next_run)s)
     on conflict (name) do update
     set content = excluded.content, version = definition.version + 1, changed_at = now(),
+        enabled = definition.enabled or %(was_deleted)s,
         next_run = case when %(keeps_run)s then definition.next_run else excluded.next_run end"""
+_SET_PROJECTS = """
+    update definition_extension set content = content || jsonb_build_object('projects', %s::text[]) where name = %s"""
 _KEYS = frozenset(field.name for field in fields(Definition))
 
 
@@ -28,16 +33,23 @@ def of_row(row: Any) -> Definition:
     return Definition(row.name, **{key: value for key, value in row.content.items() if key in _KEYS})
 
 
-def definition(name: str) -> Steps[Definition]:
+def projects_of(row: Any) -> frozenset[str] | None:
+    """Those that have deployed it; None if an earlier release applied it."""
+    return frozenset(row.content["projects"]) if "projects" in row.content else None
+
+
+def definition(name: str, *, or_deleted: bool = False) -> Steps[Definition]:
     """Raises WrongArgument."""
     rows = yield from query(Statement(_NAMED, ([name],)))
     if not rows:
         yield from refuse_unknown(name)
+    if _is_deleted(rows[0]) and not or_deleted:
+        raise WrongArgument(f"the definition {name} was deleted. To add it again:  {Command('task definitions apply')}")
     return of_row(rows[0])
 
 
 def refuse_unknown(name: str) -> Steps[NoReturn]:
-    rows = yield Statement("select name from definition order by name limit 20")
+    rows = yield from query(Statement(_NAMES))
     known = ", ".join(row.name for row in rows) or f"none yet: {Command('task definitions apply')} FILE"
     raise WrongArgument(f"there is no task {name!r}; there are: {known}")
 
@@ -45,7 +57,7 @@ def refuse_unknown(name: str) -> Steps[NoReturn]:
 def differences(definitions: Sequence[Definition]) -> Steps[list[str]]:
     stored, lines = (yield from _stored(definitions)), []
     for one in definitions:
-        if one.name not in stored:
+        if one.name not in stored or _is_deleted(stored[one.name]):
             lines.append(f"{one.name}: new, runs {one.function or one.run}")
             continue
         before = of_row(stored[one.name]).content()
@@ -54,27 +66,46 @@ def differences(definitions: Sequence[Definition]) -> Steps[list[str]]:
     return lines
 
 
-def apply(definitions: Sequence[Definition], by: str) -> Steps[None]:
-    """All of them or none. Raises OperationRefused for what the schedulers are too old for."""
+def apply(
+    definitions: Sequence[Definition], by: str, projects: Mapping[str, frozenset[str]] | None = None
+) -> Steps[None]:
+    """All of them or none. Raises OperationRefused for what the schedulers are too old for.
+
+    `projects` has the projects of each, by its name. Without it, those that change belong to no project afterwards.
+    """
     [server] = yield Statement(f"select now(), {compatibility.IS_EXTENDED} as is_extended")
     stored, statements = (yield from _stored(definitions)), []
-    for one in definitions:
-        row = stored.get(one.name)
-        before = row and of_row(row)
-        if before == one:
+    for wanted in definitions:
+        row = stored.get(wanted.name)
+        before, owners = row and of_row(row), projects[wanted.name] if projects else frozenset()
+        if before != wanted or _is_deleted(row):
+            statements += _writing(wanted, row, server.now.astimezone(UTC), by)
+        elif projects is None or owners == projects_of(row):
             continue
-        # A run that is due stays due unless the schedule changes.
-        keeps_run = before is not None and (before.schedule, before.time_zone) == (one.schedule, one.time_zone)
-        values = {"name": one.name, "keeps_run": keeps_run, "next_run": one.next_run(server.now.astimezone(UTC))}
-        statements.append(Statement(_WRITE, values | {"content": json.dumps(compatibility.first_content(one))}))
         if server.is_extended:
-            switches = row.content.pop("switches", []) if row else []  # no key for the audit trail
-            statements.append(compatibility.extension(one, before, switches))
+            statements.append(compatibility.extension(wanted, before, row.content.get("switches", []) if row else []))
+            statements.append(Statement(_SET_PROJECTS, (sorted(owners), wanted.name)))
         else:
-            compatibility.refuse_later_keys(one)
-        statements.append(audit_line(by, "definition", one.name, row and row.content, one.content()))
+            compatibility.refuse_later_keys(wanted)
     if statements:
         yield statements
+
+
+def _writing(wanted: Definition, row: Any, now: datetime, by: str) -> list[Statement]:
+    was_deleted = row is not None and _is_deleted(row)
+    before = None if row is None or was_deleted else of_row(row)
+    # A run that is due stays due unless the schedule changes.
+    keeps_run = before is not None and (before.schedule, before.time_zone) == (wanted.schedule, wanted.time_zone)
+    values = {"name": wanted.name, "keeps_run": keeps_run, "next_run": wanted.next_run(now), "was_deleted": was_deleted}
+    audited = before and {key: value for key, value in row.content.items() if key in _KEYS}
+    return [
+        Statement(_WRITE, values | {"content": json.dumps(compatibility.first_content(wanted))}),
+        audit_line(by, "definition", wanted.name, audited, wanted.content()),
+    ]
+
+
+def _is_deleted(row: Any) -> bool:
+    return "deleted" in row.content
 
 
 def enable(name: str, enabled: bool, by: str) -> Steps[None]:

@@ -11,9 +11,10 @@ from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.protocol.values import PREFIX
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of
-from rmqcluster.tasks.storage.compatibility import may_read, query
+from rmqcluster.tasks.storage.compatibility import DEFINITIONS, may_read, query
+from rmqcluster.tasks.storage.listings import IS_DEFINED
 from rmqcluster.tasks.storage.logs import WITHOUT_RESULT
-from rmqcluster.tasks.storage.schema import WAKE
+from rmqcluster.tasks.storage.schema import STARTING, WAKE
 from rmqcluster.tasks.storage.steps import Statement, Steps
 from rmqcluster.tasks.storage.submit import Submission, submit_one
 from rmqcluster.text import printable
@@ -24,6 +25,23 @@ READABLE = """id, definition, key, payload, priority, state, ready_at, deadline,
     finished_at, attempt, worker, failures, postponed, preempted, result, error"""
 # `values.is_extended`, without fetching the payload.
 HAS_VALUES = f"substring(payload for {len(PREFIX)}) = decode('{PREFIX.hex()}', 'hex')"
+# The id of a task's first retry follows from its own, so the primary key records that it was retried, and allows that
+# only once. A retry ends later, so it is also kept longer. The id is a hash, except for bytes 1 to 4, which keep it
+# near the task's own in an index, and bytes 7 to 10, which `task_ids.positional_of` reads.
+RETRY_ID = """encode(overlay(substr(uuid_send(task.id), 1, 4) || substr(sha256(uuid_send(task.id)), 1, 12)
+    placing substr(uuid_send(task.id), 7, 4) from 7), 'hex')::uuid"""
+WAS_RETRIED = f"exists (select from task as retry where retry.id = {RETRY_ID})"
+HAS_DEFINITION = f"definition in (select name from {DEFINITIONS} where {IS_DEFINED})"  # noqa: S608
+_FIRST_RETRIES = f"""
+    with made as (
+        insert into task (id, definition, payload, priority, submitted_by)
+        select {RETRY_ID}, definition, payload, priority, %(by)s::text from task
+        where id = any(%(ids)s::uuid[]) and state in ('failed', 'cancelled', 'expired') and {HAS_DEFINITION}
+        order by number on conflict do nothing returning id),
+    lines as (
+        insert into history (task, attempt, after, rule, reason, actor)
+        select id, 0, 'waiting', %(rule)s, %(reason)s, %(by)s::text from made)
+    select count(*) as tasks, pg_notify(%(channel)s, '') from made"""  # noqa: S608
 _ID = re.compile(r"[0-9a-f]{4,32}")
 _CANCEL = """
     with marked as (update task set cancel_by = %(by)s where id = %(id)s and finished_at is null returning id),
@@ -61,10 +79,20 @@ def cancel(task: str, by: str) -> Steps[None]:
 
 
 def retry(task: str, by: str) -> Steps[str]:
-    row = yield from find(task)
+    row = yield from find(task, f"{READABLE}, {RETRY_ID} as retry_id")
     if not State(row.state).is_final or row.state == State.SUCCEEDED:
         raise OperationRefused(f"task {row.id.hex} is {row.state}: only one that did not succeed can be tried again")
+    [first] = yield from query(first_retries([row.id.hex], by))
+    if first.tasks:
+        return str(row.retry_id.hex)
     return (yield from submit_one(Submission(row.definition, by, priority=row.priority), row.payload))
+
+
+def first_retries(ids: Sequence[str], by: str) -> Statement:
+    """Retries those that were not retried yet. Its one row counts them, as `tasks`."""
+    rule, reason = STARTING
+    values = {"ids": list(ids), "by": printable(by, 200), "rule": rule, "reason": reason, "channel": WAKE}
+    return Statement(_FIRST_RETRIES, values)
 
 
 def look(task: str) -> Steps[dict[str, Any]]:

@@ -1,0 +1,146 @@
+"""`task list`, `cancel` and `retry`: the commands that select tasks by name, state and age."""
+
+import functools
+from collections.abc import Callable
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from rmqcluster.cli.durations import Seconds
+from rmqcluster.cli.runner import (
+    Printout,
+    Proposal,
+    Question,
+    RunOptions,
+    carry_out,
+    plan_printout,
+    render,
+    run_options,
+)
+from rmqcluster.cli.session import F, Session, command_options, echo_result
+from rmqcluster.cli.tasks.output import WAIT_SECONDS, opened, show_table
+from rmqcluster.errors import OperationRefused, WrongArgument
+from rmqcluster.targets.choice import Endpoint
+from rmqcluster.tasks.model import State
+from rmqcluster.text import Say
+
+if TYPE_CHECKING:
+    from rmqcluster.tasks.client import Tasks
+    from rmqcluster.tasks.storage.selection import SelectedTasks, TaskFilter
+
+AGE = Seconds(0, 100 * 365 * 86400)
+_OBSTACLES = {
+    "already_cancelled": "already being cancelled",
+    "already_retried": "already retried",
+    "definition_deleted": "of a deleted definition",
+}
+
+
+def _filter_options(function: F) -> F:
+    """The command gets them as `wanted`."""
+
+    @functools.wraps(function)
+    def with_filter(*args: Any, names: tuple[str, ...], states: tuple[str, ...], **others: Any) -> Any:
+        from rmqcluster.tasks.storage.selection import TaskFilter
+
+        given = others.pop("older_than"), others.pop("newer_than")
+        ages = [None if seconds is None else timedelta(seconds=seconds) for seconds in given]
+        return function(*args, wanted=TaskFilter(names, states, *ages), **others)
+
+    state = click.Choice([state.value for state in State], case_sensitive=False)
+    for option in (
+        click.option("--newer-than", type=AGE, metavar="AGE", help="Only those submitted within this time, like 2h."),
+        click.option("--older-than", type=AGE, metavar="AGE", help="Only those submitted longer ago, like 7d."),
+        click.option("--state", "states", type=state, multiple=True, help="Only those in this state; repeatable."),
+        click.option("--name", "names", metavar="NAME", multiple=True, help="Only this definition's; repeatable."),
+    ):
+        option(with_filter)
+    return with_filter  # type: ignore[return-value]
+
+
+@click.command("list")
+@click.option("--limit", type=click.IntRange(1, 10_000), default=20, show_default=True)
+@command_options(Endpoint.DATABASE)
+@_filter_options
+def list_tasks(session: Session, wanted: "TaskFilter", limit: int, as_json: bool) -> int:
+    """List the newest tasks, by name, state and age."""
+    with opened(session) as tasks:
+        return show_table(tasks.newest(wanted, limit), as_json, "no task")
+
+
+@click.command()
+@click.argument("id", required=False)
+@command_options(Endpoint.DATABASE)
+@_filter_options
+@run_options
+def cancel(session: Session, id: str | None, wanted: "TaskFilter", options: RunOptions) -> int:  # noqa: A002
+    """End a task, or all that are selected, also while they run."""
+    _check_choice(id, wanted)
+    with opened(session) as tasks:
+        if id is None:
+            return _change_many(tasks.select_to_cancel(wanted), tasks.cancel_selected, "cancel", "cancelled", options)
+        if options.only_plan:
+            return _plan_single(tasks, id, "cancel", options)
+        tasks.cancel(id)
+        outcome = tasks.wait(id, WAIT_SECONDS)
+    return echo_result(options.as_json, {"task": outcome.task, "state": outcome.state}, outcome.state)
+
+
+@click.command()
+@click.argument("id", required=False)
+@command_options(Endpoint.DATABASE)
+@_filter_options
+@run_options
+def retry(session: Session, id: str | None, wanted: "TaskFilter", options: RunOptions) -> int:  # noqa: A002
+    """Submit a failed task once more as a new one, or all that are selected.
+
+    A selection leaves out tasks that were retried before. It takes cancelled and expired ones only with --state.
+    """
+    _check_choice(id, wanted)
+    with opened(session) as tasks:
+        if id is None:
+            return _change_many(tasks.select_to_retry(wanted), tasks.retry_selected, "retry", "retried", options)
+        if options.only_plan:
+            return _plan_single(tasks, id, "retry", options)
+        new_id = tasks.retry(id)
+    return echo_result(options.as_json, {"task": new_id}, new_id)
+
+
+def _check_choice(task: str | None, wanted: "TaskFilter") -> None:
+    if (task is None) == wanted.is_empty:
+        raise WrongArgument("give either a task's ID, or any of --name, --state, --older-than and --newer-than")
+
+
+def _plan_single(tasks: "Tasks", task: str, verb: str, options: RunOptions) -> int:
+    from rmqcluster.tasks.storage.selection import CANCELLABLE, RETRYABLE
+
+    outcome = tasks.outcome(task)
+    words = f"{verb} task {outcome.task}, whose state is {outcome.state}"
+    is_allowed = outcome.state in {"cancel": CANCELLABLE, "retry": RETRYABLE}[verb]
+    lines, refusal = ([f"would {words}"], None) if is_allowed else ([], OperationRefused(f"cannot {words}"))
+    return render(plan_printout(lines, {"task": outcome.task, "state": outcome.state}, refusal, options), options)
+
+
+def _change_many(
+    selected: "SelectedTasks", change: Callable[["SelectedTasks"], int], verb: str, done: str, options: RunOptions
+) -> int:
+    total = len(selected.ids)
+    groups = [{"definition": name, "state": state, "tasks": count} for (name, state), count in selected.counts.items()]
+    fields = {"selected": total, "groups": groups, "left_out": selected.left_out}
+    lines = [f"{_counted(total)} to {verb}"]
+    lines += [f"  {name}: {count} {state}" for (name, state), count in selected.counts.items()]
+    lines += [f"left out: {_counted(count)} {_OBSTACLES[code]}" for code, count in selected.left_out.items()]
+
+    def apply(_progress: Say) -> Printout:
+        changed = change(selected)
+        rest = f"; {total - changed} no longer qualified" if changed < total else ""
+        text = f"{_counted(changed)} {done}{rest}" if total else ""
+        return Printout(text, {**fields, "outcome": "done", done: changed})
+
+    questions = [Question(f"{verb.capitalize()} {_counted(total)}?")] if total else []
+    return carry_out(Proposal(plan_printout(lines, fields, None, options), apply, "the database", questions), options)
+
+
+def _counted(tasks: int) -> str:
+    return f"{tasks or 'no'} task{'s' * (tasks > 1)}"

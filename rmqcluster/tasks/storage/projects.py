@@ -1,0 +1,52 @@
+"""Deploys of a project: its definitions are applied, and the schedules that it has removed stop."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from rmqcluster.errors import WrongArgument
+from rmqcluster.tasks import deploys
+from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.deploys import DefinitionsPlan, StoredDefinition
+from rmqcluster.tasks.storage import catalog
+from rmqcluster.tasks.storage.compatibility import DEFINITIONS, query
+from rmqcluster.tasks.storage.steps import Statement, Steps
+
+_ALL = f"""
+    select * from {DEFINITIONS} join (select name, changed_at from definition) as changes using (name)
+    where {catalog.IS_DEFINED} order by name"""  # noqa: S608 - made of constants
+_WAITING = """
+    select definition, count(*) as tasks from task
+    where definition = any(%s) and state = 'waiting' and cancel_by is null group by definition"""
+
+
+def plan(definitions: Sequence[Definition], project: str) -> Steps[DefinitionsPlan]:
+    """Raises WrongArgument."""
+    if not (project.strip() and project.isprintable()):
+        raise WrongArgument(f"{project!r} cannot name a project; give a line of text, like shop")
+    stored = yield from _stored()
+    removed = deploys.removed_by(project, definitions, stored)
+    waiting = yield Statement(_WAITING, (deploys.left_without_function(removed, definitions),))
+    differences = yield from catalog.differences(definitions)
+    unclaimed = deploys.unclaimed_schedules(definitions, stored, removed)
+    return DefinitionsPlan(project, tuple(definitions), differences, removed, dict(waiting), unclaimed)
+
+
+def deploy(agreed: DefinitionsPlan, by: str) -> Steps[None]:
+    """All or nothing. A removed definition that has changed since the plan stays as it is."""
+    stored = yield from _stored()
+    by_name = {entry.definition.name: entry for entry in stored}
+    written = list(agreed.definitions)
+    projects = {new.name: deploys.projects_after(agreed.project, new, by_name.get(new.name)) for new in written}
+    for removal in deploys.removed_by(agreed.project, agreed.definitions, stored):
+        if removal in agreed.removed:
+            # `enabled` is the operator's switch. Left alone, it still holds when the schedule comes back.
+            written.append(replace(removal.definition, schedule="") if removal.stops else removal.definition)
+            projects[removal.definition.name] = removal.other_projects
+    yield from catalog.apply(written, by, projects)
+
+
+def _stored() -> Steps[list[StoredDefinition]]:
+    rows = yield from query(Statement(_ALL))
+    return [
+        StoredDefinition(catalog.of_row(row), catalog.projects_of(row), row.changed_at, row.enabled) for row in rows
+    ]
