@@ -64,6 +64,7 @@ JOBS = {
     "Applications": {
         "env": Listing("lifecycle.setup", "Print the settings that an application needs."),
         "app": Listing("lifecycle.changes", "Run your @task functions on the workers."),
+        "dev": Listing("demo.dev", "Run them in place on the demo, and reload after an edit."),
         "task": Listing("tasks.commands", "Submit, follow and define tasks."),
         "messages": Listing("messages.commands", "Look at, move, export and import the messages of a queue."),
         "purge": Listing("messages.purge"),

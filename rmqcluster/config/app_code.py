@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatch
 from pathlib import Path
 
-from rmqcluster.config import dockerignore, env_file, files, private_files
+from rmqcluster.config import dockerignore, env_file, files, parse, private_files
 from rmqcluster.config.dockerignore import IgnoreFile
 from rmqcluster.config.private_files import Private
 from rmqcluster.errors import ConfigurationError
@@ -73,7 +73,7 @@ def _included(top: Path) -> set[Path]:
 
 def files_of(top: Path, module: str) -> list[Path]:
     """Those that importing it runs. Those in `src` have to be installed."""
-    path = Path(*module.split("."))
+    path = Path(*module.removeprefix(parse.DJANGO_PREFIX).split("."))
     names = [Path(f"{path}.py"), *(package / "__init__.py" for package in (path, *path.parents[:-1]))]
     present = ([root / name for name in names if os.access(top / root / name, os.F_OK)] for root in ("", "src"))
     return next(filter(None, present), [])

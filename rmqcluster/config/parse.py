@@ -178,15 +178,18 @@ def hosts(text: str) -> tuple[str, ...]:
     return found
 
 
+DJANGO_PREFIX = "django:"  # before a settings module: stands for the tasks of its installed apps
+
+
 def _is_module(name: str) -> bool:
     """Could a worker import it? `import` refuses a hyphen, but `my-jobs.py` is found by its name all the same."""
     return not name.startswith("-") and all(word.replace("-", "_").isidentifier() for word in name.split("."))
 
 
 def modules(text: str) -> tuple[str, ...]:
-    """Names of Python modules, separated by commas or spaces."""
+    """Names of Python modules, or `django:SETTINGS`, separated by commas or spaces."""
     found = tuple(dict.fromkeys(text.replace(",", " ").split()))
-    if not found or not all(map(_is_module, found)):
+    if not found or not all(_is_module(name.removeprefix(DJANGO_PREFIX)) for name in found):
         raise ValueError("names of Python modules, like shop.jobs or shop.jobs,shop.mail")
     return found
 

@@ -227,7 +227,7 @@ def stop(link: Path, say: Say) -> None:
 
 def stop_everything(demo: DemoState, say: Say) -> None:
     """Supervisors first (they shut their brokers down), then leftover processes, epmd, Redis."""
-    proc.end(tasks.processes(demo), term_seconds=STOP_SECONDS)
+    proc.end(tasks.development_workers(demo) + tasks.processes(demo), term_seconds=STOP_SECONDS)
     supervisors = [one.supervisor for one in demo.nodes if one.supervisor is not None and one.is_up]
     proc.send(supervisors, signal.SIGTERM)
     proc.send(supervisors, signal.SIGCONT)  # paused ones have to receive SIGTERM

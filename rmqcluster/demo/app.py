@@ -4,7 +4,8 @@ import os
 import shutil
 import sys
 import sysconfig
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -12,30 +13,26 @@ from secrets import token_hex
 from typing import TYPE_CHECKING
 
 import rmqcluster
-from rmqcluster.commands import DEMO, Command
-from rmqcluster.config import app_code, app_env, app_files, app_project
-from rmqcluster.demo import change, layout, packages, state, tasks, tls, upgrade
+from rmqcluster.commands import DEMO, DemoCommand
+from rmqcluster.config import app_code, app_env, app_files, app_modules, app_project
+from rmqcluster.demo import app_definitions, change, layout, packages, state, tasks, upgrade
+from rmqcluster.demo.app_definitions import IMPORT_SECONDS
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoApp, DemoState
-from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused
-from rmqcluster.process import programs
+from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused, RmqclusterError
 from rmqcluster.retry import Retry
-from rmqcluster.text import Say, printable, quoted
-from rmqcluster.worker.masking import Masker
+from rmqcluster.tasks.project_name import project_name
+from rmqcluster.text import Say, printable
 from rmqcluster.worker.users import USERS, unreadable
 
 if TYPE_CHECKING:
     from rmqcluster.tasks.client import Tasks
     from rmqcluster.tasks.definition import Definition
 
-IMPORT_SECONDS = 120.0
-SHOWN_LINES = 30
+SQLITE_SUFFIXES, SQLITE_HEADER = (".db", ".sqlite", ".sqlite3"), b"SQLite format 3\0"
 _READY = """
     select id from worker_extension
     where takes_direct_offers and not draining and functions @> %s::text[] and id <> all(%s::text[])"""
-_OTHERS = """
-    select name from definition join definition_extension e using (name, version)
-    where enabled and nullif(e.content ->> 'function', '') <> all(%s::text[]) order by name"""
 
 
 def deploy(
@@ -50,24 +47,45 @@ def deploy(
 ) -> DemoState:
     """Returns when `names` run, the definitions are applied and the workers have reported the functions.
 
-    Without `secrets` or `env_file`, what was last given for this `source` is read again.
-    Raises ConfigurationError, CommandFailed or OperationRefused before anything is changed, and NotRunning.
+    See `requested_app` for what may be left out. Raises WrongArgument, ConfigurationError, CommandFailed or
+    OperationRefused before anything is changed. After a later error, such as NotRunning, the earlier code runs again.
     """
-    if not any(one.is_up for one in demo.nodes):
+    app = requested_app(demo.app, modules, source, secrets, env_file)
+    check_ready(demo)
+    _check_readable(demo)
+    if not modules:
+        say(f"Django's settings: {app_modules.settings_in(app.modules)}")
+    try:
+        app = _copied(demo, app, say)
+        return _switch(demo, app, app_definitions.of_copy(demo, app, say), owner, say, names)
+    finally:
+        _prune(state.load(demo.directory))
+
+
+def requested_app(
+    earlier: DemoApp | None, modules: Sequence[str], source: Path, secrets: Path | None, env_file: Path | None
+) -> DemoApp:
+    """Without `modules`, Django's installed apps; without `secrets` or `env_file`, the earlier ones of this `source`.
+
+    Raises WrongArgument and ConfigurationError.
+    """
+    app = DemoApp((), token_hex(4), str(source.resolve()), str(secrets.resolve()) if secrets else "")
+    app = replace(app, env_file=str(env_file.absolute()) if env_file else "")
+    if earlier is not None and earlier.source == app.source:
+        app = replace(app, secrets=app.secrets or earlier.secrets, env_file=app.env_file or earlier.env_file)
+    variables = app_env.read(Path(app.env_file)) if app.env_file else {}
+    return replace(app, modules=app_modules.chosen(modules, source, variables, os.environ))
+
+
+def check_ready(demo: DemoState) -> None:
+    """For other workers than it has. Raises OperationRefused, and ConfigurationError for a wrong setting of theirs."""
+    if not any(node.is_up for node in demo.nodes):
         raise OperationRefused(f"the demo does not run. Type: {DEMO}")
     if upgrade.lacks_accounts(demo):
         raise OperationRefused(change.TOO_OLD)
-    _check_readable(demo)
-    tasks.worker_settings(demo)  # a wrong one is refused now
-    app = DemoApp(tuple(modules), token_hex(4), str(source.resolve()), str(secrets.resolve()) if secrets else "")
-    app = replace(app, env_file=str(env_file.absolute()) if env_file else "")
-    if demo.app is not None and demo.app.source == app.source:
-        app = replace(app, secrets=app.secrets or demo.app.secrets, env_file=app.env_file or demo.app.env_file)
-    try:
-        app = _copied(demo, app, say)
-        return _switch(demo, app, _definitions(demo, app, say), owner, say, names)
-    finally:
-        _prune(state.load(demo.directory))
+    for process in tasks.development_workers(demo):
+        raise OperationRefused(f"a development worker runs on this demo (pid {process.pid}). End it first, with Ctrl-C")
+    tasks.worker_settings(demo)
 
 
 def _check_readable(demo: DemoState) -> None:
@@ -108,9 +126,28 @@ def _copied(demo: DemoState, app: DemoApp, say: Say) -> DemoApp:
             raise ConfigurationError(f"{printable(str(source / file))} cannot be copied: {error.strerror}") from None
         (copy / file).chmod(0o755 if os.access(source / file, os.X_OK) else 0o644)
     say(printable(f"copied from {source}: {len(code)} files; secrets: {', '.join(values) or 'none'}"))
-    for note in selected.notes:
+    for note in (*selected.notes, *_sqlite_warnings(source, code)):
         say(note)
     return replace(app, packages=_installed(demo, app, code, lines, say))
+
+
+def _sqlite_warnings(source: Path, code: Sequence[Path]) -> Iterator[str]:
+    """Also for one that is left out, as the .dockerignore of many Django projects does."""
+    for path in sorted({*code, *(Path(entry.name) for entry in source.iterdir())}):
+        if path.suffix in SQLITE_SUFFIXES and _is_sqlite(source / path):
+            fate = "get a copy, which your application does not share" if path in code else "do not get it"
+            yield (
+                f"warning: {printable(str(path))} is a SQLite database, and the workers {fate}. "
+                f"If tasks use it, run the development worker instead:  {DemoCommand('dev')}"
+            )
+
+
+def _is_sqlite(path: Path) -> bool:
+    with suppress(OSError):
+        if path.is_file():
+            with path.open("rb") as file:
+                return file.read(len(SQLITE_HEADER)) == SQLITE_HEADER
+    return False
 
 
 def _installed(demo: DemoState, app: DemoApp, code: Sequence[Path], lines: Sequence[str], say: Say) -> str:
@@ -127,33 +164,6 @@ def _installed(demo: DemoState, app: DemoApp, code: Sequence[Path], lines: Seque
     return app_project.install(pyproject, lines, more, provide, say)
 
 
-def _definitions(demo: DemoState, app: DemoApp, say: Say) -> list["Definition"]:
-    """By another process, which finds modules as a worker will."""
-    from rmqcluster.tasks.definition import read
-
-    env_file = str(tasks.env_file_of(demo, app)) if app.env_file else ""
-    argv = [sys.executable, "-m", *app_files.print_command(app.modules, env_file)]
-    what, code = ", ".join(app.modules), tasks.code(demo, app)
-    done = programs.run(argv, IMPORT_SECONDS, env=tasks.environment(demo, app), cwd=code, umask=0o022)
-    if done.timed_out:
-        raise ConfigurationError(f"importing {what} took more than {IMPORT_SECONDS:g} s. Nothing was changed")
-    masker = Masker(app_env.secret_values(app_env.read(Path(env_file))) if env_file else ())
-    lines = quoted(masker.clean(done.err).replace(str(code), app.source), SHOWN_LINES)
-    if done.code:
-        advice = (
-            "Nothing was changed. Workers get the directory of --from, the packages of its requirements.txt or "
-            "pyproject.toml, and the variables of --env-file"
-        )
-        raise ConfigurationError(f"{what} cannot be loaded:\n{lines}\n{advice}")
-    if lines:  # such as the warning of connections that are left open
-        say(f"importing {what} said:\n{lines}")
-    definitions, available = read(done.out, what), [path.name for path in tasks.secrets_of(demo, app).iterdir()]
-    for task, (name, *_) in app_files.missing_secrets(done.out, available):
-        file = f"{app.secrets}/{name}" if app.secrets else f"DIRECTORY/{name}, and give --secrets DIRECTORY"
-        raise ConfigurationError(f"{task} needs the secret {name}: write it to {file}. Nothing was changed")
-    return definitions
-
-
 def _switch(
     demo: DemoState, app: DemoApp, definitions: Sequence["Definition"], owner: Owner, say: Say, names: Sequence[str]
 ) -> DemoState:
@@ -162,35 +172,62 @@ def _switch(
 
     running = [name for name, one in demo.tasks.items() if one.is_up]
     names = [name for name in dict.fromkeys([*names, *running]) if name != "postgres"]
-    if not running:
-        demo = replace(demo, tasks_size=len(demo.nodes), tasks_tls=tls.use(demo, demo.tls_in_use))
-    demo = replace(demo, app=app, tasks_stopped=False)
-    (tasks.stop_clients if tasks.outdated(demo) else tasks.stop_workers)(demo, say)
-    state.save(demo)
-    demo = tasks.start(demo, owner, say, [name for name in names if name not in tasks.WORKERS])
-    functions = [one.function for one in definitions]
-    with Tasks(tasks.url(demo), by="demo") as client:
-        for line in client.differences(definitions):
+    before = demo = tasks.start(tasks.switched_on(demo), owner, say, (), as_before=True)  # PostgreSQL
+    with Tasks(tasks.url(demo), by="demo") as client, ExitStack() as undo:
+        plan = client.plan_deploy(definitions, project_name(Path(app.source)))
+        demo = replace(demo, app=app)
+        stop = tasks.stop_clients if tasks.outdated(demo) else tasks.stop_workers
+        undo.callback(_go_back, before, app, client, owner, say, names)
+        stop(demo, say)
+        state.save(demo)
+        demo = tasks.start(demo, owner, say, [name for name in names if name not in tasks.WORKERS])
+        client.deploy(plan)
+        for line in plan.lines():
             say(line)
-        client.apply(definitions)
-        earlier = [row["id"] for row in client.rows("select id from worker_extension")]
-        demo = tasks.start(demo, owner, say, names)
-        _await_workers(demo, client, [name for name in names if name in tasks.WORKERS], functions, earlier)
-        for name in (row["name"] for row in client.rows(_OTHERS, (functions,))):
-            note = f"{name} is in none of these modules: its tasks wait until you add it again or cancel them"
-            advice = f"To stop its schedule:  {Command('task definitions disable')} {name}"
-            say(f"{note}. {advice}" if client.definition(name).schedule else note)
+        demo = _start_workers(demo, client, definitions, owner, say, names)
+        undo.pop_all()
     say(f"the workers run {', '.join(one.name for one in definitions)}")
     return demo
 
 
-def _await_workers(demo: DemoState, client: "Tasks", names: list[str], functions: list[str], old: list[str]) -> None:
+def _go_back(before: DemoState, failed: DemoApp, client: "Tasks", owner: Owner, say: Say, names: Sequence[str]) -> None:
+    """Reports its own errors, so that they do not hide the first. The workers start whatever else fails."""
+    say("the deploy did not finish, so the workers go back to what they had")
+    demo = replace(state.load(before.directory), app=before.app, worker_settings=before.worker_settings)
+    tasks.stop_workers(demo, say)
+    state.save(demo)
+    try:
+        projects: dict[str, Sequence[Definition]] = {project_name(Path(failed.source)): ()}
+        if demo.app is not None:
+            projects[project_name(Path(demo.app.source))] = app_definitions.of_copy(demo, demo.app, lambda _: None)
+        for project, definitions in projects.items():
+            client.deploy(client.plan_deploy(definitions, project))
+    except RmqclusterError as error:
+        say(f"the earlier definitions could not be applied again: {error}")
+    finally:
+        try:
+            _start_workers(demo, client, (), owner, say, names)
+        except RmqclusterError as error:
+            say(f"the workers could not be started again: {error}\nCorrect that, and type:  {DEMO}")
+
+
+def _start_workers(
+    demo: DemoState, client: "Tasks", definitions: Sequence["Definition"], owner: Owner, say: Say, names: Sequence[str]
+) -> DemoState:
+    """Returns when they have reported these functions. Raises NotRunning."""
+    demo = tasks.start(demo, owner, say, (), as_before=True)  # PostgreSQL may be what has failed
+    earlier = [row["id"] for row in client.rows("select id from worker_extension")]
+    demo = tasks.start(demo, owner, say, names, as_before=True)
+    workers = [name for name in names if name in tasks.WORKERS]
+    functions = [definition.function for definition in definitions]
+
     def are_ready() -> bool:
-        tasks.check_running(demo, names)
-        return len(client.rows(_READY, (functions, old))) >= len(names)
+        tasks.check_running(demo, workers)
+        return len(client.rows(_READY, (functions, earlier))) >= len(workers)
 
     if not Retry(IMPORT_SECONDS, tasks.POLL_SECONDS).until(are_ready):
-        raise NotRunning(tasks.with_logs(demo, names, f"the functions are not reported after {IMPORT_SECONDS:g} s"))
+        raise NotRunning(tasks.with_logs(demo, workers, f"the functions are not reported after {IMPORT_SECONDS:g} s"))
+    return demo
 
 
 def _prune(demo: DemoState) -> None:

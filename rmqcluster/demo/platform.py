@@ -18,6 +18,7 @@ from rmqcluster.config.table import QUORUM_VHOSTS
 from rmqcluster.core.disk import Disk
 from rmqcluster.demo import (
     acts,
+    app_definitions,
     layout,
     node,
     passed_on,
@@ -255,6 +256,7 @@ class DemoPlatform:
     def _deploy_tasks(self) -> None:
         demo = self.demo
         watch.await_members(demo, [one.number for one in demo.nodes], lambda _: None, acts.READY_SECONDS)
+        app_definitions.check_edited_env_file(demo)
         if demo.tasks_size != len(demo.nodes) or tasks.outdated(demo):
             tasks.stop_clients(demo, self.say)
             self._keep(replace(demo, tasks_size=len(demo.nodes)))

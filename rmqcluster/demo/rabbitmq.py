@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from rmqcluster.broker.version import DEBIAN_SCRIPTS, DIRECTORY_VARIABLE, Scripts, as_numbers, find_scripts, scripts_in
+from rmqcluster.commands import DemoCommand
 from rmqcluster.demo import layout
 from rmqcluster.demo.state import DemoState, Setup
 from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused, WrongArgument
@@ -31,7 +32,7 @@ def choose(choice: str, say: Callable[[str], None]) -> Scripts:
     """
     check_choice(choice)
     if choice == SYSTEM or (choice == AUTO and os.environ.get(DIRECTORY_VARIABLE)):
-        return find_scripts(os.environ)
+        return _of_system()
     try:
         return _of_series(DEFAULT_SERIES if choice == AUTO else choice, say)
     except NotRunning as error:
@@ -39,6 +40,24 @@ def choose(choice: str, say: Callable[[str], None]) -> Scripts:
             raise NotRunning(f"{error}\nFor this machine's own RabbitMQ, or Debian's, add --rabbitmq system") from error
         say(f"{error}\nusing the installed RabbitMQ instead")
         return find_scripts(os.environ)
+
+
+def nearest_choice() -> str:
+    """The choice that downloads a RabbitMQ only if none is installed."""
+    return AUTO if _can_have_default() and not _installed() else SYSTEM
+
+
+def _can_have_default() -> bool:
+    return bool(find_program()) or (cache() / f"rabbitmq-{DEFAULT_SERIES}" / _COMPLETE).exists()
+
+
+def _of_system() -> Scripts:
+    try:
+        return find_scripts(os.environ)
+    except ConfigurationError as error:
+        first = "" if _can_have_default() else "install micromamba, mamba or conda, and "
+        command = DemoCommand(f"up --rabbitmq {DEFAULT_SERIES}")
+        raise ConfigurationError(f"{error}\nOr, to use RabbitMQ from conda-forge, {first}type:  {command}") from None
 
 
 def activate() -> Scripts:
@@ -62,7 +81,7 @@ def wanted(demo: DemoState, choice: str, say: Callable[[str], None]) -> Scripts:
     """What `choice` means for an existing demo: only another series than its own changes anything."""
     check_choice(choice)
     used = of_demo(demo, say)
-    series = find_scripts(os.environ).series if choice == SYSTEM else choice
+    series = _of_system().series if choice == SYSTEM else choice
     return used if series in (AUTO, used.series) else choose(choice, say)
 
 

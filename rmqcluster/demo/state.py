@@ -142,6 +142,7 @@ class DemoState:
     worker_settings: Mapping[str, str] = field(default_factory=dict)  # with which the workers were started
     quorum_vhosts: str = ""  # the wanted RMQCLUSTER_QUORUM_VHOSTS
     applied: str = ""  # a hash of the definitions.json that was last applied without a restart
+    development_worker: ProcessId | None = None  # while it runs, the workers do not
 
     @property
     def tls_in_use(self) -> TlsMode:
@@ -305,6 +306,8 @@ def _parse(record: Any) -> DemoState:
         places = app["revision"], app["source"], app["secrets"], app["packages"], app.get("env_file", "")
         later["app"] = DemoApp(tuple(app["modules"]), *places)
     later |= {name: _tls_use(record.get(name)) for name in ("redis_tls", "tasks_tls")}
+    if process := record.get("development_worker"):
+        later["development_worker"] = ProcessId(**process)
     later["tls"] = TlsMode(record.get("tls", TlsMode.OFF))
     later["removed"] = tuple(map(_node, record.get("removed", ())))
     return DemoState(record["id"], directory, record["size"], nodes, redis, epmd, settings, tasks, *rabbitmq, **later)

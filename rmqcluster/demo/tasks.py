@@ -17,7 +17,7 @@ from rmqcluster.commands import DemoCommand
 from rmqcluster.config import app_env, table
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.sources import Reader
-from rmqcluster.demo import layout, proc, services, state
+from rmqcluster.demo import layout, proc, services, state, tls
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import APP_ROLE, HOST, MARKER, DemoApp, DemoState, ServiceState
 from rmqcluster.demo.tcp_ports import free_ports
@@ -71,7 +71,7 @@ def env_file_of(demo: DemoState, app: DemoApp) -> Path:
     return demo.app_directory() / app.revision / "env"
 
 
-def _edited_env_file(demo: DemoState) -> bytes | None:
+def edited_env_file(demo: DemoState) -> bytes | None:
     """The user's, if it differs from the copy. Like the code's, that outlives its source. Raises ConfigurationError."""
     if demo.app is None or not demo.app.env_file or not os.access(demo.app.env_file, os.F_OK):
         return None
@@ -79,14 +79,25 @@ def _edited_env_file(demo: DemoState) -> bytes | None:
     return None if content == env_file_of(demo, demo.app).read_bytes() else content
 
 
-def start(demo: DemoState, owner: Owner, say: Say, names: Sequence[str] = ("scheduler", *WORKERS)) -> DemoState:
-    """Start what is missing; returns when the workers are there."""
+def switched_on(demo: DemoState) -> DemoState:
+    """Records that tasks are wanted, before a `start` that is no part of a rollout."""
+    if not any(service.is_up for service in demo.tasks.values()):
+        demo = replace(demo, tasks_size=len(demo.nodes), tasks_tls=tls.use(demo, demo.tls_in_use))
+    state.save(demo := replace(demo, tasks_stopped=False))
+    return demo
+
+
+def start(
+    demo: DemoState, owner: Owner, say: Say, names: Sequence[str] = ("scheduler", *WORKERS), *, as_before: bool = False
+) -> DemoState:
+    """Start what is missing; returns when the workers are there. `as_before`: without new settings or variables."""
     from rmqcluster.tasks.client import Tasks
     from rmqcluster.tasks.storage.database import DatabaseUnavailable, migrate
 
-    if not any(processes(demo, name) for name in WORKERS):
+    names = _without_replaced(demo, names)
+    if not as_before and not any(processes(demo, name) for name in WORKERS):
         demo = replace(demo, worker_settings=worker_settings(demo))
-        if demo.app is not None and (content := _edited_env_file(demo)) is not None:
+        if demo.app is not None and (content := edited_env_file(demo)) is not None:
             write_file(env_file_of(demo, demo.app), content)
     if "postgres" not in demo.tasks:
         demo = replace(demo, tasks={"postgres": ServiceState(free_ports(1, demo.ports())[0])})
@@ -151,7 +162,7 @@ def outdated(demo: DemoState) -> list[str]:
     changed = {name: text for name, text in worker_settings(demo).items() if before.get(name) != text}
     found = [f"{name}: {before.get(name, 'not set')} -> {text}" for name, text in changed.items()]
     found += state.release_differences(*(service for name, service in demo.tasks.items() if name != "postgres"))
-    if demo.app is not None and _edited_env_file(demo) is not None:
+    if demo.app is not None and edited_env_file(demo) is not None:
         found.append(f"{demo.app.env_file}: changed")
     return found if demo.secret_file(APP_ROLE).exists() else [*found, f"PostgreSQL gets the role {APP_USER}"]
 
@@ -174,12 +185,27 @@ def are_wanted(demo: DemoState) -> bool:
 
 
 def missing(demo: DemoState) -> list[str]:
-    return [name for name in ("postgres", "scheduler", *WORKERS) if not (name in demo.tasks and demo.tasks[name].is_up)]
+    names = _without_replaced(demo, ("postgres", "scheduler", *WORKERS))
+    return [name for name in names if not (name in demo.tasks and demo.tasks[name].is_up)]
+
+
+def stopped(demo: DemoState) -> tuple[str, ...]:
+    """Those that were started and are still wanted, but do not run."""
+    return tuple(name for name in missing(demo) if name in demo.tasks) if are_wanted(demo) else ()
+
+
+def development_workers(demo: DemoState) -> list[ProcessId]:
+    """The one that runs, if any."""
+    return [process for process in (demo.development_worker,) if process and process.is_alive()]
+
+
+def _without_replaced(demo: DemoState, names: Sequence[str]) -> Sequence[str]:
+    return [name for name in names if name not in WORKERS] if development_workers(demo) else names
 
 
 def stop_workers(demo: DemoState, say: Say) -> None:
     """They let their tasks run for as long as they were told at their start."""
-    running = [process for name in WORKERS for process in processes(demo, name)]
+    running = [process for name in WORKERS for process in processes(demo, name)] + development_workers(demo)
     drain_seconds = Reader(demo.worker_settings, None, lenient=False).value(table.WORKER_DRAIN)
     if running:
         say(f"the workers stop; running tasks get up to {drain_seconds:g} s to end")
@@ -216,6 +242,11 @@ def url(demo: DemoState) -> str:
 
 def url_as(demo: DemoState, user: str, password: str) -> str:
     return _url(demo, f"{user}:{password}")
+
+
+def app_address(demo: DemoState) -> str:
+    """The URL for the applications' role, without its password."""
+    return _url(demo, APP_USER)
 
 
 def _url(demo: DemoState, login: str) -> str:
@@ -263,11 +294,8 @@ def _start_postgres(demo: DemoState, owner: Owner) -> DemoState:
     return demo
 
 
-def _start(demo: DemoState, name: str, owner: Owner) -> DemoState:
-    """The scheduler or a worker, as an application of this cluster.
-
-    As our own user, like the supervisors: another one may not be able to reach this interpreter or the package.
-    """
+def broker_settings(demo: DemoState, name: str) -> dict[str, str]:
+    """With which this scheduler or worker reaches the brokers."""
     is_worker = name in WORKERS
     secret = demo.secret_file("worker" if is_worker else "scheduler")
     servers = ",".join(f"{one.amqp_address(demo.tasks_tls.mode)}/%2Ffog" for one in demo.nodes)
@@ -278,6 +306,15 @@ def _start(demo: DemoState, name: str, owner: Owner) -> DemoState:
     }
     if demo.tasks_tls.mode is not TlsMode.OFF:
         variables["RMQCLUSTER_TLS_CA"] = str(demo.tls_file("ca"))
+    return variables
+
+
+def _start(demo: DemoState, name: str, owner: Owner) -> DemoState:
+    """The scheduler or a worker, as an application of this cluster.
+
+    As our own user, like the supervisors: another one may not be able to reach this interpreter or the package.
+    """
+    is_worker, variables = name in WORKERS, broker_settings(demo, name)
     if is_worker:
         variables |= {**demo.worker_settings, "RMQCLUSTER_TASKS_DIRECTORY": str(programs(demo))}
         if demo.app is not None:
@@ -299,7 +336,7 @@ def _settings_of_app(demo: DemoState, app: DemoApp) -> dict[str, str]:
     if app.env_file:
         settings[table.WORKER_ENV_FILE.name] = str(env_file_of(demo, app))
     if demo.secret_file(APP_ROLE).exists():
-        settings[table.WORKER_DATABASE.name] = _url(demo, APP_USER)
+        settings[table.WORKER_DATABASE.name] = app_address(demo)
         settings[f"{table.POSTGRES_APP_PASSWORD.name}_FILE"] = str(demo.secret_file(APP_ROLE))
     return settings
 

@@ -5,7 +5,7 @@ Each check covers one kind of trouble and yields notes: fact, what happens by it
 
 from collections.abc import Iterator
 
-from rmqcluster.commands import Advice, Command
+from rmqcluster.commands import UP, Advice, Command
 from rmqcluster.core.differences import differences
 from rmqcluster.core.hosts import ClusterKind
 from rmqcluster.core.model import DiskKind
@@ -52,6 +52,17 @@ def postgres(picture: Picture) -> Iterator[Note]:
             ),
             restarts_fix=True,
             essential=True,
+        )
+
+
+def task_services(picture: Picture) -> Iterator[Note]:
+    if stopped := picture.sources.stopped_services:
+        is_service = picture.cluster_kind is ClusterKind.SWARM
+        yield Note(
+            f"not running: {shown(', '.join(stopped))}",
+            "tasks wait unless a scheduler and a worker run",
+            Advice("see why: ", Command("logs")) if is_service else Advice("start what is missing: ", UP),
+            restarts_fix=True,
         )
 
 

@@ -60,6 +60,7 @@ class Sources:
     start_commands: Mapping[str, str | Command] = field(default_factory=dict)  # of members that are known not to run
     operator_shell: Shell = field(default_factory=lambda: Here.shell)  # for which the advice is written
     workload: WorkloadReport | None = None
+    stopped_services: tuple[str, ...] = ()  # workers and other services for tasks that should run, and do not
 
 
 @dataclass(frozen=True, slots=True)

@@ -48,6 +48,7 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     checks.identity,
     checks.labels,
     checks.count,
+    checks.task_services,
     notices.versions,
     notices.expiring,
 )

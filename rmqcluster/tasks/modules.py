@@ -11,7 +11,7 @@ from typing import Any
 
 from rmqcluster.config import parse
 from rmqcluster.errors import ConfigurationError, WrongArgument
-from rmqcluster.protocol import frameworks, functions, values
+from rmqcluster.protocol import django_apps, frameworks, functions, values
 from rmqcluster.strict_json import parse_json
 from rmqcluster.text import printable
 
@@ -57,7 +57,7 @@ def _load(modules: Sequence[str], mask: Callable[[str], str]) -> list[functions.
     try:
         with _output_to_stderr():
             frameworks.set_up_django()
-            found = functions.find(modules)
+            found = functions.find(django_apps.expanded(modules))
             frameworks.set_up_django()  # if the modules have named the settings
             frameworks.release_connections()
             return found
@@ -68,7 +68,8 @@ def _load(modules: Sequence[str], mask: Callable[[str], str]) -> list[functions.
             advice = NOT_A_FILE if any(one.endswith(".py") for one in modules) else "check its name"
             raise WrongArgument(f"there is no module {error.name} in {here} or installed; {advice}") from None
         frames = traceback.extract_tb(error.__traceback__)
-        theirs = [one for one in frames if "importlib" not in one.filename][2:]  # after this function and `find`
+        ours = {__file__, django_apps.__file__, frameworks.__file__, functions.__file__}
+        theirs = [frame for frame in frames if "importlib" not in frame.filename and frame.filename not in ours]
         lines = mask("".join([*traceback.format_list(theirs), *traceback.format_exception_only(error)])).splitlines()
         raise ConfigurationError(
             "\n".join([f"importing {', '.join(modules)} failed:", *map(printable, lines)])

@@ -34,6 +34,7 @@ class Home:
     import_seconds: float = IMPORT_SECONDS
     idle_seconds: float = IDLE_SECONDS
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)  # the application's, with secrets
+    in_place: bool = False  # functions get the worker's own variables and directory
 
     def as_argument(self) -> str:
         """Without `environment`: everybody can read a command line."""
@@ -51,9 +52,16 @@ class Home:
         return cls(**given | {name: Path(given[name]) for name in ("directory", "place", "secrets") if given[name]})
 
     def variables(self, here: Path) -> dict[str, str]:
+        if self.in_place:
+            own = {name: value for name, value in os.environ.items() if not name.startswith(HANDED)}
+            return {**own, **self.environment, "TMPDIR": str(here)}
         name = name_of(self.user)
         defaults = {"PATH": PATH, "LANG": "C.UTF-8", "USER": name, "LOGNAME": name}
         return {**defaults, **self.environment, "TMPDIR": str(here), "HOME": str(here)}
+
+    def working_directory(self, here: Path) -> Path:
+        """Of a function whose temporary directory is `here`."""
+        return Path.cwd() if self.in_place else here
 
     def secret_values(self) -> list[str]:
         """Those of `variables` that no log and no error may show."""

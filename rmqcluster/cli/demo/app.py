@@ -9,28 +9,21 @@ from rmqcluster.cli.app_environment import AppEnvironment, ReadByShell, echo_env
 from rmqcluster.cli.rollout import app_options
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
 from rmqcluster.commands import DemoCommand
-from rmqcluster.config import parse
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.demo import acts, change, layout, state, tasks, upgrade
 from rmqcluster.demo.app import deploy
 from rmqcluster.demo.state import APP_ROLE, DemoState
-from rmqcluster.errors import OperationRefused, WrongArgument
+from rmqcluster.errors import OperationRefused
 
 
 def run_app(modules: tuple[str, ...], source: str | None, secrets: str | None, env_file: str | None) -> None:
     """Give the workers the functions of these modules."""
     project = Path(source or ".")
-    try:
-        names = parse.modules(" ".join(modules))
-    except ValueError as error:
-        raise WrongArgument(f"MODULE: give {error}") from None
-    if file := next((one for one in names if one.endswith(".py") and (project / one).is_file()), None):
-        raise WrongArgument(f"{file} is a file: give the name of its module, {file.removesuffix('.py')}")
     link = layout.default_directory()
     state.load(link)
     secrets_path, env_path = Path(secrets) if secrets else None, Path(env_file) if env_file else None
     with acts.exclusive(link), ended_in_order(), waiting_for("the workers", say) as tell:
-        found = deploy(state.load(link), layout.find_owner(), tell, names, project, secrets_path, env_file=env_path)
+        found = deploy(state.load(link), layout.find_owner(), tell, modules, project, secrets_path, env_file=env_path)
     tasks.await_app_role(found)
     say(f'to submit tasks, your application needs RMQCLUSTER_DATABASE_URL:  eval "$({DemoCommand("env")})"')
 
@@ -42,7 +35,7 @@ def app(modules: tuple[str, ...], source: str | None, secrets: str | None, env_f
 
     The workers get a copy of the code, without hidden files, virtual environments, secrets, keys, backups and what
     .dockerignore excludes; paths in .rmqcluster-include are added. Nothing changes unless the requirements install and
-    the modules import.
+    the modules import. Without MODULE, tasks are found in Django's installed apps.
     """
     run_app(modules, source, secrets, env_file)
 

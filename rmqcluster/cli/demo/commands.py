@@ -10,6 +10,7 @@ import click
 
 from rmqcluster.cli.demo import app as demo_app
 from rmqcluster.cli.demo import changes as demo_rollout
+from rmqcluster.cli.demo.dev import dev
 from rmqcluster.cli.named_cluster import current_target, name_demo
 from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options, size_of, up_options
 from rmqcluster.cli.session import F
@@ -44,6 +45,7 @@ def demo(directory: Path | None) -> None:
 
 demo.add_command(demo_app.app)
 demo.add_command(demo_app.env)
+demo.add_command(dev)
 
 
 _SHAPE_OPTIONS = (

@@ -125,6 +125,7 @@ def app(
     The workers get a copy of the code, without hidden files, virtual environments, secrets, keys, backups and what
     .dockerignore excludes; paths in .rmqcluster-include are added. Nothing changes unless the requirements install and
     the modules import. For a stack, it builds the workers' image, keeps the choice in .env, and runs `up`.
+    Without MODULE, tasks are found in Django's installed apps.
     """
     if isinstance(target, DemoTarget):
         demo_app.run_app(modules, source, secrets, env_file)

@@ -36,7 +36,7 @@ from rmqcluster.swarm.deploy import (
 )
 from rmqcluster.swarm.deploy.deployment import deployed_members, stack_platform
 from rmqcluster.swarm.deploy.inside import Inside
-from rmqcluster.swarm.images import image_changes
+from rmqcluster.swarm.images import app_context, image_changes
 from rmqcluster.swarm.project import app_settings, environment, tls_stages
 from rmqcluster.swarm.project import wanted as project
 from rmqcluster.swarm.project.ports import AMQP_PORTS
@@ -111,6 +111,7 @@ def app(modules: tuple[str, ...], source: str | None, secrets: str | None, env_f
     The image gets the code, without hidden files, virtual environments, secrets, keys, backups and what .dockerignore
     excludes; paths in .rmqcluster-include are added. Nothing changes unless the requirements install and the modules
     import. The choice is kept in .env; repeat the command after an edit.
+    Without MODULE, tasks are found in Django's installed apps.
     """
     return run_app(stack_target(), modules, source, secrets, env_file, yes=yes)
 
@@ -126,6 +127,7 @@ def run_app(
 ) -> int:
     found, path = project.find(target.directory, os.environ), target.dotenv
     source, secrets, env_file = (_seen_from(target.directory, typed) for typed in (source, secrets, env_file))
+    modules = modules or app_context.django_project(found, source, env_file, os.environ, say)
     edits = app_settings.edits(found, modules, source, secrets, os.environ, env_file)
     with place(target) as here:
         with waiting_for("the image", say) as tell:
@@ -177,7 +179,7 @@ def roll_out(
             is_adopting = Observer(platform).survey().adopting
             deployment.finish(prepared, platform, here, rotation.previous(dotenv))
             if definitions:
-                app_definitions.apply(here, definitions, say)
+                app_definitions.apply(here, prepared.project, definitions, say)
             with waiting_for("the old workers", say) as tell:
                 drain.await_drained(here, tell)
         code = _say_outcome(here, SETTLE_SECONDS if plan.steps and not is_adopting else 0.0)

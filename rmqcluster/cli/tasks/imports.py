@@ -1,12 +1,15 @@
 """Imports an application's modules for their definitions, with the variables that its workers have."""
 
+import os
 from collections.abc import Sequence
+from pathlib import Path
 from typing import IO, Any
 
 import click
 
-from rmqcluster.config import app_env, files
+from rmqcluster.config import app_env, app_modules, files
 from rmqcluster.config.env_file import BYTES_MAX
+from rmqcluster.errors import WrongArgument
 from rmqcluster.protocol import frameworks
 from rmqcluster.tasks.modules import tables_of
 from rmqcluster.worker.masking import Masker
@@ -20,9 +23,16 @@ env_file_option = click.option(
 
 
 def imported_tables(modules: Sequence[str], env_file: IO[bytes] | None) -> dict[str, dict[str, Any]]:
-    """Warns of connections that the imports leave open. Raises ConfigurationError and WrongArgument."""
+    """Without `modules`, those of the Django project here. Warns of connections that the imports leave open.
+
+    Raises ConfigurationError and WrongArgument.
+    """
     name = str(getattr(env_file, "name", "<stdin>"))
     variables = app_env.parse(files.read_stream(env_file, name, BYTES_MAX), name) if env_file else {}
+    if not (modules := modules or app_modules.of_django(Path(), variables, os.environ)):
+        raise WrongArgument(
+            "there is no Django project here, so give either a TOML file (- for standard input) or --app MODULE"
+        )
     mask, inherited = Masker(app_env.secret_values(variables)).clean, frameworks.open_connections()
     with app_env.applied({**variables, app_env.CONNECT_LATER: "1"}):
         tables = tables_of(modules, mask)

@@ -6,11 +6,12 @@ import signal
 import sys
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 import click
 
-from rmqcluster.config import app_env, parse, table
+from rmqcluster.config import app_env, app_modules, parse, table
 from rmqcluster.config.sources import Reader
 from rmqcluster.errors import ConfigurationError, ExitCode
 from rmqcluster.process.privileges import confine
@@ -64,6 +65,7 @@ def _modules(context: click.Context, parameter: click.Parameter, given: tuple[st
 def worker(modules: tuple[str, ...], env_file: Path | None) -> int:
     """Run the tasks that the scheduler offers, within their limits. Needs no database.
 
+    With neither --app nor a directory of executables, it runs the tasks of the Django project here.
     The first SIGTERM or SIGINT lets running tasks finish, for RMQCLUSTER_WORKER_DRAIN_SECONDS; a second one ends them.
     """
     from rmqcluster.client import configured
@@ -80,7 +82,10 @@ def worker(modules: tuple[str, ...], env_file: Path | None) -> int:
         reader.value(table.SCHEDULER_USER),
         environment=_environment_of_tasks(reader, env_file),
     )
-    if not os.path.isdir(settings.directory) and (reader.given(table.TASKS_DIRECTORY) or not settings.modules):  # noqa: PTH112 - it never raises
+    has_executables = os.path.isdir(settings.directory)  # noqa: PTH112 - it never raises
+    if not (settings.modules or has_executables):
+        settings = replace(settings, modules=app_modules.of_django(Path(), settings.environment, os.environ))
+    if not has_executables and (reader.given(table.TASKS_DIRECTORY) or not settings.modules):
         advice = "" if settings.modules else "; create it, or name Python modules with --app"
         reader.problem(table.TASKS_DIRECTORY, f"there is no directory {settings.directory}{advice}")
     _prepare(reader)  # before the application's code runs

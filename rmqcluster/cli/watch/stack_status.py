@@ -3,7 +3,10 @@
 Each reading finds a container again, so a watcher outlives the restart of any member.
 """
 
+from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime
+from typing import TypeVar
 
 from rmqcluster.cli.terminal import say
 from rmqcluster.commands import BUILD_UP, PLAIN, UP, from_member
@@ -16,10 +19,11 @@ from rmqcluster.status.warnings import gap_json, gap_line, warnings_json
 from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm.deploy import report
 from rmqcluster.swarm.deploy.health import health_report, unreachable_report
-from rmqcluster.swarm.facts import EngineUnavailable, Missing
+from rmqcluster.swarm.facts import ROLE_LABEL, SCHEDULER_ROLE, WORKER_ROLE, EngineUnavailable, Missing
 from rmqcluster.targets.stack import StackTarget
 from rmqcluster.text import printable
 
+T = TypeVar("T")
 Reading = tuple[int, list[str]]  # the exit code, and the paragraphs to print
 VERDICT_CODES = frozenset(verdict.exit_code for verdict in Verdict)
 TOP_CODES = frozenset({ExitCode.OK, ExitCode.UNREACHABLE})
@@ -32,7 +36,7 @@ class NotUnderstood(EngineUnavailable):
 def status(target: StackTarget, fail_on_warning: bool = False) -> Reading:
     """Followed by where each service runs, which only a manager knows."""
     try:
-        code, text = _ask_for_status(target, fail_on_warning)
+        code, text = _ask_for_status(_ask, _text_with_gap, target, fail_on_warning)
     except EngineUnavailable as error:
         unknown = _unknown(target, error)
         code, text = int(unknown.exit_code), status_text(unknown, datetime.now(UTC).timestamp())
@@ -44,14 +48,14 @@ def status(target: StackTarget, fail_on_warning: bool = False) -> Reading:
 def say_released_status(target: StackTarget, fail_on_warning: bool = False) -> int:
     """For `swarm status`. Raises EngineUnavailable where `status` has the verdict UNKNOWN."""
     say(f"{services(target)}\n")
-    code, text = _ask_for_status(target, fail_on_warning)
+    code, text = _ask_for_status(_ask, _text_with_gap, target, fail_on_warning)
     say(_for_this_shell(target, text))
     return code
 
 
 def status_document(target: StackTarget, fail_on_warning: bool = False) -> tuple[int, object]:
     try:
-        code, document = _ask_for_status_json(target, fail_on_warning)
+        code, document = _ask_for_status(_ask_for_json, _json_with_gap, target, fail_on_warning)
     except EngineUnavailable as error:
         unknown = _unknown(target, error)
         return int(unknown.exit_code), unknown.as_json()
@@ -105,26 +109,40 @@ def top_document(target: StackTarget) -> tuple[int, object]:
         return int(ExitCode.UNREACHABLE), top_json(None, 0.0, PLAIN) | {"unchecked": [gap_json(_gap(error))]}
 
 
-def _ask_for_status(target: StackTarget, fail_on_warning: bool) -> tuple[int, str]:
+def _ask_for_status(
+    ask: Callable[..., tuple[int, T]], with_gap: Callable[[T, Unchecked], T], target: StackTarget, fail_on_warning: bool
+) -> tuple[int, T]:
+    if stopped := [f"--stopped={words}" for words in _stopped_services(target)]:
+        with suppress(NotUnderstood):  # for an earlier release, only the lines of the services show it
+            return ask(target, "status", *stopped, *["--fail-on-warning"] * fail_on_warning, "--stack")
     if not fail_on_warning:
-        return _ask(target, "status", "--stack")
+        return ask(target, "status", "--stack")
     try:
-        return _ask(target, "status", "--fail-on-warning", "--stack")
+        return ask(target, "status", "--fail-on-warning", "--stack")
     except NotUnderstood as error:
-        code, text = _ask(target, "status", "--stack")
-        return max(code, int(ExitCode.DEGRADED)), f"{text}\n\n{gap_line(_gap(error))}"
+        code, answer = ask(target, "status", "--stack")
+        return max(code, int(ExitCode.DEGRADED)), with_gap(answer, _gap(error))
 
 
-def _ask_for_status_json(target: StackTarget, fail_on_warning: bool) -> tuple[int, object]:
-    if not fail_on_warning:
-        return _ask_for_json(target, "status", "--stack")
-    try:
-        return _ask_for_json(target, "status", "--fail-on-warning", "--stack")
-    except NotUnderstood as error:
-        code, document = _ask_for_json(target, "status", "--stack")
-        if isinstance(document, dict):
-            document |= warnings_json(None, PLAIN) | {"unchecked": [gap_json(_gap(error))]}
-        return max(code, int(ExitCode.DEGRADED)), document
+def _stopped_services(target: StackTarget) -> list[str]:
+    """Schedulers and workers, which the members do not know. If Swarm does not answer, `services` says so."""
+    stopped = []
+    with suppress(EngineUnavailable):
+        engine = target.inside.engine
+        for name, service in sorted(engine.services(target.stack).items()):
+            if service.labels.get(ROLE_LABEL) in (SCHEDULER_ROLE, WORKER_ROLE):
+                missing = service.replicas - sum(task.runs for task in engine.tasks(service.id))
+                stopped += [f"{name} ({missing} of {service.replicas})"] if missing > 0 else []
+    return stopped
+
+
+def _text_with_gap(text: str, gap: Unchecked) -> str:
+    return f"{text}\n\n{gap_line(gap)}"
+
+
+def _json_with_gap(document: object, gap: Unchecked) -> object:
+    fields = warnings_json(None, PLAIN) | {"unchecked": [gap_json(gap)]}
+    return document | fields if isinstance(document, dict) else document
 
 
 def _gap(error: EngineUnavailable) -> Unchecked:

@@ -66,7 +66,7 @@ def _show_json(read: Callable[[], tuple[int, object]], watch: bool) -> int:
     return code
 
 
-def _status_of_stack(target: "StackTarget", watch: bool, fail_on_warning: bool, as_json: bool, **_: bool) -> int:
+def _status_of_stack(target: "StackTarget", watch: bool, fail_on_warning: bool, as_json: bool, **_: object) -> int:
     """A stack's status always includes its PostgreSQL."""
     from rmqcluster.cli.watch import stack_status
 
@@ -83,6 +83,7 @@ def _status_of_stack(target: "StackTarget", watch: bool, fail_on_warning: bool, 
 @click.option(
     "--fail-on-warning", is_flag=True, help="Exit 1 also if there is a warning, or if nothing could be checked."
 )
+@click.option("--stopped", multiple=True, hidden=True, help="From a manager: what Swarm should run, and does not.")
 @command_options(on_stack=_status_of_stack)
 @click.option(
     "--stack",
@@ -92,7 +93,9 @@ def _status_of_stack(target: "StackTarget", watch: bool, fail_on_warning: bool, 
     metavar="[DIR|NAME]",
     help="Use this stack on Swarm. Without a value, include PostgreSQL (POSTGRES_HOST).",
 )
-def status(session: Session, watch: bool, fail_on_warning: bool, stack: bool, as_json: bool) -> int:
+def status(
+    session: Session, watch: bool, fail_on_warning: bool, stopped: tuple[str, ...], stack: bool, as_json: bool
+) -> int:
     """Verdict, members, facts, NEXT, DO, warnings. Exits 0 healthy, 1 degraded, 2 unavailable or unknown."""
 
     def exit_code(reading: Status) -> int:
@@ -100,11 +103,11 @@ def status(session: Session, watch: bool, fail_on_warning: bool, stack: bool, as
         return int(max(reading.exit_code, ExitCode.DEGRADED if fails else ExitCode.OK))
 
     def document() -> tuple[int, object]:
-        found = read_status(session, stack)
+        found = read_status(session, stack, stopped or _stopped_in_demo(session))
         return exit_code(found), found.as_json()
 
     def text() -> tuple[int, list["Part"]]:
-        found = read_status(session, stack)
+        found = read_status(session, stack, stopped or _stopped_in_demo(session))
         table = ["", member_table(found)] if found.members else []
         warnings = warnings_text(found.workload, found.operator_shell)
         return exit_code(found), [
@@ -115,6 +118,14 @@ def status(session: Session, watch: bool, fail_on_warning: bool, stack: bool, as
         ]
 
     return _show_json(document, watch) if as_json else _show(text, watch)
+
+
+def _stopped_in_demo(session: Session) -> tuple[str, ...]:
+    if not session.demo:
+        return ()
+    from rmqcluster.demo import layout, state, tasks
+
+    return tasks.stopped(state.load(layout.default_directory()))
 
 
 def _peers(session: Session, found: Status) -> list["Part"]:

@@ -9,10 +9,10 @@ from pathlib import Path
 from urllib.parse import unquote
 
 from rmqcluster.commands import Command
-from rmqcluster.config import app_code, app_env, app_files, app_project
+from rmqcluster.config import app_code, app_env, app_files, app_modules, app_project
 from rmqcluster.config.app_project import Pyproject
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm.project import directory
+from rmqcluster.swarm.project import directory, worker_wiring
 from rmqcluster.swarm.project.wanted import Project, dotenv
 from rmqcluster.swarm.project.worker_wiring import APP, APP_FROM, ENV_FILE, SECRETS
 from rmqcluster.text import Say, printable
@@ -34,6 +34,23 @@ def source(project: Project) -> Path:
     if secrets := project.variables.get(SECRETS):
         app_files.check_apart(found, project.directory / secrets)
     return found
+
+
+def django_project(
+    project: Project, typed_source: str | None, typed_env_file: str | None, environ: Mapping[str, str], say: Say
+) -> tuple[str, ...]:
+    """In place of modules that were not named. Raises WrongArgument and ConfigurationError.
+
+    The settings of the last time win over manage.py, which usually names those for development.
+    """
+    typed = {name: value for name, value in {APP_FROM: typed_source, ENV_FILE: typed_env_file}.items() if value}
+    variables = {**project.variables, **typed}
+    env_file = worker_wiring.env_file(variables, project.directory)
+    earlier = {app_modules.SETTINGS_VARIABLE: app_modules.settings_in(variables.get(APP, "").replace(",", " ").split())}
+    top = project.directory / variables.get(APP_FROM, "")
+    modules = app_modules.chosen((), top, app_env.read(env_file) if env_file else {}, environ, earlier)
+    say(f"Django's settings: {app_modules.settings_in(modules)}")
+    return modules
 
 
 @dataclass(frozen=True, slots=True)
