@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Generator
+from contextvars import Context
 from functools import cache
 from typing import Any
 
@@ -44,7 +45,7 @@ class Interruptible:
             self._task = None
 
 
-def run(awaitable: Awaitable[Any]) -> Any:
+def run(awaitable: Awaitable[Any], context: Context | None = None) -> Any:
     """Like `asyncio.run`, but the loop stays, and with it the connections that belong to it."""
     loop, caught = _loop(), Caught()
     asyncio.set_event_loop(loop)  # a plain function may have called asyncio.run
@@ -55,7 +56,7 @@ def run(awaitable: Awaitable[Any]) -> Any:
             return await _awaited[-1]
 
     try:
-        value = loop.run_until_complete(outcome())
+        value = loop.run_until_complete(loop.create_task(outcome(), context=context))
     finally:
         _awaited.clear()
     if caught.error is not None:

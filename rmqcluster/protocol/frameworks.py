@@ -10,8 +10,12 @@ import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from importlib import import_module
+from typing import Any
 
 SETTINGS_VARIABLE = "DJANGO_SETTINGS_MODULE"
+# These keep their backends in a context variable, so each task would connect again. Databases are kept by thread.
+_BACKEND_HANDLERS = {"django.core.cache": "caches", "django.tasks": "task_backends", "django_tasks": "task_backends"}
+_idle_backends: list[list[tuple[Any, str, object]]] = []  # for each task that has left some: handler, alias, backend
 
 
 def has_django() -> bool:
@@ -42,6 +46,20 @@ def check_django_connections(is_starting: bool, is_alone: bool) -> None:
                 connection.health_check_done = True
             else:
                 connection.close()
+
+
+def reuse_django_backends() -> None:
+    """Before a task, in its context: it takes over the caches and task backends of one that has ended."""
+    for handler, alias, backend in _idle_backends.pop() if _idle_backends else ():
+        handler[alias] = backend
+
+
+def keep_django_backends() -> None:
+    """After a task, in its context."""
+    handlers = [getattr(sys.modules.get(module), name, ()) for module, name in _BACKEND_HANDLERS.items()]
+    used = [(handler, alias) for handler in handlers for alias in handler if hasattr(handler._connections, alias)]
+    if used:
+        _idle_backends.append([(handler, alias, handler[alias]) for handler, alias in used])
 
 
 def release_connections() -> None:

@@ -7,17 +7,19 @@ or logging unless the application needs them.
 import inspect
 import sys
 import traceback
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Generator
 from contextlib import suppress
+from contextvars import copy_context
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from importlib import import_module
-from types import ModuleType, TracebackType
+from types import ModuleType, TracebackType, coroutine
 from typing import TYPE_CHECKING, Any, cast
 
-from rmqcluster.protocol import control, frameworks
+from rmqcluster.protocol import control, frameworks, task_context
 from rmqcluster.protocol.control import Caught, CurrentTask, DoNotRetry, RetryIn, TimeLimitExceeded
 from rmqcluster.protocol.functions import Postpone, TaskFunction
+from rmqcluster.protocol.task_ids import positional_of
 from rmqcluster.protocol.values import UnfitValue, arguments_of, result_of
 
 if TYPE_CHECKING:
@@ -49,11 +51,17 @@ def call(function: TaskFunction[..., Any], payload: bytes, task: CurrentTask) ->
     """Plain or `async`, while no loop runs. SystemExit and its like are outcomes as any other exception."""
     if inspect.iscoroutinefunction(function.function):
         return cast(CallOutcome, import_module(EVENT_LOOP).run(call_async(function, payload, task)))
-    try:
-        _run(function, payload, task, _finish_now).send(None)
-    except StopIteration as end:
-        return cast(CallOutcome, end.value)
-    raise AssertionError("_finish_now never suspends")
+    context, steps = copy_context(), _run(function, payload, task, _finish_now)
+    step = partial(steps.send, None)
+    while True:
+        try:
+            awaited = context.run(step)
+        except StopIteration as end:
+            return cast(CallOutcome, end.value)
+        with Caught() as caught:
+            step = partial(steps.send, import_module(EVENT_LOOP).run(awaited, context))
+        if caught.error is not None:
+            step = partial(steps.throw, caught.error)
 
 
 async def call_async(
@@ -102,7 +110,7 @@ async def _run(function: TaskFunction[..., Any], payload: bytes, task: CurrentTa
         try:
             _Process.is_interruptible = True
             await _begin(task, finish)
-            args, kwargs = arguments_of(function, payload)
+            args, kwargs = arguments_of(function, payload, positional_of(task.id))
             try:
                 value = await finish(function.function(*args, **kwargs))
             except TypeError as raised:
@@ -123,6 +131,7 @@ async def _run(function: TaskFunction[..., Any], payload: bytes, task: CurrentTa
         await _despite_errors(finish, hook, task)
     if frameworks.has_django():
         await _despite_errors(finish, _django_check(finish), False, _Process.running == 1)
+        await _despite_errors(finish, frameworks.keep_django_backends)
     _Process.running -= 1
     control.RUNNING.reset(token)
     return outcome
@@ -135,7 +144,9 @@ async def _begin(task: CurrentTask, finish: Finish) -> None:
         else:
             async with _start_lock():
                 await _start_process(finish)
+    task_context.prepare()
     if frameworks.has_django():
+        frameworks.reuse_django_backends()
         await finish(_django_check(finish)(True, _Process.running == 1))
     for hook in control.TASK_START:
         await finish(hook(task))
@@ -144,8 +155,9 @@ async def _begin(task: CurrentTask, finish: Finish) -> None:
 async def _start_process(finish: Finish) -> None:
     if _Process.has_started:  # by the task that had the lock
         return
-    for hook in control.PROCESS_START:
-        await finish(hook())
+    with task_context.kept_for_process():
+        for hook in control.PROCESS_START:
+            await finish(hook())
     _Process.has_started = True
     if loop := loop_in_use():
         loop.keep_tasks()
@@ -163,8 +175,10 @@ def _django_check(finish: Finish) -> Callable[[bool, bool], object]:
     return check if finish is _finish_now else import_module("asgiref.sync").sync_to_async(check)
 
 
-async def _finish_now(value: Any) -> Any:
-    return import_module(EVENT_LOOP).run(value) if inspect.iscoroutine(value) else value
+@coroutine
+def _finish_now(value: Any) -> Generator[Any, Any, Any]:
+    """Hands a coroutine to `call`: the loop can enter the task's context only once that has been left."""
+    return (yield value) if inspect.iscoroutine(value) else value
 
 
 async def _finish_later(value: Any) -> Any:
