@@ -50,6 +50,7 @@ OPTIONAL = (
     "logs",
     "is_final",
     "retry_seconds",
+    "is_shared_failure",
 )  # not in earlier releases
 
 
@@ -182,6 +183,7 @@ class Result(TaskMessage):
     announces: tuple[Ticket, ...] = ()  # the reserved task that gets its slot; instead of a claim
     is_final: bool = False  # it has failed, and no retry can help
     retry_seconds: float | None = None  # until its next try, instead of the backoff
+    is_shared_failure: bool | None = None  # another task of its process may be the cause; None from earlier releases
 
 
 @dataclass(frozen=True, slots=True)

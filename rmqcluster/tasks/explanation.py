@@ -9,6 +9,7 @@ from rmqcluster.protocol.queues import TIERS
 from rmqcluster.tasks.deadlocks import describe
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import Abilities, State
+from rmqcluster.tasks.separation import SEPARATIONS, concurrency_after, describe_sharing
 from rmqcluster.tasks.storage import catalog, records, waits
 from rmqcluster.tasks.storage.compatibility import WORKERS, may_read, query
 from rmqcluster.tasks.storage.steps import Statement, Steps
@@ -28,7 +29,17 @@ _NEEDED = {VALUES: "can read its arguments, which are more than JSON", CONCURREN
 
 
 def explain(task: str) -> Steps[str]:
-    row = yield from records.find(task, f"id, definition, state, ready_at, {records.HAS_VALUES} as has_values")
+    columns = f"id, definition, state, ready_at, {records.HAS_VALUES} as has_values, {SEPARATIONS} as separations"
+    row = yield from records.find(task, columns)
+    explanation = yield from _explain_state(row)
+    if not row.separations or State(row.state).is_final:
+        return explanation
+    definition = yield from catalog.definition(row.definition, or_deleted=True)
+    sharing = describe_sharing(concurrency_after(row.separations, definition.concurrency))
+    return f"{explanation}; it runs {sharing}, because it failed together with other tasks in a shared slot"
+
+
+def _explain_state(row: Any) -> Steps[str]:
     [last] = yield Statement(_LAST, (row.id,))
     stuck = [] if State(row.state).is_final else (yield from waits.deadlock())
     is_kept_out = row.state != State.RUNNING and any(row.definition in one.unstarted for one in stuck)

@@ -56,7 +56,8 @@ class Task:
     needs: Abilities | None = None  # None: any worker of its tier can run it, also one of an earlier release
     addressee: str = ""  # the one worker that it is offered to; not recorded
     is_reserved: bool = False  # its worker has not said yet that it has a slot for it
-    concurrency: int = 1  # so many tasks of its definition may share a slot
+    concurrency: int = 1  # so many tasks of its definition may share a slot; fewer after each separation
+    separations: int = 0  # how often it failed together with others in a shared slot
 
     @property
     def ticket(self) -> Ticket:

@@ -7,7 +7,8 @@ from rmqcluster.protocol.messages import LINE_BYTES_MAX, PAYLOAD_BYTES_MAX
 
 START, CANCEL = b"s", b"c"  # to the process; the former with a line of JSON and the payload
 BEGUN, PRINTED, ENDED = b"b", b"p", b"e"  # to the slot; the last with ENDING and the output
-ENDING = struct.Struct("B?")  # the exit code of a process of its own; whether it was over its time
+# The exit code of a process of its own; whether it was over its time; the seconds that the loop has lagged during it.
+ENDING = struct.Struct("=B?d")
 CHUNK_BYTES = 256 * 1024
 _HEAD = struct.Struct("=cQI")
 _BODY_BYTES_MAX = 16 * LINE_BYTES_MAX + PAYLOAD_BYTES_MAX  # secrets make a line long

@@ -38,13 +38,15 @@ class RunOutcome:
     retry_seconds: float | None = None
     was_cut_short: bool = False  # by a limit or an order
     meter: Meter | None = None  # once it has begun
+    is_shared_failure: bool = False
 
     def result(
         self, worker: str, offer: Offer, masker: Masker, seconds: float, cpu_seconds: float, memory_bytes: int
     ) -> Result:
         error, log = shortened(masker.clean(self.error), ERROR_CHARACTERS), masker.clean(self.log)[-LOG_CHARACTERS:]
         how = self.again, self.code, seconds, cpu_seconds, memory_bytes, log, self.output, self.raised
-        return Result(worker, offer.ticket, offer.name, error, *how, (), self.is_final, self.retry_seconds)
+        retry = self.is_final, self.retry_seconds, self.is_shared_failure
+        return Result(worker, offer.ticket, offer.name, error, *how, (), *retry)
 
 
 def read_exception(one: RunOutcome, masker: Masker) -> None:

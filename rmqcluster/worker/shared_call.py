@@ -5,6 +5,7 @@ Imported only where there is such a function, because asyncio makes every fork s
 
 import asyncio
 import inspect
+import math
 import os
 import socket
 import sys
@@ -23,6 +24,8 @@ from rmqcluster.worker.frames import BEGUN, CHUNK_BYTES, ENDED, ENDING, PRINTED,
 
 Encode = Callable[[lifecycle.CallOutcome, list[str]], tuple[int, bytes]]  # with what is masked -> exit code and output
 _NUMBER: ContextVar[int | None] = ContextVar("rmqcluster.shared", default=None)
+_Ended = tuple[lifecycle.CallOutcome, bool, float]  # the last two as in ENDING
+LAG_TICK_SECONDS = 0.05
 
 
 def serve(function: TaskFunction[..., Any], descriptor: int, wall_seconds: float, encode: Encode) -> None:
@@ -33,13 +36,33 @@ def serve(function: TaskFunction[..., Any], descriptor: int, wall_seconds: float
         event_loop.run(_Calls(function, slot, wall_seconds, encode).serve())
 
 
+class _LoopLag:
+    """Adds up by how much a repeating timer is late, which is how long the loop has kept its tasks waiting."""
+
+    def __init__(self, is_needed: Callable[[], bool]) -> None:
+        self._is_needed, self._seconds, self._due_at = is_needed, 0.0, math.inf
+
+    def seconds(self) -> float:
+        return self._seconds + max(0.0, asyncio.get_running_loop().time() - self._due_at)
+
+    def start(self) -> None:
+        if self._due_at == math.inf:
+            self._due_at = asyncio.get_running_loop().call_later(LAG_TICK_SECONDS, self._tick).when()
+
+    def _tick(self) -> None:
+        self._seconds, self._due_at = self.seconds(), math.inf
+        if self._is_needed():
+            self.start()
+
+
 class _Calls:
     def __init__(
         self, function: TaskFunction[..., Any], slot: socket.socket, wall_seconds: float, encode: Encode
     ) -> None:
         self._function, self._slot, self._wall_seconds, self._encode = function, slot, wall_seconds, encode
         self._frames, self._closed = Frames(), asyncio.Event()
-        self._running: dict[int, asyncio.Task[tuple[lifecycle.CallOutcome, bool]]] = {}
+        self._running: dict[int, asyncio.Task[_Ended]] = {}
+        self._lag = _LoopLag(lambda: bool(self._running))
         self._masked: list[str] = []
         self._sending, self._pid = RLock(), os.getpid()
 
@@ -61,13 +84,13 @@ class _Calls:
             self._closed.set()
         for kind, number, body in self._frames.feed(data):
             if kind == START:
+                self._lag.start()
                 self._running[number] = asyncio.create_task(self._call(number, body))
                 self._running[number].add_done_callback(partial(self._report, number))
             elif number in self._running:
                 self._running[number].cancel()
 
-    async def _call(self, number: int, body: bytes) -> tuple[lifecycle.CallOutcome, bool]:
-        """Also whether it was over its time."""
+    async def _call(self, number: int, body: bytes) -> _Ended:
         head, _, payload = body.partition(b"\n")
         job, loop = parse_json(head), asyncio.get_running_loop()
         os.environ.update(job["secrets"])  # a process that is never idle gets a changed secret, too
@@ -77,20 +100,21 @@ class _Calls:
         if not inspect.iscoroutinefunction(self._function.function):
             advice = "make it async, or remove concurrency from its definition"
             error = TypeError(f"{self._function.reference} is no async function, so it cannot share a slot; {advice}")
-            return lifecycle.CallOutcome(error=error, is_final=True), False
+            return lifecycle.CallOutcome(error=error, is_final=True), False, 0.0
+        lag_before = self._lag.seconds()
         outcome = await lifecycle.call_async(self._function, payload, CurrentTask(*job["task"]), self._wall_seconds)
         if os.getpid() != self._pid:  # a process that the function has forked
             os._exit(0)
-        return outcome, loop.time() >= ends_at
+        return outcome, loop.time() >= ends_at, self._lag.seconds() - lag_before
 
-    def _report(self, number: int, ended: "asyncio.Task[tuple[lifecycle.CallOutcome, bool]]") -> None:
+    def _report(self, number: int, ended: "asyncio.Task[_Ended]") -> None:
         del self._running[number]
         try:
-            outcome, is_overdue = ended.result()
+            outcome, is_overdue, lag_seconds = ended.result()
         except (Exception, asyncio.CancelledError) as error:  # cancelled before its first step
-            outcome, is_overdue = lifecycle.CallOutcome(error=error), False
+            outcome, is_overdue, lag_seconds = lifecycle.CallOutcome(error=error), False, 0.0
         code, output = self._encode(outcome, self._masked)
-        self._send(ENDED, number, ENDING.pack(code, is_overdue) + output)
+        self._send(ENDED, number, ENDING.pack(code, is_overdue, lag_seconds) + output)
 
     def _write(self, write: Callable[[str], int], text: str) -> int:
         if (number := _NUMBER.get()) is None or os.getpid() != self._pid or not isinstance(text, str):

@@ -1,6 +1,7 @@
 """A slot while tasks share it: hands them to one child of the warm process, and watches that and each of them.
 
 A task can only be asked to end. If it does not, or the process is over a limit, all of its tasks end with the process.
+Which of them was the cause is not known here, so their results say that the failure is shared.
 """
 
 import math
@@ -12,7 +13,6 @@ import time
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
-from itertools import count
 from multiprocessing.connection import Connection
 from pathlib import Path
 from signal import SIGKILL
@@ -39,6 +39,7 @@ SEND_SECONDS = 0.005  # between two tries while the stream is full
 MESSAGES_AT_ONCE = 100  # of the worker, between two looks at the process
 IDLE_CPU_SECONDS = 1.0  # that what tasks have left behind may use while none runs
 IDLE_MEMORY_SHARE = 0.5  # of the limit; a process that has had more ends as soon as no task runs
+LAG_SHARE = 0.1  # of its wall time; if the loop has lagged for longer, others may have made a task overdue
 PROCESS_LOG = "[what its process printed outside of any task]\n"
 
 
@@ -60,6 +61,7 @@ class _Run:
     ends_at: float  # or the process does
     sender: LogSender
     has_begun: bool = False
+    is_over_cpu: bool = False
     why: str = ""  # it was asked to end
     log: bytearray = field(default_factory=bytearray)
 
@@ -71,7 +73,7 @@ class _Process:
         self._first, self._worker, self._home, self._application = first, worker, home, application
         self._meter = Meter(application, replace(first.limits, cpu_seconds=math.inf), home.user, time.monotonic())
         self._runs: dict[int, _Run] = {}
-        self._numbers, self._frames, self._unsent = count(), Frames(), bytearray()
+        self._tasks_so_far, self._frames, self._unsent = 0, Frames(), bytearray()
         self._masked = home.secret_values()
         self._masker = Masker(self._masked)
         self._idle_since, self._idle_cpu = time.monotonic(), 0.0
@@ -109,7 +111,7 @@ class _Process:
         held.callback(remove, here)
         job = {
             "function": offer.function,
-            "directory": str(here),
+            "directory": str(self._home.working_directory(here)),
             "environment": runs.variables_of(offer, home, here),
             "limits": runs.kernel_limits(offer.limits, home, spare_seconds=None),
             "wall_seconds": offer.limits.wall_seconds,
@@ -170,7 +172,8 @@ class _Process:
                 return
 
     def _add(self, offer: Offer) -> None:
-        now, number = time.monotonic(), next(self._numbers)
+        now, number = time.monotonic(), self._tasks_so_far
+        self._tasks_so_far += 1
         ends_at, sender = now + offer.limits.wall_seconds + CLEANUP_SECONDS, LogSender(self._worker, offer.ticket, now)
         self._runs[number] = _Run(offer, now, self._meter.cpu_seconds, ends_at, sender)
         try:
@@ -225,19 +228,26 @@ class _Process:
             run.log += body
             del run.log[:-CHUNK_BYTES]
         elif kind == ENDED:
-            code, is_overdue = ENDING.unpack_from(body)
+            code, is_overdue, lag_seconds = ENDING.unpack_from(body)
             why = overdue(run.offer.limits.wall_seconds) if is_overdue else run.why if code else ""
             outcome = runs.RunOutcome(why or runs.in_words(code), code == TRY_AGAIN and not why, code)
             outcome.output, outcome.was_cut_short = body[ENDING.size :][:PAYLOAD_BYTES_MAX], bool(why)
             outcome.log = run.log.decode("utf-8", "replace")
+            was_held_up = is_overdue and lag_seconds > LAG_SHARE * run.offer.limits.wall_seconds
+            outcome.is_shared_failure = bool(why) and (was_held_up or run.is_over_cpu) and self._has_had_others()
             runs.read_exception(outcome, self._masker)
             self._report(number, outcome)
+
+    def _has_had_others(self) -> bool:
+        """Those that have ended count, too: they may have left memory, threads or asyncio tasks behind."""
+        return self._tasks_so_far > 1
 
     def _look(self, now: float) -> None:
         limits, why = self._first.limits, self._meter.look(now)
         for number, run in self._runs.items():
             run.sender.send_if_due(partial(bytes, run.log), self._masker, now)
             if self._meter.cpu_seconds - run.cpu_before > limits.cpu_seconds:
+                run.is_over_cpu = True
                 self._cancel(number, f"its process used more than {limits.cpu_seconds:g} s of processor time")
             if now >= run.ends_at and not why:
                 run.why = run.why or (overdue(limits.wall_seconds) if run.has_begun else "")
@@ -256,10 +266,11 @@ class _Process:
         """Those that have not begun lose no try."""
         begun = sum(run.has_begun for run in self._runs.values())
         shared = f"{f'the process of {begun} tasks' if begun > 1 else 'its process'} has ended: {process.error}"
+        is_shared = self._has_had_others() and not is_refused
         for number, run in list(self._runs.items()):
             log = run.log.decode("utf-8", "replace") + (f"{PROCESS_LOG}{process.log}" if process.log else "")
             error, again = (process.error, process.again) if is_refused else (run.why or shared, not run.has_begun)
-            self._report(number, runs.RunOutcome(error, again, process.code, log))
+            self._report(number, runs.RunOutcome(error, again, process.code, log, is_shared_failure=is_shared))
 
     def _report(self, number: int, outcome: runs.RunOutcome) -> None:
         run, now = self._runs.pop(number), time.monotonic()

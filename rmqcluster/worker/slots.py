@@ -82,11 +82,12 @@ class Slots:
         import_seconds: float = IMPORT_SECONDS,
         idle_seconds: float = IDLE_SECONDS,
         environment: Mapping[str, str] | None = None,
+        in_place: bool = False,
     ) -> None:
         """Returns when each slot has imported the modules. Raises ConfigurationError if one cannot."""
         self._worker, self._on_result = worker, on_result
         self._home = Home(worker, directory, Path(), None, tuple(modules), secrets, import_seconds, idle_seconds)
-        self._home = replace(self._home, environment=environment or {})
+        self._home = replace(self._home, environment=environment or {}, in_place=in_place)
         self._lock = Condition()  # guards the three below, and the slots' own fields
         self._free: list[_Slot] = []
         self._running: dict[Ticket, _Slot] = {}
@@ -161,7 +162,7 @@ class Slots:
                     raise ConfigurationError(answers[-1]["error"])
         except (EOFError, OSError):
             raise ConfigurationError("a slot of this worker has ended at its start; see above for why") from None
-        if exposed := ", ".join(answers[0]["exposed"]):
+        if not self._home.in_place and (exposed := ", ".join(answers[0]["exposed"])):
             advice = "chmod 600 them" if os.geteuid() == 0 else "start the worker as root to keep tasks apart"
             log.warning(
                 "every task can read the files of the secrets %s in %s; %s", exposed, self._home.secrets, advice
@@ -174,7 +175,7 @@ class Slots:
 
     def _start(self) -> _Slot:
         with ExitStack() as undo:
-            user, claim = claim_user() if os.geteuid() == 0 else (None, None)
+            user, claim = claim_user() if os.geteuid() == 0 and not self._home.in_place else (None, None)
             if claim is not None:
                 undo.enter_context(claim)
             place = Path(tempfile.mkdtemp(prefix="rmqcluster-slot-"))
@@ -187,7 +188,7 @@ class Slots:
                 inherited = {name: value for name, value in os.environ.items() if name in INHERITED}
                 process = subprocess.Popen(
                     python_argv("rmqcluster.worker.slot", str(theirs.fileno()), home),
-                    env=inherited | self._home.handed_variables(),
+                    env=(dict(os.environ) if self._home.in_place else inherited) | self._home.handed_variables(),
                     pass_fds=[theirs.fileno()],
                     start_new_session=True,
                 )
@@ -225,7 +226,7 @@ class Slots:
                 del self._running[ticket]
             self._unshare(slot, successor)
         for ticket, offer in slot.sharing.items():  # those that came during the replacement have not begun
-            self._on_result(replace(self._lost(offer), again=ticket not in in_doubt))
+            self._on_result(replace(self._lost(offer), again=ticket not in in_doubt, is_shared_failure=True))
 
     def _unshare(self, slot: _Slot, free: _Slot) -> None:
         self._shared = {shared: other for shared, other in self._shared.items() if other is not slot}

@@ -10,7 +10,18 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
 
-from task_world_workers import DEFINITIONS, SLOTS, WITH_SHARING, WORKER_FAULTS, Broken, SimWorker, offer_of, words_of
+from task_world_workers import (
+    CRASHED,
+    DEFINITIONS,
+    SLOTS,
+    WITH_CULPRITS,
+    WITH_SHARING,
+    WORKER_FAULTS,
+    Broken,
+    SimWorker,
+    offer_of,
+    words_of,
+)
 
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.protocol.messages import VALUES, BarrierMarker, Offer, Release, Result, TaskClaim, Ticket, WorkerReport
@@ -19,6 +30,7 @@ from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.scheduling.leader import LEASE_SECONDS, Leader
 from rmqcluster.tasks.scheduling.rounds import Change, Dispatch, Heard, Reply, RowsLocked
 from rmqcluster.tasks.scheduling.rules import Cancelled, TimeOver, Undelivered
+from rmqcluster.tasks.separation import SEPARATION_RULE, concurrency_after
 
 TERM_SECONDS = 3.0
 FAULTS_SECONDS = 120.0
@@ -36,6 +48,7 @@ class Row:
     locked_until: float = 0.0  # by an application's transaction
     started: list[Ticket] = field(default_factory=list)  # runs that began
     succeeded: int = 0  # runs that ended well
+    separations: int = 0
 
 
 class World:
@@ -48,10 +61,13 @@ class World:
         is_busy: bool = False,
         shares: bool = False,
         steers: bool = False,
+        has_culprits: bool = False,
     ) -> None:
         self.is_busy = is_busy
         self.steers = steers  # some tasks have extended values, forbid a retry, or name its delay
         self.definitions, self.most_shared = WITH_SHARING if shares else DEFINITIONS, 0  # tasks in one slot
+        if has_culprits:
+            self.definitions = WITH_CULPRITS
         self.has_old_scheduler = seed % 4 == 3
         self.reserving: set[Ticket] = set()  # claimed without a free slot
         self.excused: set[str] = set()  # workers whose claims without a slot an old scheduler has taken for starts
@@ -102,6 +118,10 @@ class World:
     def has_values(self, task: str) -> bool:
         return self.steers and int(task.removeprefix("task")) % 2 == 0
 
+    def is_culprit(self, task: str) -> bool:
+        """It always crashes its process."""
+        return self.definitions is WITH_CULPRITS and task.endswith("7")
+
     def _submit(self, name: str) -> None:
         kind = self.random.choice(list(self.definitions.values()))
         needs = kind.needs_of(has_values=self.has_values(name))
@@ -151,7 +171,9 @@ class SimStore:
         return self._world.definitions
 
     def _read(self, task: Task) -> Task:
-        return replace(task, concurrency=1 if self._is_old else self._world.definitions[task.name].concurrency)
+        separations = self._world.rows[task.id].separations
+        concurrency = concurrency_after(separations, self._world.definitions[task.name].concurrency)
+        return replace(task, concurrency=1 if self._is_old else concurrency, separations=separations)
 
     def offered(self) -> Sequence[Task]:
         self._reach()
@@ -189,6 +211,8 @@ class SimStore:
             row = self._world.rows[change.task.id]
             self._check_loss(change, row)
             self._check_steering(change)
+            self._check_blame(change)
+            row.separations += change.verdict.rule == SEPARATION_RULE
             if row.task.state is not change.before:
                 raise Broken(f"{row.task.id} is {row.task.state}, and not {change.before}")
             if row.task.state.is_final:
@@ -208,6 +232,11 @@ class SimStore:
             raise Broken(f"{result.ticket} has forbidden a retry")
         if result and is_retried and result.retry_seconds not in (None, change.verdict.delay_seconds):
             raise Broken(f"{result.ticket} has named another delay")
+
+    def _check_blame(self, change: Change) -> None:
+        is_charged = change.result and change.result.error == CRASHED and change.verdict.counts
+        if is_charged and change.task.retries and not self._is_old and not self._world.is_culprit(change.task.id):
+            raise Broken(f"{change.task.id} has used up a retry for another task's crash")
 
     def _check_loss(self, change: Change, row: Row) -> None:
         world, worker = self._world, change.task.worker

@@ -36,6 +36,11 @@ WITH_SHARING = DEFINITIONS | {
     "shared": Definition("shared", function="jobs:f", retries=50, backoff_seconds=1, concurrency=5),
     "shared once": Definition("shared once", function="jobs:f", retries=0, concurrency=3),
 }
+WITH_CULPRITS = {
+    "crowded": Definition("crowded", function="jobs:f", retries=1, backoff_seconds=1, concurrency=25),
+    "shared once": WITH_SHARING["shared once"],
+}
+CRASHED = "ended by SIGABRT"
 OLD_WORKER = "worker0"  # of a release without functions and reservations
 VALUES_WORKER = "worker2"  # the only one that reads extended values
 
@@ -73,7 +78,8 @@ def words_of(task: Task) -> frozenset[str]:
 
 
 def offer_of(task: Task, is_scheduler_old: bool) -> Offer:
-    function, may_reserve = WITH_SHARING[task.name].function, task.has_retries and not is_scheduler_old
+    function = (WITH_SHARING.get(task.name) or WITH_CULPRITS[task.name]).function
+    may_reserve = task.has_retries and not is_scheduler_old
     return Offer(
         task.ticket,
         task.name,
@@ -220,7 +226,17 @@ class SimWorker:
         if row.task.failures >= 8:  # the next backoff would outlast the world
             error = ""
         seconds = self._world.random.choice((0.002, 0.01, 0.03) if self._world.is_busy else (0.01, 0.5, 5, 30))
-        self._later(lambda: self._end(offer.ticket, error), seconds)
+        if self._world.is_culprit(row.task.id):
+            self._later(lambda: self._crash(offer.ticket), seconds)
+        else:
+            self._later(lambda: self._end(offer.ticket, error), seconds)
+
+    def _crash(self, culprit: Ticket) -> None:
+        if culprit in self._running:
+            slot = self._shared[culprit]
+            tickets = [ticket for ticket in self._running if self._shared[ticket] is slot] if slot else [culprit]
+            for ticket in tickets:
+                self._end(ticket, CRASHED, is_shared=len(tickets) > 1)
 
     def _slots_of(self, tickets) -> int:
         tasks = Counter(self._shared[ticket] for ticket in tickets)
@@ -230,13 +246,14 @@ class SimWorker:
         self._world.most_shared = max([self._world.most_shared, *tasks.values()])
         return alone + len(tasks)
 
-    def _end(self, ticket: Ticket, error: str) -> None:
+    def _end(self, ticket: Ticket, error: str, *, is_shared: bool = False) -> None:
         offer = self._running.pop(ticket, None)
         if offer is None:
             return
         if not error:
             self._world.rows[ticket.task].succeeded += 1
         result = Result(self.address, ticket, offer.name, error, False, bool(error), 0.0, 0.0, 0, "", b"")
+        result = replace(result, is_shared_failure=is_shared)
         if error and self._world.steers:
             result = replace(result, **self._world.random.choice(({}, {"is_final": True}, {"retry_seconds": 7.0})))
         self._do(self._assignments.ended(result, self._world.now))

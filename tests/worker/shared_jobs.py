@@ -71,6 +71,10 @@ async def block(_):
     time.sleep(60)
 
 
+async def stall(_):
+    time.sleep(0.6)
+
+
 async def crash(_):
     os.write(2, b"last words\n")
     os._exit(3)
@@ -100,5 +104,5 @@ ACTS = {
     "postpone": raising(Postpone()),
     "final": raising(DoNotRetry("never")),
     "later": raising(RetryIn(7)),
-    **{function.__name__: function for function in (block, crash, grow, spin, leak)},
+    **{function.__name__: function for function in (block, stall, crash, grow, spin, leak)},
 }

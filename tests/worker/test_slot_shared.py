@@ -99,6 +99,7 @@ def test_an_exception_is_one_tasks_outcome(sharers):
         ("", False, False, None),
     ]
     assert results[0].raised
+    assert {result.is_shared_failure for result in results} == {False}
     assert "Traceback" in results[0].log
 
 
@@ -146,6 +147,7 @@ def test_a_blocked_loop_ends_the_process_and_costs_only_those_that_had_begun_a_t
     assert [result.again for result in results] == [False, False, True]
     assert results[0].error == "ended by an order"
     assert "task call did not end in time" in results[1].error
+    assert results[1].is_shared_failure
     assert sharers.value()["starts"] == 1
 
 
@@ -158,7 +160,27 @@ def test_what_ends_the_process_fails_all_its_tasks(sharers, what, words):
         assert (result.error, result.again) == (f"the process of 2 tasks has ended: {words}", False)
         assert result.log.startswith(f"before {ticket.attempt}\n")
         assert ("last words" in result.log) == (what == "crash")
+        assert result.is_shared_failure
     assert sharers.value(limits=Limits(64 * MIB))["starts"] == 1
+
+
+@pytest.mark.parametrize(
+    ("what", "limits", "is_shared"),
+    [
+        ("stall", Limits(wall_seconds=0.5), True),
+        ("spin", Limits(cpu_seconds=0.2), True),
+        pytest.param("hang", Limits(wall_seconds=10), False, marks=pytest.mark.release),  # long, for a busy machine
+    ],
+)
+def test_a_limit_is_a_shared_failure_if_another_task_may_have_used_it_up(sharers, what, limits, is_shared):
+    neighbour, _ = sharers.results(*(sharers.start(act, limits, others=2) for act in ("hang", what)))
+    assert (bool(neighbour.error), neighbour.is_shared_failure) == (True, is_shared)
+
+
+def test_a_crash_is_a_tasks_own_failure_only_if_its_process_has_had_no_other(sharers):
+    assert sharers.results(sharers.start("crash"))[0].is_shared_failure is False
+    sharers.value()
+    assert sharers.results(sharers.start("crash"))[0].is_shared_failure
 
 
 def test_a_secret_is_masked_and_read_for_each_task(sharers):
@@ -189,8 +211,8 @@ def test_a_slot_that_is_killed_is_replaced_and_each_task_has_one_result(sharers)
     pid = sharers.value()["pid"]
     _, *tickets = sharers.begin("hang", "hang")
     os.kill(sharers.slots._running[tickets[0]].process.pid, signal.SIGKILL)
-    assert {(result.error, result.again) for result in sharers.results(*tickets)} == {
-        ("the process that ran it has ended", False)
+    assert {(result.error, result.again, result.is_shared_failure) for result in sharers.results(*tickets)} == {
+        ("the process that ran it has ended", False, True)
     }
     wait_until(lambda: not identify(pid), 10, "the end of their process")
     assert len(sharers.results(*(sharers.start(others=3) for _ in range(3)))) == 3

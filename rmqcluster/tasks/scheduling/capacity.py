@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from rmqcluster.protocol.queues import PRIORITIES, TIERS
 from rmqcluster.tasks.model import Abilities, State, Task
-from rmqcluster.tasks.scheduling.sharing import Share
+from rmqcluster.tasks.scheduling.sharing import Group, Share, group_of
 
 WEIGHTS = {"high": 16, "normal": 4, "low": 1}  # shares of the offers while all three wait
 PREEMPTED_MAX = 3  # times that one task may be ended for others
@@ -47,18 +47,19 @@ class Capacity:
         self._left = [sum(rooms[one] - taken[one] for one in TIERS[place:]) for place in range(len(TIERS))]
         self._held = Counter(task.worker or task.addressee for task in alone)
         self._queued = [task.tier for task in alone if not (task.worker or task.addressee)]
-        self._slots = Counter(task.name for task in alone)  # by definition
-        self._shares = defaultdict[str, dict[str, Share]](dict)  # by worker and definition
+        self._slots = Counter(map(group_of, alone))
+        self._shares = defaultdict[str, dict[Group, Share]](dict)  # by worker
         if len(alone) < len(offered):
             self._count_shares([task for task in offered if task.concurrency > 1])
 
     def most(self, name: str, concurrency: int) -> int:
-        """No more tasks of this definition fit."""
+        """No more tasks of this group fit."""
         if concurrency == 1:
             return max(0, self._left[0])
         most = 0
         for room in self._workers:
-            share, held = self._shares[room.worker].get(name) or Share(concurrency), self._held[room.worker]
+            share = self._shares[room.worker].get((name, concurrency)) or Share(concurrency)
+            held = self._held[room.worker]
             slots = max(room.slots - held, held < room.tasks)
             most += max(0, min(SHARING_MAX - share.tasks, share.free_seats + share.ahead + slots * concurrency))
         return most
@@ -83,44 +84,58 @@ class Capacity:
         return replace(task, addressee=best.worker)
 
     def make_way(self, waiting: Sequence[Task]) -> None:
-        """A shared slot never becomes free while it gets new tasks. So one gets none for each definition that has no
+        """A shared slot never becomes free while it gets new tasks. So one gets none for each group that has no
         room, fewer slots, and a task that is older or more urgent."""
         if not any(self._shares.values()):
             return
-        oldest = {task.name: (place, task) for place, task in reversed(list(enumerate(waiting)))}
-        urgency = {task.name: WEIGHTS[task.priority] for task in sorted(waiting, key=lambda one: WEIGHTS[one.priority])}
+        oldest = {group_of(task): (place, task) for place, task in reversed(list(enumerate(waiting)))}
+        by_urgency = sorted(waiting, key=lambda task: WEIGHTS[task.priority])
+        urgency = {group_of(task): WEIGHTS[task.priority] for task in by_urgency}
         for place, task in sorted(oldest.values()):
             if self.has_room(task):
                 continue
             rivals = {
-                (self._slots[name], room.worker, name): share
+                (self._slots[group], room.worker, group): share
                 for room in self._workers
                 if room.suits(task.tier, task.needs)
-                for name, share in self._shares[room.worker].items()
-                if name in oldest and (oldest[name][0] > place or urgency[name] < urgency[task.name])
+                for group, share in self._shares[room.worker].items()
+                if group in oldest and (oldest[group][0] > place or urgency[group] < urgency[group_of(task)])
             }
             for share in rivals.values():  # what waits at a worker would take the next slot that becomes free there
                 share.ahead = 0
-            if rivals and max(rivals)[0] > self._slots[task.name]:
+            if rivals and max(rivals)[0] > self._slots[group_of(task)]:
                 rivals[max(rivals)].is_yielding = True
 
     def _count_shares(self, sharing: Sequence[Task]) -> None:
-        """A worker may use more slots than their number needs, since tasks do not move; it reports that."""
-        rooms, samples = {room.worker: room for room in self._workers}, list[tuple[Room, Task, Share]]()
+        rooms = {room.worker: room for room in self._workers}
+        samples = defaultdict[tuple[str, str], list[tuple[Task, Share]]](list)  # by worker and definition
         for task in sharing:
             if (room := rooms.get(task.worker or task.addressee)) is None:
                 continue
-            if (share := self._shares[room.worker].get(task.name)) is None:
-                slots = max(1, room.shared_slots.count(task.name))
-                share = Share(task.concurrency, 0, slots, room.ahead.get(task.name, 0))
-                self._shares[room.worker][task.name] = share
-                self._take_slots(task, room.worker, slots)
-                samples.append((room, task, share))
+            if (share := self._shares[room.worker].get(group_of(task))) is None:
+                ahead = 0 if task.separations else room.ahead.get(task.name, 0)
+                share = self._shares[room.worker][group_of(task)] = Share(task.concurrency, 0, 1, ahead)
+                samples[room.worker, task.name].append((task, share))
             share.tasks += 1
-        for room, task, share in samples:  # tasks that have no seat get the slots that are free
-            slots = min(share.missing_slots, max(0, room.slots - self._held[room.worker]))
-            share.slots += slots
-            self._take_slots(task, room.worker, slots)
+        for (worker, name), groups in samples.items():
+            self._count_reported(worker, rooms[worker].shared_slots.count(name), groups)
+        for (worker, _), groups in samples.items():
+            for task, share in groups:  # tasks that have no seat get the slots that are free
+                slots = min(share.missing_slots, max(0, rooms[worker].slots - self._held[worker]))
+                share.slots += slots
+                self._take_slots(task, worker, slots)
+
+    def _count_reported(self, worker: str, reported: int, groups: Sequence[tuple[Task, Share]]) -> None:
+        """A worker may use more slots than the number of tasks needs, since tasks do not move; it reports that.
+
+        It names only their definition. If that has several groups, such slots count as taken and have no free seats.
+        """
+        spare = max(0, reported - len(groups))
+        for task, share in sorted(groups, key=lambda group: group[0].concurrency):
+            slots = spare if len(groups) == 1 else min(spare, share.missing_slots)
+            share.slots, spare = share.slots + slots, spare - slots
+            self._take_slots(task, worker, share.slots)
+        self._take_slots(task, worker, spare)
 
     def _seat(self, task: Task) -> tuple[Room, bool] | None:
         """Its worker, and whether it takes another slot there. A free seat is best, and waiting for one is worst."""
@@ -131,7 +146,7 @@ class Capacity:
             shares = self._shares[room.worker]
             if not room.suits(task.tier, task.needs) or sum(one.tasks for one in shares.values()) >= SHARING_MAX:
                 continue
-            share = shares.get(task.name) or Share(task.concurrency)
+            share = shares.get(group_of(task)) or Share(task.concurrency)
             has_slot = room.worker in free and sum(one.slots for one in shares.values()) < room.slots
             if share.free_seats > 0:
                 choices.append(((0, share.tasks), room, False))
@@ -145,7 +160,7 @@ class Capacity:
         seat = self._seat(task)
         assert seat is not None, "it fits"
         room, takes_slot = seat
-        share = self._shares[room.worker].setdefault(task.name, Share(task.concurrency))
+        share = self._shares[room.worker].setdefault(group_of(task), Share(task.concurrency))
         share.tasks, share.slots = share.tasks + 1, share.slots + takes_slot
         self._take_slots(task, room.worker, takes_slot)
         return replace(task, addressee=room.worker)
@@ -153,7 +168,7 @@ class Capacity:
     def _take_slots(self, task: Task, worker: str, slots: int) -> None:
         for place in range(TIERS.index(task.tier) + 1):
             self._left[place] -= slots
-        self._slots[task.name] += slots
+        self._slots[group_of(task)] += slots
         if worker:
             self._held[worker] += slots
 

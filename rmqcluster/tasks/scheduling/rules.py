@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 
 from rmqcluster.protocol.messages import RETRY_SECONDS_MAX, Release, Result, TaskClaim, Ticket
 from rmqcluster.tasks.model import State, Task
+from rmqcluster.tasks.separation import SEPARATION_RULE, concurrency_after, describe_sharing
 
 POSTPONED_MAX = 100
 BACKOFF_SECONDS_MAX = 3600.0
@@ -132,6 +133,17 @@ def asks_for_time(c: Case) -> bool:
     return isinstance(c.event, Result) and c.event.again and c.task is not None and c.task.postponed < POSTPONED_MAX
 
 
+def is_shared_failure(c: Case) -> bool:
+    """Workers of earlier releases do not say so, but a signal always ends the whole process."""
+    if not isinstance(c.event, Result) or c.task is None or c.task.concurrency == 1:
+        return False
+    return c.event.exit_code < 0 if c.event.is_shared_failure is None else c.event.is_shared_failure
+
+
+def may_run_again(c: Case) -> bool:
+    return c.task is not None and c.task.retries > 0
+
+
 def was_cut_short(c: Case) -> bool:
     """It may run once, and has done so in part."""
     return isinstance(c.event, Release) and c.event.started and c.task is not None and c.task.retries == 0
@@ -198,6 +210,14 @@ def postpone(c: Case) -> Transition:
     return Transition(reason=_error(c), state=State.WAITING, delay_seconds=_delay(c, c.task.backoff_seconds))
 
 
+def separate(c: Case) -> Transition:
+    """Without a delay it keeps its place in line, so new tasks make way for it."""
+    assert c.task is not None
+    sharing = describe_sharing(concurrency_after(1, c.task.concurrency))
+    reason = f"runs again {sharing} and uses up no retry, since another task may have caused this: {_error(c)}"
+    return Transition(reason=reason, state=State.WAITING)
+
+
 def retry(c: Case) -> Transition:
     return Transition(reason=_error(c), state=State.WAITING, delay_seconds=_delay(c, _backoff(c)), counts=True)
 
@@ -244,6 +264,7 @@ RULES = (
     TaskRule(40, (Result,), (succeeded,), succeed, "it is done"),
     TaskRule(45, (Result,), (forbids_retry,), fail, "no retry can help"),
     TaskRule(50, (Result,), (asks_for_time,), postpone, "the task asked for another try later"),
+    TaskRule(SEPARATION_RULE, (Result,), (is_shared_failure, may_run_again), separate, "another task may be the cause"),
     TaskRule(55, (LeaseEnded,), (is_reserved,), give_back, "its worker was lost before it started"),
     TaskRule(60, (Result, LeaseEnded), (has_retries,), retry, "it is tried again"),
     TaskRule(70, (Result, LeaseEnded), (), fail, "no try is left"),

@@ -6,10 +6,16 @@ from math import ceil
 
 from rmqcluster.tasks.model import Task
 
+Group = tuple[str, int]  # a definition's name and a concurrency: only tasks that agree in both share a slot
+
+
+def group_of(task: Task) -> Group:
+    return task.name, task.concurrency
+
 
 @dataclass(slots=True)
 class Share:
-    """What the tasks of one definition have of one worker."""
+    """What the tasks of one group have of one worker."""
 
     concurrency: int
     tasks: int = 0
@@ -31,7 +37,7 @@ class Started:
     """The tasks that each worker may have started, and the fewest slots that it needs for them."""
 
     def __init__(self, tasks: Iterable[Task]) -> None:
-        self._tasks: dict[tuple[str, str], dict[tuple[str, int], int]] = {}
+        self._tasks: dict[tuple[str, str], dict[Group, int]] = {}
         for task in tasks:
             self.count(task, 1)
 
@@ -50,5 +56,5 @@ class Started:
         return sum(ceil(tasks / concurrency) for (_, concurrency), tasks in started.items()) < slots
 
 
-def _group(task: Task) -> tuple[str, int]:
-    return task.name if task.concurrency > 1 else "", task.concurrency
+def _group(task: Task) -> Group:
+    return group_of(task) if task.concurrency > 1 else ("", 1)

@@ -14,6 +14,7 @@ from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.scheduling.rounds import Change, Heard, RowsLocked
 from rmqcluster.tasks.scheduling.rules import Cancelled, TimeOver
+from rmqcluster.tasks.separation import SEPARATIONS, concurrency_after
 from rmqcluster.tasks.storage.catalog import of_row
 from rmqcluster.tasks.storage.compatibility import DEFINITIONS
 from rmqcluster.tasks.storage.database import Connection, Deposed, audit, translated
@@ -27,7 +28,7 @@ TERM_SECONDS = 3.0  # a leader that is not heard of for so long is replaced
 SKIP_SECONDS = 10.0  # after a locked row was met, so long are waiting tasks read without those that are locked
 
 _TASK = f"""id, definition, priority, state, attempt, token, worker, account, failures, postponed, preempted, cancel_by,
-    {HAS_VALUES} as has_values"""
+    {HAS_VALUES} as has_values, {SEPARATIONS} as separations"""
 _LEAD = """
     update scheduler set leader = %(me)s, until = clock_timestamp() + %(seconds)s * interval '1 second',
         epoch = epoch + (leader <> %(me)s)::int
@@ -242,7 +243,8 @@ class PostgresStore:
             row.postponed,
             row.preempted,
             definition.needs_of(has_values=row.has_values),
-            concurrency=definition.concurrency,
+            concurrency=concurrency_after(row.separations, definition.concurrency),
+            separations=row.separations,
         )
 
 

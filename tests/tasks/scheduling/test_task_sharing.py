@@ -86,3 +86,20 @@ def test_a_claim_is_granted_for_a_free_seat_or_a_free_slot():
     assert [started.has_room(shared, "w", "", slots) for slots in (1, 2)] == [False, True]
     started.count(held[0], -1)
     assert [started.has_room(task, "w", "", 1) for task in (shared, plain)] == [True, False]
+
+
+def test_separated_tasks_get_no_seat_among_the_others_of_their_definition():
+    held = tasks("a", 5, 100, worker="w")
+    assert offered(tasks("a", 50, 20), [room(1)], held) == {}
+    assert offered(tasks("a", 50, 20), [room(3)], held) == {"a": 40}
+    assert offered(tasks("a", 500, 100), [room(2)], tasks("a", 5, 20, worker="w")) == {"a": 100}
+
+
+def test_new_tasks_make_way_for_separated_ones():
+    for concurrency in (20, 1):
+        assert offered(tasks("a", 1, concurrency) + tasks("a", 9, 100), [room(1)], tasks("a", 5, 100, worker="w")) == {}
+
+
+def test_a_reported_slot_whose_group_is_unknown_is_taken_and_has_no_seats():
+    held, rooms = tasks("a", 5, 4, worker="w") + tasks("a", 18, 20, worker="w"), [room(4, shared_slots=("a",) * 4)]
+    assert [offered(tasks("a", 50, concurrency), rooms, held)["a"] for concurrency in (1, 4, 20)] == [0, 3, 2]
