@@ -60,6 +60,7 @@ nav:
       - functions.md
       - values.md
       - async-tasks.md
+      - development.md
       - deploy-app.md
       - django.md
       - fastapi.md

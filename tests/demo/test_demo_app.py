@@ -238,10 +238,11 @@ def test_the_example_runs_and_follows_every_change(tmp_path):
         with pytest.raises(DatabaseUnavailable, match="password authentication failed"):
             connect(old, "test")
         assert result(demo, "download_link", 1).state == "succeeded"
+        jobs.write_text(edited + '\n@task(schedule="0 0 1 1 *")\ndef yearly(): pass\n')
+        demo.run("demo", "app", "shop.jobs")
         shutil.copy(SHOP / "shop/jobs.py", jobs)
         with Tasks(tasks.url(demo.state)) as client:
-            client.apply([Definition("executable", "hello"), replace(client.definition("nap"), schedule="0 0 1 1 *")])
+            client.apply([Definition("executable", "hello", schedule="0 0 1 1 *")])
         said = demo.run("demo", "app", "shop.jobs")
-        assert re.findall(r"(\w+) is in none", said) == ["nap", "read"]
-        assert re.findall(r"To stop its schedule: .* (\w+)", said) == ["nap"]
+        assert re.findall(r"(\w+): removed from this project, so its schedule", said) == ["yearly"]
         assert demo.json("demo", "up", "--plan")["steps"] == []

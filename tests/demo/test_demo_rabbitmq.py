@@ -172,3 +172,14 @@ def test_a_demo_that_recorded_no_series_keeps_debians(root, monkeypatch):
     record = {key: value for key, value in json.loads(file.read_text()).items() if not key.startswith("rabbitmq")}
     file.write_text(json.dumps(record))
     assert version_of_member(root / "demo") == "3.10.8"
+
+
+def test_without_an_installed_one_the_error_names_the_option(root):
+    assert rabbitmq.nearest_choice() == rabbitmq.SYSTEM
+    shutil.rmtree(root / "usr")
+    assert rabbitmq.nearest_choice() == rabbitmq.AUTO
+    with pytest.raises(ConfigurationError, match=r"conda-forge, type: .* up --rabbitmq 4\.2"):
+        acts.up(root / "demo", 1, print)
+    (root / "tools/micromamba").unlink()
+    with pytest.raises(ConfigurationError, match=r"install micromamba.* up --rabbitmq 4\.2"):
+        acts.up(root / "demo", 1, print)

@@ -20,6 +20,7 @@ from rmqcluster.swarm.deploy import drill
 from rmqcluster.swarm.deploy.inside import Inside
 from rmqcluster.swarm.engine import containers
 from rmqcluster.swarm.engine.client import Engine
+from rmqcluster.swarm.facts import ROLE_LABEL
 
 # In place of `docker exec`: it runs the copying on this machine, and records a command with the files that it names.
 DOCKER = """
@@ -297,3 +298,15 @@ def test_top_is_that_of_a_member_or_says_why_not(typed: Run, deployed: EngineSer
     code, out, _ = typed("top", *form)
     assert code == 69
     assert "the stack runs an earlier release" in out
+
+
+@pytest.mark.parametrize("codes", [(1,), (64, 0)], ids=["this release", "an earlier release"])
+def test_a_member_learns_which_workers_are_missing(typed: Run, deployed: EngineServer, codes) -> None:
+    worker = {"Name": "fog_worker", "TaskTemplate": TEMPLATE, "Labels": {ROLE_LABEL: "worker"}}
+    worker["Mode"] = {"Replicated": {"Replicas": 2}}
+    deployed.answers["GET /services"][1].append({"ID": "id-worker", "Version": {"Index": 1}, "Spec": worker})
+    exits_with(deployed, *codes)
+    deployed.commands += [frame("{}") for _ in codes]
+
+    assert typed("status")[0] == codes[-1]
+    assert deployed.bodies[0]["Cmd"] == ["rmqcluster", "status", "--stopped=worker (2 of 2)", "--stack"]
