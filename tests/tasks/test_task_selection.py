@@ -118,8 +118,9 @@ def test_applications_that_retry_at_once_submit_each_task_once(tasks, filled, mo
 
 @pytest.mark.slow
 def test_200_000_tasks_are_retried_and_cancelled(tasks, typed, filled):
-    tasks.map("hello", [""] * 200_000)
-    filled.query("update task set state = 'failed', finished_at = now()")
+    filled.query("""
+        insert into task (id, definition, payload, priority, submitted_by, state, finished_at)
+        select gen_random_uuid(), 'hello', '', 'normal', 'test', 'failed', now() from generate_series(1, 200000)""")
     assert "200000 tasks retried" in typed("retry", "--name=hello", "--yes")[1]
     assert "no task to retry" in typed("retry", "--name=hello", "--yes")[1]
     assert "200000 tasks cancelled" in typed("cancel", "--name=hello", "--yes")[1]

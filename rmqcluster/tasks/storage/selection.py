@@ -34,10 +34,12 @@ _SELECT = f"""
 _CANCEL_OBSTACLE = "case when cancel_by is not null then 'already_cancelled' end"
 _RETRY_OBSTACLE = f"""
     case when {WAS_RETRIED} then 'already_retried' when not {HAS_DEFINITION} then 'definition_deleted' end"""
+# The subselect hides the states: with stale statistics, each batch could read the whole index of waiting tasks.
 _CANCEL = """
     with marked as (
         update task set cancel_by = %(by)s
-        where id = any(%(ids)s::uuid[]) and state = any(%(states)s) and cancel_by is null returning id)
+        where id = any(%(ids)s::uuid[]) and state = any((select %(states)s::text[])::text[]) and cancel_by is null
+        returning id)
     select count(*) as tasks, pg_notify(%(channel)s, '') from marked"""
 _AUDIT = "insert into audit (actor, what, subject) values (%s, 'cancelled', %s)"  # as an application's role may
 
