@@ -1,6 +1,6 @@
 # promtool test rules monitoring/alerts.test.yml
 rule_files: [alerts.yml]
-evaluation_interval: 1m
+evaluation_interval: 30s
 
 tests:
   - name: A member dies, and comes back

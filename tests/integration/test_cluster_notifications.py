@@ -1,14 +1,13 @@
 """What a receiver hears of a real cluster, with the real delays."""
 
 import json
-import time
 
 import pytest
 from receivers import TOKEN, Webhook
-from support import wait_until
+from support import never, wait_until
 
 from rmqcluster.notify.conditions import LOOK_SECONDS
-from rmqcluster.notify.outbox import HANDOVER_SECONDS, TURN_SECONDS
+from rmqcluster.notify.outbox import DELIVERED, HANDOVER_SECONDS, TURN_SECONDS
 from rmqcluster.run.notifier import HEARTBEAT_SECONDS
 
 
@@ -29,13 +28,17 @@ def test_each_verdict_is_told_once_whatever_fails_and_the_heartbeat_stops_withou
         wait_until(lambda: len(hook.conditions()) >= len(expected), 180, f"the notification {condition}")
         assert hook.conditions() == expected
 
+    def has_other_news():
+        return hook.conditions() != expected
+
     with Webhook() as hook:
         file = str(cluster.write_secret("url", hook.url))
         urls = {"RMQCLUSTER_NOTIFY_URL_FILE": file, "RMQCLUSTER_HEARTBEAT_URL_FILE": file}
         cluster.demo.settings.update(urls)
         cluster.form()
         wait_until(lambda: all(cluster.status(n)["verdict"] == "healthy" for n in cluster.numbers), 90, "health")
-        time.sleep(2 * LOOK_SECONDS)  # until a member has seen that, it takes trouble for a part of its start
+        # Until a member has seen that, it takes trouble for a part of its start.
+        never(has_other_news, 2 * LOOK_SECONDS, "a normal start is notified")
         wait_until(lambda: hook.calls, 30, "the first heartbeat")
         cluster.ask(1, "notify", "--test")
         assert [post["event"] for post in hook.posts] == ["test"]
@@ -45,11 +48,11 @@ def test_each_verdict_is_told_once_whatever_fails_and_the_heartbeat_stops_withou
         await_news("degraded")
         assert cluster.name(holder) in hook.posts[-1]["text"]
 
-        time.sleep(LOOK_SECONDS)
+        wait_until(lambda: cluster.history(DELIVERED), 30, "the receipt")
+        never(has_other_news, 2 * LOOK_SECONDS, "a member repeats the notification despite its receipt")
         with cluster.redis() as redis:
             redis.flushall()
-        time.sleep(HANDOVER_SECONDS + TURN_SECONDS + LOOK_SECONDS)
-        assert hook.conditions() == expected
+        never(has_other_news, HANDOVER_SECONDS + TURN_SECONDS + LOOK_SECONDS, "a flush repeats the notification")
 
         cluster.redis_kill()
         calls = len(hook.calls)
@@ -66,7 +69,7 @@ def test_each_verdict_is_told_once_whatever_fails_and_the_heartbeat_stops_withou
         cluster.kill(*(number for number in cluster.numbers if number != survivor))
         await_news("unavailable")
         calls = len(hook.calls)
-        time.sleep(HEARTBEAT_SECONDS + LOOK_SECONDS)
+        never(lambda: len(hook.calls) > calls, HEARTBEAT_SECONDS + LOOK_SECONDS, "a heartbeat without a majority")
         assert (len(hook.calls), hook.conditions()) == (calls, expected)
         logs = "\n".join(line for number in cluster.numbers for line in cluster.log(number, 10_000))
         assert TOKEN not in logs

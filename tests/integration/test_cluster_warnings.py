@@ -17,6 +17,8 @@ from rmqcluster.broker.version import find_scripts
 from rmqcluster.core.versions import is_older
 from rmqcluster.demo import node
 from rmqcluster.demo.state import HOST
+from rmqcluster.notify.conditions import LOOK_SECONDS
+from rmqcluster.notify.outbox import DELIVERED
 
 pytestmark = pytest.mark.timeout(1500)
 PATIENCE = 0.1
@@ -140,7 +142,9 @@ def test_mistakes_are_named_among_normal_work_and_outlast_the_lease_holder(make_
         assert "newsletter" not in json.dumps([cluster.status(other), cluster.history("warning")])
         assert len(cluster.history("warning")) == len(topics)
 
-        time.sleep(30)  # a member that takes over repeats what the last one may not have sent
+        # A member that takes over repeats each notification whose receipt it has not read.
+        wait_until(lambda: len(cluster.history(DELIVERED)) >= len(webhook.posts), 30, "all receipts")
+        never(lambda: len(told(webhook)) > len(topics), 2 * LOOK_SECONDS, "a warning is notified twice")
         cluster.kill(holder)
         wait_until(lambda: cluster.row(holder, by=other)["running"] is False, 60, "the loss is noticed")
         with cluster.redis() as client:
