@@ -154,3 +154,13 @@ def test_the_command_tries_both_urls_and_says_which_failed(monkeypatch, tmp_path
     results = json.loads(capsys.readouterr().out)
     assert (results[NOTIFY]["delivered"], [post["event"] for post in hook.posts]) == (True, ["test"])
     assert "HTTP 404" in results[HEARTBEAT]["reason"]
+
+
+def test_a_remark_that_begins_with_a_urls_name_does_not_stop_the_test(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("REDIS_HOST", "127.0.0.1")
+    (tmp_path / ".env").write_text(f"{HEARTBEAT}=\u201cunused\u201d\n")
+    monkeypatch.setenv(HEARTBEAT, "")
+    with Webhook() as hook:
+        monkeypatch.setenv(NOTIFY, hook.url)
+        assert run(["notify", "--test"]) == 0

@@ -1,0 +1,63 @@
+"""The members' settings for notifications, what was sent, and a test of the receivers."""
+
+import os
+from collections.abc import Mapping
+from contextlib import closing
+from pathlib import Path
+
+from rmqcluster.config.load import load
+from rmqcluster.config.settings import Settings
+from rmqcluster.config.sources import Reader
+from rmqcluster.config.table import HEARTBEAT_URL, NOTIFY_URL
+from rmqcluster.core.records import Event
+from rmqcluster.demo import layout, node, state
+from rmqcluster.errors import ConfigurationError
+from rmqcluster.notify import messages
+from rmqcluster.notify.delivery import Courier
+from rmqcluster.notify.outbox import DELIVERED, UNDELIVERED
+from rmqcluster.operate.session import Session
+from rmqcluster.process.children import Children
+from rmqcluster.process.interpreter import Interpreter
+from rmqcluster.run.notifier import origin_of
+from rmqcluster.store.keys import EVENTS_KEPT
+
+
+def member_settings(session: Session) -> Settings:
+    """Raises ConfigurationError if a receiver's URL is unusable."""
+    if not session.demo:
+        return _with_usable_urls(os.environ, Path(".env"))
+    # The settings of the demo's commands do not show that it is a demo, so a test would name another cluster's status.
+    demo = state.load(layout.default_directory())
+    return _with_usable_urls(node.environment(demo, demo.nodes[0]), None)
+
+
+def _with_usable_urls(environ: Mapping[str, str], dotenv_path: Path | None) -> Settings:
+    """Reads the URLs as a member does: to a client, an invalid one would look as if it were not set."""
+    reader = Reader(environ, dotenv_path, lenient=False)
+    for setting in (NOTIFY_URL, HEARTBEAT_URL):
+        reader.secret(setting)
+    if reader.problems:
+        raise ConfigurationError("\n".join(reader.problems))
+    return load(environ, dotenv_path, role="client")
+
+
+def recent_deliveries(session: Session) -> list[Event]:
+    """Failed ones too, oldest first."""
+    return [event for event in session.store.recent_events(EVENTS_KEPT) if event.kind in (DELIVERED, UNDELIVERED)]
+
+
+def send_test(settings: Settings) -> dict[str, str]:
+    """By the name of each URL that is set: why it failed, or "". Raises ConfigurationError if none is set."""
+    failures = {}
+    with closing(Interpreter()) as python:
+        courier = Courier(Children(), python, os.environ)
+        if settings.notify_url:
+            failures[NOTIFY_URL.name] = courier.send(settings.notify_url, messages.trial(origin_of(settings)))
+        if settings.heartbeat_url:
+            failures[HEARTBEAT_URL.name] = courier.call(settings.heartbeat_url)
+    if not failures:
+        raise ConfigurationError(
+            f"nothing was sent: neither {NOTIFY_URL.name} nor {HEARTBEAT_URL.name} is set. Give one to the members "
+            "and roll that out, as docs/notifications.md shows; on plain hosts, run this with a member's settings"
+        )
+    return failures
