@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from rmqcluster.config.table import SETTINGS
 from rmqcluster.errors import ConfigurationError
 
 DEPTH_MAX = 20
@@ -17,9 +18,11 @@ _TOKEN = re.compile(
 )
 _SECRET_NAME = re.compile(
     r"PASS|SECRET|TOKEN|COOKIE|CREDENTIAL|(?:^|[_.-])(?:(?:API)?KEY|PW|AUTH|DSN)(?:$|[_.-])|_PWD"
-    r"|^REDIS_URL$|DATABASE_URL$|^RMQCLUSTER_(?:NOTIFY|HEARTBEAT)_URL$",
+    r"|DATABASE_URL$",
     re.IGNORECASE,
 )
+# Only the members' settings: a client's addresses are secret only if they hold a login.
+_SECRET_SETTINGS = frozenset(setting.name for setting in SETTINGS if setting.secret)
 _LOGIN = re.compile(r"://[^/@\s:]*:[^@\s]+@")
 
 
@@ -44,7 +47,7 @@ def piece_of(whole: str, text: str) -> str:
 
 def is_secret(name: str, value: object) -> bool:
     """Does the value come from a secret, hold a login, or have the name of a secret?"""
-    if isinstance(value, Filled) and value.is_secret:
+    if name.upper() in _SECRET_SETTINGS or (isinstance(value, Filled) and value.is_secret):
         return True
     return bool(_LOGIN.search(str(value)) or (_SECRET_NAME.search(name) and not name.endswith("_FILE")))
 
