@@ -86,7 +86,7 @@ JOIN = _policy.shown("RMQCLUSTER_JOIN", "boot", parse.choice(*JoinMode), member_
 WARNING_PATIENCE = _general.shown("RMQCLUSTER_WARNING_PATIENCE", "1", parse.factor(0.1, 10), services=MEMBERS)
 """multiplies the times after which warnings about applications begin and end; below 1, normal work may raise some"""
 NOTIFY_URL = _node.secret("RMQCLUSTER_NOTIFY_URL", None, receivers.notify_url, services=MEMBERS)
-"""the webhook (https://…) or mail server (smtp://…) that is told of a new verdict, and when a warning begins or ends"""
+"""the webhook (https://…) or mail server (smtp://…) to notify of a new verdict, and when a warning begins or ends"""
 HEARTBEAT_URL = _node.secret("RMQCLUSTER_HEARTBEAT_URL", None, receivers.heartbeat_url, services=MEMBERS)
 """is called every minute while a majority serves, so that an outside service notices a total outage"""
 

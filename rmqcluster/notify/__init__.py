@@ -1,1 +1,1 @@
-"""Notifications: what is worth telling, which member tells it, in which words, and the process that sends it."""
+"""Notifications: what is worth reporting, which member reports it, in which words, and the process that sends it."""

@@ -1,4 +1,4 @@
-"""When a change of the verdict is worth telling. Pure; times are monotonic seconds."""
+"""When a change of the verdict is worth a notification. Pure; times are monotonic seconds."""
 
 from collections.abc import Sequence
 from enum import IntEnum, auto
@@ -6,7 +6,7 @@ from enum import IntEnum, auto
 from rmqcluster.status.model import Status, Verdict
 
 LOOK_SECONDS = 5.0
-WORSE_LOOKS, WINDOW_SECONDS = 4, 60.0  # not in a row, or an alarm that comes and goes would never be told
+WORSE_LOOKS, WINDOW_SECONDS = 4, 60.0  # not in a row, or an alarm that comes and goes would never be reported
 FLAPPING_CHANGES, FLAPPING_SECONDS, FLAPPING_CALM_SECONDS = 5, 1800.0, 600.0
 START_SECONDS, CHANGE_SECONDS = 180.0, 600.0
 

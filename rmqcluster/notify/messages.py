@@ -112,7 +112,7 @@ def verdict(status: Status, unix_seconds: float, origin: Origin) -> Notification
 
 
 def trial(origin: Origin) -> Notification:
-    details = ("This is a test. You are told here when the verdict changes, and when a warning begins or ends.",)
+    details = ("This is a test. You are notified here when the verdict changes, and when a warning begins or ends.",)
     return Notification("test notification", origin, details, {"event": "test"})
 
 

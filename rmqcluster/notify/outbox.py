@@ -1,4 +1,4 @@
-"""What one member has to tell, and when it is its turn. Pure; times are monotonic seconds.
+"""What one member has to send, and when it is its turn. Pure; times are monotonic seconds.
 
 Every member notes all news, and the members stand in a line. The first sends at once, and writes a receipt into the
 history, on which the others drop theirs. Without a receipt the next one sends. So nobody has to know why the first

@@ -1,4 +1,4 @@
-"""Warnings over HTTP: who is told the names of clients, what the page draws, and the metrics."""
+"""Warnings over HTTP: who sees the names of clients, what the page draws, and the metrics."""
 
 import base64
 import json

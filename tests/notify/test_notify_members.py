@@ -1,4 +1,4 @@
-"""Three notifiers on a simulated clock, with a shared history: who tells what, and how often."""
+"""Three notifiers on a simulated clock, with a shared history: who sends what, and how often."""
 
 from dataclasses import replace
 from itertools import count
@@ -57,7 +57,7 @@ class World:
         self.report = WorkloadReport(1, 0.0, B, tuple(warnings))
 
     def run(self, seconds, status=None):
-        """Who told what in that time."""
+        """Who sent what in that time."""
         self.status, self.heard, self.calls = status or self.status, [], []
         for _ in range(int(seconds) // 5):
             self.now += 5
