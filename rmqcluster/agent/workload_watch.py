@@ -9,6 +9,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Protocol
 
@@ -118,7 +119,7 @@ class WorkloadWatch:
             self._keep(last, unobserved(last, reason, self._now(), o.me))
             return
         try:
-            sample = self._take_sample(self._series.weigh_queues)
+            sample = replace(self._take_sample(self._series.weigh_queues), is_converting=upkeep.is_converting(o))
         except CommandFailed as error:
             if not self._trouble:
                 self._journal.say(f"the workload cannot be sampled: {error}", kind="trouble")

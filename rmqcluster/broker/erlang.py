@@ -19,6 +19,15 @@ case rpc:call(Node, erl_eval, exprs, [Parsed, []]) of
     {value, Value, _} -> io:format("~tp~n", [Value]), halt(0);
     {badrpc, Why} -> Fail("~0tp", [Why]) end."""
 
+# A function that compiles the text of a module on the node `Compiler`, and returns {Name, Code}.
+COMPILE = """fun(Compiler, Text, Timeout) ->
+    Forms = fun Again([]) -> []; Again(Tokens) ->
+        {Form, [Dot | Rest]} = lists:splitwith(fun(Token) -> element(1, Token) =/= dot end, Tokens),
+        {ok, Parsed} = erl_parse:parse_form(Form ++ [Dot]), [Parsed | Again(Rest)] end,
+    {ok, Scanned, _} = erl_scan:string(binary_to_list(Text)),
+    {ok, Name, Code} = erpc:call(Compiler, compile, forms, [Forms(Scanned), [return_errors, no_ssa_opt]], Timeout),
+    {Name, Code} end"""
+
 # A broker drops a node that is silent for its own `net_ticktime`, and Erlang's default is a tick every 15 s. Four ticks
 # a second suit every broker. The caller's deadline ends the wait for a silent one.
 _TICKS = ("-kernel", "net_ticktime", "250", "net_tickintensity", "1000")

@@ -6,7 +6,7 @@ from rmqcluster.commands import Shell
 from rmqcluster.core.queues.room import size_in_words
 from rmqcluster.core.workload.report import BusyAccount, BusyQueue, Gauge, LimitUsage, MemberGauges, WorkloadReport
 from rmqcluster.status.format import duration, name, short_name, shown
-from rmqcluster.status.warnings import gap_line, gaps, kinds_of_queue, summary_line, warnings_json
+from rmqcluster.status.warnings import covers_queues, gap_line, gaps, kinds_of_queue, summary_line, warnings_json
 
 NAME_CHARACTERS = 60
 MEMBER_COLUMNS = ("MEMBER", "DISK FREE/LIMIT", "MEMORY/LIMIT", "FILES", "PROCESSES", "ALARM IN")
@@ -64,7 +64,7 @@ def _queue_cells(queue: BusyQueue, report: WorkloadReport) -> tuple[str, ...]:
         shown(f"{queue.vhost} {queue.name}", NAME_CHARACTERS),
         *("?" if count is None else str(count) for count in (queue.ready, queue.unacknowledged, queue.consumers)),
         *map(_rate, (queue.publish_rate, queue.deliver_rate, queue.ack_rate, queue.redeliver_rate)),
-        ", ".join(kinds_of_queue(report, queue.vhost, queue.name)) or "-",
+        ", ".join(kinds_of_queue(report, queue.vhost, queue.name)) or ("-" if covers_queues(report) else "?"),
     )
 
 

@@ -14,6 +14,7 @@ from rmqcluster.core.workload.report import (
 from rmqcluster.status.format import clock, utc
 
 NO_REPORT = Unchecked(tuple(WarningKind), "no member has reported on the workload yet, or Redis cannot be read")
+_BLAME_NO_QUEUE = frozenset({WarningKind.RESOURCES, WarningKind.CONNECTIONS, WarningKind.LINK})
 
 
 def total(report: WorkloadReport | None) -> int | None:
@@ -37,7 +38,7 @@ def summary_line(report: WorkloadReport | None, shell: Shell) -> str:
 
 
 def needs_attention(report: WorkloadReport | None) -> bool:
-    """There is a warning, or no kind could be checked. Older brokers always leave some kinds unchecked."""
+    """There is a warning, or no kind could be checked in full, as with a silent member or a broker before 3.13."""
     return report is None or bool(total(report)) or all(report.count(kind) is None for kind in WarningKind)
 
 
@@ -48,6 +49,12 @@ def blamed_queues(warning: WorkloadWarning) -> tuple[Subject, ...]:
 def kinds_of_queue(report: WorkloadReport | None, vhost: str, name: str) -> list[WarningKind]:
     queue, warnings = Subject(SubjectType.QUEUE, vhost, name), report.warnings if report else ()
     return list(dict.fromkeys(warning.kind for warning in warnings if queue in blamed_queues(warning)))
+
+
+def covers_queues(report: WorkloadReport | None) -> bool:
+    """Is a queue that no warning blames known to be fine?"""
+    unchecked = {kind for gap in gaps(report) for kind in gap.kinds}
+    return report is not None and not report.omitted and unchecked <= _BLAME_NO_QUEUE
 
 
 def gaps(report: WorkloadReport | None) -> tuple[Unchecked, ...]:

@@ -58,9 +58,32 @@ def _of_known_kinds(part: Part) -> Part:
     return lambda value: tuple(part(entry) for entry in each(lambda entry: entry)(value) if is_known(entry))
 
 
+def _with_follow_up(**fields: Any) -> r.WorkloadWarning:
+    """Release 0.12 stores only the `basis`."""
+    if "follow_up" not in fields:
+        fields["follow_up"] = _from_basis(fields["kind"], fields["basis"])
+    return r.WorkloadWarning(**fields)
+
+
+def _from_basis(kind: r.WarningKind, basis: str) -> r.FollowUp:
+    match kind, basis.split(" "):
+        case r.WarningKind.ALARM, [scale] if scale.isdecimal():
+            return r.FollowUp(scale=int(scale))
+        case r.WarningKind.BACKLOG, [peak] if peak.isdecimal():
+            return r.FollowUp(peak=int(peak))
+        case r.WarningKind.CONNECTIONS, [measure, address, peak] if peak.isdecimal():
+            return r.FollowUp(measure=measure, address=address, peak=int(peak))
+        case r.WarningKind.UNACKNOWLEDGED, holders if basis:
+            return r.FollowUp(holders=tuple(holders))
+    return r.FollowUp()
+
+
+_follow_up = record(
+    r.FollowUp, {maybe(_amount): "scale peak", _name: "measure address", each(_name): "holders", flag: "is_limit"}
+)
 _subject = record(r.Subject, {one_of(r.SubjectType): "type", _name: "vhost name"})
 _warning = record(
-    r.WorkloadWarning,
+    _with_follow_up,
     {
         one_of(r.WarningKind): "kind",
         _subject: "subject",
@@ -74,6 +97,7 @@ _warning = record(
         maybe(seconds): "ends_at",
         each(_point): "backlog",
     },
+    later={_follow_up: "follow_up"},
 )
 _gauge = record(r.Gauge, {_amount: "value limit", each(_point): "history", maybe(seconds): "alarm_seconds"})
 _usage = record(r.LimitUsage, {_amount: "used limit"})

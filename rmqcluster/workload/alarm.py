@@ -5,7 +5,15 @@ from dataclasses import dataclass
 
 from rmqcluster.commands import with_names
 from rmqcluster.core.queues.room import size_in_words
-from rmqcluster.core.workload.report import Client, RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
+from rmqcluster.core.workload.report import (
+    Client,
+    FollowUp,
+    RemedyStep,
+    Subject,
+    SubjectType,
+    WarningKind,
+    WorkloadWarning,
+)
 from rmqcluster.core.workload.sample import MessageHolder, QueueSample
 from rmqcluster.workload import remedies, words
 from rmqcluster.workload.check import MINUTE, Check, Findings
@@ -30,7 +38,7 @@ def findings(check: Check, forecasts: Sequence[Forecast]) -> Findings:
     for resource in (DISK, MEMORY):
         own = [forecast for forecast in forecasts if forecast.resource == resource]
         is_new = resource not in check.raised(KIND)
-        if not own or (is_new and check.converting and own[0].room > 0):  # a conversion stops by itself in time
+        if not own or (is_new and check.sample.is_converting and own[0].room > 0):  # a conversion stops in time
             continue
         if own[0].member.footprints is not None:
             yield _warning(check, own[0], [forecast.member.node for forecast in own[1:]])
@@ -65,7 +73,7 @@ def _warning(check: Check, forecast: Forecast, others: list[str]) -> WorkloadWar
         tuple(_remedy(check, forecast, main)),
         member=node,
         queues=tuple(cause.queue.subject for cause in causes),
-        basis=str(forecast.scale),
+        follow_up=FollowUp(scale=forecast.scale),
         pause_seconds=check.scaled(max(MINUTE, WINDOWS[forecast.scale] / SLICES)),
     )
 

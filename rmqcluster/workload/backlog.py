@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from rmqcluster.core.workload.report import RemedyStep, WarningKind, WorkloadWarning
+from rmqcluster.core.workload.report import FollowUp, RemedyStep, WarningKind, WorkloadWarning
 from rmqcluster.core.workload.sample import ClientShare, QueueSample
 from rmqcluster.workload import remedies, words
 from rmqcluster.workload.check import HOUR, MINUTE, Check, Findings, Over, is_ours
@@ -25,8 +25,8 @@ def findings(check: Check) -> Findings:
     for subject, queue in backlogs.items():
         trend = check.trend((KIND, subject, ""), queue.messages, WINDOWS)
         if subject in raised:
-            peak = raised[subject].basis
-            if not peak.isdecimal() or queue.messages > int(peak):
+            peak = raised[subject].follow_up.peak
+            if peak is None or queue.messages > peak:
                 yield _followed(check, queue, trend, raised[subject])
         elif not _is_expected(check, queue) and (window := _growing(trend)):
             yield _warning(check, queue, window.rate, _PAUSE_SLICES * window.slice_seconds)
@@ -73,7 +73,7 @@ def _growing(trend: Trend) -> Window | None:
 def _followed(check: Check, queue: QueueSample, trend: Trend, raised: WorkloadWarning) -> WorkloadWarning:
     rate = next((window.rate for window in trend.windows if window.rises()), trend.recent_rate())
     if rate <= 0:  # in the first sample of a new series
-        return replace(raised, basis=str(queue.messages))
+        return replace(raised, follow_up=FollowUp(peak=queue.messages))
     return _warning(check, queue, rate, raised.pause_seconds)
 
 
@@ -96,6 +96,6 @@ def _warning(check: Check, queue: QueueSample, growth_rate: float, pause_seconds
         words.with_rates("Published by", publishers),
         tuple(share.client for share in publishers),
         (RemedyStep(first), remedies.length_limit(check.sample, queue, 2 * queue.messages)),
-        basis=str(queue.messages),
+        follow_up=FollowUp(peak=queue.messages),
         pause_seconds=pause_seconds,
     )

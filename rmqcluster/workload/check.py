@@ -31,8 +31,11 @@ class Check:
     ) -> None:
         self.sample, self.before, self.now, self.patience = sample, before, now, patience
         self.queues = {queue.subject: queue for queue in sample.queues}
-        self.converting = frozenset(queue.vhost for queue in sample.queues if queue.name.startswith(PREFIX))
-        self.sample_seconds = max((member.seconds or 0.0 for member in sample.members), default=0.0)
+        # A failed conversion can leave its helper queues behind, so they only show where a running one works.
+        with_helpers = frozenset(queue.vhost for queue in sample.queues if queue.name.startswith(PREFIX))
+        self.converting = with_helpers if sample.is_converting else frozenset()
+        # The rates of a member that missed a sample cover more time than the others'.
+        self.sample_seconds = min((member.seconds for member in sample.members if member.seconds), default=0.0)
         self.trends: dict[Key, Trend] = {}
         self.streaks: dict[Key, Streak] = {}
         self._raised = tuple(raised)

@@ -1,12 +1,21 @@
 """Connections or channels come close to a limit, leak, or are opened for each message.
 
-An account has one warning, so that a leak is not reported again when it nears the limit.
+An account has one warning, so that a leak is not reported again when it nears its limit. The limit of a vhost or
+a member has its own warning, since its largest user can change.
 """
 
 from collections.abc import Iterator
 from dataclasses import replace
 
-from rmqcluster.core.workload.report import Client, RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
+from rmqcluster.core.workload.report import (
+    Client,
+    FollowUp,
+    RemedyStep,
+    Subject,
+    SubjectType,
+    WarningKind,
+    WorkloadWarning,
+)
 from rmqcluster.core.workload.sample import ClientSample, LimitSample, LimitScope
 from rmqcluster.workload import remedies, words
 from rmqcluster.workload.check import MINUTE, Check, Findings, is_ours
@@ -34,14 +43,14 @@ def findings(check: Check) -> Findings:
     """The most urgent first, as only the first for a subject counts."""
     raised = check.raised(KIND)
     for limit in check.sample.limits:
-        yield from _close_to(check, limit, _account(limit.users[0].client.account) in raised)
+        yield from _close_to(check, limit, raised.get(_subject_of(limit)))
     rows = [row for row in check.sample.clients if not is_ours(Client(row.account))]
     for row in rows:
         for measure, count in (("connections", row.connections), ("channels", row.channels)):
             if row.address is not None and count:
                 yield from _leak(check, row, measure, count, raised.get(_account(row.account)))
     for row in rows:
-        if row.main_connections.get("connect_rate") != _WORKERS_CONNECTION:
+        if not (row.is_worker and row.main_connections.get("connect_rate") == _WORKERS_CONNECTION):
             yield from _churn(check, row, _account(row.account) in raised)
 
 
@@ -49,11 +58,18 @@ def _account(name: str) -> Subject:
     return Subject(SubjectType.ACCOUNT, "", name)
 
 
-def _close_to(check: Check, limit: LimitSample, is_raised: bool) -> Iterator[WorkloadWarning]:
+def _subject_of(limit: LimitSample) -> Subject:
+    if limit.scope in (LimitScope.VHOST, LimitScope.MEMBER):
+        return Subject(SubjectType.RESOURCE, "", f"{limit.measure} of {limit.scope} {limit.name}")
+    return _account(limit.users[0].client.account)
+
+
+def _close_to(check: Check, limit: LimitSample, raised: WorkloadWarning | None) -> Iterator[WorkloadWarning]:
+    is_raised = raised is not None and raised.follow_up.is_limit
     if limit.limit < _LEAST_LIMIT or limit.used < limit.limit * (SAFE_SHARE if is_raised else CLOSE_SHARE):
         return
-    user = limit.users[0]
-    streak = check.streak((KIND, _account(user.client.account), f"{limit.scope} {limit.name} {limit.measure}"))
+    user, subject = limit.users[0], _subject_of(limit)
+    streak = check.streak((KIND, subject, f"{limit.scope} {limit.name} {limit.measure}"))
     if is_raised or streak.seconds >= check.scaled(CLOSE_SECONDS):
         owner = {LimitScope.ACCOUNT: "An account", LimitScope.CONNECTION: "A connection"}.get(limit.scope)
         text = (
@@ -62,24 +78,26 @@ def _close_to(check: Check, limit: LimitSample, is_raised: bool) -> Iterator[Wor
         )
         raising = f"If it needs so many, raise {_RAISING[limit.scope, limit.measure]}. Each costs memory"
         culprit = f"{user.amount:,.0f} of them were opened by"
-        yield _warning(check, user.client, text, culprit, (RemedyStep(_CLOSE_THEM), RemedyStep(raising), remedies.TOP))
+        remedy = (RemedyStep(_CLOSE_THEM), RemedyStep(raising), remedies.TOP)
+        warning = _warning(check, user.client, text, culprit, remedy)
+        yield replace(warning, subject=subject, follow_up=FollowUp(is_limit=True))
 
 
 def _leak(
     check: Check, row: ClientSample, measure: str, count: int, raised: WorkloadWarning | None
 ) -> Iterator[WorkloadWarning]:
-    leak = f"{measure} {row.address}"
-    trend = check.trend((KIND, _account(row.account), leak), count, [LEAK_SECONDS])
+    leak = FollowUp(measure=measure, address=row.address or "", peak=count)
+    trend = check.trend((KIND, _account(row.account), f"{measure} {row.address}"), count, [LEAK_SECONDS])
     window = trend.windows[0]
-    followed, _, peak = raised.basis.rpartition(" ") if raised else ("", "", "")
-    if followed == leak and peak.isdecimal():
-        grows = count > int(peak)
+    followed = raised.follow_up if raised else FollowUp()
+    if (followed.measure, followed.address) == (leak.measure, leak.address) and followed.peak is not None:
+        grows = count > followed.peak
     else:
         grows = trend.change > 0 and window.rises(0.05) and window.growth >= LEAKED
     if grows:
         text = f"An application keeps opening {measure} without closing them. It has {count:,} now."
         warning = _warning(check, _client(row, measure), text, "Opened by", (RemedyStep(_CLOSE_THEM), remedies.TOP))
-        yield replace(warning, basis=f"{leak} {count}", pause_seconds=4 / 3 * window.slice_seconds)
+        yield replace(warning, follow_up=leak, pause_seconds=4 / 3 * window.slice_seconds)
 
 
 def _churn(check: Check, row: ClientSample, is_raised: bool) -> Iterator[WorkloadWarning]:

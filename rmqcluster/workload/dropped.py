@@ -2,6 +2,7 @@
 
 import json
 
+from rmqcluster.core.queues.delivery_limit import DELIVERY_LIMIT
 from rmqcluster.core.workload.report import RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
 from rmqcluster.core.workload.sample import DroppingExchange, MemberSample, QueueSample
 from rmqcluster.workload import remedies, words
@@ -10,7 +11,6 @@ from rmqcluster.workload.check import MINUTE, Check, Findings
 KIND = WarningKind.DROPPED
 UNROUTABLE_MESSAGES = 10  # a few late replies to callers that have left are normal
 PAUSE_SECONDS = 5 * MINUTE
-_UNREACHABLE_LIMIT = 1_000_000_000
 _UNKNOWN_QUEUE = Subject(SubjectType.RESOURCE, "", "delivery limit")
 
 
@@ -76,7 +76,7 @@ def _at_limit(check: Check, member: MemberSample, pause: float) -> WorkloadWarni
     )
     if others := sorted({suspect.subject for suspect in suspects} - {subject}):
         text += f" Some or all may have been those of the {words.subject(others[0])}."
-    declaration, keys = remedies.dead_letter_queue(queue)
+    declaration, keys = remedies.dead_letter_queue(queue, is_capped=True)
     policy = RemedyStep(
         'To send them there, add this row to "policies"', row=remedies.policy_row(check.sample, queue, keys)
     )
@@ -101,7 +101,7 @@ def _is_likely(check: Check, queue: QueueSample) -> bool:
 def _suspicion(check: Check, queue: QueueSample) -> float:
     """How many drops its returns could explain."""
     limit = queue.delivery_limit
-    if limit is None or limit >= _UNREACHABLE_LIMIT or queue.dead_letters:
+    if limit is None or limit >= DELIVERY_LIMIT or queue.dead_letters:
         return 0.0
     if limit == 0:
         return max(0.0, queue.deliver_rate - queue.ack_rate) * check.sample_seconds + queue.unacknowledged

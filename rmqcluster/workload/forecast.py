@@ -91,7 +91,7 @@ def _forecast(check: Check, present: Forecast, used: int, passing: int, log: Tre
     is_doubtful = resource == MEMORY and 2 * member.live_bytes < log.value
     for scale, window_seconds in enumerate(WINDOWS):
         horizon = REACH * check.scaled(window_seconds)
-        is_followed = raised is not None and raised.basis == str(scale)
+        is_followed = raised is not None and raised.follow_up.scale == scale
         before_flush = (_BEFORE_FLUSH if is_doubtful else 1) * _flush_seconds(member, log, scale)
         for trend, until in ((everything, before_flush), (lasting, math.inf)):
             window = trend.windows[scale]

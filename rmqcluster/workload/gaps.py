@@ -19,6 +19,10 @@ def unchecked(check: Check) -> tuple[Unchecked, ...]:
     gaps = list(_of_whole_kinds(check))
     if sample.down:
         gaps.append(Unchecked(_OF_MEMBERS, f"{', '.join(sorted(sample.down))} does not serve"))
+    if sample.is_converting:
+        gaps.append(Unchecked((K.ALARM, K.LINK), "queues are being converted"))
+    for vhost in sorted(check.converting):
+        gaps.append(Unchecked((K.BACKLOG,), f"queues in vhost {words.name(vhost)} are being converted"))
     # A new queue has no count for a moment.
     lasting = [
         key for key, queue in check.queues.items() if _is_unknown(queue) and _is_unknown(check.before.queues.get(key))

@@ -91,9 +91,10 @@ def _by_topic(
 ) -> dict[_Topic, WorkloadWarning]:
     shown: dict[_Topic, WorkloadWarning] = {}
     for finding in findings:
-        if isinstance(finding, WorkloadWarning) and not intended.is_intended(sample.intended, *_topic(finding)):
+        if isinstance(finding, WorkloadWarning) and not intended.is_intended(sample.intended, finding):
             is_passed_on = bool(finding.id)
-            shown.setdefault(_topic(finding), finding if is_passed_on else remedies.completed(finding, cluster))
+            warning = finding if is_passed_on else remedies.completed(finding, cluster)
+            shown.setdefault(_topic(warning), replace(warning, basis=warning.follow_up.as_basis()))
     return shown
 
 
@@ -105,7 +106,7 @@ def _follow_up(
     warnings, quiet_seconds = [], {}
     for warning in raised:
         quiet = check.before.quiet_seconds.get(warning.id, 0.0)
-        if intended.is_intended(check.sample.intended, *_topic(warning)):
+        if intended.is_intended(check.sample.intended, warning):
             continue
         if fresh := shown.get(_topic(warning)):
             backlog = warning.backlog if fresh.queues[:1] == warning.queues[:1] else ()
@@ -152,7 +153,7 @@ def _with_backlog(check: Check, warning: WorkloadWarning, now: Moment) -> Worklo
 
 
 def _next_series(check: Check, ended: set[_Topic]) -> Series:
-    """What was not seen again is forgotten, unless it could not be seen. What has ended starts anew."""
+    """What was not seen again is forgotten, unless it could not be seen. What has ended starts from scratch."""
     blind = gaps.blind_kinds(check)
 
     def is_kept(key: Key, seen_at: float, pause_seconds: float = 0.0) -> bool:

@@ -19,17 +19,16 @@ def findings(check: Check) -> Findings:
     raised = check.raised(KIND)
     for link in check.sample.links:
         subject = Subject(link.type, link.vhost, link.name)
-        if check.converting and subject not in raised:  # it keeps links out too, wherever they are defined
+        if check.sample.is_converting and subject not in raised:  # it keeps links out too, wherever they are defined
             continue
         if check.streak((KIND, subject, "")).seconds < check.scaled(DOWN_SECONDS) and subject not in raised:
             continue
-        # A broker's reply may name an account, so only its code is for everybody.
-        code, has_reply, _ = (reason := printable(link.reason)).partition(" - ")
+        reason = printable(link.reason) or "it does not start"
         yield WorkloadWarning(
             KIND,
             subject,
-            f"The {words.subject(subject)} is down, and moves no messages: {code or 'it does not start'}.",
-            f"In full: {reason}" if has_reply else "",
+            f"The {words.subject(subject)} is down, and moves no messages: {reason}.",
+            f"In full: {printable(link.reply)}" if link.reply else "",
             remedy=_REMEDY,
             pause_seconds=check.scaled(MINUTE),
         )

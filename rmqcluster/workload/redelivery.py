@@ -61,7 +61,10 @@ def _warning(check: Check, queue: QueueSample) -> WorkloadWarning:
 
 
 def _remedy(check: Check, queue: QueueSample) -> Iterator[RemedyStep]:
-    yield RemedyStep("Read the consumer's log, and make it reject without requeueing what it can never handle")
+    yield RemedyStep(
+        "Read the consumer's log, and make it reject without requeueing what it can never handle. "
+        "That deletes the message, unless a dead-letter exchange routes it to a queue"
+    )
     if queue.type == "classic":
         text = "Only a quorum queue can limit deliveries. See what converting this one would change"
         yield RemedyStep(text, with_names("convert --plan", queue.name, vhost=queue.vhost))
@@ -73,7 +76,8 @@ def _remedy(check: Check, queue: QueueSample) -> Iterator[RemedyStep]:
         yield declaration
     yield RemedyStep(
         f'To dead-letter a message after {DELIVERIES} returns, add this row to "policies". '
-        "That also hits good messages while their consumer keeps failing. "
+        "That also hits good messages while their consumer keeps failing, "
+        "and deletes those that the dead-letter exchange cannot route. "
         "From RabbitMQ 4.3 on, the consumer has to use basic.reject, since basic.nack is not counted",
         row=remedies.policy_row(check.sample, queue, keys),
     )

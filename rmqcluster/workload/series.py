@@ -9,9 +9,9 @@ from rmqcluster.core.workload.report import Subject, WarningKind
 from rmqcluster.core.workload.sample import QueueSample
 
 SLICES = 5  # of a window
-GAP_SECONDS = 120.0  # what was not observed for so long starts anew
+GAP_SECONDS = 120.0  # what was not observed for so long starts from scratch
 
-Key = tuple[WarningKind, Subject, str]  # the last part tells apart what one rule follows of one subject
+Key = tuple[WarningKind, Subject, str]  # the last part distinguishes what one rule follows of one subject
 
 
 class Floor(NamedTuple):

@@ -1,7 +1,7 @@
 """A consumer holds messages and acknowledges none."""
 
 from rmqcluster.core.queues.room import size_in_words
-from rmqcluster.core.workload.report import RemedyStep, WarningKind, WorkloadWarning
+from rmqcluster.core.workload.report import FollowUp, RemedyStep, WarningKind, WorkloadWarning
 from rmqcluster.core.workload.sample import MessageHolder, QueueSample
 from rmqcluster.workload import remedies, words
 from rmqcluster.workload.check import MINUTE, Check, Findings, is_ours
@@ -16,8 +16,8 @@ _LITTLE_BACKLOG = 1000  # more messages may explain the queue's size by themselv
 def findings(check: Check) -> Findings:
     raised = check.raised(KIND)
     for subject, queue in check.queues.items():
-        # Ages start anew when the queue's leader moves, but the deliveries stay the same.
-        known = raised[subject].basis.split() if subject in raised else []
+        # Ages start again when the queue's leader moves, but the deliveries stay the same.
+        known = raised[subject].follow_up.holders if subject in raised else ()
         if stuck := [holder for holder in queue.holders if _is_stuck(check, queue, holder)]:
             yield _warning(check, queue, stuck)
         elif any(holder.id in known for holder in queue.holders):
@@ -61,6 +61,6 @@ def _warning(check: Check, queue: QueueSample, stuck: list[MessageHolder]) -> Wo
         f"Held by {'; '.join(map(words.client, clients))}." if clients else "",
         clients,
         tuple(remedy),
-        basis=" ".join(holder.id for holder in stuck),
+        follow_up=FollowUp(holders=tuple(holder.id for holder in stuck)),
         pause_seconds=max(15.0, check.scaled(MINUTE)),  # a new leader needs a count and two samples to find its holders
     )

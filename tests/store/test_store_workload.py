@@ -10,6 +10,7 @@ from rule_builder import A, B
 
 from rmqcluster.agent.workload_watch import WorkloadWatch
 from rmqcluster.core.model import Lease
+from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.workload.report import Client, WarningKind
 from rmqcluster.core.workload.sample import ClientShare, DroppingExchange, MemberSample, Sample
 from rmqcluster.errors import CommandFailed
@@ -23,6 +24,7 @@ DROPPING = replace(CALM, exchanges=(DroppingExchange("shop", "events", 9, True, 
 class Members:
     def __init__(self, bench):
         self.now, self.holder, self.cut_off, self.version = 0.0, A, set(), "4.2.5"
+        self.operation = None
         self.samplers = {node: Mock(return_value=DROPPING) for node in (A, B)}
         self.store, self.journal = bench.store(A, A), Mock()
         self.watches = {node: self.watch(node) for node in (A, B)}
@@ -30,7 +32,9 @@ class Members:
     def watch(self, node):
         def snapshot():
             o = holder()
-            store = replace(o.store, lease=Lease(self.holder, self.holder, 1), announcements={})
+            store = replace(
+                o.store, lease=Lease(self.holder, self.holder, 1), announcements={}, operation=self.operation
+            )
             broker = replace(o.broker, version=self.version)
             return SimpleNamespace(
                 observation=o.but(me=node, instance=node, broker=broker, store=None if node in self.cut_off else store)
@@ -111,6 +115,13 @@ def test_without_a_sample_a_warning_stays_unconfirmed(members):
     report = members.watches[B].report
     assert ([warning.confirmed for warning in report.warnings], report.count(WarningKind.LINK)) == ([False], None)
     assert "canary" not in repr(report.anonymous())
+
+
+def test_links_are_unchecked_while_the_operation_is_a_conversion(members):
+    for kind, count in ((OperationKind.CONVERT, None), (OperationKind.GROW, 0)):
+        members.operation = Operation("1", kind, "", "", "ann", 1, 0, 20)
+        members.run(30)
+        assert members.watches[A].report.count(WarningKind.LINK) == count
 
 
 def test_an_old_broker_is_not_sampled_and_the_report_says_so(members):

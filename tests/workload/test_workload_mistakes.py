@@ -27,6 +27,7 @@ from rmqcluster.broker.definitions import reading
 from rmqcluster.broker.definitions.mistakes import mistakes
 from rmqcluster.config.settings import Secret
 from rmqcluster.core.hosts import ClusterKind
+from rmqcluster.core.queues.helpers import helper_name
 from rmqcluster.core.workload import intended
 from rmqcluster.core.workload.report import LimitUsage, SubjectType, WarningKind
 from rmqcluster.core.workload.sample import (
@@ -127,7 +128,7 @@ MISTAKES = {
         K.LINK,
         "out",
         2 * MINUTE,
-        lambda t: sample(links=(DownLink(SubjectType.SHOVEL, "shop", "out", f"NOT_ALLOWED - {CLIENT.account}"),)),
+        lambda t: sample(links=(DownLink(SubjectType.SHOVEL, "shop", "out", "NOT_ALLOWED", CLIENT.account),)),
     ),
     "descriptors": (
         K.RESOURCES,
@@ -371,3 +372,60 @@ def test_a_kind_of_a_later_release_hides_no_other():
     report = raised("churn")[0].report
     later = replace(report, warnings=(replace(report.warnings[0], kind="later"), *report.warnings))
     assert through_redis(later) == report
+
+
+@pytest.mark.parametrize("mistake", ["disk", "no consumer", "shovel"])
+def test_a_queue_that_a_conversion_left_behind_hides_nothing(mistake):
+    kind, _, threshold, samples = MISTAKES[mistake]
+
+    def with_leftover(t):
+        return replace(samples(t), queues=(*samples(t).queues, queue(helper_name("old"), ready=5)))
+
+    assert Watched().run(with_leftover, threshold + 2 * MINUTE).report.count(kind) == 1
+
+
+def test_an_application_may_name_its_connection_as_our_workers_do():
+    client = ClientSample("shop", "10.0.0.1", connect_rate=3, main_connections={"connect_rate": "offers"})
+    assert Watched().run(lambda _: sample(clients=(client,)), 7 * MINUTE).began
+
+
+def test_intended_churn_does_not_hide_the_limit():
+    churning = replace(of_client(connect_rate=2), intended={"connections": {"*": [CLIENT.account]}})
+    watched = Watched().run(lambda _: replace(churning, limits=near_limit(250)), 10 * MINUTE)
+    [(_, warning)] = watched.began
+    assert ("250 of at most 256" in warning.text, watched.ended) == (True, [])
+    assert watched.run(lambda _: churning, 3 * MINUTE).report.warnings == ()
+
+
+@pytest.mark.parametrize("scope", [LimitScope.VHOST, LimitScope.MEMBER])
+@pytest.mark.parametrize("turn_seconds", [15, 5 * MINUTE])
+def test_a_shared_limit_is_one_warning_whoever_uses_most_of_it(scope, turn_seconds):
+    def crowded(t):
+        largest = ClientShare(replace(CLIENT, account=f"app{t // turn_seconds % 2}"), 46)
+        return sample(limits=(LimitSample(scope, "shop", "connections", 90, 100, (largest,)),))
+
+    watched = Watched().run(crowded, 10 * MINUTE)
+    assert (len(watched.began), watched.ended) == (1, [])
+    [warning] = watched.report.warnings
+    assert warning.clients[0].account == "app1"
+    mark = json.loads(warning.remedy[-2].row)["value"]
+    assert intended.is_well_formed(mark)
+    assert watched.run(lambda t: replace(crowded(t), intended=mark), 15).ended
+
+
+@pytest.mark.parametrize(
+    ("mistake", "basis"),
+    [
+        ("disk", "1"),
+        ("no consumer", "5125"),
+        ("no acknowledgement", "7"),
+        ("channel leak", "channels 10.9.8.7 2011"),
+        ("churn", ""),
+    ],
+)
+def test_a_warning_is_handed_to_and_from_release_0_12(mistake, basis):
+    report = raised(mistake)[0].report
+    stored = json.loads(codec.sign("key", report, None, Secret("cookie")))
+    assert stored["warnings"][0]["basis"] == basis
+    stored["warnings"][0].pop("follow_up")
+    assert workload.read(stored) == report

@@ -76,7 +76,9 @@ def everything(t, drawn, log_rate):
         ),
         clients=(
             ClientSample("web", "10.0.0.1", fleet, 2 * fleet, connect_rate=30 if is_back else 0.1),
-            ClientSample("worker1", "10.0.0.2", 9, 9, 3, 3, main_connections={"connect_rate": "offers"}),
+            ClientSample(
+                "worker1", "10.0.0.2", 9, 9, 3, 3, main_connections={"connect_rate": "offers"}, is_worker=True
+            ),
         ),
         links=(DownLink(SubjectType.SHOVEL, "shop", "out"),) * is_away,
     )
@@ -98,10 +100,12 @@ def test_normal_work_raises_nothing_for_days(days, log_rate):
     assert len(pickle.dumps((watched.series, watched.report))) < 25_000
 
 
-def test_a_conversion_raises_nothing():
+def test_a_conversion_raises_nothing_and_names_what_is_not_checked():
     def converting(t):
         moved = (queue(helper_name("orders"), ready=10**7 - 900 * t), queue(ready=900 * t))
         links = (DownLink(SubjectType.SHOVEL, "shop", "out"),)
-        return sample({"disk_free": 20 * GIB - 4 * MIB * t}, queues=moved, links=links)
+        return sample({"disk_free": 20 * GIB - 4 * MIB * t}, queues=moved, links=links, is_converting=True)
 
-    assert Watched().run(converting, HOUR).began == []
+    watched = Watched().run(converting, HOUR)
+    assert watched.began == []
+    assert {kind for gap in watched.report.unchecked for kind in gap.kinds} == {"alarm", "backlog", "link"}

@@ -12,6 +12,7 @@ from rmqcluster.broker.version import as_numbers
 from rmqcluster.config.derived import keyed_hash
 from rmqcluster.config.secrets import verbatim
 from rmqcluster.config.settings import Account, Rights, Secret, Settings
+from rmqcluster.core.queues.delivery_limit import DELIVERY_LIMIT as DELIVERY_LIMIT
 
 PARAMETER = "rmqcluster"  # our global parameter: "cluster_id", "stamp", "made", "covers" and "applied"
 _NOTHING = "^$"
@@ -42,7 +43,7 @@ _DISCONNECTED_TIMEOUT: dict[str, object] = {
     "priority": -1,
     "definition": {"consumer-disconnected-timeout": DISCONNECTED_MILLISECONDS},
 }
-DELIVERY_LIMIT = 1_000_000_000
+CONNECTIONS_MAX = 256  # for programs that import it; members use `Settings.connections_max`
 
 
 def vhosts(definitions: Definitions | None) -> list[str]:

@@ -5,7 +5,7 @@ from functools import cache
 from importlib.resources import files
 from typing import Any
 
-from rmqcluster.broker.erlang import as_json, quoted
+from rmqcluster.broker.erlang import COMPILE, as_json, quoted
 from rmqcluster.core.queues import room
 
 Evaluate = Callable[[str, str, float], Any]  # node, expression, seconds
@@ -13,12 +13,9 @@ Evaluate = Callable[[str, str, float], Any]  # node, expression, seconds
 # A broker compiles them once, and passes them on to the others.
 _CALL = """
 [Sources, Module, Given] = %s,
-Forms = fun Again([]) -> []; Again(Tokens) ->
-    {Form, [Dot | Rest]} = lists:splitwith(fun(Token) -> element(1, Token) =/= dot end, Tokens),
-    {ok, Parsed} = erl_parse:parse_form(Form ++ [Dot]), [Parsed | Again(Rest)] end,
+CompileOn = %s,
 Load = fun(Source) ->
-    {ok, Tokens, _} = erl_scan:string(binary_to_list(Source)),
-    {ok, Name, Code} = compile:forms(Forms(Tokens), [return_errors, no_ssa_opt]),
+    {Name, Code} = CompileOn(node(), Source, infinity),
     {module, _} = code:load_binary(Name, "", Code), {Name, Code} end,
 global:trans({rmqcluster_code, self()}, fun() -> case persistent_term:get(rmqcluster_code, none) of
     {Sources, _} -> ok;
@@ -38,7 +35,7 @@ unknown_disk_remedy() -> {quoted(room.UNKNOWN_DISK_REMEDY)}.
 
 def call(module: str, *arguments: object) -> str:
     """The expression for the `run` function of that module. Arguments and result are JSON."""
-    return _CALL % as_json([_sources(), module, arguments])
+    return _CALL % (as_json([_sources(), module, arguments]), COMPILE)
 
 
 @cache

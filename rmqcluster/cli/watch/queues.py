@@ -19,7 +19,7 @@ from rmqcluster.operate.queue_listing import list_queues
 from rmqcluster.operate.status_sources import read_workload
 from rmqcluster.status.format import short_name, shown
 from rmqcluster.status.queue_problems import Queue
-from rmqcluster.status.warnings import gap_line, gaps, kinds_of_queue, summary_line
+from rmqcluster.status.warnings import covers_queues, gap_line, gaps, kinds_of_queue, summary_line
 
 NAME_CHARACTERS = 80
 COLUMNS = ("QUEUE", "TYPE", "LEADER", "REPLICAS", "READY", "UNACKED", "CONSUMERS", "PROBLEM")
@@ -48,7 +48,10 @@ def queues(session: Session, problems: bool, repair: bool, as_json: bool) -> int
     rows = [(queue, kinds_of_queue(report, queue.vhost, queue.name)) for queue in listing.queues]
     chosen = [(queue, kinds) for queue, kinds in rows if queue.problem or kinds or not problems]
     if as_json:
-        echo_json([asdict(queue) | {"problem": queue.problem, "warnings": kinds} for queue, kinds in chosen])
+        unblamed = () if covers_queues(report) else None
+        echo_json(
+            [asdict(queue) | {"problem": queue.problem, "warnings": kinds or unblamed} for queue, kinds in chosen]
+        )
     elif chosen:
         echo([COLUMNS, *(_cells(queue, kinds) for queue, kinds in chosen)])
     else:

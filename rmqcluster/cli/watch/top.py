@@ -54,7 +54,7 @@ def top(session: Session, as_json: bool) -> int:
 
 
 def _exit_code(report: WorkloadReport | None, age_seconds: float) -> int:
-    return int(ExitCode.OK if report and age_seconds <= STALE_SECONDS else ExitCode.UNREACHABLE)
+    return int(ExitCode.OK if report and report.has_figures and age_seconds <= STALE_SECONDS else ExitCode.UNREACHABLE)
 
 
 def _show(read: Callable[[], tuple[int, Sequence["Part"]]]) -> int:

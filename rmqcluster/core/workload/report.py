@@ -4,7 +4,7 @@ Clients choose most names in here. Sentences and steps are printable; the fields
 has them, and have to be escaped by whoever shows them. Times are Unix seconds, and rates are per second.
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum, auto
 
 from rmqcluster.commands import PLAIN, Command, Shell
@@ -33,7 +33,7 @@ class SubjectType(StrEnum):
     ACCOUNT = auto()
     SHOVEL = auto()
     FEDERATION = auto()
-    RESOURCE = auto()  # such as `disk`, on whichever member has least of it
+    RESOURCE = auto()  # such as `disk`, on whichever member has least of it, or a vhost's connections
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -64,6 +64,22 @@ class RemedyStep:
 
 
 @dataclass(frozen=True, slots=True)
+class FollowUp:
+    """What a rule needs in order to follow its warning, also on another member."""
+
+    scale: int | None = None  # the window that shows a forecast
+    measure: str = ""  # what leaks: connections or channels
+    address: str = ""  # from which they leak
+    peak: int | None = None  # of a backlog or a leak
+    holders: tuple[str, ...] = ()  # the ids of those that acknowledge nothing
+    is_limit: bool = False  # connections or channels are close to a limit
+
+    def as_basis(self) -> str:
+        leak = (self.measure, self.address) if self.measure else ()
+        return " ".join(str(part) for part in (self.scale, *leak, self.peak, *self.holders) if part is not None)
+
+
+@dataclass(frozen=True, slots=True)
 class WorkloadWarning:
     kind: WarningKind
     subject: Subject
@@ -73,18 +89,19 @@ class WorkloadWarning:
     remedy: tuple[RemedyStep, ...] = ()
     member: str = ""  # without whose answer it cannot be checked
     queues: tuple[Subject, ...] = ()  # that cause an alarm, the main cause first
-    basis: str = ""  # what its rule needs in order to follow it up, also on another member
+    basis: str = ""  # `follow_up` as text, only for members of release 0.12
     pause_seconds: float = 0.0  # it ends when its cause has been seen to be absent for longer
     id: str = ""  # the same from its beginning to its end
     since: float = 0.0  # when it was raised
     confirmed: bool = True  # False while its cause cannot be observed
     ends_at: float | None = None  # at the latest, while its cause is seen to be absent
     backlog: Points = ()  # the messages in its queue, or in the first of `queues`
+    follow_up: FollowUp = field(default_factory=FollowUp)
 
     def anonymous(self) -> "WorkloadWarning":
         subject = replace(self.subject, name="") if self.subject.type is SubjectType.ACCOUNT else self.subject
         remedy = tuple(step for step in self.remedy if not step.names_client)
-        return replace(self, subject=subject, culprit="", clients=(), remedy=remedy, basis="")
+        return replace(self, subject=subject, culprit="", clients=(), remedy=remedy, basis="", follow_up=FollowUp())
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,6 +180,11 @@ class WorkloadReport:
     queues: tuple[BusyQueue, ...] = ()  # busiest first
     accounts: tuple[BusyAccount, ...] = ()
 
+    @property
+    def has_figures(self) -> bool:
+        is_measured = any(member != MemberGauges(member.node) for member in self.members)
+        return is_measured or bool(self.queues or self.accounts)
+
     def count(self, kind: WarningKind) -> int | None:
         """None if there is no such warning, but that could not be checked."""
         count = sum(warning.kind is kind for warning in self.warnings)
@@ -173,7 +195,7 @@ class WorkloadReport:
         return replace(self, warnings=tuple(warning.anonymous() for warning in self.warnings), accounts=())
 
     def outdated(self, reason: str) -> "WorkloadReport":
-        """Its warnings stand until somebody sees them end. Its figures do not."""
+        """Its warnings stand until a member sees them end. Its figures do not."""
         warnings = tuple(replace(warning, confirmed=False, ends_at=None) for warning in self.warnings)
         unchecked = (Unchecked(tuple(WarningKind), reason),)
         return replace(self, warnings=warnings, unchecked=unchecked, members=(), queues=(), accounts=())

@@ -53,6 +53,7 @@ class QueueSample:
     drops_head: bool = False  # at a length limit
     delivery_limit: int | None = None
     policy: str = ""
+    fixed_overflow: str = ""  # which no policy overrides: a classic queue's argument, or an operator policy's
 
     @property
     def subject(self) -> Subject:
@@ -129,6 +130,7 @@ class ClientSample:
     publish_rate: float = 0.0
     deliver_rate: float = 0.0
     main_connections: Mapping[str, str] = field(default_factory=dict)  # by field: the name that has most of it
+    is_worker: bool = False  # the account has the tag of our workers
 
 
 class LimitScope(StrEnum):
@@ -153,7 +155,8 @@ class DownLink:
     type: SubjectType
     vhost: str
     name: str  # of the shovel, or of the federation's upstream
-    reason: str = ""
+    reason: str = ""  # it names no account
+    reply: str = ""  # of a broker, which may name one
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,3 +172,4 @@ class Sample:
     limits: tuple[LimitSample, ...] = ()
     links: tuple[DownLink, ...] = ()
     intended: object = None  # the value of that global parameter
+    is_converting: bool = False  # according to the operation record in Redis

@@ -157,3 +157,27 @@ def test_the_monitor_logs_a_warning_once_despite_new_figures_and_outages(bench: 
     headings = [call.args[0].split()[:2] for call in journal.say.call_args_list if not call.args[0].startswith(" ")]
 
     assert headings == [["WARNING", "alarm,"], ["WARNING", "connections,"], ["not", "checked"], ["all", "kinds"]]
+
+
+@pytest.mark.parametrize(
+    ("report", "kinds"),
+    [
+        (None, None),
+        (quiet().outdated("no sample"), None),
+        (replace(troubled(), omitted=1), None),
+        (replace(quiet(), unchecked=(NO_LINKS,)), []),
+    ],
+)
+def test_an_unchecked_queue_is_not_shown_as_fine(bench: Bench, run: Run, monkeypatch, report, kinds) -> None:
+    rows = [{"vhost": "/fog", "name": "mail", "type": "quorum"}]
+    monkeypatch.setattr(queues, "list_queues", lambda *_: QueueListing(queues_of(rows), 0))
+    publish(bench, report)
+
+    assert json.loads(run("queues", "--json")[1])[0]["warnings"] == kinds
+
+
+@pytest.mark.parametrize("members", [(), (MemberGauges("rabbit@a"),)])
+def test_top_fails_on_a_fresh_report_without_figures(bench: Bench, run: Run, members) -> None:
+    publish(bench, replace(quiet().outdated("no sample"), members=members))
+
+    assert (run("top")[0], run("top", "--json")[0]) == (69, 69)

@@ -100,8 +100,11 @@ reading(#{<<"weigh_queues">> := Weighs}, #{read_at := ReadAt, link_errors := Lin
     end,
     Seconds = case ReadAt of none -> null; _ -> max(1, Now - ReadAt) / 1000 end,
     Counts = application:get_env(rabbit, collect_statistics, none) =:= fine,
-    lists:foldl(Read, {#{seconds => Seconds, counts_messages => Counts}, State#{read_at := Now, link_errors := #{}}},
-        Readers).
+    %% All rates come from the clients' counts, which add up until they are read.
+    case lists:foldl(Read, {#{seconds => Seconds, counts_messages => Counts}, State#{link_errors := #{}}}, Readers) of
+        {#{clients := _} = Parts, After} -> {Parts, After#{read_at := Now}};
+        WithoutRates -> WithoutRates
+    end.
 
 %% The event handler. It runs in RabbitMQ's event manager, so it only passes on what the meter needs.
 

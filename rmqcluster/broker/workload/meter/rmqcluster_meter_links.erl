@@ -3,7 +3,7 @@
 -export([read/1, defined_shovels/0, reason/1]).
 -import(rmqcluster_meter_tools, [text/1]).
 
-%% {{Type, VHost, Name}, running | Reason}. `Errors` are the last failures of shovels, which a new attempt hides.
+%% {{Type, VHost, Name}, running | {Reason, Reply}}. `Errors` are shovels' last failures, which a new attempt hides.
 read(Errors) ->
     [shovel(element(1, Row), element(3, Row), Errors) || Row <- status(rabbit_shovel_status)]
         ++ [federation(maps:from_list(Link)) || Link <- status(rabbit_federation_status)].
@@ -20,7 +20,7 @@ shovel({VHost, Name} = Shovel, Status, Errors) ->
     {{shovel, text(VHost), text(Name)}, case Status of
         {running, _} -> running;
         {terminated, Reason} -> reason(Reason);
-        _ -> maps:get(Shovel, Errors, <<>>)
+        _ -> maps:get(Shovel, Errors, {<<>>, <<>>})
     end}.
 
 federation(#{vhost := VHost, upstream := Upstream, status := Status} = Link) ->
@@ -30,15 +30,22 @@ federation(#{vhost := VHost, upstream := Upstream, status := Status} = Link) ->
     end}.
 
 %% An error term may hold the link's whole configuration, password included. So only its atoms are kept, the replies
-%% of a broker, and the plugins' own phrases.
-reason([Character | _] = Phrase) when is_integer(Character) -> iolist_to_binary(matching(Phrase, "^[a-z ]+$"));
-reason(Term) -> text(iolist_to_binary(lists:join(": ", lists:sublist(words(Term), 4)))).
+%% of a broker, and the plugins' own phrases. A reply may name an account, so the reason has only its code.
+reason([Character | _] = Phrase) when is_integer(Character) -> {joined(captured(Phrase, "^[a-z ]+$")), <<>>};
+reason(Term) ->
+    {Words, Replies} = lists:unzip(lists:sublist(words(Term), 4)),
+    {joined(Words), joined(lists:append(Replies))}.
 
-words(Atom) when is_atom(Atom) -> [atom_to_binary(Atom) || not lists:member(Atom, [error, shutdown, badmatch])];
+joined(Texts) -> text(iolist_to_binary(lists:join(": ", Texts))).
+
+words(Atom) when is_atom(Atom) -> [{atom_to_binary(Atom), []} || not lists:member(Atom, [error, shutdown, badmatch])];
 words(Tuple) when is_tuple(Tuple), tuple_size(Tuple) =< 3 -> lists:flatmap(fun words/1, tuple_to_list(Tuple));
 words(Other) ->
     Codes = "ACCESS_REFUSED|NOT_FOUND|NOT_ALLOWED|PRECONDITION_FAILED|RESOURCE_LOCKED|CONNECTION_FORCED",
-    matching(Other, "^(" ++ Codes ++ ") - [^@]*$").
+    [{Code, [Reply]} || [Reply, Code] <- [captured(Other, "^(" ++ Codes ++ ") - [^@]*$")]].
 
-matching(Text, Pattern) ->
-    [Text || rmqcluster_meter_tools:attempt(fun() -> re:run(Text, Pattern, [{capture, none}]) end) =:= match].
+captured(Text, Pattern) ->
+    case rmqcluster_meter_tools:attempt(fun() -> re:run(Text, Pattern, [{capture, all, binary}]) end) of
+        {match, Groups} -> Groups;
+        _ -> []
+    end.

@@ -1,6 +1,6 @@
 %% The queues that this broker leads: what waits in them, who holds their messages, and for how long.
 %%
-%% No function of RabbitMQ tells which messages a consumer holds, so this reads the queues' own state.
+%% No function of RabbitMQ reports which messages a consumer holds, so this reads the queues' own state.
 -module(rmqcluster_meter_queues).
 -export([read/2]).
 -import(rmqcluster_meter_tools, [now_ms/0, attempt/1, grouped/1, largest/3, setting/2, query_replica/2]).

@@ -22,7 +22,6 @@ take(#{<<"mark">> := Mark} = Options) ->
     Shown = largest(queues_max(), fun({_, Row}) -> weight(Row) end, Queues),
     #{members => [member(Node, Reading, Open) || {Node, Reading} <- Readings],
       down => Members -- Running, silent => Running -- [Node || {Node, _} <- Readings],
-      lacking_code => [Node || {Node, {error, {exception, undef, _}}} <- Answers],
       queues => [Row || {_, Row} <- Shown], omitted_queues => length(Queues) - length(Shown),
       policies => policies([Q || {Q, _} <- Shown]),
       exchanges => exchanges(ByResource, Readings),
@@ -87,6 +86,7 @@ queue(Q, {Leader, Counted}, Consumers, ByResource) ->
         #{is_probed := IsProbed} -> (maps:remove(is_probed, Counted))#{is_unprobed => not IsProbed}
     end,
     Fields = Counts#{leader => Leader, consumers => Consumers, policy => policy_name(Q),
+        fixed_overflow => fixed_overflow(Q),
         publish_rate => total(Flow(routed)), deliver_rate => total(Flow(delivered)),
         ack_rate => total(Flow(acknowledged)), redeliver_rate => total(Flow(redelivered)),
         publishers => shares(3, Flow(routed)), redelivered_to => shares(3, Flow(redelivered)),
@@ -96,6 +96,17 @@ queue(Q, {Leader, Counted}, Consumers, ByResource) ->
     Given = maps:filter(fun(_, Value) -> not lists:member(Value, [0, false, null, [], <<>>]) end, Fields),
     Type = type(amqqueue:get_type(Q)),
     Given#{vhost => text(VHost), name => text(Queue), type => Type, delivery_limit => delivery_limit(Type, Q)}.
+
+%% A classic queue's argument wins over all policies, and a quorum queue's over none.
+fixed_overflow(Q) ->
+    Argument = rabbit_misc:table_lookup(amqqueue:get_arguments(Q), <<"x-overflow">>),
+    case {amqqueue:get_type(Q), Argument, amqqueue:get_operator_policy(Q)} of
+        {rabbit_classic_queue, {_, Overflow}, _} -> Overflow;
+        {_, _, [_ | _] = Policy} ->
+            Definition = rabbit_data_coercion:to_proplist(proplists:get_value(definition, Policy)),
+            proplists:get_value(<<"overflow">>, Definition, null);
+        _ -> null
+    end.
 
 delivery_limit(quorum, Q) ->
     case {setting(Q, <<"delivery-limit">>), application:get_key(rabbit, vsn)} of
@@ -164,9 +175,15 @@ urgency(Field) -> maps:get(Field, #{connect_rate => 100, channel_rate => 100, co
 client({Account, Address}, Amounts) ->
     Main = fun(Field) -> shares(1, [{Client, Amount} || {Client, What, Amount} <- Amounts, What =:= Field]) end,
     Sums = sums([{Field, Amount} || {_, Field, Amount} <- Amounts]),
-    Sums#{account => Account, address => Address, main_connections => maps:from_list(
+    Sums#{account => Account, address => Address, is_worker => is_worker(Account), main_connections => maps:from_list(
         [{Field, Name} || Field <- [connections, channels, connect_rate, channel_rate],
             [_, _, Name, Amount] <- Main(Field), Name =/= <<>>, 2 * Amount > map_get(Field, Sums)])}.
+
+is_worker(Account) ->
+    true =:= attempt(fun() ->
+        {ok, User} = rabbit_auth_backend_internal:lookup_user(Account),
+        lists:member(<<"worker">>, [text(Tag) || Tag <- internal_user:get_tags(User)])
+    end).
 
 %% Limits: those of which at least half is used, each with its largest user.
 
@@ -194,9 +211,9 @@ limit_of(_, _) -> null.
 %% has a link for each exchange and queue.
 
 links(Readings) ->
-    States = grouped([{Shovel, <<>>} || Shovel <- rmqcluster_meter_links:defined_shovels()]
+    States = grouped([{Shovel, {<<>>, <<>>}} || Shovel <- rmqcluster_meter_links:defined_shovels()]
         ++ [Link || {_, #{links := Links}} <- Readings, Link <- Links]),
-    lists:sublist([#{type => Type, vhost => VHost, name => Name, reason => lists:max(Reasons)}
+    lists:sublist([#{type => Type, vhost => VHost, name => Name, reason => Reason, reply => Reply}
         || {{Type, VHost, Name}, Own} <- lists:sort(maps:to_list(States)),
-           [_ | _] = Reasons <- [[State || State <- Own, State =/= running]],
+           [_ | _] = Reasons <- [[State || State <- Own, State =/= running]], {Reason, Reply} <- [lists:max(Reasons)],
            Type =:= federation orelse not lists:member(running, Own)], rows_max()).

@@ -1,0 +1,42 @@
+"""The meter's own logic, in an Erlang VM without a broker."""
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from rmqcluster.broker.erlang import SMALL_VM
+from rmqcluster.broker.workload import sampler
+
+
+def assert_in_erlang(module, matches):
+    if shutil.which("erl") is None:
+        pytest.skip("needs Erlang")
+    program = f"""try
+        [begin {{ok, M, Code}} = compile:file(M, [binary, export_all]), code:load_binary(M, "", Code) end
+            || M <- [rmqcluster_meter_tools, {module}]],
+        {matches}, halt(0)
+    catch _:Why -> erlang:display(Why), halt(1) end."""
+    argv, sources = ["erl", *SMALL_VM, "-noshell", "-eval", program], Path(sampler.__file__).parent / "meter"
+    done = subprocess.run(argv, cwd=sources, capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_counts_that_could_not_be_read_keep_the_time_that_they_cover():
+    assert_in_erlang(
+        "rmqcluster_meter",
+        """State = #{read_at => 7, link_errors => #{}, clients => unreadable},
+        {_, #{read_at := 7}} = rmqcluster_meter:reading(#{<<"weigh_queues">> => false}, State)""",
+    )
+
+
+def test_a_brokers_reply_is_kept_apart_from_its_code():
+    assert_in_erlang(
+        "rmqcluster_meter_links",
+        """Reason = fun rmqcluster_meter_links:reason/1,
+        {<<"closed: NOT_ALLOWED">>, <<"NOT_ALLOWED - ada">>} = Reason({error, {closed, 530, <<"NOT_ALLOWED - ada">>}}),
+        {<<"refused: ACCESS_REFUSED">>, <<"ACCESS_REFUSED - ada">>} = Reason({refused, "ACCESS_REFUSED - ada"}),
+        {<<"failed to connect">>, <<>>} = Reason("failed to connect"),
+        {<<>>, <<>>} = Reason({error, <<"NOT_FOUND - amqp://ada:secret@host">>})""",
+    )
