@@ -28,6 +28,8 @@ def of_parameter(function: Callable[..., Any], place: str | int) -> Hints:
 def of_field(hint: Any, name: str) -> Hints:
     """Of a dataclass, a TypedDict or a NamedTuple, which may be generic."""
     kind = class_of(hint)
+    if hint is kind:
+        return _of_plain_field(kind, name)
     variables = dict(zip(getattr(kind, "__parameters__", ()), get_args(hint), strict=False))
     return _alternatives(_field(kind, name), variables)
 
@@ -41,7 +43,7 @@ def of_item(hints: Hints, index: int) -> Hints:
         elif arguments:
             is_fixed = kind is tuple and arguments[-1] is not ...
             allowed += _all(arguments[index : index + 1] if is_fixed else arguments[:1], {})
-    return allowed
+    return _distinct(allowed)
 
 
 def of_key(hints: Hints) -> Hints:
@@ -55,15 +57,25 @@ def of_value(hints: Hints, key: object) -> Hints:
             allowed += of_field(hint, str(key))
         else:
             allowed += _all(get_args(hint)[1:], {})
-    return allowed
+    return _distinct(allowed)
 
 
 def class_of(hint: Any) -> Any:
-    return get_origin(hint) or hint
+    return hint if type(hint) is type else get_origin(hint) or hint
+
+
+def _distinct(hints: Hints) -> Hints:
+    """Or the alternatives of a recursive union would double at each level. Not every hint has a hash."""
+    return hints if len(hints) < 2 else tuple(hint for at, hint in enumerate(hints) if hints.index(hint) == at)
 
 
 def _is_mapping(hint: Any) -> bool:
     return issubclass(class_of(hint), Mapping)
+
+
+@lru_cache(maxsize=4096)
+def _of_plain_field(kind: type, name: str) -> Hints:
+    return _alternatives(_field(kind, name), {})
 
 
 @lru_cache(maxsize=4096)

@@ -9,9 +9,12 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
+from rmqcluster.errors import ConfigurationError
 from rmqcluster.protocol.annotations import of_parameter
-from rmqcluster.protocol.extended import Packer, check_same, unpack
+from rmqcluster.protocol.effort import TooMuchEffort
+from rmqcluster.protocol.extended import Packer, Unpacker, check_same, repeats_too_much
 from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX
+from rmqcluster.protocol.positions import by_current_names
 from rmqcluster.protocol.scalars import without_tags
 from rmqcluster.strict_json import DEPTH_MAX, parse_json
 
@@ -23,7 +26,8 @@ _TYPES = (
     "use str, int, float, bool, None, UUID, datetime, date, time, timedelta, Decimal, bytes, "
     "annotated enums, dataclasses and pydantic models, and lists and dicts of them"
 )
-_dumps = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
+_ENDLESS = f"contains itself or is nested too deeply; the limit is {DEPTH_MAX} levels"
+_dumps = json.JSONEncoder(separators=(",", ":"), allow_nan=False, check_circular=False).encode  # `_plain` finds cycles
 
 
 class UnfitValue(TypeError, ValueError):
@@ -32,6 +36,10 @@ class UnfitValue(TypeError, ValueError):
 
 class UnreadableValue(UnfitValue):
     """It is too large, too deep, or no JSON."""
+
+
+class OversizedValue(UnreadableValue, ConfigurationError):
+    """It is too large even to encode. Programs know a payload that is too large as a ConfigurationError."""
 
 
 def type_name(error: BaseException) -> str:
@@ -49,13 +57,17 @@ def is_extended(payload: bytes) -> bool:
 def payload_from(function: "TaskFunction[..., Any]", arguments: Mapping[str, Any]) -> bytes:
     """Of arguments by name. Raises UnfitValue for those that a worker would refuse."""
     what = f"an argument of {function.name}()"
-    return _plain(arguments, what) or _extended(
-        {Packer().pack(name): _packed(function, name, value) for name, value in arguments.items()}, what
-    )
+    if data := _plain(arguments, what):
+        return data
+    unpacker = Unpacker()
+    packed = {Packer().pack(name): _packed(function, name, value, unpacker) for name, value in arguments.items()}
+    return _extended(packed, what)
 
 
-def arguments_of(function: "TaskFunction[..., Any]", payload: bytes) -> tuple[list[Any], dict[str, Any]]:
-    """Raises UnfitValue."""
+def arguments_of(
+    function: "TaskFunction[..., Any]", payload: bytes, positional: int = 0
+) -> tuple[list[Any], dict[str, Any]]:
+    """The first `positional` follow their parameters when those are renamed. Raises UnfitValue."""
     advice = 'give the arguments as a JSON object, like {"width": 400}, or as an array'
     try:
         given = parse_json(payload.removeprefix(PREFIX)) if payload.strip() else {}
@@ -64,18 +76,22 @@ def arguments_of(function: "TaskFunction[..., Any]", payload: bytes) -> tuple[li
     if not isinstance(given, dict | list):
         raise UnfitValue(f"the payload of {function.name}() is a single value; {advice}")
     if not is_extended(payload):
-        return ([], given) if isinstance(given, dict) else (given, {})
+        return (
+            ([], by_current_names(given, positional, function._signature)) if isinstance(given, dict) else (given, {})
+        )
+    unpacker = Unpacker(len(payload))
     if isinstance(given, list):
-        return [_unpacked(function, place, packed) for place, packed in enumerate(given)], {}
+        return [_unpacked(function, place, packed, unpacker) for place, packed in enumerate(given)], {}
     with _refusing(f"the payload of {function.name}()"):
-        named = {str(unpack(name, None)): packed for name, packed in given.items()}
-    return [], {name: _unpacked(function, name, packed) for name, packed in named.items()}
+        named = {str(unpacker.unpack(name, None)): packed for name, packed in given.items()}
+    named = by_current_names(named, positional, function._signature)
+    return [], {name: _unpacked(function, name, packed, unpacker) for name, packed in named.items()}
 
 
 def result_of(function: "TaskFunction[..., Any]", value: object) -> bytes:
     """What a function has returned. Raises UnfitValue."""
     what = f"the result of {function.name}()"
-    data = _plain(value, what) or _extended(_packed(function, "return", value), what)
+    data = _plain(value, what) or _extended(_packed(function, "return", value, Unpacker()), what)
     if len(data) > PAYLOAD_BYTES_MAX:
         size = f"{len(data)} bytes as JSON, and the limit is {PAYLOAD_BYTES_MAX}"
         raise UnreadableValue(f"{what} has {size}; store it elsewhere and return where it is")
@@ -88,7 +104,7 @@ def value_of(result: bytes, function: Callable[..., Any] | None = None) -> Any:
     if not is_extended(result):
         return given
     with _refusing("it"):
-        return unpack(given, function and of_parameter(function, "return"))
+        return Unpacker(len(result)).unpack(given, function and of_parameter(function, "return"))
 
 
 def as_plain_json(result: bytes) -> bytes:
@@ -99,27 +115,37 @@ def as_plain_json(result: bytes) -> bytes:
     return result
 
 
-def _packed(function: "TaskFunction[..., Any]", name: str, value: object) -> Any:
+def _packed(function: "TaskFunction[..., Any]", name: str, value: object, unpacker: Unpacker) -> Any:
     packer, what = Packer(), _subject(function, name)
     try:
         packed = packer.pack(value)
-        text = _dumps(packed) if packer.has_objects else ""
+        text = _dumps(packed) if packer.needs_check else ""
     except RecursionError:
-        raise UnfitValue(f"{what} contains itself or is nested too deeply; the limit is {DEPTH_MAX} levels") from None
+        raise UnfitValue(f"{what} {_ENDLESS}") from None
+    except TooMuchEffort as error:
+        raise UnfitValue(f"{what} does not fit: {error}") from None
     except (TypeError, ValueError) as error:
         raise UnfitValue(f"{what} is not JSON ({error}); {_TYPES}") from None
     if text:
+        unpacker.allow(len(text))
         with _refusing(what):
-            check_same(value, unpack(parse_json(text), of_parameter(function.function, name)))
+            check_same(value, unpacker.unpack(parse_json(text), of_parameter(function.function, name)))
     return packed
 
 
-def _unpacked(function: "TaskFunction[..., Any]", place: str | int, packed: object) -> Any:
+def _unpacked(function: "TaskFunction[..., Any]", place: str | int, packed: object, unpacker: Unpacker) -> Any:
     with _refusing(_subject(function, place)):
-        return unpack(packed, of_parameter(function.function, place))
+        return unpacker.unpack(packed, of_parameter(function.function, place))
 
 
 def _plain(value: object, what: str) -> bytes | None:
+    """None if JSON cannot carry it. Raises UnfitValue for what would take too long to encode in either form."""
+    try:
+        if repeats_too_much(value):
+            size = f"more than the limit of {PAYLOAD_BYTES_MAX} bytes as JSON"
+            raise OversizedValue(f"{what} has {size}, which repeats its shared parts; store it elsewhere")
+    except RecursionError:
+        raise UnfitValue(f"{what} {_ENDLESS}") from None
     try:
         data = _dumps(value).encode()
     except (TypeError, ValueError, RecursionError):
@@ -136,7 +162,7 @@ def _extended(packed: object, what: str) -> bytes:
 
 
 def _within_depth(data: bytes, what: str) -> bytes:
-    if data.count(b"[") + data.count(b"{") > DEPTH_MAX:
+    if len(data) > 2 * DEPTH_MAX and data.count(b"[") + data.count(b"{") > DEPTH_MAX:
         try:
             parse_json(data)  # as the receiver will
         except ValueError as error:
@@ -153,5 +179,5 @@ def _subject(function: "TaskFunction[..., Any]", place: str | int) -> str:
 def _refusing(what: str) -> Iterator[None]:
     try:
         yield
-    except (TypeError, ValueError, RecursionError) as error:
+    except (TypeError, ValueError, RecursionError, TooMuchEffort) as error:
         raise UnfitValue(f"{what} does not fit: {error}") from None
