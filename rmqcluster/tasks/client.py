@@ -10,7 +10,7 @@ from rmqcluster.config.app_env import CONNECT_LATER
 from rmqcluster.errors import OperationRefused
 from rmqcluster.tasks import calls, explanation, transactions, waiting
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.deploys import DefinitionsPlan
+from rmqcluster.tasks.deploys import ProjectPlan
 from rmqcluster.tasks.errors import StillRunning as StillRunning
 from rmqcluster.tasks.errors import TaskFailed
 from rmqcluster.tasks.outcomes import TaskId, result_of
@@ -220,11 +220,11 @@ class Tasks:
         """What `apply` would change, line by line."""
         return self._pool.run(catalog.differences(definitions))
 
-    def plan_deploy(self, definitions: Sequence[Definition], project: str) -> DefinitionsPlan:
+    def plan_deploy(self, definitions: Sequence[Definition], project: str) -> ProjectPlan:
         """What changes if these are all the definitions that the project has now."""
         return self._pool.run(projects.plan(definitions, project))
 
-    def deploy(self, plan: DefinitionsPlan) -> None:
+    def deploy(self, plan: ProjectPlan) -> None:
         """Apply a project's definitions, and stop the schedules that it has removed."""
         self._pool.run(projects.deploy(plan, self._by))
 

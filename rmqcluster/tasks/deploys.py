@@ -27,7 +27,7 @@ class RemovedDefinition:
 
 
 @dataclass(frozen=True, slots=True)
-class DefinitionsPlan:
+class ProjectPlan:
     """What `Tasks.deploy` will do."""
 
     project: str

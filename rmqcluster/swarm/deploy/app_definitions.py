@@ -1,10 +1,11 @@
 """The definitions of the user's functions: read in the workers' image, applied where the schedulers are."""
 
+import os
 import uuid
 from collections.abc import Sequence
 from contextlib import suppress
 
-from rmqcluster.commands import BUILD, UP, Command
+from rmqcluster.commands import BUILD, BUILD_UP, UP, Command
 from rmqcluster.config import app_env, app_files, files
 from rmqcluster.errors import CommandFailed, ConfigurationError
 from rmqcluster.process import programs
@@ -16,7 +17,8 @@ from rmqcluster.swarm.engine.client import Engine, docker_errors
 from rmqcluster.swarm.facts import EngineUnavailable
 from rmqcluster.swarm.project import worker_wiring
 from rmqcluster.swarm.project.wanted import Project
-from rmqcluster.swarm.project.worker_wiring import APP, IMAGE
+from rmqcluster.swarm.project.worker_wiring import APP, APP_FROM, IMAGE
+from rmqcluster.tasks.project_name import project_name
 from rmqcluster.text import Say, quoted
 from rmqcluster.worker.masking import Masker
 
@@ -29,6 +31,11 @@ _NO_FUNCTION_TASKS, _NO_ENV_FILE = 3, 4
 _PROBE_ENV_FILE = f"""
 import importlib.util, sys
 sys.exit(0 if importlib.util.find_spec("rmqcluster.config.app_env") else {_NO_ENV_FILE})
+"""
+_NO_PROJECTS = 5
+_PROBE_PROJECTS = f"""
+import importlib.util, sys
+sys.exit(0 if importlib.util.find_spec("rmqcluster.tasks.deploys") else {_NO_PROJECTS})
 """
 _PROBE = f"""
 import sys, rmqcluster
@@ -94,12 +101,20 @@ def read(engine: Engine, project: Project, image: str, scheduler_image: str) -> 
     return said.out
 
 
-def apply(inside: Inside, text: str, say: Say) -> None:
-    """Raises CommandFailed."""
+def apply(inside: Inside, project: Project, text: str, say: Say) -> None:
+    """Also stops the schedules that the application has removed. Raises CommandFailed."""
+    source = project.directory / project.variables.get(APP_FROM, "")
+    # Relative, as each manager may keep the stack's files in another place.
+    name = project_name(source, f"{project.stack}:{os.path.relpath(source, project.directory)}")
 
     def once() -> str:
-        command = ["rmqcluster", "task", "definitions", "apply", "--yes", "-"]
-        said = _docker(inside.engine, ["exec", "-i", inside.container(SCHEDULER), *command], text)
+        scheduler = ["exec", "-i", inside.container(SCHEDULER)]
+        command = [*scheduler, "rmqcluster", "task", "definitions", "apply", "--yes", "-"]
+        probe = [*scheduler, "python3", "-c", _PROBE_PROJECTS]
+        said = _docker(inside.engine, [*command, f"--project={name}"], text)
+        if said.code and _docker(inside.engine, probe, "").code == _NO_PROJECTS:
+            say(f"warning: the schedulers' image is too old to stop the schedules that were removed. Type:  {BUILD_UP}")
+            said = _docker(inside.engine, command, text)
         if said.code:
             raise CommandFailed((said.err or said.out).strip() or f"it exited with {said.code}")
         return said.out.strip()

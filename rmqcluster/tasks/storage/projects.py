@@ -6,7 +6,7 @@ from dataclasses import replace
 from rmqcluster.errors import WrongArgument
 from rmqcluster.tasks import deploys
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.deploys import DefinitionsPlan, StoredDefinition
+from rmqcluster.tasks.deploys import ProjectPlan, StoredDefinition
 from rmqcluster.tasks.storage import catalog
 from rmqcluster.tasks.storage.compatibility import DEFINITIONS, query
 from rmqcluster.tasks.storage.steps import Statement, Steps
@@ -19,7 +19,7 @@ _WAITING = """
     where definition = any(%s) and state = 'waiting' and cancel_by is null group by definition"""
 
 
-def plan(definitions: Sequence[Definition], project: str) -> Steps[DefinitionsPlan]:
+def plan(definitions: Sequence[Definition], project: str) -> Steps[ProjectPlan]:
     """Raises WrongArgument."""
     if not (project.strip() and project.isprintable()):
         raise WrongArgument(f"{project!r} cannot name a project; give a line of text, like shop")
@@ -28,10 +28,10 @@ def plan(definitions: Sequence[Definition], project: str) -> Steps[DefinitionsPl
     waiting = yield Statement(_WAITING, (deploys.left_without_function(removed, definitions),))
     differences = yield from catalog.differences(definitions)
     unclaimed = deploys.unclaimed_schedules(definitions, stored, removed)
-    return DefinitionsPlan(project, tuple(definitions), differences, removed, dict(waiting), unclaimed)
+    return ProjectPlan(project, tuple(definitions), differences, removed, dict(waiting), unclaimed)
 
 
-def deploy(agreed: DefinitionsPlan, by: str) -> Steps[None]:
+def deploy(agreed: ProjectPlan, by: str) -> Steps[None]:
     """All or nothing. A removed definition that has changed since the plan stays as it is."""
     stored = yield from _stored()
     by_name = {entry.definition.name: entry for entry in stored}
