@@ -56,7 +56,7 @@ def reuse_django_backends() -> None:
 
 def keep_django_backends() -> None:
     """After a task, in its context."""
-    handlers = [getattr(sys.modules.get(module), name, ()) for module, name in _BACKEND_HANDLERS.items()]
+    handlers: list[Any] = [getattr(sys.modules.get(module), name, ()) for module, name in _BACKEND_HANDLERS.items()]
     used = [(handler, alias) for handler in handlers for alias in handler if hasattr(handler._connections, alias)]
     if used:
         _idle_backends.append([(handler, alias, handler[alias]) for handler, alias in used])

@@ -69,6 +69,7 @@ AT_THE_START = {
     "locale": ["en-us", "UTC"],
     "urls": ["/shop/", None],
     "backends": [0, 1],
+    "log": "",
 }
 
 
@@ -88,6 +89,6 @@ def test_each_task_of_a_process_begins_with_the_same_context_and_backends(caller
         how = Ticket("call", attempt, "token"), "job", "", "", Limits(), b"", f"jobs:{function}"
         caller.slots.start(Offer(*how, concurrency=concurrency), SharedSlot("job", (), 2) if concurrency > 1 else None)
         result = caller.result()
-        assert (result.error, result.log) == ("", "")
-        seen.append(json.loads(result.output))
+        assert not result.error, result.log
+        seen.append(json.loads(result.output) | {"log": result.log})
     assert seen == [AT_THE_START | {"pid": seen[0]["pid"]}] * 3
