@@ -49,6 +49,7 @@ def in_place_of_workers(link: Path, say: Say) -> Iterator[DemoState]:
             tasks.stop_workers(demo, say)
             stopped = dict.fromkeys(tasks.WORKERS, ServiceState(0))  # so that `status` misses them after a kill
             demo = replace(demo, tasks={**demo.tasks, **stopped}, development_worker=myself())
+            demo = replace(demo, worker_settings=tasks.worker_settings(demo))  # or `up` would end it to apply them
             state.save(demo)
         yield demo
 
@@ -80,7 +81,7 @@ class DevelopmentWorker:
 
     def __init__(self, demo: DemoState, app: DemoApp, say: Say, on_run: Callable[[Offer | Result], object]) -> None:
         self._demo, self._app, self._say, self._on_run = demo, app, say, on_run
-        self._reader = Reader(tasks.worker_settings(demo), None, lenient=False)
+        self._reader = Reader(demo.worker_settings, None, lenient=False)
         self._threads = ThreadPoolExecutor(WORKERS_MAX, "worker")
         self._workers: dict[Future[None], Worker] = {}
 
