@@ -7,14 +7,14 @@ from datetime import UTC, datetime
 from typing import Any, NoReturn
 
 from rmqcluster.commands import Command
-from rmqcluster.errors import WrongArgument
+from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.storage import compatibility
 from rmqcluster.tasks.storage.compatibility import DEFINITIONS, query
 from rmqcluster.tasks.storage.database import audit_line
-from rmqcluster.tasks.storage.listings import IS_DEFINED as IS_DEFINED
 from rmqcluster.tasks.storage.steps import Statement, Steps
 
+IS_DEFINED = "not content ? 'deleted'"  # of a row of `DEFINITIONS`; see `deletion`
 _NAMES = f"select name from {DEFINITIONS} where {IS_DEFINED} order by name limit 20"  # noqa: S608 - made of constants
 _NAMED = f"select * from {DEFINITIONS} where name = any(%s)"  # noqa: S608 - made of constants
 _WRITE = """
@@ -97,6 +97,8 @@ def _writing(wanted: Definition, row: Any, now: datetime, by: str) -> list[State
     # A run that is due stays due unless the schedule changes.
     keeps_run = before is not None and (before.schedule, before.time_zone) == (wanted.schedule, wanted.time_zone)
     values = {"name": wanted.name, "keeps_run": keeps_run, "next_run": wanted.next_run(now), "was_deleted": was_deleted}
+    if wanted.schedule and not keeps_run and values["next_run"] is None:
+        raise ConfigurationError(f"[{wanted.name}] schedule: it is never due in {wanted.time_zone}; change it")
     audited = before and {key: value for key, value in row.content.items() if key in _KEYS}
     return [
         Statement(_WRITE, values | {"content": json.dumps(compatibility.first_content(wanted))}),

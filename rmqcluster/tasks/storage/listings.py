@@ -2,7 +2,6 @@
 
 from rmqcluster.tasks.storage import compatibility
 
-IS_DEFINED = "not content ? 'deleted'"  # of a row of `compatibility.DEFINITIONS`; see `deletion`
 # For programs of earlier releases; `task list` uses `selection`.
 TASKS = """
     select id, definition, state, priority, attempt, submitted_at, error from task
@@ -22,7 +21,7 @@ DEFINITIONS = f"""
     select name, version, enabled, {compatibility.PROGRAM} as run,
         coalesce(content->>'function', '') as function, coalesce(content->>'tier', 'small') as tier, next_run,
         array_to_string(array(select jsonb_array_elements_text(content->'projects')), ', ') as project
-    from {compatibility.DEFINITIONS} where {IS_DEFINED} order by name"""  # noqa: S608 - made of constants
+    from {compatibility.DEFINITIONS} where not content ? 'deleted' order by name"""  # noqa: S608 - made of constants
 DEAD_LETTERS = """
     select number, at, exchange, routing_key, reason, length(body) as bytes, requeued from dead_letter
     order by number"""

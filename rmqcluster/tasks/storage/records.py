@@ -2,17 +2,20 @@
 
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 from uuid import UUID
 
 from rmqcluster.commands import Command
 from rmqcluster.errors import OperationRefused, WrongArgument
+from rmqcluster.protocol.task_ids import positional_of
 from rmqcluster.protocol.values import PREFIX
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of
+from rmqcluster.tasks.storage import unique_keys
+from rmqcluster.tasks.storage.catalog import IS_DEFINED
 from rmqcluster.tasks.storage.compatibility import DEFINITIONS, may_read, query
-from rmqcluster.tasks.storage.listings import IS_DEFINED
 from rmqcluster.tasks.storage.logs import WITHOUT_RESULT
 from rmqcluster.tasks.storage.schema import STARTING, WAKE
 from rmqcluster.tasks.storage.steps import Statement, Steps
@@ -32,6 +35,7 @@ RETRY_ID = """encode(overlay(substr(uuid_send(task.id), 1, 4) || substr(sha256(u
     placing substr(uuid_send(task.id), 7, 4) from 7), 'hex')::uuid"""
 WAS_RETRIED = f"exists (select from task as retry where retry.id = {RETRY_ID})"
 HAS_DEFINITION = f"definition in (select name from {DEFINITIONS} where {IS_DEFINED})"  # noqa: S608
+_FOR_RETRY = f"{READABLE}, {RETRY_ID} as retry_id, {WAS_RETRIED} as was_retried"
 _FIRST_RETRIES = f"""
     with made as (
         insert into task (id, definition, payload, priority, submitted_by)
@@ -79,25 +83,38 @@ def cancel(task: str, by: str) -> Steps[None]:
 
 
 def retry(task: str, by: str) -> Steps[str]:
-    row = yield from find(task, f"{READABLE}, {RETRY_ID} as retry_id")
+    row = yield from find(task, _FOR_RETRY)
     if not State(row.state).is_final or row.state == State.SUCCEEDED:
         raise OperationRefused(f"task {row.id.hex} is {row.state}: only one that did not succeed can be tried again")
-    [first] = yield from query(first_retries([row.id.hex], by))
-    if first.tasks:
-        return str(row.retry_id.hex)
-    return (yield from submit_one(Submission(row.definition, by, priority=row.priority), row.payload))
+    unique_key = (yield from unique_keys.of_tasks([row.id.hex])).get(row.id.hex)
+    return (yield from _submit_again(row, by, unique_key))
 
 
-def first_retries(ids: Sequence[str], by: str) -> Statement:
-    """Retries those that were not retried yet. Its one row counts them, as `tasks`."""
+def first_retries(ids: Sequence[str], by: str) -> Steps[int]:
+    """Retries those that were not retried yet, and whose unique key is free. Returns how many."""
+    keys = yield from unique_keys.of_tasks(ids)
     rule, reason = STARTING
-    values = {"ids": list(ids), "by": printable(by, 200), "rule": rule, "reason": reason, "channel": WAKE}
-    return Statement(_FIRST_RETRIES, values)
+    values = {"by": printable(by, 200), "rule": rule, "reason": reason, "channel": WAKE}
+    [made] = yield from query(Statement(_FIRST_RETRIES, values | {"ids": [task for task in ids if task not in keys]}))
+    count: int = made.tasks
+    for task in filter(keys.__contains__, ids):
+        with suppress(OperationRefused, WrongArgument):  # another task has the key, or something was deleted
+            row = yield from find(task, _FOR_RETRY)
+            if not row.was_retried:
+                count += (yield from _submit_again(row, by, keys[task])) == row.retry_id.hex
+    return count
+
+
+def _submit_again(row: Any, by: str, unique_key: str | None) -> Steps[str]:
+    positional = positional_of(row.id.hex)
+    submission = Submission(row.definition, by, priority=row.priority, unique_key=unique_key, positional=positional)
+    return (yield from submit_one(submission, row.payload, task_id=None if row.was_retried else row.retry_id.hex))
 
 
 def look(task: str) -> Steps[dict[str, Any]]:
     row = yield from find(task)
     cut = {"id": row.id.hex, "payload": row.payload[:SHOWN_MAX], "result": (row.result or b"")[:SHOWN_MAX]}
+    cut["unique_key"] = (yield from unique_keys.of_tasks([row.id.hex])).get(row.id.hex)
     # First, so that a try that ends in between is not missing.
     others = (yield from rows(WITHOUT_RESULT, (row.id,))) if (yield from may_read("attempt_log")) else []
     attempts = yield from rows("select * from attempt where task = %s order by number", (row.id,))
