@@ -1,6 +1,7 @@
 """The development worker, and workers that come back after a failed deploy."""
 
 import os
+import signal
 import sqlite3
 import sys
 from contextlib import closing, contextmanager
@@ -155,7 +156,7 @@ def test_the_development_worker_runs_in_place_reloads_and_gives_its_place_back(t
         assert missed(demo) == ["not running: worker1, worker2"]
 
         with developing(demo) as (process, _):
-            process.terminate()
+            process.send_signal(signal.SIGINT)
             assert (process.wait(LOAD_SECONDS), tasks.missing(demo.state)) == (0, [])
         with developing(demo) as (process, _):
             assert not tasks.processes(demo.state, "worker1")

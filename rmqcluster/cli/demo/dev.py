@@ -2,6 +2,7 @@
 
 import logging
 import os
+import signal
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
@@ -53,6 +54,7 @@ def dev(
     _start_demo(link)
     logging.basicConfig(level=logging.WARNING, format="warning: %(message)s")
     logging.getLogger("pika").setLevel(logging.CRITICAL)
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # a script's background job begins by ignoring it
     with ended_in_order(), development.in_place_of_workers(link, _show) as demo:
         _show(f'if your application does not find the demo, give it the settings:  eval "$({DemoCommand("env")})"')
         with suppress(KeyboardInterrupt, SystemExit):
