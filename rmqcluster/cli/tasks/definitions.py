@@ -1,6 +1,6 @@
 """`task definitions` and `task dead`: what can be run, and messages that nobody would have."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
@@ -20,6 +20,7 @@ from rmqcluster.text import Say
 
 if TYPE_CHECKING:
     from rmqcluster.targets.stack import StackTarget
+    from rmqcluster.tasks.deploys import ProjectPlan
 
 
 @click.group()
@@ -97,10 +98,8 @@ def apply(
         wanted = read(files.as_text(files.read_stream(file, name), name, replace=True), name)
     with opened(session) as tasks:
         deploy = None if project is None else tasks.plan_deploy(wanted, project)
-        differences = list(deploy.differences) if deploy else tasks.differences(wanted)
-        document: dict[str, object] = {"changed": differences}
-        if deploy:
-            document |= {"stopped": deploy.stopped, "waiting": deploy.waiting, "unclaimed": deploy.unclaimed}
+        differences = deploy.differences if deploy else tasks.differences(wanted)
+        document = _document(differences, deploy)
 
         def store(_progress: Say) -> Printout:
             tasks.deploy(deploy) if deploy else tasks.apply(wanted)
@@ -110,6 +109,11 @@ def apply(
         plan = Printout("" if is_only_json else "\n".join(lines) or "nothing differs", document)
         questions = [Question("Apply this?")] if differences or (deploy and deploy.stopped) else []
         return carry_out(Proposal(plan, store, "the database", questions), options)
+
+
+def _document(differences: Sequence[str], deploy: "ProjectPlan | None") -> dict[str, object]:
+    removals = {"stopped": deploy.stopped, "waiting": deploy.waiting, "unclaimed": deploy.unclaimed} if deploy else {}
+    return {"changed": differences, **removals}
 
 
 @definitions.command()
