@@ -7,7 +7,7 @@ few seconds, and the supervisor, because it is long-lived and its memory matters
 import os
 import sys
 
-NEED_LINUX = ("demo", "entrypoint", "scheduler", "worker")  # they rely on /proc and prctl
+NEED_LINUX = ("demo", "dev", "entrypoint", "scheduler", "worker")  # they rely on /proc and prctl
 EXIT_CONFIGURATION = 78
 
 

@@ -71,7 +71,7 @@ def rotation_options(function: F) -> F:
 
 
 def app_options(function: F) -> F:
-    """Adds `MODULE...`, `--from`, `--secrets` and `--env-file`."""
+    """Adds `[MODULE]...`, `--from`, `--secrets` and `--env-file`."""
     directory, file = click.Path(exists=True, file_okay=False), click.Path(exists=True, dir_okay=False)
     of_source = "Your project's directory. By default here; for a stack, as last time or its own directory."
     of_env_file = "NAME=value lines for the imports and every task; by default as last time."
@@ -79,7 +79,7 @@ def app_options(function: F) -> F:
     of_secrets = "One file for each secret; by default as last time."
     function = click.option("--secrets", type=directory, help=of_secrets)(function)
     function = click.option("--from", "source", type=directory, help=of_source)(function)
-    return click.argument("modules", metavar="MODULE...", nargs=-1, required=True)(function)
+    return click.argument("modules", metavar="[MODULE]...", nargs=-1)(function)
 
 
 def size_of(text: str) -> int:

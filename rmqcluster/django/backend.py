@@ -8,7 +8,7 @@ from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 
-from rmqcluster.django import calls, records
+from rmqcluster.django import calls, records, sqlite
 from rmqcluster.django.database import client_of
 from rmqcluster.django.framework import backends, base, project_time, signals, update
 from rmqcluster.protocol.functions import ForeignTask, TaskFunction, TaskOptions
@@ -46,13 +46,14 @@ class TaskBackend(backends.BaseTaskBackend):  # type: ignore[misc]
         self._on_commit = self.options.get("on_commit", True)
         if not isinstance(self._on_commit, bool):
             raise ImproperlyConfigured(f"TASKS[{alias!r}]: on_commit is {self._on_commit!r}; give True or False")
+        sqlite.let_writers_take_turns()
 
     def validate_task(self, task: Any) -> None:
         super().validate_task(task)
         calls.function_of(task, self.definition)  # from now on `get_result` knows it
 
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-        """Inside a transaction, on its commit. Raises TypeError for arguments that do not fit, and as `Tasks.submit`."""
+        """In a transaction, on commit. Raises TypeError for arguments that do not fit, and as `Tasks.submit`."""
         self.validate_task(task)
         result = calls.new_result(task, args, kwargs)
         try:

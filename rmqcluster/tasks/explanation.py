@@ -49,7 +49,8 @@ def _explain_state(row: Any) -> Steps[str]:
         return f"running since {last.at:%H:%M:%S}: it holds its slot, and waits for the task {awaited[0]}{others}"
     if row.state != State.WAITING:
         return f"{row.state} since {last.at:%H:%M:%S}: {deadlock or last.reason}"
-    definition = yield from catalog.definition(row.definition)  # the stored content may leave defaults out
+    # The stored content may leave defaults out.
+    definition = yield from catalog.definition(row.definition, or_deleted=True)
     tiers, most = TIERS[TIERS.index(definition.tier) :], definition.most_at_once
     [found] = yield Statement(_AROUND, (row.id,))
     workers = yield from query(Statement(_WORKERS, (list(tiers),)))

@@ -74,7 +74,7 @@ class _WaitingBatch:
             tasks = f"task {ids[0]}" if len(ids) == 1 else f"{len(ids)} tasks"
             extra = {"task_ids": ids, "task_name": name, "task_payloads": self._batch.payloads}
             words = "the transaction has committed, but %s of %s could not be submitted (%s); submit again"
-            log.exception(words, tasks, name, error, extra=extra)  # noqa: TRY401 - some handlers show no exception
+            log.exception(words, tasks, name, error, extra=extra)
 
 
 def open_transactions() -> list[Any]:

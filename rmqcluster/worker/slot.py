@@ -138,7 +138,7 @@ class Slot:
             raise NotHere(f"this worker has no function {offer.function}")
         job = {
             "function": offer.function,
-            "directory": str(here),
+            "directory": str(home.working_directory(here)),
             "environment": environment_of(offer, home, here, secrets),
             "task": [offer.ticket.task, offer.ticket.attempt, offer.key, offer.name, offer.failures + 1],
             "masked": [*secrets.values(), *home.secret_values()],

@@ -26,7 +26,7 @@ from rmqcluster.errors import ConfigurationError
 from rmqcluster.process import prctl
 from rmqcluster.process.descendants import end_below, usage_below
 from rmqcluster.process.memory import own_rollup
-from rmqcluster.protocol import frameworks
+from rmqcluster.protocol import django_apps, frameworks
 from rmqcluster.protocol.functions import TaskFunction, as_json, load
 from rmqcluster.protocol.lifecycle import traceback_of
 from rmqcluster.worker.call import SHARED_CALL, TIME_LIMIT, TimeLimit, run_child
@@ -75,7 +75,7 @@ def _import(modules: Sequence[str], seconds: float) -> dict[str, TaskFunction[..
     faulthandler.dump_traceback_later(seconds, exit=True)
     try:
         frameworks.set_up_django()
-        loaded = load(modules)
+        loaded = load(django_apps.expanded(modules))
         frameworks.set_up_django()  # if the modules have named the settings
         frameworks.release_connections()
         return loaded

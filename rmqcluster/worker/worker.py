@@ -68,6 +68,8 @@ class WorkerSettings:
     secrets: Path | None = None  # a directory with one file for each
     scheduler_user: str = "scheduler"  # the account whose direct offers are taken
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)  # of the imports and the tasks
+    in_place: bool = False  # for development: functions get this process's user, variables and directory
+    on_run: Callable[[Offer | Result], object] = lambda _: None  # at the start and at the end of each
 
 
 class Worker:
@@ -90,7 +92,9 @@ class Worker:
         self._is_hurried = self._has_warned = False
         self._stopping, self._wants = Event(), Event()
         what = settings.slots, self._me, settings.directory, self._on_result
-        self._slots = Slots(*what, settings.modules, settings.secrets, environment=settings.environment)
+        self._slots = Slots(
+            *what, settings.modules, settings.secrets, environment=settings.environment, in_place=settings.in_place
+        )
         self._publisher = Publisher(servers, name=f"worker {self._name}", on_reply=self._on_reply)
 
     def stop(self) -> None:
@@ -105,7 +109,7 @@ class Worker:
 
     def run(self) -> None:
         slots, tier = self._settings.slots, self._settings.tier
-        log.info("worker %s: %d slots of tier %s; %s", self._name, slots, tier, protections())
+        log.info("worker %s: %d slots of tier %s; %s", self._name, slots, tier, protections(self._settings.in_place))
         if self._slots.functions:
             log.info("functions: %s", printable(", ".join(self._slots.functions)))
         Thread(target=self._take, name="offers", daemon=True).start()
@@ -193,6 +197,7 @@ class Worker:
             elif isinstance(act, Settle):
                 self._settle(act.ticket)
             elif isinstance(act, Start):
+                self._settings.on_run(act.offer)
                 self._slots.start(act.offer, act.shared)
             elif isinstance(act, End):
                 self._slots.end(act.ticket)
@@ -243,7 +248,7 @@ class Worker:
 
     def _report(self, now: float) -> WorkerReport:
         settings, granted, claimed = self._settings, self._assignments.granted, self._assignments.claimed
-        slots, words = (0, DISK_FULL) if self._is_full else (settings.slots, protections())
+        slots, words = (0, DISK_FULL) if self._is_full else (settings.slots, protections(settings.in_place))
         if draining := self._ends_at < math.inf:
             slots = self._assignments.load  # a leader counts its tasks against the slots of all workers
         trusts = "" if draining or self._is_full else settings.scheduler_user
@@ -263,6 +268,7 @@ class Worker:
                 self._publisher.publish(exchange, key, encode(report), properties, timeout=REPORT_SECONDS)
 
     def _ended(self, result: Result) -> None:
+        self._settings.on_run(result)
         self._ended_at = time.monotonic()
         if result.error:
             self._look_at_disk()
@@ -347,7 +353,7 @@ class Worker:
         self._do(self._assignments.offered(offer, time.monotonic()))
 
 
-def protections() -> str:
+def protections(in_place: bool = False) -> str:
     """What keeps tasks within their limits here, in words."""
-    user = "a user for each slot" if os.geteuid() == 0 else "the worker's own user"
+    user = "a user for each slot" if os.geteuid() == 0 and not in_place else "the worker's own user"
     return f"{user}; setrlimit and polling; no cgroup or PID namespace for a task"

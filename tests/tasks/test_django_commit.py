@@ -2,7 +2,8 @@
 
 import asyncio
 import gc
-from contextlib import suppress
+import sqlite3
+from contextlib import closing, suppress
 
 import pytest
 from application_rig import add, server  # noqa: F401
@@ -146,6 +147,16 @@ def test_the_client_waits_for_the_commit_only_when_asked_to(stored, database):
             tasks.result(awaited, 0)
         assert stored() == [at_once, awaited]
     assert stored() == [at_once, awaited, *many]
+
+
+@pytest.mark.parametrize(("options", "is_locked"), [({}, True), ({"transaction_mode": None}, False)])
+def test_a_transaction_of_sqlite_locks_the_file_from_its_start(stored, tmp_path, options, is_locked):
+    """So that it never has to give way to a worker after it has read."""
+    connections.settings["other"] |= {"NAME": tmp_path / "db", "OPTIONS": options}
+    with transaction.atomic("other"), closing(sqlite3.connect(tmp_path / "db", timeout=0)) as worker:
+        with suppress(sqlite3.OperationalError):
+            worker.execute("begin immediate")
+        assert worker.in_transaction != is_locked
 
 
 def test_the_doubles_do_the_same(stored):

@@ -34,7 +34,7 @@ class Size:
 def version(parameters, module="shop.jobs", function="resize", options="name='resize'", returns="object"):
     """One version of a function, which returns its arguments."""
     scope = {"__name__": module, "task": task, "Size": Size}
-    exec(f"@task({options})\ndef {function}({parameters}) -> {returns}: return repr(locals())", scope)  # noqa: S102
+    exec(f"@task({options})\ndef {function}({parameters}) -> {returns}: return repr(locals())", scope)
     return scope[function]
 
 
@@ -183,6 +183,14 @@ def test_a_unique_key_is_free_once_its_task_has_ended(tasks, filled, typed, stat
 def test_a_retry_keeps_to_its_unique_key(tasks, filled):
     finish(filled, [failed := tasks.submit(add, 1, unique_key="k")], "failed")
     assert tasks.retry(failed) == tasks.submit(add, 1, unique_key="k") == tasks.retry(failed)
+
+
+def test_a_bulk_retry_starts_one_task_for_each_unique_key(tasks, filled, typed):
+    for number, key in enumerate(["a", "a", "b", None]):
+        finish(filled, [tasks.submit(add, number, unique_key=key)], "failed")
+    assert typed("retry", "--name", "add", "--yes")[0] == 0
+    waiting = tasks.rows("select id from task where state = 'waiting' order by payload")
+    assert [tasks.look(row["id"])["task"]["unique_key"] for row in waiting] == ["a", "b", None]
 
 
 def test_the_double_frees_a_unique_key_too():

@@ -74,7 +74,9 @@ def submit(
     """Submit a task of the definition NAME."""
     with opened(session) as tasks:
         first, last = (None if text is None else point_in_time(text, tasks.now) for text in (not_before, deadline))
-        found = tasks.submit(name, _payload(payload), key=key, unique_key=unique_key, priority=priority, not_before=first, deadline=last)
+        found = tasks.submit(
+            name, _payload(payload), key=key, unique_key=unique_key, priority=priority, not_before=first, deadline=last
+        )
         if wait:
             return _tell(tasks.wait(found, WAIT_SECONDS), as_json)
     return echo_result(as_json, {"task": found}, found)

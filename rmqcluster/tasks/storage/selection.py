@@ -86,7 +86,12 @@ def to_retry(wanted: TaskFilter) -> Steps[SelectedTasks]:
 
 def cancel(selected: SelectedTasks, by: str) -> Steps[int]:
     values = {"states": list(selected.states), "by": printable(by, 200), "channel": WAKE}
-    if count := (yield from _change(selected.ids, lambda ids: Statement(_CANCEL, values | {"ids": list(ids)}))):
+
+    def mark(ids: Sequence[str]) -> Steps[int]:
+        [row] = yield Statement(_CANCEL, values | {"ids": list(ids)})
+        return int(row.tasks)
+
+    if count := (yield from _change(selected.ids, mark)):
         yield Statement(_AUDIT, (values["by"], f"{count} task{'s' * (count != 1)}"))
     return count
 
@@ -121,14 +126,13 @@ def _select(wanted: TaskFilter, obstacle: str) -> Steps[SelectedTasks]:
     return SelectedTasks([row.id for row in chosen], values["states"], dict(sorted(counts.items())), dict(left_out))
 
 
-def _change(ids: Sequence[str], statement_for: Callable[[Sequence[str]], Statement]) -> Steps[int]:
+def _change(ids: Sequence[str], change: Callable[[Sequence[str]], Steps[int]]) -> Steps[int]:
     """In short transactions, so that the leader goes on. Returns how many tasks it has changed."""
     changed = 0
     for start in range(0, len(ids), AT_ONCE):
         try:
-            [row] = yield from query(statement_for(ids[start : start + AT_ONCE]))
+            changed += yield from change(ids[start : start + AT_ONCE])
         except DatabaseUnavailable as error:
             advice = f"{changed} of {len(ids)} tasks are done; it is safe to repeat this for the rest"
             raise DatabaseUnavailable(f"{error}. {advice}") from error
-        changed += row.tasks
     return changed

@@ -15,7 +15,7 @@ tasks = Tasks()
 @transaction.atomic
 def create(request):
     invoice = Invoice.objects.create(net=request.POST["net"])
-    transaction.on_commit(lambda: tasks.submit(jobs.issue, invoice.id))
+    tasks.submit(jobs.issue, invoice.id, on_commit=True)
     return JsonResponse({"id": invoice.id})
 
 
