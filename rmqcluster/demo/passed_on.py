@@ -38,7 +38,7 @@ def requested(environ: Mapping[str, str]) -> dict[str, str]:
 def read(directory: Path) -> dict[str, str]:
     values = {}
     for row in ROWS:
-        with suppress(FileNotFoundError, PermissionError):  # another user is told so about the cookie
+        with suppress(FileNotFoundError, PermissionError):  # another user gets that error for the cookie
             values[row.name] = (directory / row.name).read_text("utf-8")
     return values
 
