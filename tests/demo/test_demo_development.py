@@ -161,7 +161,7 @@ def test_the_development_worker_runs_in_place_reloads_and_gives_its_place_back(t
         with developing(demo) as (process, _):
             assert not tasks.processes(demo.state, "worker1")
             assert answer(demo, "version") == "later"
-            demo.run("--demo", "down")
+            demo.run("--demo", "down", "--yes")
             assert (process.poll(), tasks.processes(demo.state)) == (0, [])
         with developing(demo):
             assert answer(demo, "version") == "later"
