@@ -22,6 +22,7 @@ from rmqcluster.core.disk import DiskKind
 from rmqcluster.core.model import Observation
 from rmqcluster.core.queues.helpers import MIGRATION
 from rmqcluster.errors import CommandFailed
+from rmqcluster.process import syscalls
 from rmqcluster.process.children import Child, Children
 from rmqcluster.process.interpreter import Interpreter
 
@@ -149,7 +150,7 @@ class Keeper:
         hidden |= {name for name in (*table.ROWS, *self._environment) if name.startswith("MQ_")}
         environment = {**self._environment, **dict.fromkeys(hidden, "")}  # an empty one also hides that in `.env`
         self._secrets = self._job.secrets(self._settings)
-        with os.fdopen(os.memfd_create("secrets"), "w+") as given:
+        with os.fdopen(syscalls.memfd_create("secrets"), "w+") as given:
             json.dump(self._secrets, given)
             given.seek(0)
             python = self._python

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from rmqcluster.errors import ConfigurationError, IdentityRefused
+from rmqcluster.process import syscalls
 from rmqcluster.process.procfs import ProcessId, boot_id, identify, myself, pid_namespace
 from rmqcluster.retry import Retry
 from rmqcluster.strict_json import parse_json
@@ -175,14 +176,14 @@ def stop_process(process: ProcessId, grace_seconds: float, pause: Callable[[floa
     `pause` is called between two checks and may raise to give up.
     """
     try:
-        descriptor = os.pidfd_open(process.pid)
+        descriptor = syscalls.pidfd_open(process.pid)
     except OSError:
         return not process.is_alive()
     try:
         if not process.is_alive():
             return True  # the id was reused before the descriptor was bound to it
         for number in (signal.SIGTERM, signal.SIGKILL):
-            signal.pidfd_send_signal(descriptor, number)
+            syscalls.pidfd_send_signal(descriptor, number)
             ending = Retry(grace_seconds, _POLL_SECONDS, sleep=pause)
             if ending.until(lambda: select.select([descriptor], [], [], 0.0)[0]):
                 return True

@@ -6,6 +6,8 @@ import selectors
 import termios
 from typing import Self
 
+from rmqcluster.process import syscalls
+
 _CHUNK_BYTES = 65536
 
 
@@ -108,7 +110,7 @@ class Pipes:
 
     def _watch_end(self, pid: int) -> None:
         try:
-            self._end = os.pidfd_open(pid)
+            self._end = syscalls.pidfd_open(pid)
         except OSError:
             return  # collected already, or an old kernel or a container's filter: the caller polls
         self._open.add(self._end)

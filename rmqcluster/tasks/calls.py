@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.protocol.functions import TaskFunction, WithOptions, payload_of
+from rmqcluster.protocol.functions import ForeignTask, TaskFunction, WithOptions, payload_of
 from rmqcluster.tasks.outcomes import SCRIPTS, importable_name
 from rmqcluster.tasks.storage.submission import ANY_FUNCTION, Submission
 
@@ -43,6 +43,8 @@ class _Callee(NamedTuple):
 
 
 def call_of_submit(by: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Call:
+    if args and isinstance(args[0], ForeignTask):
+        raise TypeError("this is a task of Django's framework: call its enqueue() instead of submit()")
     if args and callable(args[0]):
         callee = _unwrapped(args[0])
         positional = (*callee.args, *args[1:])

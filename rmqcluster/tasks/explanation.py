@@ -29,7 +29,8 @@ _NEEDED = {VALUES: "can read its arguments, which are more than JSON", CONCURREN
 
 
 def explain(task: str) -> Steps[str]:
-    columns = f"id, definition, state, ready_at, {records.HAS_VALUES} as has_values, {SEPARATIONS} as separations"
+    columns = f"""id, definition, state, ready_at, cancel_by, {records.HAS_VALUES} as has_values,
+        {SEPARATIONS} as separations"""
     row = yield from records.find(task, columns)
     explanation = yield from _explain_state(row)
     if not row.separations or State(row.state).is_final:
@@ -60,6 +61,7 @@ def _explain_state(row: Any) -> Steps[str]:
     slots, blocker = _slots_for(definition, needs, workers, able, f"worker of tier {', '.join(tiers)}")
     for is_so, words in (
         (found.leader_silent, "no scheduler works: start one"),
+        (row.cancel_by, "it was cancelled, and the scheduler has yet to end it; if that lasts, see its log"),
         (not found.enabled, f"its definition is disabled: {Command('task definitions enable')} {row.definition}"),
         (found.is_early, f"not before {row.ready_at:%Y-%m-%d %H:%M:%S}: {last.reason}"),
         (blocker, blocker),

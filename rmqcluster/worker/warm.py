@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.process import prctl
+from rmqcluster.process import prctl, syscalls
 from rmqcluster.process.descendants import end_below, usage_below
 from rmqcluster.process.memory import own_rollup
 from rmqcluster.protocol import django_apps, frameworks
@@ -139,7 +139,7 @@ def _await(pid: int, slot: socket.socket, parked: set[int]) -> tuple[int, float,
     events, end = select.poll(), None
     events.register(slot, select.POLLIN)
     with suppress(OSError):
-        end = os.pidfd_open(pid)
+        end = syscalls.pidfd_open(pid)
         events.register(end, select.POLLIN)
     try:
         while True:

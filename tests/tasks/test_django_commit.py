@@ -92,6 +92,11 @@ def test_an_option_submits_at_once(stored):
         assert [total.enqueue(1).id] == stored()
 
 
+def test_the_client_points_to_enqueue():
+    with pytest.raises(TypeError, match=r"call its enqueue\(\)"):
+        FakeTasks().submit(total, 1)
+
+
 def test_mistakes_are_raised_before_the_commit(stored):
     with transaction.atomic():
         with pytest.raises(TypeError):

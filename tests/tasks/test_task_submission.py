@@ -193,6 +193,12 @@ def test_a_bulk_retry_starts_one_task_for_each_unique_key(tasks, filled, typed):
     assert [tasks.look(row["id"])["task"]["unique_key"] for row in waiting] == ["a", "b", None]
 
 
+def test_a_cancellation_that_no_scheduler_has_carried_out_is_explained(tasks, filled):
+    filled.query("update scheduler set until = now() + interval '1 hour'")
+    tasks.cancel(submitted := tasks.submit(add, 1, not_before=timedelta(1)))
+    assert "it was cancelled" in tasks.explain(submitted)
+
+
 def test_the_double_frees_a_unique_key_too():
     fake = FakeTasks()
     assert (first := fake.submit(add, 1, unique_key="k")) == fake.submit(add, 1, unique_key="k")
