@@ -79,7 +79,7 @@ def _slots_for(
     """How many slots can run it; if none, the first demand that no worker meets. `able` has the workers' abilities."""
     demands: list[tuple[Callable[[Any], Any], str]] = [
         (lambda _: True, f"no {worker} was heard of within ten seconds"),
-        (lambda one: not one.draining, f"every {worker} is draining: start another"),
+        (lambda one: not one.draining, f"every {worker} is draining: start another, or read the log of the next"),
         (lambda one: one.slots, f"no {worker} has a slot: see {Command('task workers')}"),
     ]
     if definition.needs is not None:
@@ -87,7 +87,7 @@ def _slots_for(
         demands.append((lambda one: one.functions is not None, old))
     if function := definition.function:
         module = function.partition(":")[0]
-        advice = f"start one with --app {module}, or add that module to `demo app` or `swarm app`"
+        advice = f"start one with --app {module}, or deploy that module. If the function is gone, cancel this task"
         demands.append((lambda one: function in one.functions, f"no {worker} has the function {function}: {advice}"))
     for name in definition.secrets:
         blocker = f"no {worker} that could run it has the secret {name}: add that file to RMQCLUSTER_WORKER_SECRETS"

@@ -66,7 +66,11 @@ def _filter_options(function: F) -> F:
 def list_tasks(session: Session, wanted: "TaskFilter", limit: int, as_json: bool) -> int:
     """List the newest tasks, by name, state and age."""
     with opened(session) as tasks:
-        return show_table(tasks.newest(wanted, limit), as_json, "no task")
+        rows = tasks.newest(wanted, limit + 1)
+    exit_code = show_table(rows[:limit], as_json, "no task")
+    if len(rows) > limit and not as_json:
+        click.echo(f"these are the newest {limit}; --limit shows more", err=True)
+    return exit_code
 
 
 @click.command()
@@ -135,6 +139,8 @@ def _change_many(
     def apply(_progress: Say) -> Printout:
         changed = change(selected)
         rest = f"; {total - changed} no longer qualified" if changed < total else ""
+        if rest and verb == "retry":
+            rest += ", as when another task holds the unique key"
         text = f"{_counted(changed)} {done}{rest}" if total else ""
         return Printout(text, {**fields, "outcome": "done", done: changed})
 

@@ -151,10 +151,14 @@ def store(batch: TaskBatch) -> Steps[bool]:
 def _misfit(submission: Submission, defined: Any) -> str:
     name, command = submission.name, f"{Command('task definitions apply')} --app {submission.module}"
     if defined is None:
-        return f"the task {name} is not defined yet. Type: {command}"
+        return (
+            f"the task {name} is not defined yet. Deploy {submission.module} with `app` or `dev`; in a Django project, "
+            f"they find what an app's tasks.py imports. Do you start the workers yourself? Type: {command}"
+        )
     return (
         f"the task {name} is defined to run {defined.function or defined.run}, not this function of "
-        f'{submission.module}. Give it another name with @task(name="…"), or replace the definition: {command}'
+        f"{submission.module}. If the function has moved, restart this process with the new code. "
+        f'Otherwise give it another name with @task(name="…"), or replace the definition: {command}'
     )
 
 
