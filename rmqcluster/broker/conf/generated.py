@@ -12,7 +12,7 @@ from pathlib import Path
 
 from rmqcluster.atomic import write_file
 from rmqcluster.broker.account import MONITOR_TAGS, MONITOR_USER
-from rmqcluster.broker.conf import limits, listeners, overrides, plugins
+from rmqcluster.broker.conf import failure_detector, limits, listeners, overrides, plugins
 from rmqcluster.broker.conf.decided_keys import sift
 from rmqcluster.broker.conf.endpoints import is_tls_alone
 from rmqcluster.broker.conf.operator_conf import ENCODING, ConfSetting, advanced_file, find, needs_cleaning, read_text
@@ -38,6 +38,7 @@ def render(boot: Boot, version: str | None, settings: Settings, monitor_password
     """Content of the generated file for this boot. An unknown version gets only keys that all versions know."""
     lines = ["# Generated for one boot; changes are lost.", *_LOG, *_floor(monitor_password)]
     lines += _versioned(version, settings) + listeners.closed(settings, version)
+    lines += failure_detector.generated(settings, version)
     if boot.adopting:
         lines = [line for line in lines if not line.startswith(_NEEDS_CONSENT)]
     by_discovery = boot.purpose is Purpose.JOIN and settings.policy.join is JoinMode.BOOT

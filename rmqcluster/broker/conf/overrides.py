@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
+from rmqcluster.broker.conf.failure_detector import POLL_INTERVAL
 from rmqcluster.broker.conf.findings import Findings
 from rmqcluster.broker.conf.operator_conf import ConfSetting
 from rmqcluster.config.settings import Settings
@@ -17,6 +18,7 @@ _DEFAULTS = {
     "log.console.level": ("|".join(_LEVELS), f"one of {', '.join(_LEVELS)}"),
     _GROUP: (r"[1-9][0-9]{0,8}", "a whole number from 1"),
     f"{_RECONCILIATION}.interval": (r"[1-9][0-9]{0,11}", "a number of milliseconds"),
+    POLL_INTERVAL: (r"[1-9][0-9]{0,11}|\$\(.+\)", "a number of milliseconds"),
     RELAXED_CHECKS: ("true|false", "true or false"),
     STATISTICS: ("none|coarse|fine", "none, coarse or fine"),
 }

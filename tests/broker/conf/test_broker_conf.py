@@ -226,3 +226,15 @@ def test_versions_compare_as_numbers() -> None:
     """3.9 is older than 3.10; an unknown version is unknown."""
     assert (as_numbers("3.9.1") or (0, 0)) < (as_numbers("3.10.8") or (0, 0))
     assert as_numbers(None) is None
+
+
+@pytest.mark.parametrize(
+    ("versions", "interval"),
+    [
+        ((None, "3.10.8", "3.10.12", "3.11.0", "3.11.4"), None),
+        (("3.10.13", "3.11.5", "3.12.0", "3.13.7", "4.0.0-rc.1", "4.3.6"), "1000"),
+    ],
+)
+def test_the_poll_interval_is_set_where_the_key_exists(versions: tuple[str | None, ...], interval: str | None) -> None:
+    for version in versions:
+        assert keys(DATA, version).get("raft.adaptive_failure_detector.poll_interval") == interval, version

@@ -20,6 +20,7 @@ from rmqcluster.errors import ConfigurationError
 NAMES = ("rabbitmq.conf", "enabled_plugins", "definitions.json")
 QUEUE = {"name": "q", "vhost": "/fog", "durable": True, "arguments": {}}
 POLICY = {"name": "p", "vhost": "/fog", "pattern": ".*", "definition": {"max-length": 1}}
+POLL_INTERVAL = "raft.adaptive_failure_detector.poll_interval"
 
 
 class Files:
@@ -312,3 +313,29 @@ def test_streams_advertise_the_members_address_unless_the_operator_names_one(fil
     assert advertised() == ("mq1.example.org", "5553")
     files.conf.write_text("stream.advertised_host = lb.example.org\n")
     assert advertised() == ("lb.example.org", "5553")
+
+
+@pytest.mark.parametrize("name", ["rabbitmq.conf", "conf.d/20-mine.conf"])
+@pytest.mark.parametrize("value", ["5000", "$(</run/interval)"])
+def test_the_operators_poll_interval_wins_without_a_warning(files, name, value):
+    assert files.effective()[POLL_INTERVAL] == "1000"
+    (files.root / "conf.d").mkdir()
+    (files.root / name).write_text(f"{POLL_INTERVAL} = {value}\n")
+    findings = review.files(files.settings, "4.2.5")
+
+    assert files.effective()[POLL_INTERVAL] == value
+    assert not [*findings.problems, *findings.warnings]
+
+
+@pytest.mark.parametrize("variable", ["ERL_AFLAGS", "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS"])
+def test_a_poll_interval_among_the_erlang_flags_stays_in_force(files, variable):
+    assert POLL_INTERVAL in files.effective(variables=((variable, "-aten scaling_factor 2"),))
+    assert POLL_INTERVAL not in files.effective(variables=((variable, "+S 2 -aten poll_interval 8000"),))
+
+
+@pytest.mark.parametrize("value", ["0", "-1", "5s"])
+def test_a_poll_interval_must_be_milliseconds(files, value):
+    files.conf.write_text(f"{POLL_INTERVAL} = {value}\n")
+    [problem] = review.files(files.settings, "4.2.5").problems
+
+    assert problem == f"{files.conf} line 1: {POLL_INTERVAL} = {value} is not valid; give a number of milliseconds"

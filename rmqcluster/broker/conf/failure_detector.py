@@ -1,0 +1,29 @@
+"""How soon the replicas of a quorum queue replace a leader whose broker is connected but silent.
+
+The detector (aten) notices the silence at its next poll. A follower then waits another interval, plus up to a second,
+before it calls an election. RabbitMQ's interval is 5 s; `python -m bench --only elections` compares shorter ones.
+"""
+
+import re
+
+from rmqcluster.config.settings import Settings
+from rmqcluster.core import versions
+
+POLL_INTERVAL = "raft.adaptive_failure_detector.poll_interval"
+POLL_MILLISECONDS = 1000
+_AS_FLAG = re.compile(r"-aten\s+poll_interval\s")
+
+
+def has_key(version: str | None) -> bool:
+    """Is this RabbitMQ known to accept the key? One that does not would refuse to boot."""
+    series = versions.series(version)
+    if version is None or series is None:
+        return False
+    return not versions.is_older(version, "3.10.13" if series == (3, 10) else "3.11.5")
+
+
+def generated(settings: Settings, version: str | None) -> list[str]:
+    """Our default, unless the operator gave the interval as an Erlang flag, which the key would override."""
+    if not has_key(version) or any(_AS_FLAG.search(value) for _, value in settings.variables):
+        return []
+    return [f"{POLL_INTERVAL} = {POLL_MILLISECONDS}"]
