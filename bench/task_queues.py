@@ -22,6 +22,7 @@ SLOTS = len(os.sched_getaffinity(0))  # what a worker of the demo has
 WAIT_SECONDS, CELERY_POLL_SECONDS = 120, 0.005  # its default of 0.5 s would be all that is measured
 FUNCTION = "def square(number):\n    return number * number\n"
 OURS = f"from rmqcluster.tasks import task\n\n@task\n{FUNCTION}"
+OURS += f"\n@task(idempotent=True)\n{FUNCTION.replace('square', 'idempotent_square')}"
 CELERY = """
 from celery import Celery, group
 from kombu import Exchange, Queue

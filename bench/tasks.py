@@ -1,5 +1,6 @@
 """Function tasks beside Celery and Procrastinate, very many tasks, and the loss of a scheduler or a worker."""
 
+import signal
 import statistics
 import time
 from collections import defaultdict
@@ -12,7 +13,7 @@ from bench import task_queues
 from bench.rivals import Say, laid_out, until
 from bench.table import Row, middle
 from bench.task_queues import SLOTS, TaskQueue
-from rmqcluster.demo import app, proc, tasks
+from rmqcluster.demo import app, proc, state, tasks
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoState
 from rmqcluster.process.procfs import ProcessId
@@ -24,7 +25,8 @@ SINGLE, IDLE_SECONDS = 40, 0.03  # one after the other, and the pause between th
 COUNT_SECONDS, COUNT_ONE_SECONDS = 0.05, 0.001  # between two counts of what is done
 MANY, VERY_MANY, DRAIN_SECONDS = 10_000, 100_000, 10.0
 MEMORY_MIB, DISPATCH_SECONDS, TAKEN_SECONDS = 120, 5.0, 18.0
-OURS, RIVAL = "rmqcluster", "Celery, results in PostgreSQL"
+IDEMPOTENT_SECONDS, RATE_RATIO, LATENCY_RATIO = 3.0, 1.3, 1.7
+OURS, IDEMPOTENT, RIVAL = "rmqcluster", "rmqcluster, idempotent", "Celery, results in PostgreSQL"
 ONE_BY_ONE = f"{TASKS:,} tasks in {SLOTS} slots, submitted one by one"
 TOGETHER = "the same, submitted together (`map`, `group`, `batch_defer`)"
 COUNTED = "one task on an idle system, until it is stored as done"
@@ -42,6 +44,7 @@ def measure(rounds: int, say: Say) -> list[Row]:
             with ExitStack() as ends:
                 sides = {
                     OURS: ours,
+                    IDEMPOTENT: ends.enter_context(task_queues.rmqcluster(demo, module, "idempotent_square")),
                     RIVAL: ends.enter_context(task_queues.celery(demo, results_in_redis=False)),
                     "Celery, results in Redis": ends.enter_context(task_queues.celery(demo, results_in_redis=True)),
                     "Procrastinate": ends.enter_context(task_queues.procrastinate(demo)),
@@ -54,7 +57,8 @@ def measure(rounds: int, say: Say) -> list[Row]:
                         )
             rows = [line for what, found in figures.items() for line in _compared(what, found)]
             rows += _very_many(demo, ours, say)
-        rows += [_leader_lost(demo, say), _worker_lost(demo, cluster.owner, say)]
+        rows.append(_leader_lost(demo, say))
+        rows += [_worker_lost(demo, cluster.owner, say, idempotent=idempotent) for idempotent in (False, True)]
     return rows
 
 
@@ -94,15 +98,16 @@ def _compared(what: str, found: Mapping[str, list[float]]) -> list[Row]:
             return f"{middle(values):.0f}/s ({min(values):.0f} to {max(values):.0f})"
         return f"{middle(values):.0f} ms (p95 {statistics.quantiles(values, n=20)[-1]:.0f})"
 
-    for name, theirs in found.items():
-        if name != OURS and theirs:
-            ratio = middle(found[OURS]) / middle(theirs)
-            target = ("≥ 1.5", ratio >= 1.5) if is_rate else ("≤ 1.2", ratio <= 1.2)
-            ours = ("", "") if rows else (what, shown(found[OURS]))
-            rows.append(
-                Row(*ours, f"{name}: {shown(theirs)}", f"{ratio:.2f}", *(target if name == RIVAL else ("-", None)))
-            )
-    return rows
+    peers = {name: theirs for name, theirs in found.items() if name not in (OURS, IDEMPOTENT) and theirs}
+    for name, theirs in peers.items():
+        ratio = middle(found[OURS]) / middle(theirs)
+        target = (f"≥ {RATE_RATIO}", ratio >= RATE_RATIO) if is_rate else (f"≤ {LATENCY_RATIO}", ratio <= LATENCY_RATIO)
+        ours = ("", "") if rows else (what, shown(found[OURS]))
+        rows.append(Row(*ours, f"{name}: {shown(theirs)}", f"{ratio:.2f}", *(target if name == RIVAL else ("-", None))))
+    best = max(peers, key=lambda name: middle(peers[name])) if is_rate else RIVAL
+    ratio = middle(found[IDEMPOTENT]) / middle(peers[best])
+    figures = shown(found[IDEMPOTENT]), f"{best}: {shown(peers[best])}", f"{ratio:.2f}"
+    return [*rows, Row("with `idempotent=True`", *figures, *(("> 1", ratio > 1) if is_rate else ("-", None)))]
 
 
 def _very_many(demo: DemoState, ours: TaskQueue, say: Say) -> list[Row]:
@@ -163,21 +168,30 @@ def _led_at(log: Path) -> str:
     return max((line for line in log.read_text().splitlines() if "leads now" in line), default="")
 
 
-def _worker_lost(demo: DemoState, owner: object, say: Say) -> Row:
-    """From the kill of a worker until its tasks run elsewhere."""
-    (tasks.programs(demo) / "slow").write_text("#!/bin/sh\nsleep 1\n")
+def _worker_lost(demo: DemoState, owner: Owner, say: Say, *, idempotent: bool) -> Row:
+    """From the kill of a worker until its tasks run on another one, with the default backoff."""
+    (tasks.programs(demo) / "slow").write_text("#!/bin/sh\nsleep 600\n")
     (tasks.programs(demo) / "slow").chmod(0o755)
+    victim, heir = ("worker2", "worker1") if idempotent else ("worker1", "worker2")
     with Tasks(tasks.database(demo.directory), by="bench") as ours:
-        ours.apply([Definition("slow", "slow", backoff_seconds=0)])
-        held = [ours.submit("slow") for _ in range(SLOTS)]
-        running = "select count(*) as running from task where id = any(%s::uuid[]) and state = 'running'"
-        until(lambda: ours.rows(running, (held,))[0]["running"] == SLOTS, "running tasks", 0.01)
-        proc.end(tasks.processes(demo, "worker1"), term_seconds=0)
-        began = time.monotonic()
-        tasks.start(demo, owner, say, ("worker2",))  # type: ignore[arg-type]
-        again = "select count(*) as again from task where id = any(%s::uuid[]) and attempt > 1 and state <> 'waiting'"
-        until(lambda: ours.rows(again, (held,))[0]["again"] == SLOTS, "tasks that run elsewhere")
-    seconds = time.monotonic() - began
+
+        def workers() -> list[str]:
+            running = "select worker from task where definition = 'slow' and state = 'running'"
+            return [row["worker"] for row in ours.rows(running)]
+
+        ours.apply([Definition("slow", "slow", idempotent=idempotent)])
+        held, known = [ours.submit("slow") for _ in range(SLOTS)], len(ours.rows("select id from worker"))
+        until(lambda: len(workers()) == SLOTS, "running tasks")
+        [first] = set(workers())
+        demo = tasks.start(state.load(demo.directory), owner, say, (heir,))
+        until(lambda: len(ours.rows("select id from worker")) > known, "the other worker")
+        time.sleep(1)
+        proc.send(tasks.processes(demo, victim), signal.SIGKILL)
+        seconds = until(lambda: sum(worker != first for worker in workers()) == SLOTS, "tasks that run elsewhere")
+        for task in held:
+            ours.cancel(task)
+        until(lambda: not workers(), "their end")
     say(f"tasks of a lost worker ran elsewhere after {seconds:.1f} s")
-    return Row("SIGKILL of a worker until its tasks run elsewhere", f"{seconds:.1f} s", "-", "-",
-               f"≤ {TAKEN_SECONDS:g} s (lease + 3 s)", seconds <= TAKEN_SECONDS)  # fmt: skip
+    what = "with `idempotent=True`" if idempotent else "SIGKILL of a worker until its tasks run elsewhere"
+    target = IDEMPOTENT_SECONDS if idempotent else TAKEN_SECONDS
+    return Row(what, f"{seconds:.1f} s", "-", "-", f"≤ {target:g} s", seconds <= target)

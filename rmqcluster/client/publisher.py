@@ -90,6 +90,7 @@ class Publisher:
         self._expired = False  # a message on this channel was given up without an answer
         self._election_ends_at = self._stale_until = 0.0
         self._refused: Refused | None = None
+        self.channels_opened = 0  # each has another address for replies
 
     def _connect(self) -> Connection:
         with self._connecting:
@@ -172,6 +173,7 @@ class Publisher:
 
     def opened(self, channel: Channel) -> None:
         self._channel, self._tag, self._nacked_since, self._refused = channel, 0, math.inf, None
+        self.channels_opened += 1
         channel.add_on_return_callback(self._on_return)
         channel.confirm_delivery(self._on_word)
         if self._on_reply is not None:  # before anything is published that asks for one

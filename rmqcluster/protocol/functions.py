@@ -44,6 +44,7 @@ class TaskOptions(TypedDict, total=False):
     secrets: Sequence[str]
     concurrency: int
     overlap: str
+    idempotent: bool
 
 
 class Postpone(Exception):

@@ -26,6 +26,8 @@ RANGES = {  # other numbers: from 0 to what an integer holds
 LOG_SECONDS, LOGS_MAX = 2.0, 100  # until a running task's log is sent, and between two; logs in one report
 # A worker's abilities: it reads payloads in the extended form; it runs several tasks in one slot.
 VALUES, CONCURRENCY = "values", "concurrency"
+# It takes a reservation with an offer; it reports at once from each new channel, so the end of one can mean its loss.
+RESERVED_OFFERS, IDEMPOTENT = "reserved-offers", "idempotent"
 LIST_MAX = 10_000
 # Of the line of JSON. The longest is an offer whose environment is all escapes; the fullest is a report.
 LINE_BYTES_MAX, VALUES_MAX = 3 * 1024 * 1024, 32_000
@@ -50,6 +52,8 @@ OPTIONAL = (
     "logs",
     "is_final",
     "retry_seconds",
+    "reserved_at",
+    "is_idempotent",
     "is_shared_failure",
 )  # not in earlier releases
 
@@ -117,6 +121,8 @@ class Offer(TaskMessage):
     may_reserve: bool = False  # it may be claimed before a slot is free for it
     concurrency: int = 1  # so many tasks of its definition may share a slot
     failures: int = 0  # retries that it has used up
+    reserved_at: float | None = None  # it is reserved already, as if by a claim with the `at` of the last report
+    is_idempotent: bool = False  # it may start before the brokers have confirmed that
 
 
 @dataclass(frozen=True, slots=True)

@@ -59,6 +59,7 @@ class Definition:
     payload: str = ""  # of a scheduled run
     concurrency: int = 1  # tasks of an async function that share a slot
     overlap: str = "allow"  # what becomes of a scheduled run while an earlier one has not ended
+    idempotent: bool = False  # running a task twice is harmless
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "secrets", tuple(self.secrets))  # JSON and TOML give a list
@@ -165,6 +166,8 @@ def _conflicts(given: Mapping[str, Any]) -> list[str]:
     zone = given.get("time_zone")
     if zone and "schedule" in given and next_run(given["schedule"], zone, datetime.now(UTC)) is None:
         found.append(f"schedule: it is never due in {zone}, whose clocks skip all of its times; choose another hour")
+    if given.get("idempotent") and given.get("retries") == 0:
+        found.append("idempotent: such a task may run twice, which retries = 0 forbids; remove one of them")
     idle = [key for key in ("time_zone", "payload", "overlap") if key in given and "schedule" not in given]
     return found + [f"{key}: it belongs to a schedule; add one, or remove this" for key in idle]
 
@@ -228,6 +231,7 @@ def _are_secrets(value: object) -> bool:
 
 
 _FORMS: Mapping[str, tuple[Callable[[Any], bool], str]] = {
+    "idempotent": (lambda value: isinstance(value, bool), "true or false, without quotes"),
     "run": (partial(_matches, RUN), "the name of an executable, without its directory"),
     "function": (partial(_matches, FUNCTION), "a module and a function in it, like shop.jobs:resize"),
     "schedule": (is_schedule, "five fields as in a crontab, like 0 6 * * 1-5, or @daily"),

@@ -58,6 +58,8 @@ class Task:
     is_reserved: bool = False  # its worker has not said yet that it has a slot for it
     concurrency: int = 1  # so many tasks of its definition may share a slot; fewer after each separation
     separations: int = 0  # how often it failed together with others in a shared slot
+    losses: int = 0  # how often it was spared a retry or a backoff after the loss of its worker
+    is_idempotent: bool = False  # and it has not lost too many workers
 
     @property
     def ticket(self) -> Ticket:

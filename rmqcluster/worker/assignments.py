@@ -10,6 +10,11 @@ A task that ends in milliseconds would then leave its slot idle while the next c
 reserves tasks in advance, if their offers allow it. When a slot is free it announces one, with the last result or a
 second claim, and starts it as soon as the broker has confirmed that. What does not get its turn is given back.
 
+A direct offer may bring its reservation along, which saves the claim and its answer.
+
+An idempotent task is announced too, but starts at once, and also in the slot of an idempotent one whose result is not
+confirmed yet.
+
 For tasks that share a slot, all of this holds for each of its `concurrency` seats. They come only from the
 scheduler, which decides how many of them are reserved.
 """
@@ -25,7 +30,9 @@ from rmqcluster.worker.seats import Seats, SharedSlot, is_shared, kind_of
 PAST_MAX = 1000  # attempts that are remembered after their end
 GRANT_SECONDS = 10.0  # how old a claim may be when it is granted; the lease that begins with it is longer
 CONFIRM_SECONDS = 3.0  # for an announcement; it must be in the inbox before that lease ends
+UNCONFIRMED_MAX = 16  # results of idempotent tasks that a slot may leave behind
 NOT_CONFIRMED = "no broker confirmed its start in time"
+EXPIRED = "its offer arrived too late"
 STOPPING = "this worker stops"
 
 
@@ -99,6 +106,9 @@ class Assignments:
         self._unstarted: dict[Ticket, _Held] = {}  # that have a slot
         self._claimed_seats = Seats(slots)  # from the claim or announcement until the end
         self._started_seats = Seats(slots)  # from the start until the end is confirmed
+        self._reserved_until: OrderedDict[Ticket, float] = OrderedDict()  # so long could a copy of its offer start it
+        self._passable: dict[Ticket, _Held] = {}  # idempotent tasks that have ended and still have their seats
+        self._passed: set[Ticket] = set()  # and those whose seats others have taken
         self._is_stopping = False
 
     @property
@@ -137,6 +147,13 @@ class Assignments:
         """The slots that what is granted or claimed has or waits for."""
         return len(self._alone.intersection((*self.granted, *self.claimed))) + len(self._claimed_seats.shared)
 
+    @property
+    def can_go_on(self) -> bool:
+        """Would its slots stay busy for a while without any confirm?"""
+        following = next(iter(self._without_slot.values()), None)
+        has_room = len(self._passed) < UNCONFIRMED_MAX * self.slots // 2 and not (self._unstarted or self._passable)
+        return has_room and following is not None and following.offer.is_idempotent and bool(self._passed)
+
     def _of(self, *stages: AssignmentStage) -> tuple[Ticket, ...]:
         return tuple(ticket for ticket, one in self._held.items() if one.stage in stages)
 
@@ -148,13 +165,19 @@ class Assignments:
         return self.slots + ahead(self._ended_at, now) - len(self._alone) - len(self._claimed_seats.shared)
 
     def offered(self, offer: Offer, now: float) -> list[Act]:
-        if offer.ticket in self._held or offer.ticket in self._past:
+        if offer.ticket in self._held or offer.ticket in self._past or offer.ticket in self._reserved_until:
             return [Settle(offer.ticket)]  # delivered again
         held = self._held[offer.ticket] = _Held(offer, AssignmentStage.OFFERED, now)
-        self._unclaimed[offer.ticket] = self._without_slot[offer.ticket] = held
+        self._without_slot[offer.ticket] = held
+        if offer.reserved_at is not None and 0 <= now - offer.reserved_at <= GRANT_SECONDS:
+            held.stage, self._reserved_until[offer.ticket] = AssignmentStage.GRANTED, now + GRANT_SECONDS
+        elif offer.reserved_at is not None:
+            return [self._give_back(offer.ticket, EXPIRED)]
+        else:
+            self._unclaimed[offer.ticket] = held
         if not is_shared(offer):
             self._alone.add(offer.ticket)
-        return [self._give_back(offer.ticket, STOPPING)] if self._is_stopping else self._claim_next(now)
+        return [self._give_back(offer.ticket, STOPPING)] if self._is_stopping else self._advance(now)
 
     def heard(self, order: Grant | Drop, now: float) -> list[Act]:
         """An order of the scheduler; it may come late, or again."""
@@ -185,9 +208,11 @@ class Assignments:
         if found.dropped and result.error:
             logs = (RunLog(result.ticket, result.seconds, result.log),) if result.log else ()
             return [Send(Release(self._worker, result.ticket, found.dropped, True, logs)), *self._advance(now)]
+        if found.offer.is_idempotent:
+            self._passable[result.ticket] = found
         acts = self._advance(now)
         for act in acts:  # a message of its own would keep the slot waiting for a second write of the brokers
-            if isinstance(act, Send) and self._held[act.message.ticket].stage is AssignmentStage.ANNOUNCED:
+            if isinstance(act, Send) and self._held[act.message.ticket].stage > AssignmentStage.CLAIMED:
                 acts.remove(act)
                 return [Send(replace(result, announces=(act.message.ticket,))), *acts]
         return [Send(result), *acts]
@@ -202,6 +227,8 @@ class Assignments:
             self._held.pop(message.ticket, None)
             self._alone.discard(message.ticket)
             self._started_seats.leave(message.ticket)
+            self._passable.pop(message.ticket, None)
+            self._passed.discard(message.ticket)
         for ticket in announced:
             held = self._held.get(ticket)
             # One that is confirmed too late is given back by the next tick.
@@ -228,6 +255,8 @@ class Assignments:
 
     def tick(self, now: float) -> list[Act]:
         """Call it a few times a second."""
+        while self._reserved_until and next(iter(self._reserved_until.values())) < now:
+            self._reserved_until.popitem(last=False)
         acts: list[Act] = []
         for ticket, one in self._held.items():
             if one.stage in (AssignmentStage.OFFERED, AssignmentStage.GRANTED) and now - one.since > WAIT_SECONDS:
@@ -237,7 +266,7 @@ class Assignments:
         return [*acts, *self._advance(now)]
 
     def _advance(self, now: float) -> list[Act]:
-        return [*self._start_next(now), *self._claim_next(now)]
+        return [*self._claim_next(now), *self._start_next(now)]
 
     def _claim_next(self, now: float) -> list[Act]:
         """Free slots go to the tasks in the order of their offers. Others are reserved, or wait unclaimed."""
@@ -262,19 +291,31 @@ class Assignments:
 
     def _claim(self, held: _Held, now: float) -> Send:
         is_new = self._unclaimed.pop(held.offer.ticket, None) is not None
-        held.stage, held.since = AssignmentStage.CLAIMED if is_new else AssignmentStage.ANNOUNCED, now
+        if is_new or not held.offer.is_idempotent:
+            held.stage, held.since = AssignmentStage.CLAIMED if is_new else AssignmentStage.ANNOUNCED, now
         return Send(TaskClaim(self._worker, held.offer.ticket, now, not held.has_slot))
 
     def _start_next(self, now: float) -> list[Act]:
         """A slot stays taken until what became of its last task is confirmed."""
         acts = list[Act]()
         for one in [one for one in self._unstarted.values() if one.stage is AssignmentStage.GRANTED]:
-            if _may_start(one, now) and self._started_seats.has_room(one.shared):
+            if _may_start(one, now) and self._make_room(one):
                 self._started_seats.take(one.offer.ticket, one.shared)
                 del self._unstarted[one.offer.ticket]
                 one.stage, one.since = AssignmentStage.RUNNING, now
                 acts.append(Start(one.offer, one.shared))
         return acts
+
+    def _make_room(self, held: _Held) -> bool:
+        seats = self._started_seats
+        may_pass = held.offer.is_idempotent and len(self._passed) < UNCONFIRMED_MAX * self.slots
+        if may_pass and not seats.has_room(held.shared):
+            ticket = next((ticket for ticket, ended in self._passable.items() if ended.shared is held.shared), None)
+            if ticket is not None:
+                del self._passable[ticket]
+                self._passed.add(ticket)
+                seats.leave(ticket)
+        return seats.has_room(held.shared)
 
     def _end(self, held: _Held) -> None:
         ticket, held.stage = held.offer.ticket, AssignmentStage.ENDED

@@ -23,6 +23,8 @@ from rmqcluster.client.servers import Servers
 from rmqcluster.protocol.bundles import BUNDLE, MESSAGES_MAX, packed, unpacked
 from rmqcluster.protocol.messages import (
     CONCURRENCY,
+    IDEMPOTENT,
+    RESERVED_OFFERS,
     VALUES,
     Drop,
     Grant,
@@ -54,7 +56,7 @@ REPORT_SECONDS, REPORT_LIVES_SECONDS = 2.0, 20.0
 CLOSE_SECONDS, REFUSED_SECONDS = 5.0, 5.0
 LAST_WORDS_SECONDS = 5.0  # after a stop, while no broker answers
 PREFETCH = 10
-ABILITIES = (VALUES, CONCURRENCY)
+ABILITIES = (VALUES, CONCURRENCY, RESERVED_OFFERS, IDEMPOTENT)
 DISK_FULL = "takes no tasks while its disk is full"
 
 
@@ -135,7 +137,9 @@ class Worker:
             if now >= tick_at or self._stopping.is_set():
                 tick_at = now + TICK_SECONDS
                 self._tick(now)
-            self._flush()
+                self._flush()
+            elif not self._may_gather():
+                self._flush()
             if (wants := self._assignments.has_room(now) and not self._is_full) != self._wants.is_set():
                 (self._wants.set if wants else self._wants.clear)()
 
@@ -147,9 +151,9 @@ class Worker:
         if now >= self._secrets_at:
             self._secrets, self._secrets_at = secret_names(self._settings.secrets), now + SECRETS_SECONDS
         report = self._report(now)
-        # A new connection has a new address for replies, which the scheduler learns from a report.
+        # A new channel has a new address for replies, which the scheduler learns from a report.
         spread = len(report.shared_slots) - len(set(report.shared_slots))  # it knows of each definition's first slot
-        news = report.slots, report.trusts, report.secrets, report.draining, spread, self._publisher.server
+        news = report.slots, report.trusts, report.secrets, report.draining, spread, self._publisher.channels_opened
         if news != self._told or now >= self._report_at:
             self._told = news
             self._flush()  # a claim in the report must not overtake the result that has freed its slot
@@ -201,6 +205,10 @@ class Worker:
                 self._slots.start(act.offer, act.shared)
             elif isinstance(act, End):
                 self._slots.end(act.ticket)
+
+    def _may_gather(self) -> bool:
+        """Until the next tick at most: results that arrive together cost the brokers one write to their disks."""
+        return self._assignments.can_go_on and all(isinstance(message, Result) for message in self._outbox)
 
     def _flush(self) -> None:
         """Results leave before the claims for their slots."""
@@ -340,6 +348,8 @@ class Worker:
                 raise ValueError("no offer")
             if offer.function or offer.environment or offer.secrets:  # every worker's account may publish there
                 raise ValueError("only the scheduler's direct offers may have a function, an environment or secrets")
+            if offer.reserved_at is not None:
+                raise ValueError("only the scheduler's direct offers may bring a reservation")
         except ValueError as error:
             log.warning("a message in %s goes to the dead letters: %s", delivery.queue, error)
             with suppress(DeliveryLost):

@@ -8,7 +8,7 @@ from typing import Any
 
 ENDS = ("succeeded", "failed", "cancelled", "expired")
 ONCE, FUNCTION_ONCE, SHARED_ONCE = "once", "function_once", "shared_once"  # the definitions without retries
-SHARED = ("shared", SHARED_ONCE)  # those whose tasks share a slot
+SHARED = ("shared", "harmless_shared", SHARED_ONCE)  # those whose tasks share a slot
 LOST_WORKER = ("its worker was lost", "it was ended before it was done")
 Row = Mapping[str, Any]
 

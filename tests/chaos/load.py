@@ -20,12 +20,13 @@ from .account import ONCE, SHARED, Account, draw_up, wrong_results
 SHORT_SECONDS, LONG_SECONDS = (0.0, 6.0), (LEASE_SECONDS + 3, LEASE_SECONDS + 10)
 BETWEEN_SECONDS = 4.0
 WAITING_MAX = 500
-TOGETHER_MAX = 8  # tasks that share a slot are submitted so many at a time, or they would rarely meet
+TOGETHER_MAX = 8  # tasks that share a slot or are idempotent come so many at a time, or they would rarely meet
 GOES_ON_TASKS = 20  # that end between two faults
 END_SECONDS = 240.0  # for what is left after a fault: a lease, an unclaimed offer, a few retries
 DEFINITIONS = (
     Definition("chaos", "record", retries=100, backoff_seconds=0.2),
     Definition(ONCE, "record", retries=0),
+    Definition("repeatable", "record", retries=100, backoff_seconds=0.2, idempotent=True),
     Definition("urgent", "record", priority="high", retries=100, backoff_seconds=0.2),
     Definition("idle", "record", priority="low", retries=100, backoff_seconds=0.2),
 )
@@ -114,7 +115,7 @@ class Load(ABC):
                             counts_at = len(self.submitted) + 100
                         length = drawn.choice(("0",) * 18 + ("0.1", "1"))
                         name = drawn.choice([*(definition.name for definition in DEFINITIONS), *self.functions])
-                        for _ in range(drawn.randint(1, TOGETHER_MAX) if name in SHARED else 1):
+                        for _ in range(drawn.randint(1, TOGETHER_MAX) if name in (*SHARED, "harmless") else 1):
                             self._submit_one(one, name, length)
             except StoreUnavailable:
                 self.unknown += 1

@@ -41,7 +41,7 @@ class Trial(Load):
         with TemporaryDirectory() as secrets:
             Path(secrets, "record").write_text(str(self._log))
             self.demo = app.deploy(self.demo, self._owner, self._say, ["chaos_jobs"], JOBS, Path(secrets))
-        self.functions = ("function", "coroutine", FUNCTION_ONCE, *SHARED)
+        self.functions = ("function", "coroutine", "harmless", FUNCTION_ONCE, *SHARED)
 
     def kill(self, parts: Sequence[str], seconds: float) -> None:
         proc.end([one for part in parts for one in self._processes(part)], term_seconds=0)

@@ -15,6 +15,7 @@ from task_world_workers import (
     DEFINITIONS,
     SLOTS,
     WITH_CULPRITS,
+    WITH_IDEMPOTENT,
     WITH_SHARING,
     WORKER_FAULTS,
     Broken,
@@ -24,8 +25,20 @@ from task_world_workers import (
 )
 
 from rmqcluster.errors import StoreUnavailable
-from rmqcluster.protocol.messages import VALUES, BarrierMarker, Offer, Release, Result, TaskClaim, Ticket, WorkerReport
+from rmqcluster.protocol.messages import (
+    IDEMPOTENT,
+    RESERVED_OFFERS,
+    VALUES,
+    BarrierMarker,
+    Offer,
+    Release,
+    Result,
+    TaskClaim,
+    Ticket,
+    WorkerReport,
+)
 from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.losses import FIRST_LOSS_RULE, FREE_LOSS_RULE, FREE_LOSSES_MAX
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.scheduling.leader import LEASE_SECONDS, Leader
 from rmqcluster.tasks.scheduling.rounds import Change, Dispatch, Heard, Reply, RowsLocked
@@ -49,6 +62,7 @@ class Row:
     started: list[Ticket] = field(default_factory=list)  # runs that began
     succeeded: int = 0  # runs that ended well
     separations: int = 0
+    losses: int = 0
 
 
 class World:
@@ -62,12 +76,18 @@ class World:
         shares: bool = False,
         steers: bool = False,
         has_culprits: bool = False,
+        has_idempotent: bool = False,
     ) -> None:
         self.is_busy = is_busy
         self.steers = steers  # some tasks have extended values, forbid a retry, or name its delay
         self.definitions, self.most_shared = WITH_SHARING if shares else DEFINITIONS, 0  # tasks in one slot
         if has_culprits:
             self.definitions = WITH_CULPRITS
+        if has_idempotent:
+            self.definitions = WITH_IDEMPOTENT
+        self.closed: list[str] = []  # addresses of killed workers, until a leader hears of them
+        self.carried: set[Ticket] = set()  # their offers brought a reservation
+        self.most_unconfirmed = 0  # idempotent tasks of one worker
         self.has_old_scheduler = seed % 4 == 3
         self.reserving: set[Ticket] = set()  # claimed without a free slot
         self.excused: set[str] = set()  # workers whose claims without a slot an old scheduler has taken for starts
@@ -173,6 +193,10 @@ class SimStore:
     def _read(self, task: Task) -> Task:
         separations = self._world.rows[task.id].separations
         concurrency = concurrency_after(separations, self._world.definitions[task.name].concurrency)
+        losses, is_idempotent = self._world.rows[task.id].losses, self._world.definitions[task.name].idempotent
+        task = replace(
+            task, losses=losses, is_idempotent=is_idempotent and losses < FREE_LOSSES_MAX and not self._is_old
+        )
         return replace(task, concurrency=1 if self._is_old else concurrency, separations=separations)
 
     def offered(self) -> Sequence[Task]:
@@ -213,6 +237,7 @@ class SimStore:
             self._check_steering(change)
             self._check_blame(change)
             row.separations += change.verdict.rule == SEPARATION_RULE
+            row.losses += change.verdict.rule in (FREE_LOSS_RULE, FIRST_LOSS_RULE)
             if row.task.state is not change.before:
                 raise Broken(f"{row.task.id} is {row.task.state}, and not {change.before}")
             if row.task.state.is_final:
@@ -261,6 +286,8 @@ class OldLeader(Leader):
     def _hear(self, one: Heard, now: float) -> bool:
         later = {TaskClaim: {"reserves": False}, WorkerReport: {"reserved": ()}, Result: {"announces": ()}}
         unknown = later.get(type(one.message), {})
+        if isinstance(one.message, WorkerReport):
+            unknown["abilities"] = tuple(set(one.message.abilities) - {RESERVED_OFFERS, IDEMPOTENT})
         return super()._hear(replace(one, message=replace(one.message, **unknown)), now)
 
 
@@ -285,6 +312,8 @@ class SimScheduler:
                 self.leader = kind(self._store, "scheduler", now, lambda: f"{world.random.getrandbits(64):x}")
             heard, undelivered = list(world.inbox), world.undelivered
             world.undelivered = []  # a scheduler hears of its own offers alone
+            while world.closed:
+                self.leader.note_closed(world.closed.pop(), now)
             acts = self.leader.work(heard, now, undelivered, is_woken=False)
         except StoreUnavailable:
             self.leader = None

@@ -6,6 +6,8 @@ from dataclasses import replace
 
 from rmqcluster.protocol.messages import (
     CONCURRENCY,
+    IDEMPOTENT,
+    RESERVED_OFFERS,
     VALUES,
     Limits,
     Offer,
@@ -20,7 +22,7 @@ from rmqcluster.protocol.pace import WAIT_SECONDS, ahead
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import Task
 from rmqcluster.tasks.scheduling.rounds import Dispatch, Heard, Reply
-from rmqcluster.worker.assignments import Act, Assignments, AssignmentStage, End, Send, Settle, Start
+from rmqcluster.worker.assignments import UNCONFIRMED_MAX, Act, Assignments, AssignmentStage, End, Send, Settle, Start
 
 SLOTS = 2
 WORKER_FAULTS = "kill", "stop", "pause", "pause after claim", "cut off", "cut off and kill"
@@ -40,8 +42,15 @@ WITH_CULPRITS = {
     "crowded": Definition("crowded", function="jobs:f", retries=1, backoff_seconds=1, concurrency=25),
     "shared once": WITH_SHARING["shared once"],
 }
+WITH_IDEMPOTENT = DEFINITIONS | {
+    "harmless": Definition("harmless", function="jobs:f", retries=50, backoff_seconds=1, idempotent=True),
+    "harmless program": Definition("harmless program", "run", retries=50, backoff_seconds=1, idempotent=True),
+    "harmless shared": replace(WITH_SHARING["shared"], name="harmless shared", idempotent=True),
+}
+ALL_DEFINITIONS = WITH_SHARING | WITH_CULPRITS | WITH_IDEMPOTENT
 CRASHED = "ended by SIGABRT"
 OLD_WORKER = "worker0"  # of a release without functions and reservations
+LATEST_WORKER = "worker1"  # the only one that takes reservations with its offers
 VALUES_WORKER = "worker2"  # the only one that reads extended values
 
 
@@ -77,8 +86,8 @@ def words_of(task: Task) -> frozenset[str]:
     return task.needs.words if task.needs else frozenset()
 
 
-def offer_of(task: Task, is_scheduler_old: bool) -> Offer:
-    function = (WITH_SHARING.get(task.name) or WITH_CULPRITS[task.name]).function
+def offer_of(task: Task, is_scheduler_old: bool, reserved_at=None) -> Offer:
+    function = ALL_DEFINITIONS[task.name].function
     may_reserve = task.has_retries and not is_scheduler_old
     return Offer(
         task.ticket,
@@ -90,6 +99,8 @@ def offer_of(task: Task, is_scheduler_old: bool) -> Offer:
         function,
         may_reserve=may_reserve,
         concurrency=task.concurrency,
+        reserved_at=reserved_at,
+        is_idempotent=task.is_idempotent,
     )
 
 
@@ -102,6 +113,8 @@ class SimWorker:
 
     def kill(self) -> None:
         """And start again, as another process."""
+        if self._lives:
+            self._world.at(1.5, lambda address=self.address: self._world.closed.append(address))
         self._lives += 1
         self.address = f"{self._account}.{self._lives}"
         if self._lives > 1:
@@ -112,6 +125,7 @@ class SimWorker:
         self._shared = {}  # by ticket: the slot that it shares, or None
         self._unsent: list[TaskClaim | Result | Release] = []
         self._unreported: set[Ticket] = set()  # started, and the broker has no word of their end
+        self._passing: set[Ticket] = set()  # the same, of idempotent tasks
         self._cut_until = self._report_at = 0.0
         self._assignments = (OldAssignments if self._account == OLD_WORKER else Assignments)(self.address, SLOTS)
 
@@ -167,7 +181,10 @@ class SimWorker:
             able = () if self._account == OLD_WORKER or self._is_draining else ("scheduler", ("jobs:f",))
             what = self.address, self._account, "small", SLOTS, *tickets, world.now, "", *able
             words = (CONCURRENCY, VALUES) if self._account == VALUES_WORKER else (CONCURRENCY,)
+            words += (RESERVED_OFFERS, IDEMPOTENT) if self._account == LATEST_WORKER else ()
             shared = {"abilities": words, "shared_slots": self._assignments.shared_slots} if able else {}
+            if self._is_draining and self._account == LATEST_WORKER:
+                shared = {"abilities": words, "draining": True}
             self._say(WorkerReport(*what, reserved=self._assignments.reserved, **shared))
 
     def _say(self, message: TaskMessage) -> None:
@@ -177,7 +194,12 @@ class SimWorker:
         if self._world.now < self._cut_until:
             return
         if reply.to == self.address and isinstance(reply, Dispatch):
-            offer = offer_of(reply.task, is_scheduler_old)
+            offer = offer_of(reply.task, is_scheduler_old, reply.reserved_at)
+            if offer.reserved_at is not None:  # the scheduler's publisher may send it again
+                self._world.reserving.add(offer.ticket)
+                self._world.carried.add(offer.ticket)
+                seconds = self._world.random.choice((0.1, 3, 20))
+                self._later(lambda: self._do(self._assignments.offered(offer, self._world.now)), seconds)
             self._later(lambda: self._do(self._assignments.offered(offer, self._world.now)), 0.0)
         elif reply.to == self.address:
             self._later(lambda: self._do(self._assignments.heard(reply.message, self._world.now)), 0.0)
@@ -203,6 +225,7 @@ class SimWorker:
             self._say(message := self._unsent.pop(0))
             if not isinstance(message, TaskClaim):
                 self._unreported.discard(message.ticket)
+                self._passing.discard(message.ticket)
             elif self.pause_after_claim:
                 self.paused_until, self.pause_after_claim = self._world.now + self.pause_after_claim, 0.0
             self._later(lambda message=message: self._do(self._assignments.confirmed(message, self._world.now)))
@@ -215,8 +238,15 @@ class SimWorker:
             raise Broken(f"{offer.ticket} came to a worker that has no functions")
         if offer.function and self._world.has_values(row.task.id) and self._account != VALUES_WORKER:
             raise Broken(f"{offer.ticket} came to a worker that cannot read its values")
+        if offer.ticket in row.started and offer.ticket in self._world.carried:
+            raise Broken(f"the offer of {offer.ticket} has started it twice")
         row.started.append(offer.ticket)
-        self._unreported.add(offer.ticket)
+        (self._passing if offer.is_idempotent else self._unreported).add(offer.ticket)
+        alone = sum(self._shared[ticket] is None for ticket in self._passing)
+        if self._account != OLD_WORKER:
+            self._world.most_unconfirmed = max(self._world.most_unconfirmed, alone)
+            if alone > SLOTS * (1 + UNCONFIRMED_MAX):
+                raise Broken(f"{self.address} has {alone} idempotent tasks without a confirmed result")
         if self._slots_of(self._unreported) > SLOTS and self._account != OLD_WORKER:
             raise Broken(f"{self.address} has started more tasks without reporting their ends than it has slots")
         self._running[offer.ticket] = offer

@@ -30,7 +30,7 @@ def offer(number: int, name: str = "square", payload: bytes = b"[3]", **extra: o
 class Rig:
     """Publisher and consumer of one worker. Every claim is granted."""
 
-    server = "broker"
+    server, channels_opened = "broker", 1
 
     def __init__(self, place: Path) -> None:
         self.place, self.sent, self.queue = place, [], queue.SimpleQueue()
@@ -97,13 +97,14 @@ def rig(monkeypatch: pytest.MonkeyPatch) -> Iterator[Rig]:
 def test_only_the_scheduler_names_a_function_or_a_secret(rig: Rig, caplog: pytest.LogCaptureFixture) -> None:
     """Not another account, and nobody through a queue."""
     rejected = []
-    for extra in ({}, {"function": "", "secrets": ("key",)}, {"function": "", "environment": ("A=b",)}):
+    forbidden = {"secrets": ("key",)}, {"environment": ("A=b",)}, {"reserved_at": 1.0}
+    for extra in ({}, *({"function": "", **field} for field in forbidden)):
         told = {"properties": SimpleNamespace(type="offer"), "body": encode(offer(1, **extra)), "queue": "tasks.normal"}
         rig.queue.put(SimpleNamespace(**told, reject=lambda: rejected.append(1)))
     rig.reply(offer(2), "worker2")
     rig.reply(offer(3), None)
     rig.reply(offer(4))
-    wait_until(lambda: rig.of(Result) and len(rejected) == 3, 20, "one has run, and three are rejected")
+    wait_until(lambda: rig.of(Result) and len(rejected) == 4, 20, "one has run, and four are rejected")
     assert [(one.ticket.task, one.output) for one in rig.of(Result)] == [("t4", b"9")]
     assert [one.ticket.task for one in rig.of(TaskClaim)] == ["t4"]
     assert caplog.text.count("RMQCLUSTER_SCHEDULER_USER") == 1
@@ -117,7 +118,7 @@ def test_a_change_is_reported_at_once(rig: Rig) -> None:
         (rig.place / "secrets" / name).touch()
     (rig.place / "secrets/below").mkdir()
     rig.reported(secrets=("key",))
-    before, rig.server = len(rig.sent), "another"
+    before, rig.channels_opened = len(rig.sent), 2
     wait_until(lambda: len(rig.sent) > before, 20, "a report on the new connection")
     rig.is_full = True
     rig.reported(trusts="", slots=0)
@@ -155,7 +156,7 @@ def test_tasks_that_share_slots_are_reported_and_drained_by_the_slot(rig: Rig) -
     """A task that finds all seats taken is given back."""
     for number in range(7):
         rig.reply(offer(number, "nap", b"[60]", concurrency=3))
-    rig.reported(shared_slots=("nap", "nap"), abilities=("values", "concurrency"))
+    rig.reported(shared_slots=("nap", "nap"), abilities=("values", "concurrency", "reserved-offers", "idempotent"))
     wait_until(lambda: len(rig.worker._assignments.running) == 6 and rig.of(Release), 20, "six run")
     rig.worker.stop()
     rig.reported(draining=True, slots=2)

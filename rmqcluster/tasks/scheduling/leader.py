@@ -5,19 +5,20 @@ offers are sent twice and leases begin again, and neither starts anything twice.
 """
 
 import uuid
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TypeVar
 
 from rmqcluster.protocol import messages
 from rmqcluster.protocol.messages import BarrierMarker, Drop, Grant, Release, Result, TaskClaim, Ticket, WorkerReport
-from rmqcluster.protocol.pace import AHEAD_MAX, NO_ROOM, WAIT_SECONDS, ahead, gather_seconds
-from rmqcluster.protocol.queues import TIERS
+from rmqcluster.protocol.pace import NO_ROOM, WAIT_SECONDS, gather_seconds
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.model import Abilities, State, Task
+from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.scheduling.barrier import Barrier
 from rmqcluster.tasks.scheduling.capacity import Capacity, Room, Turns, to_preempt
+from rmqcluster.tasks.scheduling.roster import LEASE_SECONDS as LEASE_SECONDS
+from rmqcluster.tasks.scheduling.roster import KnownWorker, Roster
 from rmqcluster.tasks.scheduling.rounds import Change, Decisions, Dispatch, Heard, Reply, TaskStore
 from rmqcluster.tasks.scheduling.rules import (
     Cancelled,
@@ -34,35 +35,13 @@ from rmqcluster.tasks.scheduling.rules import (
 from rmqcluster.tasks.scheduling.sharing import Started
 
 T = TypeVar("T")
-LEASE_SECONDS = 15.0  # a worker reports every 2
-GONE_SECONDS = 7.0  # without a report: it gets no further tasks
 CLAIM_SECONDS = 60.0
 AGAIN_SECONDS = 2.0  # until an offer to one worker is repeated: it is lost with a connection
 READ_SECONDS = 0.2  # how often it looks for tasks whose time has come
 KEEP_SECONDS = 1.0  # how often it says that it leads, with or without work
 PREEMPT_SECONDS, PREEMPTING_MAX = 5.0, 10  # for what is ended for others, before more is; tasks at a time
-WORKERS_MAX, SLOTS_MAX = 10_000, 1000  # of what anybody with a worker's account may claim to be there
 OFFERED_MAX = 10_000  # tasks at a time
 REFUSALS_MAX = 500  # that one account is sent in a round; its next reports ask again
-
-
-@dataclass(slots=True)
-class _Worker:
-    report: WorkerReport
-    account: str
-    reply_to: str
-    heard_at: float
-    abilities: Abilities | None
-    slots: int  # that it really has; a report counts otherwise while it drains or its disk is full
-    ended_at: deque[float]
-    shared_ended_at: dict[str, deque[float]]  # by definition, of tasks that free only a seat
-
-    def room(self, now: float) -> Room:
-        report, slots = self.report, min(self.report.slots, SLOTS_MAX)
-        extra = ahead(self.ended_at, now)  # also forgets the old ends
-        tasks = slots + extra if slots and not report.draining else slots
-        seats = {name: ahead(ends, now, AHEAD_MAX * slots) for name, ends in self.shared_ended_at.items()}
-        return Room(report.tier, tasks, report.worker, slots, self.abilities, report.shared_slots, seats)
 
 
 def _random_token() -> str:
@@ -77,7 +56,7 @@ class Leader:
         self._tasks = {task.id: task for task in store.offered()}
         self._heard_at = dict.fromkeys(self._tasks, now)  # since when nobody has spoken of it
         self._offered_at: dict[str, float] = {}  # last, of those with an addressee
-        self._workers: dict[str, _Worker] = {}
+        self._workers, self._has_idempotent = Roster(), False
         self._turns, self._next_at = Turns(), dict[str, float]()
         self._claimed_at = self._kept_at = self._read_at = now
         self._may_have_more = True  # due tasks that are not offered
@@ -110,6 +89,17 @@ class Leader:
     def bundle_takers(self) -> set[str]:
         """The addresses of workers that are known to read bundles."""
         return {one.reply_to for one in self._workers.values() if one.abilities is not None}
+
+    @property
+    def watched(self) -> dict[str, bool]:
+        """The addresses whose end matters, and whether an idempotent task depends on that now."""
+        if not self._has_idempotent:
+            return {}
+        busy = {task.worker or task.addressee for task in self._tasks.values() if task.is_idempotent}
+        return {worker.reply_to: worker.report.worker in busy for worker in self._workers.watchable()}
+
+    def note_closed(self, address: str, now: float) -> None:
+        self._workers.note_closed(address, now)
 
     def work(
         self, heard: Iterable[Heard], now: float, undelivered: Iterable[Undelivered] = (), is_woken: bool = True
@@ -152,25 +142,12 @@ class Leader:
             for ticket in message.announces if isinstance(message, Result) else ():
                 self._decide(self._tasks.get(ticket.task), Held(message.worker, ticket), now, one)
             if isinstance(message, Result) and (worker := self._workers.get(message.worker)):
-                if task is None or task.concurrency == 1:
-                    worker.ended_at.append(now)
-                elif message.seconds < WAIT_SECONDS:  # longer ones end in bursts, and no seat is free soon after those
-                    worker.shared_ended_at.setdefault(task.name, deque()).append(now)
+                worker.count_end(task, message, now)
         return False
 
     def _read_report(self, report: WorkerReport, heard: Heard, now: float) -> bool:
         """Is it believed?"""
-        known = self._workers.get(report.worker)
-        may_report = known.account == heard.account if known else len(self._workers) < WORKERS_MAX
-        if is_believed := may_report and report.tier in TIERS:
-            able = Abilities(frozenset(report.functions), frozenset(report.secrets), frozenset(report.abilities))
-            abilities = able if report.trusts == self._account else None
-            slots, ended_at = (known.slots, known.ended_at) if known else (1, deque[float]())
-            slots = report.slots if report.slots and not report.draining else slots
-            shared = known.shared_ended_at if known else {}
-            worker = _Worker(report, heard.account, heard.reply_to, now, abilities, slots, ended_at, shared)
-            self._workers[report.worker] = worker
-        else:
+        if (worker := self._workers.believe(report, heard, self._account, now)) is None:
             self.refused[heard.account, "it cannot be that worker"] += 1
         reserved = set(report.reserved)
         for ticket in report.granted:
@@ -178,7 +155,23 @@ class Leader:
         for ticket in report.claimed:
             claim = TaskClaim(report.worker, ticket, report.at, ticket in reserved)
             self._decide(self._tasks.get(ticket.task), claim, now, heard)
-        return is_believed
+        if worker is not None and messages.RESERVED_OFFERS in report.abilities:
+            self._repeat_reservations(worker, now)
+        return worker is not None
+
+    def _repeat_reservations(self, worker: KnownWorker, now: float) -> None:
+        """Those that its report lacks. A worker lists a task until its end is in the inbox, so they did not arrive."""
+        report = worker.report
+        listed = {ticket.task for ticket in (*report.granted, *report.claimed)}
+        for task in list(self._tasks.values()):
+            is_its_own = task.is_reserved and (task.worker, task.account) == (report.worker, worker.account)
+            if not is_its_own or task.needs is None or task.id in listed:
+                continue
+            if report.draining:
+                self._decide(task, NotClaimed(), now)
+            elif worker.takes_reservations(now) and now - self._heard_at[task.id] > WAIT_SECONDS:
+                self._heard_at[task.id] = now
+                self._decided.acts.append(Dispatch(task, worker.reply_to, report.at))
 
     def _has_free_slot(self, task: Task | None, worker: str, account: str) -> bool:
         """One that has not reported to this leader yet has one slot at least, and one for each task it announces."""
@@ -250,13 +243,12 @@ class Leader:
             by_task.pop(task_id, None)
 
     def _look_at_time(self, now: float) -> None:
-        for worker in [worker for worker, one in self._workers.items() if now - one.heard_at > LEASE_SECONDS]:
-            del self._workers[worker]
+        self._workers.forget_silent(now)
         late, is_taken = False, now - self._claimed_at < CLAIM_SECONDS or self._has_room(now)
         for task in list(self._tasks.values()):
             silent_seconds = now - self._heard_at[task.id]
             if task.state is State.RUNNING:
-                late = late or silent_seconds > LEASE_SECONDS
+                late = late or self._is_lost(task, now)
             elif silent_seconds > CLAIM_SECONDS and is_taken:
                 self._decide(task, NotClaimed(), now)
             elif task.needs is not None:
@@ -265,10 +257,13 @@ class Leader:
         if self._barrier is not None:
             self._decided.acts += self._barrier.markers(now)
 
+    def _is_lost(self, task: Task, at: float) -> bool:
+        return at - self._heard_at[task.id] > LEASE_SECONDS or self._workers.has_lost(task, at)
+
     def _offer_again(self, task: Task, now: float) -> None:
         """No queue keeps an offer to one worker. Whom an earlier leader chose is not known."""
         worker = self._workers.get(task.addressee)
-        if worker is None or now - worker.heard_at > GONE_SECONDS or worker.abilities is None:
+        if worker is None or not worker.is_present(now) or worker.abilities is None:
             self._decide(task, NotClaimed(), now)
         elif now - self._offered_at[task.id] > AGAIN_SECONDS:
             self._offered_at[task.id] = now
@@ -276,7 +271,7 @@ class Leader:
 
     def _has_room(self, now: float) -> bool:
         """Is a worker there that would take an offer?"""
-        present = [one for one in self._workers.values() if now - one.heard_at <= GONE_SECONDS]
+        present = self._workers.present(now)
         return any(len(one.report.granted) + len(one.report.claimed) < one.report.slots for one in present)
 
     def _read_marker(self, marker: BarrierMarker, account: str, now: float) -> None:
@@ -286,14 +281,14 @@ class Leader:
             return
         self._barrier = None
         for task in list(self._tasks.values()):
-            if task.state is State.RUNNING and sent_at - self._heard_at[task.id] > LEASE_SECONDS:
+            if task.state is State.RUNNING and self._is_lost(task, sent_at):
                 self._decide(task, LeaseEnded(), sent_at)
 
     def _dispatch(self, now: float) -> bool:
         """Could more be due than it has offered?"""
         definitions = self._store.definitions()
-        present = [one for one in self._workers.values() if now - one.heard_at <= GONE_SECONDS]
-        rooms = [one.room(now) for one in sorted(present, key=lambda one: -one.heard_at)]  # the others may be dead
+        self._has_idempotent = any(definition.idempotent for definition in definitions.values())
+        rooms = [worker.room(now) for worker in self._workers.present(now)]
         capacity = Capacity(rooms, self._tasks.values())
         at_once = Counter(task.name for task in self._tasks.values())
         allowances = {
@@ -338,9 +333,15 @@ class Leader:
         )
         self._tasks[task.id], self._heard_at[task.id] = offered, now
         self._decided.changes.append(Change(offered, task.state, Transition(5, "a worker has room"), "scheduler"))
-        if task.addressee:
+        if (worker := self._workers.get(task.addressee)) is None:
+            self._decided.acts.append(Dispatch(offered))
+        elif task.has_retries and worker.takes_reservations(now):
+            as_if_heard = Heard(worker.report, worker.account, worker.reply_to)
+            self._decide(offered, Held(task.addressee, offered.ticket, reserves=True), now, as_if_heard)
+            self._decided.acts.append(Dispatch(offered, worker.reply_to, worker.report.at))
+        else:
             self._offered_at[task.id] = now
-        self._decided.acts.append(Dispatch(offered, self._workers[task.addressee].reply_to if task.addressee else ""))
+            self._decided.acts.append(Dispatch(offered, worker.reply_to))
 
     def _preempt(self, waiting: list[Task], now: float) -> None:
         # A draining worker gives up each slot that becomes free.

@@ -43,6 +43,7 @@ class Dispatch:
 
     task: Task
     to: str = ""
+    reserved_at: float | None = None  # as in the offer
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +55,13 @@ class Change:
     verdict: Transition
     actor: str
     result: Result | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class AddressClosed:
+    """The connection with this address for replies has ended, and not because of a broker."""
+
+    address: str
 
 
 class TaskStore(Protocol):

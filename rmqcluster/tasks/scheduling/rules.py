@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from rmqcluster.protocol.messages import RETRY_SECONDS_MAX, Release, Result, TaskClaim, Ticket
+from rmqcluster.tasks.losses import FIRST_LOSS_RULE, FREE_LOSS_RULE
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.separation import SEPARATION_RULE, concurrency_after, describe_sharing
 
@@ -28,7 +29,7 @@ class Held:
 
 @dataclass(frozen=True, slots=True)
 class LeaseEnded:
-    """Its worker has not been heard of for too long."""
+    """Its worker has not been heard of for too long; or, for an idempotent task, has closed its connection."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +116,14 @@ def is_in_advance(c: Case) -> bool:
 
 def is_reserved(c: Case) -> bool:
     return c.task is not None and c.task.is_reserved
+
+
+def is_idempotent(c: Case) -> bool:
+    return c.task is not None and c.task.is_idempotent
+
+
+def is_first_loss(c: Case) -> bool:
+    return c.task is not None and not c.task.losses
 
 
 def has_no_slot(c: Case) -> bool:
@@ -222,6 +231,10 @@ def retry(c: Case) -> Transition:
     return Transition(reason=_error(c), state=State.WAITING, delay_seconds=_delay(c, _backoff(c)), counts=True)
 
 
+def retry_at_once(c: Case) -> Transition:
+    return Transition(reason=_error(c), state=State.WAITING, counts=True)
+
+
 def fail(c: Case) -> Transition:
     return Transition(reason=_error(c), state=State.FAILED, counts=True)
 
@@ -265,7 +278,9 @@ RULES = (
     TaskRule(45, (Result,), (forbids_retry,), fail, "no retry can help"),
     TaskRule(50, (Result,), (asks_for_time,), postpone, "the task asked for another try later"),
     TaskRule(SEPARATION_RULE, (Result,), (is_shared_failure, may_run_again), separate, "another task may be the cause"),
+    TaskRule(FREE_LOSS_RULE, (LeaseEnded,), (is_idempotent,), give_back, "its worker was lost, and it may run twice"),
     TaskRule(55, (LeaseEnded,), (is_reserved,), give_back, "its worker was lost before it started"),
+    TaskRule(FIRST_LOSS_RULE, (LeaseEnded,), (has_retries, is_first_loss), retry_at_once, "probably not its fault"),
     TaskRule(60, (Result, LeaseEnded), (has_retries,), retry, "it is tried again"),
     TaskRule(70, (Result, LeaseEnded), (), fail, "no try is left"),
     TaskRule(75, (Release,), (was_cut_short,), fail, "no try is left"),

@@ -19,6 +19,7 @@ import psycopg
 from rmqcluster.client.consumer import Consumer, Delivery
 from rmqcluster.client.errors import Full, Refused
 from rmqcluster.client.publisher import BasicProperties, Publisher, Receipt
+from rmqcluster.client.reply_watch import ReplyWatch
 from rmqcluster.client.servers import Servers
 from rmqcluster.errors import RmqclusterError, StoreUnavailable
 from rmqcluster.protocol.bundles import BUNDLE, packed
@@ -30,7 +31,7 @@ from rmqcluster.tasks.scheduling.housekeeping import Upkeep
 from rmqcluster.tasks.scheduling.inbox import AT_ONCE, Inbox, acknowledge, share_of_round
 from rmqcluster.tasks.scheduling.leader import Leader
 from rmqcluster.tasks.scheduling.metrics import served
-from rmqcluster.tasks.scheduling.rounds import Dispatch, Reply
+from rmqcluster.tasks.scheduling.rounds import AddressClosed, Dispatch, Reply
 from rmqcluster.tasks.scheduling.rules import Undelivered
 from rmqcluster.tasks.scheduling.store import PostgresStore
 from rmqcluster.tasks.storage import origin, roles
@@ -48,7 +49,7 @@ HEARTBEAT_SECONDS = 2  # the barrier relies on the broker taking the inbox back 
 REPLIES = "amq.rabbitmq.reply-to."  # nothing else is answered: any queue could be named there
 
 
-Arrival = Delivery | Undelivered | Refused | None  # None: look into the database
+Arrival = Delivery | Undelivered | AddressClosed | Refused | None  # None: look into the database
 
 
 class Scheduler:
@@ -117,15 +118,21 @@ class Scheduler:
                     target=origin.watch, args=(self._database, self._servers, ended), name="origin", daemon=True
                 ).start()
                 Thread(target=roles.provide, args=(self._database, self._role, ended), name="role", daemon=True).start()
-                self._lead(store, publisher, Upkeep(connection, self._retention_days))
+                self._lead(store, publisher, Upkeep(connection, self._retention_days), self._watch_workers(ended))
             store.resign()
 
-    def _lead(self, store: PostgresStore, publisher: Publisher, upkeep: Upkeep) -> None:
+    def _watch_workers(self, ended: Event) -> ReplyWatch:
+        watch, arrived = ReplyWatch(self._servers, "scheduler watches workers"), self._arrived
+        arguments = lambda address: arrived.put(AddressClosed(address)), ended
+        Thread(target=watch.run, args=arguments, name="workers", daemon=True).start()
+        return watch
+
+    def _lead(self, store: PostgresStore, publisher: Publisher, upkeep: Upkeep, watch: ReplyWatch) -> None:
         leader, inbox = Leader(store, self._account, time.monotonic()), Inbox()
         while not self._stopping.is_set():
             if self._arrived.qsize() < self._at_once:
                 self._stopping.wait(leader.gather_seconds)
-            deliveries, undelivered, is_woken = self._collect()
+            deliveries, undelivered, is_woken = self._collect(leader)
             try:
                 heard = inbox.read([one for one in deliveries if one.queue == INBOX], leader.refused)
                 undelivered += upkeep.bury([one for one in deliveries if one.queue == DEAD])
@@ -137,6 +144,7 @@ class Scheduler:
                 return
             self._at_once = min(AT_ONCE, 2 * self._at_once)
             self._send(acts, leader.bundle_takers, store, publisher)
+            watch.addresses = {to: is_urgent for to, is_urgent in leader.watched.items() if to.startswith(REPLIES)}
             upkeep.keep_logs(heard)
             inbox.settle(leader.unrecorded)
             for delivery in deliveries:
@@ -153,7 +161,7 @@ class Scheduler:
             acknowledge(deliveries[0])
         self._at_once = 1
 
-    def _collect(self) -> tuple[list[Delivery], list[Undelivered], bool]:
+    def _collect(self, leader: Leader) -> tuple[list[Delivery], list[Undelivered], bool]:
         """All that has come as soon as there is something to do, and if the database has news. Raises `Refused`."""
         found: list[Delivery] = []
         undelivered: list[Undelivered] = []
@@ -166,6 +174,8 @@ class Scheduler:
                 if isinstance(one, Delivery):
                     found.append(one)
                     share += share_of_round(one)
+                elif isinstance(one, AddressClosed):
+                    leader.note_closed(one.address, time.monotonic())
                 elif one is not None:
                     undelivered.append(one)
                 else:
@@ -192,7 +202,7 @@ class Scheduler:
             elif isinstance(act, Reply):
                 direct[act.to].append(act.message)
             elif act.task.id in inputs:  # else the database was restored just now
-                offer = _offer_of(act.task, store.definition(act.task.name), *inputs[act.task.id])
+                offer = _offer_of(act.task, store.definition(act.task.name), *inputs[act.task.id], act.reserved_at)
                 if act.task.needs is None:
                     self._queue(offer, act.task, publisher)
                 else:
@@ -234,7 +244,8 @@ class Scheduler:
                 arrived.put(None)
 
 
-def _offer_of(task: Task, definition: Definition, payload: bytes, key: str) -> Offer:
+def _offer_of(task: Task, definition: Definition, payload: bytes, key: str, reserved_at: float | None = None) -> Offer:
     variables = tuple(f"{name}={value}" for name, value in definition.environment.items())
     how = definition.function, variables, definition.secrets, task.has_retries, task.concurrency, task.failures
-    return Offer(task.ticket, task.name, definition.run, key, definition.limits, payload, *how)
+    start = reserved_at, task.is_idempotent
+    return Offer(task.ticket, task.name, definition.run, key, definition.limits, payload, *how, *start)

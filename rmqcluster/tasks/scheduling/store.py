@@ -11,6 +11,7 @@ from typing import Any
 from rmqcluster.protocol.messages import Result, WorkerReport
 from rmqcluster.protocol.queues import PRIORITIES
 from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.losses import FREE_LOSSES_MAX, LOSSES
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.scheduling.rounds import Change, Heard, RowsLocked
 from rmqcluster.tasks.scheduling.rules import Cancelled, TimeOver
@@ -28,7 +29,7 @@ TERM_SECONDS = 3.0  # a leader that is not heard of for so long is replaced
 SKIP_SECONDS = 10.0  # after a locked row was met, so long are waiting tasks read without those that are locked
 
 _TASK = f"""id, definition, priority, state, attempt, token, worker, account, failures, postponed, preempted, cancel_by,
-    {HAS_VALUES} as has_values, {SEPARATIONS} as separations"""
+    {HAS_VALUES} as has_values, {SEPARATIONS} as separations, {LOSSES} as losses"""
 _LEAD = """
     update scheduler set leader = %(me)s, until = clock_timestamp() + %(seconds)s * interval '1 second',
         epoch = epoch + (leader <> %(me)s)::int
@@ -245,6 +246,8 @@ class PostgresStore:
             definition.needs_of(has_values=row.has_values),
             concurrency=concurrency_after(row.separations, definition.concurrency),
             separations=row.separations,
+            losses=row.losses,
+            is_idempotent=definition.idempotent and definition.retries > 0 and row.losses < FREE_LOSSES_MAX,
         )
 
 

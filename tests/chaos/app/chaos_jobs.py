@@ -35,6 +35,16 @@ async def shared_once(seconds, number):
     return await coroutine(seconds, number)
 
 
+@task(idempotent=True, retries=100, backoff_seconds=0.2, secrets=["record"])
+def harmless(seconds, number):
+    return function(seconds, number)
+
+
+@task(idempotent=True, concurrency=20, retries=100, backoff_seconds=0.2, secrets=["record"])
+async def harmless_shared(seconds, number):
+    return await coroutine(seconds, number)
+
+
 def _end(number):
     return {"square": number**2, **_note("end")}
 

@@ -48,7 +48,8 @@ def test_the_table_is_in_order() -> None:
         (replace(TASK, failures=2), result("exit code 1"), 70, State.FAILED, 0),
         (replace(TASK, failures=2), result("exit code 75", again=True), 50, State.WAITING, 5),
         (replace(TASK, failures=2, postponed=100), result("exit code 75", again=True), 70, State.FAILED, 0),
-        (TASK, LeaseEnded(), 60, State.WAITING, 5),
+        (TASK, LeaseEnded(), 58, State.WAITING, 0),
+        (replace(TASK, losses=1), LeaseEnded(), 60, State.WAITING, 5),
         (replace(TASK, retries=0), LeaseEnded(), 70, State.FAILED, 0),
         (TASK, Release("me", TASK.ticket, "it stops", True), 80, State.WAITING, 0),
         (replace(TASK, retries=0), Release("me", TASK.ticket, "it stops", True), 75, State.FAILED, 0),
@@ -69,7 +70,7 @@ def test_what_becomes_of_it(task: Task | None, event: Event, rule: int, state: S
 
 def test_tasks_that_fail_together_do_not_come_back_together() -> None:
     """Their pauses are spread over a quarter of the backoff."""
-    pauses = [decide(Case(replace(TASK, token=str(n)), LeaseEnded())).delay_seconds for n in range(100)]
+    pauses = [decide(Case(replace(TASK, token=str(n), losses=1), LeaseEnded())).delay_seconds for n in range(100)]
     assert 5 <= min(pauses) < 5.2 < 6 < max(pauses) <= 6.25
 
 

@@ -99,7 +99,7 @@ def test_a_round_takes_fewer_messages_the_larger_they_are(kind, body, count):
     scheduler = Scheduler("", SimpleNamespace(listed=[SimpleNamespace(user="scheduler")]), 30)
     for _ in range(60):
         scheduler._arrived.put(delivery(kind, body))
-    assert len(scheduler._collect()[0]) == count
+    assert len(scheduler._collect(leader=None)[0]) == count
 
 
 def test_a_bundle_of_reports_is_refused():

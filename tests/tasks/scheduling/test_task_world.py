@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 from support import release_after, release_first
 from task_world import World, run_seed
-from task_world_workers import Broken, OldAssignments
+from task_world_workers import SLOTS, Broken, OldAssignments
 
 from rmqcluster.tasks.model import Abilities
 from rmqcluster.tasks.scheduling import rules
@@ -37,6 +37,14 @@ def test_tasks_that_share_slots_end_once_and_leave_one_per_seat_in_doubt() -> No
     worlds += [World(seed, 100, 2, is_busy=True, shares=True) for seed in range(10)]
     assert sum(world.run() for world in worlds) == 20 * 60 + 10 * 100
     assert max(world.most_shared for world in worlds) == 5
+
+
+@pytest.mark.parametrize("seeds", release_after(1, [range(6), range(6, 80)]))
+def test_idempotent_tasks_weaken_no_guarantee_of_the_others(seeds: range) -> None:
+    worlds = [World(seed, has_idempotent=True) for seed in seeds]
+    worlds += [World(seed, 100, 2, is_busy=True, has_idempotent=True) for seed in seeds]
+    assert sum(world.run() for world in worlds) == 125 * len(seeds)
+    assert max(world.most_unconfirmed for world in worlds) > SLOTS
 
 
 def run_steering_seeds() -> int:
@@ -94,6 +102,11 @@ def starts_on_an_old_grant(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(assignments, "GRANT_SECONDS", float("inf"))
 
 
+def forgets_its_reservations(monkeypatch: pytest.MonkeyPatch) -> None:
+    tick = Assignments.tick
+    monkeypatch.setattr(Assignments, "tick", lambda self, now: self._reserved_until.clear() or tick(self, now))
+
+
 def forgets_its_memory_is_old(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Leader, "_unchanged", lambda self, read, task_of: list(read))
 
@@ -106,6 +119,7 @@ def offers_functions_to_anybody(monkeypatch: pytest.MonkeyPatch) -> None:
     "plant",
     [
         *(believes_old_attempts, grants_twice, starts_without_a_grant, starts_on_an_old_grant),
+        forgets_its_reservations,
         *(pytest.param(forgets_its_memory_is_old, marks=pytest.mark.release), offers_functions_to_anybody),
     ],
 )
