@@ -26,7 +26,8 @@ QUEUE = "bench.outage"
 ON_DISK_SECONDS = 5.0  # RabbitMQ writes a new queue to its disks up to three seconds late
 HANG_SECONDS = 12.0
 BETWEEN_SECONDS = 0.005
-KILL_SLACK, KILL_SECONDS, HANG_REACH_SECONDS = 1.1, 1.0, 3.5
+KILL_SLACK, KILL_SECONDS = 1.1, 1.0
+HANG_TARGET_SECONDS = {True: 3.0, False: 3.5}  # by whether the member leads the queue
 
 
 class Pauses:
@@ -69,8 +70,7 @@ def measure(kills: int, say: Say) -> list[Row]:
         *(
             Row(f"pause when its member hangs, and {'leads' if leads else 'does not lead'} the queue",
                 spread(found["ours"]), f"kombu: {spread(found['kombu'])}; aio-pika: {spread(found['aio-pika'])}", "-",
-                "-" if leads else f"≤ {HANG_REACH_SECONDS:g} s",
-                None if leads else max(found["ours"]) <= HANG_REACH_SECONDS)
+                f"longest ≤ {HANG_TARGET_SECONDS[leads]:g} s", max(found["ours"]) <= HANG_TARGET_SECONDS[leads])
             for leads, found in hung.items()
         ),
     ]  # fmt: skip
