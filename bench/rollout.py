@@ -2,15 +2,17 @@
 
 Two clusters of the same version take turns under the same load. `up` rolls out an edited rabbitmq.conf. The other
 cluster has no rmqcluster, and is restarted with RabbitMQ's own commands, in the order of its upgrade guide. Pauses
-count until the leaders are spread again. Then the first cluster rotates its cookie several times.
+count until the leaders are spread again. Cookie rotations are a group of their own.
 """
 
 import os
+import re
 import subprocess
 import sys
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from datetime import datetime
 
 from bench.pause import QUEUES, WARM_UP_MESSAGES, await_calm
 from bench.rivals import SPREAD_POLL_SECONDS, Cluster, Say, all_mutual, laid_out, until
@@ -19,9 +21,18 @@ from rmqcluster.broker.version import find_scripts
 from rmqcluster.demo import node, proc, setups, state
 
 TARGET_SECONDS = 1.0
-ROTATIONS = 5
+TARGET_RATIO = 1.5
 COMMAND_SECONDS = 900.0
 STOP_SECONDS = 120.0
+# What a broker logs as each phase begins. Its first line comes seconds into a boot, so the end of the stop stands in.
+PHASES = {
+    "being put into maintenance": "drain",
+    "RabbitMQ is asked to stop": "stop",
+    "SIGTERM received": "stop",
+    "msg_store_transient' is stopped": "boot",
+    "Server startup complete": "catch-up",
+}
+LOGGED = re.compile(rf"(\d{{4}}-\S+ [\d:.]+[+-][\d:]+) \[.*({'|'.join(PHASES)})")
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,13 +41,18 @@ class Round:
     seconds: float
     confirmed: int
     lost: int
+    phase: str  # of the longest pause
+    seconds_into_phase: float
+
+    def __str__(self) -> str:
+        when = f"{self.seconds_into_phase:.1f} s into the {self.phase}"
+        return f"pause {self.pause_seconds:.2f} s ({when}) in {self.seconds:.0f} s"
 
 
 def measure(rounds: int, say: Say) -> list[Row]:
     """The rows of the report."""
     ours: list[Round] = []
     theirs: list[Round] = []
-    rotations: list[Round] = []
     with laid_out() as supervised, laid_out() as plain:
         supervised.demo = setups.pinned(supervised.demo, supervised.owner)
         supervised.form_supervised()
@@ -44,13 +60,20 @@ def measure(rounds: int, say: Say) -> list[Row]:
         for turn in range(rounds):
             ours.append(_under_load(supervised, by_up))
             theirs.append(_under_load(plain, _by_hand))
-            a, b = ours[-1], theirs[-1]
-            say(f"round {turn + 1}/{rounds}: pause {a.pause_seconds:.2f} s in {a.seconds:.0f} s, "
-                f"without rmqcluster {b.pause_seconds:.2f} s in {b.seconds:.0f} s")  # fmt: skip
-        for turn in range(ROTATIONS):
-            rotations.append(last := _under_load(supervised, _by_rotate))
-            say(f"rotation {turn + 1}/{ROTATIONS}: pause {last.pause_seconds:.2f} s in {last.seconds:.0f} s")
-    return _rows(ours, theirs) + _rotation_rows(rotations, theirs)
+            say(f"round {turn + 1}/{rounds}: {ours[-1]}, without rmqcluster {theirs[-1]}")
+    return _rows(ours, theirs)
+
+
+def measure_rotations(times: int, say: Say) -> list[Row]:
+    """The rows of the report."""
+    rotations: list[Round] = []
+    with laid_out() as cluster:
+        cluster.demo = setups.pinned(cluster.demo, cluster.owner)
+        cluster.form_supervised()
+        for turn in range(times):
+            rotations.append(_under_load(cluster, _by_rotate))
+            say(f"rotation {turn + 1}/{times}: {rotations[-1]}")
+    return _rotation_rows(rotations)
 
 
 def _under_load(cluster: Cluster, restart: Callable[[Cluster], None]) -> Round:
@@ -72,7 +95,20 @@ def _under_load(cluster: Cluster, restart: Callable[[Cluster], None]) -> Round:
     assert before.isdisjoint(map(cluster.broker, cluster.numbers)), "every broker was restarted"
     summary = ledger.drain()
     ledger.delete()
-    return Round(summary.longest_pause_seconds, seconds, ledger.confirmed(), len(summary.lost))
+    phase = _phase_at(cluster, began, ledger.longest_pause_began_at(), summary.longest_pause_seconds)
+    return Round(summary.longest_pause_seconds, seconds, ledger.confirmed(), len(summary.lost), *phase)
+
+
+def _phase_at(cluster: Cluster, began_at: float, paused_at: float, pause_seconds: float) -> tuple[str, float]:
+    """The phase in the middle of a pause, and its seconds until then. After the last boot, it is the rebalance."""
+    offset, moment = time.time() - time.monotonic(), paused_at + pause_seconds / 2
+    logs = "\n".join(cluster.demo.log_file(number).read_text(errors="replace") for number in cluster.numbers)
+    starts = sorted(
+        (datetime.fromisoformat(at).timestamp() - offset, PHASES[text]) for at, text in LOGGED.findall(logs)
+    )
+    starts[-1:] = [(starts[-1][0], "rebalance"), (began_at, "preparation")]
+    started_at, phase = max(start for start in starts if start[0] <= moment)
+    return phase, moment - started_at
 
 
 def by_up(cluster: Cluster) -> None:
@@ -123,21 +159,27 @@ def _rows(ours: list[Round], theirs: list[Round]) -> list[Row]:
     return [
         Row("pause of a publisher while `up` restarts three members", spread(a),
             f"by hand: {spread(b)}",
-            f"{middle(a) / middle(b):.2f}", f"≤ {TARGET_SECONDS:g} s", middle(a) <= TARGET_SECONDS),
+            f"{middle(a) / middle(b):.2f}", f"≤ {TARGET_RATIO:g}, and ≤ {TARGET_SECONDS:g} s",
+            middle(a) <= min(TARGET_RATIO * middle(b), TARGET_SECONDS)),
+        Row("phase of that pause in each round", _phases(ours), _phases(theirs), "-"),
         Row("duration of these restarts", spread(c), spread(d), f"{middle(c) / middle(d):.2f}", "-", None),
         Row("confirmed messages lost", _counts(ours), _counts(theirs), "-", "none",
             not any(one.lost for one in ours)),
     ]  # fmt: skip
 
 
-def _rotation_rows(rotations: list[Round], theirs: list[Round]) -> list[Row]:
-    a, b = ([one.pause_seconds for one in side] for side in (rotations, theirs))
+def _rotation_rows(rotations: list[Round]) -> list[Row]:
+    pauses = [rotation.pause_seconds for rotation in rotations]
     return [
-        Row(f"pause in each of {len(a)} cookie rotations", spread(a), f"restart by hand: {spread(b)}",
-            f"{middle(a) / middle(b):.2f}", f"≤ {TARGET_SECONDS:g} s in all", max(a) <= TARGET_SECONDS),
+        Row(f"pause in each of {len(pauses)} cookie rotations", spread(pauses), "-", "-",
+            f"≤ {TARGET_SECONDS:g} s in all", max(pauses) <= TARGET_SECONDS),
         Row("confirmed messages lost in the rotations", _counts(rotations), "-", "-", "none",
             not any(one.lost for one in rotations)),
     ]  # fmt: skip
+
+
+def _phases(rounds: list[Round]) -> str:
+    return ", ".join(turn.phase for turn in rounds)
 
 
 def _counts(rounds: list[Round]) -> str:

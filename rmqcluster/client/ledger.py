@@ -81,6 +81,7 @@ class Ledger:
         self.deliveries: Counter[str] = Counter()
         self._pauses = [0.0] * publishers
         self._words = [time.monotonic()] * publishers
+        self._paused_at = list(self._words)
         self._delivered_at = 0.0
         self._stopping = threading.Event()
         self._of_each = [servers.but([first[index % len(first)]]) for index in range(publishers)]
@@ -115,7 +116,8 @@ class Ledger:
     def stop(self) -> None:
         """No further message; the words that are still due are waited for, within a limit."""
         now = time.monotonic()
-        self._pauses = [max(seconds, now - word) for seconds, word in zip(self._pauses, self._words, strict=True)]
+        for index in range(len(self._pauses)):
+            self._count_pause(index, now)
         self._stopping.set()
         ends_at = now + OUTCOME_SECONDS + EMPTY_SECONDS
         for thread in self._threads:
@@ -144,6 +146,10 @@ class Ledger:
 
     def longest_pause_seconds(self) -> float:
         return max(self.pauses_seconds())
+
+    def longest_pause_began_at(self) -> float:
+        """On the monotonic clock; to be asked after the stop."""
+        return max(zip(self._pauses, self._paused_at, strict=True))[1]
 
     def drain(self) -> Summary:
         """Take everything out and settle the account. Raises TimeoutError.
@@ -196,8 +202,13 @@ class Ledger:
     def _heard(self, index: int) -> None:
         now = time.monotonic()
         if not self._stopping.is_set():
-            self._pauses[index] = max(self._pauses[index], now - self._words[index])
+            self._count_pause(index, now)
         self._words[index] = now
+
+    def _count_pause(self, index: int, now: float) -> None:
+        began_at = self._words[index]
+        if now - began_at > self._pauses[index]:
+            self._pauses[index], self._paused_at[index] = now - began_at, began_at
 
     def _take_all(self, queue: str) -> None:
         """Until no message comes for a moment. Raises TimeoutError after a minute without one."""

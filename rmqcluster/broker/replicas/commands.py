@@ -31,14 +31,22 @@ FORGET_COMMAND_SECONDS = 100.0
 SHRINK_SECONDS = 100.0
 DRAIN_SECONDS = 100.0  # replicas are stopped one after the other
 MOVE_SECONDS = 60.0
+PACED_SECONDS = 5.0  # the most that waiting for elections adds to a round of moves, however many they are
 NAMES_AT_ONCE = 200  # what one command can do within its time
 GROWN_AT_ONCE = 25  # they grow one after the other, and a command that times out blocks all operations for minutes
 TAKEN_AT_ONCE = 50  # replicas that are added, and removed, between two inspections
 _POLL_SECONDS = 0.5
 _PROGRESS_SECONDS = 20.0  # replicas that are catching up delay the next ones (4.3)
 
+# A transfer returns before its election. Elections that begin together wait for each other's writes, and publishers for
+# all of them. So each is awaited, for half a second at most. When the time for that is up, the rest begin together.
 _MOVE = """
 Moves = %s,
+Now = fun() -> erlang:monotonic_time(millisecond) end,
+PacedUntil = Now() + %d,
+Await = fun Again({Group, Host} = Heir, Until) ->
+    Now() >= Until orelse Heir =:= rpc:call(Host, ra_leaderboard, lookup_leader, [Group], 500)
+        orelse begin timer:sleep(5), Again(Heir, Until) end end,
 Running = [atom_to_binary(N, utf8) || N <- case erlang:function_exported(rabbit_nodes, list_running, 0) of
     true -> rabbit_nodes:list_running(); false -> rabbit_nodes:all_running() end],
 Move = fun([VHost, Name, From, To]) ->
@@ -47,7 +55,8 @@ Move = fun([VHost, Name, From, To]) ->
             {Ra, _} = amqqueue:get_pid(Q),
             Node = fun(Text) -> binary_to_existing_atom(Text, utf8) end,
             lists:member(To, Running) andalso
-                ok =:= (catch ra:transfer_leadership({Ra, Node(From)}, {Ra, Node(To)}));
+                ok =:= (catch ra:transfer_leadership({Ra, Node(From)}, {Ra, Node(To)})) andalso
+                Await({Ra, Node(To)}, min(Now() + 500, PacedUntil));
         _ -> true end end,
 Lock = {rebalance_queues, self()},
 Answer = case global:set_lock(Lock, [node() | nodes()], 0) of
@@ -325,8 +334,9 @@ class Replicas:
 
     def _move(self, moves: tuple[Move, ...]) -> None:
         for some in _chunks(moves, NAMES_AT_ONCE):
+            paced_ms = 1000 * PACED_SECONDS * len(some) / len(moves)
             wanted = as_json([[move.vhost, move.name, move.source, move.to] for move in some])
-            answer = self._tools.eval_json(_MOVE % wanted, deadline_seconds=MOVE_SECONDS)
+            answer = self._tools.eval_json(_MOVE % (wanted, paced_ms), deadline_seconds=MOVE_SECONDS)
             if answer == "busy":
                 raise CommandFailed("another rebalance of queues is in progress (rebalance_in_progress)")
 

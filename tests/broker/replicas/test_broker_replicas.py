@@ -1,15 +1,17 @@
 """Acts on replicas: what is tried again, when it is given up, and what a broker's answer has to look like."""
 
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
+from unittest.mock import Mock
 
 import pytest
 
 from rmqcluster.broker.erlang import as_json, quoted
 from rmqcluster.broker.replicas import disks, inspection
-from rmqcluster.broker.replicas.commands import Replicas
+from rmqcluster.broker.replicas.commands import PACED_SECONDS, Replicas
 from rmqcluster.broker.replicas.recovery import Recovery
-from rmqcluster.core.queues.facts import MemberDisk, QueueFacts, QueueKind, QueueReport
+from rmqcluster.core.queues.facts import MemberDisk, Move, QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.queues.plugin_data import PluginData
 from rmqcluster.errors import CommandFailed
 
@@ -206,6 +208,15 @@ def test_a_rebalance_looks_anew_where_nothing_was_seen_to_move() -> None:
 
     with pytest.raises(CommandFailed, match="did not move"):
         acts(tools).rebalance(seen)
+
+
+@pytest.mark.parametrize("count", [1, 1500])
+def test_the_time_for_awaiting_elections_does_not_grow_with_the_queues(count: int) -> None:
+    tools = Mock()
+    Replicas(tools, A, 3)._move(tuple(Move("/", f"q{number}", A, B) for number in range(count)))
+
+    allowed_ms = re.findall(r"PacedUntil = Now\(\) \+ (\d+)", str(tools.eval_json.call_args_list))
+    assert sum(map(int, allowed_ms)) == pytest.approx(1000 * PACED_SECONDS, abs=10)
 
 
 def test_leaders_that_do_not_move_are_told_in_time() -> None:
