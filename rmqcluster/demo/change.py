@@ -1,14 +1,17 @@
 """What is wanted of a demo, the plan for it, and what is known to fail before the cluster is asked."""
 
 import tempfile
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from rmqcluster import __version__
+from rmqcluster.broker.conf import plugins, review
+from rmqcluster.broker.conf.installation import Installation
 from rmqcluster.broker.version import Scripts
 from rmqcluster.commands import DEMO, DemoCommand
+from rmqcluster.config.load import load
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.core import versions
 from rmqcluster.demo import (
@@ -28,13 +31,13 @@ from rmqcluster.demo import (
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.platform import NUMBERS, SERVICES, TASKS, DemoPlatform, WantedDemo
 from rmqcluster.demo.state import MARKER, DemoState, NodeState, tls_environment
-from rmqcluster.errors import NotRunning, OperationRefused
+from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused
 from rmqcluster.rollout.loop import request_restart
 from rmqcluster.rollout.model import SIZES, Consent, Intent, RolloutPlan, Step, StepKind
 from rmqcluster.rollout.questions import Observer
 from rmqcluster.rollout.results import last_words
 from rmqcluster.strict_json import parse_json
-from rmqcluster.text import Say
+from rmqcluster.text import Say, printable
 
 VALIDATE_SECONDS = 120.0
 TOO_OLD = (
@@ -116,8 +119,7 @@ def validated(demo: DemoState, scripts: Scripts) -> tuple[list[str], list[str]]:
 
 def checked(demo: DemoState, wanted: WantedDemo) -> RolloutPlan:
     """Only its refusals and warnings. Changes nothing."""
-    is_new = not all(_has(demo, one, wanted) for one in demo.nodes)
-    problems, warnings = _validated(demo, wanted) if is_new else ([], [])
+    problems, warnings = _findings(demo, wanted)
     if wanted.tasks and upgrade.lacks_accounts(demo) and any(one.is_up for one in demo.nodes):
         problems.append(TOO_OLD.format(DemoCommand("kill 1")))
     problems += filter(None, (_disk_refusal(demo, one, wanted) for one in demo.nodes if not one.is_up))
@@ -163,11 +165,23 @@ def way_back(demo: DemoState) -> str:
     return str(DemoCommand(" ".join(["up", *options]))) if options else ""
 
 
-def _has(demo: DemoState, one: NodeState, wanted: WantedDemo) -> bool:
-    """Is it known to have been started by this rmqcluster, with the wanted files, series and TLS mode?"""
+def _findings(demo: DemoState, wanted: WantedDemo) -> tuple[list[str], list[str]]:
+    """RabbitMQ's parser takes seconds and reads no definitions, so it is spared the files that all members run on."""
+    edited = {name for member in demo.nodes for name in setups.edited(demo, member)}
+    if all(_is_current(demo, member, wanted) for member in demo.nodes):
+        if not edited:
+            return [], []
+        if edited == {setups.DEFINITIONS} and all(member.is_up for member in demo.nodes):
+            with suppress(ConfigurationError, OSError):  # the whole validation explains it
+                return _reviewed(demo, wanted)
+    return _validated(demo, wanted)
+
+
+def _is_current(demo: DemoState, one: NodeState, wanted: WantedDemo) -> bool:
+    """Is it known to have been started by this rmqcluster, with known files and the wanted series and TLS mode?"""
     is_known = not setups.of_node(demo, one).unknown and (one.is_up or one.setup is not None)
     is_known = is_known and one.tls.mode is wanted.tls and one.release == __version__
-    return is_known and not setups.edited(demo, one) and _series(demo, one) == _target(wanted)
+    return is_known and _series(demo, one) == _target(wanted)
 
 
 def _target(wanted: WantedDemo) -> versions.Series:
@@ -178,8 +192,9 @@ def _series(demo: DemoState, one: NodeState) -> versions.Series:
     return versions.series(rabbitmq.of_demo(setups.of_node(demo, one)).version) or (0, 0)
 
 
-def _validated(demo: DemoState, wanted: WantedDemo) -> tuple[list[str], list[str]]:
-    """Problems and warnings of the user's files, by the wanted RabbitMQ."""
+@contextmanager
+def _wanted_environment(demo: DemoState, wanted: WantedDemo) -> Iterator[dict[str, str]]:
+    """That of a member with the user's files and the wanted RabbitMQ."""
     scripts, first = wanted.scripts, replace(demo.nodes[0], setup=None)
     target = replace(demo, rabbitmq_directory=str(scripts.directory), rabbitmq_series=scripts.series)
     environment = node.environment(target, first)
@@ -189,6 +204,24 @@ def _validated(demo: DemoState, wanted: WantedDemo) -> tuple[list[str], list[str
     with tempfile.TemporaryDirectory(prefix="rmqcluster-validate-") as scratch:
         if wanted.tls is not TlsMode.OFF:
             environment |= _with_tls(demo, first, wanted.tls, Path(scratch))
+        yield environment
+
+
+def _reviewed(demo: DemoState, wanted: WantedDemo) -> tuple[list[str], list[str]]:
+    """As `_validated`, with the checks that start no process. Raises ConfigurationError and OSError."""
+    with _wanted_environment(demo, wanted) as environment:
+        settings = load(environment, None)
+        plugins.check(settings, wanted.scripts)
+        review.check_tls(settings, None)
+        findings = review.files(settings, wanted.scripts.version)
+        unread = review.unread(settings, Installation(plugins.places(settings, wanted.scripts)))
+        warnings = dict.fromkeys([*settings.warnings, *findings.warnings, *unread])
+    return [*map(printable, findings.problems)], [*map(printable, warnings)]
+
+
+def _validated(demo: DemoState, wanted: WantedDemo) -> tuple[list[str], list[str]]:
+    """Problems and warnings of the user's files, by the wanted RabbitMQ."""
+    with _wanted_environment(demo, wanted) as environment:
         said = platform.run(("validate", "--json"), environment, demo.directory, VALIDATE_SECONDS)
     try:
         found = parse_json(said.out)

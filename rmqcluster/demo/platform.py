@@ -50,6 +50,7 @@ SERVICES, TASKS, SECRETS = ("redis", "epmd"), "tasks", "secrets"
 REDIS_TLS = "redis-tls"
 SWITCH_SECONDS = 600.0
 Command = Callable[[Sequence[str]], Completed]
+Provision = Callable[[bytes, str, Sequence[str], Say], Completed]  # definitions, quorum vhosts, options
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,13 +70,20 @@ class DemoPlatform:
     """Without `wanted`, members are wanted as they are. Nothing is written before `commit`.
 
     `survey` answers that command without a new process, which every second would take the brokers' processor time.
+    `provision` does the same, unless it may convert queues: that can take hours, so it is watched for silence.
     """
 
     def __init__(
-        self, demo: DemoState, wanted: WantedDemo | None, owner: Owner, say: Say, survey: Command | None = None
+        self,
+        demo: DemoState,
+        wanted: WantedDemo | None,
+        owner: Owner,
+        say: Say,
+        survey: Command | None = None,
+        provision: Provision | None = None,
     ) -> None:
         self.demo, self.say = demo, say
-        self._wanted, self._owner, self._survey = wanted, owner, survey
+        self._wanted, self._owner, self._survey, self._provision = wanted, owner, survey, provision
         self._is_committed = False
         self._started: dict[int, int] = {}  # by this command: member -> the length of its log until then
         self._installed: set[str] = set()
@@ -135,9 +143,12 @@ class DemoPlatform:
     def define(self, arguments: Sequence[str], say: Say) -> Completed:
         assert self._wanted is not None
         content, vhosts = self._wanted.files[setups.DEFINITIONS], self._wanted.quorum_vhosts or "none"
-        argv, environment = _command(("--demo", "provision", "--file=-", f"--quorum-vhosts={vhosts}", *arguments))
-        environment[layout.DIRECTORY_VARIABLE] = str(self.demo.directory)
-        said = programs.follow(argv, SILENCE_SECONDS, say, env=environment, cwd=self.demo.directory, content=content)
+        if self._provision and ("--plan" in arguments or {"--edits-only", "--no-conversion"} <= set(arguments)):
+            said = self._provision(content, vhosts, arguments, say)
+        else:
+            argv, env = _command(("--demo", "provision", "--file=-", f"--quorum-vhosts={vhosts}", *arguments))
+            env[layout.DIRECTORY_VARIABLE] = str(self.demo.directory)
+            said = programs.follow(argv, SILENCE_SECONDS, say, env=env, cwd=self.demo.directory, content=content)
         if said.code == ExitCode.OK and "--yes" in arguments:
             self._keep(replace(self.demo, applied=setups.digest(content)))
         return said

@@ -103,13 +103,15 @@ def members_cookie(session: Session) -> Secret:
     return session.settings.cookie
 
 
-def evaluator(session: Session, cookie: Secret) -> Callable[[str, str, float], Any]:
-    """It takes a member, an Erlang expression and its seconds, and raises CommandFailed.
+def evaluator(session: Session, cookie: Secret, *, repeatable: bool = False) -> Callable[[str, str, float], Any]:
+    """It takes a member, an Erlang expression and its seconds, and raises CommandFailed. It is faster for
+    expressions that are `repeatable`, which may then run twice.
 
     Raises ConfigurationError if this machine does not have RabbitMQ's tools.
     """
     remote = Remote(session.settings, os.environ, [cookie])
-    return lambda node, expression, seconds: remote.evaluate(node, cookie, expression, seconds)
+    evaluate = remote.read if repeatable else remote.evaluate
+    return lambda node, expression, seconds: evaluate(node, cookie, expression, seconds)
 
 
 def first_evaluation(serving: Iterable[str], evaluate: Callable[[str], Answer], failure: str) -> Answer:

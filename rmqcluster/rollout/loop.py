@@ -24,6 +24,7 @@ COMMAND_SECONDS = 3600.0  # moving replicas copies their data
 FAILING_SECONDS = 15.0
 NOTE_SECONDS = 15.0
 POLL_SECONDS = 1.0
+EAGER_POLL_SECONDS = 0.1  # right after the definitions, when only one inspection is missing
 DEPLOYMENTS_MAX = 3  # of one service in one run
 NO_NOTE = ("--end-note",)
 
@@ -76,8 +77,12 @@ class Rollout:
         """
         self._yes = yes
         waiting = Retry(WAIT_SECONDS, POLL_SECONDS, (), self._timer.sleep, self._timer.monotonic)
+        eager = Retry(POLL_SECONDS, EAGER_POLL_SECONDS, (), self._timer.sleep, self._timer.monotonic)
         try:
             while not self._is_finished:
+                has_just_defined = bool(self._done) and isinstance(self._done[-1], Define)
+                if has_just_defined and not eager.until_gone(self._turn):
+                    continue
                 if why := waiting.until_gone(lambda: self._tell(self._turn())):
                     raise NotReplicated(
                         f"no progress for {WAIT_SECONDS:g} s: {why}. Nothing further was changed. "

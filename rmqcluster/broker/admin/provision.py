@@ -161,7 +161,8 @@ class Provisioner:
 
     def apply(self, request: str) -> str:
         """The part `apply` of port `Commands`. Raises OperationRefused or CommandFailed."""
-        handed, members = self._acts.eval_json(live.TAKE_OVER), self.members()
+        # As a read, which starts no VM: at worst a second try finds nothing, and that is refused.
+        handed, members = self._acts.read_json(live.TAKE_OVER), self.members()
         if not isinstance(handed, dict) or handed.get("name") != request:
             raise OperationRefused("the definitions have not reached the monitor's broker: type the command again")
         if members.settings - {self._accounts}:

@@ -1,7 +1,8 @@
 """Evaluates Erlang on any member from a command, which has the cookie in its settings and no broker of its own."""
 
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,9 @@ from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.errors import CommandFailed
 from rmqcluster.process.children import Children
 
+DIRECT_SECONDS = 2.0  # a direct call does not give up on a silent broker by itself
+DIRECT_CHARACTERS = 65536  # a longer expression may outlast that, and the broker would then work on it twice
+
 
 class Remote:
     def __init__(self, settings: Settings, environment: Mapping[str, str], secret: Sequence[Secret]) -> None:
@@ -22,12 +26,23 @@ class Remote:
 
     def evaluate(self, node: str, cookie: Secret, expression: str, seconds: float) -> Any:
         """Raises CommandFailed, which shows no secret."""
+        with self._tools(self._settings, node, cookie) as ctl:
+            return ctl.eval_json(expression, deadline_seconds=seconds, node=node)
+
+    def read(self, node: str, cookie: Secret, expression: str, seconds: float) -> Any:
+        """As `evaluate`, for what may run twice. A broker that answers promptly is asked without a VM."""
+        with suppress(CommandFailed), self._tools(replace(self._settings, node=node), node, cookie) as ctl:
+            if ctl.speaks_plain_tcp and len(expression) <= DIRECT_CHARACTERS:
+                return ctl.read_json(expression, deadline_seconds=DIRECT_SECONDS)
+        return self.evaluate(node, cookie, expression, seconds)
+
+    @contextmanager
+    def _tools(self, settings: Settings, node: str, cookie: Secret) -> Iterator[Ctl]:
         with tempfile.TemporaryDirectory(prefix="rmqcluster-") as home:
             write_cookie(Path(home), cookie)
-            settings = replace(self._settings, paths=replace(self._settings.paths, home=Path(home)))
+            settings = replace(settings, paths=replace(settings.paths, home=Path(home)))
             try:
-                ctl = Ctl(settings, Children(), self._scripts, self._environment)
-                return ctl.eval_json(expression, deadline_seconds=seconds, node=node)
+                yield Ctl(settings, Children(), self._scripts, self._environment)
             except CommandFailed as error:
                 words = str(error).replace(f"an expression on {settings.node}", node)
                 for one in self._secret:

@@ -105,7 +105,7 @@ def summary(examined: Examined, *, remove_leftovers: bool) -> DefinitionsPlan:
 
 def on_a_broker(session: Session, view: StoreView, expression: str) -> Any:
     """The first answer, of the lease holder's if it gives one. Raises ConfigurationError, BrokerUnavailable."""
-    evaluate = evaluator(session, members_cookie(session))
+    evaluate = evaluator(session, members_cookie(session), repeatable=True)
     nodes = preferring(members.serving(view), view.lease.node if view.lease else None)
     return first_evaluation(nodes, lambda node: evaluate(node, expression, live.SECONDS), "no broker could be asked")
 

@@ -63,11 +63,9 @@ class Broker:
             raise CommandFailed(f"{what} failed")
 
     def read_json(self, expression, **_):
+        if expression == live.TAKE_OVER:
+            return self.request
         return json.loads(json.dumps({"version": "4.2.5", **{section: self.of(section) for section in SECTIONS}}))
-
-    def eval_json(self, expression, **_):
-        assert expression == live.TAKE_OVER
-        return self.request
 
     def strange_contents(self) -> tuple[str, ...]:
         return ()

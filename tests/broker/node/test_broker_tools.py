@@ -13,6 +13,7 @@ import pytest
 
 from rmqcluster.broker.admin.management import ManagementApi, parse_view
 from rmqcluster.broker.http import ManagementClient
+from rmqcluster.broker.node import remote
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config.settings import Secret, Settings
@@ -112,6 +113,18 @@ def test_another_member_and_another_protocol_are_left_to_the_evaluator() -> None
     ctl(tools, variables=(("RABBITMQ_CTL_ERL_ARGS", "-proto_dist inet_tls"),)).read_json("x.")
 
     assert tools.ran == [["eval"], ["eval"]]
+
+
+@pytest.mark.parametrize(
+    ("direct", "ran"), [(Completed(0, term(1)), [["call"]]), (Completed(-9, timed_out=True), [["call"], ["eval"]])]
+)
+def test_a_command_starts_a_vm_only_to_read_a_slow_broker(monkeypatch, direct: Completed, ran: list[list[str]]) -> None:
+    tools, cookie = Tools({"call": direct, "eval": Completed(0, term(1))}), Secret("canary-cookie")
+    monkeypatch.setattr(remote, "Children", lambda: tools)
+    monkeypatch.setattr(remote, "find_scripts", lambda *_: Scripts(Path("/opt"), "3.10.8"))
+
+    assert remote.Remote(Settings(ME, cookie), {}, []).read("rabbit@two", cookie, "x.", 30) == 1
+    assert tools.ran == ran
 
 
 def test_nothing_is_begun_that_may_outlive_its_operation() -> None:
