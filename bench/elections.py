@@ -1,7 +1,7 @@
 """How many needless elections each poll interval of RabbitMQ's failure detector causes among many quorum queues.
 
 No broker fails, so every new Raft term is needless. The intervals take turns on one cluster. At the end a broker
-really freezes, which shows that elections are counted.
+really freezes, and about a third of the queues need one election each.
 """
 
 import os
@@ -65,7 +65,9 @@ def measure(size: int, say: Say) -> list[Row]:
             stalls = ROUNDS * len(STALL_SECONDS) * len(cluster.numbers)
             rows += _compare(cluster, f"in {stalls} stalls of up to {max(STALL_SECONDS):g} s", _stall, ledger, say)
             rows += _compare(cluster, f"in {ROUNDS * STARVED_SECONDS:g} s of CPU starvation", _starve, ledger, say)
-            return [*rows, _control(cluster, ledger)]
+            return rows + _compare(
+                cluster, f"in {ROUNDS} freezes of {FROZEN_SECONDS:g} s", _freeze_busiest, ledger, say
+            )
         finally:
             ledger.stop()
 
@@ -89,12 +91,10 @@ def _row(what: str, figures: dict[int, str]) -> Row:
     return Row(what, figures[POLL_MILLISECONDS], peers)
 
 
-def _control(cluster: Cluster, ledger: Ledger) -> Row:
+def _freeze_busiest(cluster: Cluster) -> None:
     led = Counter(queue.get("leader") for queue in cluster.quorum_queues(1))
     victim = max(cluster.numbers, key=lambda number: led[cluster.name(number)])
-    count, pause = _observe(cluster, POLL_MILLISECONDS, lambda _: _freeze(cluster, victim, FROZEN_SECONDS), ledger)
-    what = f"elections when a broker freezes for {FROZEN_SECONDS:g} s"
-    return Row(what, f"{count:,} (pause {pause:.1f} s)", target="some", met=count > 0)
+    _freeze(cluster, victim, FROZEN_SECONDS)
 
 
 def _observe(cluster: Cluster, interval: int, strain: Strain, ledger: Ledger | None) -> tuple[int, float]:

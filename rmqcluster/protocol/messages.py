@@ -7,7 +7,7 @@ publish, so whatever arrives is checked.
 import json
 from dataclasses import dataclass, fields
 from functools import cache
-from types import UnionType
+from types import NoneType, UnionType
 from typing import Any, ClassVar, Self, get_args, get_origin, get_type_hints
 
 from rmqcluster.strict_json import parse_json
@@ -56,6 +56,8 @@ OPTIONAL = (
     "is_idempotent",
     "is_shared_failure",
 )  # not in earlier releases
+_SCALARS = frozenset({str, int, float, bool, NoneType})
+_dumps = json.JSONEncoder(separators=(",", ":")).encode
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,7 +124,7 @@ class Offer(TaskMessage):
     concurrency: int = 1  # so many tasks of its definition may share a slot
     failures: int = 0  # retries that it has used up
     reserved_at: float | None = None  # it is reserved already, as if by a claim with the `at` of the last report
-    is_idempotent: bool = False  # it may start before the brokers have confirmed that
+    is_idempotent: bool = False  # once it is reserved, it may start without an announcement
 
 
 @dataclass(frozen=True, slots=True)
@@ -241,7 +243,7 @@ KINDS: dict[str, type[TaskMessage]] = {
 
 def encode(message: TaskMessage) -> bytes:
     given, data = _plain(message)
-    return json.dumps(given, separators=(",", ":")).encode() + b"\n" + data
+    return _dumps(given).encode() + b"\n" + data
 
 
 def decode(kind: str | None, body: bytes) -> TaskMessage:
@@ -258,16 +260,18 @@ def decode(kind: str | None, body: bytes) -> TaskMessage:
 def _plain(part: Part) -> tuple[dict[str, Any], bytes]:
     given: dict[str, Any] = {}
     data = b""
-    for field in fields(part):
-        value = getattr(part, field.name)
-        if isinstance(value, bytes):
+    for name in _types(type(part)):  # type: ignore[arg-type]
+        value = getattr(part, name)
+        if type(value) in _SCALARS:
+            given[name] = value
+        elif isinstance(value, bytes):
             data = value
         elif isinstance(value, Part):
-            given[field.name] = _plain(value)[0]
+            given[name] = _plain(value)[0]
         elif isinstance(value, tuple):
-            given[field.name] = [one if isinstance(one, str) else _plain(one)[0] for one in value]
+            given[name] = [one if isinstance(one, str) else _plain(one)[0] for one in value]
         else:
-            given[field.name] = value
+            given[name] = value
     return given, data
 
 
@@ -278,9 +282,10 @@ def _types(part: type[Part]) -> dict[str, Any]:
 
 
 def _value(kind: Any, name: str, given: object) -> object:
-    if get_origin(kind) is UnionType:  # with None
+    origin = None if type(kind) is type else get_origin(kind)
+    if origin is UnionType:  # with None
         return None if given is None else _value(get_args(kind)[0], name, given)
-    if get_origin(kind) is tuple:
+    if origin is tuple:
         if isinstance(given, list) and len(given) <= LIST_MAX:
             return tuple(_value(get_args(kind)[0], name, one) for one in given)
     elif issubclass(kind, Part):

@@ -12,8 +12,8 @@ second claim, and starts it as soon as the broker has confirmed that. What does 
 
 A direct offer may bring its reservation along, which saves the claim and its answer.
 
-An idempotent task is announced too, but starts at once, and also in the slot of an idempotent one whose result is not
-confirmed yet.
+A reserved task that is idempotent starts without an announcement, also in the slot of an idempotent one whose result is
+not confirmed yet.
 
 For tasks that share a slot, all of this holds for each of its `concurrency` seats. They come only from the
 scheduler, which decides how many of them are reserved.
@@ -212,7 +212,7 @@ class Assignments:
             self._passable[result.ticket] = found
         acts = self._advance(now)
         for act in acts:  # a message of its own would keep the slot waiting for a second write of the brokers
-            if isinstance(act, Send) and self._held[act.message.ticket].stage > AssignmentStage.CLAIMED:
+            if isinstance(act, Send) and self._held[act.message.ticket].stage is AssignmentStage.ANNOUNCED:
                 acts.remove(act)
                 return [Send(replace(result, announces=(act.message.ticket,))), *acts]
         return [Send(result), *acts]
@@ -278,7 +278,8 @@ class Assignments:
                     one.shared = joined or SharedSlot(offer.name, kind_of(offer), offer.concurrency)
                 seats.take(offer.ticket, one.shared)
                 one.has_slot, self._unstarted[offer.ticket] = True, self._without_slot.pop(offer.ticket)
-                acts.append(self._claim(one, now))
+                if is_new or not offer.is_idempotent:
+                    acts.append(self._claim(one, now))
                 if seats.is_full:
                     break
         if self._unclaimed:
@@ -291,8 +292,7 @@ class Assignments:
 
     def _claim(self, held: _Held, now: float) -> Send:
         is_new = self._unclaimed.pop(held.offer.ticket, None) is not None
-        if is_new or not held.offer.is_idempotent:
-            held.stage, held.since = AssignmentStage.CLAIMED if is_new else AssignmentStage.ANNOUNCED, now
+        held.stage, held.since = AssignmentStage.CLAIMED if is_new else AssignmentStage.ANNOUNCED, now
         return Send(TaskClaim(self._worker, held.offer.ticket, now, not held.has_slot))
 
     def _start_next(self, now: float) -> list[Act]:

@@ -1,16 +1,16 @@
-"""The functions of `test_cluster_idempotent`."""
+"""The functions of `test_cluster_idempotent`, which marks their definitions: earlier releases must import this."""
 
 import time
 
 from rmqcluster.tasks import task
 
 
-@task(idempotent=True, retries=1)
+@task(retries=1)
 def linger():
     time.sleep(600)
 
 
-@task(idempotent=True)
+@task
 def square(number):
     return number * number
 

@@ -1,6 +1,7 @@
 """Idempotent tasks with real brokers, PostgreSQL, a scheduler and workers."""
 
 from contextlib import closing
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from support import wait_until
 from test_cluster_shared_slots import client, of_earlier_release  # noqa: F401
 
 from rmqcluster.demo import app, proc, tasks
+from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.losses import FREE_LOSS_RULE, FREE_LOSSES_MAX
 from rmqcluster.tasks.scheduling.leader import LEASE_SECONDS
 
@@ -23,6 +25,8 @@ SECONDS = 150
 def deployed():
     with closing(Cluster.formed(3)) as cluster:
         cluster.demo = app.deploy(cluster.demo, cluster.owner, print, ["idempotent_jobs"], Path(__file__).parent)
+        with Tasks(tasks.url(cluster.demo)) as operator:
+            operator.apply([replace(operator.definition(name), idempotent=True) for name in ("linger", "square")])
         yield cluster
 
 
@@ -33,12 +37,13 @@ def await_start(client, task):
 
 
 def test_a_task_that_keeps_losing_its_worker_is_spared_three_times_and_then_fails(deployed, client):
+    proc.end(tasks.processes(deployed.demo, "worker2"), tasks.STOP_SECONDS)
     task = client.submit(linger)
     for _ in range(FREE_LOSSES_MAX + 2):
         await_start(client, task)
-        proc.end([one for name in tasks.WORKERS for one in tasks.processes(deployed.demo, name)], term_seconds=0)
+        proc.end(tasks.processes(deployed.demo, "worker1"), term_seconds=0)
         wait_until(lambda: client.outcome(task).state != "running", SECONDS, "it is taken back")
-        deployed.demo = tasks.start(deployed.demo, deployed.owner, print, tasks.WORKERS[:1])
+        deployed.demo = tasks.start(deployed.demo, deployed.owner, print, ["worker1"])
     deployed.demo = tasks.start(deployed.demo, deployed.owner, print)
     history = client.look(task)["history"]
     ends = [(start, end) for start, end in pairwise(history) if end["before"] == "running"]

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from rmqcluster.cli import rollout
+from rmqcluster.cli.demo.definitions import provision
 from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.session import Session
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
@@ -80,7 +81,7 @@ def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, 
 
 
 def _platform(demo: DemoState, wanted: WantedDemo | None = None) -> DemoPlatform:
-    return DemoPlatform(demo, wanted, layout.find_owner(), say, _survey)
+    return DemoPlatform(demo, wanted, layout.find_owner(), say, _survey, provision)
 
 
 def _survey(arguments: Sequence[str]) -> Completed:

@@ -175,6 +175,7 @@ class Scheduler:
                     found.append(one)
                     share += share_of_round(one)
                 elif isinstance(one, AddressClosed):
+                    log.info("a worker has closed its connection; its idempotent tasks run elsewhere unless it returns")
                     leader.note_closed(one.address, time.monotonic())
                 elif one is not None:
                     undelivered.append(one)
