@@ -333,9 +333,11 @@ class Leader:
         )
         self._tasks[task.id], self._heard_at[task.id] = offered, now
         self._decided.changes.append(Change(offered, task.state, Transition(5, "a worker has room"), "scheduler"))
-        if (worker := self._workers.get(task.addressee)) is None:
+        if not task.addressee:
             self._decided.acts.append(Dispatch(offered))
-        elif task.has_retries and worker.takes_reservations(now):
+            return
+        worker = self._workers[task.addressee]
+        if task.has_retries and worker.takes_reservations(now):
             as_if_heard = Heard(worker.report, worker.account, worker.reply_to)
             self._decide(offered, Held(task.addressee, offered.ticket, reserves=True), now, as_if_heard)
             self._decided.acts.append(Dispatch(offered, worker.reply_to, worker.report.at))

@@ -64,6 +64,11 @@ def test_an_offer_brings_a_reservation_but_not_for_a_last_try_or_an_older_worker
     assert (offer.reserved_at, term.tasks["id"].is_reserved) == (reserved_at, reserved_at is not None)
 
 
+def test_a_worker_without_a_name_is_no_addressee_of_what_goes_to_the_queues():
+    [act] = Term(replace(WAITING, needs=None)).work([report("", "address", abilities=(RESERVED_OFFERS,))], 1)
+    assert (act.to, act.reserved_at) == ("", None)
+
+
 def test_a_reservation_that_did_not_arrive_is_repeated_by_any_leader_or_taken_back():
     (first := Term(WAITING)).work([latest()], 1)
     term = Term(offered=[replace(first.tasks["id"], addressee="")])
