@@ -18,7 +18,7 @@ from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.scheduling.barrier import Barrier
 from rmqcluster.tasks.scheduling.capacity import Capacity, Room, Turns, to_preempt
 from rmqcluster.tasks.scheduling.roster import LEASE_SECONDS as LEASE_SECONDS
-from rmqcluster.tasks.scheduling.roster import KnownWorker, Roster
+from rmqcluster.tasks.scheduling.roster import KnownWorker, WorkerRoster
 from rmqcluster.tasks.scheduling.rounds import Change, Decisions, Dispatch, Heard, Reply, TaskStore
 from rmqcluster.tasks.scheduling.rules import (
     Cancelled,
@@ -56,7 +56,7 @@ class Leader:
         self._tasks = {task.id: task for task in store.offered()}
         self._heard_at = dict.fromkeys(self._tasks, now)  # since when nobody has spoken of it
         self._offered_at: dict[str, float] = {}  # last, of those with an addressee
-        self._workers, self._has_idempotent = Roster(), False
+        self._workers, self._has_idempotent = WorkerRoster(), False
         self._turns, self._next_at = Turns(), dict[str, float]()
         self._claimed_at = self._kept_at = self._read_at = now
         self._may_have_more = True  # due tasks that are not offered

@@ -51,7 +51,7 @@ class KnownWorker:
             self.shared_ended_at.setdefault(task.name, deque()).append(now)
 
 
-class Roster(dict[str, KnownWorker]):
+class WorkerRoster(dict[str, KnownWorker]):
     """By their ids."""
 
     def believe(self, report: WorkerReport, heard: Heard, scheduler_account: str, now: float) -> KnownWorker | None:
