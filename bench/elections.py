@@ -1,7 +1,7 @@
 """How many needless elections each poll interval of RabbitMQ's failure detector causes among many quorum queues.
 
 No broker fails, so every new Raft term is needless. The intervals take turns on one cluster. At the end a broker
-really freezes, and about a third of the queues need one election each.
+really freezes, and each queue that it leads needs one election.
 """
 
 import os
@@ -36,6 +36,8 @@ BETWEEN_STALLS_SECONDS = (1.5, 2.5)  # at random, so that stalls do not keep ste
 _REPLICAS = "[element(1, amqqueue:get_pid(Q)) || Q <- rabbit_amqqueue:list_by_type(quorum)]"
 _TERMS = f"""[io_lib:format("~ts=~b ", [Name, maps:get(term, ra:key_metrics({{Name, node()}}))])
     || Name <- {_REPLICAS}]"""
+_LED = f"""integer_to_list(length([Name || Name <- {_REPLICAS},
+    ra_leaderboard:lookup_leader(Name) =:= {{Name, node()}}]))"""
 # The detector and every replica copy the interval when they start, so it is replaced in their states. If a version
 # keeps it in another field, the match with `Old` fails.
 _SWITCH = f"""
@@ -92,8 +94,8 @@ def _row(what: str, figures: dict[int, str]) -> Row:
 
 
 def _freeze_busiest(cluster: Cluster) -> None:
-    led = Counter(queue.get("leader") for queue in cluster.quorum_queues(1))
-    victim = max(cluster.numbers, key=lambda number: led[cluster.name(number)])
+    """The management API takes too long to list so many queues."""
+    victim = max(cluster.numbers, key=lambda number: int(_evaluate(cluster, number, _LED)))
     _freeze(cluster, victim, FROZEN_SECONDS)
 
 
