@@ -144,15 +144,22 @@ class Meter:
         self._mapped = max([self._mapped, *(one.file_bytes for one in sizes.values())])
         total = sum(one.used_bytes for one in sizes.values())
         if now >= self._count_at or total - self._shared > min(self._limits.memory_bytes, self.memory_bytes * 1.1):
-            began, rollup = time.process_time(), self._running.rollup
+            began, lent_before = time.process_time(), self._lent_bytes()
             with acting_as(self._user):
                 shares = {pid: proportional_bytes(pid) for pid in sizes}
             used = sum(resident(pid).used_bytes if share is None else share for pid, share in shares.items())
-            to_others = sum(borrowed_bytes(other) for other in self._parked().values() if other is not None)
-            self._shared = total - used + (0 if rollup is None else max(0, lent_bytes(rollup) - to_others))
+            # A process that has ended since its count borrows nothing any more, but the count includes its loan.
+            self._shared = total - used + max(lent_before, self._lent_bytes())
             part = WALK_SHARE_MAX if total > self._limits.memory_bytes else WALK_SHARE
             self._count_at = now + (time.process_time() - began) / part
         return max(0, total - self._shared)
+
+    def _lent_bytes(self) -> int:
+        """The part of the warm process's memory that the kernel counts towards this run."""
+        if (rollup := self._running.rollup) is None:
+            return 0
+        to_others = sum(borrowed_bytes(other) for other in self._parked().values() if other is not None)
+        return max(0, lent_bytes(rollup) - to_others)
 
 
 def watch(
