@@ -4,7 +4,7 @@ import os
 import shutil
 import sys
 import sysconfig
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
@@ -168,6 +168,7 @@ def _switch(
     demo: DemoState, app: DemoApp, definitions: Sequence["Definition"], owner: Owner, say: Say, names: Sequence[str]
 ) -> DemoState:
     """Definitions change while no worker runs, so that no task meets the code of one and the limits of the other."""
+    from rmqcluster.demo import stored_definitions
     from rmqcluster.tasks.client import Tasks
 
     running = [name for name, one in demo.tasks.items() if one.is_up]
@@ -175,9 +176,11 @@ def _switch(
     before = demo = tasks.start(tasks.switched_on(demo), owner, say, (), as_before=True)  # PostgreSQL
     with Tasks(tasks.url(demo), by="demo") as client, ExitStack() as undo:
         plan = client.plan_deploy(definitions, project_name(Path(app.source)))
+        stored = stored_definitions.read(client)
+        restore_definitions = partial(stored_definitions.restore, client, plan, stored, say)
         demo = replace(demo, app=app)
         stop = tasks.stop_clients if tasks.outdated(demo) else tasks.stop_workers
-        undo.callback(_go_back, before, app, client, owner, say, names)
+        undo.callback(_go_back, before, restore_definitions, client, owner, say, names)
         stop(demo, say)
         state.save(demo)
         demo = tasks.start(demo, owner, say, [name for name in names if name not in tasks.WORKERS])
@@ -186,22 +189,27 @@ def _switch(
             say(line)
         demo = _start_workers(demo, client, definitions, owner, say, names)
         undo.pop_all()
+    for note in stored_definitions.notes_on_missing_code(plan, stored):
+        say(note)
     say(f"the workers run {', '.join(one.name for one in definitions)}")
     return demo
 
 
-def _go_back(before: DemoState, failed: DemoApp, client: "Tasks", owner: Owner, say: Say, names: Sequence[str]) -> None:
+def _go_back(
+    before: DemoState,
+    restore_definitions: Callable[[], None],
+    client: "Tasks",
+    owner: Owner,
+    say: Say,
+    names: Sequence[str],
+) -> None:
     """Reports its own errors, so that they do not hide the first. The workers start whatever else fails."""
     say("the deploy did not finish, so the workers go back to what they had")
     demo = replace(state.load(before.directory), app=before.app, worker_settings=before.worker_settings)
     tasks.stop_workers(demo, say)
     state.save(demo)
     try:
-        projects: dict[str, Sequence[Definition]] = {project_name(Path(failed.source)): ()}
-        if demo.app is not None:
-            projects[project_name(Path(demo.app.source))] = app_definitions.of_copy(demo, demo.app, lambda _: None)
-        for project, definitions in projects.items():
-            client.deploy(client.plan_deploy(definitions, project))
+        restore_definitions()
     except RmqclusterError as error:
         say(f"the earlier definitions could not be applied again: {error}")
     finally:

@@ -243,6 +243,9 @@ def test_the_example_runs_and_follows_every_change(tmp_path):
         shutil.copy(SHOP / "shop/jobs.py", jobs)
         with Tasks(tasks.url(demo.state)) as client:
             client.apply([Definition("executable", "hello", schedule="0 0 1 1 *")])
+            client.apply([replace(client.definition("nap"), schedule="0 0 1 1 *")])
         said = demo.run("demo", "app", "shop.jobs")
+        assert re.findall(r"(\w+) is in none", said) == ["nap", "read"]
+        assert re.findall(r"To stop its schedule: .* (\w+)", said) == ["nap"]
         assert re.findall(r"(\w+): removed from this project, so its schedule", said) == ["yearly"]
         assert demo.json("demo", "up", "--plan")["steps"] == []

@@ -1,0 +1,55 @@
+"""What `demo app` does to the stored definitions, on a real PostgreSQL and without workers."""
+# ruff: noqa: F811 - fixtures
+
+import re
+from dataclasses import replace
+from unittest.mock import Mock
+
+import pytest
+from application_rig import filled, server, tasks  # noqa: F401
+from test_demo_app import idle  # noqa: F401
+from test_task_deploys import KEPT, NIGHTLY, deploy, no_definitions, scheduled, schedules  # noqa: F401
+
+from rmqcluster.demo import app, layout
+from rmqcluster.demo.state import DemoApp
+from rmqcluster.errors import NotRunning
+from rmqcluster.tasks.definition import Definition
+
+SHOP = "/shop"
+
+
+@pytest.fixture
+def switch(idle, filled, monkeypatch):
+    monkeypatch.setattr(app.tasks, "url", lambda _: filled.url)
+    monkeypatch.setattr(app.tasks, "start", lambda demo, *_, **__: demo)
+    monkeypatch.setattr(app, "_start_workers", Mock())
+    return lambda *wanted: app._switch(idle, DemoApp(("jobs",), "1", SHOP, ""), wanted, layout.find_owner(), print, ())
+
+
+def test_a_failed_first_deploy_stops_only_the_schedules_that_it_added_and_names_them(tasks, switch, capsys):
+    by_hand, theirs = scheduled("by_hand"), scheduled("same_name", "blog")
+    deploy(tasks, KEPT, NIGHTLY, project=SHOP)  # as `dev` does
+    deploy(tasks, theirs, scheduled("digest", "blog"), project="blog")
+    tasks.apply([by_hand])
+    before = {name: tasks.definition(name) for name in schedules(tasks)}
+    app._start_workers.side_effect = [NotRunning("worker1 has exited"), None]
+
+    with pytest.raises(NotRunning):
+        switch(replace(KEPT, retries=9), by_hand, scheduled("same_name"), scheduled("added"))
+
+    assert {name: tasks.definition(name) for name in schedules(tasks)} == before
+    assert re.findall(r"(\w+): .* schedule", capsys.readouterr().out.partition("go back")[2]) == ["added"]
+    assert tasks.plan_deploy((), "blog").stopped == ["digest", "same_name"]
+
+
+def test_functions_that_the_workers_lack_are_named(tasks, switch, capsys):
+    deploy(tasks, KEPT, NIGHTLY, project=SHOP)
+    deploy(tasks, scheduled("digest", "blog"), Definition("mail", function="blog:mail"), project="blog")
+    tasks.apply([Definition("executable", "hello"), Definition("deleted", function="blog:deleted")])
+    tasks.delete_definition("deleted")
+
+    switch(KEPT)
+
+    said = capsys.readouterr().out
+    assert re.findall(r"(\w+) is in none", said) == ["digest", "mail"]
+    assert re.findall(r"To stop its schedule: .* (\w+)", said) == ["digest"]
