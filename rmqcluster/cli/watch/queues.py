@@ -48,10 +48,8 @@ def queues(session: Session, problems: bool, repair: bool, as_json: bool) -> int
     rows = [(queue, kinds_of_queue(report, queue.vhost, queue.name)) for queue in listing.queues]
     chosen = [(queue, kinds) for queue, kinds in rows if queue.problem or kinds or not problems]
     if as_json:
-        unblamed = () if covers_queues(report) else None
-        echo_json(
-            [asdict(queue) | {"problem": queue.problem, "warnings": kinds or unblamed} for queue, kinds in chosen]
-        )
+        coverage = {"warnings_complete": covers_queues(report)}
+        echo_json([asdict(queue) | {"problem": queue.problem, "warnings": kinds} | coverage for queue, kinds in chosen])
     elif chosen:
         echo([COLUMNS, *(_cells(queue, kinds) for queue, kinds in chosen)])
     else:

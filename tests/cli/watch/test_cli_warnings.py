@@ -160,20 +160,21 @@ def test_the_monitor_logs_a_warning_once_despite_new_figures_and_outages(bench: 
 
 
 @pytest.mark.parametrize(
-    ("report", "kinds"),
+    ("report", "is_complete"),
     [
-        (None, None),
-        (quiet().outdated("no sample"), None),
-        (replace(troubled(), omitted=1), None),
-        (replace(quiet(), unchecked=(NO_LINKS,)), []),
+        (None, False),
+        (quiet().outdated("no sample"), False),
+        (replace(troubled(), omitted=1), False),
+        (replace(quiet(), unchecked=(NO_LINKS,)), True),
     ],
 )
-def test_an_unchecked_queue_is_not_shown_as_fine(bench: Bench, run: Run, monkeypatch, report, kinds) -> None:
+def test_an_unchecked_queue_is_not_shown_as_fine(bench: Bench, run: Run, monkeypatch, report, is_complete) -> None:
     rows = [{"vhost": "/fog", "name": "mail", "type": "quorum"}]
     monkeypatch.setattr(queues, "list_queues", lambda *_: QueueListing(queues_of(rows), 0))
     publish(bench, report)
 
-    assert json.loads(run("queues", "--json")[1])[0]["warnings"] == kinds
+    [row] = json.loads(run("queues", "--json")[1])
+    assert (row["warnings"], row["warnings_complete"]) == ([], is_complete)
 
 
 @pytest.mark.parametrize("members", [(), (MemberGauges("rabbit@a"),)])
