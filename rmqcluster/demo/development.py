@@ -50,6 +50,7 @@ def in_place_of_workers(link: Path, say: Say) -> Iterator[DemoState]:
             stopped = dict.fromkeys(tasks.WORKERS, ServiceState(0))  # so that `status` misses them after a kill
             demo = replace(demo, tasks={**demo.tasks, **stopped}, development_worker=myself())
             demo = replace(demo, worker_settings=tasks.worker_settings(demo))  # or `up` would end it to apply them
+            tasks.failed_load_marker(demo).unlink(missing_ok=True)
             state.save(demo)
         yield demo
 
@@ -110,11 +111,16 @@ class DevelopmentWorker:
         if reason:
             self._say(reason)
         try:
-            self._load()
+            lines = self._load()
         except RmqclusterError as error:
+            tasks.failed_load_marker(self._demo).touch()
             self._say(f"{error}\nnot loaded: tasks wait until you correct that and save a file")
+        else:
+            tasks.failed_load_marker(self._demo).unlink(missing_ok=True)
+            self._say("\n".join(lines))
 
-    def _load(self) -> None:
+    def _load(self) -> list[str]:
+        """Returns what to report."""
         reading = self._threads.submit(app_definitions.in_place, self._app, self._say)  # while the slots import
         worker = Worker(self._settings(), configured(tasks.broker_settings(self._demo, tasks.WORKERS[0]), None))
         with ExitStack() as undo:
@@ -126,9 +132,8 @@ class DevelopmentWorker:
                 client.deploy(plan)
             undo.pop_all()
         self._workers[self._threads.submit(worker.run)] = worker
-        for line in plan.lines():
-            self._say(line)
-        self._say(f"ready: {len(definitions)} {'task' if len(definitions) == 1 else 'tasks'} of {self._app.source}")
+        count = f"{len(definitions)} {'task' if len(definitions) == 1 else 'tasks'}"
+        return [*plan.lines(), f"ready: {count} of {self._app.source}"]
 
     def _settings(self) -> WorkerSettings:
         demo, app, reader = self._demo, self._app, self._reader

@@ -199,6 +199,16 @@ def development_workers(demo: DemoState) -> list[ProcessId]:
     return [process for process in (demo.development_worker,) if process and process.is_alive()]
 
 
+def failed_load_marker(demo: DemoState) -> Path:
+    """Not in the demo's record: that takes a lock, which another command may hold for minutes."""
+    return demo.directory / "development-not-loaded"
+
+
+def has_unloaded_project(demo: DemoState) -> bool:
+    """Does a development worker wait for its project to be corrected?"""
+    return bool(development_workers(demo)) and failed_load_marker(demo).exists()
+
+
 def _without_replaced(demo: DemoState, names: Sequence[str]) -> Sequence[str]:
     return [name for name in names if name not in WORKERS] if development_workers(demo) else names
 

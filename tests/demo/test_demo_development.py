@@ -7,6 +7,7 @@ import sys
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from support import PATIENCE_SECONDS, wait_until
@@ -15,8 +16,10 @@ from typed_demo import typed_demo
 
 from rmqcluster.cli.main import run
 from rmqcluster.demo import app, layout, proc, state, tasks
+from rmqcluster.demo.development import DevelopmentWorker
 from rmqcluster.demo.edits import EditWatcher
 from rmqcluster.demo.state import DemoApp, ServiceState
+from rmqcluster.errors import ConfigurationError
 from rmqcluster.process.procfs import ProcessId, myself
 from rmqcluster.tasks import Tasks
 
@@ -70,6 +73,20 @@ def test_workers_are_missed_unless_a_development_worker_lives(idle, capsys):  # 
     assert tasks.missing(state.load(demo.directory)) == []
     assert run(["demo", "app", "jobs"]) == 1
     assert "a development worker runs" in capsys.readouterr().err
+
+
+def test_status_shows_a_project_that_does_not_load(idle, monkeypatch, capsys):  # noqa: F811
+    def is_shown(process):
+        state.save(replace(idle, tasks={"postgres": ServiceState(0, myself())}, development_worker=process))
+        run(["--demo", "status", "--json"])
+        return "does not load" in capsys.readouterr().out
+
+    worker = DevelopmentWorker(idle, DemoApp(("jobs",), "", ".", ""), print, print)
+    monkeypatch.setattr(worker, "_load", Mock(side_effect=[ConfigurationError("SyntaxError"), ["ready"]]))
+    worker._reload()
+    assert (is_shown(myself()), is_shown(ProcessId(1, -1))) == (True, False)
+    worker._reload()
+    assert not is_shown(myself())
 
 
 @pytest.mark.parametrize(
@@ -145,6 +162,7 @@ def test_the_development_worker_runs_in_place_reloads_and_gives_its_place_back(t
             await_output(f"{running} started")
             jobs.write_text("def broken(:")
             await_output("SyntaxError")
+            assert "does not load" in demo.run("--demo", "status", code=1)
             waiting = client.submit("version")
             jobs.write_text(JOBS.replace("first", "later"))
             await_output("yearly: removed from this project, so its schedule")

@@ -125,7 +125,9 @@ def _stopped_in_demo(session: Session) -> tuple[str, ...]:
         return ()
     from rmqcluster.demo import layout, state, tasks
 
-    return tasks.stopped(state.load(layout.default_directory()))
+    demo = state.load(layout.default_directory())
+    unloaded = ["the project of `dev`, which does not load"] if tasks.has_unloaded_project(demo) else []
+    return *tasks.stopped(demo), *unloaded
 
 
 def _peers(session: Session, found: Status) -> list["Part"]:
