@@ -11,8 +11,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 
-from rmqcluster.commands import STATUS
-from rmqcluster.control.request import OperationRequest, executor_in_words, submit
+from rmqcluster.commands import STATUS, from_member
+from rmqcluster.control.request import SENTENCE_CHARACTERS, OperationRequest, executor_in_words, submit
 from rmqcluster.core.actions import StartOver
 from rmqcluster.core.operations import Operation, deadline_seconds, executor_of
 from rmqcluster.core.records import Event
@@ -21,6 +21,7 @@ from rmqcluster.operate.session import Session
 from rmqcluster.retry import Retry, changes
 from rmqcluster.status.format import shown
 from rmqcluster.store.redis_store import RedisStore
+from rmqcluster.text import Say
 
 POLL_SECONDS = 1.0
 LAST_WORD_SECONDS = 0.2
@@ -175,3 +176,8 @@ class _Following:
     @property
     def _elapsed(self) -> float:
         return time.monotonic() - self._started_at
+
+
+def escaping(progress: Say) -> Say:
+    """For progress that may quote what came from Redis."""
+    return lambda line: progress(from_member(shown(line, SENTENCE_CHARACTERS)))

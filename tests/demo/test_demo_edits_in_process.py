@@ -6,9 +6,9 @@ from unittest.mock import Mock
 import pytest
 from test_demo_platform import rig  # noqa: F401
 
-from rmqcluster.cli.demo import definitions
 from rmqcluster.demo import change, node, platform, setups
 from rmqcluster.errors import Busy, ExitCode
+from rmqcluster.operate.definitions import provisioning
 from rmqcluster.operate.definitions.applying import Agreed
 from rmqcluster.process.programs import Completed
 from rmqcluster.rollout.definitions import PLAN, arguments, from_json
@@ -44,18 +44,18 @@ def cluster(monkeypatch):
     fake = Mock()
     fake.summary.return_value = DefinitionsPlan(is_due=True, can_correct=True)
     fake.apply.return_value = Mock(interrupted=False, exit_code=ExitCode.OK, as_json=dict)
-    monkeypatch.setattr(definitions, "Session", Mock())
-    monkeypatch.setattr(definitions, "planning", fake)
-    monkeypatch.setattr(definitions.applying, "apply", fake.apply)
+    monkeypatch.setattr(provisioning, "Session", Mock())
+    monkeypatch.setattr(provisioning, "planning", fake)
+    monkeypatch.setattr(provisioning.applying, "apply", fake.apply)
     return fake
 
 
 def applied():
-    return definitions.provision(b"{}", "none", arguments(DefinitionsPlan()), print)
+    return provisioning.provision_demo(b"{}", "none", arguments(DefinitionsPlan()), print)
 
 
 def test_a_plan_changes_nothing(cluster):
-    assert from_json(document(definitions.provision(b"{}", "none", PLAN, print))) == cluster.summary.return_value
+    assert from_json(document(provisioning.provision_demo(b"{}", "none", PLAN, print))) == cluster.summary.return_value
     cluster.apply.assert_not_called()
 
 

@@ -7,7 +7,6 @@ from dataclasses import replace
 from pathlib import Path
 
 from rmqcluster.cli import rollout
-from rmqcluster.cli.demo.definitions import provision
 from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.session import Session
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
@@ -18,6 +17,7 @@ from rmqcluster.demo.change import DemoRequest
 from rmqcluster.demo.platform import DemoPlatform, WantedDemo
 from rmqcluster.demo.state import DemoState
 from rmqcluster.errors import ExitCode, RmqclusterError
+from rmqcluster.operate.definitions.provisioning import provision_demo
 from rmqcluster.process.programs import Completed
 from rmqcluster.rollout.loop import Rollout
 from rmqcluster.rollout.model import Consent, RolloutPlan
@@ -81,7 +81,7 @@ def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, 
 
 
 def _platform(demo: DemoState, wanted: WantedDemo | None = None) -> DemoPlatform:
-    return DemoPlatform(demo, wanted, layout.find_owner(), say, _survey, provision)
+    return DemoPlatform(demo, wanted, layout.find_owner(), say, _survey, provision_demo)
 
 
 def _survey(arguments: Sequence[str]) -> Completed:

@@ -31,7 +31,7 @@ from rmqcluster.core.model import StoreView
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.errors import Busy, ExitCode, OperationRefused, RmqclusterError
 from rmqcluster.operate.losses import losses
-from rmqcluster.operate.operation_progress import OperationOutcome, ask
+from rmqcluster.operate.operation_progress import OperationOutcome, ask, escaping
 from rmqcluster.operate.waiting import TIMEOUT_SECONDS, drain_when_safe, spread_replicas
 from rmqcluster.status.format import name, shown
 from rmqcluster.text import Say
@@ -222,11 +222,6 @@ def _run_plan(
 def outcome_printout(outcome: OperationOutcome) -> Printout:
     text = from_member(f"{outcome.word}: {shown(outcome.text, SENTENCE_CHARACTERS)}")
     return Printout(text, outcome.as_json(), outcome.exit_code, is_error=outcome.exit_code is not ExitCode.OK)
-
-
-def escaping(progress: Say) -> Say:
-    """For progress that may quote what came from Redis."""
-    return lambda line: progress(from_member(shown(line, SENTENCE_CHARACTERS)))
 
 
 def nothing_to_do(options: RunOptions, reason: str) -> int:

@@ -9,13 +9,7 @@ import click
 
 from rmqcluster.broker.definitions import reading
 from rmqcluster.broker.definitions.applied import DefinitionsSource
-from rmqcluster.cli.maintain.operation_commands import (
-    Mode,
-    escaping,
-    operation_options,
-    outcome_printout,
-    request_operation,
-)
+from rmqcluster.cli.maintain.operation_commands import Mode, operation_options, outcome_printout, request_operation
 from rmqcluster.cli.runner import OptionalChange, Printout, Proposal, Question, carry_out, render
 from rmqcluster.cli.session import Session, warn
 from rmqcluster.commands import Command
@@ -27,8 +21,8 @@ from rmqcluster.core.remarks import NoteKind
 from rmqcluster.demo import state
 from rmqcluster.demo.layout import default_directory
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError, WrongArgument
-from rmqcluster.operate.definitions import applying, planning
-from rmqcluster.operate.definitions.applying import Agreed
+from rmqcluster.operate.definitions import planning
+from rmqcluster.operate.definitions.provisioning import Provisioning, ProvisionOptions
 from rmqcluster.operate.status_sources import read_status
 from rmqcluster.rollout.model import DefinitionsPlan
 from rmqcluster.rollout.text import definitions_text
@@ -39,12 +33,9 @@ CORRECT_DRIFT = "Correct the drift?"
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class Asked(ProvisionOptions):
     file: str | None
     quorum_vhosts: str | None
-    edits_only: bool
-    remove_leftovers: bool
-    no_conversion: bool
 
 
 @click.command()
@@ -66,7 +57,7 @@ def provision(session: Session, mode: Mode, prune: bool, **options: object) -> i
     Lists edits, drift, and leftovers of an earlier configuration. What an operator created by hand is never listed.
     """
     asked = Asked(**options)  # type: ignore[arg-type]
-    is_plain = asked == Asked(None, None, False, False, False)
+    is_plain = asked == Asked(False, False, False, None, None)
     if prune and not is_plain:
         raise click.UsageError("--prune goes with no option of the definitions; --remove-leftovers includes it")
     view = session.store.snapshot()
@@ -82,28 +73,26 @@ def provision(session: Session, mode: Mode, prune: bool, **options: object) -> i
             raise
         warn(f"the definitions were not compared: {error}")  # leftovers are known without a broker's tools
         return render(_comparison(left, None), mode)
-    plan = planning.summary(examined, remove_leftovers=asked.remove_leftovers)
-    corrects = plan.can_correct and not asked.edits_only
+    work = Provisioning(session, examined, asked)
+    plan, corrects = work.plan, work.may_correct
     can_ask = mode.yes or asked.remove_leftovers or (sys.stdin.isatty() and not mode.as_json)
-    if mode.only_plan or not (plan.refusals or plan.is_due or corrects) or not can_ask:
-        exit_code = ExitCode.DEGRADED if plan.refusals and mode.only_plan else ExitCode.OK
+    if mode.only_plan or work.is_idle or not can_ask:
+        exit_code = work.plan_exit_code if mode.only_plan else ExitCode.OK
         return render(replace(_comparison(left, plan), exit_code=exit_code), mode)
     if not mode.follow:
         raise click.UsageError("applying definitions may take several operations, so it does not go with --no-wait")
 
     def apply(progress: Say, *, with_drift: bool) -> Printout:
-        agreed = Agreed(not asked.no_conversion, with_drift, plan.removes)
-        return outcome_printout(applying.apply(session, examined, agreed, escaping(progress)))
+        return outcome_printout(work.apply(progress, with_drift=with_drift))
 
     is_for_program = mode.yes and mode.as_json  # a rollout, which has shown the plan itself
     text = "" if is_for_program else _plan_text(plan, is_drift_agreed=corrects and mode.yes)
-    refusal = "\n".join(["refused, and nothing was changed:", *plan.refusals])
     proposal = Proposal(
         Printout(text, asdict(plan)),
         partial(apply, with_drift=not plan.is_due),  # where nothing else is due, the one question is about the drift
         "the definitions",
         [Question() if plan.is_due else Question(CORRECT_DRIFT)],
-        OperationRefused(refusal) if plan.refusals else None,
+        work.refusal,
         OptionalChange(CORRECT_DRIFT, partial(apply, with_drift=True)) if plan.is_due and corrects else None,
         only_result_on_stdout=True,
     )

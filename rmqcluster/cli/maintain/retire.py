@@ -6,7 +6,7 @@ import click
 
 from rmqcluster.cli.completing import member_names
 from rmqcluster.cli.durations import Seconds
-from rmqcluster.cli.maintain.operation_commands import escaping, nothing_to_do, outcome_printout
+from rmqcluster.cli.maintain.operation_commands import nothing_to_do, outcome_printout
 from rmqcluster.cli.runner import (
     Printout,
     Proposal,
@@ -22,6 +22,7 @@ from rmqcluster.control import members, scaling
 from rmqcluster.control.names import resolve_any
 from rmqcluster.control.request import refuse
 from rmqcluster.errors import BrokerUnavailable
+from rmqcluster.operate.operation_progress import escaping
 from rmqcluster.operate.waiting import TIMEOUT_SECONDS, OperationSeries, retirement_refusals
 from rmqcluster.status.format import shown
 from rmqcluster.text import Say
