@@ -2,8 +2,10 @@
 
 import os
 import weakref
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from datetime import datetime, timedelta
+from functools import partial
 from typing import Any, Literal, Self, TypeVar, overload
 
 from rmqcluster.config.app_env import CONNECT_LATER
@@ -18,7 +20,7 @@ from rmqcluster.tasks.outcomes import TaskOutcome as TaskOutcome
 from rmqcluster.tasks.pooling import CONNECTIONS, checked_size
 from rmqcluster.tasks.storage import catalog, deletion, origin, projects, records, roles, selection
 from rmqcluster.tasks.storage.compatibility import query
-from rmqcluster.tasks.storage.database import Connection, audit_line, configured_database
+from rmqcluster.tasks.storage.database import Connection, audit_line, configured_database, translated
 from rmqcluster.tasks.storage.schema import ACCEPT
 from rmqcluster.tasks.storage.selection import SelectedTasks, TaskFilter
 from rmqcluster.tasks.storage.steps import Statement
@@ -129,8 +131,20 @@ class Tasks:
         batch = self._pool.run(batch_of(call.submission, call.payloads))
         # An empty batch meets the same errors, while the caller can still roll back.
         self._pool.run(store(TaskBatch(call.submission)))
-        self._sender.defer(batch, lambda: self._pool.run(store(batch)), connections)
+        self._sender.defer(batch, partial(self._store, batch), connections)
         return list(batch.ids)
+
+    def _store(self, batch: TaskBatch, cancelled_by: Mapping[str, str]) -> None:
+        pool = self._pool
+        if not cancelled_by:
+            pool.run(store(batch))
+            return
+        # In one transaction, or the leader could start a task before it is cancelled.
+        with pool.borrowed() as connection, translated(), connection.transaction():
+            pool.run(store(batch), connection)
+            for task, by in cancelled_by.items():
+                with suppress(OperationRefused):  # it has ended since a try whose reply was lost
+                    pool.run(records.cancel(task, by), connection)
 
     @overload
     def result(self, task: TaskId[R], timeout: float | None) -> R: ...
@@ -183,7 +197,8 @@ class Tasks:
 
     def cancel(self, task: str) -> None:
         """The leader ends it within a second. Raises OperationRefused for one that has ended."""
-        self._pool.run(records.cancel(submit_now(task), self._by))
+        if not transactions.cancel_if_waiting(task, self._by):
+            self._pool.run(records.cancel(task, self._by))
 
     def retry(self, task: str) -> str:
         """A new task like one that has failed: what has ended stays as it is. Returns its id."""

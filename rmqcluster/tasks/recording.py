@@ -5,7 +5,7 @@ Its steps yield a function with its arguments bound, and are sent what that retu
 
 import inspect
 import traceback
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from functools import partial
@@ -72,9 +72,11 @@ class Recording:
         if call.on_commit and (connections := transactions.open_transactions()):
             transactions.CommitSender().defer(batch, partial(self._store, batch, call.function), connections)
             return list(batch.ids)
-        return self._store(batch, call.function)
+        return self._store(batch, call.function, {})
 
-    def _store(self, batch: TaskBatch, function: TaskFunction[..., Any] | None) -> list[str]:
+    def _store(
+        self, batch: TaskBatch, function: TaskFunction[..., Any] | None, cancelled_by: Mapping[str, str]
+    ) -> list[str]:
         given = batch.submission
         with self._lock:
             holder = self._by_key.get(keys := (given.name, given.key, given.unique_key))
@@ -85,6 +87,8 @@ class Recording:
             options = given.key, given.priority, given.not_before, given.deadline
             for task_id, payload in zip(batch.ids, batch.payloads, strict=True):
                 task = SubmittedTask(task_id, given.name, function, payload, *options, unique_key=given.unique_key)
+                if task_id in cancelled_by:
+                    _cancel(task, cancelled_by[task_id])
                 self.tasks[task_id] = task
                 if given.key or given.unique_key:
                     self._by_key[keys] = task
@@ -106,9 +110,8 @@ class Recording:
         return TaskOutcome(task.id, task.state, b"", error, failure.traceback)
 
     def cancel(self, given: str, by: str) -> None:
-        if (task := self.find(given)).state.is_final:
-            raise OperationRefused(f"task {task.id} is {task.state} already")
-        task.state, task._failure = State.CANCELLED, TaskFailed(task.id, State.CANCELLED, "", f"cancelled by {by}", "")
+        if not transactions.cancel_if_waiting(given, by):
+            _cancel(self.find(given), by)
 
     def retry(self, given: str, by: str) -> str:
         if (task := self.find(given))._failure is None:
@@ -148,6 +151,12 @@ class Recording:
             error.tasks = [task.id]
             raise error
         return task
+
+
+def _cancel(task: SubmittedTask, by: str) -> None:
+    if task.state.is_final:
+        raise OperationRefused(f"task {task.id} is {task.state} already")
+    task.state, task._failure = State.CANCELLED, TaskFailed(task.id, State.CANCELLED, "", f"cancelled by {by}", "")
 
 
 def _run(task: SubmittedTask, function: TaskFunction[..., Any]) -> Steps[None]:

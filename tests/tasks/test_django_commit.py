@@ -3,7 +3,9 @@
 import asyncio
 import gc
 import sqlite3
-from contextlib import closing, suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
+from unittest.mock import Mock
 
 import pytest
 from application_rig import add, server  # noqa: F401
@@ -14,6 +16,7 @@ from django.db.utils import ConnectionHandler
 from test_django_backend import configured, database, exceptions, framework, signals, total, undeployed  # noqa: F401
 
 from rmqcluster.tasks import ConfigurationError, DatabaseUnavailable, StillRunning, Tasks, WrongArgument
+from rmqcluster.tasks.storage import records
 from rmqcluster.tasks.testing import FakeAsyncTasks, FakeTasks
 from rmqcluster.tasks.thread_pool import ThreadedPool
 
@@ -79,6 +82,60 @@ def test_a_task_waits_for_the_transactions_of_all_databases(stored):
     assert stored() == [result.id]
 
 
+@pytest.mark.parametrize("aliases", [ALIASES, ALIASES[::-1]])
+@pytest.mark.parametrize("rolled_back", [["default"], ["other"], ALIASES])
+def test_a_task_is_logged_if_only_some_of_its_transactions_commit(stored, caplog, aliases, rolled_back):
+    with transaction.atomic(aliases[0]), transaction.atomic(aliases[1]):
+        result = total.enqueue(1)
+        for alias in rolled_back:
+            transaction.set_rollback(True, alias)
+    assert stored() == []
+    logged = [(record.levelname, record.task_ids) for record in caplog.records]
+    assert logged == ([] if rolled_back == ALIASES else [("ERROR", [result.id])])
+
+
+@pytest.mark.parametrize("still_open", [["other"], ALIASES])
+def test_asking_does_not_submit_a_task_after_any_rollback(stored, still_open):
+    with ExitStack() as stack:
+        for alias in still_open:
+            stack.enter_context(transaction.atomic(alias))
+        with suppress(KeyError), transaction.atomic():
+            result = total.enqueue(1)
+            raise KeyError
+        with pytest.raises(exceptions.TaskResultDoesNotExist):
+            result.refresh()
+    assert stored() == []
+
+
+def test_an_earlier_commit_hook_may_ask_about_a_task(stored):
+    with transaction.atomic():
+        transaction.on_commit(lambda: result.refresh())
+        result = total.enqueue(1)
+    assert stored() == [result.id]
+
+
+@pytest.mark.parametrize("commits", [True, False])
+def test_cancelling_submits_nothing_before_the_commit(stored, commits):
+    fake = FakeTasks()
+    with Tasks(settings.TASKS["default"]["OPTIONS"]["database"], by="ada") as tasks:
+        with transaction.atomic():
+            for client in (tasks, fake):
+                client.cancel(client.map(add, [1, 2], on_commit=True)[0])
+            assert stored() == fake.submitted == []
+            transaction.set_rollback(not commits)
+        rows = tasks.rows("select cancel_by from task order by number")
+    assert [row["cancel_by"] for row in rows] == (["ada", None] if commits else [])
+    assert [recorded.state for recorded in fake.submitted] == (["cancelled", "waiting"] if commits else [])
+
+
+def test_no_scheduler_sees_a_cancelled_task_without_its_mark(stored, database, monkeypatch):
+    cancel, visible = records.cancel, []
+    monkeypatch.setattr(records, "cancel", lambda *args: visible.append(stored()) or cancel(*args))
+    with Tasks(database.url) as tasks, transaction.atomic():
+        tasks.cancel(tasks.submit(add, 1, on_commit=True))
+    assert visible == [[]]
+
+
 def test_without_autocommit_a_task_is_submitted_at_once(stored):
     transaction.set_autocommit(False)
     outside = total.enqueue(1)
@@ -136,11 +193,29 @@ def test_a_long_outage_is_awaited_once_and_each_lost_task_is_logged(stored, data
         transaction.on_commit(lambda: later_hooks.append(1))
         patch.setattr(ThreadedPool, "run", fail)
         patch.setattr("rmqcluster.tasks.transactions.OUTAGE_SECONDS", 0)
-        patch.setattr("rmqcluster.tasks.transactions.SAME_COMMIT_SECONDS", 600)
     assert (stored(), tries, later_hooks) == ([], [1], [1])
     assert [(record.levelname, record.task_ids, record.task_payloads) for record in caplog.records] == [
         ("ERROR", [task_id], [b'{"a":%d}' % number]) for number, task_id in enumerate(ids)
     ]
+
+
+def test_other_commits_are_tried_after_one_was_given_up(stored):
+    with transaction.atomic("other"):
+        enclosing = total.enqueue(1)
+        with ThreadPoolExecutor(1) as thread:
+            thread.submit(lose_a_task).result()
+            thread.submit(lambda: connections["default"]._close()).result()
+    lose_a_task()
+    with transaction.atomic():
+        following = total.enqueue(1)
+    assert stored() == [enclosing.id, following.id]
+
+
+def lose_a_task():
+    with pytest.MonkeyPatch.context() as patch, transaction.atomic():
+        total.enqueue(1)
+        patch.setattr(ThreadedPool, "run", Mock(side_effect=DatabaseUnavailable("the connection was lost")))
+        patch.setattr("rmqcluster.tasks.transactions.OUTAGE_SECONDS", 0)
 
 
 def test_the_client_waits_for_the_commit_only_when_asked_to(stored, database):
