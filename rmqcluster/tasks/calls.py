@@ -70,8 +70,7 @@ def call_of_map(by: str, target: Any, iterables: Sequence[Iterable[Any]], given:
         return _call(target, by, options)._replace(payloads=map(_as_bytes, iterables[0]))
     callee = _unwrapped(target)
     function, positional = callee.function, len(callee.args) + len(iterables)
-    if unclear := options.keys() - _options_among(options, callee, positional).keys():
-        raise TypeError(_ambiguity(function, unclear.pop()))
+    _check_unambiguous(options, callee, positional)
     options = {**(callee.options or {}), **options}
     if any(options.get(name) is not None for name in KEYS):
         raise TypeError("a key belongs to one task, and map() makes many; use submit() for each")
@@ -158,21 +157,36 @@ def _unwrapped(target: Any) -> _Callee:
 
 
 def _options_among(keywords: Mapping[str, Any], callee: _Callee, positional: int) -> dict[str, Any]:
-    """Raises TypeError, or warns, where an option could as well be an argument."""
+    """Of the keywords of `submit`. A later option is an argument wherever the function could be called with it."""
     options = {name: value for name, value in keywords.items() if name in OPTIONS}
-    if not options:
-        return options
-    parameters = inspect.signature(callee.function.function).parameters.values()
-    named = [parameter.name for parameter in parameters if parameter.kind is not parameter.VAR_KEYWORD]
-    for name in sorted(options.keys() - {*named[:positional], *callee.kwargs}):
-        is_option, takes_any = name in FIRST_OPTIONS, len(named) < len(parameters)
-        if name in named and is_option:
-            raise TypeError(_ambiguity(callee.function, name))
-        if name not in named and takes_any:
-            _warn(f"{_ambiguity(callee.function, name)}. It is taken as the {'option' if is_option else 'argument'}")
-        if (name in named or takes_any) and not is_option:
+    for name in sorted(options.keys() & LATER_OPTIONS):
+        named, takes_any = _parameters(callee.function)
+        if name in named[positional:] or name in callee.kwargs:
             del options[name]
+        elif takes_any and name not in named:
+            _warn(f"{_ambiguity(callee.function, name)}. It is taken as the argument")
+            del options[name]
+    _check_unambiguous(options, callee, positional)
     return options
+
+
+def _check_unambiguous(options: Mapping[str, Any], callee: _Callee, positional: int) -> None:
+    """Raises TypeError, or warns, where an option could as well be an argument that was not given yet."""
+    if not options:
+        return
+    named, takes_any = _parameters(callee.function)
+    for name in sorted(options.keys() - {*named[:positional], *callee.kwargs}):
+        if name in named:
+            raise TypeError(_ambiguity(callee.function, name))
+        if takes_any:
+            _warn(f"{_ambiguity(callee.function, name)}. It is taken as the option")
+
+
+def _parameters(function: TaskFunction[..., Any]) -> tuple[list[str], bool]:
+    """Their names, and whether it also takes any other keyword."""
+    parameters = inspect.signature(function.function).parameters.values()
+    named = [parameter.name for parameter in parameters if parameter.kind is not parameter.VAR_KEYWORD]
+    return named, len(named) < len(parameters)
 
 
 def _ambiguity(function: TaskFunction[..., Any], name: str) -> str:
