@@ -18,9 +18,11 @@ from application_rig import SECONDS, add, filled, finish, server, tasks, typed, 
 from rmqcluster.protocol import functions, lifecycle, values
 from rmqcluster.protocol.control import CurrentTask
 from rmqcluster.tasks import AsyncTasks, ConfigurationError, OperationRefused, Tasks, WrongArgument, task
+from rmqcluster.tasks.calls import LATER_OPTIONS, call_of_map
 from rmqcluster.tasks.definition import of_tables
 from rmqcluster.tasks.scheduling.housekeeping import Upkeep
 from rmqcluster.tasks.storage.database import connect
+from rmqcluster.tasks.storage.selection import TaskFilter
 from rmqcluster.tasks.testing import FakeTasks
 
 # ruff: noqa: F811
@@ -169,6 +171,31 @@ def test_no_argument_is_dropped_in_silence():
         fake.map(add.with_options(key="k"), [1, 2])
 
 
+@pytest.mark.parametrize("name", LATER_OPTIONS)
+@pytest.mark.parametrize("parameters", ["a, {}", "a, {}=0", "a, *, {}", "a, **rest", "a, {}=0, **rest"])
+def test_a_keyword_overrides_a_partial_though_a_later_option_has_its_name(name, parameters):
+    fake, fixed = FakeTasks(), partial(version(parameters.format(name)), **{name: "a"})
+    fake.submit(fixed, 1, **{name: "b"})
+    fake.submit(partial(fixed, 1), **{name: None})
+    fake.submit(fixed, 1)
+    fake.map(fixed, [1])
+    assert [(recorded.arguments, recorded.unique_key) for recorded in fake.submitted] == [
+        ({"a": 1, name: value}, None) for value in ("b", None, "a", "a")
+    ]
+
+
+def test_a_keyword_of_map_is_never_an_argument():
+    def mapped(function):
+        call = call_of_map("ada", function, [[1]], {"on_commit": True})
+        return call.on_commit, *map(json.loads, call.payloads)
+
+    assert mapped(partial(version("a, on_commit"), on_commit=2)) == (True, {"a": 1, "on_commit": 2})
+    with pytest.warns(RuntimeWarning, match="taken as the option"):
+        assert mapped(version("a, **rest")) == (True, {"a": 1})
+    with pytest.raises(TypeError, match="on_commit= is both"):
+        mapped(version("a, on_commit=0"))
+
+
 @pytest.mark.parametrize("state", ["succeeded", "failed", "cancelled", "expired"])
 def test_a_unique_key_is_free_once_its_task_has_ended(tasks, filled, typed, state):
     first = tasks.submit("hello", "Ada", unique_key="k")
@@ -192,6 +219,27 @@ def test_a_bulk_retry_starts_one_task_for_each_unique_key(tasks, filled, typed):
     assert ["--limit shows more" in typed("list", "--limit", limit)[2] for limit in "67"] == [True, False]
     waiting = tasks.rows("select id from task where state = 'waiting' order by payload")
     assert [tasks.look(row["id"])["task"]["unique_key"] for row in waiting] == ["a", "b", None]
+
+
+@pytest.mark.parametrize("later_argument", [1, 2])
+@pytest.mark.parametrize("has_later_failed", [False, True])
+def test_a_repeated_bulk_retry_skips_a_task_whose_key_was_taken(tasks, filled, later_argument, has_later_failed):
+    finish(filled, [first := tasks.submit(add, 1, unique_key="k")], "failed")
+    later = tasks.submit(add, later_argument, unique_key="k")
+    finish(filled, [later] if has_later_failed else [], "failed")
+    assert tasks.retry_selected(tasks.select_to_retry(TaskFilter(["add"]))) == int(has_later_failed)
+    [waiting] = tasks.rows("select id, payload from task where state = 'waiting'")
+    finish(filled, [waiting["id"]])
+    assert tasks.retry_selected(tasks.select_to_retry(TaskFilter(["add"]))) == 0
+    assert json.loads(waiting["payload"]) == {"a": later_argument}
+    assert tasks.outcome(tasks.retry(first)).state == "waiting"
+
+
+def test_a_bulk_retry_takes_a_task_whose_key_was_freed_but_not_taken(tasks, filled):
+    finish(filled, [tasks.submit(add, 1, unique_key="k")], "failed")
+    tasks.submit("hello", unique_key="k")
+    filled.query("update task_unique_key set is_held = false")  # as a submission that failed halfway leaves it
+    assert tasks.retry_selected(tasks.select_to_retry(TaskFilter(["add"]))) == 1
 
 
 def test_a_cancellation_that_no_scheduler_has_carried_out_is_explained(tasks, filled):

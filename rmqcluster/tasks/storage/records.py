@@ -17,9 +17,9 @@ from rmqcluster.tasks.storage import unique_keys
 from rmqcluster.tasks.storage.catalog import IS_DEFINED
 from rmqcluster.tasks.storage.compatibility import DEFINITIONS, may_read, query
 from rmqcluster.tasks.storage.logs import WITHOUT_RESULT
-from rmqcluster.tasks.storage.schema import STARTING, WAKE
+from rmqcluster.tasks.storage.schema import WAKE
 from rmqcluster.tasks.storage.steps import Statement, Steps
-from rmqcluster.tasks.storage.submit import Submission, submit_one
+from rmqcluster.tasks.storage.submit import FIRST_HISTORY, Submission, first_history_values, submit_one
 from rmqcluster.text import printable
 
 SHOWN_MAX = 1000  # bytes of an input or output
@@ -42,9 +42,7 @@ _FIRST_RETRIES = f"""
         select {RETRY_ID}, definition, payload, priority, %(by)s::text from task
         where id = any(%(ids)s::uuid[]) and state in ('failed', 'cancelled', 'expired') and {HAS_DEFINITION}
         order by number on conflict do nothing returning id),
-    lines as (
-        insert into history (task, attempt, after, rule, reason, actor)
-        select id, 0, 'waiting', %(rule)s, %(reason)s, %(by)s::text from made)
+    lines as ({FIRST_HISTORY})
     select count(*) as tasks, pg_notify(%(channel)s, '') from made"""  # noqa: S608
 _ID = re.compile(r"[0-9a-f]{4,32}")
 _CANCEL = """
@@ -91,13 +89,13 @@ def retry(task: str, by: str) -> Steps[str]:
 
 
 def first_retries(ids: Sequence[str], by: str) -> Steps[int]:
-    """Retries those that were not retried yet, and whose unique key is free. Returns how many."""
+    """Retries those that were not retried yet, unless a later task has taken their unique key. Returns how many."""
     keys = yield from unique_keys.of_tasks(ids)
-    rule, reason = STARTING
-    values = {"by": printable(by, 200), "rule": rule, "reason": reason, "channel": WAKE}
+    values = first_history_values(by) | {"channel": WAKE}
     [made] = yield from query(Statement(_FIRST_RETRIES, values | {"ids": [task for task in ids if task not in keys]}))
     count: int = made.tasks
-    for task in filter(keys.__contains__, ids):
+    latest = keys.keys() - (yield from unique_keys.superseded(list(keys)))
+    for task in filter(latest.__contains__, ids):
         with suppress(OperationRefused, WrongArgument):  # another task has the key, or something was deleted
             row = yield from find(task, _FOR_RETRY)
             if not row.was_retried:

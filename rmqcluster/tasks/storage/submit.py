@@ -24,6 +24,10 @@ MAP_TASKS_MAX, MAP_BYTES_MAX = 250_000, 256 * 1024 * 1024  # the statement must 
 AT_ONCE = 200  # payloads that are encoded before an event loop gets its turn
 KEY_TRIES = 10  # the task that has a key may give it up between two statements
 
+# A part of each statement that inserts tasks as `made`. Its values are those of `first_history_values`.
+FIRST_HISTORY = """
+    insert into history (task, attempt, after, rule, reason, actor)
+    select id, 0, 'waiting', %(rule)s, %(reason)s, %(by)s::text from made"""
 # A function with a fixed name also fits in another module, or if the definition had it before.
 _FITS = """%(function)s::text is null or (function <> '' and (%(function)s::text in (function, '')
     or (%(may_have_moved)s and (split_part(%(function)s::text, ':', 2) = split_part(function, ':', 2)
@@ -47,12 +51,10 @@ _TEMPLATE = """
         from defined, admitted, unnest((select %(ids)s::uuid[]), (select %(starts)s::int[]), (select %(sizes)s::int[]))
             as given (id, start, size) where fits
         on conflict do nothing returning id),
-    lines as (
-        insert into history (task, attempt, after, rule, reason, actor)
-        select id, 0, 'waiting', %(rule)s, %(reason)s, %(by)s::text from made)
+    lines as ({first_history})
     select function, run, fits, is_new, case when is_new then pg_notify(%(channel)s, '') end as woken
     from defined, (select exists (select from made) as is_new) as outcome"""
-_PARTS = {"fits": _FITS, "definitions": DEFINITIONS, "is_defined": catalog.IS_DEFINED}
+_PARTS = {"fits": _FITS, "definitions": DEFINITIONS, "is_defined": catalog.IS_DEFINED, "first_history": FIRST_HISTORY}
 _INSERT = _TEMPLATE.format(**_PARTS, admitted="select")
 _INSERT_UNIQUE = _TEMPLATE.format(**_PARTS, admitted=unique_keys.TAKE)
 _WITH_KEY = "select id, payload from task where definition = %s and key = %s"
@@ -136,8 +138,9 @@ def store(batch: TaskBatch) -> Steps[bool]:
         **{name: getattr(submission, name) for name in Submission.__slots__},
         **submission.times(),
         **{name: f"{{{','.join(array)}}}" for name, array in arrays.items()},
-        **dict(zip(("rule", "reason"), STARTING, strict=True)),
-        **{"payloads": batch.joined, "by": printable(submission.by, 200), "channel": WAKE},  # noqa: PIE800
+        **first_history_values(submission.by),
+        "payloads": batch.joined,
+        "channel": WAKE,
     }
     statement = Statement(_INSERT if submission.unique_key is None else _INSERT_UNIQUE, values, is_frequent=True)
     rows = yield from query(statement, after=[_REPLAN] if len(batch.ids) > AT_ONCE else [])
@@ -146,6 +149,11 @@ def store(batch: TaskBatch) -> Steps[bool]:
     if not rows or not rows[0].fits:
         raise WrongArgument(_misfit(submission, rows[0] if rows else None))
     return bool(rows[0].is_new)
+
+
+def first_history_values(by: str) -> dict[str, Any]:
+    rule, reason = STARTING
+    return {"rule": rule, "reason": reason, "by": printable(by, 200)}
 
 
 def _misfit(submission: Submission, defined: Any) -> str:

@@ -27,6 +27,14 @@ _FREE = """
     update task_unique_key k set is_held = false
     where definition = %s and key = %s and is_held
         and not exists (select from task where id = k.task and finished_at is null)"""
+# `is_held` alone does not tell: a submission may free a key and then fail.
+_SUPERSEDED = """
+    select task from (
+        select k.task, number < max(number) over (partition by k.definition, k.key) as is_superseded
+        from task_unique_key k join task on id = k.task
+        where (k.definition, k.key) in (
+            select definition, key from task_unique_key where task = any(%(ids)s::uuid[]) and not is_held)) as holders
+    where is_superseded and task = any(%(ids)s::uuid[])"""
 
 
 def free_if_ended(name: str, key: str) -> Steps[None]:
@@ -44,3 +52,9 @@ def of_tasks(ids: Sequence[str]) -> Steps[dict[str, str]]:
         return {}
     rows = yield Statement("select task, key from task_unique_key where task = any(%s::uuid[])", (list(ids),))
     return {row.task.hex: row.key for row in rows}
+
+
+def superseded(ids: Sequence[str]) -> Steps[set[str]]:
+    """Of tasks with a key, those whose key a later task has taken, even if that one has ended too."""
+    rows = (yield Statement(_SUPERSEDED, {"ids": list(ids)})) if ids else []
+    return {row.task.hex for row in rows}
