@@ -12,7 +12,8 @@ from contextlib import suppress
 from importlib import import_module
 from typing import Any
 
-SETTINGS_VARIABLE = "DJANGO_SETTINGS_MODULE"
+from rmqcluster.config.app_modules import SETTINGS_VARIABLE as SETTINGS_VARIABLE
+
 # These keep their backends in a context variable, so each task would connect again. Databases are kept by thread.
 _BACKEND_HANDLERS = {"django.core.cache": "caches", "django.tasks": "task_backends", "django_tasks": "task_backends"}
 _idle_backends: list[list[tuple[Any, str, object]]] = []  # for each task that has left some: handler, alias, backend

@@ -12,7 +12,7 @@ import tomllib
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, fields, replace
-from datetime import UTC, datetime
+from datetime import datetime
 from functools import partial
 from typing import Any
 
@@ -22,7 +22,7 @@ from rmqcluster.protocol.functions import SECRET, variable_of
 from rmqcluster.protocol.messages import CONCURRENCY, CONCURRENCY_MAX, VALUES, Limits, is_text
 from rmqcluster.protocol.queues import PRIORITIES, TIERS
 from rmqcluster.tasks.model import Abilities
-from rmqcluster.tasks.schedules import is_schedule, is_time_zone, next_run
+from rmqcluster.tasks.schedules import is_ever_due, is_schedule, is_time_zone, next_run
 from rmqcluster.text import printable
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,99}", re.ASCII)
@@ -164,7 +164,7 @@ def _conflicts(given: Mapping[str, Any]) -> list[str]:
     if given.get("concurrency", 1) > 1 and "function" not in given:
         found.append("concurrency: only tasks of an async function can share a slot; remove this")
     zone = given.get("time_zone")
-    if zone and "schedule" in given and next_run(given["schedule"], zone, datetime.now(UTC)) is None:
+    if zone and "schedule" in given and not is_ever_due(given["schedule"], zone):
         found.append(f"schedule: it is never due in {zone}, whose clocks skip all of its times; choose another hour")
     if given.get("idempotent") and given.get("retries") == 0:
         found.append("idempotent: such a task may run twice, which retries = 0 forbids; remove one of them")

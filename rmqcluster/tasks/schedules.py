@@ -39,12 +39,17 @@ def next_run(schedule: str, time_zone: str, after: datetime) -> datetime | None:
     return min(runs, default=None)
 
 
+def is_ever_due(schedule: str, time_zone: str) -> bool:
+    """Counts from a fixed day, so that a definition is valid or not whenever it is read. Raises as `next_run`."""
+    return next_run(schedule, time_zone, datetime(2026, 1, 1, tzinfo=UTC)) is not None
+
+
 def is_schedule(value: object) -> bool:
     """Has it five fields that name a day of the calendar? A sixth would be seconds."""
     if not isinstance(value, str) or len(value.split()) != 5:
         return False
     try:
-        return next_run(value, "UTC", datetime(2026, 1, 1, tzinfo=UTC)) is not None
+        return is_ever_due(value, "UTC")
     except ConfigurationError:
         return False
 

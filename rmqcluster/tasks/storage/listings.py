@@ -2,10 +2,9 @@
 
 from rmqcluster.tasks.storage import compatibility
 
-# For programs of earlier releases; `task list` uses `selection`.
 TASKS = """
     select id, definition, state, priority, attempt, submitted_at, error from task
-    where %s::text is null or state = %s order by number desc limit %s"""
+    where {matches} order by number desc limit %(limit)s"""
 SUMMARY = """
     select definition, count(*) filter (where state = 'waiting') as waiting,
         count(*) filter (where state in ('dispatched', 'running')) as running,
