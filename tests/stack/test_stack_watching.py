@@ -20,7 +20,7 @@ from rmqcluster.swarm.deploy import drill
 from rmqcluster.swarm.deploy.inside import Inside
 from rmqcluster.swarm.engine import containers
 from rmqcluster.swarm.engine.client import Engine
-from rmqcluster.swarm.facts import ROLE_LABEL
+from rmqcluster.swarm.facts import ROLE_LABEL, EngineUnavailable
 
 # In place of `docker exec`: it runs the copying on this machine, and records a command with the files that it names.
 DOCKER = """
@@ -310,3 +310,25 @@ def test_a_member_learns_which_workers_are_missing(typed: Run, deployed: EngineS
 
     assert typed("status")[0] == codes[-1]
     assert deployed.bodies[0]["Cmd"] == ["rmqcluster", "status", "--stopped=worker (2 of 2)", "--stack"]
+
+
+@pytest.mark.parametrize(("code", "verdict", "shown"), [(0, "healthy", "degraded"), (2, "unavailable", "unavailable")])
+def test_no_answer_about_the_workers_is_not_healthy(typed: Run, deployed, monkeypatch, code, verdict, shown) -> None:
+    def tasks(engine, service, real=Engine.tasks):
+        if service == "id-worker":
+            raise EngineUnavailable("the swarm has no leader")
+        return real(engine, service)
+
+    worker = {"Name": "fog_worker", "TaskTemplate": TEMPLATE, "Labels": {ROLE_LABEL: "worker"}}
+    deployed.answers["GET /services"][1].append({"ID": "id-worker", "Version": {"Index": 1}, "Spec": worker})
+    monkeypatch.setattr(Engine, "tasks", tasks)
+    exits_with(deployed, code, code)
+    deployed.commands += [frame(json.dumps({"verdict": verdict, "reasons": [], "do": []})), frame(verdict)]
+
+    json_code, out, _ = typed("status", "--json")
+    text_code, text, _ = typed("status")
+
+    assert (json_code, text_code, json.loads(out)["verdict"]) == (code or 1, code or 1, shown)
+    [reason] = json.loads(out)["reasons"]
+    assert "the swarm has no leader" in reason
+    assert reason in text

@@ -27,6 +27,7 @@ T = TypeVar("T")
 Reading = tuple[int, list[str]]  # the exit code, and the paragraphs to print
 VERDICT_CODES = frozenset(verdict.exit_code for verdict in Verdict)
 TOP_CODES = frozenset({ExitCode.OK, ExitCode.UNREACHABLE})
+CHECK_SWARM = "check this host's engine and the Swarm: docker node ls"
 
 
 class NotUnderstood(EngineUnavailable):
@@ -36,7 +37,7 @@ class NotUnderstood(EngineUnavailable):
 def status(target: StackTarget, fail_on_warning: bool = False) -> Reading:
     """Followed by where each service runs, which only a manager knows."""
     try:
-        code, text = _ask_for_status(_ask, _text_with_gap, target, fail_on_warning)
+        code, text = _ask_for_status(_ask, _text_with_gap, _text_with_reason, target, fail_on_warning)
     except EngineUnavailable as error:
         unknown = _unknown(target, error)
         code, text = int(unknown.exit_code), status_text(unknown, datetime.now(UTC).timestamp())
@@ -48,14 +49,14 @@ def status(target: StackTarget, fail_on_warning: bool = False) -> Reading:
 def say_released_status(target: StackTarget, fail_on_warning: bool = False) -> int:
     """For `swarm status`. Raises EngineUnavailable where `status` has the verdict UNKNOWN."""
     say(f"{services(target)}\n")
-    code, text = _ask_for_status(_ask, _text_with_gap, target, fail_on_warning)
+    code, text = _ask_for_status(_ask, _text_with_gap, _text_with_reason, target, fail_on_warning)
     say(_for_this_shell(target, text))
     return code
 
 
 def status_document(target: StackTarget, fail_on_warning: bool = False) -> tuple[int, object]:
     try:
-        code, document = _ask_for_status(_ask_for_json, _json_with_gap, target, fail_on_warning)
+        code, document = _ask_for_status(_ask_for_json, _json_with_gap, _json_with_reason, target, fail_on_warning)
     except EngineUnavailable as error:
         unknown = _unknown(target, error)
         return int(unknown.exit_code), unknown.as_json()
@@ -72,9 +73,8 @@ def services(target: StackTarget) -> str:
 
 
 def health(target: StackTarget) -> Reading:
-    may_have_tasks = target.project.has_tasks or not target.has_directory
     try:
-        code, text = health_report(target.inside, may_have_tasks)
+        code, text = health_report(target.inside, _may_have_tasks(target))
     except EngineUnavailable as error:
         code, text = unreachable_report(error)
     return code, [text]
@@ -110,9 +110,31 @@ def top_document(target: StackTarget) -> tuple[int, object]:
 
 
 def _ask_for_status(
-    ask: Callable[..., tuple[int, T]], with_gap: Callable[[T, Unchecked], T], target: StackTarget, fail_on_warning: bool
+    ask: Callable[..., tuple[int, T]],
+    with_gap: Callable[[T, Unchecked], T],
+    with_reason: Callable[[T, str], T],
+    target: StackTarget,
+    fail_on_warning: bool,
 ) -> tuple[int, T]:
-    if stopped := [f"--stopped={words}" for words in _stopped_services(target)]:
+    try:
+        stopped = _stopped_services(target)
+    except EngineUnavailable as error:
+        code, answer = _ask_a_member(ask, with_gap, target, fail_on_warning, [])
+        if not _may_have_tasks(target):
+            return code, answer
+        reason = f"it is unknown whether the schedulers and workers run, as Swarm did not answer: {error}"
+        return max(code, int(ExitCode.DEGRADED)), with_reason(answer, reason)
+    return _ask_a_member(ask, with_gap, target, fail_on_warning, stopped)
+
+
+def _ask_a_member(
+    ask: Callable[..., tuple[int, T]],
+    with_gap: Callable[[T, Unchecked], T],
+    target: StackTarget,
+    fail_on_warning: bool,
+    stopped_services: list[str],
+) -> tuple[int, T]:
+    if stopped := [f"--stopped={words}" for words in stopped_services]:
         with suppress(NotUnderstood):  # for an earlier release, only the lines of the services show it
             return ask(target, "status", *stopped, *["--fail-on-warning"] * fail_on_warning, "--stack")
     if not fail_on_warning:
@@ -125,15 +147,29 @@ def _ask_for_status(
 
 
 def _stopped_services(target: StackTarget) -> list[str]:
-    """Schedulers and workers, which the members do not know. If Swarm does not answer, `services` says so."""
-    stopped = []
-    with suppress(EngineUnavailable):
-        engine = target.inside.engine
-        for name, service in sorted(engine.services(target.stack).items()):
-            if service.labels.get(ROLE_LABEL) in (SCHEDULER_ROLE, WORKER_ROLE):
-                missing = service.replicas - sum(task.runs for task in engine.tasks(service.id))
-                stopped += [f"{name} ({missing} of {service.replicas})"] if missing > 0 else []
+    """Schedulers and workers, which the members do not know. Raises EngineUnavailable."""
+    stopped, engine = [], target.inside.engine
+    for name, service in sorted(engine.services(target.stack).items()):
+        if service.labels.get(ROLE_LABEL) in (SCHEDULER_ROLE, WORKER_ROLE):
+            missing = service.replicas - sum(task.runs for task in engine.tasks(service.id))
+            stopped += [f"{name} ({missing} of {service.replicas})"] if missing > 0 else []
     return stopped
+
+
+def _may_have_tasks(target: StackTarget) -> bool:
+    return target.project.has_tasks or not target.has_directory
+
+
+def _text_with_reason(text: str, reason: str) -> str:
+    return f"{text}\n\n{reason}\n{CHECK_SWARM}"
+
+
+def _json_with_reason(document: object, reason: str) -> object:
+    match document:
+        case {"verdict": verdict, "reasons": list(reasons), "do": list(advice), **rest}:
+            verdict = Verdict.DEGRADED if verdict == Verdict.HEALTHY else verdict
+            return {"verdict": verdict, "reasons": [*reasons, reason], "do": [*advice, CHECK_SWARM], **rest}
+    return document
 
 
 def _text_with_gap(text: str, gap: Unchecked) -> str:
@@ -188,7 +224,7 @@ def _unknown(target: StackTarget, error: EngineUnavailable) -> Status:
         headline=f"UNKNOWN  no member of {target.name} could be read.",
         reasons=(str(error),),
         next=(),
-        do=(str(UP) if is_missing else "check this host's engine and the Swarm: docker node ls",),
+        do=(str(UP) if is_missing else CHECK_SWARM,),
         cluster_id=None,
         size=target.project.size,
         epoch=None,
