@@ -93,14 +93,16 @@ def test_manage_py_counts_only_if_it_is_clear(tmp_path, manage, expected):
     assert app_modules.django_settings(tmp_path, {}) == expected
 
 
-def test_a_stack_takes_the_file_then_the_shell_then_its_last_settings(project):
+def test_a_stack_takes_the_file_then_its_last_settings_then_the_shell(project, capsys):
     def chosen(env_file=None, shell="", source="project", **variables):
         stack = Project(project.parent, variables)
         return app_context.django_project(stack, source, env_file, {SETTINGS_VARIABLE: shell}, print)
 
     (project / "vars").write_text(f"{SETTINGS_VARIABLE}=of_file")
-    assert chosen("project/vars", "of_shell") == ("django:of_file",)
-    assert chosen(None, "of_shell", WORKER_APP="django:last") == ("django:of_shell",)
+    assert chosen("project/vars", "of_shell", WORKER_APP="django:last") == ("django:of_file",)
+    assert chosen(None, "of_shell", WORKER_APP="django:last") == ("django:last",)
+    assert capsys.readouterr().out.count("app -- django:of_shell") == 1
+    assert chosen(None, "of_shell") == ("django:of_shell",)
     assert chosen(WORKER_APP="django:last") == ("django:last",)
     assert chosen(source=None, WORKER_APP_FROM="project") == ("django:settings",)
     with pytest.raises(WrongArgument, match="no module is named"):

@@ -9,7 +9,7 @@ from pathlib import Path
 from urllib.parse import unquote
 
 from rmqcluster.commands import Command
-from rmqcluster.config import app_code, app_env, app_files, app_modules, app_project
+from rmqcluster.config import app_code, app_env, app_files, app_modules, app_project, parse
 from rmqcluster.config.app_project import Pyproject
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.swarm.project import directory, worker_wiring
@@ -41,15 +41,20 @@ def django_project(
 ) -> tuple[str, ...]:
     """In place of modules that were not named. Raises WrongArgument and ConfigurationError.
 
-    The settings of the last time win over manage.py, which usually names those for development.
+    The settings of the last time win over those of the shell and of manage.py, which are usually for development.
     """
     typed = {name: value for name, value in {APP_FROM: typed_source, ENV_FILE: typed_env_file}.items() if value}
     variables = {**project.variables, **typed}
     env_file = worker_wiring.env_file(variables, project.directory)
     earlier = {app_modules.SETTINGS_VARIABLE: app_modules.settings_in(variables.get(APP, "").replace(",", " ").split())}
     top = project.directory / variables.get(APP_FROM, "")
-    modules = app_modules.chosen((), top, app_env.read(env_file) if env_file else {}, environ, earlier)
-    say(f"Django's settings: {app_modules.settings_in(modules)}")
+    of_file = app_env.read(env_file) if env_file else {}
+    modules = app_modules.chosen((), top, of_file, earlier, environ)
+    settings, of_shell = app_modules.settings_in(modules), environ.get(app_modules.SETTINGS_VARIABLE)
+    say(f"Django's settings: {settings}")
+    if of_shell and of_shell != settings and not of_file.get(app_modules.SETTINGS_VARIABLE):
+        switch = Command.naming("app", parse.DJANGO_PREFIX + of_shell)
+        say(f"the stack keeps them, although your shell names others. To deploy those:  {switch}")
     return modules
 
 
