@@ -140,7 +140,7 @@ def _change_many(
         changed = change(selected)
         rest = f"; {total - changed} no longer qualified" if changed < total else ""
         if rest and verb == "retry":
-            rest += ", as when another task holds the unique key"
+            rest += ", as when a later task has taken the unique key"
         text = f"{_counted(changed)} {done}{rest}" if total else ""
         return Printout(text, {**fields, "outcome": "done", done: changed})
 
