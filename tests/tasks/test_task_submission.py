@@ -215,7 +215,7 @@ def test_a_retry_keeps_to_its_unique_key(tasks, filled):
 def test_a_bulk_retry_starts_one_task_for_each_unique_key(tasks, filled, typed):
     for number, key in enumerate(["a", "a", "b", None]):
         finish(filled, [tasks.submit(add, number, unique_key=key)], "failed")
-    assert "holds the unique key" in typed("retry", "--name", "add", "--yes")[1]
+    assert "has taken the unique key" in typed("retry", "--name", "add", "--yes")[1]
     assert ["--limit shows more" in typed("list", "--limit", limit)[2] for limit in "67"] == [True, False]
     waiting = tasks.rows("select id from task where state = 'waiting' order by payload")
     assert [tasks.look(row["id"])["task"]["unique_key"] for row in waiting] == ["a", "b", None]
