@@ -7,8 +7,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from rmqcluster import __version__
-from rmqcluster.broker.conf import plugins, review
-from rmqcluster.broker.conf.installation import Installation
+from rmqcluster.broker.conf import validation
 from rmqcluster.broker.version import Scripts
 from rmqcluster.commands import DEMO, DemoCommand
 from rmqcluster.config.load import load
@@ -211,11 +210,8 @@ def _reviewed(demo: DemoState, wanted: WantedDemo) -> tuple[list[str], list[str]
     """As `_validated`, with the checks that start no process. Raises ConfigurationError and OSError."""
     with _wanted_environment(demo, wanted) as environment:
         settings = load(environment, None)
-        plugins.check(settings, wanted.scripts)
-        review.check_tls(settings, None)
-        findings = review.files(settings, wanted.scripts.version)
-        unread = review.unread(settings, Installation(plugins.places(settings, wanted.scripts)))
-        warnings = dict.fromkeys([*settings.warnings, *findings.warnings, *unread])
+        findings = validation.validate(settings, wanted.scripts, environment, with_parser=False)
+    warnings = dict.fromkeys([*settings.warnings, *findings.warnings])
     return [*map(printable, findings.problems)], [*map(printable, warnings)]
 
 

@@ -48,7 +48,9 @@ class NoAnswer(RmqclusterError):
     """A supervisor gave no usable answer."""
 
 
-def read_status(session: Session, stack: bool = False, stopped_services: tuple[str, ...] = ()) -> Status:
+def read_status(
+    session: Session, stack: bool = False, stopped_services: tuple[str, ...] = (), has_unloaded_project: bool = False
+) -> Status:
     """One reading of all that can be reached; with `stack` also PostgreSQL. Raises ConfigurationError only."""
     sources = read_sources(session)
     word = postgres_word(os.environ) if stack else ""
@@ -56,7 +58,8 @@ def read_status(session: Session, stack: bool = False, stopped_services: tuple[s
     sources = replace(sources, postgres="" if word in WELL else word, tasks_lost=lost_at)
     if session.demo and not state.load(default_directory()).redis.is_up:
         sources = replace(sources, store_fix=f"start it: {DEMO}")
-    return summarise(replace(sources, start_commands=session.start_commands, stopped_services=stopped_services))
+    sources = replace(sources, stopped_services=stopped_services, has_unloaded_project=has_unloaded_project)
+    return summarise(replace(sources, start_commands=session.start_commands))
 
 
 def read_sources(session: Session) -> Sources:

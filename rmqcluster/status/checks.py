@@ -64,6 +64,13 @@ def task_services(picture: Picture) -> Iterator[Note]:
             Advice("see why: ", Command("logs")) if is_service else Advice("start what is missing: ", UP),
             restarts_fix=True,
         )
+    if picture.sources.has_unloaded_project:
+        yield Note(
+            "the development worker's project does not load",
+            "tasks wait until it does",
+            "correct the error that the development worker shows, and save the file",
+            restarts_fix=True,
+        )
 
 
 def went_back(picture: Picture) -> Iterator[Note]:

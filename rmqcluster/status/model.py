@@ -61,6 +61,7 @@ class Sources:
     operator_shell: Shell = field(default_factory=lambda: Here.shell)  # for which the advice is written
     workload: WorkloadReport | None = None
     stopped_services: tuple[str, ...] = ()  # workers and other services for tasks that should run, and do not
+    has_unloaded_project: bool = False  # the development worker waits for a correction
 
 
 @dataclass(frozen=True, slots=True)

@@ -92,7 +92,7 @@ def _settle(loaded: Mapping[str, TaskFunction[..., Any]]) -> None:
         import_module(SHARED_CALL)  # with the event loop
     spare_finalizers()
     if (logging := sys.modules.get("logging")) is not None:  # once it is imported, its hooks slow every fork down
-        logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)  # unless the modules have done that
+        _log_by_default(logging)
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     end_below(os.getpid())
     sys.stdout.flush()
@@ -103,6 +103,25 @@ def _settle(loaded: Mapping[str, TaskFunction[..., Any]]) -> None:
     os.close(nothing)
     gc.collect()
     gc.freeze()  # a collection in a child would copy every page that has an object
+
+
+def _log_by_default(logging: Any) -> None:
+    """Unless the modules have given the root logger a handler."""
+
+    def is_unprinted(record: Any) -> bool:
+        """With DEBUG, Django prints its own records, and still passes them up."""
+        logger = logging.getLogger(record.name)
+        while logger.parent is not None:
+            for handler in logger.handlers:
+                is_console = getattr(handler, "stream", None) in (sys.stdout, sys.stderr)
+                if is_console and record.levelno >= handler.level and handler.filter(record):
+                    return False
+            logger = logger.parent
+        return True
+
+    default = logging.StreamHandler()
+    default.addFilter(is_unprinted)
+    logging.basicConfig(level=logging.INFO, format=LOG_FORMAT, handlers=[default])
 
 
 def _serve(slot: socket.socket, loaded: Mapping[str, TaskFunction[..., Any]]) -> None:

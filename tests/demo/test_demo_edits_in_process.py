@@ -19,7 +19,7 @@ from rmqcluster.rollout.results import document, last_words
 @pytest.mark.parametrize("more", [lambda site: site.edit("heartbeat = 1"), lambda site: node.kill(site.demo, 2)])
 def test_the_parser_is_spared_only_what_all_members_run_on(rig, monkeypatch, more):  # noqa: F811
     monkeypatch.setattr(change, "_validated", lambda *_: (["by the parser"], []))
-    monkeypatch.setattr(change.plugins, "check", lambda *_: None)  # the rig's RabbitMQ has none
+    monkeypatch.setattr(change.validation.plugin_list, "check", lambda *_: None)  # the rig's RabbitMQ has none
     rig.platform()
     queue = {"vhost": "/fog", "name": "orders", "durable": True, "arguments": {"x-queue-type": "quorom"}}
     (rig.directory / setups.DEFINITIONS).write_text(json.dumps({"vhosts": [{"name": "/fog"}], "queues": [queue]}))

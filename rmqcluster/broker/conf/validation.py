@@ -40,8 +40,10 @@ def static_problems(
     return found.problems, found.warnings
 
 
-def validate(settings: Settings, scripts: Scripts, inherited: Mapping[str, str]) -> Findings:
-    """Everything, with this RabbitMQ's own parser."""
+def validate(
+    settings: Settings, scripts: Scripts, inherited: Mapping[str, str], *, with_parser: bool = True
+) -> Findings:
+    """Everything. Without this RabbitMQ's own parser, it starts no process."""
     found = review.files(settings, scripts.version)
     with found.collecting(of_plugins=True):
         plugin_list.check(settings, scripts)
@@ -50,6 +52,10 @@ def validate(settings: Settings, scripts: Scripts, inherited: Mapping[str, str])
     except ConfigurationError as error:
         found.refused += str(error).splitlines()
         settings = replace(settings, tls=TlsSettings())  # RabbitMQ would repeat it for every listener
+    if not with_parser:
+        with found.collecting():
+            found.warnings += review.unread(settings, Installation(plugin_list.places(settings, scripts)))
+        return found
     try:
         with tempfile.TemporaryDirectory(prefix="rmqcluster-validate-") as directory, found.collecting():
             _ask_rabbitmq(settings, scripts, scripts.first_on_path(inherited), Path(directory), found)

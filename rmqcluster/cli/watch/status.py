@@ -103,11 +103,11 @@ def status(
         return int(max(reading.exit_code, ExitCode.DEGRADED if fails else ExitCode.OK))
 
     def document() -> tuple[int, object]:
-        found = read_status(session, stack, stopped or _stopped_in_demo(session))
+        found = _read_with_workers(session, stack, stopped)
         return exit_code(found), found.as_json()
 
     def text() -> tuple[int, list["Part"]]:
-        found = read_status(session, stack, stopped or _stopped_in_demo(session))
+        found = _read_with_workers(session, stack, stopped)
         table = ["", member_table(found)] if found.members else []
         warnings = warnings_text(found.workload, found.operator_shell)
         return exit_code(found), [
@@ -120,14 +120,13 @@ def status(
     return _show_json(document, watch) if as_json else _show(text, watch)
 
 
-def _stopped_in_demo(session: Session) -> tuple[str, ...]:
+def _read_with_workers(session: Session, stack: bool, stopped: tuple[str, ...]) -> Status:
     if not session.demo:
-        return ()
+        return read_status(session, stack, stopped)
     from rmqcluster.demo import layout, state, tasks
 
     demo = state.load(layout.default_directory())
-    unloaded = ["the project of `dev`, which does not load"] if tasks.has_unloaded_project(demo) else []
-    return *tasks.stopped(demo), *unloaded
+    return read_status(session, stack, stopped or tasks.stopped(demo), tasks.has_unloaded_project(demo))
 
 
 def _peers(session: Session, found: Status) -> list["Part"]:

@@ -1,0 +1,24 @@
+"""The worker's default handler adds only what the application's own handlers do not print."""
+
+import subprocess
+import sys
+
+import pytest
+
+PROGRAM = """
+import logging, django
+from django.conf import settings
+from rmqcluster.worker import warm
+settings.configure(DEBUG={debug})
+django.setup()
+warm._log_by_default(logging)
+logging.getLogger("django.request").warning("of Django")
+logging.getLogger("shop").info("of the project")
+"""
+
+
+@pytest.mark.parametrize("debug", [True, False])
+def test_each_line_is_logged_once(debug):
+    command = [sys.executable, "-c", PROGRAM.format(debug=debug)]
+    log = subprocess.run(command, capture_output=True, text=True, check=True).stderr
+    assert (log.count("of Django"), log.count("of the project")) == (1, 1)
