@@ -1,7 +1,6 @@
 """Which task database a Django project uses."""
 
 import os
-from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
@@ -11,21 +10,13 @@ import rmqcluster.tasks
 from rmqcluster.config import table
 from rmqcluster.config.sources import Reader
 from rmqcluster.core.hosts import DEFAULT_DEMO_DIRECTORY, DEMO_DIRECTORY_VARIABLE
-from rmqcluster.errors import OperationRefused
 
-_COMMON_NAMES = *table.POSTGRES_HOST.names, *table.POSTGRES_PASSWORD.names  # many projects use them for their own
+_NAMING_A_DATABASE = table.DATABASE_URL, table.POSTGRES_HOST, table.POSTGRES_PASSWORD
 
 
 def client_of(option: str | None) -> "rmqcluster.tasks.Tasks":
-    """For the database of this option, else RMQCLUSTER_DATABASE_URL, a running demo, POSTGRES_*, a stopped demo."""
-    if option is not None or _is_configured(*table.DATABASE_URL.names):
-        return _client(option)
-    if not _is_configured(*_COMMON_NAMES):
-        return _client(_demo_url(only_running=False))
-    url = None
-    with suppress(OperationRefused, OSError):  # what is left of a demo must not break a configured project
-        url = _demo_url(only_running=True)
-    return _client(url)
+    """For the database of this option, else that of the settings, else that of the project's demo."""
+    return _client(option if option is not None or _is_configured() else _demo_url())
 
 
 @cache
@@ -35,12 +26,12 @@ def _client(database: str | None) -> "rmqcluster.tasks.Tasks":
 
 
 @cache
-def _is_configured(*names: str) -> bool:
+def _is_configured() -> bool:
     values = Reader(os.environ, Path(".env"), lenient=True).values
-    return any(values.get(name) for name in names)
+    return any(values.get(name) for setting in _NAMING_A_DATABASE for name in setting.names)
 
 
-def _demo_url(*, only_running: bool) -> str | None:
+def _demo_url() -> str | None:
     """Read at each use: a demo may be started, or replaced, while the web server runs."""
     name = os.environ.get(DEMO_DIRECTORY_VARIABLE) or DEFAULT_DEMO_DIRECTORY
     for directory in (Path(name), Path(getattr(settings, "BASE_DIR", "")) / name):
@@ -48,7 +39,6 @@ def _demo_url(*, only_running: bool) -> str | None:
             from rmqcluster.demo import state, tasks
 
             demo = state.load(directory)
-            server, password = demo.tasks.get("postgres"), demo.secret_file(state.APP_ROLE)
-            if server is not None and (not only_running or server.is_up) and password.exists():
+            if "postgres" in demo.tasks and (password := demo.secret_file(state.APP_ROLE)).exists():
                 return tasks.url_as(demo, tasks.APP_USER, password.read_text().strip())
     return None
