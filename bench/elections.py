@@ -26,7 +26,7 @@ from rmqcluster.broker.erlang import direct_call
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.demo import node, proc
 
-PEERS = {5000: "RabbitMQ's 5 s", 500: "0.5 s"}
+PEERS = {5000: "RabbitMQ's 5 s", 2000: "2 s"}
 INTERVALS = (POLL_MILLISECONDS, *PEERS)
 ROUNDS = 2
 REST_SECONDS, STARVED_SECONDS, FROZEN_SECONDS = 20.0, 30.0, 8.0
@@ -38,6 +38,7 @@ _TERMS = f"""[io_lib:format("~ts=~b ", [Name, maps:get(term, ra:key_metrics({{Na
     || Name <- {_REPLICAS}]"""
 _LED = f"""integer_to_list(length([Name || Name <- {_REPLICAS},
     ra_leaderboard:lookup_leader(Name) =:= {{Name, node()}}]))"""
+_REBALANCE = 'atom_to_list(element(1, rabbit_amqqueue:rebalance(quorum, <<".*">>, <<".*">>)))'
 # The detector and every replica copy the interval when they start, so it is replaced in their states. If a version
 # keeps it in another field, the match with `Old` fails.
 _SWITCH = f"""
@@ -102,6 +103,7 @@ def _freeze_busiest(cluster: Cluster) -> None:
 def _observe(cluster: Cluster, interval: int, strain: Strain, ledger: Ledger | None) -> tuple[int, float]:
     """The elections and the longest pause that the strain causes."""
     _switch(cluster, interval)
+    assert _evaluate(cluster, 1, _REBALANCE) == "ok", "each round begins with spread leaders"
     before = _terms(cluster)
     if ledger:
         ledger.reset_pauses()

@@ -74,6 +74,8 @@ def _with_function(demo: DemoState, owner: Owner, say: Say) -> tuple[DemoState, 
 def _round(side: TaskQueue, name: str, figures: Figures) -> None:
     def seconds(submit: Callable[[], Sequence[Any]], every_seconds: float) -> float:
         began, ids = time.monotonic(), submit()
+        if len(ids) > 1:  # counting all of them again and again would take a tenth of the machine
+            until(lambda: side.done(ids[-1:]) == 1, f"the last result of {name}", every_seconds)
         until(lambda: side.done(ids) == len(ids), f"the results of {name}", every_seconds)
         return time.monotonic() - began
 
