@@ -332,3 +332,14 @@ def test_no_answer_about_the_workers_is_not_healthy(typed: Run, deployed, monkey
     [reason] = json.loads(out)["reasons"]
     assert "the swarm has no leader" in reason
     assert reason in text
+
+
+def test_a_worker_node_keeps_the_verdict_of_its_member(typed: Run, deployed) -> None:
+    deployed.answers["GET /info"] = 200, {"Swarm": {"LocalNodeState": "active", "ControlAvailable": False}}
+    deployed.answers["GET /services"] = 503, {"message": "This node is not a swarm manager."}
+    exits_with(deployed, 0)
+    deployed.commands += [frame(json.dumps({"verdict": "healthy", "reasons": [], "do": []}))]
+
+    code, out, _ = typed("status", "--json")
+
+    assert (code, json.loads(out)["verdict"]) == (0, "healthy")

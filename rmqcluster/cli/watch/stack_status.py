@@ -120,7 +120,8 @@ def _ask_for_status(
         stopped = _stopped_services(target)
     except EngineUnavailable as error:
         code, answer = _ask_a_member(ask, with_gap, target, fail_on_warning, [])
-        if not _may_have_tasks(target):
+        # Swarm never answers on a worker node, where `status` covers only the members.
+        if not _may_have_tasks(target) or target.inside.engine.is_on_worker_node():
             return code, answer
         reason = f"it is unknown whether the schedulers and workers run, as Swarm did not answer: {error}"
         return max(code, int(ExitCode.DEGRADED)), with_reason(answer, reason)

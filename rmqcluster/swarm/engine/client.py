@@ -79,6 +79,11 @@ class Engine:
             return "this host is a worker of its Swarm. Run this on a manager, or type there: docker node promote"
         return ""
 
+    def is_on_worker_node(self) -> bool:
+        with docker_errors():
+            swarm = self.client.info().get("Swarm", {})
+        return swarm.get("LocalNodeState") == "active" and swarm.get("ControlAvailable") is False
+
     def my_node(self) -> str:
         with docker_errors():
             return str(self.client.info()["Swarm"]["NodeID"])
