@@ -2,9 +2,10 @@
 
 from rmqcluster.tasks.storage import compatibility
 
+# For programs of earlier releases; `task list` uses `selection`.
 TASKS = """
     select id, definition, state, priority, attempt, submitted_at, error from task
-    where {matches} order by number desc limit %(limit)s"""
+    where %s::text is null or state = %s order by number desc limit %s"""
 SUMMARY = """
     select definition, count(*) filter (where state = 'waiting') as waiting,
         count(*) filter (where state in ('dispatched', 'running')) as running,

@@ -9,7 +9,7 @@ from typing import Any
 from rmqcluster.errors import WrongArgument
 from rmqcluster.tasks.errors import DatabaseUnavailable
 from rmqcluster.tasks.model import State
-from rmqcluster.tasks.storage import catalog, listings, records
+from rmqcluster.tasks.storage import catalog, records
 from rmqcluster.tasks.storage.compatibility import query
 from rmqcluster.tasks.storage.records import HAS_DEFINITION, WAS_RETRIED
 from rmqcluster.tasks.storage.schema import WAKE
@@ -25,10 +25,12 @@ _MATCHES = """
     and (%(states)s::text[] is null or state = any(%(states)s))
     and (%(older_than)s::interval is null or submitted_at < now() - %(older_than)s::interval)
     and (%(newer_than)s::interval is null or submitted_at >= now() - %(newer_than)s::interval)"""
-_NEWEST = listings.TASKS.format(matches=_MATCHES)
+_NEWEST = f"""
+    select id, definition, state, priority, attempt, submitted_at, error from task
+    where {_MATCHES} order by number desc limit %(limit)s"""  # noqa: S608 - made of constants
 _SELECT = f"""
     select replace(id::text, '-', '') as id, definition, state, {{obstacle}} as obstacle from task
-    where {_MATCHES} order by number"""  # noqa: S608 - made of constants
+    where {_MATCHES} order by number"""  # noqa: S608
 _CANCEL_OBSTACLE = "case when cancel_by is not null then 'already_cancelled' end"
 _RETRY_OBSTACLE = f"""
     case when {WAS_RETRIED} then 'already_retried' when not {HAS_DEFINITION} then 'definition_deleted' end"""
