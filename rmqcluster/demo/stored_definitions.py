@@ -7,20 +7,12 @@ from rmqcluster.commands import Command
 from rmqcluster.tasks.client import Tasks
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.deploys import ProjectPlan, StoredDefinition
-from rmqcluster.tasks.storage import catalog
-from rmqcluster.tasks.storage.compatibility import DEFINITIONS
+from rmqcluster.tasks.storage.projects import STORED, stored_of
 from rmqcluster.text import Say
-
-_ALL = f"""
-    select * from {DEFINITIONS} join (select name, changed_at from definition) as changes using (name)
-    where {catalog.IS_DEFINED} order by name"""  # noqa: S608 - made of constants
 
 
 def read(client: Tasks) -> list[StoredDefinition]:
-    rows = (SimpleNamespace(**row) for row in client.rows(_ALL))
-    return [
-        StoredDefinition(catalog.of_row(row), catalog.projects_of(row), row.changed_at, row.enabled) for row in rows
-    ]
+    return [stored_of(SimpleNamespace(**row)) for row in client.rows(STORED)]
 
 
 def notes_on_missing_code(plan: ProjectPlan, before: Sequence[StoredDefinition]) -> Iterator[str]:

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Any
 
 from rmqcluster.errors import WrongArgument
 from rmqcluster.tasks import deploys
@@ -11,7 +12,7 @@ from rmqcluster.tasks.storage import catalog
 from rmqcluster.tasks.storage.compatibility import DEFINITIONS, query
 from rmqcluster.tasks.storage.steps import Statement, Steps
 
-_ALL = f"""
+STORED = f"""
     select * from {DEFINITIONS} join (select name, changed_at from definition) as changes using (name)
     where {catalog.IS_DEFINED} order by name"""  # noqa: S608 - made of constants
 _WAITING = """
@@ -46,7 +47,10 @@ def deploy(agreed: ProjectPlan, by: str) -> Steps[None]:
 
 
 def _stored() -> Steps[list[StoredDefinition]]:
-    rows = yield from query(Statement(_ALL))
-    return [
-        StoredDefinition(catalog.of_row(row), catalog.projects_of(row), row.changed_at, row.enabled) for row in rows
-    ]
+    rows = yield from query(Statement(STORED))
+    return list(map(stored_of, rows))
+
+
+def stored_of(row: Any) -> StoredDefinition:
+    """Reads a row of `STORED`."""
+    return StoredDefinition(catalog.of_row(row), catalog.projects_of(row), row.changed_at, row.enabled)
