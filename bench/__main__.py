@@ -24,6 +24,7 @@ from bench import (
     queues,
     rollout,
     scan,
+    steal,
     tasks,
     watching,
 )
@@ -81,11 +82,13 @@ def main(arguments: Sequence[str] | None = None) -> None:
     titles = [group.title for group in GROUPS.values()]
     for name in asked.only:
         group, times = GROUPS[name], max(1, getattr(asked, name))
+        ticks = steal.cpu_ticks()
         rows = group.measure(times, lambda words: print(words, flush=True))
-        print("\n".join(row.with_verdict() for row in rows), flush=True)
+        how = f"`--only {name}`, {times:,} {group.unit}{steal.caption_note(ticks, steal.cpu_ticks())}"
+        print(how, *(row.with_verdict() for row in rows), sep="\n", flush=True)
         if not asked.dry:  # after each group: one that fails takes nothing away from those before
             old = REPORT.read_text() if REPORT.exists() else ""
-            REPORT.write_text(report(old, titles, group.title, f"`--only {name}`, {times:,} {group.unit}", rows))
+            REPORT.write_text(report(old, titles, group.title, how, rows))
 
 
 if __name__ == "__main__":
