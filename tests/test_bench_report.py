@@ -3,6 +3,7 @@
 import importlib.util
 import re
 from pathlib import Path
+from runpy import run_path
 
 import pytest
 
@@ -50,3 +51,9 @@ def test_every_table_has_its_command_and_its_method(table):
 
     assert len(bodies) == len(TITLES) > 10
     assert [body for body in bodies if not body.startswith("`--only ") or table.REMARKS not in body] == []
+
+
+def test_a_caption_names_the_steal_time_of_its_own_run():
+    note = run_path(str(TOP / "bench" / "steal.py"))["caption_note"]
+    assert note([500, 500], [580, 520]) == ", 20 % steal time"
+    assert note([500, 500], [599, 501]) == ""
