@@ -27,9 +27,13 @@ P50_SECONDS, MAX_SECONDS = 3.0, 4.0
 REMOTE = "management.tcp.ip = 0.0.0.0\n"
 OURS = {"RMQCLUSTER_SETTLE_SECONDS": "10"}  # as it is by default
 SPREAD_SECONDS = 20.0  # by then leaders are spread over the other hosts, which may stop a publisher, too
-NO_LIMIT = "-kernel inet_dist_listen_options [] inet_dist_connect_options []"  # takes our TCP timeout away
-# `net_ticktime`, `net_tickintensity`, and the failure detector's poll interval in milliseconds.
-PEERS = {"RabbitMQ's defaults": (60, 4, 5000), "tuned RabbitMQ": (4, 8, 1000)}
+NO_LIMIT = {"RMQCLUSTER_PEER_TIMEOUT_SECONDS": "0"}
+# `net_ticktime`, and the failure detector's poll interval in milliseconds.
+PEERS = {"RabbitMQ's defaults": (60, 5000), "tuned RabbitMQ": (4, 1000)}
+# Those two as a broker has them, and the TCP timeouts of its links.
+_TIMING = """{net_kernel:get_net_ticktime(), application:get_env(aten, poll_interval, unset),
+    lists:usort([Timeout || {_, Link} <- erlang:system_info(dist_ctrl),
+        {ok, [{raw, _, _, <<Timeout:32/native>>}]} <- [inet:getopts(Link, [{raw, 6, 18, 4}])]])}."""
 
 
 @dataclass(slots=True)
@@ -53,17 +57,24 @@ def measure(losses: int, say: Say) -> list[Row]:
     for name, timing in PEERS.items():
         say(name)
         with _formed(*_peer_settings(*timing)) as cluster:
+            _check_timing(cluster, *timing)
             for _ in range(losses):
                 _lose(cluster, peers[name], say, with_labels=False)
     return _rows(ours, peers)
 
 
-def _peer_settings(tick_seconds: int, ticks: int, poll_milliseconds: int) -> tuple[str, dict[str, str]]:
+def _peer_settings(tick_seconds: int, poll_milliseconds: int) -> tuple[str, dict[str, str]]:
     """The configuration and the variables that replace each of our timing defaults."""
-    configuration, flags = f"{REMOTE}net_ticktime = {tick_seconds}\n", f"{NO_LIMIT} -kernel net_tickintensity {ticks}"
+    configuration = f"{REMOTE}net_ticktime = {tick_seconds}\n"
     if has_key(version()):
         configuration += f"{POLL_INTERVAL} = {poll_milliseconds}\n"
-    return configuration, OURS | {"ERL_AFLAGS": flags}
+    return configuration, OURS | NO_LIMIT
+
+
+def _check_timing(cluster: NetCluster, tick_seconds: int, poll_milliseconds: int) -> None:
+    """A peer that kept one of our defaults would look better than it is."""
+    timing = "".join(cluster.ctl(1, "--longnames", "eval", _TIMING).split())
+    assert timing == f"{{{tick_seconds},{poll_milliseconds},[0]}}", f"the peer runs with other settings: {timing}"
 
 
 @contextmanager

@@ -12,6 +12,7 @@ import random
 import re
 import shutil
 import signal
+import socket
 import subprocess
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -146,7 +147,8 @@ def _remove(namespaces: Iterable[str], network: str) -> None:
 
 
 def _links() -> list[str]:
-    return [path.name for path in Path("/sys/class/net").iterdir()]
+    """Not from /sys/class/net, which still lists a link while the kernel removes it."""
+    return [name for _, name in socket.if_nameindex()]
 
 
 def _unlink(names: Iterable[str]) -> None:
