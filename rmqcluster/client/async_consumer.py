@@ -166,7 +166,7 @@ class AsyncConsumer(AsyncClient[_LoopConsumer]):
         *,
         backoff: Backoff | None = None,
     ) -> None:
-        """As `Consumer.run`, with so many tasks.
+        """Like `Consumer.run`, with up to `concurrency` handlers at a time.
 
         Cancelling it cancels the handlers. That does not count as a failure: their messages are handed out again first.
         """

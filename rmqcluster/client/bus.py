@@ -60,11 +60,11 @@ class _Question:
 
 
 class Bus:
-    """This instance among its peers, until `close`. All methods may be called from any thread.
+    """Connects this instance of an application to its peers, until `close`. Thread-safe.
 
-    `name` stays the same when the application is started again; without it, it is this machine's host name. Functions
-    that are given to a bus are called one after the other, on a thread of the bus. An instance that gives a
-    `configuration` (any text) is warned of others that gave a different one; only a part of its hash is sent.
+    Choose a `name` that stays the same across restarts; the default is the host name. Callbacks run one at a time, on a
+    thread of the bus. If you pass a `configuration` (any text), this instance warns of peers that passed a different
+    one. Only a part of its hash is sent.
     """
 
     def __init__(
@@ -109,17 +109,20 @@ class Bus:
     # Who is there
 
     def peers(self) -> list[Peer]:
-        """All instances, this one among them, by name; known within seconds, and missed after three intervals."""
+        """Return all instances, including this one, sorted by name.
+
+        A new instance appears within seconds, and a silent one disappears after three intervals.
+        """
         self._post.connection.check_process()
         return sorted([self.me, *self._post.peers], key=lambda peer: (peer.name, peer.instance))
 
     @property
     def is_connected(self) -> bool:
-        """Does it hear the others now?"""
+        """Whether this instance can receive messages from the bus now."""
         return self._post.is_listening
 
     def wait(self, timeout: float) -> None:
-        """Until it hears the others. Raises TimeoutError, or `Refused` when this account may not."""
+        """Wait until the bus is connected. Raises TimeoutError, or `Refused` if the account may not use the bus."""
         self._post.connection.check_process()
         if not self._post.has_answer.wait(timeout):
             raise TimeoutError(f"no server of the bus answered within {timeout:g} s")
@@ -140,20 +143,20 @@ class Bus:
     # What is said
 
     def on(self, topic: str, function: Callable[[Message], object]) -> None:
-        """Call the function with each message of this topic. What it returns answers those that were asked."""
+        """Call `function` with each message of this topic. Its return value is the answer to a peer's `ask`."""
         self._functions[topic] = function
 
     def publish(self, topic: str, value: Any = None) -> int:
-        """To all others. Returns how many there are, which is not how many will have received it."""
+        """Send to all other instances. Returns how many are known; delivery is not guaranteed."""
         self._post.send(PUBLISH, {"topic": topic, "value": value})
         return len(self._post.peers)
 
     def send(self, peer: Peer, topic: str, value: Any = None) -> None:
-        """To this one alone."""
+        """Send to one peer; delivery is not guaranteed."""
         self._post.send(PUBLISH, {"topic": topic, "value": value, "to": peer.instance})
 
     def ask(self, topic: str, value: Any = None, timeout: float = ANSWER_SECONDS) -> Answers:
-        """Everybody else, until all have answered or the time is over."""
+        """Ask all other instances, and wait up to `timeout` seconds for their answers."""
         self._post.connection.check_process()
         name, question = uuid.uuid4().hex, _Question({peer.instance: peer for peer in self._post.peers})
         if not question.waiting:
@@ -168,10 +171,10 @@ class Bus:
         return Answers(dict(question.answers.values), question.answers.failures | late)
 
     def hand_over(self, delivery: Delivery, to: Peer | str, timeout: float = HAND_OVER_SECONDS) -> Peer:
-        """Give a message to this peer, or to any with this capability: it is safe in its queue then, and settled here.
+        """Move a message to the inbox of a peer of the same account, acknowledge it here, and return that peer.
 
-        Returns who got it. Raises `NotHandedOver` when there is nobody, or too many have passed it on already, and what
-        a publish raises; the message is still to be settled then.
+        `to` is a peer, or a capability that the peer must have. Raises `NotHandedOver` if no such peer has an inbox or
+        the message was passed on too often, and the errors of a publish. You must then settle the message yourself.
         """
         self._post.connection.check_process()
         ends_at = time.monotonic() + timeout
@@ -189,25 +192,28 @@ class Bus:
         return [peer for peer in mine if capability in peer.capabilities]
 
     def inbox(self) -> Consumer:
-        """What others hand over to this instance, also while it is away. Nothing can be given to one that has none."""
+        """Return a consumer of the messages that peers hand over to this instance, even while it is down.
+
+        Peers can hand messages over only after the first call has created the inbox.
+        """
         return self._hand_over.inbox()
 
     # What everybody keeps a copy of
 
     def changed(self, name: str) -> None:
-        """Everybody who watches this, here and elsewhere, has an old copy of it now."""
+        """Notify the watchers of `name`, in all instances including this one, that their copy is out of date."""
         self._post.connection.check_process()
         self._tell_watchers(name)
         self._post.send(INVALIDATE, {"name": name})
 
     def watch(self, name: str, function: Callable[[], None]) -> None:
-        """Call the function whenever it may have changed, at once and on any thread: it must not block."""
+        """Call `function` as soon as the value `name` may have changed. It runs on any thread, and must not block."""
         self._watchers.setdefault(name, []).append(function)
 
     # The end
 
     def close(self, timeout: float = CLOSE_SECONDS) -> None:
-        """Say good-bye to the others."""
+        """Notify the peers that this instance is leaving, and disconnect."""
         if self._post.connection.is_inherited:
             return
         self._post.close(timeout)

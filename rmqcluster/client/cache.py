@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 
 class Cache(Generic[T]):
-    """What `load` returned last, unless it may have changed since: then `get` calls `load` again.
+    """Caches the result of `load`, and loads it again when any instance may have changed the value.
 
     The process that changes the value calls `changed` afterwards. All methods may be called from any thread.
     """
@@ -26,7 +26,7 @@ class Cache(Generic[T]):
         bus.watch(name, self._note_change)
 
     def get(self) -> T:
-        """Never older than a change that this instance heard of before the call. Raises what `load` raises."""
+        """Return the value, with every change announced to this instance before the call. Raises what `load` raises."""
         wanted = self._changes
         with self._lock:
             most_seconds = AGE_SECONDS if self._bus.is_connected else ALONE_SECONDS
@@ -37,7 +37,7 @@ class Cache(Generic[T]):
             return self._value[0]
 
     def changed(self) -> None:
-        """Everybody who hears it, within milliseconds as a rule, reads the value again before using it."""
+        """Make every instance reload the value at its next `get`. The notice usually arrives within milliseconds."""
         self._bus.changed(self._name)
 
     def _note_change(self) -> None:

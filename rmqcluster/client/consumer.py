@@ -104,7 +104,7 @@ class Consumer:
                 yield self.get()
 
     def run(self, function: Callable[[Delivery], object], threads: int = 1, *, backoff: Backoff | None = None) -> None:
-        """Call `function` with each message until `close`, on so many threads.
+        """Call `function` with each message until `close`, on up to `threads` threads at a time.
 
         The message is acknowledged when the function returns. When it raises, the message is retried as `backoff`
         says, while others go on, and in the end moved to the `DeadLetters`. The function may also settle its message
@@ -118,7 +118,7 @@ class Consumer:
             worker.result()
 
     def close(self, timeout: float = CLOSE_SECONDS) -> None:
-        """Take nothing more, wait for what is in work, and give the rest back to the queue."""
+        """Stop consuming, wait for the messages that are being handled, and return the rest to the queue."""
         if self._connection.is_inherited:
             return
         self._closed = True

@@ -88,7 +88,7 @@ class DeadLetters:
         return messages_in(self._servers, self.name) or 0
 
     def list(self, limit: int = 100) -> Sequence[DeadLetter]:
-        """The oldest ones. They stay in the queue; all of its letters are read and written again."""
+        """Return the oldest dead letters without removing them. This reads and republishes the whole queue."""
         oldest: list[DeadLetter] = []
 
         def note(_: BlockingChannel, letter: DeadLetter) -> bool:

@@ -38,9 +38,9 @@ class Delivery:
         return None if found is None else str(found)
 
     def ack(self) -> None:
-        """It is done with, and is not handed out again.
+        """Acknowledge the message, so that it is not handed out again.
 
-        Raises `DeliveryLost` when the connection that brought it has ended and the message has no id: it comes again.
+        Raises `DeliveryLost` if its connection has ended and the message has no id. It is then delivered again.
         """
         self._consumer._settle(self, ACK)
 

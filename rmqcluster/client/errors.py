@@ -4,7 +4,7 @@ from rmqcluster.errors import BrokerUnavailable, RmqclusterError
 
 
 class NotConfirmed(RmqclusterError):
-    """Base of what a publish ends with when the brokers did not take the message; `message_id` is the message's."""
+    """Base class of the errors for a publish that was not confirmed. `message_id` identifies the message."""
 
     def __init__(self, message_id: str, words: str) -> None:
         super().__init__(f"message {message_id}: {words}")
@@ -28,7 +28,7 @@ class Unsent(Unknown):
 
 
 class Full(RmqclusterError):
-    """So many messages wait for their confirm that no other one was taken until the deadline. Nothing was sent."""
+    """Too many messages were waiting for a confirm, and no room became free in time. This message was not sent."""
 
 
 class Closed(RmqclusterError):
@@ -48,7 +48,7 @@ class DeliveryLost(RmqclusterError):
 
 
 class KeyStopped(RmqclusterError):
-    """An earlier message with this key was not confirmed. Call `resume`, and publish that one first, or give it up."""
+    """An earlier message with this key was not confirmed. Call `resume`, then publish that message again or skip it."""
 
 
 class NotHandedOver(RmqclusterError):

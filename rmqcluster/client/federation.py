@@ -144,7 +144,7 @@ class Federation:
         return FederatedConsumer(queue_name, self._servers, prefetch, self._name)
 
     def close(self, timeout: float = TIMEOUT_SECONDS) -> None:
-        """Take nothing more and wait for what is under way, on whichever server it ends."""
+        """Stop accepting messages, and wait for the pending publishes on all servers."""
         ends_at, self._closed = time.monotonic() + timeout, True
         for _ in range(self._in_flight):  # all the room is free once nothing is under way
             self._room.acquire(timeout=max(0.0, ends_at - time.monotonic()))

@@ -121,12 +121,12 @@ class Publisher:
         timeout: float = TIMEOUT_SECONDS,
         mandatory: bool = True,
     ) -> "Future[Receipt]":
-        """A future of what became of it, done within `timeout` seconds.
+        """Publish a message, and return a future that completes within `timeout` seconds.
 
         Its result is a `Receipt`. Its exception is `Nacked`, `Returned` or `Unknown` when it was not confirmed, or
         `Refused` when the brokers do not let this client publish it. Callbacks of the future run on the connection's
         thread and must not block. The message is persistent and gets an id unless its properties say otherwise.
-        Without `mandatory` it is also confirmed when no queue takes it, as a reply needs it.
+        With `mandatory=False`, which replies need, it is confirmed even if no queue takes it.
         Raises `Full` when there was no room within `timeout`, and `Closed` after `close`.
         """
         ends_at = time.monotonic() + timeout
@@ -150,7 +150,7 @@ class Publisher:
         self._connection.wake()
 
     def close(self, timeout: float = TIMEOUT_SECONDS) -> None:
-        """Take nothing more and wait for what is under way; what has no answer then ends as `Unknown`."""
+        """Stop accepting messages, and wait for pending confirms. What is still unanswered then fails as `Unknown`."""
         self._closed = True
         ends_at = time.monotonic() + timeout
         for _ in range(self._in_flight):  # all the room is free once nothing is under way

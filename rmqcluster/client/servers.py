@@ -44,7 +44,7 @@ def configured(
 ) -> "Servers":
     """The servers that the environment, or `.env`, names. Raises ConfigurationError with all that is wrong.
 
-    `account`, a name and its password, is used where they name none.
+    `account` is a user name and password to use if the settings name no account.
     """
     reader = Reader(environ, dotenv, lenient=False)
     return _servers(reader, table.SERVERS, account)
@@ -52,7 +52,7 @@ def configured(
 
 @dataclass(frozen=True, slots=True)
 class BusSettings:
-    """Where instances meet, and how often each says that it is there."""
+    """The servers and the exchange of a bus, and how often each instance announces itself."""
 
     servers: "Servers"
     exchange: str = "system.fanout"
@@ -147,7 +147,7 @@ class Servers:
 
     @property
     def tls(self) -> ssl.SSLContext | None:
-        """For the next connection: as the files of `configured` are now."""
+        """The TLS context for the next connection. One from `configured` reloads its files when they change."""
         return self._tls.current() if isinstance(self._tls, ReloadingContext) else self._tls
 
     @tls.setter
@@ -158,7 +158,7 @@ class Servers:
         self._lock = Lock()
 
     def but(self, servers: Iterable[Server]) -> "Servers":
-        """Another list, used in the same way."""
+        """Return a new list of `servers`, with the timeouts and TLS context of this one."""
         return Servers(
             servers,
             silence_seconds=self.silence_seconds,
@@ -207,9 +207,10 @@ class Servers:
         return frozenset(one for server in self._servers for one in self._found.get(server, ()))
 
     def choose(self) -> tuple[Server, float]:
-        """Whom to try next, and in how many seconds: any that is not skipped, else the one that is skipped longest ago.
+        """Return the server to try next, and the seconds to wait first.
 
-        Looks names up and asks supervisors, which may take as long as the resolver does.
+        It is a random one that is not being skipped, or else the one whose skipping ends first. This resolves names and
+        asks supervisors, so it may block for as long as the resolver does.
         """
         found = [one for server in self._servers for one in self._look_up(server)]
         with self._lock:
@@ -234,7 +235,7 @@ class Servers:
         return found
 
     def failed(self, server: Server) -> bool:
-        """It did not answer, or its connection ended: skipped for 1, 2, 4 … 30 s. True when it had worked before."""
+        """Record a failure, so the server is skipped for 1, 2, 4 … 30 s. Returns True for the first in a row."""
         with self._lock:
             record = self._record(server)
             record.skipped_until = self._monotonic() + min(2.0 ** min(record.failures, 10), SKIPPED_SECONDS_MAX)

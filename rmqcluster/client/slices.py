@@ -102,7 +102,7 @@ class Slices:
         return f"{self.name}.slice.{number:02}"
 
     def declare(self) -> None:
-        """Exchange and queues. Raises ConfigurationError when there are some with another count."""
+        """Declare the exchange and the queues. Raises ConfigurationError if they exist with another count."""
 
         def all_of_them(channel: BlockingChannel) -> None:
             quorum = {"x-queue-type": "quorum"}
@@ -211,11 +211,11 @@ class Slices:
         return DeadLetters(self.queues, self._servers, name=self.dead)
 
     def consume(self, runner: str | None = None) -> "Runner":
-        """This process as one of the runners. `runner` names it, and stays the same when it is started again."""
+        """Join as a runner, which consumes a share of the slices. Keep the name `runner` the same across restarts."""
         return Runner(self, self._servers, self._bus, runner)
 
     def close(self, timeout: float = TIMEOUT_SECONDS) -> None:
-        """Take nothing more, and wait for what is under way or behind it."""
+        """Stop accepting messages, and wait for those that are unconfirmed or not yet sent."""
         ends_at = time.monotonic() + timeout
         with self._lock:
             self._closed = True
