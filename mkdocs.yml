@@ -36,6 +36,7 @@ nav:
       - hosts.md
       - adopt.md
       - migrate.md
+      - production.md
       - queues.md
       - change.md
       - configure.md
