@@ -92,13 +92,19 @@ def test_a_blank_postgres_is_noticed_until_it_is_restored_or_accepted():
         )
         demo.run("--demo", "backup", str(file))
         saved = file.read_bytes()
+        directory = demo.top / "backups"
+        nightly = ("--demo", "backup", str(directory), "--keep", "1")
+        demo.home.api("PUT", "queues/%2Ffog/orders", {"durable": True})
+        first, good = demo.json(*nightly), demo.json(*nightly)
+        assert good["deleted"] == [first["file"]]
 
         blank_postgres(demo)
         assert "restore FILE --only tasks" in demo.run("--demo", "status", code=1)
         assert "started EMPTY" in (demo.directory / "scheduler.log").read_text()
         assert "has started empty" in demo.run("--demo", "backup", str(file), code=1)
         assert file.read_bytes() == saved
-        demo.run("--demo", "restore", str(file), "--only", "tasks")
+        assert "has started empty" in demo.run(*nightly, code=1)
+        demo.run("--demo", "restore", str(directory), "--only", "tasks")
         assert demo.run("--demo", "task", "wait", task).startswith("Hello")
         assert "EMPTY" not in demo.run("--demo", "status")
 
@@ -107,3 +113,10 @@ def test_a_blank_postgres_is_noticed_until_it_is_restored_or_accepted():
         demo.run("--demo", "task", "accept-empty", "--yes")
         assert demo.run("--demo", "task", "list") == "no task\n"
         demo.run("--demo", "backup", str(file))
+
+        demo.home.api("DELETE", "queues/%2Ffog/orders")
+        for _ in range(2):
+            output = demo.run(*nightly)
+            assert f"has less than {good['file']} (queues: " in output
+            assert "tasks: 0 instead of 1" in output
+        assert len(list(directory.iterdir())) == 2

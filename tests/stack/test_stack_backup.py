@@ -42,9 +42,12 @@ def test_a_cleaned_stack_gets_its_accounts_queues_and_tasks_back(deployed, run, 
         broker.declare(users=[user("ada", "ada")], queues=[queue("odd"), queue("orders")])
         code, out, err = run("backup", "b.zip", **outside)
         assert (code, err, "task database: tasks 1" in out) == (0, "", True)
+        nightly = ("backup", "kept", "--keep", "1")
+        assert ([run(*nightly)[0] for _ in range(2)], len(os.listdir("kept"))) == ([0, 0], 1)
 
         broker.found("second")
         server.blank()
+        assert "backups of another cluster" in run(*nightly)[2]
         broker.down = {"rabbit@b", "rabbit@c"}
         code, _, err = run("restore", "b.zip")
         assert (code, "sees no majority" in err) == (69, True)
@@ -52,7 +55,7 @@ def test_a_cleaned_stack_gets_its_accounts_queues_and_tasks_back(deployed, run, 
         broker.refused_names = {"odd"}
         code, _, err = run("restore", "b.zip")
         assert (code, "not restored: queues /fog odd: RabbitMQ refused" in err) == (1, True)
-        assert run("restore", "b.zip", "--only", "definitions", "--skip-refused")[0] == 0
+        assert run("restore", "kept", "--only", "definitions", "--skip-refused")[0] == 0
 
         assert (broker.row("users", "ada"), len(broker.members["orders"])) == (user("ada", "ada"), 3)
         with Tasks(server.url) as tasks:

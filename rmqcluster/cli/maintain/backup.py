@@ -1,4 +1,4 @@
-"""`backup` and `restore`: definitions and the task database, in one file."""
+"""`backup` and `restore`: definitions and the task database, in one file or a directory of dated files."""
 
 import os
 from functools import partial
@@ -26,15 +26,21 @@ FILE = click.argument("file", type=click.Path(path_type=Path))
 
 @click.command()
 @FILE
+@click.option(
+    "--keep",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Treat FILE as a directory: add a dated backup, and keep the newest N.",
+)
 @click.option("--only", type=click.Choice([DEFINITIONS]), help="Leave the task database out.")
 @json_option
 @target_options()
-def backup(target: ClusterTarget, file: Path, only: str | None, as_json: bool) -> int:
+def backup(target: ClusterTarget, file: Path, only: str | None, as_json: bool, keep: int | None = None) -> int:
     """Write accounts, queue definitions and the task database to FILE. Queued messages are not included.
 
-    It never asks. If it fails, an earlier FILE stays as it is.
+    It never asks. An earlier backup is replaced or deleted only after the new one was read back.
     """
-    code = run_backup(_site(target), file, only, as_json=as_json)
+    code = run_backup(_site(target), file, only, as_json=as_json, keep=keep)
     if not isinstance(target, LocalTarget):
         _keep_from_git(cast("StackTarget", target), file)
     return code
@@ -55,7 +61,8 @@ def restore(
 ) -> int:
     """Restore a backup into the running cluster. It asks before it overwrites anything.
 
-    It may be interrupted and run again.
+    If FILE is a directory that `backup --keep` wrote, its newest backup is restored.
+    A restore may be interrupted and run again.
     """
     return run_restore(_site(target), file, only, plan=plan, skip_refused=skip_refused, yes=yes, as_json=as_json)
 
@@ -77,9 +84,13 @@ def _keep_from_git(target: "StackTarget", file: Path) -> None:
             warn(line)
 
 
-def run_backup(site: BackupSite, file: Path, only: str | None, *, as_json: bool) -> int:
+def run_backup(site: BackupSite, file: Path, only: str | None, *, as_json: bool, keep: int | None = None) -> int:
     with ended_in_order(), waiting_for("the backup", warn):
-        taken = taking.take(site, file, with_tasks=only is None)
+        if keep is None:
+            taken = taking.take(site, file, with_tasks=only is None)
+        else:
+            taken = taking.take_generation(site, file, keep, with_tasks=only is None)
+    file = taken.pruned.new.path if taken.pruned else file
     echo_json(reports.taken_json(file, taken)) if as_json else click.echo(reports.taken_text(file, taken))
     if not taken.is_complete:
         warn(f"rmqcluster: {reports.incomplete_text(file, taken)}")
@@ -88,15 +99,21 @@ def run_backup(site: BackupSite, file: Path, only: str | None, *, as_json: bool)
     if taken.unrecorded:
         state = "whole" if taken.is_complete else "kept"
         warn(f"rmqcluster: the backup is {state}, but the metric of its age was not updated: {taken.unrecorded}")
-    return int(ExitCode.OK if taken.is_complete and not taken.unrecorded else ExitCode.DEGRADED)
+    for warning in reports.pruned_warnings(taken.pruned) if taken.pruned else ():
+        warn(f"rmqcluster: {warning}")
+    has_failures = taken.unrecorded or (taken.pruned and taken.pruned.undeleted)
+    return int(ExitCode.OK if taken.is_complete and not has_failures else ExitCode.DEGRADED)
 
 
 def run_restore(
     site: BackupSite, file: Path, only: str | None, *, plan: bool, yes: bool, as_json: bool, skip_refused: bool = False
 ) -> int:
+    if is_directory := os.path.isdir(file):  # noqa: PTH112 - Path.is_dir raises if access is denied
+        file = restoring.newest_in(site, file, only)
+        click.echo(f"The newest backup is {file}", err=as_json)
     with ended_in_order(), archive.opened(file) as saved:
         found = restoring.plan(site, file, saved, only, skip_refused=skip_refused)
-        document = reports.plan_json(saved, found)
+        document = reports.plan_json(saved, found) | ({"file": str(file)} if is_directory else {})
         if not (plan and as_json):
             click.echo(reports.plan_text(saved, found), err=as_json)
         if plan:

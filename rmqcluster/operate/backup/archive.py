@@ -39,6 +39,14 @@ _UNREADABLE = (BadZipFile, KeyError, TypeError, ValueError, EOFError, OverflowEr
 Sink = Callable[[bytes], object]
 
 
+class UnusableBackup(OperationRefused):
+    """`problem` names the file and what is wrong with it, for callers that go on without it."""
+
+    def __init__(self, problem: str) -> None:
+        super().__init__(f"refused, nothing was changed: {problem}")
+        self.problem = problem
+
+
 @dataclass(frozen=True, slots=True)
 class Dumped:
     """The task database just before its dump. `schema` is "" if no scheduler has made its tables."""
@@ -88,7 +96,7 @@ class _PieceReader(io.BufferedReader):
 
 @contextmanager
 def opened(path: Path) -> Iterator[Archive]:
-    """Raises OperationRefused for a file that is not a whole backup of a format known here."""
+    """Raises UnusableBackup for a file that is not a whole backup of a format known here."""
     with _open(path) as file:
         try:
             if _format(path, file)[1] != _digest(file):
@@ -113,6 +121,8 @@ def previous(path: Path) -> Manifest | None:
     """Of the backup that is about to be replaced. Raises OperationRefused if another kind of file is there."""
     if not path.exists():
         return None
+    if path.is_dir():
+        raise _refusal(path, "is not a regular file. To write dated backups into this directory, add: --keep N")
     with _open(path) as file:
         if not file.read(1):
             return None  # as mktemp leaves it
@@ -141,23 +151,25 @@ def write(file: IO[bytes], manifest: Manifest, contents: Inventory, dump: Callab
 
 
 @contextmanager
-def replacing(path: Path, destination: Callable[[], Path] | None = None) -> Iterator[IO[bytes]]:
+def replacing(
+    path: Path, destination: Callable[[], Path] | None = None, *, shown: Path | None = None
+) -> Iterator[IO[bytes]]:
     """A file of mode 0600 that becomes `path` if the block succeeds. Raises Busy and CommandFailed.
 
-    `destination` is asked after the block, and may name another file of that directory instead.
+    `destination` is asked after the block, and may name another file of that directory instead. Errors name `shown`.
     The temporary name is fixed: it is the lock between two runs, and the next run uses up what a killed one has left.
     """
     temporary = path.with_name(f".{path.name}.new")
     try:
         with os.fdopen(os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600), "r+b") as file:
-            _claim(file, temporary, path)
+            _claim(file, temporary, shown or path)
             with committing(file, temporary, destination or (lambda: path)):
                 os.fchmod(file.fileno(), 0o600)
                 file.truncate()
                 yield file
         sync_directory(path.parent)
     except OSError as error:
-        raise CommandFailed(f"{path} cannot be written: {error.strerror or error}") from error
+        raise CommandFailed(f"{shown or path} cannot be written: {error.strerror or error}") from error
 
 
 def _claim(file: IO[bytes], temporary: Path, path: Path) -> None:
@@ -249,5 +261,5 @@ def _manifest(packed: ZipFile) -> Manifest:
     )
 
 
-def _refusal(path: Path, words: str) -> OperationRefused:
-    return OperationRefused(f"refused, nothing was changed: {path} {words}")
+def _refusal(path: Path, words: str) -> UnusableBackup:
+    return UnusableBackup(f"{path} {words}")

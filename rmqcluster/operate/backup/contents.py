@@ -11,6 +11,7 @@ from rmqcluster.broker.definitions.rows import SECTIONS as SECTIONS
 from rmqcluster.operate.backup.exact import RING
 
 BACKUP_PARAMETER = "rmqcluster_backup"  # {"at": Unix time, "continues": id of the cluster that was restored here}
+COUNTED = ("users", "vhosts", "policies", "exchanges", "queues", "bindings")
 _NAMING = ("vhost", "name", "user", "exchange", "source", "destination", "destination_type")
 Row = dict[str, Any]
 QueueName = tuple[str, str]  # virtual host, name

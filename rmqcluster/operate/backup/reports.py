@@ -9,14 +9,16 @@ from pathlib import Path
 from rmqcluster.commands import BUILD_UP, shell_word, with_names
 from rmqcluster.operate.backup.archive import Archive
 from rmqcluster.operate.backup.consequences import Consequence, ConsequenceKind, not_saved
+from rmqcluster.operate.backup.contents import COUNTED
 from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect, NewReplica
+from rmqcluster.operate.backup.directory import Pruned
 from rmqcluster.operate.backup.restoring import TASKS, RestorePlan
+from rmqcluster.operate.backup.retention import BackupGeneration, losses
 from rmqcluster.operate.backup.taking import Taken
 from rmqcluster.text import printable
 
 NO_MESSAGES = "Queued messages are NOT in a backup."
 NAMED_MAX = 6
-_COUNTED = ("users", "vhosts", "policies", "exchanges", "queues", "bindings")
 _WHY = {
     Effect.KEEP: "as this cluster is configured",
     Effect.CONFLICT: "they exist with other properties, and stay; delete them to get those of the backup",
@@ -26,6 +28,7 @@ _WHY = {
 def taken_json(file: Path, taken: Taken) -> dict[str, object]:
     about = {"file": str(taken.set_aside or file), "bytes": taken.size_bytes, **taken.manifest.as_json()}
     about |= {"not_saved": [asdict(consequence) for consequence in not_saved(taken.contents)]}
+    about |= _pruned_json(taken.pruned) if taken.pruned else {}
     return about | {"definitions": _counts(taken), "lacking": [str(reference) for reference in taken.lacking]}
 
 
@@ -55,9 +58,46 @@ def taken_text(file: Path, taken: Taken) -> str:
             f"definitions: {counts}",
             f"task database: {f'tasks {dumped.tasks}' if dumped else f'not included ({taken.no_database})'}",
             *_notes(not_saved(taken.contents)),
+            *(_pruned_lines(taken.pruned) if taken.pruned else ()),
             NO_MESSAGES,
         ]
     )
+
+
+def pruned_warnings(pruned: Pruned) -> Iterator[str]:
+    """For the error output, which cron passes on."""
+    if protected := pruned.plan.protected:
+        lost = ", ".join(losses(protected[0], pruned.new))
+        yield (
+            f"the new backup has less than {protected[0].path} ({lost}). If that is a loss, restore that file. If it "
+            f"is intended, delete or move the backups that are protected from rotation: {_names(protected)}"
+        )
+    if not pruned.new.cluster_id:
+        yield "no backup was deleted, because the brokers have no cluster id. They get it when they are provisioned"
+    for file in pruned.unreadable:
+        yield f"a file does not count as a backup, and stays until you delete it: {file.problem}"
+    for path, reason in pruned.undeleted.items():
+        yield f"the new backup is written, but {path} could not be deleted: {reason}"
+
+
+def _pruned_lines(pruned: Pruned) -> Iterator[str]:
+    yield from (f"deleted: {path}" for path in pruned.deleted)
+    if pruned.plan.foreign:
+        yield f"backups of another or an earlier cluster stay until you delete them: {_names(pruned.plan.foreign)}"
+
+
+def _pruned_json(pruned: Pruned) -> dict[str, list[str]]:
+    return {
+        "deleted": [str(path) for path in pruned.deleted],
+        "not_deleted": [str(path) for path in pruned.undeleted],
+        "protected": [str(generation.path) for generation in pruned.plan.protected],
+        "of_other_clusters": [str(generation.path) for generation in pruned.plan.foreign],
+        "unreadable": [str(file.path) for file in pruned.unreadable],
+    }
+
+
+def _names(generations: Iterable[BackupGeneration]) -> str:
+    return " ".join(generation.path.name for generation in generations)
 
 
 def plan_json(backup: Archive, plan: RestorePlan) -> dict[str, object]:
@@ -149,4 +189,4 @@ def _listed(labels: list[str]) -> str:
 
 
 def _counts(taken: Taken) -> dict[str, int]:
-    return {section: len(taken.contents.rows(section)) for section in _COUNTED}
+    return {section: len(taken.contents.rows(section)) for section in COUNTED}

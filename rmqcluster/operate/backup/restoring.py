@@ -14,7 +14,7 @@ from rmqcluster.broker.argument_types import EXACT
 from rmqcluster.broker.definitions.reading import identity
 from rmqcluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused, RmqclusterError
-from rmqcluster.operate.backup import consequences, differences
+from rmqcluster.operate.backup import consequences, differences, directory
 from rmqcluster.operate.backup.archive import Archive, Dumped
 from rmqcluster.operate.backup.brokers import EXACT_ROWS, EXCHANGE_TYPES
 from rmqcluster.operate.backup.consequences import Consequence
@@ -85,6 +85,16 @@ class Restored:
     def again(self) -> str:
         """A second load of the database would drop new tasks, and run the unfinished ones once more."""
         return AGAIN + (WITHOUT_TASKS if self.has_tasks else "")
+
+
+def newest_in(site: BackupSite, path: Path, only: str | None) -> Path:
+    """The generation of that directory to restore. Raises OperationRefused if the choice is not clear."""
+    return directory.newest(
+        directory.read(path),
+        lambda: site.contents().cluster_id,
+        of_definitions=only != TASKS,
+        of_tasks=only != DEFINITIONS,
+    )
 
 
 def plan(site: BackupSite, file: Path, backup: Archive, only: str | None, *, skip_refused: bool = False) -> RestorePlan:

@@ -1,0 +1,143 @@
+"""A directory of dated backups. It has no index: the files are its whole state, so they may be copied or moved."""
+
+import os
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import datetime
+from pathlib import Path
+
+from rmqcluster.atomic import sync_directory
+from rmqcluster.errors import CommandFailed, OperationRefused
+from rmqcluster.operate.backup import archive, retention
+from rmqcluster.operate.backup.archive import UnusableBackup
+from rmqcluster.operate.backup.retention import BackupGeneration, RetentionPlan
+
+STEM = "rmqcluster"
+_NAME = re.compile(rf"{STEM}-[0-9]{{8}}T[0-9]{{6}}Z-(?P<number>[0-9]+)(?P<incomplete>\.incomplete)?\.zip")
+
+
+@dataclass(frozen=True, slots=True)
+class UnreadableGeneration:
+    path: Path
+    number: int
+    problem: str
+
+
+@dataclass(frozen=True, slots=True)
+class BackupDirectory:
+    """Both lists begin with their newest."""
+
+    path: Path
+    generations: list[BackupGeneration]
+    unreadable: list[UnreadableGeneration]
+    next_number: int
+
+    def next_path(self, at: datetime, *, is_complete: bool) -> Path:
+        return self.path / f"{STEM}-{at:%Y%m%dT%H%M%SZ}-{self.next_number}{'' if is_complete else '.incomplete'}.zip"
+
+
+@dataclass(frozen=True, slots=True)
+class Pruned:
+    new: BackupGeneration
+    plan: RetentionPlan
+    unreadable: list[UnreadableGeneration]
+    undeleted: dict[Path, str]  # with the reason
+
+    @property
+    def deleted(self) -> list[Path]:
+        return [generation.path for generation in self.plan.expired if generation.path not in self.undeleted]
+
+
+def create(path: Path) -> None:
+    """Never creates its parent, which may be missing because a disk is not mounted."""
+    try:
+        if not path.is_dir():
+            path.mkdir(0o700, exist_ok=True)
+            sync_directory(path.parent)
+    except FileExistsError as error:
+        raise _refusal(f"--keep needs a directory, and {path} is not one. Choose another name") from error
+    except OSError as error:
+        raise CommandFailed(f"the directory {path} cannot be created: {error.strerror}") from error
+
+
+def read(path: Path) -> BackupDirectory:
+    """Checks every generation, so that a damaged one never counts as one of those that are kept."""
+    try:
+        matches = [match for file in path.iterdir() if (match := _NAME.fullmatch(file.name))]
+        links = {match[0] for match in matches if (path / match[0]).is_symlink()}
+    except OSError as error:
+        raise _refusal(f"{path} cannot be read: {error.strerror}") from error
+    names = sorted(((int(match["number"]), match[0], not match["incomplete"]) for match in matches), reverse=True)
+    generations, unreadable = [], []
+    for number, name, is_complete in names:
+        file = path / name
+        try:
+            if name not in links:
+                generations.append(_generation(file, number, is_complete=is_complete))
+        except UnusableBackup as error:
+            if os.path.lexists(file):  # otherwise the previous run has just deleted it
+                unreadable.append(UnreadableGeneration(file, number, error.problem))
+    return BackupDirectory(path, generations, unreadable, max((number for number, _, _ in names), default=0) + 1)
+
+
+def prune(before: BackupDirectory, written: Path, keep: int, *, is_complete: bool) -> Pruned:
+    """Reads `written` as a restore would, and then deletes what has expired.
+
+    It needs no lock: it deletes only files that were there `before`, and only in favour of later ones.
+    """
+    try:
+        new = _generation(written, before.next_number, is_complete=is_complete)
+    except UnusableBackup as error:
+        raise CommandFailed(f"the new backup is unusable, so no earlier one was deleted: {error.problem}") from error
+    plan, undeleted = retention.decide(new, before.generations, keep), {}
+    for generation in reversed(plan.expired):
+        try:
+            generation.path.unlink(missing_ok=True)
+        except OSError as error:
+            undeleted[generation.path] = str(error.strerror)
+    return Pruned(new, plan, before.unreadable, undeleted)
+
+
+def newest(backups: BackupDirectory, running_id: Callable[[], str], *, of_definitions: bool, of_tasks: bool) -> Path:
+    """The generation to restore. Raises OperationRefused, with the candidates, if only the operator can choose."""
+    last, *earlier = _of_one_cluster(backups, running_id)
+    if backups.unreadable and backups.unreadable[0].number >= last.number:
+        raise _undecided(f"{backups.unreadable[0].problem}. The newest readable backup is {last.path}")
+    for generation in earlier:
+        if lost := retention.losses(generation, last, of_definitions=of_definitions, of_tasks=of_tasks):
+            raise _undecided(f"the newest backup, {last.path}, has less than {generation.path} ({', '.join(lost)})")
+        if generation.at > last.at:  # a clock was set back, or two directories were merged
+            raise _undecided(f"{last.path} has the highest number, but {generation.path} has a later date")
+    return last.path
+
+
+def _of_one_cluster(backups: BackupDirectory, running_id: Callable[[], str]) -> list[BackupGeneration]:
+    by_cluster: dict[str, list[BackupGeneration]] = {}
+    for generation in backups.generations:
+        by_cluster.setdefault(generation.cluster_id, []).append(generation)
+    if not by_cluster and backups.unreadable:
+        raise _refusal(f"{backups.path} has no readable backup: {backups.unreadable[0].problem}")
+    if not by_cluster:
+        raise _undecided(f"{backups.path} has no backups named {STEM}-DATE-NUMBER.zip")
+    if len(by_cluster) == 1:
+        return backups.generations
+    if own := by_cluster.get(running_id()):
+        return own
+    names = ", ".join(str(generations[0].path) for generations in by_cluster.values())
+    raise _undecided(f"{backups.path} has backups of several clusters. Their newest are {names}")
+
+
+def _generation(file: Path, number: int, *, is_complete: bool) -> BackupGeneration:
+    with archive.opened(file) as saved:
+        manifest, counts = saved.manifest, retention.count_rows(saved.contents)
+    tasks = manifest.database.tasks if manifest.database else None
+    return BackupGeneration(file, number, manifest.at, manifest.cluster_id, is_complete, counts, tasks)
+
+
+def _undecided(reason: str) -> OperationRefused:
+    return _refusal(f"{reason}. Name the file to restore")
+
+
+def _refusal(reason: str) -> OperationRefused:
+    return OperationRefused(f"refused, nothing was changed: {reason}")
