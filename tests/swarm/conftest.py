@@ -15,7 +15,7 @@ import pytest
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "matrix"))
 
-from images import DEFAULT_SUITE, OLDER_SERIES, Images, build
+from images import DEFAULT_SUITE, OFFICIAL, OLDER_SERIES, Images, build
 from network import why_impossible
 from swarms import Swarm
 
@@ -46,6 +46,7 @@ def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.Tes
 def images(request: pytest.FixtureRequest) -> Images:
     reason = why_impossible()
     if reason is not None:
+        assert os.environ.get("SUITE") != OFFICIAL, f"the official images cannot be tested: {reason}"
         pytest.skip(reason)
     return request.config.stash[BUILT]
 

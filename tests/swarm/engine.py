@@ -32,10 +32,15 @@ CGROUPS = Path("/sys/fs/cgroup")
 CPU_SHARES = 5 * 1024  # as five sessions: three members, Redis and PostgreSQL
 NAMESPACES = ["unshare", "--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]
 # The machine's own engine is not met: its sockets, pid files, settings and key are out of sight in here.
+# On Ubuntu, /etc/resolv.conf is a link into /run. Docker's own packages have docker-init in /usr/libexec.
 BOOT = """\
 set -e
 hostname "$1"
+resolver=$(readlink -m /etc/resolv.conf)
+servers=$(cat /run/systemd/resolve/resolv.conf 2>/dev/null || cat "$resolver" || true)
 mount -t tmpfs tmpfs /run
+case $resolver in /run/*) mkdir -p "${resolver%/*}" && echo "$servers" >"$resolver" ;; esac
+PATH=$PATH:/usr/libexec/docker
 mkdir -p /etc/docker
 mount --bind "$2" /etc/docker
 if [ -n "$3" ]; then
@@ -68,8 +73,7 @@ class Engine:
         self._outer: subprocess.Popen[bytes] | None = None
         (directory / "settings").mkdir(parents=True, exist_ok=True)
         self._client = engine_suite.client_environment()
-        if engine_suite.SUITE:
-            (directory / "settings/daemon.json").write_text(engine_suite.SETTINGS)
+        (directory / "settings/daemon.json").write_text(engine_suite.SETTINGS)
 
     @property
     def docker_host(self) -> str:

@@ -5,6 +5,7 @@ client is started through that suite's dynamic loader.
 """
 
 import fcntl
+import json
 import os
 import subprocess
 from functools import cache
@@ -15,7 +16,8 @@ from rmqcluster.demo.rabbitmq import ROOT_CACHE
 SHARED = ROOT_CACHE / "swarm-test"  # of all checkouts
 SUITE = os.environ.get("ENGINE", "")
 ROOT = SHARED / f"engine-{SUITE}"
-SETTINGS = '{"features": {"containerd-snapshotter": true}}\n'
+# Always set: `images` copies the store's files, and the default store depends on Docker's version.
+SETTINGS = json.dumps({"features": {"containerd-snapshotter": bool(SUITE)}})
 INSTALL_SECONDS = 1200.0
 INSTALL = """\
 set -e

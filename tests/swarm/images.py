@@ -1,7 +1,7 @@
 """The stack's images, built once per Debian suite by an engine of our own and handed to hosts as links to its layers.
 
-The suite is `sid`, `trixie` or `bookworm` for stand-ins from Debian packages, or `official` for what the registry has
-(and stand-ins where it has not). A second run builds only what has changed since. The building engine is on the
+The suite is `sid`, `trixie` or `bookworm` for stand-ins from Debian packages, or `official` for the images of a new
+stack, which no stand-in ever replaces. A second run builds only what has changed since. The building engine is on the
 machine's own network and touches neither its packet filter nor an engine that runs there already.
 
 All checkouts on a machine build in one store, and each keeps links to the state that its own build left.
@@ -25,6 +25,12 @@ from rmqcluster.demo import rabbitmq
 PROJECT = Path(__file__).parents[2]
 CACHE = PROJECT / ".swarm-test"
 DEFAULT_SUITE, OFFICIAL = "sid", "official"
+# scripts/images.sh fails if it cannot pull an image that was named.
+OFFICIAL_IMAGES = {
+    "RABBITMQ_BASE": "rabbitmq:4.3-management",
+    "REDIS_IMAGE": "redis:8-alpine",
+    "POSTGRES_IMAGE": "postgres:18-alpine",
+}
 OLDER_SERIES = ("4.1", "4.2")  # from conda-forge's builds
 IMAGE = "rmqcluster:latest"
 SCHEDULER_IMAGE = "rmqcluster-scheduler"
@@ -87,8 +93,7 @@ def build(suite: str, older: Iterable[str] = ()) -> Images:
 
 
 def _build(engine: Engine, suite: str) -> dict[str, str]:
-    of_new_stacks = {"RABBITMQ_SERIES": "4.3", "RABBITMQ_VARIANT": "ubuntu"}
-    variables = BUILDER | (of_new_stacks if suite == OFFICIAL else {"STANDIN": suite})
+    variables = BUILDER | ({**OFFICIAL_IMAGES, "STANDIN": ""} if suite == OFFICIAL else {"STANDIN": suite})
     said = _succeed(engine, [str(PROJECT / "scripts" / "images.sh")], variables)
     names = dict(line.split("=", 1) for line in said.splitlines())
     named = "no" if suite == OFFICIAL else "yes"  # as scripts/build.sh says, which then builds the same image

@@ -32,13 +32,21 @@ def test_up_ends_healthy_with_the_report_and_the_consoles(stack: Stack) -> None:
 def test_the_brokers_are_as_new_as_their_suite(
     stack: Stack, images: Images, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Debian unstable is the only source of RabbitMQ 4.3 for these tests."""
+    """Only Debian unstable and the official image bring RabbitMQ 4.3 to these tests."""
     host = stack.swarm.manager
     found = host.docker("exec", stack.container("rabbitmq1", host), "rabbitmqctl", "version").split()[-1]
     with capsys.disabled():
         print(f" RabbitMQ {found} ", end="")
 
-    assert as_numbers(found) >= ((4, 3) if images.suite == "sid" else (3, 10))
+    assert as_numbers(found) >= ((4, 3) if images.suite in ("sid", OFFICIAL) else (3, 10))
+
+
+@pytest.mark.smoke
+def test_stand_ins_run_only_where_they_were_asked_for(stack: Stack, images: Images) -> None:
+    host = stack.swarm.manager
+    for service in SERVICES:
+        labels = json.loads(host.docker("inspect", "--format={{json .Config.Labels}}", stack.container(service, host)))
+        assert ("rmqcluster.made-from" in labels) == (images.suite != OFFICIAL), service
 
 
 @pytest.mark.smoke
