@@ -103,10 +103,10 @@ convert: client ## turn all classic queues, or QUEUE=name, into quorum queues (a
 	@$(CLUSTER) convert $(if $(QUEUE),'$(QUEUE)',--all) $(if $(VHOST),--vhost '$(VHOST)') \
 		$(if $(call is_on,$(PLAN)),--plan) $(ASKED)
 
-backup: client ## write accounts, queue definitions and tasks, but no messages, to FILE=backup.zip (TARGET=demo)
-	@$(CLUSTER) backup '$(or $(FILE),backup.zip)'
+backup: client ## write accounts, queue definitions and tasks, but no messages, to FILE=backup.zip (KEEP=14 keeps dated files in the directory FILE=backups; ONLY=definitions; TARGET=demo)
+	@$(CLUSTER) backup '$(or $(FILE),$(if $(KEEP),backups,backup.zip))'$(if $(KEEP), --keep '$(KEEP)')$(if $(filter definitions,$(ONLY)), --only definitions)
 
-restore: client ## restore FILE=backup.zip into the running cluster; asks before it overwrites (PLAN=1 only shows; SKIP_REFUSED=1; ONLY=definitions or tasks; TARGET=demo)
+restore: client ## restore FILE=backup.zip, or the newest backup of a directory, into the running cluster; asks before it overwrites (PLAN=1 only shows; SKIP_REFUSED=1; ONLY=definitions or tasks; TARGET=demo)
 	@$(CLUSTER) restore '$(or $(FILE),backup.zip)' $(if $(call is_on,$(PLAN)),--plan) $(ASKED) \
 		$(if $(call is_on,$(SKIP_REFUSED)),--skip-refused) $(if $(ONLY),--only '$(ONLY)')
 
@@ -229,7 +229,7 @@ test-page: ## the status page in a browser, while a cluster loses its parts (SCR
 	@scripts/setup.sh page
 	@$(PYTHON) -m pytest tests/page
 
-test-swarm: setup ## deploy the stack to real Swarms in network namespaces and break it, as root (SMOKE=1 for a short one; ENGINE=sid)
+test-swarm: setup ## deploy the stack to real Swarms in network namespaces and break it, as root (SMOKE=1 for a short one; SUITE=official; ENGINE=sid)
 	@scripts/setup.sh swarm
 	@$(PYTHON) -m pytest tests/swarm $(if $(call is_on,$(SMOKE)),-m smoke,tests/robustness/test_faults.py) -k 'swarm$(if $(ROW), and _$(ROW)_)'
 
@@ -248,7 +248,7 @@ test-all: setup ## every suite, for hours, as root; goes on where it stopped (LI
 chaos: setup ## random faults under load for MINUTES=10; exit 1 on a lost message (TARGET=demo|swarm SEED= TASKS=1)
 	@$(PYTHON) -m tests.chaos --target '$(TESTED)' --minutes '$(or $(MINUTES),10)' $(if $(SEED),--seed '$(SEED)') $(if $(call is_on,$(TASKS)),--tasks)
 
-lint: ## ruff, mypy, the import rules, the status page's JavaScript and CSS, and the links of the documentation
+lint: ## ruff, mypy, the import rules, the status page's JavaScript and CSS, the workflows and scripts, and the links of the documentation
 	@scripts/setup.sh lint
 	@$(PYTHON) -m ruff check .
 	@$(PYTHON) -m ruff format --check .
@@ -256,6 +256,7 @@ lint: ## ruff, mypy, the import rules, the status page's JavaScript and CSS, and
 	@.venv/bin/lint-imports --no-logo --no-cache
 	@.venv/bin/deno lint
 	@.venv/bin/deno fmt --check
+	@scripts/lint-workflows.sh
 	@$(SITE)
 
 bench: setup ## measure on this machine and write docs/benchmarks.md

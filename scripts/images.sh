@@ -31,7 +31,7 @@ declare -Ar OFFICIAL=(
 )
 declare -Ar STANDIN_NAME=([broker]=rabbitmq [redis]=redis [postgres]=postgres)
 
-work= image= pull_trouble=
+work='' image='' pull_trouble=''
 trap '[[ -z $work ]] || rm -rf "$work"' EXIT
 
 say() { printf 'images: %s\n' "$*" >&2; }

@@ -224,7 +224,7 @@ install_more() {
   stamp_of "$1" >>"$STAMP"
 }
 
-what=all swarm= matrix=
+what=all swarm='' matrix=''
 for word in "$@"; do
   case "$word" in
     packages | client | docs | lint | page) what=$word ;;

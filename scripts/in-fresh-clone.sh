@@ -1,0 +1,30 @@
+#!/usr/bin/env bash
+# Runs a command in a temporary clone of the last commit, as GitHub's workflows do:
+#   sudo scripts/in-fresh-clone.sh .ci/run
+# A runner's own checkout will not do: brokers and tasks run as other users, who cannot enter its home directory.
+set -euo pipefail
+umask 022
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+
+die() { printf 'in-fresh-clone: %s\n' "$1" >&2; exit "${2:-78}"; }
+
+(($#)) || die "usage: in-fresh-clone.sh COMMAND [ARGUMENT...]" 64
+# Without these, tests would be skipped, and the run would pass.
+((EUID == 0)) || die "the tests need root. Run this with sudo"
+unshare --net true || die "the tests need network namespaces. Use a virtual machine, not a container"
+PATH=$PATH:/usr/share/miniconda/condabin # where GitHub's runners have conda
+conda=$(command -v micromamba || command -v mamba || command -v conda) ||
+  die "the tests take RabbitMQ from conda-forge. Install micromamba, mamba or conda"
+is_shallow=$(git -C "$root" rev-parse --is-shallow-repository)
+[[ $is_shallow == false ]] || die "the tests take earlier releases from the history. Type:  git fetch --unshallow"
+
+work=$(mktemp -d /var/tmp/ci.XXXX) # short, because the engines' sockets are below it
+trap 'rm -rf --one-file-system "$work"' EXIT
+chmod 755 "$work"
+if [[ $conda != */micromamba ]]; then # the one of the three that the tests are developed with
+  "$conda" create --quiet --yes --prefix "$work/tools" --override-channels --channel conda-forge micromamba=2.9
+  PATH=$PATH:$work/tools/bin
+fi
+git -c advice.detachedHead=false clone --quiet --no-hardlinks "$root" "$work/clone"
+cd "$work/clone"
+env --default-signal "$@" # a signal that the runner ignores would be ignored by every test
