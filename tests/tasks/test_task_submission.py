@@ -215,23 +215,37 @@ def test_a_retry_keeps_to_its_unique_key(tasks, filled):
 def test_a_bulk_retry_starts_one_task_for_each_unique_key(tasks, filled, typed):
     for number, key in enumerate(["a", "a", "b", None]):
         finish(filled, [tasks.submit(add, number, unique_key=key)], "failed")
-    assert "has taken the unique key" in typed("retry", "--name", "add", "--yes")[1]
+    said = typed("retry", "--name", "add", "--yes")[1].splitlines()
+    assert (said[0], said[-1]) == ("3 tasks to retry", "3 tasks retried")
+    assert "left out: 1 task whose unique key" in said[2]
     assert ["--limit shows more" in typed("list", "--limit", limit)[2] for limit in "67"] == [True, False]
     waiting = tasks.rows("select id from task where state = 'waiting' order by payload")
     assert [tasks.look(row["id"])["task"]["unique_key"] for row in waiting] == ["a", "b", None]
 
 
-@pytest.mark.parametrize("later_argument", [1, 2])
-@pytest.mark.parametrize("has_later_failed", [False, True])
-def test_a_repeated_bulk_retry_skips_a_task_whose_key_was_taken(tasks, filled, later_argument, has_later_failed):
+@pytest.mark.parametrize(
+    ("later_argument", "later_state", "left_out", "rounds"),
+    [
+        (1, None, {"submitted_again": 1}, [[1], []]),
+        (1, "failed", {"submitted_again": 1}, [[1], []]),
+        (1, "succeeded", {"submitted_again": 1}, [[]]),
+        (2, None, {"key_in_use": 1}, [[2], [1], []]),
+        (2, "failed", {"key_in_use": 1}, [[1], [2], []]),
+        (2, "succeeded", {}, [[1], []]),
+    ],
+)
+def test_repeated_bulk_retries_run_each_call_once(tasks, filled, later_argument, later_state, left_out, rounds):
     finish(filled, [first := tasks.submit(add, 1, unique_key="k")], "failed")
     later = tasks.submit(add, later_argument, unique_key="k")
-    finish(filled, [later] if has_later_failed else [], "failed")
-    assert tasks.retry_selected(tasks.select_to_retry(TaskFilter(["add"]))) == int(has_later_failed)
-    [waiting] = tasks.rows("select id, payload from task where state = 'waiting'")
-    finish(filled, [waiting["id"]])
-    assert tasks.retry_selected(tasks.select_to_retry(TaskFilter(["add"]))) == 0
-    assert json.loads(waiting["payload"]) == {"a": later_argument}
+    if later_state:
+        finish(filled, [later], later_state)
+    assert tasks.select_to_retry(TaskFilter(["add"])).left_out == left_out
+    for arguments in rounds:
+        selected = tasks.select_to_retry(TaskFilter(["add"]))
+        assert tasks.retry_selected(selected) == len(selected.ids)
+        waiting = tasks.rows("select id, payload from task where state = 'waiting'")
+        assert [json.loads(row["payload"])["a"] for row in waiting] == arguments
+        finish(filled, [row["id"] for row in waiting])
     assert tasks.outcome(tasks.retry(first)).state == "waiting"
 
 

@@ -34,6 +34,8 @@ _OBSTACLES = {
     "already_cancelled": "already being cancelled",
     "already_retried": "already retried",
     "definition_deleted": "of a deleted definition",
+    "submitted_again": "already submitted again with the same unique key and arguments",
+    "key_in_use": "whose unique key is needed by another task; repeat this when that one has ended",
 }
 
 

@@ -89,7 +89,7 @@ def retry(task: str, by: str) -> Steps[str]:
 
 
 def first_retries(ids: Sequence[str], by: str) -> Steps[int]:
-    """Retries those that were not retried yet, unless a later task has taken their unique key. Returns how many."""
+    """Retries those that were neither retried nor submitted again, if their unique key is free. Returns how many."""
     keys = yield from unique_keys.of_tasks(ids)
     values = first_history_values(by) | {"channel": WAKE}
     [made] = yield from query(Statement(_FIRST_RETRIES, values | {"ids": [task for task in ids if task not in keys]}))

@@ -9,7 +9,7 @@ from typing import Any
 from rmqcluster.errors import WrongArgument
 from rmqcluster.tasks.errors import DatabaseUnavailable
 from rmqcluster.tasks.model import State
-from rmqcluster.tasks.storage import catalog, records
+from rmqcluster.tasks.storage import catalog, records, unique_keys
 from rmqcluster.tasks.storage.compatibility import query
 from rmqcluster.tasks.storage.records import HAS_DEFINITION, WAS_RETRIED
 from rmqcluster.tasks.storage.schema import WAKE
@@ -75,13 +75,17 @@ def newest(wanted: TaskFilter, limit: int) -> Steps[list[dict[str, Any]]]:
 
 def to_cancel(wanted: TaskFilter) -> Steps[SelectedTasks]:
     _check_states(wanted, CANCELLABLE, "cancelled")
-    return (yield from _select(replace(wanted, states=wanted.states or CANCELLABLE), _CANCEL_OBSTACLE))
+    wanted = replace(wanted, states=wanted.states or CANCELLABLE)
+    return _selected(wanted, (yield from _matching(wanted, _CANCEL_OBSTACLE)))
 
 
 def to_retry(wanted: TaskFilter) -> Steps[SelectedTasks]:
     """Cancelled and expired tasks were meant not to run, so their state has to be named."""
     _check_states(wanted, RETRYABLE, "retried")
-    return (yield from _select(replace(wanted, states=wanted.states or [State.FAILED]), _RETRY_OBSTACLE))
+    wanted = replace(wanted, states=wanted.states or [State.FAILED])
+    rows = yield from _matching(wanted, _RETRY_OBSTACLE)
+    of_keys = yield from unique_keys.retry_obstacles({row.id: row.definition for row in rows if row.obstacle is None})
+    return _selected(wanted, [row._replace(obstacle=of_keys[row.id]) if row.id in of_keys else row for row in rows])
 
 
 def cancel(selected: SelectedTasks, by: str) -> Steps[int]:
@@ -117,13 +121,17 @@ def _checked_values(wanted: TaskFilter) -> Steps[dict[str, Any]]:
     return {"names": list(wanted.names) or None, "states": list(map(str, wanted.states)) or None, **ages}
 
 
-def _select(wanted: TaskFilter, obstacle: str) -> Steps[SelectedTasks]:
+def _matching(wanted: TaskFilter, obstacle: str) -> Steps[list[Any]]:
     values = yield from _checked_values(wanted)
-    rows = yield from query(Statement(_SELECT.format(obstacle=obstacle), values))
+    return (yield from query(Statement(_SELECT.format(obstacle=obstacle), values)))
+
+
+def _selected(wanted: TaskFilter, rows: Sequence[Any]) -> SelectedTasks:
+    states = list(map(str, wanted.states))
     chosen = [row for row in rows if row.obstacle is None]
     counts = Counter((row.definition, row.state) for row in chosen)
     left_out = Counter(row.obstacle for row in rows if row.obstacle is not None)
-    return SelectedTasks([row.id for row in chosen], values["states"], dict(sorted(counts.items())), dict(left_out))
+    return SelectedTasks([row.id for row in chosen], states, dict(sorted(counts.items())), dict(left_out))
 
 
 def _change(ids: Sequence[str], change: Callable[[Sequence[str]], Steps[int]]) -> Steps[int]:

@@ -3,7 +3,7 @@
 The next submission frees a key, not the scheduler, so this also works while one of an earlier release leads.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from rmqcluster.errors import OperationRefused
 from rmqcluster.tasks.storage.compatibility import may_read
@@ -30,11 +30,14 @@ _FREE = """
 # `is_held` alone does not tell: a submission may free a key and then fail.
 _SUPERSEDED = """
     select task from (
-        select k.task, number < max(number) over (partition by k.definition, k.key) as is_superseded
+        select k.task, number < max(number) over (partition by k.definition, k.key, sha256(payload)) as is_superseded
         from task_unique_key k join task on id = k.task
         where (k.definition, k.key) in (
             select definition, key from task_unique_key where task = any(%(ids)s::uuid[]) and not is_held)) as holders
     where is_superseded and task = any(%(ids)s::uuid[])"""
+_IN_USE = """
+    select k.definition, k.key from task_unique_key k join task on id = k.task
+    where is_held and finished_at is null and k.key = any(%s)"""
 
 
 def free_if_ended(name: str, key: str) -> Steps[None]:
@@ -55,6 +58,21 @@ def of_tasks(ids: Sequence[str]) -> Steps[dict[str, str]]:
 
 
 def superseded(ids: Sequence[str]) -> Steps[set[str]]:
-    """Of tasks with a key, those whose key a later task has taken, even if that one has ended too."""
+    """Of tasks with a key, those that were submitted again with that key and payload, whatever came of it."""
     rows = (yield Statement(_SUPERSEDED, {"ids": list(ids)})) if ids else []
     return {row.task.hex for row in rows}
+
+
+def retry_obstacles(definitions: Mapping[str, str]) -> Steps[dict[str, str]]:
+    """The code of what keeps each task from a retry now. `definitions` is by id, in the order of the retries."""
+    if not (keys := (yield from of_tasks(list(definitions)))):
+        return {}
+    obstacles = dict.fromkeys((yield from superseded(list(keys))), "submitted_again")
+    holders = yield Statement(_IN_USE, (list(set(keys.values())),))
+    in_use = {(holder.definition, holder.key) for holder in holders}
+    for task, name in definitions.items():
+        if task in keys and task not in obstacles:
+            if (name, keys[task]) in in_use:
+                obstacles[task] = "key_in_use"
+            in_use.add((name, keys[task]))
+    return obstacles
