@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequen
 from datetime import datetime, timedelta
 from typing import Any, Literal, Self, TypeVar, overload
 
-from rmqcluster.tasks import calls, explanation, waiting
+from rmqcluster.tasks import calls, explanation, transactions, waiting
 from rmqcluster.tasks.async_pool import AsyncConnection, LoopPool
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.errors import TaskFailed
@@ -139,7 +139,11 @@ class AsyncTasks:
         return await (await self._pool()).run(records.outcome(task))
 
     async def cancel(self, task: str) -> None:
-        await (await self._pool()).run(records.cancel(task, self._by))
+        pool = await self._pool()
+        # In a thread, as a commit holds the task's lock while it talks to the database.
+        if transactions.is_known(task) and await asyncio.to_thread(transactions.cancel_if_waiting, task, self._by):
+            return
+        await pool.run(records.cancel(task, self._by))
 
     async def retry(self, task: str) -> str:
         return await (await self._pool()).run(records.retry(task, self._by))

@@ -144,6 +144,11 @@ def call_when_submitted(task: str, callback: Callable[[], object]) -> bool:
     return waiting is not None
 
 
+def is_known(task: str) -> bool:
+    """May it be waiting for a commit? Never blocks."""
+    return _digits(task) in _waiting
+
+
 def cancel_if_waiting(task: str, by: str) -> bool:
     """The commit will store it as cancelled, so its id stays valid. False if the task does not wait for a commit."""
     waiting = _waiting.get(digits := _digits(task))

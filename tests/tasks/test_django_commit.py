@@ -15,7 +15,7 @@ from django.db import connections, transaction
 from django.db.utils import ConnectionHandler
 from test_django_backend import configured, database, exceptions, framework, signals, total, undeployed  # noqa: F401
 
-from rmqcluster.tasks import ConfigurationError, DatabaseUnavailable, StillRunning, Tasks, WrongArgument
+from rmqcluster.tasks import AsyncTasks, ConfigurationError, DatabaseUnavailable, StillRunning, Tasks, WrongArgument
 from rmqcluster.tasks.storage import records
 from rmqcluster.tasks.testing import FakeAsyncTasks, FakeTasks
 from rmqcluster.tasks.thread_pool import ThreadedPool
@@ -126,6 +126,18 @@ def test_cancelling_submits_nothing_before_the_commit(stored, commits):
         rows = tasks.rows("select cancel_by from task order by number")
     assert [row["cancel_by"] for row in rows] == (["ada", None] if commits else [])
     assert [recorded.state for recorded in fake.submitted] == (["cancelled", "waiting"] if commits else [])
+
+
+def test_the_async_client_cancels_a_task_that_waits_for_a_commit(stored, database):
+    async def cancel(waiting):
+        async with AsyncTasks(database.url, by="ada") as client:
+            await client.cancel(waiting)
+
+    with Tasks(database.url) as tasks:
+        with transaction.atomic():
+            asyncio.run(cancel(tasks.submit(add, 1, on_commit=True)))
+            assert stored() == []
+        assert tasks.rows("select cancel_by from task") == [{"cancel_by": "ada"}]
 
 
 def test_no_scheduler_sees_a_cancelled_task_without_its_mark(stored, database, monkeypatch):
