@@ -176,14 +176,15 @@ def _switch(
     before = demo = tasks.start(tasks.switched_on(demo), owner, say, (), as_before=True)  # PostgreSQL
     with Tasks(tasks.url(demo), by="demo") as client, ExitStack() as undo:
         plan = client.plan_deploy(definitions, project_name(Path(app.source)))
-        stored = stored_definitions.read(client)
-        restore_definitions = partial(stored_definitions.restore, client, plan, stored, say)
+        undo_definitions = ExitStack()
         demo = replace(demo, app=app)
         stop = tasks.stop_clients if tasks.outdated(demo) else tasks.stop_workers
-        undo.callback(_go_back, before, restore_definitions, client, owner, say, names)
+        undo.callback(_go_back, before, undo_definitions.close, client, owner, say, names)
         stop(demo, say)
         state.save(demo)
         demo = tasks.start(demo, owner, say, [name for name in names if name not in tasks.WORKERS])
+        stored = stored_definitions.read(client)  # only now, as stopping the workers may take long
+        undo_definitions.callback(stored_definitions.restore, client, tasks.url(demo), plan, stored, say)
         client.deploy(plan)
         for line in plan.lines():
             say(line)

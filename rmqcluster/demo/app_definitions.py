@@ -19,10 +19,14 @@ if TYPE_CHECKING:
 
 IMPORT_SECONDS = 120.0
 SHOWN_LINES = 30
-_UNCHANGED = (
-    "Nothing was changed. Workers get the directory of --from, the packages of its requirements.txt or "
+_WHAT_WORKERS_GET = (
+    "Workers get the directory of --from, the packages of its requirements.txt or "
     "pyproject.toml, the variables of --env-file and the files of --secrets"
 )
+
+
+class _ModulesNotLoaded(ConfigurationError):
+    """Perhaps for lack of something that the user's own shell has."""
 
 
 def of_copy(demo: DemoState, app: DemoApp, say: Say, env_file: str = "") -> list["Definition"]:
@@ -32,7 +36,8 @@ def of_copy(demo: DemoState, app: DemoApp, say: Say, env_file: str = "") -> list
     try:
         return _read(app, tasks.code(demo, app), tasks.environment(demo, app), env_file, secrets, say)
     except ConfigurationError as error:
-        raise ConfigurationError(f"{error}\n{_UNCHANGED}") from None
+        hint = f" {_WHAT_WORKERS_GET}" if isinstance(error, _ModulesNotLoaded) else ""
+        raise ConfigurationError(f"{error}\nNothing was changed.{hint}") from None
 
 
 def in_place(app: DemoApp, say: Say) -> list["Definition"]:
@@ -55,11 +60,11 @@ def _read(
     argv, what = [sys.executable, "-m", *app_files.print_command(app.modules, env_file)], ", ".join(app.modules)
     done = programs.run(argv, IMPORT_SECONDS, env=environment, cwd=code, umask=0o022)
     if done.timed_out:
-        raise ConfigurationError(f"importing {what} took more than {IMPORT_SECONDS:g} s")
+        raise _ModulesNotLoaded(f"importing {what} took more than {IMPORT_SECONDS:g} s")
     masker = Masker(app_env.secret_values(app_env.read(Path(env_file))) if env_file else ())
     lines = quoted(masker.clean(done.err).replace(str(code), app.source), SHOWN_LINES)
     if done.code:
-        raise ConfigurationError(f"{what} cannot be loaded:\n{lines}")
+        raise _ModulesNotLoaded(f"{what} cannot be loaded:\n{lines}")
     if lines:  # such as the warning of connections that are left open
         say(f"importing {what} said:\n{lines}")
     definitions = read(done.out, what)

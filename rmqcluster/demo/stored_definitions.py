@@ -1,13 +1,16 @@
 """The definitions in the demo's database: which of them a deploy leaves without code, and how it is undone."""
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from types import SimpleNamespace
 
 from rmqcluster.commands import Command
 from rmqcluster.tasks.client import Tasks
-from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.deploys import ProjectPlan, StoredDefinition
+from rmqcluster.tasks.storage import catalog
+from rmqcluster.tasks.storage.database import connect, execute, translated
 from rmqcluster.tasks.storage.projects import STORED, stored_of
+from rmqcluster.tasks.storage.steps import drive, listed
 from rmqcluster.text import Say
 
 
@@ -29,22 +32,27 @@ def notes_on_missing_code(plan: ProjectPlan, before: Sequence[StoredDefinition])
             yield f"{note}. {advice}" if definition.schedule else note
 
 
-def restore(client: Tasks, failed: ProjectPlan, before: Sequence[StoredDefinition], say: Say) -> None:
+def restore(client: Tasks, url: str, failed: ProjectPlan, before: Sequence[StoredDefinition], say: Say) -> None:
     """What the deploy has added stays defined, without its schedule: tasks may have been submitted for it."""
-    if read(client) == list(before):
+    if not (undone := list(_undone(failed, before, read(client)))):
         return
-    for project, definitions in _earlier_deploys(failed, before):
-        client.deploy(plan := client.plan_deploy(definitions, project))
-        for name in plan.stopped:
-            say(f"{name}: came with the failed deploy, so its schedule stops")
+    projects = {entry.definition.name: entry.projects or frozenset() for entry in undone}
+    steps = catalog.apply([entry.definition for entry in undone], "demo", projects)  # `Tasks` cannot set projects
+    with translated(), connect(url, "demo") as connection, connection.transaction():
+        drive(steps, lambda step: execute(connection, listed(step)))
+    added = projects.keys() - {entry.definition.name for entry in before}
+    for definition in failed.definitions:
+        if definition.schedule and definition.name in added:
+            say(f"{definition.name}: came with the failed deploy, so its schedule stops")
 
 
-def _earlier_deploys(failed: ProjectPlan, before: Sequence[StoredDefinition]) -> Iterator[tuple[str, list[Definition]]]:
-    """Other projects take their names back first. What had no project stays the failed one's, to keep its schedule."""
-    names = {definition.name for definition in failed.definitions}
-    names |= {removal.definition.name for removal in failed.removed}
-    written = [entry for entry in before if entry.definition.name in names]
-    for project in sorted({project for entry in written for project in entry.projects or ()} - {failed.project}):
-        yield project, [entry.definition for entry in before if project in (entry.projects or ())]
-    own = [entry.definition for entry in written if not entry.projects or failed.project in entry.projects]
-    yield failed.project, own
+def _undone(
+    failed: ProjectPlan, before: Sequence[StoredDefinition], now: Sequence[StoredDefinition]
+) -> Iterator[StoredDefinition]:
+    """The earlier state of each definition that is still as the deploy wrote it. Pure."""
+    written = [*failed.definitions, *(removal.remainder for removal in failed.removed)]
+    earlier = {entry.definition.name: entry for entry in before}
+    for entry in now:
+        if entry.definition in written and entry not in before:
+            unscheduled = replace(entry, definition=replace(entry.definition, schedule=""), projects=frozenset())
+            yield earlier.get(entry.definition.name, unscheduled)

@@ -1,7 +1,7 @@
 """Decides which definitions a project has removed since its last deploy. Pure."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 
 from rmqcluster.commands import Command
@@ -24,6 +24,11 @@ class RemovedDefinition:
     @property
     def stops(self) -> bool:
         return bool(self.definition.schedule) and not self.other_projects
+
+    @property
+    def remainder(self) -> Definition:
+        """What stays stored."""
+        return replace(self.definition, schedule="") if self.stops else self.definition
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,9 +10,9 @@ from application_rig import filled, server, tasks  # noqa: F401
 from test_demo_app import idle  # noqa: F401
 from test_task_deploys import KEPT, NIGHTLY, deploy, no_definitions, scheduled, schedules  # noqa: F401
 
-from rmqcluster.demo import app, layout
+from rmqcluster.demo import app, app_definitions, layout
 from rmqcluster.demo.state import DemoApp
-from rmqcluster.errors import NotRunning
+from rmqcluster.errors import ConfigurationError, NotRunning
 from rmqcluster.tasks.definition import Definition
 
 SHOP = "/shop"
@@ -40,6 +40,25 @@ def test_a_failed_first_deploy_stops_only_the_schedules_that_it_added_and_names_
     assert {name: tasks.definition(name) for name in schedules(tasks)} == before
     assert re.findall(r"(\w+): .* schedule", capsys.readouterr().out.partition("go back")[2]) == ["added"]
     assert tasks.plan_deploy((), "blog").stopped == ["digest", "same_name"]
+    assert "by_hand" not in tasks.plan_deploy((), SHOP).stopped
+
+
+def test_a_failed_deploy_keeps_what_an_operator_changed_meanwhile(tasks, switch):
+    deploy(tasks, KEPT, NIGHTLY, project=SHOP)
+    edited = [replace(KEPT, retries=7), replace(scheduled("added"), retries=7)]
+
+    def edit_and_fail(*_):
+        app._start_workers.side_effect = None
+        tasks.apply(edited)
+        tasks.delete_definition(NIGHTLY.name)
+        raise NotRunning("worker1 has exited")
+
+    app._start_workers.side_effect = edit_and_fail
+    with pytest.raises(NotRunning):
+        switch(replace(KEPT, retries=9), scheduled("added"))
+
+    assert [tasks.definition(definition.name) for definition in edited] == edited
+    assert NIGHTLY.name not in schedules(tasks)
 
 
 def test_functions_that_the_workers_lack_are_named(tasks, switch, capsys):
@@ -53,3 +72,13 @@ def test_functions_that_the_workers_lack_are_named(tasks, switch, capsys):
     said = capsys.readouterr().out
     assert re.findall(r"(\w+) is in none", said) == ["digest", "mail"]
     assert re.findall(r"To stop its schedule: .* (\w+)", said) == ["digest"]
+
+
+@pytest.mark.parametrize("exit_code", [0, 78])
+def test_only_a_failed_import_says_what_workers_get(idle, monkeypatch, exit_code):
+    printed = '[mail]\nfunction = "jobs:mail"\nidempotent = true\nretries = 0'
+    done = Mock(code=exit_code, out=printed, err="", timed_out=False)
+    monkeypatch.setattr(app_definitions.programs, "run", Mock(return_value=done))
+    with pytest.raises(ConfigurationError, match="Nothing was changed") as refusal:
+        app_definitions.of_copy(idle, DemoApp(("jobs",), "1", SHOP, ""), print)
+    assert ("Workers get" in str(refusal.value)) == bool(exit_code)

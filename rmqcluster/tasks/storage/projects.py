@@ -1,7 +1,6 @@
 """Deploys of a project: its definitions are applied, and the schedules that it has removed stop."""
 
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Any
 
 from rmqcluster.errors import WrongArgument
@@ -41,7 +40,7 @@ def deploy(agreed: ProjectPlan, by: str) -> Steps[None]:
     for removal in deploys.removed_by(agreed.project, agreed.definitions, stored):
         if removal in agreed.removed:
             # `enabled` is the operator's switch. Left alone, it still holds when the schedule comes back.
-            written.append(replace(removal.definition, schedule="") if removal.stops else removal.definition)
+            written.append(removal.remainder)
             projects[removal.definition.name] = removal.other_projects
     yield from catalog.apply(written, by, projects)
 
