@@ -49,7 +49,11 @@ class NoAnswer(RmqclusterError):
 
 
 def read_status(
-    session: Session, stack: bool = False, stopped_services: tuple[str, ...] = (), has_unloaded_project: bool = False
+    session: Session,
+    stack: bool = False,
+    stopped_services: tuple[str, ...] = (),
+    has_unloaded_project: bool = False,
+    swarm_error: str = "",
 ) -> Status:
     """One reading of all that can be reached; with `stack` also PostgreSQL. Raises ConfigurationError only."""
     sources = read_sources(session)
@@ -59,7 +63,7 @@ def read_status(
     if session.demo and not state.load(default_directory()).redis.is_up:
         sources = replace(sources, store_fix=f"start it: {DEMO}")
     sources = replace(sources, stopped_services=stopped_services, has_unloaded_project=has_unloaded_project)
-    return summarise(replace(sources, start_commands=session.start_commands))
+    return summarise(replace(sources, swarm_error=swarm_error, start_commands=session.start_commands))
 
 
 def read_sources(session: Session) -> Sources:
@@ -238,7 +242,8 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
     row = next((row for row in _rows(document) if row.get("node") == node), None)
     if row is None:
         return None
-    mode, days = _part(row, "tls", str), (_part(row, name, int) for name in ("certificate_days", "ca_days"))
+    mode = _part(row, "tls", str)
+    days = (_part(row, name, int) for name in ("certificate_days", "ca_days", "public_certificate_days"))
     runs, is_silent = _part(row, "running", bool), row.get("state") in (UNRESPONSIVE, FROZEN)
     held = _part(row, "held", str)
     return Announcement(

@@ -15,6 +15,8 @@ from rmqcluster.status.format import name, shown
 from rmqcluster.status.members import known_views
 from rmqcluster.status.picture import Note, Picture
 
+CHECK_SWARM = "check this host's engine and the Swarm: docker node ls"
+
 
 def redis(picture: Picture) -> Iterator[Note]:
     if picture.sources.store is not None:
@@ -64,6 +66,9 @@ def task_services(picture: Picture) -> Iterator[Note]:
             Advice("see why: ", Command("logs")) if is_service else Advice("start what is missing: ", UP),
             restarts_fix=True,
         )
+    if error := picture.sources.swarm_error:
+        reason = f"it is unknown whether the schedulers and workers run, as Swarm did not answer: {shown(error, 200)}"
+        yield Note(reason, do=CHECK_SWARM, restarts_fix=True)
     if picture.sources.has_unloaded_project:
         yield Note(
             "the development worker's project does not load",

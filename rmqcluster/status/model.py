@@ -62,6 +62,7 @@ class Sources:
     workload: WorkloadReport | None = None
     stopped_services: tuple[str, ...] = ()  # workers and other services for tasks that should run, and do not
     has_unloaded_project: bool = False  # the development worker waits for a correction
+    swarm_error: str = ""  # why it is unknown which services have stopped
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +85,7 @@ class MemberStatus:
     tls: str | None = None  # `both` or `only`
     certificate_days: int | None = None  # whole days left
     ca_days: int | None = None
+    public_certificate_days: int | None = None
 
     @property
     def serves(self) -> bool:

@@ -312,8 +312,9 @@ def test_a_member_learns_which_workers_are_missing(typed: Run, deployed: EngineS
     assert deployed.bodies[0]["Cmd"] == ["rmqcluster", "status", "--stopped=worker (2 of 2)", "--stack"]
 
 
-@pytest.mark.parametrize(("code", "verdict", "shown"), [(0, "healthy", "degraded"), (2, "unavailable", "unavailable")])
-def test_no_answer_about_the_workers_is_not_healthy(typed: Run, deployed, monkeypatch, code, verdict, shown) -> None:
+@pytest.mark.parametrize("info_status", [200, 500])
+@pytest.mark.parametrize(("codes", "option"), [((1,), "--swarm-error="), ((64, 1), "--stopped=")])
+def test_a_member_learns_that_swarm_did_not_answer(typed: Run, deployed, monkeypatch, info_status, codes, option):
     def tasks(engine, service, real=Engine.tasks):
         if service == "id-worker":
             raise EngineUnavailable("the swarm has no leader")
@@ -321,17 +322,17 @@ def test_no_answer_about_the_workers_is_not_healthy(typed: Run, deployed, monkey
 
     worker = {"Name": "fog_worker", "TaskTemplate": TEMPLATE, "Labels": {ROLE_LABEL: "worker"}}
     deployed.answers["GET /services"][1].append({"ID": "id-worker", "Version": {"Index": 1}, "Spec": worker})
+    deployed.answers["GET /info"] = info_status, deployed.answers["GET /info"][1] | {"message": "busy"}
     monkeypatch.setattr(Engine, "tasks", tasks)
-    exits_with(deployed, code, code)
-    deployed.commands += [frame(json.dumps({"verdict": verdict, "reasons": [], "do": []})), frame(verdict)]
+    exits_with(deployed, *codes)
+    deployed.commands += [frame("DEGRADED") for _ in codes]
 
-    json_code, out, _ = typed("status", "--json")
-    text_code, text, _ = typed("status")
+    code, text, _ = typed("status")
 
-    assert (json_code, text_code, json.loads(out)["verdict"]) == (code or 1, code or 1, shown)
-    [reason] = json.loads(out)["reasons"]
-    assert "the swarm has no leader" in reason
-    assert reason in text
+    assert (code, text.split()[0]) == (1, "DEGRADED")
+    told = [body["Cmd"] for body in deployed.bodies if "Cmd" in body][-1][2]
+    assert told.startswith(option)
+    assert told.endswith("the swarm has no leader")
 
 
 def test_a_worker_node_keeps_the_verdict_of_its_member(typed: Run, deployed) -> None:
@@ -343,3 +344,4 @@ def test_a_worker_node_keeps_the_verdict_of_its_member(typed: Run, deployed) -> 
     code, out, _ = typed("status", "--json")
 
     assert (code, json.loads(out)["verdict"]) == (0, "healthy")
+    assert deployed.bodies[0]["Cmd"] == ["rmqcluster", "status", "--stack", "--json"]

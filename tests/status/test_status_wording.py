@@ -201,3 +201,10 @@ def test_older_releases_find_a_crash_loop(count):
     decision = decide(MEMBER_RULES, o)
     told = announce(o, decision, Identity(A, "i"), (), troubles(o, decision, ()))
     assert older_releases.is_crash_loop(told.trouble) == told.crash_loop == (count > 1)
+
+
+def test_no_answer_from_swarm_is_not_healthy():
+    assert status(store()).verdict == "healthy"
+    shown = status(store(), swarm_error="no leader")
+    assert shown.headline.startswith("DEGRADED")
+    assert shown.reasons[0].endswith("Swarm did not answer: no leader")

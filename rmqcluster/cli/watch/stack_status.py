@@ -12,6 +12,7 @@ from rmqcluster.cli.terminal import say
 from rmqcluster.commands import BUILD_UP, PLAIN, UP, from_member
 from rmqcluster.core.workload.report import Unchecked, WarningKind
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode
+from rmqcluster.status.checks import CHECK_SWARM
 from rmqcluster.status.model import Status, Verdict
 from rmqcluster.status.text import status_text
 from rmqcluster.status.top import top_json
@@ -27,7 +28,6 @@ T = TypeVar("T")
 Reading = tuple[int, list[str]]  # the exit code, and the paragraphs to print
 VERDICT_CODES = frozenset(verdict.exit_code for verdict in Verdict)
 TOP_CODES = frozenset({ExitCode.OK, ExitCode.UNREACHABLE})
-CHECK_SWARM = "check this host's engine and the Swarm: docker node ls"
 
 
 class NotUnderstood(EngineUnavailable):
@@ -37,7 +37,7 @@ class NotUnderstood(EngineUnavailable):
 def status(target: StackTarget, fail_on_warning: bool = False) -> Reading:
     """Followed by where each service runs, which only a manager knows."""
     try:
-        code, text = _ask_for_status(_ask, _text_with_gap, _text_with_reason, target, fail_on_warning)
+        code, text = _ask_for_status(_ask, _text_with_gap, target, fail_on_warning)
     except EngineUnavailable as error:
         unknown = _unknown(target, error)
         code, text = int(unknown.exit_code), status_text(unknown, datetime.now(UTC).timestamp())
@@ -49,14 +49,14 @@ def status(target: StackTarget, fail_on_warning: bool = False) -> Reading:
 def say_released_status(target: StackTarget, fail_on_warning: bool = False) -> int:
     """For `swarm status`. Raises EngineUnavailable where `status` has the verdict UNKNOWN."""
     say(f"{services(target)}\n")
-    code, text = _ask_for_status(_ask, _text_with_gap, _text_with_reason, target, fail_on_warning)
+    code, text = _ask_for_status(_ask, _text_with_gap, target, fail_on_warning)
     say(_for_this_shell(target, text))
     return code
 
 
 def status_document(target: StackTarget, fail_on_warning: bool = False) -> tuple[int, object]:
     try:
-        code, document = _ask_for_status(_ask_for_json, _json_with_gap, _json_with_reason, target, fail_on_warning)
+        code, document = _ask_for_status(_ask_for_json, _json_with_gap, target, fail_on_warning)
     except EngineUnavailable as error:
         unknown = _unknown(target, error)
         return int(unknown.exit_code), unknown.as_json()
@@ -112,32 +112,12 @@ def top_document(target: StackTarget) -> tuple[int, object]:
 def _ask_for_status(
     ask: Callable[..., tuple[int, T]],
     with_gap: Callable[[T, Unchecked], T],
-    with_reason: Callable[[T, str], T],
     target: StackTarget,
     fail_on_warning: bool,
 ) -> tuple[int, T]:
-    try:
-        stopped = _stopped_services(target)
-    except EngineUnavailable as error:
-        code, answer = _ask_a_member(ask, with_gap, target, fail_on_warning, [])
-        # Swarm never answers on a worker node, where `status` covers only the members.
-        if not _may_have_tasks(target) or target.inside.engine.is_on_worker_node():
-            return code, answer
-        reason = f"it is unknown whether the schedulers and workers run, as Swarm did not answer: {error}"
-        return max(code, int(ExitCode.DEGRADED)), with_reason(answer, reason)
-    return _ask_a_member(ask, with_gap, target, fail_on_warning, stopped)
-
-
-def _ask_a_member(
-    ask: Callable[..., tuple[int, T]],
-    with_gap: Callable[[T, Unchecked], T],
-    target: StackTarget,
-    fail_on_warning: bool,
-    stopped_services: list[str],
-) -> tuple[int, T]:
-    if stopped := [f"--stopped={words}" for words in stopped_services]:
-        with suppress(NotUnderstood):  # for an earlier release, only the lines of the services show it
-            return ask(target, "status", *stopped, *["--fail-on-warning"] * fail_on_warning, "--stack")
+    for options in _service_options(target):
+        with suppress(NotUnderstood):  # before 0.13, only the lines of the services show it
+            return ask(target, "status", *options, *["--fail-on-warning"] * fail_on_warning, "--stack")
     if not fail_on_warning:
         return ask(target, "status", "--stack")
     try:
@@ -145,6 +125,26 @@ def _ask_a_member(
     except NotUnderstood as error:
         code, answer = ask(target, "status", "--stack")
         return max(code, int(ExitCode.DEGRADED)), with_gap(answer, _gap(error))
+
+
+def _service_options(target: StackTarget) -> list[list[str]]:
+    """The ways to tell a member of trouble with schedulers and workers, that of the newest release first."""
+    try:
+        stopped = _stopped_services(target)
+    except EngineUnavailable as error:
+        if not _covers_workers(target):
+            return []
+        why = printable(str(error), 200)
+        return [[f"--swarm-error={why}"], [f"--stopped=possibly the workers, as Swarm did not answer: {why}"]]
+    return [[f"--stopped={words}" for words in stopped]] if stopped else []
+
+
+def _covers_workers(target: StackTarget) -> bool:
+    """Swarm never answers on a worker node, so `status` covers only the members there."""
+    try:
+        return _may_have_tasks(target) and not target.inside.engine.is_on_worker_node()
+    except EngineUnavailable:
+        return True
 
 
 def _stopped_services(target: StackTarget) -> list[str]:
@@ -159,18 +159,6 @@ def _stopped_services(target: StackTarget) -> list[str]:
 
 def _may_have_tasks(target: StackTarget) -> bool:
     return target.project.has_tasks or not target.has_directory
-
-
-def _text_with_reason(text: str, reason: str) -> str:
-    return f"{text}\n\n{reason}\n{CHECK_SWARM}"
-
-
-def _json_with_reason(document: object, reason: str) -> object:
-    match document:
-        case {"verdict": verdict, "reasons": list(reasons), "do": list(advice), **rest}:
-            verdict = Verdict.DEGRADED if verdict == Verdict.HEALTHY else verdict
-            return {"verdict": verdict, "reasons": [*reasons, reason], "do": [*advice, CHECK_SWARM], **rest}
-    return document
 
 
 def _text_with_gap(text: str, gap: Unchecked) -> str:

@@ -84,6 +84,7 @@ def _status_of_stack(target: "StackTarget", watch: bool, fail_on_warning: bool, 
     "--fail-on-warning", is_flag=True, help="Exit 1 also if there is a warning, or if nothing could be checked."
 )
 @click.option("--stopped", multiple=True, hidden=True, help="From a manager: what Swarm should run, and does not.")
+@click.option("--swarm-error", default="", hidden=True, help="From a manager: why Swarm could not tell that.")
 @command_options(on_stack=_status_of_stack)
 @click.option(
     "--stack",
@@ -94,7 +95,13 @@ def _status_of_stack(target: "StackTarget", watch: bool, fail_on_warning: bool, 
     help="Use this stack on Swarm. Without a value, include PostgreSQL (POSTGRES_HOST).",
 )
 def status(
-    session: Session, watch: bool, fail_on_warning: bool, stopped: tuple[str, ...], stack: bool, as_json: bool
+    session: Session,
+    watch: bool,
+    fail_on_warning: bool,
+    stopped: tuple[str, ...],
+    swarm_error: str,
+    stack: bool,
+    as_json: bool,
 ) -> int:
     """Verdict, members, facts, NEXT, DO, warnings. Exits 0 healthy, 1 degraded, 2 unavailable or unknown."""
 
@@ -103,11 +110,11 @@ def status(
         return int(max(reading.exit_code, ExitCode.DEGRADED if fails else ExitCode.OK))
 
     def document() -> tuple[int, object]:
-        found = _read_with_workers(session, stack, stopped)
+        found = _read_with_workers(session, stack, stopped, swarm_error)
         return exit_code(found), found.as_json()
 
     def text() -> tuple[int, list["Part"]]:
-        found = _read_with_workers(session, stack, stopped)
+        found = _read_with_workers(session, stack, stopped, swarm_error)
         table = ["", member_table(found)] if found.members else []
         warnings = warnings_text(found.workload, found.operator_shell)
         return exit_code(found), [
@@ -120,9 +127,9 @@ def status(
     return _show_json(document, watch) if as_json else _show(text, watch)
 
 
-def _read_with_workers(session: Session, stack: bool, stopped: tuple[str, ...]) -> Status:
+def _read_with_workers(session: Session, stack: bool, stopped: tuple[str, ...], swarm_error: str) -> Status:
     if not session.demo:
-        return read_status(session, stack, stopped)
+        return read_status(session, stack, stopped, swarm_error=swarm_error)
     from rmqcluster.demo import layout, state, tasks
 
     demo = state.load(layout.default_directory())

@@ -71,18 +71,22 @@ class Engine:
 
     def swarm_trouble(self) -> str:
         """Why no stack can be deployed from here, with the fix; "" if one can."""
-        with docker_errors():
-            swarm = self.client.info().get("Swarm", {})
-        if swarm.get("LocalNodeState") != "active":
+        role = self._swarm_role()
+        if role is None:
             return "this engine is in no Swarm. Type:  docker swarm init"
-        if not swarm.get("ControlAvailable"):
+        if role == "worker":
             return "this host is a worker of its Swarm. Run this on a manager, or type there: docker node promote"
         return ""
 
     def is_on_worker_node(self) -> bool:
+        return self._swarm_role() == "worker"
+
+    def _swarm_role(self) -> str | None:
         with docker_errors():
             swarm = self.client.info().get("Swarm", {})
-        return swarm.get("LocalNodeState") == "active" and swarm.get("ControlAvailable") is False
+        if swarm.get("LocalNodeState") != "active":
+            return None
+        return "manager" if swarm.get("ControlAvailable") else "worker"
 
     def my_node(self) -> str:
         with docker_errors():
