@@ -16,7 +16,7 @@ import signal
 import socket
 import struct
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
@@ -107,21 +107,46 @@ def _settle(loaded: Mapping[str, TaskFunction[..., Any]]) -> None:
 
 def _log_by_default(logging: Any) -> None:
     """Unless the modules have given the root logger a handler."""
+    if logging.root.handlers:
+        return
+
+    def consoles(logger: Any) -> list[Any]:
+        handlers = getattr(logger, "handlers", ())  # a placeholder has none
+        return [handler for handler in handlers if getattr(handler, "stream", None) in (sys.stdout, sys.stderr)]
+
+    known = {handler for logger in logging.root.manager.loggerDict.values() for handler in consoles(logger)}
+    accepted = {handler: _watch_filters(handler) for handler in known}
+
+    def accepts(handler: Any, record: Any) -> bool:
+        return record in accepted[handler] if handler in accepted else bool(handler.filter(record))
 
     def is_unprinted(record: Any) -> bool:
         """With DEBUG, Django prints its own records, and still passes them up."""
         logger = logging.getLogger(record.name)
         while logger.parent is not None:
-            for handler in logger.handlers:
-                is_console = getattr(handler, "stream", None) in (sys.stdout, sys.stderr)
-                if is_console and record.levelno >= handler.level and handler.filter(record):
-                    return False
+            if any(record.levelno >= handler.level and accepts(handler, record) for handler in consoles(logger)):
+                return False
             logger = logger.parent
         return True
 
     default = logging.StreamHandler()
     default.addFilter(is_unprinted)
     logging.basicConfig(level=logging.INFO, format=LOG_FORMAT, handlers=[default])
+
+
+def _watch_filters(handler: Any) -> Container[Any]:
+    """The records that its filters let through from now on. Filters may count or edit, so they must not run twice."""
+    from weakref import WeakSet  # `logging` has imported it
+
+    accepted, run_filters = WeakSet[Any](), handler.filter
+
+    def watched(record: Any) -> Any:
+        if verdict := run_filters(record):
+            accepted.add(record)
+        return verdict
+
+    handler.filter = watched
+    return accepted
 
 
 def _serve(slot: socket.socket, loaded: Mapping[str, TaskFunction[..., Any]]) -> None:

@@ -6,11 +6,12 @@ import sys
 import pytest
 
 PROGRAM = """
-import logging, django
+import logging, sys, django
 from django.conf import settings
 from rmqcluster.worker import warm
 settings.configure(DEBUG={debug})
 django.setup()
+logging.getLogger("django").handlers[0].filters.insert(0, lambda _: sys.stderr.write("filtered"))
 warm._log_by_default(logging)
 logging.getLogger("django.request").warning("of Django")
 logging.getLogger("shop").info("of the project")
@@ -21,4 +22,4 @@ logging.getLogger("shop").info("of the project")
 def test_each_line_is_logged_once(debug):
     command = [sys.executable, "-c", PROGRAM.format(debug=debug)]
     log = subprocess.run(command, capture_output=True, text=True, check=True).stderr
-    assert (log.count("of Django"), log.count("of the project")) == (1, 1)
+    assert (log.count("of Django"), log.count("of the project"), log.count("filtered")) == (1, 1, 1)
