@@ -36,7 +36,8 @@ class TypedName:
 
     prompt: str
     expected: str
-    given: str | None = None
+    given: str | None
+    option: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +140,11 @@ def confirm(confirmation: Confirmation, options: RunOptions) -> None:
     if isinstance(confirmation, TypedName):
         typed = confirmation.given
         if typed is None:
-            typed = questions.prompt(confirmation.prompt, default="", err=True)
+            try:
+                typed = questions.prompt(confirmation.prompt, default="", err=True)
+            except click.Abort:
+                say(f"\nWithout a terminal, confirm with {confirmation.option}", err=True)
+                raise
         if typed != confirmation.expected:
             raise OperationRefused(
                 f"refused: {printable(typed, 200)!r} is not {printable(confirmation.expected)}. Nothing was changed"

@@ -29,7 +29,7 @@ def test_a_message_outlasts_down_but_not_clean():
         with demo.connection(1) as connection:
             assert connection.channel().basic_get("kept")[2] == b"still here"
 
-        demo.run("--demo", "clean", "--yes", code=1)
+        assert "confirm with --name" in demo.run("--demo", "clean", "--yes", code=1)
         assert demo.state.node(1).is_up
         demo.run("--demo", "clean", "--name", "demo")
         assert not demo.directory.exists()

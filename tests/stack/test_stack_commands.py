@@ -45,7 +45,8 @@ def test_clean_asks_when_no_name_is_given(
         path.write_text(answer)
         with path.open() as typed:
             monkeypatch.setattr("sys.stdin", typed)
-            assert run("clean", **deployed.environment)[0] == 1
+            code, _, err = run("clean", **deployed.environment)
+        assert (code, "confirm with --stack" in err) == (1, not answer)
     assert deployed.changes == []
 
 

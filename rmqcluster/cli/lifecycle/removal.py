@@ -61,10 +61,10 @@ def clean(target: ClusterTarget, name: str | None, options: RunOptions) -> int:
         return Printout(advice, outcome, ExitCode.DEGRADED)
 
     if isinstance(target, DemoTarget):
-        confirmation = TypedName(f"Type {DEMO_NAME} to continue", DEMO_NAME, name)
+        confirmation = TypedName(f"Type {DEMO_NAME} to continue", DEMO_NAME, name, f"--name {DEMO_NAME}")
     else:
         stack = as_stack(target, f"{STOP_ON_HOSTS}  and then remove RabbitMQ's data directory, RABBITMQ_MNESIA_BASE")
-        confirmation = TypedName("Type the stack's name to continue", stack.stack, name)
+        confirmation = TypedName("Type the stack's name to continue", stack.stack, name, "--name NAME")
     outcome = {"target": target.name, "deployed": _is_deployed(target), "removes_data": True, "done": False}
     plan = Printout(f"This removes {target.name} and ALL ITS DATA: queues, messages, Redis, PostgreSQL.", outcome)
     return carry_out(Proposal(plan, remove, "the end of all its parts", [confirmation]), options)

@@ -62,7 +62,7 @@ def _identity_proposal(session: Session, view: StoreView, given: str | None, opt
                 f"refused: {names(obstacles)} appeared in the meantime. The identity was not changed"
             )
 
-    typed_id = TypedName("Type the cluster id to continue", known, given if options.yes else None)
+    typed_id = TypedName("Type the cluster id to continue", known, given if options.yes else None, "--yes --id ID")
     return _proposal((*STATE, "identity"), () if refusal else consequences, typed_id, delete, options, refusal)
 
 

@@ -47,7 +47,7 @@ def forget(session: Session, mode: Mode, node: str, typed: str | None, accept_da
         + ("." if accept_data_loss else ", or has its only copy there and --accept-data-loss is not given."),
     )
     missing_consent = OperationRefused(SAY_SO) if found.dying and not accept_data_loss else None
-    confirmations = [TypedName(TYPE_THE_NAME, node, typed)]
+    confirmations = [TypedName(TYPE_THE_NAME, node, typed, "--node NAME")]
     return request_operation(session, mode, view, Plan(wanted, None, follows), confirmations, missing_consent)
 
 
@@ -88,7 +88,7 @@ def recover(
         f"If one of them can be powered on with its disk, do that instead: {name(node)} is kept running in place.",
     )
     missing_consent = None if accept_data_loss else OperationRefused(SAY_SO)
-    confirmations = (TypedName(TYPE_THE_NAME, node, typed), _each_lost_member(given_up, lost))
+    confirmations = (TypedName(TYPE_THE_NAME, node, typed, "--node NAME"), _each_lost_member(given_up, lost))
     return request_operation(session, mode, view, Plan(wanted, refusal, follows), confirmations, missing_consent)
 
 

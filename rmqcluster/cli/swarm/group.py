@@ -145,7 +145,7 @@ def clean(typed: str | None) -> int:
     with place(target) as here:
         if typed is None:
             say(f"This removes stack {here.stack} and ALL ITS DATA on all hosts: queues, messages, Redis, PostgreSQL.")
-        confirm(TypedName("Type the stack's name to continue", here.stack, typed), RunOptions())
+        confirm(TypedName("Type the stack's name to continue", here.stack, typed, "--stack NAME"), RunOptions())
         if not remove_with_data(target, say):
             return int(ExitCode.DEGRADED)
         say(f"nothing of stack {here.stack} is left")
