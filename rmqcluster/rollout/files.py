@@ -3,7 +3,7 @@
 from contextlib import suppress
 from pathlib import Path
 
-from rmqcluster.broker.conf import operator_conf, plugins
+from rmqcluster.broker.conf import operator_conf, overrides, plugins
 from rmqcluster.broker.conf.operator_conf import ConfSetting
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.rollout.model import PluginChange
@@ -54,14 +54,14 @@ def _changed_settings(old: dict[str, ConfSetting], new: dict[str, ConfSetting]) 
     found = []
     for key in sorted(old.keys() | new.keys()):
         both = old.get(key), new.get(key)
-        was, now = map(_value, both)
+        was, now = (_value(setting) if setting else overrides.unset_in_words(key) for setting in both)
         if was != now:
             found.append(f"{key} changed" if any(one.is_secret for one in both if one) else f"{key} {was} -> {now}")
     return found
 
 
-def _value(setting: ConfSetting | None) -> str:
-    return setting.value.encode(operator_conf.ENCODING).decode("utf-8", "replace") if setting else "not set"
+def _value(setting: ConfSetting) -> str:
+    return setting.value.encode(operator_conf.ENCODING).decode("utf-8", "replace")
 
 
 def _plugins(name: str, content: bytes) -> set[str]:

@@ -19,7 +19,7 @@ def plan(o: Observed) -> RolloutPlan:
     return RolloutPlan(
         differences=(*_differences(o), *definitions.differences(o)),
         steps=found,
-        effects=(*_effects(found), *of_definitions.conversion),
+        effects=(*_effects(found, o.survey.single_copies), *of_definitions.conversion),
         afterwards=(*upgrade.afterwards(o), *definitions.advice(of_definitions)),
         refusals=(*upgrade.refusals(o), *rotation.refusals(o), *of_definitions.refusals),
         warnings=(*upgrade.warnings(o), *of_definitions.warnings),
@@ -179,7 +179,7 @@ def _differences(o: Observed) -> Iterator[str]:
         yield from (f"{companion.name}: {line}" for line in companion.differences)
 
 
-def _effects(found: Sequence[Step]) -> Iterator[str]:
+def _effects(found: Sequence[Step], single_copies: str) -> Iterator[str]:
     kinds = {step.kind for step in found}
     if StepKind.FULL_STOP in kinds:
         yield "No client is served until the members are back. Confirmed messages stay."
@@ -187,6 +187,8 @@ def _effects(found: Sequence[Step]) -> Iterator[str]:
         yield "No client is served while a member restarts: the cluster has too few members for a majority without it."
     elif StepKind.RESTART in kinds:
         yield "Clients of each restarted member reconnect. One member is away at a time, and so are its classic queues."
+        if single_copies:
+            yield f"Queues with one copy are unavailable while their member restarts: {single_copies}"
     if StepKind.RETIRE in kinds:
         yield "Clients of the members that leave reconnect to the others: take those members out of their server lists."
     if kinds & {StepKind.RETIRE, StepKind.SPREAD}:

@@ -13,6 +13,7 @@ from rmqcluster.status.format import in_full
 from rmqcluster.status.members import known_views
 from rmqcluster.status.model import MemberStatus, Sources, Status
 from rmqcluster.status.picture import Picture, picture_of
+from rmqcluster.status.single_copies import largest_in_words
 from rmqcluster.status.summary import summarise
 
 
@@ -41,6 +42,7 @@ class Survey:
     provisioned: bool | None = None  # do the brokers have the accounts that all members are configured with?
     adopting: bool = False
     takes_definitions: bool | None = False  # without a restart; None: not known yet
+    single_copies: str = ""  # names the durable queues that are away with their member
 
     def member(self, node: str) -> SurveyedMember:
         return self.members.get(node) or SurveyedMember(serves=None if self.listed is None else False)
@@ -65,6 +67,7 @@ def survey_of(sources: Sources) -> Survey:
         provisioned=_is_provisioned(sources),
         adopting=is_pending(sources.store.announcements.values() if sources.store else ()),
         takes_definitions=_takes_definitions(sources),
+        single_copies=largest_in_words(status.single_copies) if status.single_copies else "",
     )
 
 
@@ -127,7 +130,8 @@ def from_json(document: Mapping[str, Any]) -> Survey:
     members = {node: SurveyedMember(*(row[name] for name in SurveyedMember.__slots__)) for node, row in rows.items()}
     listed = None if document["listed"] is None else tuple(document["listed"])
     words = (document[name] for name in ("master", "operation", "lacking", "unsettled"))
-    later = {name: document[name] for name in ("provisioned", "adopting", "takes_definitions") if name in document}
+    optional = ("provisioned", "adopting", "takes_definitions", "single_copies")
+    later = {name: document[name] for name in optional if name in document}
     return replace(_of_older_image(Survey(members, listed, *words)), **later)
 
 

@@ -32,9 +32,12 @@ def _in_words(counted: SingleCopies, is_alone: bool) -> str:
     queues = "1 durable queue has" if counted.queues == 1 else f"{counted.queues} durable queues have"
     messages = f"{'at least ' * bool(counted.uncounted)}{counted.messages} message{'s' * (counted.messages != 1)}"
     why = "the cluster has one member" if is_alone else _kinds(counted)
+    return f"{queues} one copy only ({why}), with {messages}: {largest_in_words(counted)}"
+
+
+def largest_in_words(counted: SingleCopies) -> str:
     unnamed = counted.queues - len(counted.largest)
-    names = ", ".join(map(shown, counted.largest)) + (f" and {unnamed} more" if unnamed else "")
-    return f"{queues} one copy only ({why}), with {messages}: {names}"
+    return ", ".join(map(shown, counted.largest)) + (f" and {unnamed} more" if unnamed else "")
 
 
 def _kinds(counted: SingleCopies) -> str:

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 from rollout_world import BROKEN, Killed, Spec, World
 
+from rmqcluster.broker.conf.failure_detector import POLL_INTERVAL
 from rmqcluster.errors import ExitCode, NotRunning, OperationRefused
 from rmqcluster.process.programs import Completed
 from rmqcluster.rollout import planner
@@ -88,6 +89,16 @@ def test_a_closed_terminal_ends_the_note_although_nothing_can_be_said():
     with pytest.raises(SystemExit, match="129"):
         Rollout(world, world.plan(), "make up", say, Timer(world.sleep, lambda: world.now)).run()
     assert not world.note
+
+
+def test_a_restart_names_the_queues_with_one_copy():
+    world = World()
+    world.edit(version="4.2.5")
+    observed = Observer(world).observe()
+
+    plan = planner.plan(replace(observed, survey=replace(observed.survey, single_copies="shop mail")))
+
+    assert plan.effects[-1].endswith("while their member restarts: shop mail")
 
 
 def test_an_upgrade_in_words():
@@ -354,6 +365,8 @@ def test_many_differences_are_cut():
         ("rabbitmq.conf", b"heartbeat = 60\n", b"heartbeat=30\r\n", ["heartbeat 60 -> 30"]),
         ("rabbitmq.conf", b"a = 1\n", b"# a = 1\nb = 2", ["a 1 -> not set", "b not set -> 2"]),
         ("rabbitmq.conf", b"default_pass = one", b"default_pass = two", ["default_pass changed"]),
+        ("a.conf", b"", f"{POLL_INTERVAL} = 5000".encode(), [f"{POLL_INTERVAL} 1000 (rmqcluster's default) -> 5000"]),
+        ("a.conf", b"collect_statistics = none", b"", ["collect_statistics none -> rmqcluster's default"]),
         ("rabbitmq.conf", b"# one", b"# two", ["changed"]),
         ("rabbitmq.conf", b"a = 1", "a = 2\na = '3'".encode("utf-16"), ["a 1 -> 3"]),
         ("rabbitmq.conf", b"", b"pass = '''\nsecret==\n", ["changed"]),

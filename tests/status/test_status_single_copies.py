@@ -3,7 +3,7 @@
 import json
 import subprocess
 import sys
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 
 import pytest
@@ -18,6 +18,7 @@ from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.queues.notes import in_words
 from rmqcluster.core.queues.on_purpose import PARAMETER, is_classic_on_purpose
 from rmqcluster.core.queues.single_copies import SingleCopies, count
+from rmqcluster.rollout.survey import from_json, survey_of
 from rmqcluster.status.model import Sources, Verdict
 from rmqcluster.status.queue_problems import queues_of
 from rmqcluster.status.summary import summarise
@@ -128,6 +129,7 @@ OLD_READER = """
 import json, sys
 from rmqcluster.config.settings import Secret
 from rmqcluster.core.model import Lease, Policy, Record, StoreView
+from rmqcluster.rollout.survey import from_json, survey_of
 from rmqcluster.status.model import Sources
 from rmqcluster.status.summary import summarise
 from rmqcluster.store import codec, fields
@@ -194,3 +196,11 @@ def test_the_list_of_queues_agrees():
     kinds["unsynchronised"] = {"slave_nodes": [B], "synchronised_slave_nodes": []}
     listed = queues_of([row | {"name": name} | more for name, more in kinds.items()], {"shop": ["cache"]})
     assert [queue.name for queue in listed if queue.problem] == ["plain", "unsynchronised"]
+
+
+def test_a_survey_names_them():
+    queues = [MAIL, *map(classic, "abcd")]
+    document = asdict(survey_of(Sources(Policy(), store({A: holder(*queues), B: said(B), C: said(C)}))))
+    assert from_json(document).single_copies == "shop mail, shop a, shop b, shop c and 1 more"
+    del document["single_copies"]  # as an earlier release answers
+    assert from_json(document).single_copies == ""

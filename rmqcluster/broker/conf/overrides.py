@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
-from rmqcluster.broker.conf.failure_detector import POLL_INTERVAL
+from rmqcluster.broker.conf.failure_detector import POLL_INTERVAL, POLL_MILLISECONDS
 from rmqcluster.broker.conf.findings import Findings
 from rmqcluster.broker.conf.operator_conf import ConfSetting
 from rmqcluster.config.settings import Settings
@@ -36,6 +36,13 @@ _INSTEAD = {
 _TLS_FILES = {"cacertfile": "RMQCLUSTER_TLS_CA", "certfile": "RMQCLUSTER_TLS_CERT", "keyfile": "RMQCLUSTER_TLS_KEY"}
 _OF_OFFICIAL_IMAGE = "10-defaults.conf"  # not the operator's, who cannot act on a warning about it
 _SWITCH = {"on": "true", "off": "false"}
+
+
+def unset_in_words(key: str) -> str:
+    """What holds while the operator does not set this key."""
+    if key == POLL_INTERVAL:
+        return f"{POLL_MILLISECONDS} (rmqcluster's default)"
+    return "rmqcluster's default" if key in _DEFAULTS else "not set"
 
 
 def applied(operators: Iterable[ConfSetting], generated: str) -> str:
