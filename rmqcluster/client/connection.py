@@ -69,6 +69,7 @@ class Connection:
         self._ping_channel: Channel | None = None
         self._liveness: Liveness | None = None
         self._closing = self._blocked = self._hurries = self._uploads = False
+        self._expected: BaseException | None = None
         self._logins = FailedLogins(servers)
         self._awake = threading.Event()
         self._ticked_at = time.monotonic()
@@ -166,6 +167,10 @@ class Connection:
         """For the owner's `lost`: one message was the cause, so the next channel need not wait."""
         self._hurries = True
 
+    def expect(self, reason: BaseException) -> None:
+        """For the owner's `lost`: this end of the channel answers its question, so it is worth no warning."""
+        self._expected = reason
+
     def _flush(self) -> None:
         self._owner.serve()
         self._flushed_at = time.monotonic()
@@ -236,7 +241,8 @@ class Connection:
         if self._closing:
             return
         if self._amqp is not None and self._amqp.is_open:
-            log.warning("%s: a channel to %s ended: %s", self._name, self._server, in_words(reason))
+            level = logging.DEBUG if reason is self._expected else logging.WARNING
+            log.log(level, "%s: a channel to %s ended: %s", self._name, self._server, in_words(reason))
             pauses = isinstance(reason, amqp.ChannelClosedByBroker) and not self._hurries
             self._loop.call_later(AGAIN_SECONDS if pauses else 0, partial(self._open_channel, self._amqp))
 

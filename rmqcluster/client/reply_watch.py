@@ -140,6 +140,7 @@ class _ConnectedWitness:
         self._channel = None
         if isinstance(reason, ChannelClosedByBroker) and reason.reply_code == NOT_FOUND:
             self._connection.hurry()
+            self._connection.expect(reason)
             self._settle(False)
         else:
             self.breaks += 1

@@ -1,10 +1,13 @@
 """When the end of an address for replies means that its client has gone."""
 
 from dataclasses import dataclass
+from unittest.mock import Mock
 
 import pytest
+from pika.exceptions import ChannelClosedByBroker
 
-from rmqcluster.client.reply_watch import ClosedAddresses
+from rmqcluster.client.connection import Connection
+from rmqcluster.client.reply_watch import ClosedAddresses, _ConnectedWitness
 
 
 @dataclass
@@ -51,3 +54,16 @@ def test_an_address_that_is_not_urgent_is_looked_at_once_after_each_break():
         witness.breaks = now // 5
         closed.find({"worker": False}, [witness], now)
     assert witness.questions == 2
+
+
+def test_an_address_that_has_ended_is_no_warning(monkeypatch, caplog):
+    monkeypatch.setattr(Connection, "_run", lambda _: None)
+    monkeypatch.setattr("rmqcluster.client.connection.IOLoop", Mock())
+    monkeypatch.setattr("rmqcluster.client.connection.lifecycle", Mock())
+    connection = _ConnectedWitness(Mock(), "watch")._connection
+    connection._amqp = connection._server = Mock()
+    for code, text in ((404, "NOT_FOUND"), (403, "ACCESS_REFUSED")):
+        connection._channel = channel = Mock()
+        connection._on_channel_end(channel, ChannelClosedByBroker(code, text))
+    [warning] = [record.message for record in caplog.records if record.levelname == "WARNING"]
+    assert "ACCESS_REFUSED" in warning
