@@ -18,7 +18,7 @@ def unchecked(check: Check) -> tuple[Unchecked, ...]:
     sample = check.sample
     gaps = list(_of_whole_kinds(check))
     if sample.down:
-        gaps.append(Unchecked(_OF_MEMBERS, f"{', '.join(sorted(sample.down))} does not serve"))
+        gaps.append(Unchecked(_OF_MEMBERS, f"{', '.join(sorted(sample.down))} did not serve at the last check"))
     if sample.is_converting:
         gaps.append(Unchecked((K.ALARM, K.LINK), "queues are being converted"))
     for vhost in sorted(check.converting):

@@ -345,6 +345,7 @@ def test_explain_names_what_the_workers_lack(tasks, filled, typed):
         assert words in tasks.explain(one)
     [worker] = json.loads(typed("workers", "--json")[1])
     assert (worker["draining"], worker["functions"]) == (False, 1)
+    assert tasks.rows("select id from worker") == [{"id": worker["id"]}]
     listed = typed("definitions", "list")[1]
     assert ("application_rig:greet" in listed, UNKNOWN_PROGRAM in listed) == (True, False)
 

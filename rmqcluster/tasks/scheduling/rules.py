@@ -108,7 +108,7 @@ def is_claimed(c: Case) -> bool:
     return c.task is not None and bool(c.task.worker)
 
 
-def is_in_advance(c: Case) -> bool:
+def asks_to_reserve(c: Case) -> bool:
     """Never a last try: if an announcement is lost, the task runs again."""
     assert c.task is not None
     return isinstance(c.event, TaskClaim | Held) and c.event.reserves and (c.task.has_retries or is_claimed(c))
@@ -270,7 +270,7 @@ class TaskRule:
 RULES = (
     TaskRule(10, (TaskClaim, Held, Result, Release, Undelivered), (is_over,), refuse, "only the newest attempt counts"),
     TaskRule(20, (TaskClaim, Held, Result, Release), (is_of_another,), refuse_second, "one worker has it"),
-    TaskRule(24, (TaskClaim, Held), (is_in_advance,), reserve, "a worker runs it when a slot is free"),
+    TaskRule(24, (TaskClaim, Held), (asks_to_reserve,), reserve, "a worker reserved it for its next free slot"),
     TaskRule(26, (TaskClaim, Held), (has_no_slot,), defer, "a worker starts one task per slot"),
     TaskRule(28, (TaskClaim, Held), (is_reserved,), note_start, "its worker has a slot for it"),
     TaskRule(30, (TaskClaim, Held), (), grant, "a worker runs it"),
@@ -278,7 +278,7 @@ RULES = (
     TaskRule(45, (Result,), (forbids_retry,), fail, "no retry can help"),
     TaskRule(50, (Result,), (asks_for_time,), postpone, "the task asked for another try later"),
     TaskRule(SEPARATION_RULE, (Result,), (is_shared_failure, may_run_again), separate, "another task may be the cause"),
-    TaskRule(FREE_LOSS_RULE, (LeaseEnded,), (is_idempotent,), give_back, "its worker was lost, and it may run twice"),
+    TaskRule(FREE_LOSS_RULE, (LeaseEnded,), (is_idempotent,), give_back, "its worker was lost; it is safe to repeat"),
     TaskRule(55, (LeaseEnded,), (is_reserved,), give_back, "its worker was lost before it started"),
     TaskRule(FIRST_LOSS_RULE, (LeaseEnded,), (has_retries, is_first_loss), retry_at_once, "probably not its fault"),
     TaskRule(60, (Result, LeaseEnded), (has_retries,), retry, "it is tried again"),

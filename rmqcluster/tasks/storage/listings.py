@@ -14,7 +14,7 @@ SUMMARY = """
     from task group by definition order by definition"""
 WORKERS = f"""
     select name, tier, slots, running, draining, cardinality(functions) as functions, account, protections,
-        now() - seen_at as silent
+        now() - seen_at as silent, id
     from {compatibility.WORKERS}
     where seen_at > now() - interval '1 minute' order by tier, name"""  # noqa: S608 - made of constants
 DEFINITIONS = f"""
