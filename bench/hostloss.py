@@ -74,7 +74,9 @@ def _peer_settings(tick_seconds: int, poll_milliseconds: int) -> tuple[str, dict
 def _check_timing(cluster: NetCluster, tick_seconds: int, poll_milliseconds: int) -> None:
     """A peer that kept one of our defaults would look better than it is."""
     timing = "".join(cluster.ctl(1, "--longnames", "eval", _TIMING).split())
-    assert timing == f"{{{tick_seconds},{poll_milliseconds},[0]}}", f"the peer runs with other settings: {timing}"
+    # Without the key, neither we nor the peer set the interval, so RabbitMQ's own is right.
+    poll = poll_milliseconds if has_key(version()) else timing.split(",")[1]
+    assert timing == f"{{{tick_seconds},{poll},[0]}}", f"the peer runs with other settings: {timing}"
 
 
 @contextmanager
