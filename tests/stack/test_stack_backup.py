@@ -55,7 +55,8 @@ def test_a_cleaned_stack_gets_its_accounts_queues_and_tasks_back(deployed, run, 
         broker.refused_names = {"odd"}
         code, _, err = run("restore", "b.zip")
         assert (code, "not restored: queues /fog odd: RabbitMQ refused" in err) == (1, True)
-        assert run("restore", "kept", "--only", "definitions", "--skip-refused")[0] == 0
+        assert run("restore", "b.zip", "--only", "definitions", "--skip-refused")[0] == 0
+        assert "The newest backup is kept/" in run("restore", "kept", "--only", "tasks", "--plan")[1]
 
         assert (broker.row("users", "ada"), len(broker.members["orders"])) == (user("ada", "ada"), 3)
         with Tasks(server.url) as tasks:
