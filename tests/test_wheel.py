@@ -5,11 +5,19 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
+from demo_checks import logs_with_bugs, print_logs, processes_of_rmqcluster
+
+from rmqcluster.demo import acts, state, tcp_ports
+from rmqcluster.process.procfs import read_file
 
 TOP = Path(__file__).parent.parent
 SOURCE, SITE = "source", "site"
+COMMAND_SECONDS = 600
+# A line of a .pth file, which keeps the installed program within the ports of this run.
+WITHIN_PORTS = "import rmqcluster.demo.tcp_ports as ports; ports.FIRST_PORT, ports.LAST_PORT = {}, {}\n"
 
 
 @pytest.fixture(scope="module")
@@ -60,3 +68,48 @@ def test_without_the_extra_for_tasks_it_says_so() -> None:
         78,
         "rmqcluster: the module psycopg is not here: tasks need rmqcluster[tasks]\n",
     )
+
+
+def run_in(directory: Path, *argv: str | Path) -> str:
+    """As in a user's shell, which knows neither the checkout nor its virtual environment."""
+    environment = {name: value for name, value in os.environ.items() if name not in ("PYTHONPATH", "DEMO_DIR")}
+    environment["PATH"] = os.pathsep.join(part for part in os.get_exec_path() if not Path(part).is_relative_to(TOP))
+    done = subprocess.run(
+        argv, cwd=directory, env=environment, input="", capture_output=True, text=True, timeout=COMMAND_SECONDS
+    )
+    assert done.returncode == 0, f"{argv}: {done.stdout}{done.stderr}"
+    return done.stdout
+
+
+@pytest.mark.release
+@pytest.mark.broker
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("source", ["wheel", "git"])
+def test_an_installation_outside_the_checkout_runs_the_demo(source: str) -> None:
+    """Of the last commit, with the dependencies that pip chooses today and not those of the lock."""
+    with TemporaryDirectory(prefix="rmqcluster-test-") as name:
+        home = Path(name)
+        home.chmod(0o755)
+        url, program, demo = f"git+{TOP.as_uri()}", home / "venv/bin/rmqcluster", home / ".demo"
+        if source == "wheel":
+            run_in(home, TOP / "scripts/release.sh", "wheel", home)
+            [url] = [wheel.as_uri() for wheel in home.glob("*.whl")]
+        run_in(home, sys.executable, "-m", "venv", "venv")
+        run_in(home, home / "venv/bin/pip", "install", f"rmqcluster[tasks] @ {url}")
+        [packages] = home.glob("venv/lib/*/site-packages")
+        (packages / "ports.pth").write_text(WITHIN_PORTS.format(tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT))
+        try:
+            run_in(home, program, "--demo", "up", "--tasks", f"--nodes={3 if source == 'wheel' else 1}")
+            assert "HEALTHY" in run_in(home, program, "--demo", "status")
+            assert "Hello, Ada" in run_in(home, program, "--demo", "task", "submit", "hello", "--wait", "--payload=Ada")
+            processes = processes_of_rmqcluster(state.load(demo))
+            assert all(bytes(home / "venv") in read_file(process.pid, "cmdline") for process in processes)
+            assert logs_with_bugs(demo) == []
+            run_in(home, program, "--demo", "down", "--yes")
+            assert [process for process in processes if process.is_alive()] == []
+        except BaseException:
+            print_logs(demo)
+            raise
+        finally:
+            if acts.is_there(demo):
+                acts.down(demo, print)

@@ -103,7 +103,7 @@ def test_k17_a_demo_of_a_later_release_is_updated_under_load(commit: str, versio
 
 
 @contextmanager
-def demo_of(installed):
+def demo_of(installed, size=3):
     """Made by the `demo up --tasks` of the rmqcluster in that directory, which also runs every later command."""
     with TemporaryDirectory(prefix="rmqcluster-test-") as name:
         demo = TypedDemo(Path(name))
@@ -111,7 +111,7 @@ def demo_of(installed):
         demo.environment["PYTHONPATH"] = str(installed)
         command = WITHIN_PORTS.format(tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT)
         try:
-            print(python(installed, demo.environment, "-c", command, "demo", "up", "--tasks"))
+            print(python(installed, demo.environment, "-c", command, "demo", "up", "--tasks", f"--nodes={size}"))
             yield demo
         except BaseException:
             print_logs(demo.directory)

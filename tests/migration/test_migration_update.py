@@ -17,7 +17,7 @@ from typed_demo import TypedDemo
 from rmqcluster.demo import acts, tcp_ports
 from rmqcluster.transfer.mover import Mover
 
-pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.release, pytest.mark.broker, pytest.mark.timeout(1500)]
 WITHOUT_SIGNATURES = "a4d8dd7a"
 DEMO_UP = (
     "import sys; from rmqcluster.demo import tcp_ports; from rmqcluster.cli.main import run;"
