@@ -71,8 +71,6 @@ def updated():
         install_this_code(installed)
         demo.run("demo", "up", "--yes")
         assert releases_of_members(demo.state) == [__version__]
-        assert demo.home.api("GET", f"global-parameters/{JOURNAL}")["value"]["queues"]
-        demo.run("--demo", "convert", "--yes")
         yield UpdatedDemo(demo, installed, shop, by_hand)
         assert logs_with_bugs(demo.directory) == []
 
@@ -92,7 +90,7 @@ def apply_definitions(demo):
 
 def export_messages(demo):
     with demo.home.channel() as channel:
-        channel.queue_declare("parcels", durable=True, arguments=QUORUM)
+        channel.queue_declare("parcels", durable=True, arguments=QUORUM | {"x-delivery-limit": 10**9})
     with Mover(as_user(demo, VHOST)) as mover:
         mover.put("parcels", EXPORTED)
     demo.run("--demo", "messages", "export", "parcels", "../parcels.jsonl", "--vhost", VHOST, "--remove")
@@ -106,9 +104,10 @@ def interrupt_conversion(demo):
     demo.home.api("POST", f"bindings/{DEPOT}/e/amq.direct/q/bulk", {"routing_key": "crates"})
     fill(as_user(demo, DEPOT), "bulk", BACKLOG)
     kill_at(DemoSite(demo), f"{DEPOT}: replacing", "convert", "--vhost", DEPOT, "bulk", "--yes")
+    assert demo.home.api("GET", f"global-parameters/{JOURNAL}")["value"]["queues"]
 
 
-def test_k17_its_interrupted_conversion_is_finished(updated):
+def test_k17_its_interrupted_conversion_is_finished_by_up(updated):
     demo = updated.demo
 
     assert demo.home.api("GET", f"queues/{DEPOT}/bulk")["type"] == "quorum"
