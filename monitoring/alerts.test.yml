@@ -210,6 +210,19 @@ tests:
         eval_time: 35m
         exp_samples: [{labels: '{alertname="RabbitMQCAExpires"}', value: 1}]
 
+  - name: The public certificate was not renewed at its usual time
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rmqcluster", instance="a"}', values: 1x20}
+      - {series: 'rmqcluster_member_public_certificate_days{instance="a", node="rabbit@a"}', values: 14x9 13x10}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{alertname="RabbitMQPublicCertificateExpires"}', value: 1}]
+
   - name: A daily backup is missed, and PostgreSQL starts empty
     interval: 1m
     input_series:

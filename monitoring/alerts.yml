@@ -152,6 +152,15 @@ groups:
           description: "Then neither clients nor other members can connect to it. Renew it: rmqcluster rotate certificates"
           runbook: docs/failure-cases.md#a-certificate-expires
 
+      - alert: RabbitMQPublicCertificateExpires
+        expr: min(rmqcluster_member_public_certificate_days) < 14
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The public certificate expires in {{ $value }} days"
+          description: "Then clients that use its names cannot connect. Replace its files, and run: rmqcluster up"
+          runbook: docs/failure-cases.md#a-certificate-expires
+
       - alert: RabbitMQCAExpires
         expr: min(rmqcluster_member_ca_days) < 30
         for: 5m

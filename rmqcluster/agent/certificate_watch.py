@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable
 
+from rmqcluster.config import public_certificate
 from rmqcluster.config.certificates import expiry
 from rmqcluster.config.settings import TlsSettings
 from rmqcluster.core.certificates import TlsState
@@ -18,6 +19,7 @@ class CertificateWatch:
 
     def step(self) -> float:
         now = self._unix_seconds()
-        own, ca = (None if end is None else max(0, int((end - now) // _DAY_SECONDS)) for end in expiry(self._tls))
-        self.state = TlsState(self._tls.mode.value, own, ca)
+        ends = *expiry(self._tls), public_certificate.expiry(self._tls)
+        own, ca, public = (None if end is None else max(0, int((end - now) // _DAY_SECONDS)) for end in ends)
+        self.state = TlsState(self._tls.mode.value, own, ca, public)
         return CHECK_SECONDS

@@ -166,6 +166,11 @@ OF_MEMBERS: tuple[tuple[str, str, Callable[[MemberStatus], Value]], ...] = (
     ("rmqcluster_member_heartbeat_age_seconds", "Since its last heartbeat.", lambda row: row.heartbeat_age_seconds),
     ("rmqcluster_member_certificate_days", "Days until its certificate expires.", lambda row: row.certificate_days),
     ("rmqcluster_member_ca_days", "Days until a CA above that certificate expires.", lambda row: row.ca_days),
+    (
+        "rmqcluster_member_public_certificate_days",
+        "Days until its public certificate expires.",
+        lambda row: row.public_certificate_days,
+    ),
 )
 
 

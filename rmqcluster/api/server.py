@@ -4,14 +4,16 @@ import socket
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from threading import Thread
 
 from rmqcluster.api.answers import Answer, Context, Reach, Request
 from rmqcluster.api.feed import Feed
 from rmqcluster.api.http_server import HttpServer
 from rmqcluster.api.routes import answer, answer_after_login
+from rmqcluster.config.public_certificate import choosing_context
 from rmqcluster.config.settings import Settings
-from rmqcluster.config.tls_context import ReloadingContext, server_context
+from rmqcluster.config.tls_context import ReloadingContext
 from rmqcluster.control.request import OperatorStore
 from rmqcluster.core.records import Event, Snapshot
 from rmqcluster.errors import ConfigurationError
@@ -78,7 +80,8 @@ class ApiServer:
         try:
             self._listen(mine.http_port, self.respond, (mine.host, *mine.http_hosts))
             if mine.http_login_port is not None and mine.http_token:
-                tls = ReloadingContext(server_context, mine.tls) if mine.tls.is_on else None
+                build = partial(choosing_context, own_host=mine.host)
+                tls = ReloadingContext(build, mine.tls) if mine.tls.is_on else None
                 self._listen(mine.http_login_port, self._respond_after_login, None, tls)
         except ConfigurationError:
             self._close()

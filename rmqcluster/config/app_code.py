@@ -164,7 +164,7 @@ def _secrets_of_stack(directory: Path) -> list[Path]:
     with suppress(ConfigurationError):
         values = env_file.parse(files.read_bytes(directory / ".env", env_file.BYTES_MAX), ".env").values
         if "RABBITMQ_ERLANG_COOKIE" in values:
-            named = map(values.get, ("WORKER_SECRETS", "WORKER_ENV_FILE", "TLS_KEY"))
+            named = map(values.get, ("WORKER_SECRETS", "WORKER_ENV_FILE", "TLS_KEY", "TLS_PUBLIC_KEY"))
             names = ("definitions.json", "rabbitmq.conf", "redis.conf", *named)
             return [_real(directory / name) for name in names if name]
     return []

@@ -15,7 +15,8 @@ from rmqcluster.config.tls_context import client_context, server_context
 from rmqcluster.errors import ConfigurationError
 
 _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END CERTIFICATE-----")
-_VERSION, _UTC_TIME = 0xA0, 0x17  # DER tags
+_VERSION, _EXTENSIONS, _UTC_TIME, _DNS_NAME = 0xA0, 0xA3, 0x17, 0x82  # DER tags
+_ALTERNATIVE_NAMES = bytes.fromhex("551d11")  # the object identifier 2.5.29.17
 _FLIGHTS = 4  # a handshake takes at most three
 _WRONG_NAME = (62, 64)  # OpenSSL's codes for a host name and an IP address
 _WRONG_TIME = (9, 10)
@@ -27,23 +28,15 @@ class _Certificate:
     subject: bytes
     issuer: bytes
     not_after: int
+    dns_names: tuple[str, ...]
 
 
 def check(tls: TlsSettings, host: str | None) -> None:
     """Shake hands with itself, as a peer would that calls it `host`. Raises ConfigurationError."""
     if tls.ca is None or tls.cert is None or tls.key is None:
         return  # `load` has refused that for a member
-    for setting, path in ((table.TLS_CA, tls.ca), (table.TLS_CERT, tls.cert)):
-        if not _PEM.search(_content(setting.name, path)):
-            raise ConfigurationError(f"{setting.name}: {path} holds no certificate; give a PEM file")
-    _content(table.TLS_KEY.name, tls.key)
-    try:
-        server = server_context(tls)
-    except OSError as error:
-        what = "belongs to another certificate than" if "MISMATCH" in str(error) else "cannot be used with"
-        raise ConfigurationError(
-            f"{table.TLS_KEY.name}: {tls.key} {what} {tls.cert}; give that certificate's key as PEM, without a password"
-        ) from error
+    _check_holds_certificate(table.TLS_CA.name, tls.ca)
+    server = check_pair(table.TLS_CERT.name, tls.cert, table.TLS_KEY.name, tls.key)
     try:
         client = client_context(tls)
         if tls.is_only:
@@ -66,6 +59,24 @@ def check(tls: TlsSettings, host: str | None) -> None:
             f"{table.TLS_CERT.name}: {tls.cert} covers {host} only by a wildcard, which Erlang does not accept between "
             "brokers; issue one that names it"
         )
+
+
+def check_pair(cert_setting: str, cert: Path, key_setting: str, key: Path) -> ssl.SSLContext:
+    """A server's context with these files. Raises ConfigurationError, which names the setting to correct."""
+    _check_holds_certificate(cert_setting, cert)
+    _content(key_setting, key)
+    try:
+        return server_context(TlsSettings(cert=cert, key=key))
+    except OSError as error:
+        what = "belongs to another certificate than" if "MISMATCH" in str(error) else "cannot be used with"
+        raise ConfigurationError(
+            f"{key_setting}: {key} {what} {cert}; give that certificate's key as PEM, without a password"
+        ) from error
+
+
+def _check_holds_certificate(setting: str, path: Path) -> None:
+    if not _PEM.search(_content(setting, path)):
+        raise ConfigurationError(f"{setting}: {path} holds no certificate; give a PEM file")
 
 
 def _content(setting: str, path: Path) -> bytes:
@@ -117,6 +128,11 @@ def expiry(tls: TlsSettings) -> tuple[int | None, int | None]:
     return chain[0].not_after, min(above, default=None)
 
 
+def dns_names(path: Path) -> tuple[str, ...]:
+    """Among the subject alternative names of the file's first certificate; none if it cannot be read."""
+    return next((certificate.dns_names for certificate in _certificates(path)), ())
+
+
 def _certificates(path: Path | None) -> list[_Certificate]:
     try:
         return [_parsed(b64decode(one)) for one in _PEM.findall(files.read_bytes(path))] if path else []
@@ -132,7 +148,22 @@ def _parsed(der: bytes) -> _Certificate:
     century = "" if tag != _UTC_TIME else "19" if time >= b"50" else "20"
     digits = century + time.decode()
     not_after = datetime.fromisoformat(f"{digits[:8]}T{digits[8:]}")
-    return _Certificate(subject, issuer, max(0, int(not_after.timestamp())))
+    return _Certificate(subject, issuer, max(0, int(not_after.timestamp())), _dns_names(signed))
+
+
+def _dns_names(signed: bytes) -> tuple[str, ...]:
+    """RFC 5280, section 4.2.1.6."""
+    extensions = dict(_elements(signed)).get(_EXTENSIONS)
+    for _, extension in _items(extensions) if extensions else ():
+        (_, identifier), *_critical, (_, value) = _elements(extension)
+        if identifier == _ALTERNATIVE_NAMES:
+            return tuple(name.decode(errors="replace") for tag, name in _items(value) if tag == _DNS_NAME)
+    return ()
+
+
+def _items(sequence: bytes) -> list[tuple[int, bytes]]:
+    _tag, content = _elements(sequence)[0]
+    return _elements(content)
 
 
 def _elements(der: bytes) -> list[tuple[int, bytes]]:

@@ -165,6 +165,10 @@ def _tls(reader: Reader) -> TlsSettings:
         for setting in (table.TLS_CA, table.TLS_CERT, table.TLS_KEY):
             if not reader.given(setting):
                 reader.problem(setting, f"required with {table.TLS.name}={tls.mode}; give the path of a PEM file")
+        pair = table.TLS_PUBLIC_CERT, table.TLS_PUBLIC_KEY
+        for setting, other in (pair, pair[::-1]):
+            if reader.given(other) and not reader.given(setting):
+                reader.problem(setting, f"required with {other.name}; give the path of a PEM file")
     return tls
 
 

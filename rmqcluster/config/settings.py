@@ -118,6 +118,8 @@ class TlsSettings:
     key: Path | None = None
     amqp_port: int = 5671
     management_port: int = 15671
+    public_cert: Path | None = None
+    public_key: Path | None = None
 
     @property
     def is_on(self) -> bool:

@@ -131,6 +131,10 @@ TLS_CERT = _tls.shown("RMQCLUSTER_TLS_CERT", None, parse.absolute_path, field="c
 """PEM file of its own certificate or chain"""
 TLS_KEY = _tls.shown("RMQCLUSTER_TLS_KEY", None, parse.absolute_path, field="key")
 """PEM file of that certificate's key"""
+TLS_PUBLIC_CERT = _tls.shown("RMQCLUSTER_TLS_PUBLIC_CERT", None, parse.absolute_path, field="public_cert")
+"""PEM file of a second certificate with its chain, for clients that ask for one of its names"""
+TLS_PUBLIC_KEY = _tls.shown("RMQCLUSTER_TLS_PUBLIC_KEY", None, parse.absolute_path, field="public_key")
+"""PEM file of the public certificate's key"""
 AMQPS_PORT = _tls.shown("RMQCLUSTER_AMQPS_PORT", "5671", parse.port, field="amqp_port")
 """port of AMQP over TLS"""
 MANAGEMENT_TLS_PORT = _tls.shown("RMQCLUSTER_MANAGEMENT_TLS_PORT", "15671", parse.port, field="management_port")

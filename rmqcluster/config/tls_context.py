@@ -28,7 +28,8 @@ class ReloadingContext:
 
 def file_stamps(files: TlsSettings) -> tuple[object, ...]:
     """Differs once one of the files was written or replaced."""
-    return tuple(_stamp(path) for path in (files.ca, files.cert, files.key) if path is not None)
+    paths = files.ca, files.cert, files.key, files.public_cert, files.public_key
+    return tuple(_stamp(path) for path in paths if path is not None)
 
 
 def _stamp(path: Path) -> object:

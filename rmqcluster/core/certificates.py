@@ -10,3 +10,4 @@ class TlsState:
     mode: str  # of RMQCLUSTER_TLS
     certificate_days: int | None = None
     ca_days: int | None = None  # of the first to expire among the CAs above it
+    public_certificate_days: int | None = None  # also None without one

@@ -1,5 +1,6 @@
 """Would servers and their clients accept these files? The common mistakes by name, then a handshake in memory."""
 
+import hashlib
 import ssl
 from collections.abc import Sequence
 from contextlib import suppress
@@ -9,9 +10,11 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
+from rmqcluster.config.certificates import dns_names
+from rmqcluster.config.public_certificate import usable_names
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.pki import pem
-from rmqcluster.pki.model import Leaf, PemFiles, Trust
+from rmqcluster.pki.model import Leaf, PemFiles, PublicCertificate, Trust
 
 _WRONG_HOST = (62, 64)  # OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH
 _FLIGHTS = 3  # of a handshake, from each side
@@ -20,7 +23,7 @@ _FLIGHTS = 3  # of a handshake, from each side
 def check(files: PemFiles, leaf: Leaf) -> Trust:
     """Raises ConfigurationError with the file and what to do."""
     trusted, chain = pem.authorities(files.ca), pem.certificates(files.cert)
-    _check_key(files, chain)
+    _check_key(files.cert, files.key, chain)
     path = _path_to_root(files, chain, trusted)
     for one in path:
         _check_dates(one, files.cert if one in chain else files.ca)
@@ -35,16 +38,53 @@ def check(files: PemFiles, leaf: Leaf) -> Trust:
     return Trust(trusts, needed, min(one.not_valid_after_utc for one in path))
 
 
-def _check_key(files: PemFiles, chain: Sequence[x509.Certificate]) -> None:
-    public = pem.public_bytes(pem.private_key(files.key).public_key())
+def read_public(cert: Path, key: Path) -> PublicCertificate:
+    """Raises ConfigurationError if a server could not offer it."""
+    chain = pem.certificates(cert)
+    _check_key(cert, key, chain)
+    names = usable_names(dns_names(cert))
+    if not names:
+        raise ConfigurationError(
+            f"the certificate in {cert} has no domain name by which clients could ask for it. "
+            "Have one issued with a subject alternative name such as mq.example.org"
+        )
+    fingerprint = hashlib.sha256(b"".join(certificate.signature for certificate in chain)).hexdigest()[:12]
+    return PublicCertificate(cert, key, names, fingerprint, chain[0].not_valid_after_utc)
+
+
+def verify_public(public: PublicCertificate, ca: Path | None) -> None:
+    """As a client would that trusts `ca`, or else this host's CAs. Raises ConfigurationError."""
+    certificate = pem.certificates(public.cert)[0]
+    _check_dates(certificate, public.cert)
+    _check_usage(public.cert, certificate, is_client=False)
+    if ca is not None:
+        pem.certificates(ca)
+    try:
+        server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        server.load_cert_chain(public.cert, public.key)
+        _shake_hands(public.names[0].replace("*", "any"), server, ssl.create_default_context(cafile=ca))
+    except ssl.SSLError as error:
+        trusted = ca or "this host's CAs"
+        raise ConfigurationError(
+            f"a client that trusts {trusted} refuses {public.cert}: {_reason(error)}. Give the file with the whole "
+            "chain, often named fullchain.pem. If its CA is not a public one, name its root in TLS_PUBLIC_CA"
+        ) from None
+
+
+def _reason(error: ssl.SSLError) -> str:
+    return getattr(error, "verify_message", None) or error.reason or "a file that OpenSSL cannot read"
+
+
+def _check_key(cert: Path, key: Path, chain: Sequence[x509.Certificate]) -> None:
+    public = pem.public_bytes(pem.private_key(key).public_key())
     matches = [pem.public_bytes(one.public_key()) == public for one in chain]
     if not any(matches):
         raise ConfigurationError(
-            f"the key in {files.key} does not belong to the certificate in {files.cert}. "
+            f"the key in {key} does not belong to the certificate in {cert}. "
             "Name the key with which that certificate was requested"
         )
     if not matches[0]:
-        raise ConfigurationError(f"{files.cert} is in the wrong order. Put the server's certificate before its issuers")
+        raise ConfigurationError(f"{cert} is in the wrong order. Put the server's certificate before its issuers")
 
 
 def _path_to_root(
@@ -97,7 +137,7 @@ def _uncovered_hosts(files: PemFiles, leaf: Leaf) -> list[str]:
         server, client = _contexts(files, is_client=leaf.is_client)  # once: loading takes longer than a handshake
         return [host for host in leaf.hosts if not _is_valid_for(host, server, client)]
     except ssl.SSLError as error:
-        reason = getattr(error, "verify_message", None) or error.reason or "a file that OpenSSL cannot read"
+        reason = _reason(error)
         raise ConfigurationError(
             f"a strict TLS client refuses {files.cert} with {files.ca}: {reason}. Have the certificate, or its CA, "
             "issued again as RFC 5280 asks; this shows which:  "
@@ -117,13 +157,17 @@ def _contexts(files: PemFiles, *, is_client: bool) -> tuple[ssl.SSLContext, ssl.
     return server, client
 
 
-def _is_valid_for(host: str, server: ssl.SSLContext, client: ssl.SSLContext) -> bool:
+def _shake_hands(host: str, server: ssl.SSLContext, client: ssl.SSLContext) -> None:
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = client.wrap_bio(back, there, server_hostname=host), server.wrap_bio(there, back, server_side=True)
+    for end in ends * _FLIGHTS:
+        with suppress(ssl.SSLWantReadError):
+            end.do_handshake()
+
+
+def _is_valid_for(host: str, server: ssl.SSLContext, client: ssl.SSLContext) -> bool:
     try:
-        for end in ends * _FLIGHTS:
-            with suppress(ssl.SSLWantReadError):
-                end.do_handshake()
+        _shake_hands(host, server, client)
     except ssl.SSLError as error:
         if getattr(error, "verify_code", None) in _WRONG_HOST:
             return False

@@ -33,6 +33,17 @@ class Trust:
     expires: datetime  # the first certificate of the chain to do so
 
 
+@dataclass(frozen=True, slots=True)
+class PublicCertificate:
+    """For clients that ask for one of its `names`. Nothing in the cluster trusts its CA."""
+
+    cert: Path
+    key: Path
+    names: tuple[str, ...]
+    fingerprint: str  # of the whole chain
+    expires: datetime
+
+
 class AuthorityStage(StrEnum):
     """Of replacing a local CA, in order. Each has to reach all servers and clients before the next begins."""
 

@@ -95,6 +95,7 @@ def _describe_member(node: str, sources: Sources, views: Mapping[str, View]) -> 
         tls=_optional(tls.mode if tls else None),
         certificate_days=tls.certificate_days if tls else None,
         ca_days=tls.ca_days if tls else None,
+        public_certificate_days=tls.public_certificate_days if tls else None,
     )
 
 

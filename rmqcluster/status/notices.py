@@ -10,6 +10,7 @@ from rmqcluster.status.format import in_full, names, short_name, shown
 from rmqcluster.status.picture import Note, Picture
 
 WARNING_DAYS = 30
+PUBLIC_WARNING_DAYS = 14  # ACME clients renew with a third of 90 or 45 days left, which is no reason to warn
 
 
 def change(picture: Picture) -> Iterator[Note]:
@@ -63,10 +64,13 @@ def expiring(picture: Picture) -> Iterator[Note]:
     own = {row.node: row.certificate_days for row in picture.members}
     yield from _note("the certificate", own, "renew the certificates: see docs/tls.md")
     yield from _note("the CA", {row.node: row.ca_days for row in picture.members}, "replace the CA: see docs/tls.md")
+    public = {row.node: row.public_certificate_days for row in picture.members}
+    renew = "renew the public certificate: see docs/tls.md"
+    yield from _note("the public certificate", public, renew, PUBLIC_WARNING_DAYS)
 
 
-def _note(what: str, days_left: dict[str, int | None], do: str) -> Iterator[Note]:
-    short = {node: days for node, days in days_left.items() if days is not None and days < WARNING_DAYS}
+def _note(what: str, days_left: dict[str, int | None], do: str, warning_days: int = WARNING_DAYS) -> Iterator[Note]:
+    short = {node: days for node, days in days_left.items() if days is not None and days < warning_days}
     if short:
         days = min(short.values())
         when = f"expires in {days} day{'s' * (days > 1)}" if days else "has expired, or does within a day"

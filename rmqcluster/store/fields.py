@@ -170,7 +170,7 @@ _ANNOUNCEMENT = record(
         _short: "hosts covers notes_kinds findings_kinds later_notes_kinds",
         _commands: "held_commands",
         each(_commands, REMARKS_LIMIT): "notes_commands later_notes_commands",
-        record(TlsState, {word: "mode", maybe(number): "certificate_days ca_days"}): "tls",
+        record(TlsState, {word: "mode", maybe(number): "certificate_days ca_days public_certificate_days"}): "tls",
         _single_copies: "single_copies",
         _plugin_data: "plugin_data",
         lambda value: frozenset(_short(value)): "whole flags operations",

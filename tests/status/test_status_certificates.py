@@ -30,12 +30,25 @@ def test_the_shortest_life_is_shown():
     assert f'rmqcluster_member_certificate_days{{node="{C}"}} 30.0' in metrics_text(found, None, 0.0)
 
 
+def test_a_public_certificate_that_is_due_for_its_usual_renewal_is_no_warning():
+    report = with_tls(TlsState("only", 700, 3000, 14))
+    assert ("valid 700 d, public certificate valid 14 d" in status_text(report), report.do) == (True, ())
+    assert f'rmqcluster_member_public_certificate_days{{node="{C}"}} 14.0' in metrics_text(report, None, 0.0)
+
+
+def test_an_earlier_release_announces_no_public_certificate():
+    record = json.loads(json.dumps(asdict(store().announcements[C]), default=sorted))
+    record["tls"] = {"mode": "only", "certificate_days": 7, "ca_days": 9}
+    assert fields.announcement(record).tls == TlsState("only", 7, 9, None)
+
+
 @pytest.mark.parametrize(
     ("of_c", "words"),
     [
         (TlsState("only", 29, 3000), "WARN the certificate of c expires in 29 days"),
         (TlsState("only", 0, None), "WARN the certificate of c has expired, or does within a day"),
         (TlsState("only", 700, 1), "WARN the CA of c expires in 1 day\n"),
+        (TlsState("only", 700, 3000, 13), "WARN the public certificate of c expires in 13 days"),
     ],
 )
 def test_a_short_one_is_a_warning_that_holds_up_no_rollout(of_c, words):
@@ -50,7 +63,7 @@ def test_without_tls_nothing_is_claimed():
     assert "_days{" not in metrics_text(found, None, 0.0)
 
 
-@pytest.mark.parametrize("tls", [None, TlsState("both"), TlsState("only", 0, 5)])
+@pytest.mark.parametrize("tls", [None, TlsState("both"), TlsState("only", 0, 5, 60)])
 def test_it_is_read_as_it_was_announced(tls):
     said = replace(store().announcements[C], tls=tls)
     assert fields.announcement(json.loads(json.dumps(asdict(said), default=sorted))).tls == tls

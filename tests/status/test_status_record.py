@@ -21,7 +21,7 @@ KEYS = ["verdict", "reasons", "next", "do", "cluster_id", "size", "epoch", "mast
 WARNING_KEYS = ["warnings", "warnings_omitted", "unchecked"]
 MEMBER_KEYS = [
     *("node", "role", "registered", "heartbeat_age_seconds", "running", "mutual", "state", "version", "http"),
-    *("management", "held", "held_kind", "tls", "certificate_days", "ca_days"),
+    *("management", "held", "held_kind", "tls", "certificate_days", "ca_days", "public_certificate_days"),
 ]
 
 
@@ -76,6 +76,7 @@ def test_healthy_document() -> None:
         "tls": None,
         "certificate_days": None,
         "ca_days": None,
+        "public_certificate_days": None,
     }
 
 

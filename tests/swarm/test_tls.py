@@ -9,13 +9,16 @@ from http.client import HTTPSConnection
 from pathlib import Path
 
 import pytest
+from public_ca import PublicCa, served_serial
 from stack import NAME, Stack
 from support import wait_until
 from swarms import Swarm
 
+from rmqcluster.swarm.deploy.inside import BROKERS
 from rmqcluster.timed_http import login
 
 pytestmark = pytest.mark.timeout(1500)
+PUBLIC_NAME = "mq.example.org"
 PLAIN = (("rabbitmq1", 5672), ("rabbitmq2", 15672), ("rabbitmq3", 15692), ("redis", 6379))
 OPEN_PORTS = """
 import socket, sys
@@ -141,3 +144,29 @@ def test_a_new_stack_starts_without_plain_ports_and_replicates_streams(undeploye
     assert operator.api("POST", "exchanges/%2Ffog/amq.default/publish", message) == {"routed": True}
     status = ("cli", "rabbitmq", "--", "rabbitmq-streams", "stream_status", "-p", "/fog", "log", "--formatter", "json")
     wait_until(lambda: len(re.findall(r'"offset": ?0', operator(*status))) == 3, 45, "each replica has the message")
+
+
+@pytest.mark.release
+def test_a_public_certificate_is_added_and_renewed_under_load(undeployed: Operator) -> None:
+    operator, stack = undeployed, undeployed.stack
+    stack.directory = operator.directory
+    operator.up("1")
+    public = PublicCa(operator.directory / "public")
+    stack.set(**public.variables)
+
+    with stack.under_load(restarts=BROKERS):  # its clients trust only the stack's CA
+        for days, change in ((5, "added"), (90, "replaced")):
+            serial = public.issue(PUBLIC_NAME, days=days)
+            assert f"public certificate: {change}" in operator("up")  # as from cron: no terminal, and no --yes
+
+            for port in (5671, 5670, 5669, 15671, 15680):
+                assert served_serial((operator.host.address, port), PUBLIC_NAME, public.root) == serial
+                operator.shake_hands(port)
+            status = operator("status")
+            assert f"public certificate valid {days} d" in status
+            assert ("WARN the public certificate" in status) == (days == 5)
+
+    operator.assert_task_runs()
+    assert operator.api("GET", "overview")["listeners"]
+    assert operator.host.docker("secret", "ls").count("tls_public_key") == 1
+    assert "up to date" in operator("up")

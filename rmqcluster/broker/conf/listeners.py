@@ -76,6 +76,8 @@ def review(settings: Settings, given: Sequence[ConfSetting], found: Findings) ->
     """Report the operator's settings that TLS leaves out, or that would undo it."""
     tls, advanced = settings.tls, advanced_file(settings.paths)
     if not tls.is_on:
+        if tls.public_cert or tls.public_key:
+            found.warnings.append("RMQCLUSTER_TLS_PUBLIC_CERT is not used; set RMQCLUSTER_TLS to both or only")
         return
     own = _under(given, "listeners.ssl")
     if own and all(one.value.rpartition(":")[2] != str(tls.amqp_port) for one in own):

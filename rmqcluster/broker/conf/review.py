@@ -13,7 +13,7 @@ from rmqcluster.broker.definitions import reading as definitions
 from rmqcluster.broker.definitions import task_topology
 from rmqcluster.broker.definitions.desired import vhosts
 from rmqcluster.broker.version import Scripts
-from rmqcluster.config import certificates
+from rmqcluster.config import certificates, public_certificate
 from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core.model import Purpose
 from rmqcluster.core.records import Boot
@@ -37,6 +37,8 @@ def check_tls(settings: Settings, host: str | None) -> None:
     found = Findings()
     with found.collecting():
         certificates.check(settings.tls, host)
+    with found.collecting():
+        public_certificate.served_names(settings.tls, host or "")
     with found.collecting():
         distribution.check(settings)
     with found.collecting():

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from rmqcluster.broker.account import monitor_password
-from rmqcluster.broker.conf import distribution
+from rmqcluster.broker.conf import distribution, sni
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf.env import broker_environment
 from rmqcluster.broker.conf.operator_conf import ConfSetting, place_in_words
@@ -89,6 +89,7 @@ class RabbitProcess:
         try:
             self._operators = conf.write(self._conf_directory, self._settings, content)
             environment = broker_environment(self._settings, self._inherited, self._conf_directory, self._notify_socket)
+            environment |= sni.write(self._conf_directory, self._settings, self._scripts)
             self._start_epmd(environment)
             self._child = self._spawn(
                 # Not in ERL_AFLAGS: the node that the broker starts for peer discovery would get them twice.

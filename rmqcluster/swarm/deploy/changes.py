@@ -15,11 +15,13 @@ from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.compose.stack_label import NOT_SET, ServiceChange, shown
 from rmqcluster.swarm.deploy.up import Prepared
 from rmqcluster.swarm.facts import MEMBERS, Service
-from rmqcluster.swarm.project.tls_stages import STAGE_LABEL
+from rmqcluster.swarm.project.tls_stages import PUBLIC, PUBLIC_SECRETS, STAGE_LABEL
 from rmqcluster.swarm.project.worker_wiring import KEY_PREFIX
 
 SIZE = "environment.RMQCLUSTER_SIZE"
 TLS_STAGE = f"deploy.labels.{STAGE_LABEL}"
+_PUBLIC = f"deploy.labels.{PUBLIC}"
+_PUBLIC_KEYS = ("names.tls_public_", "environment.RMQCLUSTER_TLS_PUBLIC_")
 # What TLS sets in a service: some keys as a whole, and in others the items that match.
 _TLS_KEYS = re.compile(
     r"deploy\.labels\.rmqcluster\.tls|names\.tls_"
@@ -76,14 +78,24 @@ def changed_secrets(prepared: Prepared, service: Service) -> tuple[str, ...]:
     used = stack_file.sources(stack["services"][service.name], "secrets")
     names = {key: stack["secrets"][key].get("name", key) for key in used}
     changed = [key for key, name in names.items() if before.get(key, name) != name]
-    return tuple(sorted({_OF_TLS.get(key, key.upper()) for key in changed}))
+    return tuple(sorted({_OF_TLS.get(key, key.upper()) for key in changed if key not in PUBLIC_SECRETS}))
 
 
 def _without_wiring(changed: Sequence[ServiceChange]) -> Sequence[ServiceChange]:
     """Without those that only repeat what TLS changes in a service."""
     if stage := [change for change in changed if change.key == TLS_STAGE]:
         return [*stage, *(change for change in changed if not _is_wiring(change))]
-    return [change for change in changed if not change.key.startswith(f"{TLS_STAGE}-")] or changed
+    others = [change for change in changed if not change.key.startswith(f"{TLS_STAGE}-")]
+    if public := [change for change in changed if change.key == _PUBLIC]:
+        return [*public, *(change for change in others if not _is_public_wiring(change))]
+    return others or changed
+
+
+def _is_public_wiring(change: ServiceChange) -> bool:
+    key, *sides = change
+    if key == "secrets":
+        return all(isinstance(side, list) and all(mount in PUBLIC_SECRETS for mount in side) for side in sides)
+    return key.startswith(_PUBLIC_KEYS)
 
 
 def _is_wiring(change: ServiceChange) -> bool:
@@ -100,6 +112,8 @@ def _words(
         return
     if key == TLS_STAGE:
         yield str(ServiceChange("TLS", *(TlsStage.OFF if side is NOT_SET else side for side in (before, after))))
+    elif key == _PUBLIC:
+        yield f"public certificate: {'added' if before is NOT_SET else 'removed' if after is NOT_SET else 'replaced'}"
     elif key == "image":
         yield str(ServiceChange(key, _short(before), _short(after)))
     elif key == "ports" and (ports := _ports(before, after)):

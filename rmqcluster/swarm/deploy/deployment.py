@@ -57,7 +57,13 @@ def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside, *, remove_
         found,
         refusals=(*checked.problems, *refused, *found.refusals),
         afterwards=(*found.afterwards, *(tls_stages.notes(project.tls, services) if found.steps else ())),
-        warnings=(*unbuilt, *checked.warnings, *found.warnings, *_strays(prepared, services), *tls.warnings(project)),
+        warnings=(
+            *unbuilt,
+            *checked.warnings,
+            *found.warnings,
+            *_strays(prepared, services),
+            *tls.warnings(project, services),
+        ),
     )
 
 

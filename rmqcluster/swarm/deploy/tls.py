@@ -4,7 +4,6 @@ Functions raise ConfigurationError, and change nothing but the directory of the 
 need it, since the members' image has no `cryptography`.
 """
 
-import os
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -14,6 +13,8 @@ from rmqcluster.config import parse
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.pki.model import AuthorityStage, Leaf, PemFiles
 from rmqcluster.rollout.tls import TlsStage
+from rmqcluster.swarm.deploy import public_certificate
+from rmqcluster.swarm.deploy.public_certificate import pem_file
 from rmqcluster.swarm.engine.client import Engine
 from rmqcluster.swarm.facts import BROKER_ROLE, MEMBERS, POSTGRES_ROLE, REDIS_ROLE, Node, Service
 from rmqcluster.swarm.project import tls_stages
@@ -50,7 +51,7 @@ def settled(project: Project, engine: Engine) -> Project:
     else:
         origin, files = GENERATED, _generated_files(project, engine, services)
         trust = {one.name: check(files[one.name], one) for one in _leaves(project, ())}
-    setup = TlsSetup(stage, project.wanted_tls, files, trust, origin)
+    setup = TlsSetup(stage, project.wanted_tls, files, trust, origin, public_certificate.wanted(project, services))
     _refuse_other_certificates(project, setup, services)
     return replace(project, tls=setup)
 
@@ -75,11 +76,12 @@ def advance_authority(project: Project, engine: Engine) -> AuthorityStage:
     return local.stage(directory(project))
 
 
-def warnings(project: Project) -> Iterator[str]:
-    """What TLS leaves as it is, although the operator may expect otherwise."""
+def warnings(project: Project, services: Mapping[str, Service]) -> Iterator[str]:
+    """What TLS does or leaves as it is, although the operator may expect otherwise."""
     variables = project.variables
     if project.tls is None:
         return
+    yield from public_certificate.warnings(project.tls, services)
     if variables.get(CA) and not variables.get(CERT):
         yield f"{CA} without {CERT} and {KEY}: it is trusted beside the local CA, which issues the certificates"
     is_encrypted = variables.get("REDIS_URL", "").startswith("rediss") or given(variables, "REDIS_TLS", parse.boolean)
@@ -119,16 +121,10 @@ def _asked_of_given(project: Project, services: Mapping[str, Service]) -> Leaf:
     return Leaf(BROKER_ROLE, hosts, is_client=True)
 
 
-def _path(project: Project, variable: str) -> Path:
-    return project.directory / os.path.expanduser(project.variables[variable])  # noqa: PTH111 - pathlib's can raise
-
-
 def _given_files(project: Project) -> PemFiles:
     if missing := [name for name in (CA, CERT, KEY) if not project.variables.get(name)]:
         raise ConfigurationError(f"your own certificate needs {CA}, {CERT} and {KEY}. Set {missing[0]} in .env")
-    if pasted := [name for name in (CA, CERT, KEY) if "-----" in project.variables[name]]:
-        raise ConfigurationError(f"{pasted[0]} takes the path of a PEM file, not its content. Correct it in .env")
-    return PemFiles(*(_path(project, name) for name in (CA, CERT, KEY)))
+    return PemFiles(*(pem_file(project, name) for name in (CA, CERT, KEY)))
 
 
 def _generated_files(
@@ -144,7 +140,7 @@ def _generated_files(
         )
     if GIVEN in origins and not project.uses_tls:
         raise ConfigurationError(f"the TLS ports stay open for one more change. Until then keep {CA}, {CERT} and {KEY}")
-    more = _path(project, CA) if project.variables.get(CA) else None
+    more = pem_file(project, CA) if project.variables.get(CA) else None
     return local.ensure(place, _leaves(project, engine.nodes()), renew=anew, also_trusted=more)
 
 

@@ -98,7 +98,9 @@ def _of_stack(project: Project) -> Iterator[Path]:
     here, variables = project.directory, project.variables
     yield from (dotenv(here, variables), here / "tls", *here.glob("*.zip"))  # backups, even damaged ones
     yield from (here / name for name in directory.names())
-    yield from (here / variables[name] for name in (SECRETS, ENV_FILE, "TLS_KEY") if variables.get(name))
+    yield from (
+        here / variables[name] for name in (SECRETS, ENV_FILE, "TLS_KEY", "TLS_PUBLIC_KEY") if variables.get(name)
+    )
     yield from project.private_files()
 
 

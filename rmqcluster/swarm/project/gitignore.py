@@ -54,7 +54,9 @@ def _private(top: Path, environ: Mapping[str, str]) -> Iterator[Path]:
     """Those whose names are the user's choice."""
     variables = project.variables_here(top, environ)
     yield project.dotenv(top, environ)
-    yield from (top / variables[name] for name in (SECRETS, ENV_FILE, "TLS_KEY") if variables.get(name))
+    yield from (
+        top / variables[name] for name in (SECRETS, ENV_FILE, "TLS_KEY", "TLS_PUBLIC_KEY") if variables.get(name)
+    )
     for path in top.glob("*"):
         with suppress(OSError):
             if path.suffix != ".py" and path.is_file() and private_files.kind(path) in (Private.KEY, Private.BACKUP):

@@ -7,13 +7,15 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from rmqcluster.commands import UP
-from rmqcluster.pki.model import PemFiles, Trust
+from rmqcluster.pki.model import PemFiles, PublicCertificate, Trust
 from rmqcluster.rollout import tls
 from rmqcluster.rollout.tls import TlsStage
 from rmqcluster.swarm.facts import BROKER_ROLE, POSTGRES_ROLE, REDIS_ROLE, ROLE_LABEL, Service
 
 STAGE_LABEL = "rmqcluster.tls"
 TRUSTS, NEEDS, EXPIRES, ORIGIN = (f"{STAGE_LABEL}-{what}" for what in ("trusts", "needs", "expires", "origin"))
+PUBLIC, PUBLIC_NAMES = f"{STAGE_LABEL}-public", f"{STAGE_LABEL}-public-names"
+PUBLIC_SECRETS = ("tls_public_cert", "tls_public_key")
 TLS_CA_FILE = "/run/secrets/tls_ca"  # in each container that has TLS
 GENERATED, GIVEN = "generated", "given"
 SERVERS, CLIENTS = (BROKER_ROLE, REDIS_ROLE, POSTGRES_ROLE), ("scheduler", "worker")
@@ -28,6 +30,7 @@ class TlsSetup:
     files: Mapping[str, PemFiles]
     trust: Mapping[str, Trust]
     origin: str
+    public: PublicCertificate | None = None
 
     @property
     def ca(self) -> str:
@@ -40,6 +43,8 @@ class TlsSetup:
         found[TRUSTS] = " ".join(sorted(self.trust[BROKER_ROLE].trusts))
         if own := self.trust.get(role):
             found |= {NEEDS: " ".join(sorted(own.needs)), EXPIRES: own.expires.isoformat(), ORIGIN: self.origin}
+        if self.public and role == BROKER_ROLE:
+            found |= {PUBLIC: self.public.fingerprint, PUBLIC_NAMES: " ".join(self.public.names)}
         return found
 
 
@@ -104,13 +109,19 @@ def notes(setup: TlsSetup | None, services: Mapping[str, Service]) -> Iterator[s
         yield "TLS on, change 2 of 2: the plain ports close. Clients that still use them are cut off."
     needs = setup.labels(BROKER_ROLE)[NEEDS]
     if not stages or any(one.labels.get(NEEDS, needs) != needs for one in deployed):
-        yield f"Clients outside the stack have to trust {setup.ca}."
+        exception = ", unless they use a name of the public certificate" if setup.public else ""
+        yield f"Clients outside the stack have to trust {setup.ca}{exception}."
+    if setup.public and setup.public.fingerprint not in {service.labels.get(PUBLIC) for service in deployed}:
+        names = ", ".join(setup.public.names)
+        yield f"The public certificate is for {names}, and is valid until {setup.public.expires:%Y-%m-%d}."
 
 
 def reminders(setup: TlsSetup | None) -> Iterator[str]:
     """For the end of `up`, when the plan has scrolled away."""
     if setup and setup.wanted is not TlsStage.OFF:
         yield f"clients verify the servers with:  export RMQCLUSTER_TLS_CA={shlex.quote(setup.ca)}"
+        if setup.public:
+            yield f"except those of {', '.join(setup.public.names)}, which get the public certificate"
     if setup and setup.stage is not setup.wanted:
         yield _remaining(setup)
 

@@ -10,11 +10,12 @@ from rmqcluster.commands import Command
 from rmqcluster.config import parse, table
 from rmqcluster.config.settings import TlsMode, TlsSettings
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.pki.model import PublicCertificate
 from rmqcluster.rollout.tls import TlsStage
 from rmqcluster.swarm.compose.stack_file import role
 from rmqcluster.swarm.facts import BROKER_ROLE, POSTGRES_ROLE, REDIS_ROLE, STREAM_PORT, member_number
 from rmqcluster.swarm.project.ports import AMQP_PORTS, CONSOLE_PORTS, REDIS_PORTS, STREAM_TLS_PORT
-from rmqcluster.swarm.project.tls_stages import CLIENTS, SERVERS, TLS_CA_FILE, TlsSetup
+from rmqcluster.swarm.project.tls_stages import CLIENTS, PUBLIC_SECRETS, SERVERS, TLS_CA_FILE, TlsSetup
 from rmqcluster.swarm.project.wiring import Wiring, given
 
 _SCRATCH = "/tmp"  # noqa: S108 - a tmpfs of PostgreSQL's container alone
@@ -48,6 +49,8 @@ def wire(wired: Wiring, setup: TlsSetup) -> None:
         key = _mount(wired, service, f"tls_{whose}_key", str(files.key))
         if whose == BROKER_ROLE:
             _member(name, service, setup.stage, (cert, key), has_redis=REDIS_ROLE in own)
+            if setup.public:
+                _public_certificate(wired, name, service, setup.public)
         elif whose == REDIS_ROLE:
             _redis(service, setup.stage, cert, key)
         else:
@@ -90,6 +93,13 @@ def _member(name: str, service: dict[str, Any], stage: TlsStage, files: tuple[st
     if stage is TlsStage.ONLY:  # for rabbitmqctl in the operator's shell
         tls = TlsSettings(TlsMode.ONLY, Path(TLS_CA_FILE), Path(files[0]), Path(files[1]))
         environment[TOOL_ARGUMENTS] = tool_arguments(tls, str(environment.get(TOOL_ARGUMENTS) or ""))
+
+
+def _public_certificate(wired: Wiring, name: str, service: dict[str, Any], public: PublicCertificate) -> None:
+    cert_secret, key_secret = PUBLIC_SECRETS
+    cert = _mount(wired, service, cert_secret, str(public.cert))
+    key = _mount(wired, service, key_secret, str(public.key))
+    _set(name, service, {table.TLS_PUBLIC_CERT.name: cert, table.TLS_PUBLIC_KEY.name: key})
 
 
 def _client(name: str, service: dict[str, Any], *, has_postgres: bool) -> None:

@@ -1,0 +1,62 @@
+"""Has every TLS listener of the broker choose the public certificate by the name that a client asks for.
+
+rabbitmq.conf has no key for that, and advanced.config would replace the operator's `ssl_options` as a whole. But
+RabbitMQ reads a configuration schema from each application on its plugin path, and a schema can add one option.
+The application has no code and is never started.
+"""
+
+from pathlib import Path
+
+from rmqcluster.atomic import write_file
+from rmqcluster.broker.conf import plugins
+from rmqcluster.broker.erlang import quoted
+from rmqcluster.broker.version import Scripts
+from rmqcluster.config.public_certificate import name_pattern, served_names
+from rmqcluster.config.settings import Settings
+
+_APPLICATION = "rmqcluster_sni"
+_RESOURCE = f'{{application, {_APPLICATION}, [{{vsn, "1"}}, {{modules, []}}, {{applications, []}}]}}.\n'
+# MQTT, STOMP and streams share the first with AMQP.
+_TLS_OPTIONS = (
+    "rabbit.ssl_options",
+    "rabbitmq_management.ssl_config",
+    "rabbitmq_prometheus.ssl_config.ssl_opts",
+    "rabbitmq_web_mqtt.ssl_config",
+    "rabbitmq_web_stomp.ssl_config",
+)
+# `cacertfile` stays, so client certificates are still verified by the cluster's CA alone.
+_ENTRY = """
+{{mapping, "rmqcluster.sni.{options}", "{options}.sni_fun", [{{default, "on"}}]}}.
+{{translation, "{options}.sni_fun", fun(_) ->
+    fun(Name) ->
+        case re:run(Name, {pattern}, [{{capture, none}}]) of
+            match -> [{{certfile, {cert}}}, {{keyfile, {key}}}];
+            nomatch -> undefined
+        end
+    end
+end}}.
+"""
+
+
+def write(directory: Path, settings: Settings, scripts: Scripts) -> dict[str, str]:
+    """Write the application below `directory`, and return the variables with which the broker finds it.
+
+    Raises ConfigurationError and OSError.
+    """
+    names = served_names(settings.tls, settings.host)
+    if not names:
+        return {}
+    pattern = quoted(name_pattern(names, settings.host))
+    cert, key = (_code_points(str(path)) for path in (settings.tls.public_cert, settings.tls.public_key))
+    schema = "".join(_ENTRY.format(options=options, pattern=pattern, cert=cert, key=key) for options in _TLS_OPTIONS)
+    place = directory / "applications"
+    for name, content in ((f"ebin/{_APPLICATION}.app", _RESOURCE), (f"priv/schema/{_APPLICATION}.schema", schema)):
+        file = place / f"{_APPLICATION}-1" / name
+        file.parent.mkdir(parents=True, exist_ok=True)
+        write_file(file, content.encode())
+    return {"RABBITMQ_PLUGINS_DIR": ":".join(map(str, (*plugins.places(settings, scripts), place)))}
+
+
+def _code_points(path: str) -> str:
+    """An Erlang string that does not depend on the encoding in which the schema is read."""
+    return str([ord(character) for character in path])
