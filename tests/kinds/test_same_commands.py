@@ -31,7 +31,7 @@ READING = {
     "wait --whole": STATUS_KEYS,
     "health": "postgres rabbitmq redis verdict warnings",
     "queues": "auto_delete consumers durable growth_per_second leader mirrors name on_purpose online problem ready "
-    "replicas ring_buffer type unacknowledged vhost warnings",
+    "replicas ring_buffer type unacknowledged vhost warnings warnings_complete",
     "history": "actor at code epoch id kind operation rule text values",
     "explain": "do members monitor next now operation paused redis rules",
     "doctor": "about found level mend",
