@@ -177,6 +177,9 @@ class Bus:
         the message was passed on too often, and the errors of a publish. You must then settle the message yourself.
         """
         self._post.connection.check_process()
+        if isinstance(to, Peer) and to.account not in ("", self._hand_over.account):
+            # Inboxes are found by name within our account, so a namesake would get the message.
+            raise NotHandedOver(f"instance {to.name} uses another account; choose a peer of {self._hand_over.account}")
         ends_at = time.monotonic() + timeout
         able = [to] if isinstance(to, Peer) else self._able(to)
         for peer in random.sample(able, len(able)):

@@ -5,7 +5,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from threading import Event
 
 import pika
@@ -13,7 +13,18 @@ import pytest
 from cluster import Cluster
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.client import Bus, BusSettings, Cache, Message, Peer, Refused
+from rmqcluster.client import (
+    Bus,
+    BusSettings,
+    Cache,
+    Consumer,
+    Message,
+    NotHandedOver,
+    Peer,
+    Publisher,
+    Refused,
+    declare_queue,
+)
 from rmqcluster.client.letters import sealed
 
 INTERVAL_SECONDS = 1.0
@@ -197,3 +208,25 @@ def test_the_status_lists_the_instances_with_their_consoles(formed: Cluster) -> 
     with Bus("shop", settings(formed), console="https://shop.example/console"):
         wait_until(is_listed, KNOWN_SECONDS, "it is listed")
     wait_until(lambda: not is_listed(), KNOWN_SECONDS, "it is gone")
+
+
+def test_a_message_for_a_peer_of_another_account_does_not_reach_its_namesake(formed: Cluster) -> None:
+    formed.heal()
+    own = settings(formed)
+    declare_queue("app1.parcels", own.servers)
+    with (
+        Bus("sender", own) as sender,
+        Bus("packer", own) as packer,
+        packer.inbox() as inbox,
+        Publisher(own.servers) as publisher,
+        Consumer("app1.parcels", own.servers) as parcels,
+    ):
+        publisher.publish("app1.parcels", "", "parcel").result()
+        delivery = parcels.get(timeout=PATIENCE_SECONDS)
+        with pytest.raises(NotHandedOver, match="another account"):
+            sender.hand_over(delivery, replace(packer.me, account="app2"))
+
+        sender.hand_over(delivery, packer.me)
+        arrived = inbox.get(timeout=PATIENCE_SECONDS)
+        arrived.ack()
+    assert arrived.body == b"parcel"
