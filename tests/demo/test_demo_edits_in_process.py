@@ -6,9 +6,10 @@ from unittest.mock import Mock
 import pytest
 from test_demo_platform import rig  # noqa: F401
 
+from rmqcluster.broker.definitions.conversion import ConversionPlan
 from rmqcluster.demo import change, node, platform, setups
 from rmqcluster.errors import Busy, ExitCode
-from rmqcluster.operate.definitions import provisioning
+from rmqcluster.operate.definitions import planning, provisioning
 from rmqcluster.operate.definitions.applying import Agreed
 from rmqcluster.process.programs import Completed
 from rmqcluster.rollout.definitions import PLAN, arguments, from_json
@@ -80,3 +81,13 @@ def test_an_interrupted_wait_interrupts_the_rollout(cluster):
     cluster.apply.return_value.interrupted = True
     with pytest.raises(KeyboardInterrupt):
         applied()
+
+
+@pytest.mark.parametrize("has_unfinished", [True, False])
+def test_the_plan_names_a_conversion_that_it_would_finish(has_unfinished):
+    unchanged = Mock(differences=(), broker=Mock(definitions={"policies": [], "parameters": []}))
+    examined = planning.Examined(unchanged, ConversionPlan(), ConversionPlan(), True, False, has_unfinished)
+
+    plan = planning.summary(examined, remove_leftovers=False)
+
+    assert (plan.is_due, planning.FINISHES_CONVERSION in plan.warnings) == (has_unfinished, has_unfinished)

@@ -34,6 +34,7 @@ from rmqcluster.text import printable
 
 FILE_NAME = "definitions.json"  # of one that has none
 _POLICY_SECTIONS = ("policies", "parameters")
+FINISHES_CONVERSION = "this also finishes a conversion that was begun earlier; clients of its virtual host reconnect"
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +91,7 @@ def summary(examined: Examined, *, remove_leftovers: bool) -> DefinitionsPlan:
     conflicts = [str(one) for one in differences if one.action is Action.CONFLICT and one.cause is Cause.EDIT]
     refused = set(of_edits.refusals)
     passed_over = [f"not converted: {refusal}" for refusal in of_all.refusals if refusal not in refused]
+    unfinished = [FINISHES_CONVERSION] if examined.has_unfinished else []
     imports = any(one.is_due for one in differences) or Cause.EDIT in removed or not examined.is_recorded
     return DefinitionsPlan(
         rows=tuple(one.as_json() for one in sorted(differences, key=lambda one: list(Cause).index(one.cause))),
@@ -99,7 +101,7 @@ def summary(examined: Examined, *, remove_leftovers: bool) -> DefinitionsPlan:
         can_correct=converts_more or has_drift,
         correction=tuple(of_all.lines()) if converts_more else (),
         refusals=(*conflicts, *map(str, of_edits.refusals)),
-        warnings=(*passed_over, *_copied_policies(examined.compared)),
+        warnings=(*unfinished, *passed_over, *_copied_policies(examined.compared)),
     )
 
 
