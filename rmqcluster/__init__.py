@@ -1,3 +1,3 @@
 """The missing operator for RabbitMQ on Docker Swarm, coordinated by Redis."""
 
-__version__ = "0.13.1"
+__version__ = "0.14.0"

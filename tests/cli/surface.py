@@ -43,7 +43,7 @@ IMPORTED_BY_NAME = (
     "rmqcluster.tasks.definition.read",
 )
 PRINTS_JSON = {
-    **{name: f"watch/{name}" for name in ("doctor", "bundle")},
+    **{name: f"watch/{name}" for name in ("doctor", "bundle", "queues")},
     "logs": "watch/log_lines",
     **{name: f"applications/{name}" for name in ("bus", "drill")},
     "tasks": "tasks/commands",
@@ -171,7 +171,7 @@ def printed() -> Iterator[str]:
     for module, path in PRINTS_JSON.items():
         for node in ast.walk(ast.parse((ROOT / f"rmqcluster/cli/{path}.py").read_text())):
             is_call = isinstance(node, ast.Call) and ast.unparse(node.func) in ("echo_json", "echo_result")
-            is_document = isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "document"
+            is_document = isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) in ("document", "coverage")
             if is_call or is_document or (isinstance(node, ast.FunctionDef) and node.name in ("_document", "as_json")):
                 keys = [key for one in ast.walk(node) if isinstance(one, ast.Dict) for key in one.keys]
                 yield from (f"json of cli/{module} {key.value}" for key in keys if isinstance(key, ast.Constant))
