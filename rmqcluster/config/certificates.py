@@ -70,7 +70,8 @@ def check_pair(cert_setting: str, cert: Path, key_setting: str, key: Path) -> ss
     except OSError as error:
         what = "belongs to another certificate than" if "MISMATCH" in str(error) else "cannot be used with"
         raise ConfigurationError(
-            f"{key_setting}: {key} {what} {cert}; give that certificate's key as PEM, without a password"
+            f"{key_setting}: {key} {what} {cert}; give that certificate's key as PEM, without a password. "
+            f"If it is the right key, check {cert_setting}: the certificate must be intact and come before its issuers"
         ) from error
 
 
