@@ -112,6 +112,7 @@ def test_each_row_gives_its_field_the_declared_type():
     """A type checker cannot see this."""
     examples = dict(re.findall(r"(?m)^#?([A-Z][A-Z0-9_]*)=(.+)$", EXAMPLE))
     examples |= dict.fromkeys((table.TLS_CA.name, table.TLS_CERT.name, table.TLS_KEY.name), "/file.pem")
+    examples |= dict.fromkeys((table.TLS_PUBLIC_CERT.name, table.TLS_PUBLIC_KEY.name), "/file.pem")
     for row in (row for row in table.SETTINGS if row.record):
         hint = typing.get_type_hints(row.record)[row.field]
         kinds = typing.get_args(hint) if isinstance(hint, UnionType) else (hint,)

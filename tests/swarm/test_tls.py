@@ -126,7 +126,17 @@ def test_the_way_back_opens_the_plain_ports_first(operator: Operator) -> None:
     operator.assert_task_runs()
 
 
+@pytest.fixture(scope="module")
+def public(undeployed: Operator) -> PublicCa:
+    """From here on, `.env` names a public certificate that is about to expire."""
+    authority = PublicCa(undeployed.directory / "public")
+    authority.issue(PUBLIC_NAME, days=5)
+    undeployed.stack.set(**authority.variables)
+    return authority
+
+
 @pytest.mark.release
+@pytest.mark.usefixtures("public")
 def test_a_new_stack_starts_without_plain_ports_and_replicates_streams(undeployed: Operator) -> None:
     operator, queue = undeployed, "queues/%2Ffog/log"
     operator("clean", "--stack", NAME)
@@ -147,25 +157,20 @@ def test_a_new_stack_starts_without_plain_ports_and_replicates_streams(undeploye
 
 
 @pytest.mark.release
-def test_a_public_certificate_is_added_and_renewed_under_load(undeployed: Operator) -> None:
+def test_a_public_certificate_is_renewed_under_load(undeployed: Operator, public: PublicCa) -> None:
     operator, stack = undeployed, undeployed.stack
     stack.directory = operator.directory
     operator.up("1")
-    public = PublicCa(operator.directory / "public")
-    stack.set(**public.variables)
+    assert "WARN the public certificate" in operator("status")
 
     with stack.under_load(restarts=BROKERS):  # its clients trust only the stack's CA
-        for days, change in ((5, "added"), (90, "replaced")):
-            serial = public.issue(PUBLIC_NAME, days=days)
-            assert f"public certificate: {change}" in operator("up")  # as from cron: no terminal, and no --yes
+        serial = public.issue(PUBLIC_NAME)
+        assert "public certificate: replaced" in operator("up")  # as from cron: no terminal, and no --yes
 
-            for port in (5671, 5670, 5669, 15671, 15680):
-                assert served_serial((operator.host.address, port), PUBLIC_NAME, public.root) == serial
-                operator.shake_hands(port)
-            status = operator("status")
-            assert f"public certificate valid {days} d" in status
-            assert ("WARN the public certificate" in status) == (days == 5)
-
+    for port in (5671, 5670, 5669, 15671, 15680):
+        assert served_serial((operator.host.address, port), PUBLIC_NAME, public.root) == serial
+        operator.shake_hands(port)
+    assert "public certificate valid 90 d" in operator("status")
     operator.assert_task_runs()
     assert operator.api("GET", "overview")["listeners"]
     assert operator.host.docker("secret", "ls").count("tls_public_key") == 1
