@@ -229,4 +229,8 @@ def test_a_message_for_a_peer_of_another_account_does_not_reach_its_namesake(for
         sender.hand_over(delivery, packer.me)
         arrived = inbox.get(timeout=PATIENCE_SECONDS)
         arrived.ack()
+    with formed.channel(1) as channel:  # the cluster is shared
+        for queue in ("app1.parcels", "bus.app1.to.packer"):
+            channel.queue_delete(queue)
+        channel.exchange_delete("app1.parcels")
     assert arrived.body == b"parcel"
