@@ -143,7 +143,9 @@ def cluster(status: Status) -> Iterator[Finding]:
     """What `status` reports, so that both commands know the same states."""
     level = Level.WRONG if status.cluster_id else Level.WARN  # before the first start none is expected
     yield from (Finding("cluster", level, reason, do) for reason, do in status.findings)
-    yield from (Finding("cluster", Level.OK, note) for note in status.notes)
+    remedies = dict(status.warning_notes)
+    yield from (Finding("cluster", Level.WARN, note.removeprefix("WARN "), do) for note, do in remedies.items())
+    yield from (Finding("cluster", Level.OK, note) for note in status.notes if note not in remedies)
 
 
 def workload(report: WorkloadReport | None) -> Iterator[Finding]:

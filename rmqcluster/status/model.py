@@ -159,6 +159,7 @@ class Status:
     single_copies: SingleCopies | None = None
     operator_shell: Shell = PLAIN  # for which its commands are written
     workload: WorkloadReport | None = None  # its warnings change neither the verdict nor the exit code
+    warning_notes: tuple[tuple[str, str], ...] = ()  # those of `notes` that need action, each with its remedy
 
     @property
     def exit_code(self) -> ExitCode:

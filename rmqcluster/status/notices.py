@@ -74,4 +74,5 @@ def _note(what: str, days_left: dict[str, int | None], do: str, warning_days: in
     if short:
         days = min(short.values())
         when = f"expires in {days} day{'s' * (days > 1)}" if days else "has expired, or does within a day"
-        yield Note(f"WARN {what} of {' '.join(map(short_name, short))} {when}", do=do, harmless=True, essential=True)
+        reason = f"WARN {what} of {' '.join(map(short_name, short))} {when}"
+        yield Note(reason, do=do, harmless=True, essential=True, is_warning=True)

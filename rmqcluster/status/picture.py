@@ -33,6 +33,7 @@ class Note:
     by_monitor: bool = False
     essential: bool = False
     dont: str = ""  # in place of `do`
+    is_warning: bool = False  # harmless today, but not if it is left alone
 
 
 @dataclass(frozen=True, slots=True)

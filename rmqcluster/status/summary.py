@@ -137,6 +137,7 @@ def summarise(sources: Sources) -> Status:
         operation=_operation(picture),
         moved=_moved(sources),
         notes=_unique(note.reason for note in found if note.harmless),
+        warning_notes=tuple((in_full(note.reason), _advice(note, sources)) for note in found if note.is_warning),
         findings=tuple((in_full(note.reason), _advice(note, sources)) for note in bad if note.reason),
         inspected_seconds=picture.inspected_seconds,
         alarms=picture.alarms,

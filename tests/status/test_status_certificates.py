@@ -8,6 +8,7 @@ from status_builder import ALL, C, coordinator, status, store
 
 from rmqcluster.api.metrics import metrics_text
 from rmqcluster.core.certificates import TlsState
+from rmqcluster.operate import doctor_checks
 from rmqcluster.status.model import Verdict
 from rmqcluster.status.text import status_text
 from rmqcluster.store import fields
@@ -55,6 +56,12 @@ def test_a_short_one_is_a_warning_that_holds_up_no_rollout(of_c, words):
     found = with_tls(of_c)
     assert words in status_text(found)
     assert (found.verdict, found.not_whole, found.lacking) == (Verdict.HEALTHY, "", "")
+
+
+def test_doctor_warns_of_an_expiry_and_says_what_to_do():
+    [finding] = doctor_checks.cluster(with_tls(TlsState("only", 700, 3000, 13)))
+    assert (finding.level, finding.found) == ("warn", "the public certificate of c expires in 13 days")
+    assert finding.fix == "renew the public certificate: see docs/tls.md"
 
 
 def test_without_tls_nothing_is_claimed():
