@@ -76,6 +76,12 @@ def drain(view: StoreView, node: str) -> str | None:
     return _majority_without(view, node)
 
 
+def is_too_small_to_drain(view: StoreView, size: int) -> bool:
+    """Whether the majority needs every member, even once all `size` of them have joined."""
+    count = max(size, len(m.known(view)))
+    return majority_of(count) == count
+
+
 def revive(view: StoreView, node: str) -> str | None:
     """Its own supervisor does it, on a running broker."""
     said = view.announcements.get(node)

@@ -107,7 +107,7 @@ def drain(session: Session, mode: Mode, node: str, wait: bool, timeout: float) -
         raise click.UsageError("--wait and --no-wait contradict each other")
     view = session.store.snapshot()
     plan = plans.drain(view, node)
-    if plan.is_so or not wait:
+    if plan.is_so or not wait or guards.is_too_small_to_drain(view, session.settings.policy.size):
         return request_operation(session, mode, view, plan)
     return _run_plan(mode, plan, functools.partial(drain_when_safe, session, plan.request, timeout))
 

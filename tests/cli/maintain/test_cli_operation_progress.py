@@ -17,7 +17,7 @@ from support import wait_until
 from rmqcluster.core.actions import StartOperation
 from rmqcluster.core.model import View
 from rmqcluster.core.operations import OperationKind
-from rmqcluster.errors import StoreUnavailable
+from rmqcluster.errors import OperationRefused, StoreUnavailable
 from rmqcluster.operate import cookie_rotation, operation_progress
 from rmqcluster.store.redis_store import RedisStore
 
@@ -204,6 +204,19 @@ def test_f6_drain_waits_until_it_is_safe(bench: Bench, run: Run, quick: None) ->
     assert (code, text) == (0, "done: so it ended\n")
     assert "waiting until it is safe: refused: so it ended" in said
     assert len({seen.id for seen in played.seen}) == 2
+
+
+@pytest.mark.parametrize(("count", "size", "does_wait"), [(1, 1, False), (2, 2, False), (2, 3, True)])
+def test_drain_does_not_wait_if_the_majority_needs_every_member(bench, run, monkeypatch, count, size, does_wait):
+    monkeypatch.setenv("RMQCLUSTER_SIZE", str(size))
+    nodes = frozenset(NODES[:count])
+    for node in nodes:
+        bench.write_heartbeat(node, listed=nodes, view=View(nodes, nodes))
+    code, _, said = run("drain", "a", "--wait", "--timeout", "0", "--yes")
+
+    assert code == (75 if does_wait else OperationRefused.exit_code)
+    assert ("not safe within" in said) == does_wait
+    assert f"only {count - 1} of {count} members would serve" in said
 
 
 def test_f6_the_wait_for_a_safe_moment_is_bounded(bench: Bench, run: Run) -> None:
