@@ -187,7 +187,7 @@ class Tasks:
                     yield row.id.hex, result_of(row, return_exceptions)
 
     def wait(self, task: str, timeout: float | None) -> TaskOutcome:
-        """Until it has ended. Raises StillRunning, a TimeoutError."""
+        """Wait until the task has ended, and return its outcome. Raises StillRunning, a TimeoutError."""
         pool = self._pool
         return pool.run(waiting.outcome(pool.board, submit_now(task), timeout))
 
@@ -196,12 +196,12 @@ class Tasks:
         return self._pool.run(records.outcome(submit_now(task)))
 
     def cancel(self, task: str) -> None:
-        """The leader ends it within a second. Raises OperationRefused for one that has ended."""
+        """Ask the scheduler to cancel the task; it does so within a second. Raises OperationRefused if it has ended."""
         if not transactions.cancel_if_waiting(task, self._by):
             self._pool.run(records.cancel(task, self._by))
 
     def retry(self, task: str) -> str:
-        """A new task like one that has failed: what has ended stays as it is. Returns its id."""
+        """Submit a copy of a failed task, and return the new id. The failed task keeps its state and history."""
         return self._pool.run(records.retry(task, self._by))
 
     # What there is
@@ -218,7 +218,7 @@ class Tasks:
         return self._pool.run(records.rows(query, values))
 
     def look(self, task: str) -> dict[str, Any]:
-        """A task by column, and its attempts and history."""
+        """Return the task's row as a dict, with its attempts and its history."""
         return self._pool.run(records.look(submit_now(task)))
 
     def explain(self, task: str) -> str:
@@ -228,7 +228,7 @@ class Tasks:
     # The operator's side
 
     def apply(self, definitions: Sequence[Definition]) -> None:
-        """Add them, or change those that there are; others stay."""
+        """Add or update these definitions. All others stay as they are."""
         self._pool.run(catalog.apply(definitions, self._by))
 
     def differences(self, definitions: Sequence[Definition]) -> list[str]:

@@ -57,7 +57,7 @@ def _submit_to_stack(target: "StackTarget", payload: str, **_: object) -> int:
 @click.option("--priority", type=PRIORITY)
 @click.option("--not-before", help="A time like 2026-12-24T18:00, in UTC, or from now like +60 or +5m.")
 @click.option("--deadline", help="The same; after it the task expires.")
-@click.option("--wait", is_flag=True, help="Until it has ended, and print what it wrote.")
+@click.option("--wait", is_flag=True, help="Wait until the task has ended, and print its output.")
 @command_options(Endpoint.DATABASE, on_stack=_submit_to_stack)
 def submit(
     session: Session,
