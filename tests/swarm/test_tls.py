@@ -173,5 +173,6 @@ def test_a_public_certificate_is_renewed_under_load(undeployed: Operator, public
     assert "public certificate valid 90 d" in operator("status")
     operator.assert_task_runs()
     assert operator.api("GET", "overview")["listeners"]
-    assert operator.host.docker("secret", "ls").count("tls_public_key") == 1
+    # The load's gate had borrowed a member's secrets, and Swarm removes none that is in use.
     assert "up to date" in operator("up")
+    assert operator.host.docker("secret", "ls").count("tls_public_key") == 1

@@ -36,7 +36,10 @@ def test_only_members_get_it_and_a_renewal_asks_nothing(stack, public):
     assert "public certificate: added" in plan
     assert "tls_public" not in plan.lower()
     assert "will get" not in plan
+    first_key = added["rabbitmq1"]["names"]["tls_public_key"]
+    stack.swarm.known_secrets.add(first_key)  # as `docker stack deploy` does for a secret from a file
     assert "up to date" in stack.up()
+    assert first_key in stack.swarm.known_secrets
 
     public.issue(NAME)
     code, plan, errors = stack.run("up")
@@ -44,6 +47,7 @@ def test_only_members_get_it_and_a_renewal_asks_nothing(stack, public):
     assert "public certificate: replaced" in plan
     renewed = stack.descriptions()
     assert all(renewed[name]["names"]["tls_public_key"] != added[name]["names"]["tls_public_key"] for name in BROKERS)
+    assert first_key not in stack.swarm.known_secrets
 
     plan = stack.up(**dict.fromkeys(public.variables, ""))
     assert f"clients of {NAME} will no longer get a public certificate" in plan
