@@ -107,6 +107,8 @@ def test_the_meters_read_this_version_of_rabbitmq(formed):
     assert [member["node"] for member in report["members"]] == [formed.name(number) for number in formed.numbers]
 
 
+# Its applications have to keep their pace. Beside another cluster, the fleet can take the 90 s of a leak to connect.
+@pytest.mark.alone
 @pytest.mark.parametrize(
     ("series", "conf"),
     [
