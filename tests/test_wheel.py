@@ -90,7 +90,8 @@ def test_an_installation_outside_the_checkout_runs_the_demo(source: str) -> None
     with TemporaryDirectory(prefix="rmqcluster-test-") as name:
         home = Path(name)
         home.chmod(0o755)
-        url, program, demo = f"git+{TOP.as_uri()}", home / "venv/bin/rmqcluster", home / ".demo"
+        program, demo = home / "venv/bin/rmqcluster", home / ".demo"
+        url = TOP.as_uri().replace("file://", "git+file://localhost", 1)  # Debian 12's pip refuses one without a host
         if source == "wheel":
             run_in(home, TOP / "scripts/release.sh", "wheel", home)
             [url] = [wheel.as_uri() for wheel in home.glob("*.whl")]
