@@ -10,11 +10,13 @@ from pathlib import Path
 
 import pytest
 from public_ca import PublicCa, served_serial
+from robustness.on_swarm import GATE
 from stack import NAME, Stack
 from support import wait_until
 from swarms import Swarm
 
 from rmqcluster.swarm.deploy.inside import BROKERS
+from rmqcluster.swarm.engine import containers
 from rmqcluster.timed_http import login
 
 pytestmark = pytest.mark.timeout(1500)
@@ -156,7 +158,22 @@ def test_a_new_stack_starts_without_plain_ports_and_replicates_streams(undeploye
     wait_until(lambda: len(re.findall(r'"offset": ?0', operator(*status))) == 3, 45, "each replica has the message")
 
 
+@pytest.fixture
+def gate_without_secrets(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The load's gate borrows a member's secrets without needing them, and Swarm removes none that is in use."""
+    visiting = containers._visiting
+
+    def template_of(spec, argv, node, overrides):
+        template = visiting(spec, argv, node, overrides)
+        if tuple(argv[: len(GATE)]) == GATE:
+            del template["ContainerSpec"]["Secrets"]
+        return template
+
+    monkeypatch.setattr(containers, "_visiting", template_of)
+
+
 @pytest.mark.release
+@pytest.mark.usefixtures("gate_without_secrets")
 def test_a_public_certificate_is_renewed_under_load(undeployed: Operator, public: PublicCa) -> None:
     operator, stack = undeployed, undeployed.stack
     stack.directory = operator.directory
@@ -173,6 +190,5 @@ def test_a_public_certificate_is_renewed_under_load(undeployed: Operator, public
     assert "public certificate valid 90 d" in operator("status")
     operator.assert_task_runs()
     assert operator.api("GET", "overview")["listeners"]
-    # The load's gate had borrowed a member's secrets, and Swarm removes none that is in use.
-    assert "up to date" in operator("up")
     assert operator.host.docker("secret", "ls").count("tls_public_key") == 1
+    assert "up to date" in operator("up")
