@@ -62,6 +62,8 @@ def _mnesia_has_ended(cluster: Cluster, number: int) -> bool:
 
 @pytest.mark.proves("S4")
 @pytest.mark.release
+# The wiped member boots twice if its join target is the one that dies. Beside a Swarm, one boot can take a minute.
+@pytest.mark.alone
 def test_b17_disks_are_wiped_too_fast(formed: Cluster) -> None:
     """A second disk is lost before the first member has its replicas back: it is held, and nothing is forgotten for
     it; its good disk makes the cluster whole."""
