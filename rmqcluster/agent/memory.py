@@ -131,6 +131,16 @@ class Memory:
         if live != self.live:
             self.live, self.members_changed_at = live, now
 
+    def learn_of_commit(self, disk: Disk, view: StoreView) -> None:
+        """Remember that another node saw the founding on this disk committed, which Redis may have forgotten since.
+
+        Only a node with that cluster's data takes it over: blank nodes would pass it on beyond `clear --identity`.
+        """
+        if self.seen_cluster_id is not None or disk.kind is not model.DiskKind.UNCOMMITTED:
+            return
+        if any(announced.seen_cluster_id == disk.cluster_id for announced in view.announcements.values()):
+            self.seen_cluster_id = disk.cluster_id
+
     def count_roll_calls(self, age_seconds: float, policy: Policy) -> None:
         """Count those that begin in quick succession; one that gets twice as old as it has to ends the series."""
         began = age_seconds < self.roll_call_seconds
@@ -208,6 +218,7 @@ def observe(
     """One immutable snapshot of everything known."""
     if reading.view is not None:
         memory.learn(identity, now, reading.view)
+        memory.learn_of_commit(disk, reading.view)
         memory.count_roll_calls(reading.view.roll_call_seconds, policy)
     facts = answers.facts if broker.phase is BrokerPhase.READY else None
     is_newest = answers.provisioned_since >= memory.provisioned_at

@@ -134,6 +134,7 @@ class Announcement:
     answers: bool | None = None  # does its ready broker answer its supervisor? None unknown
     single_copies: SingleCopies | None = None  # of the lease holder. No note: older releases would be degraded by it
     plugin_data: PluginData | None = None  # of the lease holder, likewise
+    seen_cluster_id: str | None = None  # a committed cluster that it has met, unless it has a member's data
 
     @property
     def has_identity(self) -> bool:

@@ -80,6 +80,7 @@ def announcement(
         operations=frozenset(kind.value for kind in OperationKind),
         adopting=o.disk.adopting,
         answers=_answers(o),
+        seen_cluster_id=None if o.disk.kind is DiskKind.DATA else o.seen_cluster_id,
     )
 
 

@@ -164,6 +164,7 @@ _ANNOUNCEMENT = record(
     {
         flag: "drained adopting answers crash_loop",
         text: "trouble held_kind origin",
+        word: "seen_cluster_id",
         number: "size inspected_seconds generation restart_seconds",
         each(counted): "generations",
         _remarks: "notes findings later_notes",

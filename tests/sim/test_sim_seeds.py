@@ -22,8 +22,12 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
 
 @pytest.mark.parametrize(
     ("seed", "ways_out"),
-    [(930020, ("n2#7", "kill [590]")), (941702, ("n2#9", "load tables"))],
-    ids=["a joiner restarts with the data of an abandoned founding", "a joiner never finished its first boot"],
+    [(930020, ("n2#7", "kill [590]")), (941702, ("n2#9", "load tables")), (944363, ("n2#6", "[360]"))],
+    ids=[
+        "a joiner restarts with the data of an abandoned founding",
+        "a joiner never finished its first boot",
+        "only a blank node knows that a founding was committed",
+    ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:
     """The trace has to show the way out, or the seed no longer leads into that scene."""
