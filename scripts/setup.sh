@@ -2,7 +2,9 @@
 # Makes a Debian machine ready for the demo and the tests, and does nothing when it already is.
 #   setup.sh            Debian packages (as root), .venv, this package with its development tools
 #   setup.sh client     what the stack is looked after with: .venv with the packages that rmqcluster needs to run
-#   setup.sh docs       as without a word, and what the site of the documentation is built with
+#   setup.sh demo       what the demo and its tasks run: the servers, and .venv with this package and its extra "tasks"
+#   setup.sh tools      .venv, this package with its development tools, and no server
+#   setup.sh docs       as tools, and what the site of the documentation is built with
 #   setup.sh lint       as docs, and the linter of the status page's JavaScript and CSS
 #   setup.sh page       as without a word, and a browser with what the status page is tested with
 #   setup.sh packages   the Debian packages only
@@ -81,10 +83,12 @@ matrix_packages() {
   PATH=$PATH:/usr/sbin command -v pgbouncer >/dev/null || echo pgbouncer
 }
 
+needs_servers() { [[ ! $what =~ ^(client|tools|docs|lint)$ || -n $swarm$matrix ]]; }
+
 wanted_packages() {
-  [[ $what == client ]] || ! needs_debians_broker || echo rabbitmq-server
-  [[ $what == client ]] || has_redis || echo redis-server
-  [[ $what == client ]] || has_postgres || echo postgresql
+  ! needs_servers || ! needs_debians_broker || echo rabbitmq-server
+  ! needs_servers || has_redis || echo redis-server
+  ! needs_servers || has_postgres || echo postgresql
   [[ $what != page ]] || command -v chromium >/dev/null || echo chromium
   venv_works || find_python print_python_with_venv >/dev/null || echo python3-venv
   [[ -z $swarm ]] || swarm_packages
@@ -149,7 +153,7 @@ install_packages() {
   mapfile -t wanted < <(wanted_packages | sort -u)
   ((${#wanted[@]})) || return 0
   command -v apt-get >/dev/null || die "missing: ${wanted[*]}. This is no Debian system; install them, then run again."
-  if ((EUID != 0)) && [[ $what == client ]]; then
+  if ((EUID != 0)) && ! needs_servers; then
     die "missing Debian packages: ${wanted[*]}. Type:  sudo apt-get install ${wanted[*]}"
   fi
   ((EUID == 0)) || die "missing Debian packages: ${wanted[*]}. Type:  sudo RABBITMQ=${RABBITMQ:-auto} $PWD/scripts/setup.sh packages${swarm:+ swarm}${matrix:+ matrix}"
@@ -200,13 +204,15 @@ pip_install() {
   done
 }
 
+link_project() { pip_install --no-deps --no-build-isolation --config-settings editable_mode=compat -e .; }
+
 install_project() {
   is_installed dev && return 0
   say "installing the project into .venv"
   rm -f "$STAMP"
   # The lock is complete. Resolving it, an older pip takes an extra such as psycopg[pool] for an unpinned requirement.
   pip_install --require-hashes --no-deps -r requirements/dev.txt
-  pip_install --no-deps --no-build-isolation --config-settings editable_mode=compat -e .
+  link_project
   { stamp_of dev && stamp_of runtime; } >"$STAMP"
 }
 
@@ -224,21 +230,32 @@ install_more() {
   stamp_of "$1" >>"$STAMP"
 }
 
+install_demo() {
+  is_installed dev && return 0
+  install_client
+  install_more tasks "tasks are run"
+  is_installed build && return 0
+  pip_install --require-hashes -r requirements/build.txt
+  link_project
+  stamp_of build >>"$STAMP"
+}
+
 what=all swarm='' matrix=''
 for word in "$@"; do
   case "$word" in
-    packages | client | docs | lint | page) what=$word ;;
+    packages | client | demo | tools | docs | lint | page) what=$word ;;
     swarm) swarm=yes ;;
     matrix) matrix=yes ;;
-    *) die "usage: setup.sh [client | docs | lint | page | packages] [swarm] [matrix]" 64 ;;
+    *) die "usage: setup.sh [client | demo | tools | docs | lint | page | packages] [swarm] [matrix]" 64 ;;
   esac
 done
 
 install_packages
-[[ $what == client ]] || add_broker_user
+! needs_servers || add_broker_user
 case $what in
-  all) make_venv && install_project ;;
+  all | tools) make_venv && install_project ;;
   client) make_venv && install_client ;;
+  demo) make_venv && install_demo ;;
   docs) make_venv && install_project && install_more docs "the documentation is built" ;;
   lint)
     make_venv && install_project && install_more docs "the documentation is built" &&

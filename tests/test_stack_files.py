@@ -37,6 +37,13 @@ def test_the_site_is_built_with_what_is_there() -> None:
     assert {name for name in docs if name.split("==")[0] in shared} <= dev.keys()
 
 
+def test_the_demo_installs_a_part_of_what_the_tests_run_on() -> None:
+    """Both share .venv, and whichever is installed second must change no version."""
+    demo = {**_pinned("runtime.txt"), **_pinned("tasks.txt"), **_pinned("build.txt")}
+
+    assert demo.keys() < _pinned("dev.txt").keys()
+
+
 def test_each_secret_is_named_after_its_variable() -> None:
     """Secrets come from outside under a name with a hash; none is in an environment, a command or a file of ours."""
     text = (TOP / "compose.yml").read_text()
