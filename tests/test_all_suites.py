@@ -241,6 +241,29 @@ def test_the_release_suite_passes_only_whole_and_on_a_commit(project):
     assert "of 2 tests, 1 stale" in project.said
 
 
+def test_a_fix_after_a_whole_pass_needs_ci_and_its_subject(project):
+    release_test = "import pytest\n@pytest.mark.release\ndef test_{}(): pass\n"
+    fix = ("--release", "--fix", "tests/matrix/test_b.py")
+    (project.root / "tests/test_other.py").write_text(release_test.format("other"))
+    whole = project.commit()
+    assert project.run(*fix) == (1, [])
+    assert "no whole pass" in project.said
+    assert project.run("--release") == (0, ["test_b", "test_fast", "test_other"])
+
+    (project.root / "product.py").write_text("# fixed")
+    (project.root / "tests/matrix/test_new.py").write_text(release_test.format("new"))
+    fixed = project.commit()
+    assert project.run("--release", "--fix") == (2, [])
+    assert project.run(*fix, "--skip-stale") == (1, ["test_new"])
+    assert project.run(*fix) == (0, ["test_b", "test_fast"])
+    assert f"passed whole on {whole}.\nThe fix {fixed} has passed" in project.said
+    assert f"last run on {fixed}: matrix (2), fast (1)\n  last run on {whole}: slow (1)" in project.said
+
+    project.git("checkout", "--quiet", f"{whole}~")
+    assert project.run(*fix) == (1, [])
+    assert "no whole pass" in project.said
+
+
 def test_two_clusters_of_one_file_run_side_by_side_on_ports_of_their_own(project):
     (project.root / "tests/matrix/test_a.py").write_text(SIDE_BY_SIDE)
 

@@ -177,28 +177,46 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--list", action="store_true", help="run nothing")
     parser.add_argument("--skip-stale", action="store_true", help="leave out what has passed on other code")
     parser.add_argument("--jobs", type=int, choices=(1, 2), default=1, help="so many clusters at a time")
-    return parser.parse_args()
+    parser.add_argument("--fix", action="store_true", help="after a whole pass, only the tests of CI and those named")
+    asked = parser.parse_args()
+    if asked.fix and not (asked.release and asked.only):
+        parser.error('name the suites or paths of the fix\'s subject: make test-release FIX=1 ONLY="robustness"')
+    return asked
+
+
+def _judge_release(
+    rows: Sequence[Row], results: Results, commit: str, obstacle: str, fixed: Sequence[str]
+) -> tuple[bool, str]:
+    """Whether it has passed, and the verdict. `fixed` names the subjects of a fix that follows a whole pass."""
+    if failure := report.release_failure(report.due_after_fix(rows, fixed) if fixed else rows, commit, obstacle):
+        return False, failure
+    if fixed:
+        return True, report.fix_verdict(rows, commit, results.whole_pass(), fixed)
+    results.write_whole_pass(commit)
+    return True, report.whole_verdict(rows, commit)
 
 
 def main() -> int:
     asked, root = _arguments(), Path.cwd()
     reset_signals(pass_on_nohup=True)
     results, checkout = Results(root / (os.environ.get(VARIABLE) or DEFAULT_DIRECTORY), os.environ), Checkout(root)
+    if asked.fix and not (results.whole_pass() and checkout.descends_from(results.whole_pass())):
+        raise SystemExit(f"{results.directory} records no whole pass before this commit. Type:  make test-release")
+    choose = report.due_after_fix if asked.fix else _chosen
     cases, run = _collect(root, asked.only, asked.release), Run(root, results, checkout)
     if not asked.list:
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:  # under nohup it goes on
                 signal.signal(number, lambda *_: run.interrupted.set())
         done = (Standing.PASSED, Standing.STALE) if asked.skip_stale else (Standing.PASSED,)
-        chosen = _chosen(report.survey(cases, results, checkout), asked.only)
+        chosen = choose(report.survey(cases, results, checkout), asked.only)
         run.run([row for row in chosen if row.standing not in done], asked.jobs)
     current = Checkout(root)  # an edit during the run may have reached its tests
     rows = report.survey(cases, results, current)
-    print(*report.open_tests(_chosen(rows, asked.only), results), "", *report.table(rows), sep="\n")
+    print(*report.open_tests(choose(rows, asked.only), results), "", *report.table(rows), sep="\n")
     if asked.release:
-        has_passed, verdict = report.release_verdict(
-            rows, current.commit, _obstacle(checkout, current, run.broken_jobs)
-        )
+        obstacle = _obstacle(checkout, current, run.broken_jobs)
+        has_passed, verdict = _judge_release(rows, results, current.commit, obstacle, asked.only if asked.fix else ())
         print(f"\n{verdict}")
     else:
         has_passed = not _has_open_tests(rows) and not run.broken_jobs

@@ -11,6 +11,7 @@ from tempfile import NamedTemporaryFile
 
 PYTEST = (sys.executable, "-m", "pytest")
 NO_TESTS = 5  # an exit code of pytest
+EVERY_LEVEL = "slow or not slow"  # without a choice, pytest takes only the quick tests
 COLLECT_SECONDS = 300.0
 PLUGIN = {"PYTEST_PLUGINS": "tests.suites.plugin"}
 LISTING, SELECTION = "TEST_LISTING", "TEST_SELECTION"  # the plugin's variables; each names a file
@@ -51,8 +52,12 @@ class Case:
         return next((name for name, path in PROGRAMS.items() if path == self.id), by_marker)
 
     @property
+    def is_ci(self) -> bool:
+        return self.suite == FAST or "smoke" in self.markers
+
+    @property
     def is_release(self) -> bool:
-        return self.suite == FAST or "release" in self.markers or "smoke" in self.markers
+        return self.is_ci or "release" in self.markers
 
     def is_within(self, name: str) -> bool:
         """`name` is a suite, a directory, a file, a class, a function or this very test."""
@@ -67,10 +72,10 @@ def path_of(test_id: str) -> str:
 
 
 def collect(root: Path, paths: Sequence[str]) -> list[Case]:
-    """In the order in which pytest runs them. Without paths, what a plain `pytest` finds."""
+    """In the order in which pytest runs them. Without paths, all that are outside the suites with a directory."""
     with NamedTemporaryFile("r") as listing:
         done = subprocess.run(
-            [*PYTEST, "--collect-only", "-qq", "--assert=plain", *paths],
+            [*PYTEST, "--collect-only", "-qq", "--assert=plain", "-m", EVERY_LEVEL, *paths],
             cwd=root,
             env={**os.environ, **PLUGIN, LISTING: listing.name, "TEST_RESULTS": ""},
             capture_output=True,

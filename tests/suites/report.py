@@ -1,6 +1,6 @@
 """Where every test stands, and the text that says so."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
@@ -56,17 +56,43 @@ def table(rows: Sequence[Row]) -> list[str]:
     return lines
 
 
-def release_verdict(rows: Sequence[Row], commit: str, obstacle: str) -> tuple[bool, str]:
-    """Whether the release suite has passed, and the sentence. `obstacle` speaks against it although every test has."""
+def due_after_fix(rows: Sequence[Row], subjects: Sequence[str]) -> list[Row]:
+    """The tests that have to pass on a fix: those of CI, those of its subjects, and any without an earlier pass."""
+    return [
+        row
+        for row in rows
+        if row.case.is_ci or any(map(row.case.is_within, subjects)) or row.standing is not Standing.STALE
+    ]
+
+
+def release_failure(rows: Sequence[Row], commit: str, obstacle: str) -> str:
+    """Why the release suite has not passed, or nothing. `obstacle` speaks against it although every test has."""
     counts = Counter(row.standing for row in rows)
     if missing := [f"{counts[name]} {name}" for name in Standing if counts[name] and name is not Standing.PASSED]:
-        return False, f"The release suite has NOT passed on {commit}: of {len(rows)} tests, {', '.join(missing)}."
-    if obstacle:
-        return False, f"The release suite has NOT passed on one commit: {obstacle}."
+        return f"The release suite has NOT passed on {commit}: of {len(rows)} tests, {', '.join(missing)}."
+    return f"The release suite has NOT passed on one commit: {obstacle}." if obstacle else ""
+
+
+def fix_verdict(rows: Sequence[Row], commit: str, whole_pass: str, subjects: Sequence[str]) -> str:
+    """Names both commits, and the jobs whose tests last ran on each."""
+    lines = [
+        f"The release suite has passed whole on {whole_pass}.",
+        f"The fix {commit} has passed the tests of CI and of {', '.join(subjects)}.",
+    ]
+    by_commit = defaultdict(list)
+    for row in rows:
+        by_commit[row.result.commit].append(row.case)
+    for ran_on, cases in by_commit.items():
+        jobs = ", ".join(f"{job.name} ({len(job.cases)})" for job in schedule.jobs(cases))
+        lines.append(f"  last run on {ran_on}: {jobs}")
+    return "\n".join(lines)
+
+
+def whole_verdict(rows: Sequence[Row], commit: str) -> str:
     verdict = f"The release suite has passed whole on {commit}: {len(rows)} tests in {_minutes(rows):.1f} minutes."
     if earlier := [row for row in rows if row.result and row.result.commit != commit]:
         verdict += f" {len(earlier)} of them ran on {_commits(earlier)}, which differs in nothing that they depend on."
-    return True, verdict
+    return verdict
 
 
 def _minutes(rows: Iterable[Row]) -> float:

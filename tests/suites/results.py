@@ -18,6 +18,7 @@ from .catalog import path_of
 
 VARIABLE = "TEST_RESULTS"
 DEFAULT_DIRECTORY = ".test-results"
+WHOLE_PASS = "whole-pass"
 GIT_SECONDS = 60.0
 # The variables that choose what the tests run on, each with the values that mean its default.
 PLATFORM = {"RABBITMQ": ("auto", "4.2"), "SUITE": ("sid",), "ENGINE": (), "VERSIONS": ()}
@@ -91,6 +92,9 @@ class Checkout:
             self._fingerprints[path] = hashlib.sha256(self._code.digest() + read + own).hexdigest()[:20]
         return self._fingerprints[path]
 
+    def descends_from(self, commit: str) -> bool:
+        return any(ancestor.startswith(commit) for ancestor in self._git("rev-list", "HEAD").split())
+
     def _with_imports(self, path: str) -> set[str]:
         names, unread = set(), {path} & self._tests.keys()
         while unread:
@@ -149,6 +153,16 @@ class Results:
         name = re.sub(r"\W+", "-", test_id.partition("::")[2], flags=re.ASCII)[:80].strip("-")
         digest = hashlib.sha256(test_id.encode()).hexdigest()[:8]
         return self._record(path_of(test_id)).with_suffix(f".{name}.{digest}.txt")
+
+    def whole_pass(self) -> str:
+        """The commit on which the release suite last passed whole, or nothing."""
+        try:
+            return (self.directory / WHOLE_PASS).read_text().strip()
+        except FileNotFoundError:
+            return ""
+
+    def write_whole_pass(self, commit: str) -> None:
+        (self.directory / WHOLE_PASS).write_text(f"{commit}\n")
 
     def _record(self, path: str) -> Path:
         return self.directory / Path(path.removeprefix("tests/")).with_suffix(".jsonl")

@@ -32,7 +32,7 @@ class Job:
     def command(self) -> list[str]:
         """It finds at least this job's tests. The plugin leaves out the others."""
         if self.suite == FAST:
-            return ["make", "test"]
+            return ["make", "test", "FULL=1"]
         if self.suite in PROGRAMS:
             return [sys.executable, "-m", f"tests.{self.suite}"]
         return [*PYTEST, "--durations=15", *dict.fromkeys(case.path for case in self.cases)]
