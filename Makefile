@@ -56,9 +56,9 @@ export RABBITMQ ?= auto
 # wins over .env.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup client all plan up scale rotate finalize convert down render restart clean build env status health rabbitmq redis postgres rabbitmq-cli redis-cli \
+.PHONY: help setup client demo-setup tools all plan up scale rotate finalize convert down render restart clean build env status health rabbitmq redis postgres rabbitmq-cli redis-cli \
 	postgres-cli logs logs-follow tasks workers submit debug monitor rabbitmq-ui rabbitmq-purge redis-flush redis-clear-cluster \
-	postgres-create-db postgres-drop-db backup restore demo demo-status demo-kill demo-start demo-down test test-slow test-smoke test-failover test-swarm \
+	postgres-create-db postgres-drop-db backup restore demo demo-status demo-kill demo-start demo-down test-quick test test-slow test-smoke test-failover test-swarm \
 	test-versions test-matrix test-page test-all lint bench sim chaos mutants past-faults docs
 
 help: ## show this list
@@ -70,6 +70,12 @@ setup: ## install what is missing: Debian packages (as root), .venv, development
 
 client:
 	@scripts/setup.sh client
+
+demo-setup:
+	@scripts/setup.sh demo
+
+tools:
+	@scripts/setup.sh tools
 
 ##@ the stack on Docker Swarm, from any manager (STACK=fog ENV_FILE=.env; YES=1 answers for scripts)
 
@@ -187,28 +193,33 @@ postgres-drop-db: client ## delete a database with everything in it (DB=schedule
 
 ##@ the demo: a real cluster on this machine, no Docker
 
-demo: setup ## form it, or roll out a change (NODES=1|3|5|7; RABBITMQ=3.13|4.1|4.2|system; TASKS=1 with a scheduler and workers; TLS=1|both|0)
+demo: demo-setup ## form it, or roll out a change (NODES=1|3|5|7; RABBITMQ=3.13|4.1|4.2|system; TASKS=1 with a scheduler and workers; TLS=1|both|0)
 	@$(DEMO_COMMAND) up $(OF_DEMO) $(if $(call is_on,$(TASKS)),--tasks) $(ASKED)
 
-demo-status: setup ## its members, master and verdict
+demo-status: demo-setup ## its members, master and verdict
 	@$(DEMO_COMMAND) status
 
-demo-kill: setup ## SIGKILL one member's supervisor and broker (NODE=2)
+demo-kill: demo-setup ## SIGKILL one member's supervisor and broker (NODE=2)
 	@$(DEMO_COMMAND) kill '$(NODE)'
 
-demo-start: setup ## start a killed member again and wait until it is back (NODE=2)
+demo-start: demo-setup ## start a killed member again and wait until it is back (NODE=2)
 	@$(DEMO_COMMAND) start '$(NODE)'
 
-demo-down: setup ## stop the demo and remove its data
+demo-down: demo-setup ## stop the demo and remove its data
 	@$(DEMO_COMMAND) down
 
 ##@ tests and tools
 
-test: setup ## run the tests, those with real brokers beside the fast ones (TESTS=tests/core for some; RABBITMQ=)
-	@$(PYTHON) -m compileall -q rmqcluster # once, not in each of the hundreds of commands that the tests start
-	@env -u PYTHONDONTWRITEBYTECODE $(PYTHON) -m pytest $(or $(TESTS),-m 'not slow' --exitfirst --durations=15 $(IN_PARALLEL))
+# Once, not in each of the hundreds of commands that the tests start.
+COMPILED_PYTEST = $(PYTHON) -m compileall -q rmqcluster && env -u PYTHONDONTWRITEBYTECODE $(PYTHON) -m pytest
 
-test-slow: setup ## what make test leaves out: more schedules, and variants that take long and rarely break
+test-quick: tools ## the tests of a bare pytest, in parallel: no server, no root, about two minutes
+	@$(COMPILED_PYTEST) --exitfirst $(IN_PARALLEL) --numprocesses=3
+
+test: setup ## also the main paths on real servers (TESTS=tests/core for some; FULL=1 adds those marked ci; RABBITMQ=)
+	@$(COMPILED_PYTEST) $(or $(TESTS),-m 'not slow$(if $(call is_on,$(FULL)),, and not ci)' --exitfirst --durations=15 $(IN_PARALLEL))
+
+test-slow: setup ## what make test FULL=1 leaves out: more schedules, and variants that take long and rarely break
 	@$(PYTHON) -m pytest -m slow
 
 test-smoke: setup ## one upgrade, switch to TLS, rotation, conversion and restore on three members
@@ -236,10 +247,10 @@ test-swarm: setup ## deploy the stack to real Swarms in network namespaces and b
 RUN_SUITES = $(PYTHON) -m tests.suites $(foreach name,$(ONLY),'$(name)') $(if $(call is_on,$(LIST)),--list) \
 	$(if $(call is_on,$(SKIP_STALE)),--skip-stale)
 
-test-release: setup ## what a release has to pass, for hours, as root; goes on where it stopped (variables as for test-all; JOBS=1)
+test-release: setup ## what a release has to pass, for hours, as root; goes on where it stopped (variables as for test-all; JOBS=1; FIX=1 ONLY=subject after a whole pass)
 	@$(if $(call is_on,$(LIST)),,scripts/setup.sh page swarm matrix)
 	@$(PYTHON) -m compileall -q rmqcluster
-	@$(RUN_SUITES) --release --jobs '$(or $(JOBS),2)'
+	@$(RUN_SUITES) --release --jobs '$(or $(JOBS),2)' $(if $(call is_on,$(FIX)),--fix)
 
 test-all: setup ## every suite, for hours, as root; goes on where it stopped (LIST=1 only reports; ONLY=swarm or a path; SKIP_STALE=1; JOBS=2)
 	@$(if $(call is_on,$(LIST)),,scripts/setup.sh page swarm matrix && RABBITMQ=3.10 scripts/setup.sh packages)
@@ -262,10 +273,10 @@ lint: ## ruff, mypy, the import rules, the status page's JavaScript and CSS, the
 bench: setup ## measure on this machine and write docs/benchmarks.md
 	@$(PYTHON) -m bench
 
-sim: setup ## run seeded fault schedules in virtual time (SEEDS=1000), or replay one with its trace (SEED=17)
+sim: tools ## run seeded fault schedules in virtual time (SEEDS=1000), or replay one with its trace (SEED=17)
 	@$(PYTHON) -m tests.sim $(if $(SEED),--seed '$(SEED)',--seeds '$(SEEDS)')
 
-mutants: setup ## break each condition of the rule tables in turn; exit 1 if a change fails no test (ONLY=830)
+mutants: tools ## break each condition of the rule tables in turn; exit 1 if a change fails no test (ONLY=830)
 	@$(PYTHON) -m tests.mutants $(if $(ONLY),--only '$(ONLY) ')
 
 past-faults: setup ## put each fault of the past back into a copy; exit 1 if its test misses it (ONLY=NAME; CHECK=1 only tries the patches)

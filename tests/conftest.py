@@ -5,15 +5,15 @@ import os
 import sys
 from collections.abc import Iterator
 
+import needs
 import parallel
 import pytest
 from inherited_signals import reset_signals
+from needs import needs_broker, needs_postgres, needs_redis  # noqa: F401 - fixtures
 from suites import results
 from suites.recorder import Recorder
 
-from rmqcluster.broker.version import find_scripts
-from rmqcluster.demo import rabbitmq, tcp_ports
-from rmqcluster.errors import RmqclusterError
+from rmqcluster.demo import tcp_ports
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -31,14 +31,10 @@ def pytest_configure(config: pytest.Config) -> None:
     os.environ["PATH"] += os.pathsep + os.path.dirname(sys.executable)
     # In this directory a command means its stack, and the machine's engine may run a real one of that name.
     os.environ["DOCKER_HOST"] = f"unix://{config.rootpath}/tests/no-engine.sock"
-    try:
-        rabbitmq.activate()
-    except RmqclusterError as error:
-        raise pytest.UsageError(str(error)) from error
 
 
-def pytest_report_header() -> str:
-    return str(find_scripts(os.environ))
+def pytest_report_header(config: pytest.Config) -> list[str]:
+    return ["only the quick tests, which need no server; for more, type: make test"] if needs.is_bare(config) else []
 
 
 def pytest_sessionstart(session: pytest.Session) -> None:
@@ -58,6 +54,7 @@ def pytest_collection() -> Iterator[None]:
 
 @pytest.hookimpl(tryfirst=True)  # before the recorder reads the markers
 def pytest_itemcollected(item: pytest.Item) -> None:
+    needs.mark(item)
     if item.get_closest_marker("release"):
         item.add_marker(pytest.mark.slow)
     # For `-m 'proves(id="S8")'`: pytest matches only the keyword arguments of a marker.
@@ -65,9 +62,17 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker(pytest.mark.proves(id=guarantee))
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """What needs no server runs first, then single brokers, then whole clusters: a mistake shows early."""
+    if needs.is_bare(config):
+        config.hook.pytest_deselected(items=[item for item in items if not needs.is_quick(item)])
+        items[:] = filter(needs.is_quick, items)
     items.sort(key=_slowness)
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    if not session.config.option.collectonly:
+        needs.provide_rabbitmq(session.items)
 
 
 def _slowness(item: pytest.Item) -> int:

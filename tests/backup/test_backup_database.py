@@ -27,7 +27,7 @@ TASKS = "select id, payload, state from task order by number"
 
 
 @pytest.fixture(scope="module")
-def server():
+def server(needs_postgres):
     with postgres() as found:
         yield found
 

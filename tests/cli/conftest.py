@@ -17,7 +17,7 @@ from rmqcluster.cli.main import run as run_command
 
 
 @pytest.fixture(scope="session")
-def cli_redis(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RedisServer]:
+def cli_redis(tmp_path_factory: pytest.TempPathFactory, needs_redis: None) -> Iterator[RedisServer]:
     with redis_server(tmp_path_factory.mktemp("cli-redis")) as running:
         yield running
 

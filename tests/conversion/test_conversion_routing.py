@@ -78,7 +78,7 @@ class Vhost:
 
 
 @pytest.fixture(scope="module")
-def member():
+def member(needs_broker):
     cluster = Cluster.formed(1)
     try:
         cluster.ctl(1, "enable", *PLUGINS, "rabbitmq_sharding", tool="rabbitmq-plugins")

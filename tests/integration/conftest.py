@@ -11,12 +11,6 @@ from rmqcluster.client.servers import Servers
 Make = Callable[..., Cluster]
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    for item in items:
-        if item.path.parent.name == "integration":
-            item.add_marker(pytest.mark.broker)
-
-
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
     """Three nodes of which nothing runs yet, not even Redis."""

@@ -32,7 +32,8 @@ SIGNS = {
 
 def make(*words: str, **environment: str) -> subprocess.CompletedProcess[str]:
     """Only prints what it would run."""
-    argv = ["make", "--no-print-directory", "-C", str(TOP), "-n", "-o", "setup", "-o", "client", *words]
+    installed = ["-o", "setup", "-o", "client", "-o", "demo-setup"]
+    argv = ["make", "--no-print-directory", "-C", str(TOP), "-n", *installed, *words]
     variables = {"PATH": "/usr/local/bin:/usr/bin:/bin", **environment}
     return subprocess.run(argv, capture_output=True, text=True, timeout=20, check=False, env=variables)
 

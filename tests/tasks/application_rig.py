@@ -29,7 +29,7 @@ async def greet(name: str, payload: str = "", key: str = "") -> str:
 
 
 @pytest.fixture(scope="module")
-def server():
+def server(needs_postgres):
     with postgres() as found:
         yield found
 

@@ -15,7 +15,7 @@ NUMBERS = itertools.count()
 
 
 @pytest.fixture(scope="package")
-def member():
+def member(needs_broker):
     cluster = Cluster.formed(1)
     yield cluster
     cluster.close()

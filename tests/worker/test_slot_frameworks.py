@@ -81,7 +81,7 @@ def plain(number):
 
 
 @pytest.fixture(scope="module")
-def server():
+def server(needs_postgres):
     with postgres() as found:
         found.blank()
         yield found

@@ -1,6 +1,5 @@
 """The meter's own logic, in an Erlang VM without a broker."""
 
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -9,10 +8,10 @@ import pytest
 from rmqcluster.broker.erlang import SMALL_VM
 from rmqcluster.broker.workload import sampler
 
+pytestmark = pytest.mark.erlang
+
 
 def assert_in_erlang(module, matches):
-    if shutil.which("erl") is None:
-        pytest.skip("needs Erlang")
     program = f"""try
         [begin {{ok, M, Code}} = compile:file(M, [binary, export_all]), code:load_binary(M, "", Code) end
             || M <- [rmqcluster_meter_tools, {module}]],

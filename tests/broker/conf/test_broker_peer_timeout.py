@@ -1,7 +1,6 @@
 """RMQCLUSTER_PEER_TIMEOUT_SECONDS, from the environment to the kernel."""
 
 import os
-import shutil
 import socket
 import subprocess
 
@@ -18,7 +17,7 @@ io:write([begin
     Limit end || Key <- [inet_dist_listen_options, inet_dist_connect_options]]), halt()."""
 
 
-@pytest.mark.skipif(shutil.which("erl") is None, reason="Erlang is not installed")
+@pytest.mark.erlang
 @pytest.mark.parametrize(("given", "milliseconds"), [("", 1500), ("35", 35_000), ("0", 0)])
 def test_the_peer_timeout_reaches_the_sockets(tmp_path, given, milliseconds):
     settings = load({"RMQCLUSTER_PEER_TIMEOUT_SECONDS": given}, None, role="client")

@@ -13,17 +13,12 @@ from rmqcluster.config.settings import Paths
 from rmqcluster.errors import ConfigurationError
 
 CASES = 400
+QUOTES_SINCE = (3, 13)
 SPACE = ["", " ", "\t ", "  "]
 KEYS = ["a", "b.c", "default_user", "x\\.y.z", "include", "1-2", "a..b", "ü"]
 VALUES = ["1", "a b", "'q'", "a=b", "$(<value)", "$(< value)", "ü", "[", "\\", "a\rb", ""]
 ENDS = ["", "#", " # b", "\r", " \t"]
 OTHERS = ["", "#", "include d/*.conf", "include one.conf # b", "include", "a"]
-# The grammar has grown: quotes, and then values of several lines. An unpaired quote was an ordinary character before.
-SERIES = as_numbers(find_scripts(os.environ).version)
-HAS_QUOTES = SERIES >= (3, 13)
-VALUES += ["'a # b'"] if HAS_QUOTES else ["'"]
-VALUES += ["'''\nit's # one\nb.c = 2\n'''", "'''a'''"] if SERIES >= (4, 2) else []
-OTHERS += [] if HAS_QUOTES else ["includeone.conf"]
 # As the broker's own prelaunch does it: per case the settings that count, or `error`.
 READ = r"""
 [begin
@@ -113,12 +108,14 @@ def test_the_main_file_is_found_as_the_broker_finds_it(tmp_path: Path) -> None:
     assert read(given) == ()
 
 
-@pytest.mark.broker
+@pytest.mark.erlang
 def test_many_files_are_read_as_the_broker_reads_them(tmp_path: Path) -> None:
     """Hundreds of odd files, given to RabbitMQ's own reader as well: the same settings, or both refuse."""
     draw = random.Random(310)
+    series = as_numbers(find_scripts(os.environ).version)
+    values, others = _grammar(series)
     for number in range(CASES):
-        lines = [_line(draw) for _ in range(draw.randint(1, 4))]
+        lines = [_line(draw, values, others) for _ in range(draw.randint(1, 4))]
         lay_out(
             tmp_path / f"case{number:03}",
             {
@@ -133,7 +130,7 @@ def test_many_files_are_read_as_the_broker_reads_them(tmp_path: Path) -> None:
         ["erl", "-noinput", "-pa", *_libraries(), "-eval", READ], cwd=tmp_path, capture_output=True, check=True
     ).stdout.decode()
     theirs = said.splitlines()
-    ours = [_read(tmp_path / f"case{number:03}") for number in range(CASES)]
+    ours = [_read(tmp_path / f"case{number:03}", series >= QUOTES_SINCE) for number in range(CASES)]
 
     assert len(theirs) == CASES
     assert [
@@ -144,11 +141,22 @@ def test_many_files_are_read_as_the_broker_reads_them(tmp_path: Path) -> None:
     assert 50 < theirs.count("error") < CASES - 50
 
 
-def _line(draw: random.Random) -> str:
+def _grammar(series: tuple[int, ...]) -> tuple[list[str], list[str]]:
+    """The values and the other lines that this RabbitMQ is given.
+
+    The grammar has grown: quotes, and then values of several lines. An unpaired quote was an ordinary character before.
+    """
+    if series < QUOTES_SINCE:
+        return [*VALUES, "'"], [*OTHERS, "includeone.conf"]
+    several_lines = ["'''\nit's # one\nb.c = 2\n'''", "'''a'''"] if series >= (4, 2) else []
+    return [*VALUES, "'a # b'", *several_lines], OTHERS
+
+
+def _line(draw: random.Random, values: list[str], others: list[str]) -> str:
     if draw.random() < 0.2:
-        return draw.choice(OTHERS)
+        return draw.choice(others)
     one, two, three = draw.choices(SPACE, k=3)
-    return f"{one}{draw.choice(KEYS)}{two}={three}{draw.choice(VALUES)}{draw.choice(ENDS)}"
+    return f"{one}{draw.choice(KEYS)}{two}={three}{draw.choice(values)}{draw.choice(ENDS)}"
 
 
 def _libraries() -> list[str]:
@@ -161,12 +169,12 @@ def _sorted(said: str) -> dict[str, str] | str:
     return said if said == "error" else dict(zip(words[::2], words[1::2], strict=False))
 
 
-def _read(directory: Path) -> dict[str, str] | str:
+def _read(directory: Path, has_quotes: bool) -> dict[str, str] | str:
     try:
         found = read(paths(directory))
     except ConfigurationError:
         return "error"
-    return {one.key.replace("\\.", "."): _content(one.value if HAS_QUOTES else one.text).hex().upper() for one in found}
+    return {one.key.replace("\\.", "."): _content(one.value if has_quotes else one.text).hex().upper() for one in found}
 
 
 def _content(text: str) -> bytes:

@@ -1,7 +1,6 @@
 """The programs that evaluate expressions, against a bare Erlang node."""
 
 import os
-import shutil
 import subprocess
 
 import pytest
@@ -10,7 +9,7 @@ from support import child_process
 from rmqcluster.broker.erlang import direct_call, evaluator
 from rmqcluster.demo.tcp_ports import free_ports
 
-pytestmark = pytest.mark.skipif(shutil.which("erl") is None, reason="Erlang is not installed")
+pytestmark = pytest.mark.erlang
 TICK_SECONDS = 4
 
 

@@ -1,7 +1,6 @@
 """Whether a follower has caught up: the real expression for one node, on a bare Erlang node with a stand-in for Ra."""
 
 import json
-import shutil
 import subprocess
 
 import pytest
@@ -9,7 +8,7 @@ import pytest
 from rmqcluster.broker.erlang import quoted
 from rmqcluster.broker.replicas.inspection import _ON_NODE
 
-pytestmark = pytest.mark.skipif(shutil.which("erl") is None, reason="Erlang is not installed")
+pytestmark = pytest.mark.erlang
 
 TERM, GOAL = 3, 10  # the leader's term, and what it had applied in the first round
 # What each follower has applied, written (index and term), and received.
