@@ -10,6 +10,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
+import needs
+
 from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.broker.definitions.reading import identity
 from rmqcluster.demo import layout, tasks
@@ -200,6 +202,7 @@ class Postgres:
 @contextmanager
 def postgres(standby_of=None):
     """On the loopback interface; a new one, or a streaming standby of the server at that URL."""
+    needs.assert_declared("postgres")
     with tempfile.TemporaryDirectory(prefix="rmqcluster-test-") as name:
         owner = layout.find_owner()
         server = Postgres(layout.make_directory(Path(name), owner), free_ports(1, set())[0])

@@ -9,7 +9,7 @@ import needs
 import parallel
 import pytest
 from inherited_signals import reset_signals
-from needs import needs_broker, needs_postgres, needs_redis  # noqa: F401 - fixtures
+from needs import needs_broker, needs_erlang, needs_postgres, needs_redis  # noqa: F401 - fixtures
 from suites import results
 from suites.recorder import Recorder
 
@@ -73,6 +73,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def pytest_collection_finish(session: pytest.Session) -> None:
     if not session.config.option.collectonly:
         needs.provide_rabbitmq(session.items)
+
+
+@pytest.hookimpl(tryfirst=True)  # before its fixtures
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    needs.running = item
 
 
 def _slowness(item: pytest.Item) -> int:

@@ -1,7 +1,7 @@
 """What a test needs beyond Python, and which tests a bare `pytest` runs.
 
-A fixture that starts a server requests `needs_redis`, `needs_postgres` or `needs_broker`. Every test that uses it,
-directly or not, then gets the marker of that name. Only a test that starts a server in its own body is marked by hand.
+A fixture says what it needs by requesting one of the fixtures below. Every test that uses it, directly or not,
+then gets the marker of that name. Only a test that starts a server in its own body is marked by hand.
 """
 
 from pathlib import Path
@@ -12,20 +12,26 @@ from suites.catalog import BY_DIRECTORY
 from rmqcluster.demo import rabbitmq
 from rmqcluster.errors import RmqclusterError
 
-FIXTURES = {"needs_redis": "redis", "needs_postgres": "postgres", "needs_broker": "broker"}
-NEEDS = {*FIXTURES.values(), "erlang"}
+NEEDS = {"redis", "postgres", "erlang", "broker"}
 LATER_LEVELS = {"ci", "slow"}
 WITH_BROKERS = ("integration", *BY_DIRECTORY)  # directories
+
+running: pytest.Item | None = None
 
 
 @pytest.fixture(scope="session")
 def needs_redis() -> None:
-    """Requested by a fixture that starts Redis."""
+    """Requested by a fixture that starts Redis, or looks for it."""
 
 
 @pytest.fixture(scope="session")
 def needs_postgres() -> None:
     """Requested by a fixture that starts PostgreSQL."""
+
+
+@pytest.fixture(scope="session")
+def needs_erlang() -> None:
+    """Requested by a fixture that runs Erlang or reads RabbitMQ's files, and boots no broker."""
 
 
 @pytest.fixture(scope="session")
@@ -35,14 +41,20 @@ def needs_broker() -> None:
 
 def mark(item: pytest.Item) -> None:
     """Give the test the markers that follow from its fixtures and its directory."""
-    for fixture in FIXTURES.keys() & item.fixturenames:
-        item.add_marker(FIXTURES[fixture])
+    for need in NEEDS:
+        if f"needs_{need}" in item.fixturenames:
+            item.add_marker(need)
     if item.nodeid.startswith(tuple(f"tests/{directory}/" for directory in WITH_BROKERS)):
         item.add_marker("broker")
 
 
 def is_quick(item: pytest.Item) -> bool:
     return _markers(item).isdisjoint(NEEDS | LATER_LEVELS)
+
+
+def assert_declared(need: str) -> None:
+    """Called by what starts a server, so that a missing marker also fails on a machine that has the server."""
+    assert running is None or not is_quick(running), f"mark this test {need}, or let its fixture request needs_{need}"
 
 
 def is_bare(config: pytest.Config) -> bool:

@@ -16,6 +16,8 @@ from support import wait_until
 
 from rmqcluster.demo import rabbitmq
 
+pytestmark = pytest.mark.ci
+
 TESTS = Path(__file__).parent
 SECONDS = 120.0
 SETTINGS = """

@@ -27,9 +27,11 @@ def _tables() -> ModuleType:
 
 
 TABLES = _tables()
+# The table of testing.md takes a collection of the tests.
+DOCUMENTS = [pytest.param(name, marks=pytest.mark.ci if name == "docs/testing.md" else ()) for name in TABLES.BLOCKS]
 
 
-@pytest.mark.parametrize("document", sorted(TABLES.BLOCKS))
+@pytest.mark.parametrize("document", DOCUMENTS)
 def test_generated_tables_are_fresh(document: str) -> None:
     """Keys, settings, rules, commands and metrics in the documents are those of the code; `make docs` rewrites them."""
     assert TABLES.filled(document) == (TOP / document).read_text()

@@ -24,10 +24,12 @@ def test_fault(fault): ...
 """
 
 
+@pytest.mark.ci
 def test_every_guarantee_is_proved_on_real_servers() -> None:
     assert guarantees.problems(guarantees.numbered(), guarantees.checked_cases()) == []
 
 
+@pytest.mark.ci
 def test_the_test_of_each_past_fault_is_in_the_release_suite() -> None:
     """It is here to share the collection. Mark the test `release`, or name another in the patch's `Test:` line."""
     assert [fault.test for fault in all_faults() if not fault.catchers(guarantees.checked_cases())] == []

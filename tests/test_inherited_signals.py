@@ -77,6 +77,7 @@ def ignore_and_block_all():
     signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("run", RUNS)
 def test_a_run_under_nohup_survives_a_hangup_and_its_programs_inherit_nothing(tmp_path, run):
     assert run_probe(tmp_path, RUNS[run], ignore_and_block_all) == (0, AS_IN_A_TERMINAL)

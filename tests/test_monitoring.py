@@ -38,6 +38,7 @@ def test_every_alert_leads_to_a_chapter() -> None:
         assert anchor in {re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-") for title in chapters}
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="type: scripts/setup.sh matrix")
 def test_alerts_fire_when_they_should() -> None:
     """What `monitoring/alerts.test.yml` expects of each."""

@@ -14,6 +14,8 @@ from pathlib import Path
 import pytest
 from support import PATIENCE_SECONDS, wait_until
 
+pytestmark = pytest.mark.ci
+
 ROOT = Path(__file__).parent.parent
 IN_PARALLEL = re.search(r"^IN_PARALLEL := (.*)", (ROOT / "Makefile").read_text(), re.MULTILINE)[1].split()
 PARTS = ("one", "other")

@@ -49,6 +49,7 @@ def hunt(checkout, test, replaced=42):
     return run(fault, fault.catchers([*cases, Case("test_toy.py::test_slow", ["slow"])]), checkout, checkout.parent)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("replaced", "test", "verdict", "reason"),
     [
@@ -67,6 +68,7 @@ def test_only_a_copy_gets_the_fault(checkout, replaced, test, verdict, reason):
     assert (checkout / "rmqcluster/__init__.py").read_text() == "ANSWER = 42\n"
 
 
+@pytest.mark.ci
 def test_what_is_recorded_for_this_code_is_not_repeated(checkout, tmp_path):
     passed = Result("passed", "abc", Checkout(checkout).fingerprint("test_toy.py"), 1.0, 0.0, 1.0)
     Results(tmp_path, os.environ).write("test_toy.py::test_answer", passed)

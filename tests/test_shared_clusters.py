@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 TESTS = Path(__file__).parent
 CONFTEST = """
 import itertools
@@ -52,6 +54,7 @@ def test_eight(formed, own): print("used", formed.number, own.number)
 """
 
 
+@pytest.mark.ci
 def test_after_a_failure_the_next_test_gets_a_new_cluster(tmp_path: Path) -> None:
     """Whether the test, its set-up or its clean-up failed; passing tests share one, and each is closed in the end.
 

@@ -61,6 +61,7 @@ def purge_queues(port: int) -> None:
     assert purge.main() == 69
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("ask", [ask_broker, ask_supervisor, ask_demo, purge_queues])
 def test_a_dripping_server_holds_nobody(
     ask: Callable[[int], None], port: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path

@@ -13,6 +13,8 @@ from demo_checks import logs_with_bugs, print_logs, processes_of_rmqcluster
 from rmqcluster.demo import acts, state, tcp_ports
 from rmqcluster.process.procfs import read_file
 
+pytestmark = pytest.mark.ci
+
 TOP = Path(__file__).parent.parent
 SOURCE, SITE = "source", "site"
 COMMAND_SECONDS = 600

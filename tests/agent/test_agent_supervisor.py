@@ -317,6 +317,7 @@ def test_without_a_broker_nothing_is_lost_by_another_start(bench: Bench, monkeyp
     assert bench.supervisor.run() == ExitCode.TRY_AGAIN
 
 
+@pytest.mark.ci
 def test_a_stop_ends_within_its_budget(make: Callable[..., Bench]) -> None:
     """With a broker that does not stop and a Redis that does not answer, there is time left for the rest."""
     bench = make(stop_seconds=3.0, redis_hangs=True)

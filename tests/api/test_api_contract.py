@@ -48,6 +48,7 @@ def described() -> Iterator[BaseSchema]:
     feed.STREAM_SECONDS = before
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("path", "mode"),
     [(path, GenerationMode.POSITIVE) for path in ROUTES]

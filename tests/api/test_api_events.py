@@ -158,6 +158,7 @@ def is_let_in(running: Supervisor) -> bool:
     return b" 200 " in found.head
 
 
+@pytest.mark.ci
 def test_who_takes_nothing_is_dropped_and_delays_nobody(running: Supervisor, monkeypatch: pytest.MonkeyPatch) -> None:
     """It loses its place with what it left unread; meanwhile others hear all, and the supervisor's loop never waits."""
     monkeypatch.setattr(http_server.Handler, "timeout", 2.0)
@@ -178,7 +179,12 @@ def test_who_takes_nothing_is_dropped_and_delays_nobody(running: Supervisor, mon
     slow.close()
 
 
-def test_stop_ends_the_streams(running: Supervisor) -> None:
+@pytest.fixture
+def earlier_threads() -> set[threading.Thread]:
+    return set(threading.enumerate())
+
+
+def test_stop_ends_the_streams(earlier_threads: set[threading.Thread], running: Supervisor) -> None:
     """No thread of a listener outlives the server."""
     listener = Listener(running.http.port)
     listener.next()
@@ -187,4 +193,4 @@ def test_stop_ends_the_streams(running: Supervisor) -> None:
     with pytest.raises(ConnectionError):
         listener.next()
     listener.close()
-    wait_until(lambda: threading.active_count() == 1, 10, "the threads end")
+    wait_until(lambda: set(threading.enumerate()) <= earlier_threads, 10, "the threads end")

@@ -100,6 +100,7 @@ def test_garbage_does_not_hurt(server: ApiServer) -> None:
     wait_until(lambda: threading.active_count() <= 2, 10, "the handlers' threads end")
 
 
+@pytest.mark.ci
 def test_slow_senders_are_cut_off(server: ApiServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """Somebody who sends a byte now and then loses the connection at the deadline."""
     monkeypatch.setattr(http_server, "REQUEST_SECONDS", 0.5)

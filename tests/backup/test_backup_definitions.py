@@ -118,6 +118,7 @@ def test_overwriting_needs_consent_and_deletes_nothing(broker, run, saved):
     assert (broker.row("users", "bob"), broker.row("queues", "orders")) == (user("bob", "bob"), other)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("section", ["vhosts", "queues", "bindings", "node", "global_parameters"])
 def test_a_restore_that_broke_off_continues_without_a_question(broker, run, saved, section, monkeypatch):
     monkeypatch.setattr("rmqcluster.operate.backup.brokers.GROW_SECONDS", 0)

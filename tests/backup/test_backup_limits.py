@@ -45,6 +45,7 @@ def assert_refused(run, words, command=PLAN):
     assert (code, words in said, peak < 8_000_000) == (1, True, True), (said, peak)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", MEMBERS)
 @pytest.mark.parametrize(("piece", "times"), [(b"{},", 1_000_000), (b" ", 12_000_000)])
 def test_a_member_that_expands(run, members, name, piece, times):
@@ -94,6 +95,7 @@ def test_values_of_another_shape(run, members, name, change):
     assert_refused(run, "cannot be read as a backup")
 
 
+@pytest.mark.ci
 def test_a_large_and_monotonous_cluster_is_within_the_limits_for_each_packed_byte(broker, run, monkeypatch):
     monkeypatch.setattr(archive, "_FREE_VALUES", 0)
     monkeypatch.setattr(archive, "_FREE_BYTES", 0)

@@ -180,6 +180,7 @@ def test_the_tasks_do_not_wait_for_a_decision_on_refused_rows(broker, run, mirro
     assert (loaded, "queues" in broker.definitions, continues(broker)) == ([b"tasks"], True, "first")
 
 
+@pytest.mark.ci
 def test_a_row_that_is_refused_unforeseen_costs_only_what_needs_it(broker, run, lived_in, add_tasks, monkeypatch):
     monkeypatch.setattr(restoring, "SETTLE_SECONDS", 0)
     broker.declare(queues=[queue(f"q{number}") for number in range(40)], parameters=[SHOVEL])

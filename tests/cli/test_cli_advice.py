@@ -75,6 +75,7 @@ def test_a_command_that_is_written_for_the_shell_stays_as_it_is(own):
     assert from_member(printed, own) == printed
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("advice", ADVICE, ids=str)
 def test_a_command_finds_the_program_and_the_demo_from_any_directory(monkeypatch, tmp_path, advice):
     """It gets as far as the demo's record, which is broken here so that nothing is started."""
@@ -140,6 +141,7 @@ def test_the_check_of_advice_refuses_what_cannot_be_typed(words):
     assert why_refused(words, has_values=False)
 
 
+@pytest.mark.ci
 def test_every_advised_command_parses(sources):
     advice = set(advised(sources))
     assert {"clear --identity", "task accept-empty", "forget 1"} <= {words for _, words, _ in advice}
@@ -213,12 +215,14 @@ def test_the_check_of_punctuation_follows_a_command_into_a_variable(source):
     assert list(touched_lines(ast.parse(source)))
 
 
+@pytest.mark.ci
 def test_no_punctuation_touches_the_end_of_a_command(sources):
     """It would be copied with the last word."""
     touched = [(file.relative_to(PACKAGE), line) for file, nodes in sources.items() for line in touched_lines(nodes[0])]
     assert touched == []
 
 
+@pytest.mark.ci
 def test_no_message_has_another_spelling(texts):
     targets = "|".join(re.findall(r"^([a-z][\w-]*):", (PACKAGE.parent / "Makefile").read_text(), re.MULTILINE))
     other = re.compile(rf"\(on Swarm: (?!up$)|\bmake ({targets})(?![\w-])|rmqcluster (swarm|demo) [a-z]")
@@ -229,6 +233,7 @@ def test_a_message_names_a_command_by_its_record_unless_it_is_a_members_error(te
     assert {str(file) for file, text in texts if commands_in(text) and file.parts[0] not in OF_MEMBERS} <= NOT_ADVICE
 
 
+@pytest.mark.ci
 def test_no_command_is_written_out_before_the_shell_is_chosen():
     program = """
 import importlib, pkgutil, rmqcluster, rmqcluster.commands

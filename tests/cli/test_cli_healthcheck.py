@@ -131,6 +131,7 @@ def test_nothing_big_is_loaded(serve: Serve) -> None:
     assert not loaded & HEAVY
 
 
+@pytest.mark.ci
 def test_a_slow_answer_is_healthy(serve):
     assert check(serve(ALIVE, after_seconds=2.5)) == (0, "fine\n")
 

@@ -59,6 +59,7 @@ def test_a_table_that_does_not_fit_becomes_paragraphs(bench: Bench) -> None:
     assert all(len(line) <= 40 for line in members.splitlines())
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("end", "code"), [("q", 0), ("\x03", 0), (signal.SIGTERM, 143), (signal.SIGHUP, 129)])
 def test_the_full_screen_ends_in_order(bench: Bench, end: str | signal.Signals, code: int) -> None:
     """Whatever ends it, the terminal is as before; a key ends it with the exit code of what was seen."""

@@ -125,6 +125,7 @@ def test_a_text_that_cannot_be_encoded_takes_no_room(servers: Servers) -> None:
         publisher.publish("", "q", b"x", timeout=0.1)
 
 
+@pytest.mark.ci
 def test_a_message_behind_others_of_its_key_has_its_own_deadline(servers: Servers) -> None:
     """And stops its key: what comes after it must not overtake it."""
     slices = Slices("orders", 2, servers, BusSettings(servers))
@@ -137,6 +138,7 @@ def test_a_message_behind_others_of_its_key_has_its_own_deadline(servers: Server
     slices.close(1)
 
 
+@pytest.mark.ci
 def test_a_federation_that_closes_waits_for_what_is_under_way(servers: Servers) -> None:
     """Whatever becomes of it on one server, another one may still take it."""
     federation = Federation(servers)
@@ -158,6 +160,7 @@ def test_a_consumer_waits_no_longer_than_told(servers: Servers) -> None:
     assert not reader.is_alive()
 
 
+@pytest.mark.ci
 def test_an_outage_is_one_line(servers: Servers, caplog: pytest.LogCaptureFixture) -> None:
     """However often it is tried, and in words of people, not of the library below."""
     with Publisher(servers) as publisher:
@@ -171,6 +174,7 @@ def test_an_outage_is_one_line(servers: Servers, caplog: pytest.LogCaptureFixtur
     )
 
 
+@pytest.mark.ci
 def test_tls_is_verified(tmp_path: Path) -> None:
     """Only a certificate of the known authority for the very host is taken; then the client speaks AMQP."""
     ours, theirs = Authority(tmp_path, "ours"), Authority(tmp_path, "theirs")
@@ -210,6 +214,7 @@ def test_a_publisher_may_be_closed_twice(servers: Servers) -> None:
     assert isinstance(future.exception(0), Unsent)
 
 
+@pytest.mark.ci
 def test_a_message_that_waits_behind_its_key_keeps_its_own_id(servers: Servers) -> None:
     """Also if the caller uses the properties again: messages that share an id would be dropped as repeats."""
     properties = pika.BasicProperties(message_id="second")

@@ -45,6 +45,7 @@ def run(program):
     return done.stdout.split(), [int(line.split()[4]) for line in done.stderr.splitlines() if "exits with" in line]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", PUBLISHERS)
 def test_a_child_starts_afresh_and_the_parent_counts_its_own_messages(kind):
     """Also when the parent had no room left, and held a lock, at the fork."""

@@ -87,6 +87,7 @@ def greeting(listener, context):
     return b""
 
 
+@pytest.mark.ci
 def test_a_reconnect_trusts_the_ca_of_the_moment_and_verifies_the_name_in_dns(tmp_path):
     old_ca, old = issued(tmp_path / "old", "localhost")
     new_ca, new = issued(tmp_path / "new", "localhost")

@@ -65,6 +65,7 @@ def printed(place, jobs, variables):
     return subprocess.run(argv, input=variables, cwd=place, capture_output=True, text=True, timeout=60, check=False)
 
 
+@pytest.mark.ci
 def test_definitions_are_read_with_the_variables_and_django(tmp_path):
     (tmp_path / "settings.py").write_text("INSTALLED_APPS = ['django.contrib.contenttypes']")
     jobs = f"import django.contrib.contenttypes.models\n{JOBS}"
@@ -73,6 +74,7 @@ def test_definitions_are_read_with_the_variables_and_django(tmp_path):
     assert "retries = 7" in done.stdout, done.stderr
 
 
+@pytest.mark.ci
 def test_a_module_may_make_a_client_where_there_is_no_database(tmp_path):
     done = printed(
         tmp_path, f"from rmqcluster.tasks import Tasks\ntasks = Tasks()\n{JOBS}", f"RETRIES=7\n{URL}=host={tmp_path}"

@@ -62,6 +62,7 @@ def test_the_form_of_a_file_never_changes_its_values(seed: int):
         assert (found.values, found.bad_lines) == (values, ()), content
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", SEEDS)
 def test_an_edit_changes_its_variables_and_nothing_else(seed: int):
     chance = random.Random(seed)

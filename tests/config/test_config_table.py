@@ -75,6 +75,7 @@ def outcomes(tmp_path_factory):
     return dict(zip(cases, json.loads(printed), strict=True))
 
 
+@pytest.mark.ci
 def test_a_new_row_reaches_its_services(outcomes):
     """A secret does so as a file."""
     stack = outcomes["given"]["stack"]

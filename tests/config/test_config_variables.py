@@ -38,6 +38,7 @@ def in_file(directory: Path, content: str) -> dict[str, str]:
     return {"RABBITMQ_CONF_ENV_FILE": str(directory / "env.conf")}
 
 
+@pytest.mark.erlang
 def test_the_table_knows_every_variable_of_the_installed_rabbitmq() -> None:
     """A name in the scripts of a new version, or in the module that reads the environment, may not be missing here."""
     scripts = find_scripts(os.environ).directory

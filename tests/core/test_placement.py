@@ -51,6 +51,7 @@ def play(draw, found, plan, may_hold):
     raise AssertionError("it does not end")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(8))
 @pytest.mark.parametrize(("before", "after"), [(1, 3), (3, 5), (3, 7), (5, 7), (1, 7)])
 def test_spreading_ends_even_and_at_each_target(before, after, seed):

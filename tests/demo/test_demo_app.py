@@ -46,7 +46,7 @@ OPEN = "import sys, itsdangerous as i; print([i.URLSafeSerializer(sys.argv[1]).l
 
 
 @pytest.fixture
-def idle(monkeypatch):
+def idle(monkeypatch, needs_erlang, needs_redis):
     """A demo whose only member seems to run."""
     with tempfile.TemporaryDirectory(prefix="rmq demo's ") as name:
         Path(name).chmod(0o755)
@@ -58,6 +58,7 @@ def idle(monkeypatch):
         yield made
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("files", "words", "said"),
     [
@@ -86,6 +87,7 @@ def test_a_refusal_changes_nothing(idle, capsys, files, words, said):
     assert (state.load(idle.directory), list(idle.app_directory().glob("*"))) == (idle, [])
 
 
+@pytest.mark.ci
 def test_workers_get_nothing_private(idle, capsys):
     for name in ("server.key", "secrets.toml", "notes.txt", "data.csv"):
         Path(name).touch()

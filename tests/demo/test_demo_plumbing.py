@@ -36,7 +36,7 @@ def place() -> Iterator[Path]:
 
 
 @pytest.fixture
-def demo(place: Path) -> Iterator[state.DemoState]:
+def demo(place: Path, needs_erlang: None, needs_redis: None) -> Iterator[state.DemoState]:
     made = acts.create(place / ".demo", 3, layout.find_owner(), {})
     yield made
     acts.stop_everything(made, lambda words: None)
@@ -186,6 +186,7 @@ def old_demo(demo: state.DemoState) -> state.DemoState:
     return state.load(demo.directory)
 
 
+@pytest.mark.ci
 def test_a_running_old_demo_keeps_its_accounts(old_demo: state.DemoState) -> None:
     """A member that restarts agrees with the others, and commands work."""
     running = old_demo.with_node(replace(old_demo.node(1), supervisor=identify(os.getpid())))
@@ -249,6 +250,8 @@ def test_redis_is_on_loopback_and_wants_the_password(demo: state.DemoState) -> N
     assert password not in " ".join(arguments_of(running.redis.process))
 
 
+@pytest.mark.erlang
+@pytest.mark.redis
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root steps down to another user")
 def test_below_a_closed_directory_the_demo_lives_elsewhere(place: Path) -> None:
     """Where the broker's user cannot go, the directory is a link to one below /var/lib, and `down` removes both."""
@@ -266,6 +269,8 @@ def test_below_a_closed_directory_the_demo_lives_elsewhere(place: Path) -> None:
     assert list(closed.iterdir()) == []
 
 
+@pytest.mark.erlang
+@pytest.mark.redis
 def test_a_directory_that_is_no_demo_is_left_alone(place: Path) -> None:
     """A file or directory of that name that we did not make is never used or removed."""
     (place / ".demo").mkdir()

@@ -43,6 +43,7 @@ def write(place, files):
         (place / name).write_text(text)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("module", ["jobs.py", "src/jobs.py"])
 def test_a_project_that_does_not_build_is_imported_as_it_is(idle, capsys, module):  # noqa: F811
     pyproject = '[build-system]\nrequires = []\nbuild-backend = "absent"'

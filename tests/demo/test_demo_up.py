@@ -52,6 +52,7 @@ def demo(rig, monkeypatch):  # noqa: F811
     return rig
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("killed", [(), (1, 2, 3)])
 def test_an_exported_series_upgrades_the_demo_only_with_consent(demo, monkeypatch, capsys, killed):
     monkeypatch.setenv("RABBITMQ", "4.2")

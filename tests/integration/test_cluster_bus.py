@@ -175,6 +175,7 @@ def test_who_is_hostile_is_ignored(formed: Cluster, instances: list[Bus]) -> Non
         outsider.wait(10)
 
 
+@pytest.mark.ci
 def test_an_operator_sees_and_asks_the_instances(formed: Cluster, instances: list[Bus]) -> None:
     """`rmqcluster bus`, with an application's account; whoever does not answer makes the command fail."""
 

@@ -73,6 +73,7 @@ def test_a_worker(formed: Cluster, library: str) -> None:
         assert drain(channel, "tasks.normal") == []
 
 
+@pytest.mark.ci
 def test_an_application(formed: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """It declares what is its own, publishes there and consumes from there in every way that is shown."""
     told = settings(formed, "app1", "application")
@@ -105,6 +106,7 @@ def test_the_programs_of_the_readme_count_every_message(formed: Cluster) -> None
         channel.exchange_delete("app1.numbers")
 
 
+@pytest.mark.ci
 def test_a_web_process_says_when_an_order_is_not_safe(monkeypatch: pytest.MonkeyPatch) -> None:
     """Within the time that it gives the brokers."""
     nobody = {"RMQCLUSTER_SERVERS": f"amqp://{HOST}:1"}
@@ -155,6 +157,7 @@ def test_flags_that_one_instance_changes_hold_in_all(formed: Cluster, tmp_path: 
         wait_until(lambda: all_show("new"), 5, "all have the new ones")
 
 
+@pytest.mark.ci
 def test_instances_share_a_rate(formed: Cluster, tmp_path: Path) -> None:
     """Two of them make as many calls together as one would alone."""
     code = [sys.executable, "-c", example("# A rate that all instances share")]
@@ -169,6 +172,7 @@ def test_instances_share_a_rate(formed: Cluster, tmp_path: Path) -> None:
     assert 14 < sum(until - 2 < at <= until for one in calls for at in one) < 26
 
 
+@pytest.mark.ci
 def test_each_order_is_worked_on_by_one_of_the_runners(formed: Cluster, tmp_path: Path) -> None:
     """One alone does them all."""
     told = settings(formed, "app1", "application")

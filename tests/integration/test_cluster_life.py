@@ -266,6 +266,7 @@ def test_queues_are_shown_with_what_is_wrong(formed: Cluster) -> None:
     assert away in formed.cli(2, "queues").stdout
 
 
+@pytest.mark.ci
 def test_a_bundle_shows_everything_but_secrets(formed: Cluster, tmp_path: Path) -> None:
     """Each part has its answer, and none of the cluster's secrets is in any."""
     file = tmp_path / "found.tar.gz"

@@ -111,6 +111,7 @@ def test_an_exit_without_close_sends_the_last_acknowledgement(formed, queue):
     assert wait_until(lambda: bodies(formed, queue), PATIENCE_SECONDS, "the other one returns") == {b"left"}
 
 
+@pytest.mark.ci
 def test_a_round_trip_of_350_ms(servers, queue):
     with SlowLink(servers.listed[0], round_trip=0.35) as link:
         assert messages_in(link.servers, queue) == 0

@@ -203,6 +203,7 @@ def test_a_runner_that_closes_passes_its_slices_on_in_order(slices: Slices) -> N
     assert seen == [str(number).encode() for number in range(20)]
 
 
+@pytest.mark.ci
 def test_an_operator_sees_each_slice(formed: Cluster, slices: Slices) -> None:
     """`rmqcluster slices show`: what waits there, and whose it is; a slice without a runner makes the command fail."""
 

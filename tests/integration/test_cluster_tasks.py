@@ -67,6 +67,7 @@ def command(trial: Trial, *arguments: str, payload: str = "") -> tuple[int, str]
     return done.returncode, done.stdout + done.stderr
 
 
+@pytest.mark.ci
 def test_an_operator_follows_a_task(trial: Trial) -> None:
     """Submitted, shown with its history, explained, cancelled while it runs, tried again."""
     assert command(trial, "submit", "hello", "--payload", "-", "--wait", payload="Ada\n")[1].startswith("Hello, Ada!")

@@ -88,6 +88,7 @@ def shown(answers, monkeypatch):
     return [str(listener(address, source.overview)), *planned.lines(), *now.lines(), *blockers(now)]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("value", [ABSENT, None, 7, "\x1b[2J\n", "\ud800", [[1]], {"a": []}], ids=range(7))
 def test_each_field_may_be_wrong(value, monkeypatch):
     assert "  shop b: quorum (3 messages)" in shown(ANSWERS, monkeypatch)

@@ -64,6 +64,7 @@ def test_the_forwarder_may_configure_its_queues_only_where_counting_needs_that(v
     assert [note.kind for note in plan(queue("work"), old=version).caveats].count("version") == is_needed
 
 
+@pytest.mark.ci
 def test_ten_times_the_vhosts_are_ten_times_the_work():
     def work(count):
         names = [f"vhost {number}" for number in range(count)]

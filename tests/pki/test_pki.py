@@ -134,6 +134,7 @@ def joined(directory, issued, *files):
     return PemFiles(directory / "ca", directory / "cert", directory / "key")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("ca", "cert", "needs"),
     [("root", "leaf mid", 1), ("root", "notes crlf mid root leaf.key", 1), ("mid root", "leaf", 2)],

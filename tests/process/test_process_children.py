@@ -192,6 +192,7 @@ def test_run_survives_a_program_that_reads_nothing(children: Children):
     assert (done.code, done.timed_out) == (1, False)
 
 
+@pytest.mark.ci
 def test_run_ends_the_whole_group_at_the_deadline(children: Children):
     """A program that ignores SIGTERM, and its children, are killed; the call says that it timed out."""
     code = "trap '' TERM; sleep 300 & echo $!; wait; sleep 300"
@@ -224,6 +225,7 @@ def test_run_does_not_wait_for_a_daemon_that_keeps_the_pipe(children: Children):
     assert time.monotonic() - began < 10
 
 
+@pytest.mark.ci
 def test_many_runs_beside_a_reaper_leave_no_zombie(children: Children):
     """Commands on worker threads and a main loop that collects everything do not take each other's children."""
     results: list[int | None] = []

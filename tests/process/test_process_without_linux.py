@@ -34,12 +34,14 @@ def run(script: str, directory: Path, *arguments: str) -> "subprocess.CompletedP
     return subprocess.run(argv, capture_output=True, text=True, timeout=120, cwd=directory)
 
 
+@pytest.mark.ci
 def test_every_command_loads_and_shows_its_help(tmp_path: Path) -> None:
     done = run(EVERY_HELP, tmp_path)
 
     assert (done.returncode, done.stderr) == (0, "")
 
 
+@pytest.mark.ci
 def test_a_stack_can_be_prepared(tmp_path: Path) -> None:
     for words in (["init", "."], ["env"]):
         assert run(MAIN, tmp_path, "swarm", *words).returncode == 0

@@ -13,6 +13,8 @@ from rmqcluster.errors import NotRunning, OperationRefused, PlatformUnavailable
 from rmqcluster.rollout.loop import request_restart
 from rmqcluster.rollout.model import SIZES
 
+pytestmark = pytest.mark.ci
+
 EDITS = {"size": {}, "config": {"config": "b"}, "upgrade": {"version": "4.2.5"}}
 
 

@@ -72,6 +72,7 @@ def rotating(seed=0):
     return world
 
 
+@pytest.mark.ci
 def test_a_rotation_that_is_killed_at_any_point_continues():
     for point in count(1):
         world = rotating(seed=point)

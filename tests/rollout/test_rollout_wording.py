@@ -92,6 +92,7 @@ def test_one_consent_does_not_stand_for_another_that_reads_the_same(garble):
         world.up(RolloutPlan(steps=(Step(StepKind.RESTART, ("m1",), "", Consent.OUTAGE),)))
 
 
+@pytest.mark.ci
 def test_the_name_of_a_queue_does_not_skip_the_drain():
     world = Scripted()
     world.undrainable, world.drain_refusal = True, refusal("needed by too few replicas: try again", code="refused")

@@ -75,6 +75,7 @@ def convert(world, node):
     assert any("ADOPTION PENDING" in note for note in found.notes)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", [*range(2), *(pytest.param(n, marks=pytest.mark.slow) for n in range(2, 60))])
 def test_nothing_changes_before_consent_and_all_of_it_afterwards(seed):
     world, cluster = hand_made(seed)

@@ -108,6 +108,7 @@ def test_an_old_copy_that_redis_alone_knows_waits_for_the_operator() -> None:
     assert world.checker.acts.aside == []
 
 
+@pytest.mark.ci
 def test_what_was_restored_together_starts() -> None:
     """Old copies of all volumes are no fault but a restore: they serve, and the history says what was done."""
     world = running_cluster()
@@ -138,6 +139,7 @@ def snapshot(world: World, *nodes: str) -> None:
         world.copies[node] = replace(world.disks[node]), dict(world.disks[node].db.logs)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("offset", [0.0, 0.3, 0.6])
 def test_a_snapshot_is_recognised_two_heartbeats_after_a_member_left(offset: float) -> None:
     """With the member that left, it would be a majority without the messages that were confirmed since (S8)."""

@@ -94,6 +94,7 @@ def test_wiped_member_is_replaced_and_nothing_is_lost() -> None:
     converge(world)
 
 
+@pytest.mark.ci
 def test_wiped_on_another_host_waits_for_a_person() -> None:
     """A blank disk on another host is held, whatever time passes, until an operator gives up the old disk (S4)."""
     world = running_cluster()
@@ -162,6 +163,7 @@ def steps_of(begin: Callable[[World], None]) -> list[int]:
     return steps
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("begin", [interrupted_replace, interrupted_forget], ids=["replace", "forget"])
 def test_executor_killed_at_each_step(begin: Callable[[World], None]) -> None:
     """Whoever carries out a replacement or a forget dies at any step of it: it ends well all the same (B10, S5)."""

@@ -13,6 +13,8 @@ from .plants import NOTHING, Plant
 from .run import converge, run_seed, run_world
 from .world import World
 
+pytestmark = pytest.mark.ci
+
 # Of the first 300 seeds fail, as measured: 23, 161 and 137.
 FOUND_WITHIN = {p.NO_CLAIM_CHECK: 60, p.NO_ROLL_CALL: 10, p.NO_MARKER_CHECK: 10, p.ANY_BEAT: 3}
 WAITS_UNTIL = 260.0  # for a wiped member that is never let in while another voter is down

@@ -121,6 +121,7 @@ def differences(one: Any, other: Any, where: str = "") -> Iterable[str]:
         yield f"{where}: {one} {other}"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", release_after(2, range(int(os.environ.get("TWIN_SEEDS", "10")))))
 def test_the_real_store_answers_alike(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whole schedules of faults: each act is done or refused by both, and each reading is the same."""

@@ -15,6 +15,7 @@ from .run import Result, run_seed
 ROOT = Path(__file__).resolve().parent.parent.parent
 
 
+@pytest.mark.ci
 def test_a_seed_replays_exactly() -> None:
     """The same seed gives the same trace twice in one process."""
     assert run_seed(17, tracing=True).lines == run_seed(17, tracing=True).lines
@@ -25,6 +26,7 @@ def test_different_seeds_differ() -> None:
     assert run_seed(17, tracing=True).lines != run_seed(18, tracing=True).lines
 
 
+@pytest.mark.ci
 def test_hash_order_does_not_matter() -> None:
     """No decision and no fault depends on the order in which a set is walked."""
 

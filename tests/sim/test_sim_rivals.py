@@ -34,6 +34,7 @@ def test_a_blank_node_that_has_seen_a_cluster_helps_no_second_founding() -> None
     converge(world)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("restarted", [0, 1, 2])
 def test_blank_nodes_found_again_after_the_identity_was_cleared(restarted: int) -> None:
     """Those that saw the old cluster exit after their wait, even beside a founder that waits for them (L1)."""
@@ -56,6 +57,7 @@ def test_blank_nodes_found_again_after_the_identity_was_cleared(restarted: int) 
     assert len(world.checker.committed) == 2
 
 
+@pytest.mark.ci
 def test_a_member_that_boots_between_two_sides_restarts_only_the_smaller() -> None:
     """Both sides see it, and the smaller one reports that first: for a moment it looks the larger (S3)."""
     world = running_cluster(heartbeat_seconds=1.0)

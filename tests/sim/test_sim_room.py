@@ -39,6 +39,7 @@ def test_one_of_five_gets_its_stream_back_once_it_has_room() -> None:
     assert node in stream.voters
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_measured", [True, False], ids=["a small disk", "an unmeasured disk"])
 def test_withheld_redundancy_is_reported_and_repaired_later(is_measured: bool) -> None:
     """The join ends, no growth is begun in vain, and no rolling restart may begin meanwhile."""

@@ -141,6 +141,7 @@ def test_redis_late() -> None:
     assert world.checker.missing() == ""
 
 
+@pytest.mark.ci
 @STEPS
 def test_founder_killed_at_each_port_call(every: bool, stride: int) -> None:
     """A founder that dies at any step of its founding leaves something that heals (S1, L2)."""
@@ -156,6 +157,7 @@ def test_founder_killed_at_each_port_call(every: bool, stride: int) -> None:
     each(places_to_die(node, calls + 20, every)[::stride], killed)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("broker_too", "stride"),
     [(True, SAMPLE), pytest.param(True, 1, marks=pytest.mark.release), pytest.param(False, 1, marks=pytest.mark.slow)],
@@ -170,6 +172,7 @@ def test_founder_paused_at_each_port_call(broker_too: bool, stride: int) -> None
     each(range(1, calls + 20, stride), paused)
 
 
+@pytest.mark.ci
 @STEPS
 def test_joiner_killed_at_each_port_call(every: bool, stride: int) -> None:
     """A joiner that dies at any step joins again, ghost or not (B11)."""
@@ -186,6 +189,7 @@ def test_joiner_killed_at_each_port_call(every: bool, stride: int) -> None:
     each(places_to_die(node, calls + 20, every)[::stride], killed)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("down_seconds", [0.0, 4.0])
 @STEPS
 def test_redis_emptied_at_each_step_of_the_cold_start(down_seconds: float, every: bool, stride: int) -> None:
@@ -209,6 +213,7 @@ def test_redis_emptied_at_each_step_of_the_cold_start(down_seconds: float, every
     each((range(1, quiet.kernel.events) if every else sorted(noticing))[::stride], emptied)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
 @pytest.mark.parametrize("gap_seconds", [0.0, 7.0, 40.0])
 def test_all_down_and_up_in_any_order(order: tuple[int, ...], gap_seconds: float) -> None:
@@ -243,6 +248,7 @@ def test_blank_node_first_while_the_others_hold_data() -> None:
     assert set(world.clusters[0].members) == set(world.names)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("broker_only", [False, True])
 def test_wiped_master_is_held(broker_only: bool) -> None:
     """The master comes back with an empty disk: it is held, another becomes master (S4)."""
@@ -258,6 +264,7 @@ def test_wiped_master_is_held(broker_only: bool) -> None:
     assert world.state.master not in (None, master)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("stride", [SAMPLE, pytest.param(1, marks=pytest.mark.release)])
 def test_master_dies_while_others_join(stride: int) -> None:
     """The master is killed at any quarter second while the third node joins through it (A11, E8)."""
@@ -344,6 +351,7 @@ def test_nodes_with_data_need_no_redis() -> None:
     assert [p.broker.phase for p in world.processes.values()] == [BrokerPhase.READY] * 3
 
 
+@pytest.mark.ci
 def test_one_of_three_back_from_a_power_cut_waits_for_company() -> None:
     """One node alone after a power cut keeps trying and never forms alone; with a second one it serves (B6)."""
     world = running_cluster()
@@ -450,6 +458,7 @@ def test_master_moves_within_the_ttl() -> None:
     assert world.kernel.now - died_at <= world.policy.ttl_seconds + 2.0
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("minutes", [5, pytest.param(60, marks=pytest.mark.release)])
 def test_redis_back_after_an_hour_judges_nobody(minutes: int) -> None:
     """Redis returns empty after up to an hour: all members register again, nobody is removed or restarted (C1, E7)."""

@@ -12,6 +12,7 @@ FIRST_SEEDS = [
 ]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("first", FIRST_SEEDS)
 def test_no_schedule_breaks_a_promise(first: int) -> None:
     """With faults nothing that must never happen happens; without them the cluster becomes whole (S1-S12, L1, L2)."""

@@ -12,6 +12,7 @@ from .test_sim_scenarios import running_cluster
 HANG_SECONDS, NOTICED_SECONDS = 70.0, 55.0
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("redis", [True, False], ids=["with redis", "without"])
 @pytest.mark.parametrize(("size", "frozen"), [(1, 1), (3, 1), (3, 2), (3, 3), (5, 3), (5, 5)])
 def test_frozen_brokers_are_never_counted_as_serving(size, frozen, redis):

@@ -86,6 +86,7 @@ def seeds():
     assert [result.failure for result in map(run_seed, SEEDS)] == [None] * len(SEEDS)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("scenario", "met"),
     [

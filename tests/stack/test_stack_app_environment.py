@@ -39,6 +39,7 @@ def hosts(run, monkeypatch, tmp_path):
     return [], set()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["stack", "demo", "hosts"])
 def test_json_has_what_a_shell_gets_except_for_passwords(kind, request, capsys):
     options, with_password = request.getfixturevalue(kind)

@@ -127,6 +127,7 @@ def test_what_cannot_be_reached_is_not_unhealthy(server: EngineServer, run: Run)
     assert "is not deployed. Type:  rmqcluster --stack fog up" in out
 
 
+@pytest.mark.ci
 def test_the_health_report_is_refreshed_until_q(server: EngineServer, run: Run) -> None:
     """On a full screen; the exit code is that of the last report."""
     with Terminal("-m", "rmqcluster", "swarm", "health", "--watch", **server.environment) as screen:
@@ -185,6 +186,7 @@ def test_up_says_all_that_is_missing_at_once(server: EngineServer, run: Run, mon
     assert server.changes == []
 
 
+@pytest.mark.ci
 def test_before_a_build_images_are_no_lack(server: EngineServer, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """`make all` says what else is missing before it builds for minutes."""
     monkeypatch.chdir(TOP)

@@ -101,6 +101,7 @@ def test_every_swarm_command_has_help(swarm: click.Group) -> None:
     assert cli.get_command(click.Context(cli), "swarm") is not None
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("arguments", [[], ["logs", "--follow", "x"]])
 def test_without_the_sdk_it_says_what_to_do(arguments: list[str]) -> None:
     """Inside the image, where Docker's SDK is not, every command ends with words, and so does nothing else."""

@@ -36,6 +36,7 @@ def earlier_release(place, version, **scripts):
     return container(place, f'cd {place}; shift; exec {sys.executable} -S -E "$@"')
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("change", "unknown"),
     [

@@ -47,6 +47,7 @@ def reached(*words: str, **environment: str) -> set[str]:
     return clusters
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("target", OF_A_CLUSTER)
 def test_a_target_reaches_the_named_cluster_or_none(target: str) -> None:
     (usual,) = reached(target)

@@ -92,6 +92,7 @@ def situations():
     return seen
 
 
+@pytest.mark.ci
 def test_status_guards_and_survey_decide_the_same_on_nonsense(situations):
     assert sum(garbled(sources) != sources for sources in situations) > 50
     for sources in situations:

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import needs
 import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
@@ -18,6 +19,7 @@ class RedisServer:
     """One server process on 127.0.0.1."""
 
     def __init__(self, directory: Path, *options: str, name: str = "redis", configuration: Path | None = None) -> None:
+        needs.assert_declared("redis")
         self.port = free_port()
         self._log = directory / f"{name}.log"
         command = ["redis-server", *([str(configuration)] if configuration else [])]

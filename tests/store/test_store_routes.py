@@ -97,6 +97,7 @@ def test_a_url_reaches_its_database(server: RedisServer):
         assert admin.exists(f"{settings.prefix}:monitor:lease")
 
 
+@pytest.mark.ci
 @pytest.mark.redis
 def test_sentinels_lead_to_the_master_and_to_the_next_one(tmp_path: Path):
     """The master is asked of the Sentinels at each connection, so a failover needs no restart of ours."""
@@ -137,6 +138,7 @@ def beyond(store: RedisStore) -> bool:
     return store.read_lease() is None
 
 
+@pytest.mark.ci
 @pytest.mark.redis
 def test_tls_is_verified(tmp_path: Path):
     """Only a certificate of the known authority for the very host is taken, and nothing falls back to plain text."""

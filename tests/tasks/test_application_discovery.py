@@ -15,6 +15,8 @@ from rmqcluster.swarm.images import app_context
 from rmqcluster.swarm.project.wanted import Project
 from rmqcluster.worker.slots import Slots
 
+pytestmark = pytest.mark.ci
+
 MANAGE = "import os\nos.environ.setdefault('DJANGO_SETTINGS_MODULE', 'settings')\nraise SystemExit('it was run')\n"
 DJANGO = f"from {'django_tasks' if django.VERSION < (6,) else 'django.tasks'} import task\n@task\ndef job(): pass\n"
 FILES = {

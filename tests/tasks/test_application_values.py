@@ -14,6 +14,7 @@ from rmqcluster.tasks import AsyncTasks, OperationRefused
 from rmqcluster.tasks.definition import of_tables
 
 
+@pytest.mark.ci
 def test_a_result_follows_the_annotation_where_the_function_is_imported(filled, tasks, typed, monkeypatch):
     tasks.apply(of_tables(functions.tables([bill])))
     billed, invoice = tasks.submit(bill, ID, key="k"), Invoice(ID, Decimal("1.50"))

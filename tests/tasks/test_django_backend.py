@@ -135,6 +135,7 @@ def test_any_path_has_a_name_of_its_own():
     assert all(map(NAME.fullmatch, names))
 
 
+@pytest.mark.ci
 def test_a_result_follows_its_task(database):
     result = total.using(queue_name="mail").enqueue(1, 2, 3, priority="mine", key=(4,))
     assert (result.status, result.attempts, result.started_at) == ("READY", 0, None)
@@ -283,6 +284,7 @@ print(result.task.module_path, *result.args)"""
     assert subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path, text=True) == "mail.send Ada\n"
 
 
+@pytest.mark.ci
 def test_nothing_else_imports_django():
     program = """
 import sys, rmqcluster.cli.main, rmqcluster.worker.warm, rmqcluster.tasks.client

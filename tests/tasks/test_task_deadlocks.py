@@ -101,6 +101,7 @@ def wait_in(parent, client, child, timeout):
     return client.result(child, timeout)
 
 
+@pytest.mark.ci
 def test_the_wait_with_the_first_timeout_gives_way_and_the_other_goes_on(family, tasks, filled, monkeypatch):
     parents, children = family
     provide(filled.url, ApplicationRole("waiter", "p"), Event())

@@ -34,6 +34,7 @@ def ended(tasks, filled, monkeypatch):
     return task
 
 
+@pytest.mark.ci
 def test_the_history_stays_and_the_name_can_be_applied_again(tasks, typed, filled, ended, monkeypatch):
     def history():
         return [*(typed(verb, ended) for verb in ("show", "logs", "wait", "explain")), typed("list", "--name=job")]

@@ -77,6 +77,7 @@ def compare(zone, transition, schedules):
             assert (answer if answer <= readings[-1][0] else None) == expected, f"{text} in {zone} after {after}"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("name", "year"),
     [

@@ -50,6 +50,7 @@ def run(tasks, task_id, function):
     return outcome.error or json.loads(outcome.result)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("parameters", "args", "kwargs", "expected"),
     [

@@ -38,6 +38,7 @@ class Term:
         return decode(Offer.kind, encode(offer))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("concurrency", [1, 2])
 def test_try_number_counts_the_failures_and_not_the_offers(tasks, filled, typed, concurrency):
     tasks.apply([Definition("job", function=FUNCTION, retries=2, backoff_seconds=0, concurrency=concurrency)])

@@ -143,6 +143,7 @@ def test_a_deep_union_that_pydantic_need_not_search_arrives(options):
     assert_not_read({"~model": damaged}, model, "does not fit")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("number", [HUGE, "1e-999999999", "9" * 1_000_000], ids=["large", "small", "long"])
 def test_a_huge_decimal_is_not_converted(number):
     text = f"~decimal:{number}"
@@ -182,6 +183,7 @@ def test_a_duration_with_a_million_digits_is_refused():
     assert_not_read("~timedelta:0." + "1" * 1_000_000, Any, "too many digits")
 
 
+@pytest.mark.ci
 def test_keys_with_the_same_hash_are_refused():
     ids, texts = [str(UUID(int=number)) for number in COLLIDING], list(map(str, COLLIDING))
     for tag, keys in (("key", texts), ("decimal", texts), ("uuid", ids)):

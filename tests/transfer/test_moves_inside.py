@@ -248,6 +248,7 @@ def test_without_a_disk_monitor_messages_move_once_the_operator_allows_it(place,
         place.cluster.ctl(1, "clear_global_parameter", ALLOW_UNKNOWN_DISK)
 
 
+@pytest.mark.ci
 def test_a_killed_move_continues_without_a_duplicate(place):
     place.queue("a", QUORUM, numbered(8000))
     place.queue("b", QUORUM)

@@ -202,6 +202,7 @@ def test_dead_letters_go_back_to_their_own_queue(place, arguments):
     assert sorted(place.numbers("b")) == [*range(31)]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "arguments", [None, QUORUM, QUORUM | {"x-single-active-consumer": True}], ids=["classic", "quorum", "single"]
 )
@@ -221,6 +222,7 @@ def test_dead_letters_that_stay_keep_their_order_and_count_towards_the_limit(pla
     assert place.numbers("dead") == [*range(0, 46, 2), *range(46, 60)]
 
 
+@pytest.mark.ci
 def test_a_source_queue_that_is_down_is_a_trouble_and_holds_back_its_delay_queue(place, monkeypatch):
     """Unlike one that was deleted."""
     monkeypatch.setattr(forwarding, "IDLE_SECONDS", 0.0)
@@ -314,6 +316,7 @@ def test_a_bad_line_publishes_nothing(place):
     assert place.numbers("a") == [1, 2]
 
 
+@pytest.mark.ci
 def test_a_killed_move_continues_and_its_leftovers_go(place, monkeypatch):
     place.queue("a", messages=numbered(8000))
     place.queue("b")
@@ -347,6 +350,7 @@ def test_an_interrupted_move_duplicates_nothing(place):
     assert place.leftovers() == []
 
 
+@pytest.mark.ci
 def test_through_a_pipe_as_on_swarm(place, monkeypatch):
     """Nothing leaves the queue that is not on this side's disk."""
     program = Piped("it", [sys.executable, "-m", requests.MODULE], dict(os.environ))

@@ -228,6 +228,7 @@ def test_every_type_that_rabbitmq_parses_is_known_and_another_is_named():
         message_line(RawMessage(b"", b"", join_properties({"headers": b"\3oddZ\0"}), b""))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("cap", "size", "words"),
     [(1000, 900, "longer than 700 MiB"), (300, 900, "longer than 700 MiB"), (300, 200, "not enough memory")],

@@ -18,6 +18,7 @@ logging.getLogger("shop").info("of the project")
 """
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("debug", [True, False])
 def test_each_line_is_logged_once(debug):
     command = [sys.executable, "-c", PROGRAM.format(debug=debug)]

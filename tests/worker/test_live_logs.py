@@ -12,6 +12,8 @@ from rmqcluster.protocol.messages import RunLog, Ticket
 from rmqcluster.worker.live_logs import AGAIN_SECONDS, LiveLogs
 from rmqcluster.worker.masking import Masker
 
+pytestmark = pytest.mark.ci
+
 
 def live_log(slots, ticket):
     return wait_until(lambda: slots.logs.take({ticket}, time.monotonic()), 30, "its log")[0].log

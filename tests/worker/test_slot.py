@@ -17,6 +17,8 @@ from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX, Limits, Offer, Resul
 from rmqcluster.worker.runs import LOG_CHARACTERS, SPARE_THREADS
 from rmqcluster.worker.slots import Slots
 
+pytestmark = pytest.mark.ci
+
 MIB = 1024 * 1024
 
 

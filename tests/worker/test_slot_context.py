@@ -82,6 +82,7 @@ def caller():
             yield started
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("function", "concurrency"), [("plain", 1), ("later", 1), ("later", 2)])
 def test_each_task_of_a_process_begins_with_the_same_context_and_backends(caller, function, concurrency):
     seen = []

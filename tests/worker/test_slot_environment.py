@@ -25,6 +25,7 @@ def fail():
 """
 
 
+@pytest.mark.ci
 def test_imports_and_tasks_have_them_and_no_log_or_command_line():
     with project() as place:
         (place / "jobs.py").write_text(JOBS)
@@ -40,6 +41,7 @@ def test_imports_and_tasks_have_them_and_no_log_or_command_line():
     assert "cana" not in f"{failed}{slot}"
 
 
+@pytest.mark.ci
 def test_an_import_that_fails_shows_none():
     with project() as place:
         (place / "jobs.py").write_text(f"{JOBS}\nraise ValueError(AT_IMPORT)")

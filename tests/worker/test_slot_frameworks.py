@@ -100,6 +100,7 @@ def django(server, **more):
     return running(DJANGO, DJANGO_SETTINGS_MODULE="settings", PORT=str(server.port), MORE=repr(more))
 
 
+@pytest.mark.ci
 def test_django_keeps_a_connection_until_it_is_dead(server, caplog):
     """Each definition has its own, also in alternation, and none has that of the imports."""
     with django(server, CONN_MAX_AGE=None) as caller:
@@ -129,6 +130,7 @@ def test_engines_that_were_used_at_import_work_in_every_process(server, caplog):
     assert "connections open" not in caplog.text
 
 
+@pytest.mark.ci
 def test_a_connection_that_stays_open_is_warned_of(caplog):
     """By the worker, and by the command that deploying runs. Django is not loaded for an application without it."""
     source = """
@@ -152,6 +154,7 @@ def plain():
     assert (printed.stderr.count(f"warning: {words}"), list(tomllib.loads(printed.stdout))) == (1, ["plain"])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("through_logging", ["", pytest.param("yes", marks=pytest.mark.slow)])
 def test_sentry_gets_every_event(through_logging):
     """Once; of failures, and of tasks that succeed."""

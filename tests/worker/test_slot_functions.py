@@ -19,6 +19,8 @@ from rmqcluster.process.procfs import identify
 from rmqcluster.protocol.messages import Limits
 from rmqcluster.worker.runs import LOG_CHARACTERS
 
+pytestmark = pytest.mark.ci
+
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root has a user for each slot")
 TOO_BIG = "bytes of memory"
 

@@ -35,6 +35,7 @@ def notes(caller):
     return lambda: [line for line in record.read_text().splitlines() if not line.startswith("exit")]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", ["plain", "later"])
 def test_hooks_surround_each_task(caller, notes, name):
     """The process stays, although its hook has left an asyncio task and the loop has a thread."""
@@ -122,6 +123,7 @@ def test_the_end_of_its_process_cannot_fail_a_task(caller, notes, how):
     assert caller.value("plain", [how], Limits(wall_seconds=0.7))["pid"]
 
 
+@pytest.mark.ci
 def test_idle_processes_end_in_order():
     """Parked or not; after their time, and when the worker stops."""
     with project() as place:

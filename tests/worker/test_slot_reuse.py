@@ -14,6 +14,8 @@ from support import wait_until
 from rmqcluster.process.procfs import identify
 from rmqcluster.protocol.messages import Limits
 
+pytestmark = pytest.mark.ci
+
 SMALL = Limits(64 * MIB)
 
 

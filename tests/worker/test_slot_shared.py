@@ -20,6 +20,8 @@ from rmqcluster.worker.seats import SharedSlot
 from rmqcluster.worker.slots import Slots
 from rmqcluster.worker.watch import CLEANUP_SECONDS
 
+pytestmark = pytest.mark.ci
+
 
 class Sharers:
     """One slot. Each `definition` has a process of its own."""

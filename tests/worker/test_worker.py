@@ -21,6 +21,8 @@ from rmqcluster.protocol.messages import Grant, Limits, Offer, Release, Result, 
 from rmqcluster.worker import worker as module
 from rmqcluster.worker.worker import Worker, WorkerSettings
 
+pytestmark = pytest.mark.ci
+
 
 def offer(number: int, name: str = "square", payload: bytes = b"[3]", **extra: object) -> Offer:
     fields = {"function": f"jobs:{name}"} | extra

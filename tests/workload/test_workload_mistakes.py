@@ -152,6 +152,7 @@ def through_redis(report):
     ).value
 
 
+@pytest.mark.ci
 @each_mistake
 @pytest.mark.parametrize("step", [15, 30])
 def test_it_is_named_once_within_two_minutes_of_its_threshold_and_ends_with_its_cause(mistake, step):
@@ -167,6 +168,7 @@ def test_it_is_named_once_within_two_minutes_of_its_threshold_and_ends_with_its_
     assert (len(watched.began), [ended.id for _, ended in watched.ended]) == (1, [warning.id])
 
 
+@pytest.mark.ci
 @each_mistake
 def test_new_lease_holders_neither_repeat_nor_end_it(mistake):
     watched, samples = raised(mistake)
@@ -179,6 +181,7 @@ def test_new_lease_holders_neither_repeat_nor_end_it(mistake):
     assert len(set(remedy)) == len(remedy)
 
 
+@pytest.mark.ci
 @each_mistake
 def test_it_does_not_end_while_a_member_is_silent(mistake):
     watched, _ = raised(mistake)

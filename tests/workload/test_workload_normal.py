@@ -84,6 +84,7 @@ def everything(t, drawn, log_rate):
     )
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("days", "log_rate"),
     [

@@ -406,6 +406,7 @@ def test_an_unsigned_record_of_an_earlier_release_undoes_nothing_and_is_signed_b
     assert edited.imported == ["exchange /fog added"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "change",
     [

@@ -188,6 +188,7 @@ def test_environments_pass_an_allow_list() -> None:
     assert (tool["HOME"], tool["RABBITMQ_LOG_BASE"]) == ("/var/lib/rabbitmq", "/log")
 
 
+@pytest.mark.erlang
 def test_the_operators_erlang_flags_win() -> None:
     """Erlang itself is asked which of two values for the sockets between brokers it uses."""
     given = replace(settings(), variables=(("ERL_AFLAGS", "-kernel inet_dist_listen_options []"),))

@@ -73,6 +73,7 @@ def test_a_plugin_is_found_whatever_is_behind_its_name(site: Site, tmp_path: Pat
     assert "there is no plugin x;" in site.refusal()
 
 
+@pytest.mark.erlang
 def test_an_empty_list_of_plugins_is_no_mistake(site: Site) -> None:
     """RabbitMQ starts with none then; an empty advanced.config it refuses."""
     for text in ("", "% none\n", "\n% none"):
@@ -82,6 +83,8 @@ def test_an_empty_list_of_plugins_is_no_mistake(site: Site) -> None:
     assert site.refusal().startswith(f"{site.advanced} line 1: ")
 
 
+@pytest.mark.erlang
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("text", "line"),
     [

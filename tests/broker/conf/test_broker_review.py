@@ -209,6 +209,7 @@ def test_all_edits_are_listed_at_once(files):
     assert [edit for edit, problem in zip(edits, problems, strict=True) if edit not in problem] == []
 
 
+@pytest.mark.ci
 def test_no_value_of_a_wrong_type_gives_a_traceback(files):
     draw = random.Random(24)
     user = {"users": [{"name": "u", "tags": ""}], "permissions": [{"user": "u", "vhost": "/fog", "read": ""}]}

@@ -82,6 +82,7 @@ def test_files_that_peers_would_refuse_stop_the_start(member, tmp_path, monkeypa
     assert "has expired" in refusal(replace(member, tls=issued(tmp_path / "pki")))
 
 
+@pytest.mark.ci
 def test_a_member_with_a_wrong_key_exits_before_it_touches_its_volume(member, tmp_path):
     environment = {"RABBITMQ_ERLANG_COOKIE": "c", "RABBITMQ_MNESIA_BASE": str(tmp_path / "home" / "mnesia")}
     environment |= {"RMQCLUSTER_TLS": "both", "RMQCLUSTER_TLS_KEY": str(tmp_path / "absent")}

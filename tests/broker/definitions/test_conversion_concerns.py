@@ -205,6 +205,7 @@ def calls_to_plan(vhosts, queues):
     return pstats.Stats(profile).total_calls
 
 
+@pytest.mark.ci
 def test_ten_times_the_vhosts_or_queues_take_ten_times_the_work():
     assert calls_to_plan(1000, 1) < 11 * calls_to_plan(100, 1)
     assert calls_to_plan(1, 500) < 11 * calls_to_plan(1, 50)

@@ -48,6 +48,7 @@ def test_the_limits_of_a_queue_are_found_beside_such_a_policy():
     assert drop_limits(queue | {"name": NAME[:-1]}, [[policy]], "4.2.5").messages == 5
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "pattern",
     [NESTED, "(a|a)*b", ".*" * 30 + "!", "(((a{1,99}){1,99}){1,99})+b", "(?=(?=(.(?=.*a))*!).)", "|" * 60000],

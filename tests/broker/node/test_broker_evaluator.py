@@ -13,6 +13,7 @@ pytestmark = pytest.mark.erlang
 TICK_SECONDS = 4
 
 
+@pytest.mark.ci
 def test_an_expression_may_outlast_the_net_ticktime_of_its_broker(tmp_path):
     """A batch of growth is silent for that long, and must not end in `nodedown`."""
     environment = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "RABBITMQ_NODENAME": "broker@localhost"}
@@ -30,6 +31,7 @@ def test_an_expression_may_outlast_the_net_ticktime_of_its_broker(tmp_path):
     assert done.stdout.splitlines()[-1:] == [b"grown"], done.stderr
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("option", "node"), [("-sname", "broker@localhost"), ("-name", "broker@127.0.0.1")])
 def test_a_direct_call_prints_what_the_evaluator_prints(tmp_path, option, node):
     """The answer is longer than any string that Erlang sends in one piece."""

@@ -45,6 +45,7 @@ def port_is_open(port: int) -> bool:
         return one.connect_ex(("127.0.0.1", port)) == 0
 
 
+@pytest.mark.ci
 def test_blank_boot_then_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     """A blank node boots with one account that can do nothing, its tools know it, and its data outlives a restart.
 
@@ -252,6 +253,7 @@ def test_join_by_command(host: str) -> None:
         assert two.ctl.view().running == {one.settings.node, two.settings.node}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("line", "said"),
     [("no.such.key = 1", "no setting named no.such.key"), ("this is not a line", "syntax error in")],

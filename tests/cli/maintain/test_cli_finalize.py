@@ -74,7 +74,7 @@ def evaluate(server, expression):
 
 
 @pytest.fixture
-def broker(bench, monkeypatch):
+def broker(bench, monkeypatch, needs_erlang):
     """Of A, in a cluster that was upgraded to 4.2."""
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Management)
     server.flags = {name: {"state": "disabled", "stability": "stable"} for name in NEW}

@@ -73,6 +73,7 @@ def test_missing_replicas_are_added_on_request(bench: Bench, run: Run) -> None:
     assert "new replicas make it worse" in refused[2]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("scene", "command"), [row[:2] for row in COMMANDS], ids=IDS)
 @pytest.mark.parametrize("word", ["failed", "refused"])
 def test_an_end_that_is_not_good_exits_1(

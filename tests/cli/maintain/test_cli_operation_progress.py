@@ -117,6 +117,7 @@ def test_an_unknown_outcome_is_told_as_such(bench: Bench, run: Run) -> None:
     assert bench.raw.exists(OPERATION_KEY) == 1
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("scene", "command", "expected", "words"),
     [

@@ -72,6 +72,7 @@ def test_it_logs_changes_and_takes_no_port(bench: Bench, monkeypatch: pytest.Mon
     assert [(line["text"], line["rule"]) for line in lines if line["kind"] == "report"] == [(f"{A}: news", 830)]
 
 
+@pytest.mark.ci
 def test_it_serves_while_members_and_redis_are_down(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It looks for members at its own port, too, and must not believe its own last answer."""
     address = f"127.0.0.1:{os.environ['RMQCLUSTER_HTTP_PORT']}"

@@ -17,6 +17,8 @@ from rmqcluster.swarm.project import settings
 from rmqcluster.swarm.project import wanted as project
 from rmqcluster.swarm.project.wanted import Project
 
+pytestmark = pytest.mark.ci
+
 MANY_FORMS = """
 version: "3.9"
 services:

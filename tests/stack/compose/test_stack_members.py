@@ -22,6 +22,7 @@ def ports(stack, target):
     return [port["published"] for one in services for port in one["ports"] if port["target"] == target]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("size", [1, 3, 5, 7])
 def test_everything_of_a_member_follows_its_number(place, size):
     stack = Project(place, GIVEN | {"RMQCLUSTER_SIZE": str(size), "PUBLISH": "1", "TASKS": "1"}).render()
@@ -70,6 +71,7 @@ def test_one_port_for_all_members_stays_one():
     assert ports(stack, 15672) == [15672] * 5
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("third", "fourth"), [("mq-3", "mq-4"), ("third", "third_rabbitmq4")])
 def test_a_further_member_never_shares_a_volume(place, third, fourth):
     edit(place / "compose.yml", "rabbitmq3_data", third)

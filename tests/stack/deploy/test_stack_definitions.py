@@ -69,6 +69,7 @@ def test_the_quorum_setting_restarts_no_member(cluster):
     assert cluster.applied[1] == "--quorum-vhosts=all"
 
 
+@pytest.mark.ci
 def test_members_that_restart_anyway_get_the_file_first(cluster):
     cluster.edit()
     assert cluster.user.up(RMQCLUSTER_SETTLE_SECONDS="5") == [*ROLLED, APPLIED]

@@ -11,6 +11,8 @@ from test_stack_up import swarm  # noqa: F401
 
 from rmqcluster.pki import checks
 
+pytestmark = pytest.mark.ci
+
 NAME = "mq.example.org"
 
 

@@ -18,6 +18,8 @@ from rmqcluster.swarm.deploy import acts, deployment, replaced_secrets
 from rmqcluster.swarm.deploy.platform import SwarmPlatform
 from rmqcluster.swarm.deploy.replaced_secrets import ServiceSecrets, compared
 
+pytestmark = pytest.mark.ci
+
 # ruff: noqa: F811
 RECORD, REFUSED = "replaced.fog", "--yes does not put back secrets that were rotated out"
 

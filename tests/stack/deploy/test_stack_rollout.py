@@ -106,6 +106,7 @@ def test_a_changed_setting_is_said_once_and_rolled(operator: Operator) -> None:
     assert operator.said.count("RMQCLUSTER_SETTLE_SECONDS: not set -> 5") == 1
 
 
+@pytest.mark.ci
 def test_a_changed_file_is_shown_by_its_settings(operator: Operator) -> None:
     """Its old version and the record of the change are gone afterwards."""
     before = set(operator.swarm.stored)
@@ -127,6 +128,7 @@ def test_a_plugin_that_is_taken_out_is_asked_about(operator: Operator) -> None:
     assert [line for line in operator.said if "exchanges or data depend on rabbitmq_prometheus;" in line]
 
 
+@pytest.mark.ci
 def test_ports_are_named(operator: Operator) -> None:
     operator.up(PUBLISH="1", RABBITMQ1_CONSOLE_PORT="8080")
 
@@ -134,17 +136,20 @@ def test_ports_are_named(operator: Operator) -> None:
     assert "rabbitmq1: port 15672 for 15672: no longer published" in operator.said
 
 
+@pytest.mark.ci
 def test_a_changed_password_is_named_and_not_shown(operator: Operator) -> None:
     assert operator.up(MQ_APP1_PASS="another-canary") == ROLLED
     assert "secret MQ_APP1_PASS: changed" in operator.said
     assert "canary" not in "".join(operator.said)
 
 
+@pytest.mark.ci
 def test_redis_comes_before_the_members(operator: Operator) -> None:
     assert operator.up(REDIS_IMAGE="redis:9", IMAGE="rmqcluster:2") == ["deploy redis", *ROLLED]
     assert "image: rmqcluster:latest -> rmqcluster:2" in operator.said
 
 
+@pytest.mark.ci
 def test_another_redis_restarts_no_member(operator: Operator) -> None:
     assert operator.up(REDIS_IMAGE="redis:9") == ["deploy redis"]
     del operator.swarm.there["redis"]
@@ -170,6 +175,7 @@ def test_a_stack_that_was_deployed_by_hand_is_rolled(operator: Operator) -> None
     assert "".join(operator.said).count("was deployed by other means") == 3
 
 
+@pytest.mark.ci
 def test_our_services_go_when_they_are_not_wanted_and_the_users_stay(operator: Operator) -> None:
     shipped = (operator.place / "compose.yml").read_text()
     add(operator.place, services="shop: {image: shop}")
@@ -181,6 +187,7 @@ def test_our_services_go_when_they_are_not_wanted_and_the_users_stay(operator: O
     assert "warning: shop is not in the stack's files" in "".join(operator.said)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("change", [{"IMAGE": "rmqcluster:bad"}, {"RABBITMQ2_PLACEMENT": "node.hostname == bad"}])
 def test_a_member_that_swarm_rejects_is_rolled_back(operator: Operator, change: dict[str, str]) -> None:
     [operator.swarm.rejects] = change.values()
@@ -239,6 +246,7 @@ def test_another_manager_finds_the_intent(operator: Operator) -> None:
     assert "fog_change" not in operator.swarm.stored
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "change",
     [
@@ -272,6 +280,7 @@ def test_what_would_part_the_members_is_refused(operator: Operator, variables: d
     assert operator.swarm.changes == []
 
 
+@pytest.mark.ci
 def test_servers_learn_a_secret_before_their_clients_and_restart_after_them(operator: Operator) -> None:
     before = set(operator.swarm.known_secrets)
     new = dict.fromkeys(("REDIS_PASS", "RABBITMQ_ERLANG_COOKIE", "POSTGRES_PASS"), "another")
@@ -317,6 +326,7 @@ def test_files_are_validated_only_for_members_that_start(operator: Operator, mon
     assert operator.up(REDIS_IMAGE="redis:9") == ["deploy redis"]
 
 
+@pytest.mark.ci
 def test_many_differences_are_cut(operator: Operator) -> None:
     many = "".join(f"    V{number}: {'x' * 500}\n" for number in range(text.LINES_MAX + 5))
     edit(operator.place / "compose.yml", "    REDIS_HOST: redis\n", f"    REDIS_HOST: redis\n{many}")
@@ -326,6 +336,7 @@ def test_many_differences_are_cut(operator: Operator) -> None:
     assert max(map(len, operator.said)) <= text.LINE_MAX + 4
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("changed", "answer", "refused"),
     [

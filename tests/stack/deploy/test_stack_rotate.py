@@ -20,6 +20,8 @@ from rmqcluster.swarm.deploy import credentials, deployment
 from rmqcluster.swarm.deploy.platform import Probe, SwarmPlatform
 from rmqcluster.swarm.project import environment
 
+pytestmark = pytest.mark.ci
+
 COMPOSE, COOKIE = Path("compose.yml"), "RABBITMQ_ERLANG_COOKIE"
 ENV, PREVIOUS, CA = Path(".env"), Path(".previous.env"), Path("tls/fog/ca.pem")
 

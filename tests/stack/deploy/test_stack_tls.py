@@ -20,6 +20,8 @@ from rmqcluster.swarm.deploy import report, tls
 from rmqcluster.swarm.project import tls_stages
 from rmqcluster.swarm.project.wanted import Project
 
+pytestmark = pytest.mark.ci
+
 BROKERS = ("rabbitmq1", "rabbitmq2", "rabbitmq3")
 NEEDED = (*BROKERS, "rabbitmq", "redis", "postgres")
 LOCAL = Path("tls/fog")

@@ -25,6 +25,8 @@ from rmqcluster.swarm.images import image_facts
 from rmqcluster.swarm.images.image_facts import ImageFacts
 from rmqcluster.swarm.project import settings
 
+pytestmark = pytest.mark.ci
+
 
 class ApiWithSecrets(Api):
     def secrets(self, filters):

@@ -19,6 +19,7 @@ def operator(swarm, tmp_path, monkeypatch):  # noqa: F811
     return running
 
 
+@pytest.mark.ci
 def test_the_same_is_refused(operator):
     for variables, words in (
         ({"RMQCLUSTER_PREFIX": "b"}, "xyzzy: members that differ in this"),
@@ -32,6 +33,7 @@ def test_the_same_is_refused(operator):
         assert operator.swarm.changes == []
 
 
+@pytest.mark.ci
 def test_the_same_is_deployed(operator):
     assert operator.up(**TASKS) == []
     assert operator.up(**TASKS, POSTGRES_PASS="new")[:2] == ["teach postgres", "deploy postgres"]

@@ -115,6 +115,7 @@ def test_the_workers_image(app, name):
     assert [one.name for one in chosen if one.variable == "WORKER_IMAGE"] == [name]
 
 
+@pytest.mark.ci
 def test_secrets_change_only_where_their_directory_is(swarm, tmp_path):  # noqa: F811
     operator = Operator(swarm, with_secrets(made(tmp_path), api_key="canary-one"))
     operator.up(TASKS="1", WORKER_SECRETS="keys")
@@ -193,6 +194,7 @@ def test_where_tasks_submit_tasks(tmp_path, variables, address):
     assert len(worker["secrets"]) == (2 if address else 1)
 
 
+@pytest.mark.ci
 def test_a_changed_env_file_restarts_the_workers_and_a_lost_one_nothing(swarm, tmp_path):  # noqa: F811
     operator, file, variables = Operator(swarm, made(tmp_path)), tmp_path / "vars", {"WORKER_ENV_FILE": "vars"}
     file.write_text("KEY=canary-one")

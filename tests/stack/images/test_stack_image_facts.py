@@ -102,6 +102,7 @@ def test_an_image_is_probed_once_and_leaves_no_container(manager: Manager) -> No
     assert image_facts.inspect(manager.engine, "sha256:absent") is None
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("from_label", [False, True])
 @pytest.mark.parametrize(
     ("old", "new", "variables", "words"),

@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.ci
+
 TOP = Path(__file__).parents[3]
 DOCKER = """#!/bin/sh
 echo "BUILDKIT=$DOCKER_BUILDKIT $*" >>"$0.asked"

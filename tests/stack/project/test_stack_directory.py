@@ -27,6 +27,7 @@ def test_its_files_are_those_of_the_repository(run: Run, tmp_path: Path) -> None
     assert Project(place, variables).render() == Project(TOP, variables).render()
 
 
+@pytest.mark.ci
 def test_what_was_changed_is_kept_or_named(run: Run) -> None:
     """A second time nothing is overwritten, unless that is asked for; the secrets always stay."""
     run("init", ".")
@@ -53,6 +54,7 @@ def test_a_place_that_cannot_be_written_is_refused(run: Run) -> None:
     assert err.startswith("rmqcluster: the files cannot be written: ")
 
 
+@pytest.mark.ci
 def test_the_image_is_built_from_the_installation(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """What the Dockerfiles copy is in the context, with the variables of the `.env` that is here."""
     seen, tools = tmp_path / "seen", tmp_path / "tools"

@@ -187,6 +187,7 @@ def test_the_example_has_to_be_there(tmp_path: Path) -> None:
     assert not (tmp_path / ".env").exists()
 
 
+@pytest.mark.ci
 def test_only_a_new_stack_gets_a_variant(run) -> None:
     """An older one has its data under Alpine's user."""
     run("init", ".")

@@ -56,6 +56,7 @@ def test_names_of_the_users_choice_are_covered(run):
     assert added() == {*directory.names(), ".gitignore", "tls/__init__.py"}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("before", [b"build", b"\xef\xbb\xbf# \xe9\r\nbuild\r\n", b"build\n!.env\n"])
 def test_an_existing_file_is_completed_once(run, before):
     write("build/a", "mine.zip")
@@ -70,6 +71,7 @@ def test_an_existing_file_is_completed_once(run, before):
     assert Path(".gitignore").read_bytes() == after
 
 
+@pytest.mark.ci
 def test_secrets_that_git_has_already_are_named(run):
     run("init", ".")
     Path(".gitignore").unlink()
@@ -89,6 +91,7 @@ def test_a_file_that_git_cannot_read_gets_a_warning(run, make):
     assert "warning: .gitignore was not changed" in out
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("words", [["env"], ["backup", "old/monday"]])
 def test_the_directory_of_an_earlier_release_gets_one(run, server, monkeypatch, words):
     run("init", ".")
@@ -99,6 +102,8 @@ def test_the_directory_of_an_earlier_release_gets_one(run, server, monkeypatch, 
     assert added() == {*directory.names(), ".gitignore"}
 
 
+@pytest.mark.erlang
+@pytest.mark.redis
 def test_git_takes_nothing_of_a_demo(monkeypatch):
     with tempfile.TemporaryDirectory() as name:
         Path(name).chmod(0o755)

@@ -61,6 +61,7 @@ def changed(before: dict[str, str], after: dict[str, str]) -> set[str]:
     return {key for key in before if before[key] != after[key]}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", SECRETS)
 def test_a_new_value_is_a_new_secret(name: str) -> None:
     """A changed value changes that secret's name and no other: Swarm sees an update."""
@@ -111,6 +112,7 @@ def test_the_url_is_whole_in_a_shell(tmp_path: Path) -> None:
     assert project.amqp_url(Project(TOP, {}), tmp_path, "a:1").startswith("amqp://admin:$(sed -n s/^MQ_ADMIN_PASS=")
 
 
+@pytest.mark.ci
 def test_a_secrets_name_does_not_tell_two_stacks_share_it() -> None:
     """The same password has another hash in another stack, and names are short enough for Swarm."""
     one, two = names_of(TOP), names_of(TOP, STACK="other")
@@ -177,6 +179,7 @@ def test_what_lacks_a_value_is_told() -> None:
     assert sorted(Project(TOP, USERS).without_secrets()) == sorted(SECRETS)
 
 
+@pytest.mark.ci
 def test_the_example_is_all_that_is_needed(checkout: Path) -> None:
     """`make env` alone gives every secret that the stack wants."""
     environment.write(checkout / ".env.example", checkout / ".env")

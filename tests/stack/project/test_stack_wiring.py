@@ -48,6 +48,7 @@ def test_switching_tasks_changes_no_broker(place):
     assert with_them["services"]["rabbitmq1"] == without["services"]["rabbitmq1"]
 
 
+@pytest.mark.ci
 def test_no_fog_anywhere(place):
     mine, stack, given = checked(place, STACK="shop", NETWORK="shop-net", RMQCLUSTER_VHOST="a/b", RMQCLUSTER_SIZE="5")
     marked = stack_file.marked(stack)
@@ -64,6 +65,7 @@ def test_no_fog_anywhere(place):
 PASSWORD, URL = {"REDIS_PASS_FILE": "/run/secrets/redis_pass"}, {"REDIS_URL_FILE": "/run/secrets/redis_url"}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("variables", "expected"),
     [
@@ -82,6 +84,7 @@ def test_an_external_redis(place, variables, expected):
     assert (variables.get("REDIS_URL") in mine.secrets().values()) is ("REDIS_URL" in variables)
 
 
+@pytest.mark.ci
 def test_an_external_postgres(place):
     mine, stack, given = checked(place, POSTGRES_HOST="db", POSTGRES_PORT="6432", POSTGRES_PASSWORD="canary-db")
     assert ("postgres" in stack["services"], mine.has_postgres) == (False, False)
@@ -123,6 +126,7 @@ def test_a_bad_value_is_refused_by_name(tmp_path, line):
         checked(made(tmp_path), RMQCLUSTER_SIZE="5", **{name: value})
 
 
+@pytest.mark.ci
 def test_streams_advertise_what_is_published(place):
     edit(place / "enabled_plugins", "[", "[%% rabbitmq_stream,\n")
     assert "5552" not in stack_file.text(checked(place)[1])
@@ -188,6 +192,7 @@ def test_the_url_never_gets_a_wrong_password(tmp_path, line):
     assert url == "amqp://admin:<MQ_ADMIN_PASS, percent-encoded>@h:1/%2Ffog"
 
 
+@pytest.mark.ci
 def test_an_applications_own_vhost_stays_its_own(place):
     """The members refuse to share it, so schedulers and workers would look for their queues in the wrong one."""
     own = {"MQ_APP1_VHOST": "shop"}

@@ -15,6 +15,8 @@ from rmqcluster.tasks.scheduling.leader import Leader
 from rmqcluster.worker import assignments
 from rmqcluster.worker.assignments import Assignments, AssignmentStage
 
+pytestmark = pytest.mark.ci
+
 SEEDS, BUSY_SEEDS = 1000, 120
 
 
