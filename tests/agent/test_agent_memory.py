@@ -265,3 +265,22 @@ def test_roll_calls_are_counted_while_they_follow_each_other() -> None:
         memory.count_roll_calls(age_seconds, Policy())
         counts.append(memory.roll_calls)
     assert counts == [0, 1, 1, 1, 2, 2, 3, 0, 1]
+
+
+@pytest.mark.parametrize(
+    ("disk", "learned"),
+    [
+        (Disk(True, Marker("seen", Stage.FOUNDING, 1)), "seen"),
+        (Disk(True, Marker("seen", Stage.JOINING, 1)), "seen"),
+        (Disk(True, Marker("other", Stage.FOUNDING, 1)), None),
+        (Disk(False, Marker("seen", Stage.JOINING, 1)), None),
+        (Disk(False), None),
+    ],
+)
+def test_only_a_node_with_its_data_learns_of_a_commit_from_a_blank_node(disk, learned) -> None:
+    witness = Announcement(A, "a1", DiskKind.BLANK, BrokerPhase.DOWN, seen_cluster_id="seen")
+    memory = Memory(started_at=0.0)
+
+    memory.learn_of_commit(disk, StoreView(at=1.0, announcements={A: witness}))
+
+    assert memory.seen_cluster_id == learned
