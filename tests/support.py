@@ -7,7 +7,9 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import pairwise
 from pathlib import Path
+from types import ModuleType
 from typing import Any, TypeVar
+from unittest.mock import Mock
 
 import pytest
 
@@ -22,6 +24,7 @@ POLL_SECONDS, LONGEST_POLL_SECONDS = 0.02, 0.2
 # For what is promised to happen, but not how soon. Rule 607 alone takes two minutes: it first tells brokers that wait
 # for each other from a slow boot.
 PATIENCE_SECONDS = 200.0
+ENDLESS_SECONDS = 3600  # for what must not be waited for: longer than pytest lets a test run
 
 
 def wait_until(condition: Callable[[], T], seconds: float, what: str) -> T:
@@ -42,6 +45,23 @@ def never(condition: Callable[[], object], seconds: float, what: str) -> None:
     while time.monotonic() < deadline:
         assert not condition(), what
         time.sleep(LONGEST_POLL_SECONDS)
+
+
+def doubling(seconds: float) -> Iterator[float]:
+    """Values for a limit that has to run out, but only after some work: leave the loop once that work fitted in."""
+    while seconds < PATIENCE_SECONDS / 2:
+        yield seconds
+        seconds *= 2
+    raise AssertionError("no limit was long enough")
+
+
+def stop_clock(monkeypatch: pytest.MonkeyPatch, *modules: ModuleType) -> Mock:
+    """In these modules, `time.monotonic()` is the result's `now`, which only the test moves."""
+    clock = Mock(wraps=time, now=float(int(time.monotonic())))
+    clock.monotonic = lambda: clock.now
+    for module in modules:
+        monkeypatch.setattr(module, "time", clock)
+    return clock
 
 
 @contextmanager
