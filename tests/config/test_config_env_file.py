@@ -4,7 +4,6 @@ import codecs
 import os
 import random
 import stat
-import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -220,11 +219,9 @@ def test_a_secret_in_the_file_is_never_replaced(path: Path):
 
 @pytest.mark.parametrize("space", [" ", "\t", "\xa0", "\x1c"], ids=ascii)
 def test_a_long_run_of_spaces_is_read_at_once_and_kept(space):
-    run = space * 60_000
+    run = space * 300_000  # in quadratic time, it would outlast pytest's timeout
     content = f"A=x{run}y\nB=x{run}\nC='{run}'{run}# c\n".encode()
-    began = time.process_time()
 
     edited = env_file.with_values(content, ".env", {"B": "2"})
 
     assert env_file.parse(edited, ".env").values == {"A": f"x{run}y", "B": "2", "C": run}
-    assert time.process_time() - began < 2

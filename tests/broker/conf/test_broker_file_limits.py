@@ -1,20 +1,15 @@
-"""A file within the size limit is judged quickly, whatever it holds."""
+"""A file within the size limit is judged quickly, whatever it holds.
 
-import time
+The inputs are far larger, so that a reader that takes quadratic time does not end before pytest's timeout.
+"""
 
 import pytest
 
 from rmqcluster.broker.conf import decided_keys, operator_conf, plugins
 from rmqcluster.broker.definitions import mistakes as definition_mistakes
 
-SIZE = 200_000
-
-
-@pytest.fixture(autouse=True)
-def _is_quick():
-    began = time.process_time()
-    yield
-    assert time.process_time() - began < 3
+SIZE = 1_000_000
+LINES = 100_000
 
 
 @pytest.mark.parametrize(
@@ -34,8 +29,10 @@ def test_a_configuration_that_begins_with_a_rule_of_percent_signs(tmp_path):
     assert operator_conf.is_erlang(file)
 
 
-def test_many_lines_of_erlang_terms(tmp_path):
-    assert plugins.listed_in("a,\n" * SIZE + "b") == {"a": SIZE, "b": SIZE + 1}
-    file = tmp_path / "advanced.config"
-    file.write_text("[{rabbit,[" + "{a,1},\n" * (SIZE // 2) + "{b,1}]}].")
-    assert list(decided_keys.terms(file))[-1] == (SIZE // 2 + 1, "rabbit.b")
+def test_many_lines_of_erlang_terms(tmp_path, monkeypatch):
+    long_name = "x" * 15 * SIZE
+    listed = plugins.listed_in(f"'{long_name}'," + "a,\n" * LINES + "b")
+    assert (len(listed), listed["a"], listed["b"]) == (3, LINES, LINES + 1)
+    text = f"%{long_name}\n" + "[{rabbit,[" + "{a,1},\n" * LINES + "{b,1}]}]."
+    monkeypatch.setattr(decided_keys, "read_text", lambda _: text)
+    assert list(decided_keys.terms(tmp_path / "advanced.config"))[-1] == (LINES + 2, "rabbit.b")

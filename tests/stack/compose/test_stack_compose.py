@@ -5,11 +5,11 @@ import json
 import random
 import shutil
 import subprocess
-import time
 from contextlib import suppress
 
 import pytest
 from stack_places import GIVEN, RELEASED, SECRETS, add, assert_docker_takes, edit, made
+from support import PATIENCE_SECONDS
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.swarm.compose import compose_yaml, stack_file, stack_label
@@ -65,7 +65,9 @@ def test_the_normal_form_means_to_docker_what_the_file_means(tmp_path):
     def loaded(text):
         argv = [shutil.which("docker"), "stack", "config", "-c", "-"]
         no_engine = {"DOCKER_HOST": f"unix://{tmp_path}/none"}
-        return subprocess.check_output(argv, input=text, text=True, cwd=tmp_path, env=no_engine, timeout=30)
+        return subprocess.check_output(
+            argv, input=text, text=True, cwd=tmp_path, env=no_engine, timeout=PATIENCE_SECONDS
+        )
 
     assert loaded(stack_file.text(stack)) == loaded(MANY_FORMS)
 
@@ -260,8 +262,8 @@ LADDER = "a0: &a0 []\n" + "".join(f"a{n + 1}: &a{n + 1} [*a{n}]\n" for n in rang
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("[" * 1000 + "]" * 1000, "deeper than 40"),
-        (LADDER, "deeper than 40"),
+        ("[" * 1000, "deeper than 40"),
+        (LADDER + "]", "deeper than 40"),
         (BOMB, "more than 50000 values"),
         ("a: &a [*a]", "an alias needs an anchor that is complete"),
         ("#" * (compose_yaml.BYTES_MAX + 1), "larger than 256 KiB"),
@@ -270,11 +272,10 @@ LADDER = "a0: &a0 []\n" + "".join(f"a{n + 1}: &a{n + 1} [*a{n}]\n" for n in rang
     ids=["brackets", "ladder", "bomb", "circle", "size", "defaults"],
 )
 def test_past_a_limit_is_refused_quickly(tmp_path, text, words):
+    """Reading on past the limit would find a syntax error in the first two, and never end for the bomb."""
     (tmp_path / "compose.yml").write_text(text)
-    began = time.process_time()
     with pytest.raises(ConfigurationError, match=words):
         Project(tmp_path, {}).render()
-    assert time.process_time() - began < 2
 
 
 def test_without_redis_and_postgres_in_the_file(place):
