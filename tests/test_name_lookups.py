@@ -2,13 +2,14 @@
 
 import socket
 import threading
-import time
 from contextlib import closing
 from dataclasses import replace
+from queue import SimpleQueue
 
 import pytest
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 
+from rmqcluster import timed_http
 from rmqcluster.broker.admin import life
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.client.server import Server, look_up
@@ -19,19 +20,19 @@ from rmqcluster.store import client
 from rmqcluster.store.trouble import translated
 from rmqcluster.swarm.deploy import up
 
-SECONDS, MUSL_SECONDS = 0.1, 5.0
+SECONDS = 0.1
 TOO_SLOW = "could not be resolved in time"
 
 
 class SlowResolver:
-    """Answers for every name with 127.0.0.1, or fails, once `answer` is set or after as long as musl waits."""
+    """Answers for every name with 127.0.0.1, or fails, once `answer` is set."""
 
     def __init__(self):
         self.answer, self.knows_names, self._real = threading.Event(), True, socket.getaddrinfo
 
     def __call__(self, host, *arguments, **options):
         if host != "127.0.0.1":
-            self.answer.wait(MUSL_SECONDS)
+            self.answer.wait()
             if not self.knows_names:
                 raise socket.gaierror(socket.EAI_AGAIN, "Try again")
         return self._real("127.0.0.1", *arguments, **options)
@@ -39,7 +40,11 @@ class SlowResolver:
     def finish(self):
         """Answers the lookups that wait; the next ones are slow again."""
         self.answer.set()
-        wait_until(lambda: not [x for x in threading.enumerate() if x.name.startswith("resolve ")], 10, "lookups end")
+        wait_until(
+            lambda: not [x for x in threading.enumerate() if x.name.startswith("resolve ")],
+            PATIENCE_SECONDS,
+            "lookups end",
+        )
         self.answer.clear()
 
 
@@ -58,6 +63,20 @@ def resolver(monkeypatch):
     yield slow
     slow.knows_names = False
     slow.finish()
+
+
+@pytest.fixture
+def timeouts(monkeypatch):
+    """Of each wait for a lookup."""
+    given = []
+
+    class Answers(SimpleQueue):
+        def get(self, timeout):
+            given.append(timeout)
+            return super().get(timeout=timeout)
+
+    monkeypatch.setattr(timed_http, "SimpleQueue", Answers)
+    return given
 
 
 @pytest.fixture
@@ -94,11 +113,10 @@ def list_brokers(port):
 
 
 @pytest.mark.parametrize("ask", [ask_broker, ask_supervisor, ask_epmd, ask_postgres, try_port, list_brokers])
-def test_a_deadline_covers_the_lookup(resolver, port, ask):
-    began = time.monotonic()
+def test_a_deadline_covers_the_lookup(resolver, timeouts, port, ask):
     ask(port)
 
-    assert time.monotonic() - began < MUSL_SECONDS / 2
+    assert timeouts == [SECONDS]
 
 
 def redis_at(url):
@@ -108,8 +126,7 @@ def redis_at(url):
 @pytest.mark.parametrize(
     "url", ["redis://{}", "rediss://{}", "redis+sentinel://{}/fog", "redis+sentinel://{}/a?tls=true"]
 )
-def test_the_deadline_of_redis_covers_the_lookup(resolver, port, url):
-    began = time.monotonic()
+def test_the_deadline_of_redis_covers_the_lookup(resolver, timeouts, port, url):
     with (
         closing(client.connect(redis_at(url.format(f"slow.test:{port}")), "test", SECONDS)) as redis,
         pytest.raises(StoreUnavailable, match="is not reachable"),
@@ -117,7 +134,7 @@ def test_the_deadline_of_redis_covers_the_lookup(resolver, port, url):
     ):
         redis.ping()
 
-    assert time.monotonic() - began < MUSL_SECONDS / 2
+    assert timeouts == [client.SENTINEL_SECONDS_MIN if "sentinel" in url else SECONDS]
 
 
 def test_a_late_answer_serves_the_next_attempts_until_the_name_is_gone(resolver, port):
@@ -134,7 +151,7 @@ def test_a_late_answer_serves_the_next_attempts_until_the_name_is_gone(resolver,
 
 def test_an_answer_in_time_is_not_kept(resolver, port, monkeypatch):
     """A task that Swarm replaces has a new address at once."""
-    monkeypatch.setattr(up, "PORT_SECONDS", MUSL_SECONDS)
+    monkeypatch.setattr(up, "PORT_SECONDS", PATIENCE_SECONDS)
     resolver.answer.set()
     assert up.answers("quick.test", port)
 

@@ -2,12 +2,13 @@
 
 import socket
 import threading
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
+from support import PATIENCE_SECONDS
 
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.config.settings import Secret
@@ -15,9 +16,10 @@ from rmqcluster.demo import watch
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate import status_sources
 from rmqcluster.swarm import purge
+from rmqcluster.timed_http import Timed
 
-SECONDS = 0.5
-HEADERS = b"HTTP/1.1 200 OK\r\nContent-Length: 1000\r\nX-Slow: "
+SECONDS = 0.2
+HEADERS = b"HTTP/1.1 200 OK\r\nContent-Length: 100000\r\nX-Slow: "
 
 
 @pytest.fixture(params=["headers", "body"])
@@ -40,7 +42,7 @@ def port(request: pytest.FixtureRequest) -> Iterator[int]:
         dripping.start()
         yield server.getsockname()[1]
         done.set()
-        dripping.join(5)
+        dripping.join(PATIENCE_SECONDS)
 
 
 def ask_broker(port: int) -> None:
@@ -65,7 +67,7 @@ def purge_queues(port: int) -> None:
 def test_a_dripping_server_holds_nobody(
     ask: Callable[[int], None], port: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """One deadline covers status line, headers and body."""
+    """One deadline covers status line, headers and body, which would drip for longer than a test may run."""
     for module in (status_sources, watch, purge):
         monkeypatch.setattr(module, "ANSWER_SECONDS", SECONDS)
     monkeypatch.setenv("RMQCLUSTER_MANAGEMENT_PORT", str(port))
@@ -73,7 +75,7 @@ def test_a_dripping_server_holds_nobody(
     monkeypatch.setenv("MQ_ADMIN_USER", "admin")
     monkeypatch.setenv("MQ_ADMIN_PASS_FILE", str(tmp_path / "password"))
     monkeypatch.setattr(purge, "MEMBERS", ("127.0.0.1",))
-    began = time.monotonic()
-    ask(port)
+    with patch.object(Timed, "allow", autospec=True, side_effect=Timed.allow) as allow:
+        ask(port)
 
-    assert time.monotonic() - began < 4 * SECONDS
+    assert 0 < sum(call.args[1] for call in allow.call_args_list) < 4 * SECONDS

@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from support import PATIENCE_SECONDS
 
 from rmqcluster.agent.prober import BY_COMMAND_SECONDS, READ_AGAIN_SECONDS, Prober
 from rmqcluster.core.model import DiskReport, Policy, Silence, View
@@ -15,7 +16,6 @@ from rmqcluster.errors import BrokerUnavailable
 ME, PEER = "rabbit@one", "rabbit@two"
 MINE = BrokerFacts(View(frozenset({ME, PEER}), frozenset({ME})))
 PROVISIONED = replace(MINE, stamp="as configured", broker_cluster_id="an id")
-WAIT_SECONDS = 5.0
 
 
 LOST = {PEER: ("two:15672", "two:15680")}
@@ -47,7 +47,7 @@ class Brokers:
 
     def peer_view(self, node: str, address: str) -> View:
         self.asked.set()
-        self.end.wait(WAIT_SECONDS)
+        self.end.wait(PATIENCE_SECONDS)
         return MINE.view
 
     def peer_disk(self, address: str) -> DiskReport:
@@ -74,7 +74,7 @@ def test_a_silent_peer_does_not_make_my_own_broker_unknown(brokers: Brokers) -> 
     prober.want_peers({PEER: "two:15672"})
     asking = threading.Thread(target=prober.step_peers)
     asking.start()
-    assert brokers.asked.wait(WAIT_SECONDS)
+    assert brokers.asked.wait(PATIENCE_SECONDS)
 
     for _ in range(10):
         clock.now += prober.step()
@@ -82,7 +82,7 @@ def test_a_silent_peer_does_not_make_my_own_broker_unknown(brokers: Brokers) -> 
 
     assert asking.is_alive()
     brokers.end.set()
-    asking.join(WAIT_SECONDS)
+    asking.join(PATIENCE_SECONDS)
 
 
 def test_an_answer_that_was_kept_says_nothing_of_the_next_boot(brokers: Brokers) -> None:

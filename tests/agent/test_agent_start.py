@@ -14,7 +14,7 @@ from urllib.error import HTTPError
 from urllib.request import urlopen
 
 import pytest
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.api.server import ApiServer
 from rmqcluster.config.settings import Secret, Settings
@@ -33,7 +33,7 @@ class Start:
         self.settings = Settings(
             node="rabbit@a",
             cookie=Secret("c"),
-            policy=Policy(ttl_seconds=10.0),
+            policy=Policy(ttl_seconds=PATIENCE_SECONDS),
             http_bind="127.0.0.1",
             http_port=http_port,
         )
@@ -48,7 +48,7 @@ class Start:
 
     def ask(self, path: str) -> tuple[int, str]:
         try:
-            with urlopen(f"http://127.0.0.1:{self.http.port}{path}", timeout=5) as answer:
+            with urlopen(f"http://127.0.0.1:{self.http.port}{path}", timeout=PATIENCE_SECONDS) as answer:
                 return answer.status, answer.read().decode()
         except HTTPError as refused:
             with refused:
@@ -81,7 +81,7 @@ def test_the_health_check_is_answered_while_waiting_for_the_directory(make: Call
     answers: dict[str, tuple[int, str]] = {}
 
     def look() -> None:
-        wait_until(lambda: bool(start.said), 5, "the wait is told")
+        wait_until(lambda: bool(start.said), PATIENCE_SECONDS, "the wait is told")
         answers.update({path: start.ask(path) for path in ("/livez", "/readyz")})
         os.kill(os.getpid(), signal.SIGTERM)
 
@@ -89,7 +89,7 @@ def test_the_health_check_is_answered_while_waiting_for_the_directory(make: Call
     looking.start()
     with pytest.raises(Stopped, match="while waiting for the data directory"):
         start.lock_directory()
-    looking.join(5)
+    looking.join(PATIENCE_SECONDS)
 
     assert answers["/livez"][0] == 200
     assert answers["/readyz"][0] == 503
@@ -104,14 +104,14 @@ def test_the_old_instance_may_still_have_the_http_port(make: Callable[..., Start
     new = make(http_port=old.http.port)
 
     def leave() -> None:
-        wait_until(lambda: bool(new.said), 5, "the wait is told")
+        wait_until(lambda: bool(new.said), PATIENCE_SECONDS, "the wait is told")
         old.http.stop()
         old.other.close()
 
     leaving = threading.Thread(target=leave)
     leaving.start()
     new.lock_directory()
-    leaving.join(5)
+    leaving.join(PATIENCE_SECONDS)
 
     assert new.ask("/livez")[0] == 200
 
@@ -149,7 +149,9 @@ def test_an_entrypoint_that_is_stopped_while_loading_exits_0(tmp_path: Path) -> 
         "sys.exit(member.run_entrypoint({}))\n"
     )
     done = Children().run(
-        [sys.executable, "-c", program], env={"PYTHONPATH": os.pathsep.join(sys.path)}, deadline_seconds=20
+        [sys.executable, "-c", program],
+        env={"PYTHONPATH": os.pathsep.join(sys.path)},
+        deadline_seconds=PATIENCE_SECONDS,
     )
 
     assert (done.code, done.stderr) == (0, b"")
@@ -200,7 +202,7 @@ def test_the_sign_of_life_ages() -> None:
 
 def _livez(port: int) -> int:
     try:
-        with urlopen(f"http://127.0.0.1:{port}/livez", timeout=5) as answer:
+        with urlopen(f"http://127.0.0.1:{port}/livez", timeout=PATIENCE_SECONDS) as answer:
             return int(answer.status)
     except HTTPError as refused:
         with refused:

@@ -7,15 +7,17 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
+from support import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
 from rmqcluster.agent import fallback
 from rmqcluster.agent.budget import RESERVE_SECONDS, SHARE_SECONDS_MIN, StopBudget
 from rmqcluster.agent.journal import Journal
 from rmqcluster.agent.memory import Memory
 from rmqcluster.agent.store_worker import Reading
-from rmqcluster.agent.supervisor import Supervisor
+from rmqcluster.agent.supervisor import STOPPING_TURN_SECONDS, Supervisor
 from rmqcluster.core.actions import AbandonClaim, ExitProcess, Leave, ReleaseLease
 from rmqcluster.core.model import Exit, Marker, Record, Stage, StoreView
 from rmqcluster.errors import CommandFailed, ConfigurationError, ExitCode, IdentityRefused
@@ -109,6 +111,8 @@ class Bench:
     def __init__(
         self, wakeup: Wakeup, notify: NotifySocket, stop_seconds: float = 8.0, redis_hangs: bool = False
     ) -> None:
+        self.now = 0.0  # by the clock of the stop budget
+        self.wakeup = wakeup
         self.children = Children()
         self.broker = OneChild(self.children)
         self.mind = Mind(self.broker)
@@ -118,13 +122,16 @@ class Bench:
         journal = Journal("a", "text")
         journal.say = lambda text, **_kinds: self.said.append(text)  # type: ignore[method-assign]
         worker: Any = SimpleNamespace(
-            drain=time.sleep if redis_hangs else lambda _seconds: True,
+            drain=self.pass_time if redis_hangs else lambda _seconds: True,
             submit=self.submitted.append,
             reading=lambda: self.reading,
         )
         mind: Any = self.mind
-        budget = StopBudget(stop_seconds, time.monotonic)
+        budget = StopBudget(stop_seconds, lambda: self.now)
         self.supervisor = Supervisor(mind, self.broker, self.children, wakeup, notify, worker, [], journal, budget)
+
+    def pass_time(self, seconds: float) -> None:
+        self.now += seconds
 
     def in_turn(self, *steps: Exception | ExitProcess | None) -> None:
         """What the ticks do, one after the other."""
@@ -176,16 +183,23 @@ def test_a_signal_asks_for_a_stop(bench: Bench, number: signal.Signals) -> None:
     assert mind.ticks == 2
 
 
-def test_a_crash_is_told_once(bench: Bench) -> None:
+def test_a_crash_is_told_once(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     """A broker that ends by itself is noticed at once, recorded with its status, and reported one time."""
+    monkeypatch.setattr("rmqcluster.agent.supervisor.UNSETTLED_TURN_SECONDS", ENDLESS_SECONDS)
     bench.broker.start("sh", "-c", "exit 3")
-    mind, began = bench.mind, time.monotonic()
-    mind.decide = lambda: DONE if bench.broker.exits and mind.ticks > 5 else None
+    mind = bench.mind
+
+    def decide() -> ExitProcess | None:
+        if not bench.broker.exits:
+            return None
+        bench.wakeup.wake()
+        return DONE if mind.ticks > 5 else None
+
+    mind.decide = decide
     bench.supervisor.run()
 
     assert [one.status for one in bench.broker.exits] == [3]
     assert mind.events.count("crash") == 1
-    assert time.monotonic() - began < 5
 
 
 def test_a_start_that_failed_is_told(bench: Bench) -> None:
@@ -280,12 +294,16 @@ def test_a_bug_in_every_tick_does_not_lengthen_a_stop(make: Callable[..., Bench]
     bench = make(stop_seconds=2.0)
     pid = bench.broker.start(*STUBBORN)
     os.read(bench.broker.output_fileno(), 1)
-    always(bench, 1, stop)
-    began = time.monotonic()
 
+    def decide() -> ExitProcess | None:
+        stop()
+        bench.pass_time(STOPPING_TURN_SECONDS)
+        raise KeyError("a bug")
+
+    bench.mind.decide = decide
     assert bench.supervisor.run() == 0
-    assert identify(pid) is None
-    assert time.monotonic() - began < 2.0
+    assert bench.now < 2.0 - RESERVE_SECONDS
+    wait_until(lambda: identify(pid) is None, PATIENCE_SECONDS, "the broker is killed")
 
 
 @pytest.mark.parametrize("committed", [True, False])
@@ -295,7 +313,8 @@ def test_an_uncommitted_founder_does_not_outlive_its_claim(bench: Bench, committ
     bench.mind.marker = Marker("c1", Stage.FOUNDING, 1)
     bench.reading = Reading(StoreView(record=Record("c1", 1, "rabbit@a") if committed else None))
     runs: list[bool] = []
-    always(bench, 5, lambda: (runs.append(identify(pid) is not None), stop()))
+    bench.broker.kill = Mock(wraps=bench.broker.kill)
+    always(bench, 5, lambda: (runs.append(identify(pid) is not None and not bench.broker.kill.called), stop()))
 
     assert bench.supervisor.run() == 0
     assert runs == [committed]
@@ -327,14 +346,15 @@ def test_a_stop_ends_within_its_budget(make: Callable[..., Bench]) -> None:
     def decide() -> ExitProcess | None:
         if mind.stop_asked_at is None:
             os.kill(os.getpid(), signal.SIGTERM)
-        elif time.monotonic() - mind.stop_asked_at >= 2.0:
+        else:
+            bench.now = 2.0
             bench.broker.kill()
         return DONE if bench.broker.pid is None else None
 
     mind.decide = decide
     assert bench.supervisor.run() == 0
     assert mind.stop_asked_at is not None
-    assert time.monotonic() - mind.stop_asked_at < 3.0 - RESERVE_SECONDS / 2
+    assert 2.0 < bench.now < 3.0 - RESERVE_SECONDS / 2
 
 
 def test_a_budget_is_shared_out() -> None:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.agent import threads
 from rmqcluster.agent.act import Executor
@@ -29,11 +29,13 @@ def test_a_step_with_a_bug_is_tried_again_after_a_pause(journal: Journal, monkey
     """A heartbeat does not end with a mistake elsewhere, and does not spin on it."""
     monkeypatch.setattr(threads, "AFTER_BUG_SECONDS", 0.1)
     stepper = Stepper("store", buggy, journal)
+    began = time.monotonic()
     stepper.start()
-    time.sleep(0.55)
-    stepper.stop(1.0)
+    wait_until(lambda: journal.bugs.total() >= 3, PATIENCE_SECONDS, "it is tried again")
+    stepper.stop(PATIENCE_SECONDS)
 
-    assert 2 <= journal.bugs.total() <= 8
+    pauses = journal.bugs.total() - 1
+    assert time.monotonic() - began >= pauses * 0.1
 
 
 def test_a_long_act_with_a_bug_counts_as_failed(journal: Journal) -> None:
@@ -42,7 +44,7 @@ def test_a_long_act_with_a_bug_counts_as_failed(journal: Journal) -> None:
     hands: Any = Executor.__new__(Executor)
     hands._long_acts, hands._memory, hands._journal, hands._clock = runner, memory, journal, time
     hands._long("look", buggy, Decision(872, "looking"), quiet=True)
-    wait_until(lambda: runner.busy is None, 5, "the act has ended")
+    wait_until(lambda: runner.busy is None, PATIENCE_SECONDS, "the act has ended")
 
     assert (memory.failures, memory.failed_act) == (1, "look")
     assert journal.bugs.total() == 1
@@ -67,4 +69,4 @@ def test_no_change_of_another_thread_is_lost() -> None:
     memory.handled.meanwhile = lambda: memory.undone("forget")
     memory.begun("drain")
 
-    wait_until(lambda: memory.handled == {"drain"}, 5, "both changes count")
+    wait_until(lambda: memory.handled == {"drain"}, PATIENCE_SECONDS, "both changes count")

@@ -3,14 +3,13 @@
 import json
 import socket
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import replace
 
 import pytest
 from scenes import ME, NOW, settings, snapshot, store
-from support import wait_until
+from support import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
 from rmqcluster.api import feed, http_server
 from rmqcluster.api.feed import Feed
@@ -50,7 +49,7 @@ class Listener:
     """A client of the stream."""
 
     def __init__(self, port: int, sent: bytes = GET) -> None:
-        self._socket = socket.create_connection(("127.0.0.1", port), 10)
+        self._socket = socket.create_connection(("127.0.0.1", port), PATIENCE_SECONDS)
         self._socket.sendall(sent)
         self._rest = b""
         self.head = self._until(b"\r\n\r\n")
@@ -149,7 +148,7 @@ def test_listeners_are_bounded_and_keep_nobody_out(running: Supervisor) -> None:
             running.publish(running.shown, event(len(running.shown.events) + 1))  # shows that a client has left
             return is_let_in(running)
 
-        wait_until(is_free, 20, "its place is free")
+        wait_until(is_free, PATIENCE_SECONDS, "its place is free")
 
 
 def is_let_in(running: Supervisor) -> bool:
@@ -161,21 +160,22 @@ def is_let_in(running: Supervisor) -> bool:
 def test_who_takes_nothing_is_dropped_and_delays_nobody(running: Supervisor, monkeypatch: pytest.MonkeyPatch) -> None:
     """It loses its place with what it left unread; meanwhile others hear all, and the supervisor's loop never waits."""
     monkeypatch.setattr(http_server.Handler, "timeout", 2.0)
-    monkeypatch.setattr(http_server, "LISTENERS_MAX", 2)
-    slow, good, longest = Listener(running.http.port), Listener(running.http.port), 0.0
+    monkeypatch.setattr(http_server, "LISTENERS_MAX", 3)
+    slow = Listener(running.http.port)
+    monkeypatch.setattr(http_server.Handler, "timeout", ENDLESS_SECONDS)
+    never_dropped = Listener(running.http.port)  # a wait for this one would not end
+    good = Listener(running.http.port)
     assert good.next()["event"] == "status"
     for number in range(2, 400):
-        began = time.monotonic()
         running.publish(running.shown, event(number, "x" * 50_000))
-        longest = max(longest, time.monotonic() - began)
         assert good.next()["id"] == f"{number}-0"
 
-    assert longest < 1.5  # a wait for the slow one would have lasted until it was given up
-    wait_until(lambda: is_let_in(running), 20, "its place is free")
+    wait_until(lambda: is_let_in(running), PATIENCE_SECONDS, "its place is free")
     with pytest.raises(ConnectionError):
         list(iter(slow.next, None))
     good.close()
     slow.close()
+    never_dropped.close()
 
 
 def test_stop_ends_the_streams(running: Supervisor) -> None:
@@ -187,4 +187,4 @@ def test_stop_ends_the_streams(running: Supervisor) -> None:
     with pytest.raises(ConnectionError):
         listener.next()
     listener.close()
-    wait_until(lambda: threading.active_count() == 1, 10, "the threads end")
+    wait_until(lambda: threading.active_count() == 1, PATIENCE_SECONDS, "the threads end")

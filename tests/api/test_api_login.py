@@ -12,7 +12,9 @@ from pathlib import Path
 
 import pytest
 from scenes import NOW, TOKEN, Redis, settings, snapshot
+from support import ENDLESS_SECONDS, PATIENCE_SECONDS
 
+from rmqcluster.api import http_server
 from rmqcluster.api.routes import ROUTES
 from rmqcluster.api.server import ApiServer
 from rmqcluster.config.settings import TlsMode, TlsSettings
@@ -37,7 +39,7 @@ def server() -> Iterator[ApiServer]:
 
 def ask(port: int, method: str, path: str, **headers: str) -> tuple[int, str]:
     """The status, and what a browser is asked for."""
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=10)
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE_SECONDS)
     connection.request(method, path, headers={"Host": PUBLIC_HOST, **headers})
     found = connection.getresponse()
     connection.close()
@@ -78,7 +80,11 @@ def test_without_a_token_it_is_closed() -> None:
         running.stop()
 
 
-def test_with_tls_a_stalled_handshake_blocks_nobody_and_a_renewal_needs_no_restart(tmp_path: Path) -> None:
+def test_with_tls_a_stalled_handshake_blocks_nobody_and_a_renewal_needs_no_restart(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(http_server, "REQUEST_SECONDS", ENDLESS_SECONDS)
+    monkeypatch.setattr(http_server.Handler, "timeout", ENDLESS_SECONDS)
     leaves = [Leaf("member", ("127.0.0.1",))]
     files = local.ensure(tmp_path, leaves)["member"]
     tls = TlsSettings(TlsMode.BOTH, files.ca, files.cert, files.key)
@@ -86,7 +92,9 @@ def test_with_tls_a_stalled_handshake_blocks_nobody_and_a_renewal_needs_no_resta
 
     def certificate() -> object:
         context = ssl.create_default_context(cafile=files.ca)
-        with closing(http.client.HTTPSConnection("127.0.0.1", server.ports[1], timeout=10, context=context)) as one:
+        with closing(
+            http.client.HTTPSConnection("127.0.0.1", server.ports[1], timeout=PATIENCE_SECONDS, context=context)
+        ) as one:
             one.request("GET", "/status", headers={"Authorization": basic(TOKEN)})
             found = one.sock.getpeercert(binary_form=True)
             assert one.getresponse().status == 200

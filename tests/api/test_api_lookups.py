@@ -5,6 +5,8 @@ import json
 import threading
 from collections.abc import Callable
 
+from support import PATIENCE_SECONDS
+
 from rmqcluster.api.answers import Answer
 from rmqcluster.api.lookups import KEPT_SECONDS, READ_SECONDS, lookups
 from rmqcluster.core.bus_peers import ARGUMENT
@@ -52,16 +54,16 @@ def test_the_broker_is_asked_by_one_at_a_time() -> None:
     def ask(path: str, seconds: float) -> object:
         asked.append(path)
         begun.set()
-        assert may_end.wait(10)
+        assert may_end.wait(PATIENCE_SECONDS)
         return ROWS
 
     counting = count(ask, lambda: now)
     first = threading.Thread(target=counting)
     first.start()
-    assert begun.wait(10)
+    assert begun.wait(PATIENCE_SECONDS)
     busy = counting()
     may_end.set()
-    first.join(10)
+    first.join(PATIENCE_SECONDS)
 
     assert (busy.status, ("Retry-After", "1") in busy.headers) == (503, True)
     assert [counting().status for _ in range(3)] == [200] * 3

@@ -3,14 +3,13 @@
 import random
 import socket
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 
 import pytest
 from scenes import NOW, settings, snapshot
-from support import wait_until
+from support import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
 from rmqcluster.api import http_server
 from rmqcluster.api.server import ApiServer
@@ -18,6 +17,13 @@ from rmqcluster.errors import ConfigurationError
 
 GOOD_HOSTS = (b"localhost:15680", b"rabbitmq1", b"10.0.1.7:15680", b"[fe80::1]:15680", b"Status.example.org")
 STRANGE_HOSTS = (b"rabbitmq1.evil.example", b"10.0.1.7.evil.example:15680", b"tasks.example")
+
+
+@pytest.fixture(autouse=True)
+def _no_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No connection ends merely because time has passed."""
+    monkeypatch.setattr(http_server, "REQUEST_SECONDS", ENDLESS_SECONDS)
+    monkeypatch.setattr(http_server.Handler, "timeout", ENDLESS_SECONDS)
 
 
 @pytest.fixture
@@ -28,7 +34,7 @@ def server() -> Iterator[ApiServer]:
     running.stop()
 
 
-def talk(port: int, sent: bytes, seconds: float = 10.0, *, ends: bool = False) -> bytes:
+def talk(port: int, sent: bytes, seconds: float = PATIENCE_SECONDS, *, ends: bool = False) -> bytes:
     """Everything that comes back until the server closes; `ends` tells it that nothing more is sent."""
     with socket.create_connection(("127.0.0.1", port), seconds) as connection:
         answer = b""
@@ -97,15 +103,14 @@ def test_garbage_does_not_hurt(server: ApiServer) -> None:
         talk(server.port, sent, ends=True)
 
     assert status_of(talk(server.port, b"GET /livez HTTP/1.0\r\n\r\n")) == b"200"
-    wait_until(lambda: threading.active_count() <= 2, 10, "the handlers' threads end")
+    wait_until(lambda: threading.active_count() <= 2, PATIENCE_SECONDS, "the handlers' threads end")
 
 
 def test_slow_senders_are_cut_off(server: ApiServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """Somebody who sends a byte now and then loses the connection at the deadline."""
     monkeypatch.setattr(http_server, "REQUEST_SECONDS", 0.5)
-    with socket.create_connection(("127.0.0.1", server.port), 5) as connection:
+    with socket.create_connection(("127.0.0.1", server.port), PATIENCE_SECONDS) as connection:
         connection.settimeout(0.1)
-        deadline = time.monotonic() + 10
 
         def is_cut() -> bool:
             try:
@@ -116,7 +121,7 @@ def test_slow_senders_are_cut_off(server: ApiServer, monkeypatch: pytest.MonkeyP
             except ConnectionError:
                 return True
 
-        wait_until(is_cut, deadline - time.monotonic(), "the slow connection is cut")
+        wait_until(is_cut, PATIENCE_SECONDS, "the slow connection is cut")
 
 
 @pytest.mark.parametrize("are_remote", [True, False], ids=["from other hosts", "from this host"])
@@ -124,7 +129,10 @@ def test_slow_connections_keep_nobody_out(server: ApiServer, monkeypatch: pytest
     """Somebody who holds all connections open loses the oldest to each newcomer, who is answered at once."""
     if are_remote:
         monkeypatch.setattr(http_server, "LOCAL", ())
-    silent = [socket.create_connection(("127.0.0.1", server.port), 5) for _ in range(http_server.CONNECTIONS_MAX)]
+    silent = [
+        socket.create_connection(("127.0.0.1", server.port), PATIENCE_SECONDS)
+        for _ in range(http_server.CONNECTIONS_MAX)
+    ]
     try:
         for _ in range(20):
             assert status_of(talk(server.port, b"GET /livez HTTP/1.0\r\n\r\n")) == b"200"
@@ -138,13 +146,13 @@ def test_slow_connections_keep_nobody_out(server: ApiServer, monkeypatch: pytest
 
 def test_stop_waits_for_no_poll(monkeypatch: pytest.MonkeyPatch) -> None:
     """A supervisor's stop budget is short: its server ends at once, whatever time its next poll is due."""
-    monkeypatch.setattr("rmqcluster.api.server.POLL_SECONDS", 60.0)
+    monkeypatch.setattr("rmqcluster.api.server.POLL_SECONDS", ENDLESS_SECONDS)
     running = ApiServer(settings(), snapshot, lambda: NOW)
     running.start()
-    began = time.monotonic()
+    assert status_of(talk(running.port, b"GET /livez HTTP/1.0\r\n\r\n")) == b"200"
     running.stop()
 
-    assert time.monotonic() - began < 10
+    assert not running.is_running
 
 
 def test_stop_frees_the_port_and_cuts_connections() -> None:
@@ -152,9 +160,9 @@ def test_stop_frees_the_port_and_cuts_connections() -> None:
     running = ApiServer(settings(), snapshot, lambda: NOW)
     running.start()
     port = running.port
-    with socket.create_connection(("127.0.0.1", port), 5) as connection:
+    with socket.create_connection(("127.0.0.1", port), PATIENCE_SECONDS) as connection:
         connection.sendall(b"GET")
-        wait_until(lambda: threading.active_count() >= 3, 5, "the connection is served")
+        wait_until(lambda: threading.active_count() >= 3, PATIENCE_SECONDS, "the connection is served")
         running.stop()
         running.stop()
 

@@ -2,7 +2,6 @@
 
 import socket
 import threading
-import time
 from dataclasses import replace
 
 import pytest
@@ -18,18 +17,15 @@ def test_a_name_server_that_is_gone_does_not_outlast_the_deadline(monkeypatch: p
     end = threading.Event()
 
     def never_answered(*_: object, **__: object) -> list[object]:
-        end.wait(10)
+        end.wait()
         return []
 
     monkeypatch.setattr(socket, "getaddrinfo", never_answered)
-    started_at = time.monotonic()
     try:
         with pytest.raises(BrokerUnavailable, match=r"rabbitmq2:15672.*could not be resolved in time"):
             http.ManagementClient("rabbitmq2:15672", "someone", Secret("x"), seconds=0.2).get("/api/nodes")
     finally:
         end.set()
-
-    assert time.monotonic() - started_at < 5
 
 
 @pytest.mark.parametrize(

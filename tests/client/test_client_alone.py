@@ -6,6 +6,7 @@ import ssl
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import wait
 from contextlib import closing, suppress
 from pathlib import Path
 from unittest.mock import MagicMock
@@ -13,7 +14,7 @@ from unittest.mock import MagicMock
 import pika
 import pytest
 from certificates import Authority
-from support import wait_until
+from support import ENDLESS_SECONDS, PATIENCE_SECONDS, stop_clock, wait_until
 
 from rmqcluster.client import (
     BusSettings,
@@ -31,6 +32,7 @@ from rmqcluster.client import (
     configured,
 )
 from rmqcluster.client import publisher as publishing
+from rmqcluster.client import slices as slicing
 from rmqcluster.errors import ConfigurationError
 
 
@@ -48,18 +50,20 @@ def servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
 def no_thread_stays() -> Iterator[None]:
     before = set(threading.enumerate())
     yield
-    wait_until(lambda: set(threading.enumerate()) <= before, 10, "every thread has ended")
+    wait_until(lambda: set(threading.enumerate()) <= before, PATIENCE_SECONDS, "every thread has ended")
 
 
-def test_each_publish_ends_by_its_deadline(servers: Servers) -> None:
+def test_each_publish_ends_by_its_deadline(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
     """As not sent, under an id of its own, also where the caller gives the same properties twice."""
     properties = pika.BasicProperties(content_type="text/plain")
-    began = time.monotonic()
+    clock = stop_clock(monkeypatch, publishing)
     with Publisher(servers) as publisher:
         futures = [publisher.publish("", "q", b"x", properties, timeout=0.5) for _ in range(3)]
-        errors = [future.exception(10) for future in futures]
+        clock.now += 0.375
+        assert not wait(futures, 0.25).done
+        clock.now += 0.125
+        errors = [future.exception(PATIENCE_SECONDS) for future in futures]
 
-    assert 0.4 < time.monotonic() - began < 5
     assert [type(error) for error in errors] == [Unsent] * 3
     assert len({error.message_id for error in errors if isinstance(error, Unknown)}) == 3
     assert properties.message_id is None
@@ -106,7 +110,7 @@ def test_a_nack_right_after_a_loss_replaces_the_channel(monkeypatch: pytest.Monk
 def test_there_is_room_for_so_many_and_no_more(servers: Servers) -> None:
     """Who publishes beyond it is told when the time is over; what was sent has its room until it ends."""
     publisher = Publisher(servers, in_flight=1)
-    future = publisher.publish("", "q", b"x", timeout=60)
+    future = publisher.publish("", "q", b"x", timeout=ENDLESS_SECONDS)
     with pytest.raises(Full, match=r"no room within 0\.1 s"):
         publisher.publish("", "q", b"x", timeout=0.1)
     publisher.close(timeout=0.1)
@@ -125,23 +129,29 @@ def test_a_text_that_cannot_be_encoded_takes_no_room(servers: Servers) -> None:
         publisher.publish("", "q", b"x", timeout=0.1)
 
 
-def test_a_message_behind_others_of_its_key_has_its_own_deadline(servers: Servers) -> None:
+def test_a_message_behind_others_of_its_key_has_its_own_deadline(
+    servers: Servers, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """And stops its key: what comes after it must not overtake it."""
     slices = Slices("orders", 2, servers, BusSettings(servers))
-    began = time.monotonic()
-    first, second, third = (slices.publish("ann", b"x", timeout=seconds) for seconds in (3, 0.2, 3))
-    assert isinstance(second.exception(10), Unsent)
-    assert isinstance(third.exception(10), KeyStopped)
-    assert time.monotonic() - began < 2
-    assert isinstance(first.exception(10), Unsent)
-    slices.close(1)
+    clock = stop_clock(monkeypatch, publishing, slicing)
+    try:
+        first, second, third = (slices.publish("ann", b"x", timeout=seconds) for seconds in (3, 0.2, 3))
+        clock.now += 1
+        assert isinstance(second.exception(PATIENCE_SECONDS), Unsent)
+        assert isinstance(third.exception(PATIENCE_SECONDS), KeyStopped)
+        assert not first.done()
+        clock.now += 3
+        assert isinstance(first.exception(PATIENCE_SECONDS), Unsent)
+    finally:
+        slices.close(1)
 
 
 def test_a_federation_that_closes_waits_for_what_is_under_way(servers: Servers) -> None:
     """Whatever becomes of it on one server, another one may still take it."""
     federation = Federation(servers)
     sent = federation.publish("", "q", b"x", timeout=2.5)
-    federation.close(10)
+    federation.close(ENDLESS_SECONDS)
     assert isinstance(sent.exception(0), Unsent)
     with pytest.raises(Closed):
         federation.publish("", "q", b"x")
@@ -154,14 +164,15 @@ def test_a_consumer_waits_no_longer_than_told(servers: Servers) -> None:
             consumer.get(0.1)
         reader = threading.Thread(target=lambda: list(consumer))
         reader.start()
-    reader.join(10)
+    reader.join(PATIENCE_SECONDS)
     assert not reader.is_alive()
 
 
 def test_an_outage_is_one_line(servers: Servers, caplog: pytest.LogCaptureFixture) -> None:
     """However often it is tried, and in words of people, not of the library below."""
     with Publisher(servers) as publisher:
-        publisher.publish("", "q", b"x", timeout=3).exception(10)
+        publisher.publish("", "q", b"x", timeout=3).exception(PATIENCE_SECONDS)
+        wait_until(lambda: "no connection to" in caplog.text, PATIENCE_SECONDS, "the outage is logged")
     told = [
         one.getMessage() for one in caplog.records if one.name == "rmqcluster.client" and one.levelname == "WARNING"
     ]
@@ -179,7 +190,7 @@ def test_tls_is_verified(tmp_path: Path) -> None:
 
     def greeting(authority: Authority, host: str) -> bytes:
         with socket.create_server(("127.0.0.1", 0)) as listener:
-            listener.settimeout(10)
+            listener.settimeout(PATIENCE_SECONDS)
             url = f"amqps://{host}:{listener.getsockname()[1]}"
             chosen = configured({"RMQCLUSTER_SERVERS": url, "RMQCLUSTER_TLS_CA": str(authority.certificate)}, None)
             with closing(Publisher(chosen)):
@@ -217,7 +228,7 @@ def test_a_message_that_waits_behind_its_key_keeps_its_own_id(servers: Servers) 
         slices.publish("key", b"x", timeout=2)
         future = slices.publish("key", b"x", properties, timeout=0.1)
         properties.message_id = "third"
-        assert future.exception(10).message_id == "second"
+        assert future.exception(PATIENCE_SECONDS).message_id == "second"
 
 
 def test_a_federation_refuses_a_name_for_several_brokers() -> None:

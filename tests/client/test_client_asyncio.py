@@ -14,7 +14,7 @@ from unittest.mock import Mock
 
 import pika
 import pytest
-from support import PATIENCE_SECONDS
+from support import PATIENCE_SECONDS, stop_clock
 
 from rmqcluster.client import (
     AsyncConsumer,
@@ -30,7 +30,9 @@ from rmqcluster.client import (
     Unknown,
     Unsent,
     async_bridge,
+    async_publisher,
 )
+from rmqcluster.client import publisher as publishing
 from rmqcluster.errors import ConfigurationError
 
 SERVERS = Servers([Server("127.0.0.1", 1)])
@@ -390,16 +392,17 @@ async def test_a_full_window_ends_by_the_deadline_or_with_close(caplog):
 
 
 @in_loop
-async def test_a_message_that_waits_for_room_keeps_its_properties_and_its_deadline():
+async def test_a_message_that_waits_for_room_keeps_its_properties_and_its_deadline(monkeypatch):
+    clock = stop_clock(monkeypatch, async_publisher, publishing)
     properties = pika.BasicProperties(message_id="second")
     async with AsyncPublisher(SERVERS, in_flight=1) as publisher:
         _, second = start(publisher, "1", "2", properties=properties, timeout=60)
         await turns()
-        properties.message_id, latest = "third", asyncio.get_running_loop().time() + 60
-        await asyncio.sleep(0.05)
+        properties.message_id = "third"
+        clock.now += 1
         broker_of(publisher).confirm()
         await turns()
-        assert publisher._core._new[0].ends_at < latest + 0.04
+        assert publisher._core._new[0].ends_at == clock.now + 59
         await confirm_all(publisher)
     assert second.result().message_id == "second"
 

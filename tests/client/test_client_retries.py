@@ -8,6 +8,7 @@ from unittest.mock import Mock
 
 import pika
 import pytest
+from support import PATIENCE_SECONDS
 
 from rmqcluster.broker.definitions.task_topology import topology
 from rmqcluster.client import Backoff, Consumer, Refused, Server, Servers, Slices
@@ -179,7 +180,8 @@ def test_a_runner_never_lets_go_of_a_failing_message(rig, monkeypatch, caplog):
     def settled_after(attempts):
         with runner._settled:
             assert runner._settled.wait_for(
-                lambda: handler.call_count == attempts and len(runner._in_work) == len(runner._delayed), 20
+                lambda: handler.call_count == attempts and len(runner._in_work) == len(runner._delayed),
+                PATIENCE_SECONDS,
             )
         rig.end_delays()
         return rig.requeues(), rig.write.call_count, rig.channel.basic_ack.call_count
@@ -192,7 +194,7 @@ def test_a_runner_never_lets_go_of_a_failing_message(rig, monkeypatch, caplog):
             assert settled_after(failures + 1) == ([], 0, 1)
         finally:
             runner.close(0)
-            running.result(20)
+            running.result(PATIENCE_SECONDS)
 
 
 def test_after_a_stall_messages_wait_in_order_until_the_broker_answers(rig):

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 import pytest
 from pika import exceptions as amqp
+from support import PATIENCE_SECONDS
 
 from rmqcluster.client import Publisher, Refused, Servers
 from rmqcluster.client.servers import NEW_PASSWORD_SECONDS, FailedLogins, configured
@@ -81,7 +82,7 @@ def issued(directory, *hosts):
 
 def greeting(listener, context):
     accepted, _ = listener.accept()
-    accepted.settimeout(10)
+    accepted.settimeout(PATIENCE_SECONDS)
     with accepted, suppress(ssl.SSLError, ConnectionError), context.wrap_socket(accepted, True) as secured:
         return secured.recv(4)
     return b""
@@ -93,7 +94,7 @@ def test_a_reconnect_trusts_the_ca_of_the_moment_and_verifies_the_name_in_dns(tm
     (tmp_path / "old" / "server.pem").unlink()
     _, by_address = issued(tmp_path / "old", "127.0.0.1")
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        listener.settimeout(10)
+        listener.settimeout(PATIENCE_SECONDS)
         url = f"dns+amqps://localhost:{listener.getsockname()[1]}"
         with closing(Publisher(configured({"RMQCLUSTER_SERVERS": url, "RMQCLUSTER_TLS_CA": str(old_ca)}, None))):
             assert [greeting(listener, one) for one in (old, by_address)] == [b"AMQP", b""]

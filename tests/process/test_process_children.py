@@ -6,11 +6,11 @@ import signal
 import subprocess
 import sys
 import threading
-import time
+from functools import partial
 from pathlib import Path
 
 import pytest
-from support import wait_until
+from support import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
 from rmqcluster.errors import CommandFailed
 from rmqcluster.process.children import Children
@@ -48,14 +48,14 @@ def test_exit_status_is_code_or_minus_signal(children: Children):
     assert second.exit_status is None
     assert second.signal(signal.SIGKILL)
 
-    assert children.wait(first, 10) == 7
-    assert children.wait(second, 10) == -signal.SIGKILL
+    assert children.wait(first, PATIENCE_SECONDS) == 7
+    assert children.wait(second, PATIENCE_SECONDS) == -signal.SIGKILL
 
 
 def test_reap_collects_a_child_and_says_whose(children: Children):
     """The main loop learns of each end from `reap`, with the child it started."""
     child = children.spawn(["true"], env=ENV)
-    ended = wait_until(children.reap, 10, "the child to be collected")
+    ended = wait_until(children.reap, PATIENCE_SECONDS, "the child to be collected")
 
     assert [(one.pid, one.exit_status, one.child) for one in ended] == [(child.pid, 0, child)]
     assert child.exit_status == 0
@@ -65,7 +65,7 @@ def test_reap_collects_a_child_and_says_whose(children: Children):
 def test_no_signal_reaches_a_collected_pid(children: Children):
     """After a child was collected its pid may be anybody's, so nothing is sent any more."""
     child = children.spawn(["true"], env=ENV)
-    children.wait(child, 10)
+    children.wait(child, PATIENCE_SECONDS)
 
     assert child.signal(signal.SIGKILL) is False
     assert child.signal(signal.SIGKILL, group=True) is False
@@ -74,7 +74,7 @@ def test_no_signal_reaches_a_collected_pid(children: Children):
 def test_zombie_can_be_signalled_without_an_error(children: Children):
     """Between its end and its collection a child still has its pid; signalling it is harmless."""
     child = children.spawn(["true"], env=ENV)
-    wait_until(lambda: identify(child.pid) is None, 10, "the child to be a zombie")
+    wait_until(lambda: identify(child.pid) is None, PATIENCE_SECONDS, "the child to be a zombie")
     assert child.signal(signal.SIGTERM)
     assert children.wait(child, 1) == 0
 
@@ -96,7 +96,7 @@ def test_orphans_are_adopted_and_reaped():
         "print(seen == {shell.pid: shell, orphan: None})\n"
     )
     process = in_python(code)
-    output, _ = process.communicate(timeout=30)
+    output, _ = process.communicate(timeout=PATIENCE_SECONDS)
 
     assert output == "True\n"
 
@@ -114,7 +114,7 @@ def test_child_is_known_before_it_can_be_collected(children: Children):
     try:
         started = [children.spawn(["true"], env=ENV, tied=False) for _ in range(50)]
         for child in started:
-            assert child.ended.wait(10)
+            assert child.ended.wait(PATIENCE_SECONDS)
     finally:
         stop.set()
         reaper.join()
@@ -126,7 +126,7 @@ def test_child_is_known_before_it_can_be_collected(children: Children):
 def test_child_has_only_the_given_environment(children: Children, monkeypatch: pytest.MonkeyPatch):
     """Nothing of our own environment reaches a child, so no secret in it does."""
     monkeypatch.setenv("REDIS_PASS", "canary")
-    done = children.run(["env"], env={**ENV, "A": "1"}, deadline_seconds=10)
+    done = children.run(["env"], env={**ENV, "A": "1"}, deadline_seconds=PATIENCE_SECONDS)
 
     assert set(done.stdout.decode().split("\n")) - {""} == {f"PATH={ENV['PATH']}", "A=1"}
 
@@ -141,7 +141,9 @@ def test_child_leads_a_session_of_its_own(children: Children):
 
 def test_child_gets_default_signals_and_no_descriptors(children: Children):
     """SIGPIPE is not ignored in a child, though it is in Python, and it inherits only what it was given."""
-    done = children.run(["sh", "-c", "grep SigIgn /proc/self/status; ls /proc/self/fd"], env=ENV, deadline_seconds=10)
+    done = children.run(
+        ["sh", "-c", "grep SigIgn /proc/self/status; ls /proc/self/fd"], env=ENV, deadline_seconds=PATIENCE_SECONDS
+    )
     ignored, *descriptors = done.stdout.decode().split("\n")
 
     assert int(ignored.split()[1], 16) & (1 << (signal.SIGPIPE - 1) | 1 << (signal.SIGXFSZ - 1)) == 0
@@ -171,7 +173,7 @@ def test_program_that_cannot_run_says_so(children: Children, tmp_path: Path, tie
 def test_run_feeds_input_and_returns_both_outputs(children: Children):
     """More input and output than a pipe holds goes through without a deadlock."""
     data = os.urandom(1_000_000)
-    done = children.run(["sh", "-c", "tee /dev/stderr"], env=ENV, input_bytes=data, deadline_seconds=20)
+    done = children.run(["sh", "-c", "tee /dev/stderr"], env=ENV, input_bytes=data, deadline_seconds=PATIENCE_SECONDS)
 
     assert (done.code, done.stdout, done.stderr) == (0, data, data)
     assert not done.timed_out
@@ -180,7 +182,10 @@ def test_run_feeds_input_and_returns_both_outputs(children: Children):
 def test_run_keeps_a_limited_output(children: Children):
     """A program that talks without end costs no memory and is not blocked by us."""
     done = children.run(
-        ["sh", "-c", "yes | head -c 3000000; echo end >&2"], env=ENV, deadline_seconds=20, output_bytes_max=1000
+        ["sh", "-c", "yes | head -c 3000000; echo end >&2"],
+        env=ENV,
+        deadline_seconds=PATIENCE_SECONDS,
+        output_bytes_max=1000,
     )
 
     assert (done.code, len(done.stdout), done.stderr) == (0, 1000, b"end\n")
@@ -188,40 +193,50 @@ def test_run_keeps_a_limited_output(children: Children):
 
 def test_run_survives_a_program_that_reads_nothing(children: Children):
     """A program that ends without reading its input is judged by its exit status."""
-    done = children.run(["false"], env=ENV, input_bytes=b"x" * 1_000_000, deadline_seconds=10)
+    done = children.run(["false"], env=ENV, input_bytes=b"x" * 1_000_000, deadline_seconds=PATIENCE_SECONDS)
     assert (done.code, done.timed_out) == (1, False)
 
 
-def test_run_ends_the_whole_group_at_the_deadline(children: Children):
+def run_past_deadline(children: Children, script: str, directory: Path):
+    """The deadline is noticed only once the script has created the file `ready`."""
+    start = children._start
+
+    def start_and_wait(*arguments):
+        child = start(*arguments)
+        wait_until((directory / "ready").exists, PATIENCE_SECONDS, "the script to be ready")
+        return child
+
+    children._start = start_and_wait
+    return children.run(["sh", "-c", script], env=ENV, cwd=directory, deadline_seconds=0.1)
+
+
+def test_run_ends_the_whole_group_at_the_deadline(children: Children, tmp_path: Path):
     """A program that ignores SIGTERM, and its children, are killed; the call says that it timed out."""
-    code = "trap '' TERM; sleep 300 & echo $!; wait; sleep 300"
-    began = time.monotonic()
-    done = children.run(["sh", "-c", code], env=ENV, deadline_seconds=0.5)
+    code = "trap '' TERM; sleep 600 & echo $!; : > ready; wait; sleep 600"
+    done = run_past_deadline(children, code, tmp_path)
 
     assert done.timed_out
     assert done.code == -signal.SIGKILL
-    assert time.monotonic() - began < 10
     grandchild = int(done.stdout)
-    wait_until(lambda: identify(grandchild) is None, 5, "the grandchild to be gone")
+    wait_until(lambda: identify(grandchild) is None, PATIENCE_SECONDS, "the grandchild to be gone")
 
 
-def test_run_lets_a_program_end_by_sigterm_first(children: Children):
+def test_run_lets_a_program_end_by_sigterm_first(children: Children, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """At the deadline a program gets the chance to end in order, and what it says then is returned."""
-    code = "trap 'echo bye; exit 3' TERM; echo on; while :; do sleep 0.05; done"
-    done = children.run(["sh", "-c", code], env=ENV, deadline_seconds=0.5)
+    code = "trap 'echo bye; exit 3' TERM; echo on; : > ready; while :; do sleep 0.05; done"
+    monkeypatch.setattr(children, "end", partial(children.end, grace_seconds=PATIENCE_SECONDS))
+    done = run_past_deadline(children, code, tmp_path)
 
     assert (done.timed_out, done.code, done.stdout) == (True, 3, b"on\nbye\n")
 
 
 def test_run_does_not_wait_for_a_daemon_that_keeps_the_pipe(children: Children):
     """A daemon left behind (as `erl` leaves epmd) holds the output open; the command is over nevertheless."""
-    began = time.monotonic()
-    done = children.run(["sh", "-c", "setsid sleep 300 & echo $!"], env=ENV, deadline_seconds=30)
+    done = children.run(["sh", "-c", "setsid sleep 600 & echo $!"], env=ENV, deadline_seconds=ENDLESS_SECONDS)
     daemon = int(done.stdout)
     os.kill(daemon, signal.SIGKILL)
 
     assert done.code == 0
-    assert time.monotonic() - began < 10
 
 
 def test_many_runs_beside_a_reaper_leave_no_zombie(children: Children):
@@ -230,7 +245,7 @@ def test_many_runs_beside_a_reaper_leave_no_zombie(children: Children):
 
     def work() -> None:
         for code in range(8):
-            results.append(children.run(["sh", "-c", f"exit {code}"], env=ENV, deadline_seconds=30).code)
+            results.append(children.run(["sh", "-c", f"exit {code}"], env=ENV, deadline_seconds=PATIENCE_SECONDS).code)
 
     workers = [threading.Thread(target=work) for _ in range(4)]
     for worker in workers:
@@ -257,7 +272,7 @@ def test_end_escalates_from_sigterm_to_sigkill(children: Children):
     os.close(writer)
 
     assert children.end(stubborn, 0.3) == -signal.SIGKILL
-    assert children.end(polite, 10) == 0
+    assert children.end(polite, PATIENCE_SECONDS) == 0
 
 
 def test_end_of_the_leader_ends_its_group(children: Children):
@@ -268,8 +283,8 @@ def test_end_of_the_leader_ends_its_group(children: Children):
     os.close(reader)
     os.close(writer)
 
-    assert children.wait(child, 10) == 0
-    wait_until(lambda: identify(rest) is None, 5, "the rest of the group to be gone")
+    assert children.wait(child, PATIENCE_SECONDS) == 0
+    wait_until(lambda: identify(rest) is None, PATIENCE_SECONDS, "the rest of the group to be gone")
 
 
 def test_child_ends_when_its_parent_is_killed(tmp_path: Path):
@@ -287,9 +302,9 @@ def test_child_ends_when_its_parent_is_killed(tmp_path: Path):
     child = identify(int(parent.stdout.readline()))
     assert child is not None
     parent.kill()
-    parent.communicate(timeout=10)
+    parent.communicate(timeout=PATIENCE_SECONDS)
 
-    wait_until(lambda: not child.is_alive(), 10, "the child to end after its parent")
+    wait_until(lambda: not child.is_alive(), PATIENCE_SECONDS, "the child to end after its parent")
     assert said.read_text() == "bye\n"
 
 
@@ -313,7 +328,7 @@ def test_tied_child_must_be_started_from_the_main_thread(children: Children):
 def test_child_of_root_runs_as_the_given_user(children: Children):
     """A child steps down with all its groups, and is still tied to us afterwards."""
     user = pwd.getpwnam("nobody")
-    done = children.run(["cat", "/proc/self/status"], env=ENV, user="nobody", deadline_seconds=20)
+    done = children.run(["cat", "/proc/self/status"], env=ENV, user="nobody", deadline_seconds=PATIENCE_SECONDS)
     status = dict(line.split(":", 1) for line in done.stdout.decode().splitlines())
 
     assert status["Uid"].split() == [str(user.pw_uid)] * 4
@@ -336,8 +351,8 @@ def test_child_of_another_user_is_tied_too(tmp_path: Path):
     child = identify(int(parent.stdout.readline()))
     assert child is not None
     parent.kill()
-    parent.communicate(timeout=10)
-    wait_until(lambda: not child.is_alive(), 10, "the child to end after its parent")
+    parent.communicate(timeout=PATIENCE_SECONDS)
+    wait_until(lambda: not child.is_alive(), PATIENCE_SECONDS, "the child to end after its parent")
 
 
 def test_core_limit_is_inherited(children: Children):
@@ -351,5 +366,5 @@ def test_core_limit_is_inherited(children: Children):
         "print(resource.getrlimit(resource.RLIMIT_CORE))\n"
     )
     process = in_python(code)
-    output, _ = process.communicate(timeout=30)
+    output, _ = process.communicate(timeout=PATIENCE_SECONDS)
     assert output == "b'0\\n'\n(0, 0)\n"

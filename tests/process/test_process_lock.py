@@ -5,13 +5,13 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
-from support import wait_until
+from support import PATIENCE_SECONDS, stop_clock, wait_until
 
 from rmqcluster.errors import ConfigurationError, ExitCode, IdentityRefused
+from rmqcluster.process import lock as locking
 from rmqcluster.process.lock import FILE_NAME, DirectoryLock, read_holder
 from rmqcluster.process.procfs import ProcessId, identify
 
@@ -49,7 +49,7 @@ class Supervisor:
     def kill(self) -> None:
         assert self.process.stdout is not None
         self.process.kill()
-        self.process.wait(10)
+        self.process.wait(PATIENCE_SECONDS)
         self.process.stdout.close()
 
     def close(self) -> None:
@@ -93,15 +93,22 @@ def test_free_directory_is_taken_at_once_and_says_by_whom(lock: DirectoryLock, t
     assert (tmp_path / FILE_NAME).stat().st_mode & 0o777 == 0o600
 
 
-def test_twin_is_refused_in_time_and_named(lock: DirectoryLock, tmp_path: Path, supervisor):
+def test_twin_is_refused_in_time_and_named(
+    lock: DirectoryLock, tmp_path: Path, supervisor, monkeypatch: pytest.MonkeyPatch
+):
     """A second supervisor waits only as long as told, then refuses, naming the first and what to do."""
     first = supervisor()
     told: list[str] = []
-    began = time.monotonic()
-    with pytest.raises(IdentityRefused) as caught:
-        lock.acquire(0.5, told.append)
+    clock = stop_clock(monkeypatch, locking)
+    began = clock.now
 
-    assert 0.5 <= time.monotonic() - began < 5
+    def pause(seconds: float) -> None:
+        clock.now += seconds
+
+    with pytest.raises(IdentityRefused) as caught:
+        lock.acquire(0.5, told.append, pause)
+
+    assert 0.5 <= clock.now - began < 0.7
     assert caught.value.exit_code is ExitCode.IDENTITY
     for words in (str(tmp_path), "old-instance", f"pid {first.process.pid}", "Stop that process"):
         assert words in str(caught.value)
@@ -113,8 +120,8 @@ def test_twin_is_refused_in_time_and_named(lock: DirectoryLock, tmp_path: Path, 
 def test_wait_succeeds_when_the_holder_ends(lock: DirectoryLock, supervisor):
     """A task that is still stopping is waited for, and the directory taken as soon as it is gone."""
     first = supervisor()
-    lock.acquire(20, lambda _text: first.process.terminate())
-    assert first.process.wait(10) == -signal.SIGTERM
+    lock.acquire(PATIENCE_SECONDS, lambda _text: first.process.terminate())
+    assert first.process.wait(PATIENCE_SECONDS) == -signal.SIGTERM
 
 
 def test_broker_keeps_the_lock_after_its_supervisor_was_killed(lock: DirectoryLock, tmp_path: Path, supervisor):
@@ -135,7 +142,7 @@ def test_outlived_broker_is_stopped_and_the_directory_taken(lock: DirectoryLock,
     first = supervisor("sleep", "300")
     first.kill()
     told: list[str] = []
-    lock.acquire(20, told.append)
+    lock.acquire(PATIENCE_SECONDS, told.append)
 
     assert not first.broker.is_alive()
     assert "whose supervisor is dead" in told[0]
@@ -147,9 +154,9 @@ def test_outlived_broker_that_ignores_sigterm_is_killed(
     """The grace of a stale broker is bounded."""
     monkeypatch.setattr("rmqcluster.process.lock.STALE_BROKER_GRACE_SECONDS", 0.3)
     first = supervisor("python3", "-c", "import signal\nsignal.signal(15, signal.SIG_IGN)\nwhile 1: signal.pause()")
-    wait_until(lambda: _ignores_sigterm(first.broker), 10, "the broker to ignore SIGTERM")
+    wait_until(lambda: _ignores_sigterm(first.broker), PATIENCE_SECONDS, "the broker to ignore SIGTERM")
     first.kill()
-    lock.acquire(20, lambda _text: None)
+    lock.acquire(PATIENCE_SECONDS, lambda _text: None)
 
     assert not first.broker.is_alive()
 
@@ -209,7 +216,7 @@ def test_file_that_is_replaced_while_waiting_is_noticed(lock: DirectoryLock, tmp
     """Each look opens the file again, so a waiter gets a directory whose lock file was made again."""
     first = DirectoryLock(tmp_path, "first")
     first.acquire(0, print)
-    lock.acquire(20, lambda _text: (tmp_path / FILE_NAME).unlink())
+    lock.acquire(PATIENCE_SECONDS, lambda _text: (tmp_path / FILE_NAME).unlink())
     first.close()
 
     assert os.path.samestat(os.fstat(lock.fileno()), (tmp_path / FILE_NAME).stat())
@@ -226,8 +233,8 @@ def test_closing_leaves_the_lock_to_the_broker(tmp_path: Path, lock: DirectoryLo
             lock.acquire(0.2, lambda _text: None)
     finally:
         broker.kill()
-        broker.wait(10)
-    lock.acquire(10, lambda _text: None)
+        broker.wait(PATIENCE_SECONDS)
+    lock.acquire(PATIENCE_SECONDS, lambda _text: None)
 
 
 def test_wait_can_be_given_up(lock: DirectoryLock, supervisor):
@@ -244,16 +251,15 @@ def test_wait_can_be_given_up(lock: DirectoryLock, supervisor):
 def test_a_stubborn_broker_does_not_delay_a_stop(lock: DirectoryLock, supervisor):
     """While a stale broker is given time to end, a stop that is asked for is obeyed at once."""
     first = supervisor("python3", "-c", "import signal\nsignal.signal(15, signal.SIG_IGN)\nwhile 1: signal.pause()")
-    wait_until(lambda: _ignores_sigterm(first.broker), 10, "the broker to ignore SIGTERM")
+    wait_until(lambda: _ignores_sigterm(first.broker), PATIENCE_SECONDS, "the broker to ignore SIGTERM")
     first.kill()
 
     def stop_asked(_seconds: float) -> None:
         raise InterruptedError
 
-    began = time.monotonic()
     with pytest.raises(InterruptedError):
         lock.acquire(60, lambda _text: None, pause=stop_asked)
-    assert time.monotonic() - began < 2
+    assert first.broker.is_alive()  # at the end of its grace, it would have been killed
 
 
 @pytest.mark.parametrize(

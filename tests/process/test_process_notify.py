@@ -6,6 +6,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from support import PATIENCE_SECONDS
 
 from rmqcluster.process.notify import DATAGRAMS_PER_READ_MAX, NotifySocket, ServiceManager
 
@@ -28,7 +29,7 @@ def test_messages_arrive_in_order_and_never_block(notify: NotifySocket):
     assert notify.read() == []
     send(notify, b"STATUS=Startup in progress", b"READY=1\nSTATUS=Initialized\nMAINPID=12\n")
 
-    assert select.select([notify], [], [], 5)[0] == [notify]
+    assert select.select([notify], [], [], PATIENCE_SECONDS)[0] == [notify]
     assert notify.read() == [
         {"STATUS": "Startup in progress"},
         {"READY": "1", "STATUS": "Initialized", "MAINPID": "12"},

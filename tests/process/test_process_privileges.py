@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from support import PATIENCE_SECONDS
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.process.privileges import step_down
@@ -22,7 +23,7 @@ def as_child(code: str, *arguments: object) -> str:
         cwd=ROOT,
         capture_output=True,
         text=True,
-        timeout=30,
+        timeout=PATIENCE_SECONDS,
         check=False,
     )
     assert done.returncode == 0, done.stderr

@@ -6,6 +6,7 @@ import signal
 import threading
 
 import pytest
+from support import PATIENCE_SECONDS
 
 from rmqcluster.process.signals import Wakeup
 
@@ -21,7 +22,7 @@ def test_signal_wakes_and_is_told_once(wakeup: Wakeup):
     os.kill(os.getpid(), signal.SIGTERM)
     os.kill(os.getpid(), signal.SIGHUP)
 
-    assert wakeup.wait(5)
+    assert wakeup.wait(PATIENCE_SECONDS)
     assert wakeup.drain() == {signal.SIGTERM, signal.SIGHUP}
     assert not wakeup.wait(0)
     assert wakeup.drain() == frozenset()
@@ -33,7 +34,7 @@ def test_signal_that_another_thread_receives_wakes_the_loop(wakeup: Wakeup):
         target=lambda: signal.pthread_kill(threading.get_ident(), signal.SIGTERM),
     )
     timer.start()
-    readable, _, _ = select.select([wakeup], [], [], 10)
+    readable, _, _ = select.select([wakeup], [], [], PATIENCE_SECONDS)
     timer.join()
 
     assert readable == [wakeup]
@@ -45,7 +46,7 @@ def test_thread_wakes_the_loop(wakeup: Wakeup):
     thread = threading.Thread(target=wakeup.wake)
     thread.start()
 
-    assert wakeup.wait(10)
+    assert wakeup.wait(PATIENCE_SECONDS)
     thread.join()
     assert wakeup.drain() == frozenset()
 

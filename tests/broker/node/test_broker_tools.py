@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support import PATIENCE_SECONDS
 
 from rmqcluster.broker.admin.management import ManagementApi, parse_view
 from rmqcluster.broker.http import ManagementClient
@@ -212,7 +213,7 @@ class Api:
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
                 if outer.silent.is_set():
-                    outer.released.wait(10)
+                    outer.released.wait(PATIENCE_SECONDS)
                     return
                 self.send_response(outer.status)
                 self.end_headers()
@@ -233,7 +234,7 @@ class Api:
         self.thread.join()
         self.server.server_close()
 
-    def get(self, seconds: float = 5.0) -> object:
+    def get(self, seconds: float = PATIENCE_SECONDS) -> object:
         return ManagementClient(f"127.0.0.1:{self.port}", "u", Secret("canary"), seconds=seconds).get("/x")
 
 
