@@ -14,9 +14,10 @@ import time
 from pathlib import Path
 from types import TracebackType
 
+from support import PATIENCE_SECONDS
+
 ROOT = Path(__file__).parent.parent
 CODES = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
-SECONDS = 20.0
 
 
 class Terminal:
@@ -45,7 +46,7 @@ class Terminal:
 
     def __exit__(self, kind: type | None, error: BaseException | None, trace: TracebackType | None) -> None:
         self.process.kill()
-        self.process.wait(SECONDS)
+        self.process.wait(PATIENCE_SECONDS)
         os.close(self._ours)
         os.close(self._theirs)
 
@@ -69,14 +70,14 @@ class Terminal:
 
     def until(self, words: str) -> None:
         """Read on until it has written these."""
-        ends_at, seen = time.monotonic() + SECONDS, len(self.text)
+        ends_at, seen = time.monotonic() + PATIENCE_SECONDS, len(self.text)
         while words not in CODES.sub("", self.text[seen:]):
             assert time.monotonic() < ends_at, f"{words!r} is not in {self.text!r}"
             self._read()
 
     def end(self) -> int:
         """Read the rest; its exit code, or minus the signal."""
-        ends_at = time.monotonic() + SECONDS
+        ends_at = time.monotonic() + PATIENCE_SECONDS
         while self.process.poll() is None:
             assert time.monotonic() < ends_at, f"it did not end: {self.text!r}"
             self._read()

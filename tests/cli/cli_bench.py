@@ -9,6 +9,7 @@ from types import TracebackType
 from typing import Any
 
 from remark_builder import as_read
+from support import PATIENCE_SECONDS
 
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import Secret
@@ -111,7 +112,7 @@ class Executor:
 
     def __exit__(self, kind: type | None, error: BaseException | None, trace: TracebackType | None) -> None:
         self._stop.set()
-        self._thread.join(10)
+        self._thread.join(PATIENCE_SECONDS)
 
     def _loop(self) -> None:
         while not self._stop.wait(0.01):

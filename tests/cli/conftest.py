@@ -12,6 +12,7 @@ sys.path.insert(0, str(Path(__file__).parent.parent / "store"))
 import pytest
 from cli_bench import Bench, Run, Serve
 from redis_server import RedisServer, free_port, redis_server
+from support import PATIENCE_SECONDS
 
 from rmqcluster.cli.main import run as run_command
 
@@ -43,6 +44,7 @@ def bare(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def bench(bare: None, cli_redis: RedisServer, monkeypatch: pytest.MonkeyPatch) -> Iterator[Bench]:
     """An empty Redis that the commands speak to."""
     monkeypatch.setenv("REDIS_PORT", str(cli_redis.port))
+    monkeypatch.setattr("rmqcluster.store.client.reply_seconds", lambda _settings: PATIENCE_SECONDS)
     raw = cli_redis.admin()
     raw.flushall()
     with Bench(raw) as made:

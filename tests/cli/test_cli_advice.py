@@ -11,6 +11,7 @@ from pathlib import Path
 
 import click
 import pytest
+from support import PATIENCE_SECONDS
 
 import rmqcluster
 from rmqcluster import commands
@@ -244,7 +245,9 @@ NAMES = ("orders", "--all", "-q", "--", "", "two words", "it's", "$(id)`id`;*", 
 
 
 def as_bash_reads(line):
-    done = subprocess.run(["bash", "-c", f"printf '%s\\0' {line}"], capture_output=True, check=True, timeout=20)
+    done = subprocess.run(
+        ["bash", "-c", f"printf '%s\\0' {line}"], capture_output=True, check=True, timeout=PATIENCE_SECONDS
+    )
     return done.stdout.decode().split("\0")[:-1]
 
 

@@ -13,6 +13,7 @@ import click
 import pytest
 from cli_bench import CLUSTER_ID, NODES, Bench, Run
 from redis_server import free_port
+from support import PATIENCE_SECONDS
 
 from rmqcluster.cli.main import cli
 from rmqcluster.core.model import BrokerPhase, DiskKind, View
@@ -80,7 +81,7 @@ def one_answer(answer: bytes) -> Iterator[int]:
         thread = threading.Thread(target=serve)
         thread.start()
         yield int(listening.getsockname()[1])
-        thread.join(5)
+        thread.join(PATIENCE_SECONDS)
 
 
 @pytest.mark.parametrize(

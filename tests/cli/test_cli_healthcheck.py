@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from redis_server import free_port
+from support import PATIENCE_SECONDS
 
 from rmqcluster.cli import healthcheck
 
@@ -74,7 +75,13 @@ def check(port: object, *command: str) -> tuple[int, str]:
     environment = {"PATH": os.environ["PATH"], "PYTHONPATH": ROOT, "RMQCLUSTER_HTTP_PORT": str(port)}
     arguments = command or ("-m", "rmqcluster", "healthcheck")
     done = subprocess.run(
-        [sys.executable, *arguments], env=environment, cwd="/", capture_output=True, text=True, timeout=30, check=False
+        [sys.executable, *arguments],
+        env=environment,
+        cwd="/",
+        capture_output=True,
+        text=True,
+        timeout=PATIENCE_SECONDS,
+        check=False,
     )
     assert done.stderr == ""
     return done.returncode, done.stdout

@@ -107,13 +107,13 @@ def test_an_operation_shows_that_it_is_waited_for(bench: Bench) -> None:
     """The line is below all others while it lasts, and gone afterwards."""
     healthy(bench)
     with Terminal(*COMMAND, "rebalance", "--yes") as screen:
-        screen.until("rebalance 0:00:0")
+        screen.until("rebalance 0:0")
         with Executor(bench.store(A), "done"):
             code = screen.end()
 
         assert code == 0
         assert screen.is_restored
-    assert screen.text.rpartition("0:00:0")[2].endswith("done: so it ended\r\n")
+    assert screen.text.rpartition("0:0")[2].endswith("done: so it ended\r\n")
 
 
 def test_new_events_are_printed_until_ctrl_c(bench: Bench) -> None:

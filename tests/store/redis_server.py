@@ -11,7 +11,7 @@ from pathlib import Path
 import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 
 
 class RedisServer:
@@ -27,11 +27,15 @@ class RedisServer:
             self._process = subprocess.Popen(command, stdout=log, stderr=log)
 
     def wait_ready(self) -> None:
-        wait_until(self._answers, 10, f"redis-server answers on port {self.port}; log: {self._log.read_text()[-300:]}")
+        wait_until(
+            self._answers,
+            PATIENCE_SECONDS,
+            f"redis-server answers on port {self.port}; log: {self._log.read_text()[-300:]}",
+        )
 
     def admin(self, **login: str) -> "redis.Redis":
         return redis.Redis(
-            port=self.port, decode_responses=True, socket_timeout=5, retry=Retry(NoBackoff(), 0), **login
+            port=self.port, decode_responses=True, socket_timeout=PATIENCE_SECONDS, retry=Retry(NoBackoff(), 0), **login
         )
 
     def freeze(self) -> None:

@@ -1,10 +1,12 @@
 """The same store over three backs: in memory, fakeredis, and a real server. Tests see only this shape."""
 
+import time
 import uuid
 from collections.abc import Callable
 from typing import Any
 
 import fakeredis
+import pytest
 from fakes.memory_store import MemoryState, MemoryStore, Saved
 from remark_builder import as_read
 
@@ -19,6 +21,7 @@ from rmqcluster.store.reader import DECODERS
 from rmqcluster.store.redis_store import RedisStore
 
 POLICY = Policy(heartbeat_seconds=5, ttl_seconds=15)  # no test waits for them
+SHORTENED_SECONDS = 10
 AnyStore = MemoryStore | RedisStore
 
 
@@ -31,6 +34,7 @@ class MemoryBench:
 
     def __init__(self) -> None:
         self.now = 1000.0
+        self.began = self.now
         self.state = MemoryState(lambda: self.now)
 
     def store(self, node: str, instance: str) -> MemoryStore:
@@ -58,7 +62,7 @@ class MemoryBench:
 
     def shorten(self, what: str) -> None:
         key = getattr(self.state.keys, what)
-        self.state.put(key, self.state.get(key), 1)
+        self.state.put(key, self.state.get(key), SHORTENED_SECONDS)
 
     def keep(self, what: str, act: Callable[[], object]) -> None:
         """Let `act` happen, but not to this key."""
@@ -93,6 +97,7 @@ class RedisBench:
 
     def __init__(self, raw: Any, settings: Settings, connect: Callable[..., Any] | None) -> None:
         self.raw, self.settings, self._connect = raw, settings, connect
+        self.began = time.time()
         self.keys = Keys(settings.prefix)
         self._stores: list[RedisStore] = []
 
@@ -129,7 +134,7 @@ class RedisBench:
 
     def shorten(self, what: str) -> None:
         key = getattr(self.keys, what)
-        self.sign(key, DECODERS[what](codec.parsed(self.raw.get(key))), 1)
+        self.sign(key, DECODERS[what](codec.parsed(self.raw.get(key))), SHORTENED_SECONDS)
 
     def keep(self, what: str, act: Callable[[], object]) -> None:
         """Let `act` happen, but not to this key."""
@@ -168,6 +173,11 @@ class RedisBench:
 
 
 Bench = MemoryBench | RedisBench
+
+
+def about(seconds: float, bench: Bench) -> object:
+    """Equals an age or a time to live that was `seconds` at some moment of this test."""
+    return pytest.approx(seconds, abs=bench.unix_seconds() - bench.began + 0.01)
 
 
 def settings_for(port: int, password: str | None = None, user: str | None = None, policy: Policy = POLICY) -> Settings:

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 from redis_server import RedisServer, redis_server
-from store_bench import announcement, settings_for
+from store_bench import POLICY, announcement, settings_for
+from support import PATIENCE_SECONDS
 
 from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core import actions as a
-from rmqcluster.core.model import Policy
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.records import Event, Heartbeat
 from rmqcluster.errors import StoreRefused, StoreUnavailable
@@ -19,7 +19,7 @@ from rmqcluster.store.redis_store import RedisStore
 
 pytestmark = pytest.mark.redis
 PASSWORD = "node-password"
-ALONE = Policy(size=1)
+ALONE = replace(POLICY, size=1)
 HEARING = "subscribe"
 
 
@@ -43,13 +43,13 @@ def allow(server: RedisServer, prefix: str, commands: tuple[str, ...], channels:
         admin.script_flush()
 
 
-def hears(settings: Settings) -> bool:
+def hears(settings: Settings, seconds: float) -> bool:
     """Does it hear that a key has expired?"""
     store = RedisStore(settings, node="rabbit@a", instance="i")
     try:
         store.wait_for_expiry(0.1)
         store.pause("test", 0.2)
-        return store.wait_for_expiry(2)
+        return store.wait_for_expiry(seconds)
     finally:
         store.close()
 
@@ -109,7 +109,7 @@ def test_the_named_commands_are_enough(listed: RedisServer, database: int):
     settings = in_database(listed, database)
     allow(listed, settings.prefix, COMMANDS)
     assert live(settings) == ()
-    assert hears(settings)
+    assert hears(settings, PATIENCE_SECONDS)
 
 
 @pytest.mark.parametrize("command", [one for one in COMMANDS if one != HEARING])
@@ -129,7 +129,7 @@ def test_hearing_of_expiries_is_needed_for_nothing_else(
     settings = settings_for(listed.port, PASSWORD, user="node", policy=ALONE)
     allow(listed, settings.prefix, tuple(commands), channels)
     assert live(settings) == ()
-    assert not hears(settings)
+    assert not hears(settings, 2)
 
 
 def test_keys_of_others_are_out_of_reach(listed: RedisServer):

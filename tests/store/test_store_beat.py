@@ -2,7 +2,7 @@
 
 import pytest
 from fakes.memory_store import MemoryState, MemoryStore
-from store_bench import POLICY, Bench, Member, announcement
+from store_bench import POLICY, Bench, Member, about, announcement
 
 from rmqcluster.core.actions import StartOperation, TakeLease, TakeOwnership
 from rmqcluster.core.model import DiskKind, NameOwner, StoreView, View
@@ -45,12 +45,12 @@ def test_an_announcement_comes_back_whole(a: Member, b: Member):
     assert b.store.snapshot().announcements == {a.node: said}
 
 
-def test_a_registered_beat_writes_heartbeat_and_membership(a: Member, b: Member):
+def test_a_registered_beat_writes_heartbeat_and_membership(bench: Bench, a: Member, b: Member):
     """A registered member is in `members` and its heartbeat lives for the TTL."""
     a.write_heartbeat(registered=True)
     view = b.store.snapshot()
     assert view.members == {a.node}
-    assert view.heartbeats[a.node] == pytest.approx(POLICY.ttl_seconds, abs=2)
+    assert view.heartbeats[a.node] == about(POLICY.ttl_seconds, bench)
 
 
 def test_the_generation_of_a_disk_outlives_its_member(bench: Bench, a: Member, b: Member):
@@ -130,9 +130,9 @@ def test_the_next_expiry_is_the_soonest_end(bench: Bench, a: Member):
     a.write_heartbeat()
     assert a.store.snapshot().next_expiry_seconds is None
     a.start(StartOperation(OperationKind.GROW, "", 60.0, "ann"))
-    assert a.store.snapshot().next_expiry_seconds == pytest.approx(60, abs=2)
+    assert a.store.snapshot().next_expiry_seconds == about(60, bench)
     a.store.apply(TakeLease(0))
-    assert a.store.snapshot().next_expiry_seconds == pytest.approx(POLICY.ttl_seconds, abs=2)
+    assert a.store.snapshot().next_expiry_seconds == about(POLICY.ttl_seconds, bench)
 
 
 def test_the_roll_call_lasts_while_somebody_is_announced(bench: Bench, a: Member, b: Member):
@@ -140,7 +140,7 @@ def test_the_roll_call_lasts_while_somebody_is_announced(bench: Bench, a: Member
     a.write_heartbeat()
     bench.age_roll_call(30)
     b.write_heartbeat()
-    assert b.store.snapshot().roll_call_seconds == pytest.approx(30, abs=2)
+    assert b.store.snapshot().roll_call_seconds == about(30, bench)
 
 
 def test_a_new_roll_call_begins_when_nobody_was_left(bench: Bench, a: Member, b: Member):
@@ -149,7 +149,7 @@ def test_a_new_roll_call_begins_when_nobody_was_left(bench: Bench, a: Member, b:
     bench.age_roll_call(30)
     bench.expire("announcement", a.node)
     b.write_heartbeat()
-    assert b.store.snapshot().roll_call_seconds == pytest.approx(0, abs=2)
+    assert b.store.snapshot().roll_call_seconds == about(0, bench)
 
 
 def test_a_roll_call_of_the_future_begins_again(bench: Bench, a: Member):
@@ -157,8 +157,8 @@ def test_a_roll_call_of_the_future_begins_again(bench: Bench, a: Member):
     a.write_heartbeat()
     bench.age_roll_call(-1000)
     a.write_heartbeat()
-    assert 0 <= a.store.snapshot().roll_call_seconds < 2
-    assert bench.roll_call_age() == pytest.approx(0, abs=2)
+    assert 0 <= a.store.snapshot().roll_call_seconds == about(0, bench)
+    assert bench.roll_call_age() == about(0, bench)
 
 
 def test_a_flush_begins_a_new_roll_call(bench: Bench, a: Member):
@@ -170,7 +170,7 @@ def test_a_flush_begins_a_new_roll_call(bench: Bench, a: Member):
     a.write_heartbeat(registered=True)
     view = a.store.snapshot()
     assert view.members == {a.node}
-    assert view.roll_call_seconds == pytest.approx(0, abs=2)
+    assert view.roll_call_seconds == about(0, bench)
 
 
 def test_members_without_heartbeat_stay_members(bench: Bench, a: Member, b: Member):

@@ -1,8 +1,9 @@
 """The note that names a running change."""
 
+import time
+
 import pytest
 from store_bench import settings_for
-from support import wait_until
 
 from rmqcluster.core.model import ChangeNote
 from rmqcluster.store.redis_store import RedisStore
@@ -28,7 +29,8 @@ def test_it_is_renewed_ended_and_expires(store):
     assert store.snapshot().change is None
     store.note_change("step 3", 0.2)
 
-    wait_until(lambda: store.snapshot().change is None, 10, "it expires")
+    time.sleep(0.25)
+    assert store.snapshot().change is None
 
 
 def test_an_edited_note_is_ignored_and_can_be_replaced(store, server):

@@ -1,7 +1,6 @@
 """What each act on the store asks before it writes, where the other tests of the contract do not need it."""
 
-import pytest
-from store_bench import POLICY, Bench, Member
+from store_bench import POLICY, SHORTENED_SECONDS, Bench, Member, about
 
 from rmqcluster.core.actions import (
     ClaimFounding,
@@ -22,7 +21,7 @@ def test_nobody_keeps_the_lease_of_another_alive(bench: Bench, a: Member, b: Mem
     assert a.store.apply(TakeLease(0))
     bench.shorten_lease()
     b.write_heartbeat(keep_lease=True)
-    assert (b.store.snapshot().next_expiry_seconds or 99) <= 1
+    assert (b.store.snapshot().next_expiry_seconds or 99) <= SHORTENED_SECONDS
 
 
 def test_a_lease_is_kept_only_while_its_holder_asks_for_it(bench: Bench, a: Member):
@@ -31,7 +30,7 @@ def test_a_lease_is_kept_only_while_its_holder_asks_for_it(bench: Bench, a: Memb
     assert a.store.apply(TakeLease(0))
     bench.shorten_lease()
     a.write_heartbeat(keep_lease=False)
-    assert (a.store.snapshot().next_expiry_seconds or 99) <= 1
+    assert (a.store.snapshot().next_expiry_seconds or 99) <= SHORTENED_SECONDS
 
 
 def test_a_claim_is_kept_by_its_holder_who_asks_for_it(bench: Bench, a: Member, b: Member):
@@ -42,9 +41,9 @@ def test_a_claim_is_kept_by_its_holder_who_asks_for_it(bench: Bench, a: Member, 
     bench.shorten("founding")
     a.write_heartbeat()
     b.write_heartbeat(keep_claim=True)
-    assert (a.store.snapshot().next_expiry_seconds or 99) <= 1
+    assert (a.store.snapshot().next_expiry_seconds or 99) <= SHORTENED_SECONDS
     a.write_heartbeat(keep_claim=True)
-    assert a.store.snapshot().next_expiry_seconds == pytest.approx(POLICY.ttl_seconds, abs=2)
+    assert a.store.snapshot().next_expiry_seconds == about(POLICY.ttl_seconds, bench)
 
 
 def test_a_name_is_known_while_somebody_owns_it(bench: Bench, a: Member, b: Member):

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from store_bench import Bench, Member
+from store_bench import Bench, Member, about
 
 from rmqcluster.core.actions import (
     ClaimOperation,
@@ -44,7 +44,7 @@ def started_already(member: Member) -> Operation:
     return found
 
 
-def test_an_operation_comes_back_whole(epoch: int, a: Member, b: Member):
+def test_an_operation_comes_back_whole(bench: Bench, epoch: int, a: Member, b: Member):
     """Every field of the request is in the record, with the time of Redis, the cluster's epoch and its deadline."""
     asked = StartOperation(
         OperationKind.FAILOVER,
@@ -60,7 +60,7 @@ def test_an_operation_comes_back_whole(epoch: int, a: Member, b: Member):
     found = started(a, asked)
     view = b.store.snapshot()
     assert (view.operation, view.warnings) == (found, ())
-    assert view.operation_left_seconds == pytest.approx(37.5, abs=2)
+    assert view.operation_left_seconds == about(37.5, bench)
     assert found == Operation(
         "o1",
         OperationKind.FAILOVER,
@@ -198,7 +198,7 @@ def test_an_emptied_store_gets_the_operation_back(bench: Bench, a: Member, b: Me
     a.write_heartbeat(operation=found, operation_left_seconds=40.0)
     view = b.store.snapshot()
     assert view.operation == found
-    assert view.operation_left_seconds == pytest.approx(40, abs=2)
+    assert view.operation_left_seconds == about(40, bench)
 
 
 def test_an_operation_written_after_a_flush_is_kept(bench: Bench, a: Member, b: Member):
@@ -212,7 +212,7 @@ def test_an_operation_written_after_a_flush_is_kept(bench: Bench, a: Member, b: 
     a.write_heartbeat(operation=replace(old, since=old.since - 1000), operation_left_seconds=100.0)
     view = a.store.snapshot()
     assert view.operation == new
-    assert view.operation_left_seconds == pytest.approx(50, abs=2)
+    assert view.operation_left_seconds == about(50, bench)
 
 
 def test_an_ended_operation_does_not_come_back(bench: Bench, a: Member):
@@ -353,7 +353,7 @@ def test_who_begins_is_written_down_once(bench: Bench, a: Member, b: Member):
     found = started(a, replace(FORGET, executor="", seconds=30.0))
     assert b.store.apply(ClaimOperation(found))
     assert unsince(b) == replace(found, executor=b.node, since=0.0)
-    assert b.store.snapshot().operation_left_seconds == pytest.approx(30, abs=2)
+    assert b.store.snapshot().operation_left_seconds == about(30, bench)
     assert not a.store.apply(ClaimOperation(found))
     assert b.store.apply(ClaimOperation(found)), "who began it may look again"
 
@@ -379,17 +379,17 @@ def test_ready_is_kept_with_the_deadline(bench: Bench, a: Member, b: Member):
     found = started(a, replace(FORGET, seconds=30.0))
     assert b.store.apply(ReadyOperation(found))
     assert unsince(a) == replace(found, ready=True, since=0.0)
-    assert a.store.snapshot().operation_left_seconds == pytest.approx(30, abs=2)
+    assert a.store.snapshot().operation_left_seconds == about(30, bench)
     assert not b.store.apply(ReadyOperation(replace(found, id="another")))
 
 
-def test_a_renewal_moves_the_deadline_of_that_record_only(a: Member, epoch: int) -> None:
-    running = started(a, StartOperation(OperationKind.CONVERT, "", 5.0, BY))
+def test_a_renewal_moves_the_deadline_of_that_record_only(bench: Bench, a: Member, epoch: int) -> None:
+    running = started(a, StartOperation(OperationKind.CONVERT, "", 300.0, BY))
 
-    assert a.store.apply(RenewOperation(running, 20.0))
-    assert not a.store.apply(RenewOperation(replace(running, id="another"), 90.0))
+    assert a.store.apply(RenewOperation(running, 600.0))
+    assert not a.store.apply(RenewOperation(replace(running, id="another"), 900.0))
 
     view = a.store.snapshot()
-    assert 15.0 < view.operation_left_seconds <= 20.0
+    assert view.operation_left_seconds == about(600, bench)
     assert view.operation is not None
     assert (view.operation.id, view.operation.since) == (running.id, running.since)

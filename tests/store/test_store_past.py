@@ -1,7 +1,7 @@
 """A Redis that went back to an older copy is noticed by whoever knows more, and what it says of rights is dropped."""
 
 import pytest
-from store_bench import Bench, Member, announcement
+from store_bench import Bench, Member, about, announcement
 
 from rmqcluster.core.actions import ClaimOperation, EndOperation, StartOperation, StartOver, TakeLease
 from rmqcluster.core.model import DiskKind
@@ -116,4 +116,4 @@ def test_a_present_store_is_not_started_over(a: Member) -> None:
 def test_the_age_of_an_operation_is_by_the_clock_of_the_store(bench: Bench, a: Member) -> None:
     """It grows from the request on, whoever begins it, so nobody compares the clocks of members."""
     assert a.start(FORGET)
-    assert a.store.snapshot().operation_age_seconds == pytest.approx(0, abs=2)
+    assert a.store.snapshot().operation_age_seconds == about(0, bench)

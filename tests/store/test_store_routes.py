@@ -8,7 +8,7 @@ import pytest
 from certificates import Authority
 from redis_server import RedisServer, free_port, redis_server
 from store_bench import settings_for
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.config.load import load
 from rmqcluster.config.settings import RedisSettings, Secret, Settings
@@ -111,13 +111,21 @@ def test_sentinels_lead_to_the_master_and_to_the_next_one(tmp_path: Path):
             store = RedisStore(by_url(url), node="rabbit@a", instance="i")
             assert store.apply(TakeLease(0))
             with second.admin() as replica:
-                wait_until(lambda: replica.info("replication").get("master_link_status") == "up", 10, "replicated")
-                wait_until(lambda: len(replica.keys()) >= 2, 10, "the lease is on the replica")
+                wait_until(
+                    lambda: replica.info("replication").get("master_link_status") == "up",
+                    PATIENCE_SECONDS,
+                    "replicated",
+                )
+                wait_until(lambda: len(replica.keys()) >= 2, PATIENCE_SECONDS, "the lease is on the replica")
             with guard.admin() as control:
-                wait_until(lambda: control.sentinel_slaves("fog"), 20, "the Sentinel knows the replica")
+                wait_until(lambda: control.sentinel_slaves("fog"), PATIENCE_SECONDS, "the Sentinel knows the replica")
                 control.execute_command("SENTINEL", "FAILOVER", "fog")
-                wait_until(lambda: control.sentinel_get_master_addr_by_name("fog")[1] == second.port, 30, "failover")
-            wait_until(lambda: beyond(store), 30, "the new master takes writes")
+                wait_until(
+                    lambda: control.sentinel_get_master_addr_by_name("fog")[1] == second.port,
+                    PATIENCE_SECONDS,
+                    "failover",
+                )
+            wait_until(lambda: beyond(store), PATIENCE_SECONDS, "the new master takes writes")
             store.close()
             with second.admin() as promoted:
                 assert promoted.info("replication")["role"] == "master"

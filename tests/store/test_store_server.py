@@ -5,11 +5,12 @@ import time
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from redis_server import RedisServer, free_port, redis_server
-from store_bench import Member, RedisBench, settings_for
-from support import wait_until
+from store_bench import POLICY, Member, RedisBench, about, settings_for
+from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core.actions import TakeLease
@@ -43,6 +44,26 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RedisServer]:
         yield running
 
 
+@pytest.fixture
+def timeouts(monkeypatch: pytest.MonkeyPatch) -> list[float]:
+    """Of each read from a socket that has timed out."""
+    expired = []
+
+    def recording(read):
+        def record(connection, *arguments):
+            try:
+                return read(connection, *arguments)
+            except TimeoutError:
+                expired.append(connection.gettimeout())
+                raise
+
+        return record
+
+    for name in ("recv", "recv_into"):
+        monkeypatch.setattr(socket.socket, name, recording(getattr(socket.socket, name)))
+    return expired
+
+
 def with_redis(settings: Settings, **changes: object) -> Settings:
     return replace(settings, redis=replace(settings.redis, **changes))
 
@@ -55,7 +76,7 @@ def test_values_end_with_their_time(server: RedisServer, make_store):
     member.write_heartbeat(registered=True)
     assert member.store.apply(TakeLease(0))
     assert member.store.snapshot().next_expiry_seconds <= 2
-    wait_until(lambda: member.store.snapshot().lease is None, 10, "the lease has ended")
+    wait_until(lambda: member.store.snapshot().lease is None, PATIENCE_SECONDS, "the lease has ended")
     view = member.store.snapshot()
     assert (view.heartbeats, view.announcements, view.members) == ({}, {}, {"rabbit@a"})
     assert view.owner is not None
@@ -63,22 +84,16 @@ def test_values_end_with_their_time(server: RedisServer, make_store):
     raw.close()
 
 
-def test_beats_extend_only_what_is_kept(server: RedisServer):
-    """A lease that its holder keeps outlives the TTL; one that it does not keep ends."""
-    settings = settings_for(server.port, policy=Policy(heartbeat_seconds=5, ttl_seconds=1.5))
-    raw = server.admin()
-    bench = RedisBench(raw, settings, None)
-    member = Member(bench, "a")
+def test_beats_extend_only_what_is_kept(real_bench: RedisBench):
+    """A lease that its holder keeps gets a whole TTL again, both in its signature and in Redis."""
+    member = Member(real_bench, "a")
     assert member.store.apply(TakeLease(0))
-    until = time.monotonic() + 2.0
+    real_bench.shorten_lease()
+    member.write_heartbeat(keep_lease=True)
 
-    def kept() -> bool:
-        member.write_heartbeat(keep_lease=True)
-        assert member.store.read_lease() is not None
-        return time.monotonic() > until
-
-    wait_until(kept, 10, "a lease is kept beyond its TTL")
-    bench.close()
+    assert member.store.read_lease() is not None
+    assert member.store.snapshot().next_expiry_seconds == about(POLICY.ttl_seconds, real_bench)
+    assert real_bench.raw.pttl(real_bench.keys.lease) / 1000 == about(POLICY.ttl_seconds, real_bench)
 
 
 def test_a_wrong_password_is_refused_without_showing_it(guarded: RedisServer, make_store):
@@ -178,21 +193,21 @@ def test_nobody_there_is_unavailable(make_store):
         make_store(with_redis(settings_for(port), host="x" * 80)).snapshot()
 
 
-def test_a_frozen_server_is_unavailable_in_time(tmp_path: Path, make_store):
+def test_a_frozen_server_is_unavailable_in_time(tmp_path: Path, make_store, timeouts):
     """No call waits longer than half a heartbeat for a reply; after the thaw the next call works."""
     with redis_server(tmp_path) as running:
         settings = settings_for(running.port, policy=QUICK)
         warm, cold = make_store(settings), make_store(settings)
-        warm.snapshot()
+        wait_until(lambda: answers(warm), PATIENCE_SECONDS, "it is connected")
         running.freeze()
         for store in (warm, cold):
-            asked_at = time.monotonic()
+            timeouts.clear()
             with pytest.raises(StoreUnavailable, match="in time"):
                 store.snapshot()
-            assert 0.5 < time.monotonic() - asked_at < 2
+            assert timeouts == [QUICK.heartbeat_seconds / 2]
         running.thaw()
         for store in (warm, cold):
-            wait_until(lambda store=store: answers(store), 5, "the store works again")
+            wait_until(lambda store=store: answers(store), PATIENCE_SECONDS, "the store works again")
 
 
 def test_a_late_reply_answers_nothing_else(tmp_path: Path, make_store):
@@ -204,7 +219,7 @@ def test_a_late_reply_answers_nothing_else(tmp_path: Path, make_store):
         with pytest.raises(StoreUnavailable):
             store.recent_events(1)
         running.thaw()
-        wait_until(lambda: answers(store), 5, "the store works again")
+        wait_until(lambda: answers(store), PATIENCE_SECONDS, "the store works again")
         assert store.read_lease() is None
         assert len(store.recent_events(5)) == 1
 
@@ -220,7 +235,7 @@ def test_a_restarted_server_costs_at_most_one_call(tmp_path: Path, make_store):
     second.port = first.port
     try:
         second.wait_ready()
-        wait_until(lambda: answers(store), 2, "the store works again")
+        assert answers(store) or answers(store)
         assert store.apply(TakeLease(0))
     finally:
         second.stop()
@@ -261,9 +276,9 @@ def test_waiting_ends_with_an_event_or_in_time(server: RedisServer, make_store):
     """A waiter gets events in order from its last one on, and an empty answer when the time is over."""
     settings = settings_for(server.port)
     store, other = make_store(settings), make_store(settings, "j")
-    asked_at = time.monotonic()
+    store._follower.xread = Mock(wraps=store._follower.xread)
     assert store.wait_for_event("$", 0.1) == []
-    assert 0.08 < time.monotonic() - asked_at < 1
+    assert [call.kwargs["block"] for call in store._follower.xread.call_args_list] == [100]
     for number in range(3):
         other.record_event(Event("a", "k", str(number)))
     first = other.recent_events(3)[0]
@@ -291,7 +306,9 @@ def test_connections_tell_who_they_are(server: RedisServer, make_store):
 
 def test_facts_for_doctor(guarded: RedisServer, server: RedisServer, make_store):
     """Version, role, policy, persistence, whether it asks for a password, and its clock."""
+    began = time.monotonic()
     facts = make_store(settings_for(guarded.port, PASSWORD)).ping_facts()
+    took = time.monotonic() - began
     assert (facts.role, facts.eviction_policy, facts.appends, facts.asks_password) == (
         "master",
         "noeviction",
@@ -299,18 +316,18 @@ def test_facts_for_doctor(guarded: RedisServer, server: RedisServer, make_store)
         True,
     )
     assert facts.version[0].isdigit()
-    assert abs(facts.clock_offset_seconds) < 1 > facts.reply_seconds > 0
+    assert 0 < facts.reply_seconds < took
+    assert abs(facts.clock_offset_seconds) < took
     assert make_store(settings_for(server.port)).ping_facts().asks_password is False
 
 
-def test_a_silent_listener_is_unavailable_in_time(make_store):
+def test_a_silent_listener_is_unavailable_in_time(make_store, timeouts):
     """A port that takes connections and never says a word ends in time too."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         settings = settings_for(listener.getsockname()[1], PASSWORD, policy=QUICK)
-        asked_at = time.monotonic()
         with pytest.raises(StoreUnavailable, match="in time"):
             make_store(settings).snapshot()
-        assert time.monotonic() - asked_at < 2
+        assert timeouts == [QUICK.heartbeat_seconds / 2]
 
 
 def answers(store: RedisStore) -> bool:

@@ -12,6 +12,7 @@ sys.path.insert(0, str(Path(__file__).parents[2] / "stack"))
 import pytest
 from cli_bench import NODES
 from engine_server import HERE, TEMPLATE, engine_server, frame
+from support import PATIENCE_SECONDS
 
 from rmqcluster.cli import completing
 from rmqcluster.demo import state
@@ -101,7 +102,7 @@ def test_a_failure_prints_nothing(complete, line):
 def test_a_silent_cluster_is_not_waited_for(complete, monkeypatch):
     released = threading.Event()
     monkeypatch.setattr(completing, "SECONDS", 0.1)
-    monkeypatch.setattr(completing, "_members", lambda _target: [f"rabbit@{released.wait(10)}"])
+    monkeypatch.setattr(completing, "_members", lambda _target: [f"rabbit@{released.wait(PATIENCE_SECONDS)}"])
 
     assert complete("drain ") == []
     released.set()

@@ -5,6 +5,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -12,7 +13,7 @@ from typing import Any
 import pytest
 from cli_bench import NODES, OPERATION_KEY, Bench, Executor, Run
 from cli_scenes import A, B, C, Scene, drained, healthy, idle, wiped
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.core.actions import StartOperation
 from rmqcluster.core.model import View
@@ -55,7 +56,7 @@ def test_f7_of_two_at_the_same_time_one_is_busy(bench: Bench) -> None:
     """The same person on the same host, twice at once: one record, and the other is refused."""
     healthy(bench)
     both = [start("rebalance", "--yes", "--no-wait") for _ in range(2)]
-    said = [one.communicate(timeout=30) for one in both]
+    said = [one.communicate(timeout=PATIENCE_SECONDS) for one in both]
 
     assert sorted(one.returncode for one in both) == [0, 75], said
     assert any("busy: rebalance (by operator " in err for _, err in said)
@@ -66,7 +67,7 @@ def test_ctrl_c_leaves_the_operation_alone(bench: Bench) -> None:
     healthy(bench)
     waiting = start("drain", "b", "--yes")
     try:
-        wait_until(lambda: bench.raw.exists(OPERATION_KEY), 20, "the operation is asked for")
+        wait_until(lambda: bench.raw.exists(OPERATION_KEY), PATIENCE_SECONDS, "the operation is asked for")
         said = ""
         while "requested drain rabbit@b" not in said:
             assert waiting.stderr is not None
@@ -74,10 +75,10 @@ def test_ctrl_c_leaves_the_operation_alone(bench: Bench) -> None:
             assert line, said
             said += line
         waiting.send_signal(signal.SIGINT)
-        rest = waiting.communicate(timeout=20)[1]
+        rest = waiting.communicate(timeout=PATIENCE_SECONDS)[1]
     finally:
         waiting.kill()
-        waiting.wait(10)
+        waiting.wait(PATIENCE_SECONDS)
 
     assert waiting.returncode == 2
     assert "drain rabbit@b continues" in rest
@@ -185,9 +186,10 @@ def test_a_switch_of_the_cookie_gives_the_code_of_its_refusal(bench: Bench, run:
     assert "cannot follow a change of the cookie" in said  # what a rollout of 444c79a or 3e90991c reads
 
 
-def test_a_silent_redis_is_borne(bench: Bench, run: Run, quick: None) -> None:
+def test_a_silent_redis_is_borne(bench: Bench, run: Run, quick: None, monkeypatch: pytest.MonkeyPatch) -> None:
     """The operation does not depend on who waits for it: silence is reported once, and the end is heard after it."""
     healthy(bench)
+    monkeypatch.setattr("rmqcluster.store.client.reply_seconds", lambda _settings: 0.5)
     with Executor(bench.store(A), "done", first=lambda: bench.raw.execute_command("CLIENT", "PAUSE", "3000", "ALL")):
         code, text, said = run("rebalance", "--yes")
 
@@ -229,15 +231,21 @@ def test_f6_the_wait_for_a_safe_moment_is_bounded(bench: Bench, run: Run) -> Non
     assert bench.raw.exists(OPERATION_KEY) == 0
 
 
+def assert_paused_for(bench: Bench, seconds: int, began: float) -> None:
+    passed = seconds - bench.raw.ttl("rabbitmq:cluster:paused")
+    assert 0 <= passed <= time.monotonic() - began + 1
+
+
 def test_pause_ends_by_itself_and_is_seen(bench: Bench, run: Run) -> None:
     """An hour when nothing is said; who, until when (UTC) and why are in Redis, in the history and in status."""
     healthy(bench)
+    began = time.monotonic()
     code, text, _ = run("pause", "--why", "the switch is \x1b[2Jreplaced")
     view = bench.store(A).snapshot()
 
     assert code == 0
     assert text.startswith("paused for 1h00m, until 20")
-    assert 3590_000 < bench.raw.pttl("rabbitmq:cluster:paused") <= 3600_000
+    assert_paused_for(bench, 3600, began)
     assert view.paused is not None
     assert "Z by operator " in view.paused
     assert view.paused.endswith("the switch is \\x1b[2Jreplaced")
@@ -248,10 +256,11 @@ def test_pause_ends_by_itself_and_is_seen(bench: Bench, run: Run) -> None:
 @pytest.mark.parametrize(("given", "seconds"), [("90s", 90), ("10m", 600), ("2h", 7200), ("168h", 604800)])
 def test_pause_for_so_long(bench: Bench, run: Run, given: str, seconds: int) -> None:
     """Seconds, minutes, hours; JSON has the end as Unix time."""
+    began = time.monotonic()
     code, document, _ = run("pause", "--for", given, "--json")
 
     assert (code, json.loads(document)["seconds"]) == (0, seconds)
-    assert seconds - 10 < bench.raw.ttl("rabbitmq:cluster:paused") <= seconds
+    assert_paused_for(bench, seconds, began)
 
 
 def test_resume_ends_a_pause_and_says_when_there_was_none(bench: Bench, run: Run) -> None:
@@ -329,7 +338,7 @@ def test_an_operation_is_requested_once(bench: Bench, run: Run, monkeypatch: pyt
         monkeypatch.setattr(RedisStore, "apply", apply)
         if arrives:
             assert apply(store, action)
-            wait_until(lambda: witness.read_operation() is None, 10, "the operation ends")
+            wait_until(lambda: witness.read_operation() is None, PATIENCE_SECONDS, "the operation ends")
         raise StoreUnavailable("no reply")
 
     monkeypatch.setattr(RedisStore, "apply", time_out)
