@@ -131,7 +131,7 @@ def test_tasks_that_would_fit_into_one_shared_slot_but_hold_two_are_in_a_deadloc
     parents, children = family
     tasks.apply([replace(DEFINITIONS["shared"], name="parent")])
     with ThreadPoolExecutor() as pool:
-        first = pool.submit(wait_in, parents[0], tasks, children[0], 5)
+        first = pool.submit(wait_in, parents[0], tasks, children[0], SECONDS / 2)
         wait_until(lambda: "waits for the task" in tasks.explain(parents[0]), SECONDS, "the wait")
         monkeypatch.setattr(subtasks, "SLOT_ID", "another", raising=False)
         other = pool.submit(wait_in, parents[1], tasks, children[1], SECONDS)

@@ -104,7 +104,8 @@ def hang(how):
         signal.signal(signal.SIGTERM, lambda *_: note("SIGTERM") or os._exit(3))
     while True:
         try:
-            time.sleep(60)
+            print("asleep", flush=True)
+            time.sleep(600)
         except Exception:
             note("swallowed")
         except TimeLimitExceeded:
@@ -116,7 +117,8 @@ def hang(how):
 @task
 async def wait(how):
     try:
-        time.sleep(60) if how == "blocks" else await asyncio.sleep(60)
+        print("asleep", flush=True)
+        time.sleep(600) if how == "blocks" else await asyncio.sleep(600)
     except TimeLimitExceeded:
         await asyncio.sleep(0)
         note("interrupted")

@@ -68,7 +68,7 @@ def raising(error):
 
 
 async def block(_):
-    time.sleep(60)
+    time.sleep(600)
 
 
 async def stall(_):
@@ -82,7 +82,7 @@ async def crash(_):
 
 async def grow(_):
     HELD.append(b"x" * 100 * 1024 * 1024)
-    await asyncio.sleep(60)
+    await asyncio.sleep(600)
 
 
 async def spin(_):
@@ -97,7 +97,7 @@ async def leak(_):
 
 ACTS = {
     "meet": lambda _: asyncio.sleep(0),
-    "hang": lambda _: asyncio.sleep(60),
+    "hang": lambda _: asyncio.sleep(600),
     "wait": lambda record: until(lambda: "go" in Path(record).read_text().split()),
     "raise": raising(ValueError("no")),
     "exit": raising(SystemExit(2)),

@@ -123,7 +123,7 @@ def square(number):
 def ordinary():
     together, untouched = threading.Barrier(64), mmap.mmap(-1, 4096 * MIB, flags=mmap.MAP_PRIVATE)
     with ThreadPoolExecutor(64) as threads:
-        met = len(set(threads.map(lambda _: together.wait(10), range(64))))
+        met = len(set(threads.map(lambda _: together.wait(), range(64))))
     with multiprocessing.get_context("fork").Pool(2) as pool:
         squares = pool.map(square, [2, 3])
     if os.fork() == 0:
@@ -146,6 +146,12 @@ def hold(mib, seconds=0.0, forks=0, own=False, hidden=False):
 
 
 @task
+def wait_for(path):
+    while not Path(path).exists():
+        time.sleep(0.01)
+
+
+@task
 def grow():
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     return len([b"x" * (4 * MIB) for _ in range(400)])
@@ -165,7 +171,7 @@ def spin(seconds):
 
 @task
 def linger(record, seconds=0.0):
-    daemon = subprocess.Popen(["sh", "-c", "trap '' TERM; exec sleep 99"], start_new_session=True)
+    daemon = subprocess.Popen(["sh", "-c", "trap '' TERM; exec sleep 600"], start_new_session=True)
     Path("left").touch()
     Path(record).write_text(f"{IMPORTED_BY} {os.getpid()} {daemon.pid} {os.getcwd()}")
     time.sleep(seconds)
@@ -221,11 +227,11 @@ def step(do="", amount=0):  # noqa: C901 - one function, so that the runs can sh
     elif do == "copy":
         ctypes.memset(MODEL, ord("x"), amount * MIB)
     elif do == "thread":
-        threading.Thread(target=time.sleep, args=[99]).start()
+        threading.Thread(target=time.sleep, args=[600]).start()
     elif do == "process":
-        SEEN.append(subprocess.Popen(["sleep", "99"]))
+        SEEN.append(subprocess.Popen(["sleep", "600"]))
     elif do == "orphan":
-        os.system("sleep 99 &")
+        os.system("sleep 600 &")
     elif do == "leak":
         SEEN.extend(os.dup(2) for _ in range(150))
     elif do == "stream":
@@ -243,7 +249,7 @@ def step(do="", amount=0):  # noqa: C901 - one function, so that the runs can sh
         while "ended" not in SEEN:
             time.sleep(0.01)
     elif do == "restless":
-        signal.signal(signal.SIGUSR1, lambda *_: spin(99))
+        signal.signal(signal.SIGUSR1, lambda *_: spin(600))
     return found
 
 

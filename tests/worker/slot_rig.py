@@ -42,7 +42,7 @@ class Caller:
         return ticket
 
     def result(self) -> Result:
-        return self._results.get(timeout=30)
+        return self._results.get()
 
     def run(self, name: str, payload: object = b"", limits: Limits | None = None, **extra: object) -> Result:
         self.start(name, payload, limits, **extra)

@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 from slot_rig import Caller, project
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 from test_slot_shared import Sharers
 
 from rmqcluster.protocol.messages import RunLog, Ticket
@@ -14,7 +14,7 @@ from rmqcluster.worker.masking import Masker
 
 
 def live_log(slots, ticket):
-    return wait_until(lambda: slots.logs.take({ticket}, time.monotonic()), 30, "its log")[0].log
+    return wait_until(lambda: slots.logs.take({ticket}, time.monotonic()), PATIENCE_SECONDS, "its log")[0].log
 
 
 def test_a_hung_task_shows_its_log_without_secrets_and_a_short_one_sends_none():

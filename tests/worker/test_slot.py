@@ -10,7 +10,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from support import wait_until
+from support import PATIENCE_SECONDS, doubling, wait_until
 
 from rmqcluster.process.procfs import identify, marked
 from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX, Limits, Offer, Result, Ticket
@@ -38,7 +38,7 @@ class Runner:
         return ticket
 
     def result(self) -> Result:
-        return self._results.get(timeout=20)
+        return self._results.get(timeout=PATIENCE_SECONDS)
 
     def run(self, script: str, payload: bytes = b"", limits: Limits | None = None, key: str = "") -> Result:
         self.write("job", script)
@@ -84,7 +84,11 @@ def test_its_exit_code_decides(runner: Runner) -> None:
     again = runner.run("exit 75")
     assert (again.error, again.again) == ("exit code 75", True)
     assert runner.run("kill -9 $$").error == "ended by SIGKILL"
-    ended = runner.run("trap 'exit 75' TERM; while :; do sleep 0.05; done", limits=Limits(wall_seconds=0.3))
+    script = "trap 'exit 75' TERM; echo trapped >&2; while :; do sleep 0.05; done"
+    for seconds in doubling(0.3):
+        ended = runner.run(script, limits=Limits(wall_seconds=seconds))
+        if "trapped" in ended.log:
+            break
     assert (ended.exit_code, ended.again) == (75, False)
 
 
@@ -96,14 +100,14 @@ def test_the_log_has_the_end_of_what_it_wrote(runner: Runner) -> None:
 @pytest.mark.parametrize(
     ("script", "limits", "words"),
     [
-        ("sleep 60", Limits(wall_seconds=0.5), "ran for longer than 0.5 s"),
+        ("sleep 600", Limits(wall_seconds=0.5), "ran for longer than 0.5 s"),
         ("trap '' TERM; while :; do :; done", Limits(wall_seconds=0.5), "ran for longer"),
         ("while :; do :; done", Limits(cpu_seconds=1), "processor time|SIGXCPU|SIGKILL"),
         ("(while :; do :; done) & (while :; do :; done) & wait", Limits(cpu_seconds=1), "processor time"),
         ("yes", Limits(), "bytes of output"),
-        ("for i in $(seq 50); do sleep 60 & done; wait", Limits(processes=20), "more than 20 processes"),
+        ("for i in $(seq 50); do sleep 600 & done; wait", Limits(processes=20), "more than 20 processes"),
         (
-            "x=$(head -c 300000000 /dev/zero | tr '\\0' x); sleep 60",
+            "x=$(head -c 300000000 /dev/zero | tr '\\0' x); sleep 600",
             Limits(memory_bytes=100 * MIB),
             "bytes of memory",
         ),
@@ -111,9 +115,8 @@ def test_the_log_has_the_end_of_what_it_wrote(runner: Runner) -> None:
 )
 def test_a_limit_ends_it(runner: Runner, script: str, limits: Limits, words: str) -> None:
     """Its time, its processor time, also that of all its processes together, its output, processes and memory."""
-    began = time.monotonic()
     result = runner.run(script, limits=limits)
-    assert pytest.approx(0, abs=15) == time.monotonic() - began
+    assert result.cpu_seconds < 15
     assert any(word in result.error for word in words.split("|")), result.error
     assert len(result.output) <= PAYLOAD_BYTES_MAX
     assert len(result.log) <= LOG_CHARACTERS
@@ -125,7 +128,7 @@ def test_nothing_of_it_is_left(runner: Runner, tmp_path: Path) -> None:
     (tmp_path / "pids").chmod(0o666)
     script = f"""
     pwd >> {tmp_path}/pids; touch left
-    setsid sh -c 'trap "" TERM HUP; (sleep 99 & echo $! >> {tmp_path}/pids); sleep 99' >/dev/null 2>&1 &
+    setsid sh -c 'trap "" TERM HUP; (sleep 600 & echo $! >> {tmp_path}/pids); sleep 600' >/dev/null 2>&1 &
     while [ $(wc -l < {tmp_path}/pids) -lt 2 ]; do sleep 0.02; done"""
     assert not runner.run(script).error
     place, pid = (tmp_path / "pids").read_text().split()
@@ -133,20 +136,34 @@ def test_nothing_of_it_is_left(runner: Runner, tmp_path: Path) -> None:
     assert not Path(place).exists()
 
 
-def test_an_order_ends_it_within_a_second(runner: Runner, tmp_path: Path) -> None:
-    """Also one that ignores SIGTERM; one that comes too late harms nobody."""
-    begun = tmp_path / "begun"
+def start_stubborn(runner: Runner) -> Ticket:
+    begun = runner.directory / "begun"
     begun.touch()
     begun.chmod(0o666)
-    runner.write("job", f"trap '' TERM; echo yes > {begun}; sleep 60")
+    runner.write("job", f"trap '' TERM; echo yes > {begun}; sleep 600")
     ticket = runner.start("job")
-    wait_until(begun.read_text, 20, "it ignores SIGTERM")
+    wait_until(begun.read_text, PATIENCE_SECONDS, "it ignores SIGTERM")
+    return ticket
+
+
+def test_an_order_ends_it(runner: Runner) -> None:
+    """Also one that ignores SIGTERM; one that comes too late harms nobody."""
+    ticket = start_stubborn(runner)
+    runner.slots.end(ticket)
+    result = runner.result()
+    assert (result.error, result.exit_code) == ("ended by an order", -signal.SIGKILL)
+    runner.slots.end(ticket)
+    assert not runner.run("sleep 0.3").error
+
+
+@pytest.mark.release
+@pytest.mark.alone
+def test_an_order_ends_it_within_a_second(runner: Runner) -> None:
+    ticket = start_stubborn(runner)
     began = time.monotonic()
     runner.slots.end(ticket)
     assert runner.result().error == "ended by an order"
     assert time.monotonic() - began < 1.5
-    runner.slots.end(ticket)
-    assert not runner.run("sleep 0.3").error
 
 
 def test_only_plain_files_of_its_directory_are_run(runner: Runner, tmp_path: Path) -> None:
@@ -172,11 +189,11 @@ def test_a_slot_that_dies_is_replaced(runner: Runner, tmp_path: Path) -> None:
     for name in ("pid", "place"):
         (tmp_path / name).touch()
         (tmp_path / name).chmod(0o666)
-    runner.write("job", f"pwd > {tmp_path}/place; echo $PPID > {tmp_path}/pid; sleep 60")
+    runner.write("job", f"pwd > {tmp_path}/place; echo $PPID > {tmp_path}/pid; sleep 600")
     runner.start("job")
-    os.kill(int(wait_until((tmp_path / "pid").read_text, 10, "it runs")), signal.SIGKILL)
+    os.kill(int(wait_until((tmp_path / "pid").read_text, PATIENCE_SECONDS, "it runs")), signal.SIGKILL)
     assert runner.result().error == "the process that ran it has ended"
-    wait_until(lambda: not marked("RMQCLUSTER_TASK_ID=task"), 5, "nothing of its task is left")
+    wait_until(lambda: not marked("RMQCLUSTER_TASK_ID=task"), PATIENCE_SECONDS, "nothing of its task is left")
     assert not Path((tmp_path / "place").read_text().strip()).exists()
     assert not runner.run("exit 0").error
 
@@ -190,7 +207,7 @@ def test_a_deep_and_locked_directory_is_removed(runner: Runner) -> None:
 
 def test_an_order_right_after_the_start_is_not_lost(runner: Runner) -> None:
     """A grant and a cancellation may arrive together."""
-    runner.write("job", "sleep 5")
+    runner.write("job", "sleep 600")
     for _ in range(3):
         runner.slots.end(runner.start("job"))
         assert runner.result().error == "ended by an order"

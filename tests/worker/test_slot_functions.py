@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from slot_rig import MIB, Caller, project
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.process.procfs import identify
@@ -124,8 +124,8 @@ def test_shared_pages_count_once_and_imports_not_at_all(caller: Caller) -> None:
     assert not shared.error
     assert 19 * MIB < shared.memory_bytes < 40 * MIB
     assert caller.run("square", [2], Limits(16 * MIB)).memory_bytes < 8 * MIB
-    assert TOO_BIG in caller.run("hold", {"mib": 20, "seconds": 20, "forks": 4, "own": True}, Limits(64 * MIB)).error
-    assert TOO_BIG in caller.run("hold", {"mib": 80, "seconds": 20, "hidden": True}, Limits(64 * MIB)).error
+    assert TOO_BIG in caller.run("hold", {"mib": 20, "seconds": 600, "forks": 4, "own": True}, Limits(64 * MIB)).error
+    assert TOO_BIG in caller.run("hold", {"mib": 80, "seconds": 600, "hidden": True}, Limits(64 * MIB)).error
 
 
 def test_a_fast_or_brief_peak_does_not_pass(caller: Caller) -> None:
@@ -149,20 +149,20 @@ def test_time_is_limited_and_the_tasks_own(caller: Caller) -> None:
     spun = caller.run("spin", [20], Limits(cpu_seconds=0.4))
     assert (spun.error, spun.cpu_seconds >= 0.4) == ("used more than 0.4 s of processor time", True)
     assert caller.run("hold", [0, 0.3], Limits(cpu_seconds=0.3)).cpu_seconds < 0.3
-    assert caller.run("hold", [0, 20], Limits(wall_seconds=0.1)).error == "ran for longer than 0.1 s"
+    assert caller.run("hold", [0, 600], Limits(wall_seconds=0.1)).error == "ran for longer than 0.1 s"
 
 
-@pytest.mark.parametrize("seconds", [0, 60])
+@pytest.mark.parametrize("seconds", [0, 600])
 def test_nothing_of_it_is_left(caller: Caller, seconds: int) -> None:
     """Whether it returns or is cancelled; the warm process lives on, also past an executable."""
     record = caller.record()
     ticket = caller.start("linger", [str(record), seconds])
-    warm, _, daemon, directory = wait_until(record.read_text, 20, "it runs").split()
+    warm, _, daemon, directory = wait_until(record.read_text, PATIENCE_SECONDS, "it runs").split()
     if seconds:
         caller.slots.end(ticket)
     assert caller.result().error == ("ended by an order" if seconds else "")
     assert (identify(int(daemon)), Path(directory).exists()) == (None, False)
-    assert identify(int(caller.run(caller.script("setsid sleep 99 & echo $!")).output)) is None
+    assert identify(int(caller.run(caller.script("setsid sleep 600 & echo $!")).output)) is None
     assert caller.value("about")["warm"] == int(warm)
 
 
@@ -178,19 +178,19 @@ def test_a_task_cannot_change_what_later_ones_get(caller: Caller) -> None:
     warm = caller.value("about")["warm"]
     assert caller.value("can_read", [[f"/proc/{warm}/mem", f"/proc/{warm}/fd"]]) == []
     os.kill(warm, signal.SIGKILL)
-    wait_until(lambda: identify(warm) is None, 10, "it has ended")
+    wait_until(lambda: identify(warm) is None, PATIENCE_SECONDS, "it has ended")
     assert caller.value("square", [3]) == 9
 
 
 def test_a_slot_that_dies_leaves_no_function_running(caller: Caller) -> None:
     """Its replacement imports the modules again."""
     record = caller.record()
-    caller.start("linger", [str(record), 60])
-    pids = [int(one) for one in wait_until(record.read_text, 20, "it runs").split()[:3]]
+    caller.start("linger", [str(record), 600])
+    pids = [int(one) for one in wait_until(record.read_text, PATIENCE_SECONDS, "it runs").split()[:3]]
     with chdir(caller.place):
         os.kill(int(Path(f"/proc/{pids[0]}/stat").read_text().rpartition(")")[2].split()[1]), signal.SIGKILL)
         assert caller.result().error == "the process that ran it has ended"
-    wait_until(lambda: not any(map(identify, pids)), 10, "all have ended")
+    wait_until(lambda: not any(map(identify, pids)), PATIENCE_SECONDS, "all have ended")
     assert caller.value("square", [3]) == 9
 
 
@@ -244,8 +244,8 @@ def test_two_workers_share_no_user(caller: Caller, place: Path, caplog: pytest.L
     with closing(one.slots), closing(two.slots):
         assert len({int(each.run(each.script("id -u")).output) for each in (caller, one, two)}) == 3
         record = one.record()
-        one.start(one.script(f"echo $$ > {record}; sleep 60"), secrets=("closed",))
-        pid = int(wait_until(record.read_text, 20, "it runs"))
+        one.start(one.script(f"echo $$ > {record}; sleep 600"), secrets=("closed",))
+        pid = int(wait_until(record.read_text, PATIENCE_SECONDS, "it runs"))
         assert caller.value("can_read", [[f"/proc/{pid}/environ", f"{place}/secrets/closed"]]) == []
     assert "every task can read the files of the secrets open in" in caplog.text
 
@@ -282,7 +282,7 @@ with project() as place, closing((caller := Caller(place)).slots):
     assert caller.value("about")["score"] == 1000
     assert len({caller.value("step", ["touch", 20], Limits(64 * MIB))["pid"] for _ in range(2)}) == 1
     caller.value("hold", {"mib": 20, "seconds": 0.4, "forks": 4}, Limits(40 * MIB))
-    assert "memory" in caller.run("hold", {"mib": 80, "seconds": 20, "hidden": True}, Limits(64 * MIB)).error
+    assert "memory" in caller.run("hold", {"mib": 80, "seconds": 600, "hidden": True}, Limits(64 * MIB)).error
 """
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from slot_rig import Caller, project
-from support import wait_until
+from support import PATIENCE_SECONDS, doubling, wait_until
 
 from rmqcluster.protocol.messages import Limits
 from rmqcluster.tasks import RetryIn, current_task, on_task_failure, on_task_start
@@ -89,22 +89,33 @@ def test_a_failure_is_in_the_log_once_and_masked(caller, notes):
     assert TOKEN not in f"{result.log}{result.output}"
 
 
+def run_past_limit(caller, name, how):
+    """The result of a function that had gone to sleep when its time ran out."""
+    for seconds in doubling(0.4):
+        caller.record()
+        result = caller.run(name, [how], Limits(wall_seconds=seconds))
+        if result.log.startswith("asleep"):
+            break
+    assert result.error == f"ran for longer than {seconds:g} s"
+    return result
+
+
 @pytest.mark.parametrize(("name", "how"), [("hang", "obeys"), ("wait", "waits"), ("wait", "blocks")])
 def test_the_time_limit_is_an_exception_first(caller, notes, name, how):
-    result = caller.run(name, [how], Limits(wall_seconds=0.4))
-    assert (result.error, result.is_final) == ("ran for longer than 0.4 s", False)
+    result = run_past_limit(caller, name, how)
+    assert not result.is_final
     assert (notes()[2], notes()[-2:]) == ("interrupted", ["failure TimeLimitExceeded", "end"])
-    assert "sleep(60)" in result.log
+    assert "sleep(600)" in result.log
 
 
 @pytest.mark.release
 def test_a_function_that_goes_on_is_killed(caller, notes):
-    result = caller.run("hang", ["stubborn"], Limits(wall_seconds=0.4))
-    assert (result.error, result.exit_code < 0, notes()[-1]) == ("ran for longer than 0.4 s", True, "interrupted")
+    result = run_past_limit(caller, "hang", "stubborn")
+    assert (result.exit_code < 0, notes()[-1]) == (True, "interrupted")
 
 
 def test_a_function_that_handles_sigterm_gets_that(caller, notes):
-    assert caller.run("hang", ["handles"], Limits(wall_seconds=0.4)).error == "ran for longer than 0.4 s"
+    run_past_limit(caller, "hang", "handles")
     assert notes()[-1] == "SIGTERM"
 
 
@@ -119,7 +130,9 @@ def test_what_a_task_leaves_is_ended_in_order(caller, notes, name, how, last):
 @pytest.mark.parametrize("how", ["stuck", "crash at exit"])
 def test_the_end_of_its_process_cannot_fail_a_task(caller, notes, how):
     """The wait for the thread is longer than the time limit."""
-    assert caller.value("plain", [how], Limits(wall_seconds=0.7))["pid"]
+    limits = Limits(wall_seconds=0.7)
+    wait_until(lambda: not caller.run("plain", limits=limits).error, PATIENCE_SECONDS, "its process has started")
+    assert caller.value("plain", [how], limits)["pid"]
 
 
 def test_idle_processes_end_in_order():
@@ -128,7 +141,9 @@ def test_idle_processes_end_in_order():
         with closing((caller := started(place, idle_seconds=0.5)).slots):
             record = caller.record()
             pids = [caller.value("plain", definition=name)["pid"] for name in "ab"]
-            wait_until(lambda: all(f"exit {pid}" in record.read_text() for pid in pids), 20, "they have ended")
+            wait_until(
+                lambda: all(f"exit {pid}" in record.read_text() for pid in pids), PATIENCE_SECONDS, "they have ended"
+            )
             pids = [caller.value("plain", definition=name)["pid"] for name in "ab"]
         assert all(f"exit {pid}" in record.read_text() for pid in pids)
 

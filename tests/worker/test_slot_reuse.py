@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from slot_rig import MIB, Caller, project
-from support import wait_until
+from support import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
 from rmqcluster.process.procfs import identify
 from rmqcluster.protocol.messages import Limits
@@ -50,7 +50,7 @@ def test_another_definition_gets_another_process(caller: Caller, other: dict) ->
     """Also if only one of its values has changed. The first one is stopped until it is needed again."""
     before = pid_of(caller)
     assert pid_of(caller, **other) != before
-    wait_until(lambda: ") T " in Path(f"/proc/{before}/stat").read_text(), 10, "it is stopped")
+    wait_until(lambda: ") T " in Path(f"/proc/{before}/stat").read_text(), PATIENCE_SECONDS, "it is stopped")
     assert pid_of(caller) == before
 
 
@@ -124,7 +124,7 @@ def test_an_order_or_a_limit_ends_it_although_the_function_returns(caller: Calle
     """It handles SIGTERM, or its peak may be over before the slot looks."""
     before, record = pid_of(caller), caller.record()
     ticket = caller.start("step", ["obey", str(record)], SMALL)
-    wait_until(record.read_text, 20, "it runs")
+    wait_until(record.read_text, PATIENCE_SECONDS, "it runs")
     caller.slots.end(ticket)
     assert (caller.result().error, identify(before)) == ("ended by an order", None)
     before = pid_of(caller, Limits(16 * MIB))
@@ -151,7 +151,7 @@ def test_a_death_is_a_tasks_failure_only_once_it_has_begun(caller: Caller) -> No
     stopped = pid_of(caller)
     assert stopped != before
     os.kill(stopped, signal.SIGSTOP)
-    wait_until(lambda: ") T " in Path(f"/proc/{stopped}/stat").read_text(), 10, "it is stopped")
+    wait_until(lambda: ") T " in Path(f"/proc/{stopped}/stat").read_text(), PATIENCE_SECONDS, "it is stopped")
     caller.start("step", limits=SMALL)
     os.kill(stopped, signal.SIGKILL)
     assert not caller.result().error
@@ -161,14 +161,15 @@ def test_a_death_is_a_tasks_failure_only_once_it_has_begun(caller: Caller) -> No
 
 def test_it_does_not_work_between_tasks(caller: Caller) -> None:
     """No limit would apply."""
-    pid = caller.value("step", ["restless"])["pid"]
-    os.kill(pid, signal.SIGUSR1)
-    wait_until(lambda: identify(pid) is None, 20, "it has ended")
+    with closing((patient := Caller(caller.place, idle_seconds=ENDLESS_SECONDS)).slots):
+        pid = patient.value("step", ["restless"])["pid"]
+        os.kill(pid, signal.SIGUSR1)
+        wait_until(lambda: identify(pid) is None, PATIENCE_SECONDS, "it has ended")
 
 
 def test_an_idle_process_ends(caller: Caller) -> None:
     """With the secrets that it holds."""
     with closing((hasty := Caller(caller.place, idle_seconds=0.1)).slots):
         pid = pid_of(hasty)
-        wait_until(lambda: identify(pid) is None, 10, "it has ended")
+        wait_until(lambda: identify(pid) is None, PATIENCE_SECONDS, "it has ended")
         assert pid_of(hasty) != pid

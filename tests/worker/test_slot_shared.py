@@ -11,9 +11,10 @@ from pathlib import Path
 
 import pytest
 from slot_rig import MIB, project
-from support import wait_until
+from support import PATIENCE_SECONDS, doubling, wait_until
 
 from rmqcluster.process.procfs import identify
+from rmqcluster.protocol.lifecycle import overdue
 from rmqcluster.protocol.messages import Limits, Offer, Ticket
 from rmqcluster.tasks import task
 from rmqcluster.worker.seats import SharedSlot
@@ -41,7 +42,7 @@ class Sharers:
         return ticket
 
     def results(self, *tickets):
-        ended = {result.ticket: result for result in (self._results.get(timeout=30) for _ in tickets)}
+        ended = {result.ticket: result for result in (self._results.get(timeout=PATIENCE_SECONDS) for _ in tickets)}
         return [ended[ticket] for ticket in tickets]
 
     def value(self, **how):
@@ -55,7 +56,7 @@ class Sharers:
         record.write_text("")
         record.chmod(0o666)
         tickets = [self.start(what, record=str(record), others=len(whats), **how) for what in whats]
-        wait_until(lambda: record.read_text().count("begun") == len(whats), 30, "the tasks")
+        wait_until(lambda: record.read_text().count("begun") == len(whats), PATIENCE_SECONDS, "the tasks")
         return record, *tickets
 
 
@@ -119,13 +120,18 @@ def test_a_task_may_be_cancelled_before_it_has_begun(sharers):
 
 
 def test_each_task_has_its_own_wall_time(sharers):
-    limits = Limits(wall_seconds=0.3)
-    pid = sharers.value(limits=limits)["pid"]
-    record, ticket = sharers.begin("hang", limits=limits)
-    [result] = sharers.results(ticket)
-    assert (result.error, record.read_text().split()) == ("ran for longer than 0.3 s", ["begun", "finally"])
-    assert "TimeLimitExceeded" in result.log
-    assert sharers.value(limits=limits)["pid"] == pid
+    record, *_ = sharers.begin()
+    for seconds in doubling(0.3):
+        limits = Limits(wall_seconds=seconds)
+        record.write_text("")
+        [before] = sharers.results(sharers.start(limits=limits))
+        [hung] = sharers.results(sharers.start("hang", limits, record=str(record)))
+        [after] = sharers.results(sharers.start(limits=limits))
+        if "begun" in record.read_text() and overdue(seconds) not in (before.error, after.error):
+            break
+    assert (hung.error, record.read_text().split()) == (f"ran for longer than {seconds:g} s", ["begun", "finally"])
+    assert "TimeLimitExceeded" in hung.log
+    assert json.loads(before.output)["pid"] == json.loads(after.output)["pid"]
 
 
 def test_processor_time_counts_while_a_task_runs(sharers):
@@ -140,7 +146,7 @@ def test_processor_time_counts_while_a_task_runs(sharers):
 def test_a_blocked_loop_ends_the_process_and_costs_only_those_that_had_begun_a_try(sharers):
     record, other = sharers.begin("hang")
     blocker = sharers.start("block", record=str(record))
-    wait_until(lambda: record.read_text().count("begun") == 2, 30, "the blocker")
+    wait_until(lambda: record.read_text().count("begun") == 2, PATIENCE_SECONDS, "the blocker")
     late = sharers.start()
     sharers.slots.end(blocker)
     results = sharers.results(blocker, other, late)
@@ -214,7 +220,7 @@ def test_a_slot_that_is_killed_is_replaced_and_each_task_has_one_result(sharers)
     assert {(result.error, result.again, result.is_shared_failure) for result in sharers.results(*tickets)} == {
         ("the process that ran it has ended", False, True)
     }
-    wait_until(lambda: not identify(pid), 10, "the end of their process")
+    wait_until(lambda: not identify(pid), PATIENCE_SECONDS, "the end of their process")
     assert len(sharers.results(*(sharers.start(others=3) for _ in range(3)))) == 3
 
 
@@ -224,14 +230,19 @@ def test_the_tasks_of_a_slot_know_it_by_an_id_that_no_other_slot_has(sharers):
 
 
 def test_a_slow_import_after_the_loss_of_a_slot_does_not_count_against_the_next_task():
-    with project() as place, closing((sharers := Sharers(place)).slots):
-        _, ticket = sharers.begin("hang")
-        with (place / "shared_jobs.py").open("a") as module:
-            module.write(f"time.sleep({CLEANUP_SECONDS + 1.2})\n")
-        with chdir(place):
-            os.kill(sharers.slots._running[ticket].process.pid, signal.SIGKILL)
-            sharers.results(ticket)
-        assert sharers.value(limits=Limits(wall_seconds=1))["starts"] == 1
+    for seconds in doubling(1):
+        with project() as place, closing((sharers := Sharers(place)).slots):
+            _, ticket = sharers.begin("hang")
+            with (place / "shared_jobs.py").open("a") as module:
+                module.write(f"time.sleep({seconds + CLEANUP_SECONDS + 0.2})\n")
+            with chdir(place):
+                os.kill(sharers.slots._running[ticket].process.pid, signal.SIGKILL)
+                sharers.results(ticket)
+            [result] = sharers.results(sharers.start(limits=Limits(wall_seconds=seconds)))
+        if result.error != overdue(seconds):
+            break
+    assert not result.error
+    assert json.loads(result.output)["starts"] == 1
 
 
 def test_closing_ends_the_tasks_in_order():

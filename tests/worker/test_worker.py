@@ -1,5 +1,6 @@
 """The worker's loop with real slots, and the test in the place of broker and scheduler."""
 
+import json
 import os
 import queue
 import socket
@@ -14,7 +15,7 @@ from types import SimpleNamespace
 
 import pytest
 from slot_rig import project
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.protocol.bundles import BUNDLE, packed, unpacked
 from rmqcluster.protocol.messages import Grant, Limits, Offer, Release, Result, TaskClaim, Ticket, encode
@@ -73,7 +74,7 @@ class Rig:
             reports = [message for key, _, message in self.sent if key == "scheduler.report"]
             return reports and all(getattr(reports[-1], name) == value for name, value in wanted.items())
 
-        wait_until(matches, 20, f"a report with {wanted}")
+        wait_until(matches, PATIENCE_SECONDS, f"a report with {wanted}")
 
 
 @pytest.fixture
@@ -91,7 +92,7 @@ def rig(monkeypatch: pytest.MonkeyPatch) -> Iterator[Rig]:
         found.thread.start()
         yield found
         found.worker.stop_now()
-        found.thread.join(30)
+        found.thread.join(PATIENCE_SECONDS)
 
 
 def test_only_the_scheduler_names_a_function_or_a_secret(rig: Rig, caplog: pytest.LogCaptureFixture) -> None:
@@ -104,7 +105,7 @@ def test_only_the_scheduler_names_a_function_or_a_secret(rig: Rig, caplog: pytes
     rig.reply(offer(2), "worker2")
     rig.reply(offer(3), None)
     rig.reply(offer(4))
-    wait_until(lambda: rig.of(Result) and len(rejected) == 4, 20, "one has run, and four are rejected")
+    wait_until(lambda: rig.of(Result) and len(rejected) == 4, PATIENCE_SECONDS, "one has run, and four are rejected")
     assert [(one.ticket.task, one.output) for one in rig.of(Result)] == [("t4", b"9")]
     assert [one.ticket.task for one in rig.of(TaskClaim)] == ["t4"]
     assert caplog.text.count("RMQCLUSTER_SCHEDULER_USER") == 1
@@ -119,7 +120,7 @@ def test_a_change_is_reported_at_once(rig: Rig) -> None:
     (rig.place / "secrets/below").mkdir()
     rig.reported(secrets=("key",))
     before, rig.channels_opened = len(rig.sent), 2
-    wait_until(lambda: len(rig.sent) > before, 20, "a report on the new connection")
+    wait_until(lambda: len(rig.sent) > before, PATIENCE_SECONDS, "a report on the new connection")
     rig.is_full = True
     rig.reported(trusts="", slots=0)
     assert {bool(one.reply_to) for key, one, _ in rig.sent if key.startswith("metrics.")} == {False}
@@ -129,25 +130,28 @@ def test_a_busy_worker_keeps_its_connection(rig: Rig, monkeypatch: pytest.Monkey
     """While it is full and a task has just ended."""
     monkeypatch.setattr(module, "WAIT_SECONDS", 600)
     rig.reply(offer(0))
-    wait_until(lambda: rig.of(Result), 20, "one has ended")
+    wait_until(lambda: rig.of(Result), PATIENCE_SECONDS, "one has ended")
     for number in range(1, 4):
         rig.reply(offer(number, "hold", b"[0, 0.4]"))
-    wait_until(lambda: len(rig.of(Result | Release)) == 4, 20, "all have ended")
+    wait_until(lambda: len(rig.of(Result | Release)) == 4, PATIENCE_SECONDS, "all have ended")
     assert rig.connections == 1
 
 
 def test_it_drains_until_it_is_hurried(rig: Rig, caplog: pytest.LogCaptureFixture) -> None:
     """It reports as many slots as it holds tasks, and says what it waits for."""
     caplog.set_level("INFO")
-    rig.reply(offer(1, "hold", b"[0, 1]"))
-    rig.reply(offer(2, "hold", b"[0, 60]"))
-    wait_until(lambda: len(rig.worker._assignments.running) == 2, 20, "both run")
+    gate = rig.place / "gate"
+    rig.reply(offer(1, "wait_for", json.dumps([str(gate)]).encode()))
+    rig.reply(offer(2, "hold", b"[0, 600]"))
+    wait_until(lambda: len(rig.worker._assignments.running) == 2, PATIENCE_SECONDS, "both run")
     rig.worker.stop()
+    rig.reported(draining=True, trusts="", slots=2)
+    gate.touch()
     rig.reported(draining=True, trusts="", slots=1)
     assert [(one.ticket.task, one.error) for one in rig.of(Result)] == [("t1", "")]
-    assert "draining: waiting up to 600 s for hold t1, hold t2" in caplog.text
+    assert "draining: waiting up to 600 s for wait_for t1, hold t2" in caplog.text
     rig.worker.stop_now()
-    rig.thread.join(20)
+    rig.thread.join(PATIENCE_SECONDS)
     assert [(one.ticket.task, one.started) for one in rig.of(Release)] == [("t2", True)]
     rig.reported(slots=0)
 
@@ -155,24 +159,24 @@ def test_it_drains_until_it_is_hurried(rig: Rig, caplog: pytest.LogCaptureFixtur
 def test_tasks_that_share_slots_are_reported_and_drained_by_the_slot(rig: Rig) -> None:
     """A task that finds all seats taken is given back."""
     for number in range(7):
-        rig.reply(offer(number, "nap", b"[60]", concurrency=3))
+        rig.reply(offer(number, "nap", b"[600]", concurrency=3))
     rig.reported(shared_slots=("nap", "nap"), abilities=("values", "concurrency", "reserved-offers", "idempotent"))
-    wait_until(lambda: len(rig.worker._assignments.running) == 6 and rig.of(Release), 20, "six run")
+    wait_until(lambda: len(rig.worker._assignments.running) == 6 and rig.of(Release), PATIENCE_SECONDS, "six run")
     rig.worker.stop()
     rig.reported(draining=True, slots=2)
     rig.worker.stop_now()
-    rig.thread.join(20)
+    rig.thread.join(PATIENCE_SECONDS)
     assert sorted((one.ticket.task, one.started) for one in rig.of(Release)) == [(f"t{n}", n < 6) for n in range(7)]
 
 
 def test_it_does_not_drain_without_a_broker(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """The stack may have been removed around it."""
     monkeypatch.setattr(module, "CUT_OFF_SECONDS", 0.1)
-    rig.reply(offer(1, "linger", b'["/dev/null", 60]'))
-    wait_until(lambda: rig.worker._assignments.running, 20, "it runs")
+    rig.reply(offer(1, "linger", b'["/dev/null", 600]'))
+    wait_until(lambda: rig.worker._assignments.running, PATIENCE_SECONDS, "it runs")
     rig.server = None
     rig.worker.stop()
-    rig.thread.join(20)
+    rig.thread.join(PATIENCE_SECONDS)
     assert [one.started for one in rig.of(Release)] == [True]
 
 
@@ -197,7 +201,7 @@ def test_the_command_needs_only_an_application() -> None:
     with project() as place, command(Path("/"), "--app", "jobs", PYTHONPATH=str(place)) as process:
         assert any("functions: jobs:about" in line for line in process.stdout)
         process.terminate()
-        assert process.wait(30) == 0
+        assert process.wait(PATIENCE_SECONDS) == 0
 
 
 @pytest.mark.parametrize(
@@ -221,7 +225,7 @@ def test_only_direct_offers_are_claimed_in_bundles(rig: Rig) -> None:
     rig.queue.put(SimpleNamespace(**told, ack=lambda: None))
     rig.on_reply(SimpleNamespace(type=BUNDLE, user_id="worker2"), *packed([offer(2)]))
     rig.on_reply(SimpleNamespace(type=BUNDLE, user_id="boss"), *packed([offer(3)]))
-    wait_until(lambda: len(rig.of(Result)) == 2, 20, "both have ended")
+    wait_until(lambda: len(rig.of(Result)) == 2, PATIENCE_SECONDS, "both have ended")
     claims = {one.ticket.task: properties.type for _, properties, one in rig.sent if isinstance(one, TaskClaim)}
     assert claims == {"t1": "claim", "t3": BUNDLE}
 
@@ -233,14 +237,14 @@ def test_an_offer_that_was_under_way_when_the_disk_filled_up_goes_back(rig: Rig)
     told = {"properties": SimpleNamespace(type="offer"), "body": encode(offer(1, function="")), "queue": "tasks.normal"}
     delivery = SimpleNamespace(**told, reject=lambda requeue: requeued.append(requeue))
     rig.worker._events.put(lambda: rig.worker._offered(delivery))
-    wait_until(lambda: requeued, 20, "it goes back")
+    wait_until(lambda: requeued, PATIENCE_SECONDS, "it goes back")
     assert (requeued, rig.of(TaskClaim)) == ([True], [])
 
 
 def test_a_result_leaves_before_the_claim_for_its_slot(rig: Rig) -> None:
     """Or the scheduler would take three tasks for started in two slots."""
     rig.on_reply(SimpleNamespace(type=BUNDLE, user_id="boss"), *packed(offer(number) for number in range(4)))
-    wait_until(lambda: len(rig.of(Result | Release)) == 4, 20, "all have ended")
+    wait_until(lambda: len(rig.of(Result | Release)) == 4, PATIENCE_SECONDS, "all have ended")
     claimed = set()
     for message in rig.of(TaskClaim | Result | Release):
         (claimed.add if isinstance(message, TaskClaim) else claimed.discard)(message.ticket)

@@ -7,6 +7,7 @@ from threading import Event
 import psycopg
 import pytest
 from application_rig import add, filled, finish, server, tasks, url_of  # noqa: F401
+from support import PATIENCE_SECONDS
 
 from rmqcluster.protocol.messages import Drop, Result, TaskClaim, WorkerReport
 from rmqcluster.tasks import Tasks
@@ -183,4 +184,4 @@ def test_a_result_is_read_as_what_its_task_ran(tasks, app_url, filled):
     with Tasks(app_url) as client:
         for definition in (program, function):
             tasks.apply([definition])
-            assert client.gather(ids, 10) == [b"[1]", [1], [1], b"[1]"]
+            assert client.gather(ids, PATIENCE_SECONDS) == [b"[1]", [1], [1], b"[1]"]
