@@ -340,7 +340,10 @@ class Cluster:
 
     def redis(self) -> "redis.Redis":
         return redis.Redis(
-            port=self.demo.redis.port, password=self.secret("redis"), decode_responses=True, socket_timeout=5
+            port=self.demo.redis.port,
+            password=self.secret("redis"),
+            decode_responses=True,
+            socket_timeout=COMMAND_SECONDS,
         )
 
     def redis_dump(self) -> dict[str, Any]:
@@ -389,7 +392,7 @@ class Cluster:
 
     def api(self, number: int, path: str, user: str = "admin", password: str | None = None) -> tuple[int, Any]:
         """GET of the management API: status and JSON. Raises OSError while nobody answers."""
-        connection = http.client.HTTPConnection(HOST, self.demo.node(number).management_port, timeout=10)
+        connection = http.client.HTTPConnection(HOST, self.demo.node(number).management_port, timeout=COMMAND_SECONDS)
         try:
             token = _basic(user, password if password is not None else self.secret("admin"))
             connection.request("GET", path, headers={"Authorization": token})

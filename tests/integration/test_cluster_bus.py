@@ -11,7 +11,7 @@ from threading import Event
 import pika
 import pytest
 from cluster import Cluster
-from support import PATIENCE_SECONDS, wait_until
+from support import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client import (
     Bus,
@@ -44,12 +44,13 @@ def settings(formed: Cluster, user: str = "app1", secret: str = "application") -
 
 
 @pytest.fixture
-def instances(formed: Cluster) -> Iterator[list[Bus]]:
-    """Some that know each other, spread over the members."""
+def instances(formed: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Bus]]:
+    """Some that know each other, spread over the members. No copy in a cache is reloaded for its age."""
+    monkeypatch.setattr("rmqcluster.client.cache.AGE_SECONDS", ENDLESS_SECONDS)
     formed.heal()
     with ExitStack() as ends:
         found = [ends.enter_context(Bus(f"shop-{number}", settings(formed))) for number in range(INSTANCES)]
-        wait_until(lambda: all_know_each_other(found), KNOWN_SECONDS, "all know each other")
+        wait_until(lambda: all_know_each_other(found), PATIENCE_SECONDS, "all know each other")
         yield found
 
 
@@ -94,10 +95,10 @@ def test_what_one_says_reaches_all_or_the_one_it_is_for(instances: list[Bus]) ->
     second.on("price", lambda message: 1 / message.value)
 
     assert first.publish("price", 7) == INSTANCES - 1
-    wait_until(lambda: len(heard) == len(others), 5, "all heard it")
+    wait_until(lambda: len(heard) == len(others), PATIENCE_SECONDS, "all heard it")
     first.send(others[0].me, "price", 8)
-    wait_until(lambda: (others[0].me.name, 8) in heard, 5, "it arrives")
-    answers = first.ask("price", 0)
+    wait_until(lambda: (others[0].me.name, 8) in heard, PATIENCE_SECONDS, "it arrives")
+    answers = first.ask("price", 0, PATIENCE_SECONDS)
     assert len(heard) == 2 * len(others) + 1
     assert {peer.name for peer in answers.values} == {one.me.name for one in others}
     assert [(peer.name, words) for peer, words in answers.failures.items()] == [
@@ -113,10 +114,11 @@ def test_what_a_short_program_changes_is_heard(formed: Cluster, instances: list[
     with Bus("script", settings(formed)) as here:
         store.value = 2
         here.changed("value")
-    wait_until(lambda: all(cache.get() == 2 for cache in caches), 5, "everybody has read the new value")
+    wait_until(lambda: all(cache.get() == 2 for cache in caches), PATIENCE_SECONDS, "everybody has read the new value")
 
 
 @pytest.mark.release
+@pytest.mark.alone
 def test_all_know_each_other_again_after_each_kill(formed: Cluster, instances: list[Bus]) -> None:
     """Each member is killed, and returns: peers and copies are right again within 15 s."""
     for number in formed.numbers:
@@ -126,6 +128,7 @@ def test_all_know_each_other_again_after_each_kill(formed: Cluster, instances: l
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_all_know_each_other_again_once_a_hung_member_is_given_up(formed: Cluster, instances: list[Bus]) -> None:
     """Until then Mnesia lets nobody declare a queue, which an instance needs on its new connection."""
     hung, other, _ = sorted(formed.demo.nodes, key=lambda node: node.amqp_port != port_of(instances[0]))
@@ -153,7 +156,7 @@ def test_a_flood_does_not_silence_the_others(instances: list[Bus]) -> None:
     loud.on("sent", lambda message: delivered.set())
     for _ in range(5000):
         loud.publish("news", "x" * 1000)
-    assert begun.wait(10)
+    assert begun.wait(PATIENCE_SECONDS)
     quiet.publish("news", "important")
     quiet.publish("sent", True)
     assert delivered.wait(PATIENCE_SECONDS)  # the time that the brokers take for the flood is not the reader's
@@ -169,10 +172,10 @@ def test_who_is_hostile_is_ignored(formed: Cluster, instances: list[Bus]) -> Non
             channel.basic_publish("system.fanout", "", body, stranger)
         with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="user_id"):
             channel.basic_publish("system.fanout", "", b"", pika.BasicProperties(user_id="admin"))
-    wait_until(lambda: all(sum(one.ignored.values()) >= 4 for one in instances), 10, "they are counted")
+    wait_until(lambda: all(sum(one.ignored.values()) >= 4 for one in instances), PATIENCE_SECONDS, "they are counted")
     assert all_know_each_other(instances)
     with Bus("worker", settings(formed, "worker1", "worker")) as outsider, pytest.raises(Refused, match="access"):
-        outsider.wait(10)
+        outsider.wait(PATIENCE_SECONDS)
 
 
 def test_an_operator_sees_and_asks_the_instances(formed: Cluster, instances: list[Bus]) -> None:
@@ -193,7 +196,7 @@ def test_an_operator_sees_and_asks_the_instances(formed: Cluster, instances: lis
     assert (code, [peer["name"] for peer in json.loads(said)]) == (0, names)
     assert command("ask", "load", "5") == (0, "".join(f'{name}: ["{name}", 5]\n' for name in names))
     assert command("send", "stop", "--to", names[0]) == (0, f"sent to {names[0]}\n")
-    assert heard.wait(5)
+    assert heard.wait(PATIENCE_SECONDS)
     code, said = command("ask", "nothing")
     assert (code, said.count("it has no function for this")) == (1, INSTANCES)
 
@@ -206,8 +209,8 @@ def test_the_status_lists_the_instances_with_their_consoles(formed: Cluster) -> 
         return "https://shop.example/console" in formed.cli(1, "status").stdout
 
     with Bus("shop", settings(formed), console="https://shop.example/console"):
-        wait_until(is_listed, KNOWN_SECONDS, "it is listed")
-    wait_until(lambda: not is_listed(), KNOWN_SECONDS, "it is gone")
+        wait_until(is_listed, PATIENCE_SECONDS, "it is listed")
+    wait_until(lambda: not is_listed(), PATIENCE_SECONDS, "it is gone")
 
 
 def test_a_message_for_a_peer_of_another_account_does_not_reach_its_namesake(formed: Cluster) -> None:

@@ -53,7 +53,9 @@ def start_dead_letters(home):
 
 def take(home, queue, count):
     with home.channel() as channel:
-        wait_until(lambda: channel.queue_declare(queue, passive=True).method.message_count >= count, 30, queue)
+        wait_until(
+            lambda: channel.queue_declare(queue, passive=True).method.message_count >= count, PATIENCE_SECONDS, queue
+        )
         deliveries = channel.consume(queue, auto_ack=True, inactivity_timeout=PATIENCE_SECONDS)
         return [int(next(deliveries)[2]) for _ in range(count)]
 

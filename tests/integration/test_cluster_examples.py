@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from cluster import HOST, Cluster, await_ready, drain, get_message
-from support import PATIENCE_SECONDS, child_process, wait_until
+from support import ENDLESS_SECONDS, PATIENCE_SECONDS, child_process, wait_until
 
 from rmqcluster.client.topology import messages_in, through_any
 
@@ -69,7 +69,7 @@ def test_a_worker(formed: Cluster, library: str) -> None:
     with formed.channel(1) as channel:
         channel.basic_publish("tasks.direct", "normal", b"job", mandatory=True)
         run(f"# A worker, with {library}", settings(formed, "worker1", "worker"))
-        assert wait_until(lambda: drain(channel, "results.success"), 10, "the result arrives") == [b"JOB"]
+        assert wait_until(lambda: drain(channel, "results.success"), PATIENCE_SECONDS, "the result arrives") == [b"JOB"]
         assert drain(channel, "tasks.normal") == []
 
 
@@ -128,7 +128,8 @@ def test_flags_that_one_instance_changes_hold_in_all(formed: Cluster, tmp_path: 
     lines = {"PYTHONUNBUFFERED": "1"}  # as in a terminal
     place = {"cwd": tmp_path, "env": {**lines, **settings(formed, "app1", "application")}}
     (tmp_path / "flags.txt").write_text("old")
-    code = [sys.executable, "-c", example("# Feature flags")]
+    no_expiry = f"import rmqcluster.client.cache; rmqcluster.client.cache.AGE_SECONDS = {ENDLESS_SECONDS}\n"
+    code = [sys.executable, "-c", no_expiry + example("# Feature flags")]
 
     def say(instance: subprocess.Popen[str], line: str) -> None:
         assert instance.stdin
@@ -149,10 +150,12 @@ def test_flags_that_one_instance_changes_hold_in_all(formed: Cluster, tmp_path: 
             )
             for log in logs
         ]
-        wait_until(lambda: all(log.read_text().count("is there") == 2 for log in logs), 15, "all know each other")
-        wait_until(lambda: all_show("old"), 5, "all have a copy")
+        wait_until(
+            lambda: all(log.read_text().count("is there") == 2 for log in logs), PATIENCE_SECONDS, "all know each other"
+        )
+        wait_until(lambda: all_show("old"), PATIENCE_SECONDS, "all have a copy")
         say(instances[0], "new")
-        wait_until(lambda: all_show("new"), 5, "all have the new ones")
+        wait_until(lambda: all_show("new"), PATIENCE_SECONDS, "all have the new ones")
 
 
 def test_instances_share_a_rate(formed: Cluster, tmp_path: Path) -> None:
@@ -256,7 +259,9 @@ def test_a_task_that_always_fails_ends_in_the_dead_letter_queue(formed: Cluster)
         worker.basic_consume("tasks.normal", written["on_task"])
         channel.basic_publish("tasks.direct", "normal", b"poison", mandatory=True)
         dead = wait_until(
-            lambda: (worker.connection.process_data_events(0), get_message(channel, "dlq"))[1], 10, "the task is in dlq"
+            lambda: (worker.connection.process_data_events(0), get_message(channel, "dlq"))[1],
+            PATIENCE_SECONDS,
+            "the task is in dlq",
         )
         channel.basic_ack(dead[0].delivery_tag)
     assert (dead[0].routing_key, tried) == ("tasks.normal.failed", [b"poison"] * 4)

@@ -45,7 +45,9 @@ def listening(cluster: Cluster, number: int) -> Iterator[Callable[[str], Any]]:
 
 
 def post(cluster: Cluster, number: int, path: str) -> tuple[int, str]:
-    connection = http.client.HTTPConnection(cluster.address(number), cluster.demo.node(number).http_port, timeout=10)
+    connection = http.client.HTTPConnection(
+        cluster.address(number), cluster.demo.node(number).http_port, timeout=PATIENCE_SECONDS
+    )
     try:
         connection.request("POST", path, headers={"Authorization": f"Bearer {cluster.secret('http')}"})
         answer = connection.getresponse()
@@ -83,6 +85,7 @@ def all_run(status: dict[str, Any]) -> bool:
 
 
 @pytest.mark.release
+@pytest.mark.alone
 @pytest.mark.parametrize("number", [1, 2], ids=["its own supervisor", "another one"])
 def test_a_killed_broker_is_told_at_once(formed: Cluster, number: int) -> None:
     """Whichever member the page is open at, it shows the loss within two seconds."""

@@ -11,9 +11,10 @@ import pytest
 from cluster import drain
 from pika import BasicProperties
 from slow_link import SlowLink
-from support import PATIENCE_SECONDS, wait_until
+from support import PATIENCE_SECONDS, stop_clock, wait_until
 
 from rmqcluster.client import Consumer, Publisher, Refused, Returned, Unknown, bindings
+from rmqcluster.client import publisher as publishing
 from rmqcluster.client.topology import declare_queue, messages_in
 
 PRELUDE = f"""
@@ -271,7 +272,10 @@ def test_a_publish_waits_for_a_member_to_learn_of_a_new_binding(formed, servers,
         sent.result()
         assert drain(channel, name) == [b"late"]
         channel.queue_delete(name)
-        assert isinstance(publisher.publish(name, "", b"hurried", timeout=0.9).exception(), Returned)
+        with monkeypatch.context() as patch:
+            stop_clock(patch, publishing)
+            hurried = publisher.publish(name, "", b"hurried", timeout=0.9)
+            assert isinstance(hurried.exception(PATIENCE_SECONDS), Returned)
         lost = publisher.publish(name, "", b"lost", timeout=PATIENCE_SECONDS)
         monkeypatch.setattr(bindings, "SPREAD_SECONDS", 0)
         assert isinstance(lost.exception(), Returned)

@@ -21,11 +21,20 @@ def test_c3_redis_killed_and_returned_empty(formed: Cluster) -> None:
         channel.basic_publish("tasks.direct", "normal", b"without redis", mandatory=True)
     formed.redis_start()
     formed.await_members()
-    wait_until(lambda: formed.redis_dump()["members"] == found["members"], 10, "everyone registers again")
-    wait_until(lambda: formed.redis_dump()["master"] is not None, TTL_SECONDS + 5, "a master is named again")
+    wait_until(lambda: formed.redis_dump()["members"] == found["members"], PATIENCE_SECONDS, "everyone registers again")
+    wait_until(lambda: formed.redis_dump()["master"] is not None, PATIENCE_SECONDS, "a master is named again")
     assert formed.broker_pids() == before
     with formed.channel(2) as channel:
         assert channel.basic_get("tasks.normal", auto_ack=True)[2] == b"without redis"
+
+
+@pytest.mark.release
+@pytest.mark.alone
+def test_an_emptied_redis_soon_names_members_and_master_again(formed: Cluster) -> None:
+    with formed.redis() as client:
+        client.flushall()
+    wait_until(lambda: len(formed.redis_dump()["members"]) == 3, 15, "everyone registers again")
+    wait_until(lambda: formed.redis_dump()["master"] is not None, TTL_SECONDS + 5, "a master is named again")
 
 
 def test_c2_redis_flushed(formed: Cluster) -> None:
@@ -33,8 +42,8 @@ def test_c2_redis_flushed(formed: Cluster) -> None:
     before, marker = formed.broker_pids(), formed.marker(1)
     with formed.redis() as client:
         client.flushall()
-    wait_until(lambda: len(formed.redis_dump()["members"]) == 3, 15, "everyone registers again")
-    wait_until(lambda: formed.redis_dump()["master"] is not None, 15, "a master is named again")
+    wait_until(lambda: len(formed.redis_dump()["members"]) == 3, PATIENCE_SECONDS, "everyone registers again")
+    wait_until(lambda: formed.redis_dump()["master"] is not None, PATIENCE_SECONDS, "a master is named again")
     formed.await_members()
     assert (formed.status(1) or {})["cluster_id"] == (marker or {})["cluster_id"]
     assert formed.broker_pids() == before
@@ -59,7 +68,9 @@ def test_e5_a_paused_supervisor_is_only_marked(formed: Cluster) -> None:
     pid = formed.supervisor_pid(2)
     formed.pause_process(pid)
     try:
-        wait_until(lambda: formed.name(2) not in formed.redis_dump()["heartbeats"], 10, "its heartbeat ends")
+        wait_until(
+            lambda: formed.name(2) not in formed.redis_dump()["heartbeats"], PATIENCE_SECONDS, "its heartbeat ends"
+        )
         never(lambda: formed.name(2) not in formed.redis_dump()["members"], TTL_SECONDS, "it was taken out")
     finally:
         formed.resume_process(pid)

@@ -88,7 +88,7 @@ def test_bad_settings_are_all_told_before_anything_starts(make_cluster: Callable
     """An unknown name and a TTL under three beats are reported together: exit 78 and nothing was started or written."""
     cluster = make_cluster(1)
     cluster.start(1, extra={"RMQCLUSTER_TLL_SECONDS": "9", "RMQCLUSTER_TTL_SECONDS": "2"})
-    assert cluster.exit_code(1, seconds=10) == 78
+    assert cluster.exit_code(1, seconds=PATIENCE_SECONDS) == 78
     text = "\n".join(cluster.log(1))
     assert "RMQCLUSTER_TLL_SECONDS" in text
     assert re.search(r"RMQCLUSTER_TTL_SECONDS.*at least 3 heartbeats", text)
@@ -101,7 +101,7 @@ def test_a6_a_wrong_redis_password_is_told(make_cluster: Callable[..., Cluster])
     cluster.redis_start()
     wrong = cluster.write_secret("wrong", "WRONGPASSWORDVALUE")
     cluster.start(1, extra={"REDIS_PASS_FILE": str(wrong)})
-    assert cluster.exit_code(1, seconds=20) in (69, 78)
+    assert cluster.exit_code(1, seconds=PATIENCE_SECONDS) in (69, 78)
     text = "\n".join(cluster.log(1))
     assert "REDIS_PASS" in text
     assert "WRONGPASSWORDVALUE" not in text

@@ -216,4 +216,8 @@ def test_an_operator_sees_each_slice(formed: Cluster, slices: Slices) -> None:
     assert (code, len(rows), sum("1 waiting  no runner" in row for row in rows)) == (1, 6, 1)
     with slices.consume("a") as runner:
         runner.get(PATIENCE_SECONDS).ack()
-        wait_until(lambda: shown() == (0, [f"{queue}  0 waiting  a" for queue in slices.queues]), 15, "all are done")
+        wait_until(
+            lambda: shown() == (0, [f"{queue}  0 waiting  a" for queue in slices.queues]),
+            PATIENCE_SECONDS,
+            "all are done",
+        )

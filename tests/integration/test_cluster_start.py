@@ -31,8 +31,8 @@ def test_a5_a_blank_node_gives_up_on_redis_with_the_reason(make_cluster: Callabl
     """The wait of a blank node for Redis is bounded: exit 69, with the address that did not answer."""
     cluster = make_cluster(1, {"RMQCLUSTER_REDIS_WAIT_SECONDS": "2"})
     cluster.start(1)
-    assert cluster.exit_code(1, seconds=15) == 69
-    assert cluster.logged(1, "Redis did not answer")
+    assert cluster.exit_code(1, seconds=PATIENCE_SECONDS) == 69
+    assert cluster.logged(1, "Redis did not answer for 2 s")
 
 
 @pytest.mark.slow

@@ -17,7 +17,7 @@ import pika
 import pytest
 from chaos.tasks import PROCESSES, Trial
 from cluster import HOST, Cluster
-from support import PATIENCE_SECONDS, wait_until
+from support import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
 from rmqcluster.cli.main import run
 from rmqcluster.demo import app, proc, tasks
@@ -73,11 +73,9 @@ def test_an_operator_follows_a_task(trial: Trial) -> None:
     code, said = command(trial, "submit", "nothing")
     assert (code, "there are: " in said) == (64, True)
 
-    running = command(trial, "submit", "chaos", "--payload", "60")[1].strip()
-    wait_until(lambda: "running" in command(trial, "explain", running)[1], 20, "it runs")
-    began = time.monotonic()
+    running = command(trial, "submit", "chaos", "--payload", str(ENDLESS_SECONDS))[1].strip()
+    wait_until(lambda: "running" in command(trial, "explain", running)[1], PATIENCE_SECONDS, "it runs")
     assert command(trial, "cancel", running) == (0, "cancelled\n")
-    assert time.monotonic() - began < 5
     code, said = command(trial, "show", running)
     assert [line.split()[1] for line in said.splitlines() if "try " in line] == [
         "waiting", "dispatched", "running", "cancelled",
@@ -92,6 +90,17 @@ def test_an_operator_follows_a_task(trial: Trial) -> None:
     assert "worker1" in command(trial, "workers")[1]
     assert "hello" in command(trial, "definitions", "list")[1]
     assert {"leads", "cancelled"} <= {row["what"] for row in json.loads(command(trial, "audit", "--json")[1])}
+
+
+@pytest.mark.release
+@pytest.mark.alone
+def test_a_running_task_is_cancelled_at_once(trial: Trial, submitter: Tasks) -> None:
+    """The scheduler has a second for it; the rest is for the command to start."""
+    task = submitter.submit("chaos", str(ENDLESS_SECONDS))
+    wait_until(lambda: submitter.outcome(task).state == "running", PATIENCE_SECONDS, "it runs")
+    began = time.monotonic()
+    assert command(trial, "cancel", task) == (0, "cancelled\n")
+    assert time.monotonic() - began < 5
 
 
 def test_json_does_not_mean_yes(trial: Trial, submitter: Tasks) -> None:
@@ -144,7 +153,7 @@ def test_a_schedule_is_kept(submitter: Tasks) -> None:
     submitter.apply([Definition("hourly", "hello", schedule="0 * * * *")])
     submitter.rows("update definition set next_run = now() - interval '3 hours' where name = 'hourly' returning name")
     query = "select state from task where definition = 'hourly'"
-    wait_until(lambda: submitter.rows(query) == [{"state": "succeeded"}], 30, "it has run once")
+    wait_until(lambda: submitter.rows(query) == [{"state": "succeeded"}], PATIENCE_SECONDS, "it has run once")
 
 
 def test_a_scheduler_tells_prometheus_of_tasks_and_workers(trial: Trial, submitter: Tasks) -> None:
@@ -155,7 +164,7 @@ def test_a_scheduler_tells_prometheus_of_tasks_and_workers(trial: Trial, submitt
     port, leader = free_ports(1)[0], submitter.rows("select leader from scheduler")[0]["leader"]
     for me in (leader, "another"):
         with served(tasks.database(trial.demo.directory), me, (HOST, port)):
-            status, body = ask(HTTPConnection(HOST, port, timeout=10), "GET", "/metrics")
+            status, body = ask(HTTPConnection(HOST, port, timeout=PATIENCE_SECONDS), "GET", "/metrics")
         lines = body.decode().splitlines()
         assert (status, f"rmqcluster_scheduler_leads {float(me == leader)}" in lines) == (200, True)
         assert {"rmqcluster_tasks_waiting 1.0", 'rmqcluster_workers{tier="small"} 2.0'} <= set(lines)

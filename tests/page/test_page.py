@@ -23,7 +23,7 @@ from rmqcluster.core.model import Policy
 from rmqcluster.demo import proc, tasks
 from rmqcluster.status.format import short_name
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.alone]
 
 ASSETS = Path(__file__).parents[2] / "docs" / "assets"
 PICTURE_BYTES_MAX = FIRST_VIEW_BYTES_MAX = 60_000
