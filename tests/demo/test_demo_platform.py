@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from receivers import Webhook
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster import __version__
 from rmqcluster.broker.version import find_scripts
@@ -89,7 +89,7 @@ def rig(monkeypatch):
         (made.directory / setups.PLUGINS).unlink()
         for number in (1, 2, 3):
             acts.start_supervisor(made.demo, number, made.owner)
-            wait_until(lambda number=number: "runs" in made.log(number), 10, "it runs")
+            wait_until(lambda number=number: "runs" in made.log(number), PATIENCE_SECONDS, "it runs")
         yield made
         acts.stop_everything(made.demo, print)
 
@@ -174,7 +174,7 @@ def test_a_killed_member_is_not_deployed_and_one_that_exits_has_failed(rig):
     assert not platform.observe().seat("rmq2").deployed
 
     platform.deploy(["rmq2"])
-    failure = wait_until(lambda: platform.observe().seat("rmq2").failure, 10, "it has exited")
+    failure = wait_until(lambda: platform.observe().seat("rmq2").failure, PATIENCE_SECONDS, "it has exited")
     assert failure.endswith("supervisor.log:\n  | this fails")  # nothing of its earlier runs
     assert not rig.platform().observe().seat("rmq2").deployed
 

@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from support import arguments_of, wait_until
+from support import PATIENCE_SECONDS, arguments_of, wait_until
 
 from rmqcluster.broker.conf.env import tool_environment
 from rmqcluster.cli.demo.commands import _addresses
@@ -227,7 +227,7 @@ def test_everything_that_was_started_is_ended(demo: state.DemoState, place: Path
         assert all(process is not None and process.is_alive() for process in pids)
         state.save(demo)  # as after a crash right after starting: nobody wrote the pids down
         acts.down(place / ".demo", lambda words: None)
-        stray.wait(timeout=5)
+        stray.wait(timeout=PATIENCE_SECONDS)
         assert not any(process.is_alive() for process in pids if process is not None)
         assert bystander.poll() is None
         assert list(place.iterdir()) == []
@@ -242,7 +242,7 @@ def test_redis_is_on_loopback_and_wants_the_password(demo: state.DemoState) -> N
     """The demo's Redis refuses who has no password, and its command line does not show it."""
     running = services.start_redis(demo, layout.find_owner())
     assert running.redis.process is not None
-    with socket.create_connection(("127.0.0.1", running.redis.port), timeout=5) as connection:
+    with socket.create_connection(("127.0.0.1", running.redis.port), timeout=PATIENCE_SECONDS) as connection:
         connection.sendall(b"PING\r\n")
         assert connection.recv(100).startswith(b"-NOAUTH")
     password = demo.secret_file("redis").read_text().strip()
@@ -303,7 +303,11 @@ def test_a_process_is_gone_with_its_last_thread() -> None:
     child = subprocess.Popen([sys.executable, "-c", code])
     try:
         stat_file = Path(f"/proc/{child.pid}/stat")
-        wait_until(lambda: stat_file.read_text().rpartition(")")[2].split()[0] == "Z", 10, "its first thread has ended")
+        wait_until(
+            lambda: stat_file.read_text().rpartition(")")[2].split()[0] == "Z",
+            PATIENCE_SECONDS,
+            "its first thread has ended",
+        )
         assert identify(child.pid) is not None
     finally:
         child.kill()

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from certificates import Authority
 from receivers import TOKEN, MailServer, Webhook
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.cli.main import run
 from rmqcluster.commands import PLAIN
@@ -109,7 +109,7 @@ def test_a_failure_names_its_cause_and_no_part_of_the_url(courier):
 def test_a_waiting_child_shows_no_url_and_delays_no_heartbeat(courier):
     with ThreadPoolExecutor() as pool, Webhook(None) as silent, Webhook() as uptime:
         sending = pool.submit(courier.send, Secret(silent.url), MESSAGE)
-        wait_until(lambda: silent.posts, 10, "the request")
+        wait_until(lambda: silent.posts, PATIENCE_SECONDS, "the request")
         [pid] = courier.children._living
         assert not any(TOKEN in Path(f"/proc/{pid}/{part}").read_text() for part in ("cmdline", "environ"))
         assert courier.call(Secret(uptime.url)) == ""

@@ -6,6 +6,7 @@ import subprocess
 from dataclasses import replace
 
 import pytest
+from support import PATIENCE_SECONDS
 
 from rmqcluster.commands import Shell, with_names
 from rmqcluster.core.workload.report import RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
@@ -40,7 +41,9 @@ def test_a_pasted_remedy_means_the_same_name(name):
     lines = messages.warning_began(about(name), ORIGIN).as_json()["text"].splitlines()
     command, row, _ = (line for line in lines if line.startswith(" " * 6))
     script = f"rmqcluster() {{ printf '%s\\0' \"$@\"; }}; {command}"
-    words = subprocess.run(["bash", "-c", script], capture_output=True, timeout=10, check=True).stdout.decode()
+    words = subprocess.run(
+        ["bash", "-c", script], capture_output=True, timeout=PATIENCE_SECONDS, check=True
+    ).stdout.decode()
     assert words.split("\0")[:-1] == ["--demo", "purge", "--vhost", name, "--", name]
     assert json.loads(row) == {"name": name}
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 
 Run = Callable[..., tuple[int, str, str]]  # a command line; gives its exit code, output and errors
 Answer = tuple[int, Any]  # status, and what is sent as JSON; bytes are sent as they are
@@ -103,9 +103,9 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         self.send_header("Upgrade", "tcp")
         self.end_headers()
         # A real command says nothing so early. The SDK would lose what comes in one piece with the headers.
-        wait_until(self._all_is_read, 10, "the headers are read")
+        wait_until(self._all_is_read, PATIENCE_SECONDS, "the headers are read")
         if said is None:
-            self.connection.settimeout(20)
+            self.connection.settimeout(PATIENCE_SECONDS)
             self.rfile.read(1)  # until the asker gives up
         else:
             self.wfile.write(said)
@@ -140,4 +140,4 @@ def engine_server(directory: Path) -> Iterator[EngineServer]:
             yield engine
         finally:
             server.shutdown()
-            thread.join(10)
+            thread.join(PATIENCE_SECONDS)

@@ -11,6 +11,7 @@ from urllib.parse import unquote
 
 import pytest
 from engine_server import EngineServer
+from support import PATIENCE_SECONDS
 
 from rmqcluster.swarm import contents, purge, volumes
 
@@ -66,7 +67,7 @@ def management(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Mana
         monkeypatch.setenv("RMQCLUSTER_MANAGEMENT_PORT", str(server.server_port))
         yield server
         server.shutdown()
-        thread.join(10)
+        thread.join(PATIENCE_SECONDS)
 
 
 def queue(name: str, kind: str = "quorum", vhost: str = "/fog", **more: Any) -> dict[str, Any]:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 import pytest
+from support import PATIENCE_SECONDS
 
 from rmqcluster.cli.main import _swarm, cli
 
@@ -47,7 +48,9 @@ def test_every_target_is_there_and_explained(target: str) -> None:
 def test_help_is_what_a_bare_make_does() -> None:
     """`make` alone starts nothing, and its list has every target."""
     assert ".DEFAULT_GOAL := help" in MAKEFILE
-    done = subprocess.run(["make", "-C", str(TOP)], capture_output=True, text=True, timeout=20, check=True)
+    done = subprocess.run(
+        ["make", "-C", str(TOP)], capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=True
+    )
 
     assert set(re.findall(r"^  ([a-z-]+) ", done.stdout, re.M)) == {name for name, rule in RULES.items() if rule[3]}
 
@@ -55,7 +58,7 @@ def test_help_is_what_a_bare_make_does() -> None:
 def recipe(target: str, *given: str) -> str:
     """What make would run, with its variables filled in."""
     argv = ["make", "--no-print-directory", "-C", str(TOP), "-n", "-o", "setup", "-o", "client", target, *given]
-    return subprocess.run(argv, capture_output=True, text=True, timeout=20, check=True, env=PLAIN).stdout
+    return subprocess.run(argv, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=True, env=PLAIN).stdout
 
 
 PLAIN = {"PATH": "/usr/local/bin:/usr/bin:/bin"}
@@ -108,7 +111,7 @@ def test_without_the_sdk_it_says_what_to_do(arguments: list[str]) -> None:
         "from rmqcluster.cli.main import run; sys.exit(run(['swarm', *sys.argv[1:]]))"
     )
     argv = [sys.executable, "-c", script, *arguments]
-    done = subprocess.run(argv, capture_output=True, text=True, timeout=30, check=False, cwd=TOP)
+    done = subprocess.run(argv, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False, cwd=TOP)
 
     assert done.returncode == 78
     words = "rmqcluster: the module docker is not here: the stack is deployed from outside of its containers\n"

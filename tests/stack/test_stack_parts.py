@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 from engine_server import TEMPLATE, EngineServer, Run, frame
+from support import PATIENCE_SECONDS
 
 from rmqcluster.swarm.deploy import inside
 
@@ -188,7 +189,7 @@ def test_psql_is_in_the_database_of_the_stack(tmp_path: Path) -> None:
         "POSTGRES_PASSWORD_FILE": str(tmp_path / "password"),
     }
     argv = inside.postgres_tool("psql", "-c", "select 1")
-    done = subprocess.run(argv, env=variables, capture_output=True, text=True, timeout=10, check=True)
+    done = subprocess.run(argv, env=variables, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=True)
 
     assert done.stdout == "mine word -h postgres -U me -c select 1\n"
 

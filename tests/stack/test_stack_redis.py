@@ -12,7 +12,7 @@ import pytest
 import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.config.settings import RedisSettings, Secret, Settings
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind
@@ -53,7 +53,7 @@ def start(tmp_path: Path) -> Iterator[Callable[[], Connect]]:
                 )
                 return ends.enter_context(client)
 
-            wait_until(lambda: answers(connect()), 20, "Redis answers")
+            wait_until(lambda: answers(connect()), PATIENCE_SECONDS, "Redis answers")
             assert "pass" not in Path(f"/proc/{process.pid}/cmdline").read_text()
             return connect
 

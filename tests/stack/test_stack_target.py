@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 import pytest
 from engine_server import EngineServer, Run
+from support import PATIENCE_SECONDS
 
 from rmqcluster.cli import main
 from rmqcluster.cli.main import cli
@@ -34,7 +35,7 @@ def make(*words: str, **environment: str) -> subprocess.CompletedProcess[str]:
     """Only prints what it would run."""
     argv = ["make", "--no-print-directory", "-C", str(TOP), "-n", "-o", "setup", "-o", "client", *words]
     variables = {"PATH": "/usr/local/bin:/usr/bin:/bin", **environment}
-    return subprocess.run(argv, capture_output=True, text=True, timeout=20, check=False, env=variables)
+    return subprocess.run(argv, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False, env=variables)
 
 
 def reached(*words: str, **environment: str) -> set[str]:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from engine_server import TEMPLATE, EngineServer, Run, frame
+from support import PATIENCE_SECONDS
 
 from rmqcluster.cli import main, terminal
 from rmqcluster.cli.watch import monitor as watching
@@ -240,8 +241,8 @@ def test_ctrl_c_reaches_the_command_inside(typed: Run, docker: Path, deployed: E
     with subprocess.Popen([sys.executable, "-c", waiting], env={name: value}, stdout=subprocess.PIPE) as command:
         try:
             command.stdout.readline()
-            subprocess.run(deployed.bodies[0]["Cmd"], timeout=40, check=True)
-            assert command.wait(10) == -2
+            subprocess.run(deployed.bodies[0]["Cmd"], timeout=PATIENCE_SECONDS, check=True)
+            assert command.wait(PATIENCE_SECONDS) == -2
         finally:
             command.kill()
 

@@ -70,7 +70,7 @@ def plan_refusals(place):
 
 
 def reject_first(place, queue):
-    method = wait_until(lambda: place.channel.basic_get(queue)[0], 10, f"a message in {queue}")
+    method = wait_until(lambda: place.channel.basic_get(queue)[0], PATIENCE_SECONDS, f"a message in {queue}")
     place.channel.basic_reject(method.delivery_tag, requeue=False)
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pika
 import pytest
-from support import child_process, wait_until
+from support import PATIENCE_SECONDS, child_process, wait_until
 from transfer_rig import ODD, QUORUM, essence, numbered
 
 from rmqcluster.broker.http import api_path
@@ -241,7 +241,11 @@ def test_a_source_queue_that_is_down_is_a_trouble_and_holds_back_its_delay_queue
         assert (forwarder.forwarded, list(forwarder.troubles)) == ({"deleted.delay": 3}, ["down"])
 
         del routes["down"]
-        wait_until(lambda: not forwarder.step(routes) and forwarder.forwarded["down.delay"] == 3, 20, "forwarding")
+        wait_until(
+            lambda: not forwarder.step(routes) and forwarder.forwarded["down.delay"] == 3,
+            PATIENCE_SECONDS,
+            "forwarding",
+        )
     place.admin.send("DELETE", api_path("vhosts", "new"))
 
 
@@ -323,7 +327,11 @@ def test_a_killed_move_continues_and_its_leftovers_go(place, monkeypatch):
         command.kill()
     left = place.leftovers()
     assert len(left) == 1
-    wait_until(lambda: not place.admin.get(api_path("connections", "username", left[0])), 20, "its connections end")
+    wait_until(
+        lambda: not place.admin.get(api_path("connections", "username", left[0])),
+        PATIENCE_SECONDS,
+        "its connections end",
+    )
     monkeypatch.setattr(vhost_access, "CONNECT_SECONDS", 0)
 
     assert place.run("move", "a", "b")[0] == 0

@@ -5,7 +5,7 @@ from contextlib import closing, suppress
 from dataclasses import replace
 
 import pytest
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 from transfer_rig import numbered
 
 from rmqcluster.broker.http import api_path
@@ -61,7 +61,7 @@ def test_a_full_target_costs_no_message_and_gets_all_once_it_has_room(place, tar
             return len(arrived) >= TOTAL
 
         with suppress(AssertionError):  # the comparison shows which are missing
-            wait_until(has_all, 20, "all messages")
+            wait_until(has_all, PATIENCE_SECONDS, "all messages")
 
     assert arrived == list(range(TOTAL))
     assert "is full" in trouble

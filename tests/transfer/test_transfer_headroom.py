@@ -8,7 +8,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 from transfer_rig import QUORUM, numbered
 
 from rmqcluster.operate.messages import room as readings
@@ -101,7 +101,7 @@ def alarm_at(place, kind, room_bytes):
 
     def set_limit(limit):
         place.cluster.ctl(1, "eval", setter.format(limit))
-        wait_until(lambda: getattr(MemberRooms(place.admin)()[0], field) == limit, 30, "the new limit")
+        wait_until(lambda: getattr(MemberRooms(place.admin)()[0], field) == limit, PATIENCE_SECONDS, "the new limit")
 
     log = place.cluster.demo.log_file(1)
     set_limit(limit)

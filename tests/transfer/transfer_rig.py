@@ -5,7 +5,7 @@ import struct
 from contextlib import closing, suppress
 
 import pika
-from support import wait_until
+from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.broker.http import ManagementClient, api_path
 from rmqcluster.cli.main import run
@@ -120,7 +120,7 @@ class Place:
         return self.channel.queue_declare(queue, passive=True).method.message_count
 
     def await_count(self, queue, count):
-        wait_until(lambda: self.count(queue) == count, 20, f"{count} messages in {queue}")
+        wait_until(lambda: self.count(queue) == count, PATIENCE_SECONDS, f"{count} messages in {queue}")
 
     def numbers(self, queue):
         """Takes them out, with pika."""

@@ -1,12 +1,13 @@
 """The engine's answers as data, commands in containers, and what stands in for a service."""
 
-import time
-from collections.abc import Iterator
+import threading
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from engine_server import EngineServer, frame
+from support import ENDLESS_SECONDS
 
 from rmqcluster.config.load import OTHER_COOKIES_VARIABLE
 from rmqcluster.errors import CommandFailed, ExitCode
@@ -140,21 +141,26 @@ def test_a_command_that_hangs_is_given_up(
         containers.run(engine, HERE, ["redis-cli"])
 
 
-def test_an_engine_that_is_slow_is_not_said_to_be_gone(server: EngineServer, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture
+def silence(server: EngineServer) -> Iterator[Callable[[], tuple[int, Any]]]:
+    """An answer that comes only after the test."""
+    over = threading.Event()
+
+    def answer() -> tuple[int, Any]:
+        over.wait()
+        return 200, {}
+
+    yield answer
+    over.set()
+
+
+def test_an_engine_that_is_slow_is_not_said_to_be_gone(server: EngineServer, engine: Engine, silence) -> None:
     """A timeout and a missing engine are distinguished."""
-    monkeypatch.setattr(engine_module, "ANSWER_SECONDS", 0.2)
-    slow = Engine(server.environment)
-    try:
-        server.answers["GET /nodes"] = slow_answer
-        with pytest.raises(EngineUnavailable, match=r"did not answer within 0\.2 s"):
-            slow.nodes()
-    finally:
-        slow.close()
-
-
-def slow_answer() -> tuple[int, Any]:
-    time.sleep(0.6)  # longer than anybody waits
-    return 200, []
+    assert engine.api.timeout == engine_module.ANSWER_SECONDS
+    engine.api.timeout = 0.2
+    server.answers["GET /nodes"] = silence
+    with pytest.raises(EngineUnavailable, match=f"did not answer within {engine_module.ANSWER_SECONDS} s"):
+        engine.nodes()
 
 
 def test_no_engine_is_told_with_what_to_do() -> None:
@@ -485,15 +491,16 @@ def test_who_is_asked_for_the_limit_leaves_nothing_behind(
 
 
 def test_a_limit_that_nobody_tells_is_given_up(
-    server: EngineServer, engine: Engine, monkeypatch: pytest.MonkeyPatch
+    server: EngineServer, engine: Engine, monkeypatch: pytest.MonkeyPatch, silence
 ) -> None:
     """A container that does not end holds `make up` up for a time, not forever, and is removed."""
     monkeypatch.setattr(containers, "COMMAND_SECONDS", 0.1)
+    engine.api.timeout = ENDLESS_SECONDS
     server.answers |= {
         "POST /containers/create": (201, {"Id": "c1"}),
         "GET /containers/c1/json": (200, {"Id": "c1"}),
         "POST /containers/c1/start": (204, b""),
-        "POST /containers/c1/wait": lambda: (time.sleep(1), (200, {"StatusCode": 0}))[1],
+        "POST /containers/c1/wait": silence,
         "DELETE /containers/c1": (204, b""),
     }
     with pytest.raises(EngineUnavailable):

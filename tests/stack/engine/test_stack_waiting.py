@@ -2,6 +2,7 @@
 
 import pytest
 from stack_fakes import STACK, FakeEngine, task
+from support import PATIENCE_SECONDS
 
 from rmqcluster.errors import ExitCode, NotRunning
 from rmqcluster.swarm.engine import service_progress
@@ -17,7 +18,9 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service_progress, "POLL_SECONDS", 0.001)
 
 
-def awaited(engine: FakeEngine, *names: str, seconds: float = 5.0, old: dict[str, str] | None = None) -> list[str]:
+def awaited(
+    engine: FakeEngine, *names: str, seconds: float = PATIENCE_SECONDS, old: dict[str, str] | None = None
+) -> list[str]:
     """What was said until all of them ran."""
     said: list[str] = []
     await_running(engine, STACK, names, seconds, said.append, old)  # type: ignore[arg-type]

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from engine_server import EngineServer, frame
 from stack_fakes import service
+from support import PATIENCE_SECONDS
 
 from rmqcluster.swarm.engine.client import Engine
 from rmqcluster.swarm.facts import Service
@@ -196,7 +197,9 @@ def test_postgres_never_starts_empty_beside_a_database(tmp_path: Path, there: li
         (volume / directory / "PG_VERSION").write_text("18\n")
     environment = {"PATH": f"{tmp_path}:/usr/bin:/bin", "POSTGRES_VOLUME": volume, "PGDATA": volume / "19/docker"}
     script = Path(__file__).parents[3] / "image/postgres-start.sh"
-    done = subprocess.run(["sh", script, "postgres"], env=environment, capture_output=True, text=True, timeout=30)
+    done = subprocess.run(
+        ["sh", script, "postgres"], env=environment, capture_output=True, text=True, timeout=PATIENCE_SECONDS
+    )
 
     assert (done.returncode, done.stdout) == ((0, "started postgres\n") if starts else (78, ""))
     assert starts or "holds a database of PostgreSQL 18" in done.stderr

@@ -5,6 +5,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from support import PATIENCE_SECONDS
 
 TOP = Path(__file__).parents[3]
 DOCKER = """#!/bin/sh
@@ -32,7 +33,7 @@ def programs(tmp_path: Path) -> Path:
 def images(programs: Path, **variables: str) -> "subprocess.CompletedProcess[str]":
     environment = {"PATH": f"{programs}:/usr/sbin:/usr/bin:/sbin:/bin", "TMPDIR": str(programs), **variables}
     argv = [str(TOP / "scripts" / "images.sh"), "redis"]
-    return subprocess.run(argv, capture_output=True, text=True, timeout=30, check=False, env=environment)
+    return subprocess.run(argv, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False, env=environment)
 
 
 def test_an_image_that_is_here_is_taken(programs: Path) -> None:

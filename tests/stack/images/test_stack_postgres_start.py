@@ -5,6 +5,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from support import PATIENCE_SECONDS
 
 IMAGE = Path(__file__).parents[3] / "image"
 PROGRAMS = {
@@ -45,7 +46,7 @@ def start(tmp_path, data):
         environment |= {"POSTGRES_DB": "tasks", "POSTGRES_PASSWORD_FILE": "unread", "STOP_AT": stop_at}
         command = ["sh", IMAGE / "postgres-start.sh", "postgres"]
         done = subprocess.run(
-            command, env=environment, capture_output=True, text=True, timeout=30, start_new_session=True
+            command, env=environment, capture_output=True, text=True, timeout=PATIENCE_SECONDS, start_new_session=True
         )
         return done.stdout
 

@@ -7,6 +7,7 @@ import threading
 from pathlib import Path
 
 import pytest
+from support import PATIENCE_SECONDS
 
 from rmqcluster.errors import ConfigurationError, OperationRefused
 from rmqcluster.swarm.project import environment
@@ -84,7 +85,7 @@ def test_of_many_writers_one_writes(tmp_path: Path) -> None:
     won: list[int] = []
 
     def one(number: int) -> None:
-        start.wait(10)
+        start.wait(PATIENCE_SECONDS)
         try:
             environment.write(EXAMPLE, target)
         except OperationRefused:
@@ -95,7 +96,7 @@ def test_of_many_writers_one_writes(tmp_path: Path) -> None:
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(10)
+        thread.join(PATIENCE_SECONDS)
 
     assert len(won) == 1
     assert len(target.read_text().splitlines()) == len(EXAMPLE.read_text().splitlines())
