@@ -96,6 +96,7 @@ def test_request_table(server: ApiServer, sent: bytes, status: bytes) -> None:
 
 def test_garbage_does_not_hurt(server: ApiServer) -> None:
     """Two hundred rubbish requests later the server still answers, and no thread is left behind."""
+    earlier_threads = set(threading.enumerate())
     draw = random.Random(7)
     start = (b"", b"GET ", b"GET / HTTP/1.1\r\n", b"POST / HTTP/1.1\r\nContent-Length: 5\r\n", b"\x16\x03\x01")
     for _ in range(200):
@@ -103,7 +104,7 @@ def test_garbage_does_not_hurt(server: ApiServer) -> None:
         talk(server.port, sent, ends=True)
 
     assert status_of(talk(server.port, b"GET /livez HTTP/1.0\r\n\r\n")) == b"200"
-    wait_until(lambda: threading.active_count() <= 2, PATIENCE_SECONDS, "the handlers' threads end")
+    wait_until(lambda: set(threading.enumerate()) <= earlier_threads, PATIENCE_SECONDS, "the handlers' threads end")
 
 
 @pytest.mark.ci
@@ -161,9 +162,10 @@ def test_stop_frees_the_port_and_cuts_connections() -> None:
     running = ApiServer(settings(), snapshot, lambda: NOW)
     running.start()
     port = running.port
+    earlier_threads = set(threading.enumerate())
     with socket.create_connection(("127.0.0.1", port), PATIENCE_SECONDS) as connection:
         connection.sendall(b"GET")
-        wait_until(lambda: threading.active_count() >= 3, PATIENCE_SECONDS, "the connection is served")
+        wait_until(lambda: set(threading.enumerate()) - earlier_threads, PATIENCE_SECONDS, "the connection is served")
         running.stop()
         running.stop()
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from slot_rig import MIB, Caller, project
-from support import PATIENCE_SECONDS, wait_until
+from support import PATIENCE_SECONDS, doubling, wait_until
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.process.procfs import identify
@@ -252,19 +252,23 @@ def test_two_workers_share_no_user(caller: Caller, place: Path, caplog: pytest.L
     assert "every task can read the files of the secrets open in" in caplog.text
 
 
-@pytest.mark.parametrize(
-    ("source", "words"),
-    [
-        ("import lacking", ['jobs.py", line 1', "No module named 'lacking'"]),
-        ("import time\ntime.sleep(60)", ["took longer than 0.5 s", 'jobs.py", line 2']),
-    ],
-)
-def test_an_import_that_fails_stops_the_worker(place: Path, source: str, words: list[str]) -> None:
-    """With the place where it failed or hangs."""
-    (place / "jobs.py").write_text(source)
+def test_an_import_that_fails_stops_the_worker(place: Path) -> None:
+    """With the place where it failed."""
+    (place / "jobs.py").write_text("import lacking")
     with pytest.raises(ConfigurationError, match="jobs cannot be imported") as caught:
-        Caller(place, import_seconds=0.5 if "sleep" in source else 60)
-    assert all(word in str(caught.value) for word in words), caught.value
+        Caller(place, import_seconds=PATIENCE_SECONDS)
+    assert all(word in str(caught.value) for word in ('jobs.py", line 1', "No module named 'lacking'")), caught.value
+
+
+def test_an_import_that_hangs_stops_the_worker(place: Path) -> None:
+    """With the place where it hangs."""
+    (place / "jobs.py").write_text("import time\ntime.sleep(600)")
+    for seconds in doubling(0.5):
+        with pytest.raises(ConfigurationError, match="jobs cannot be imported") as caught:
+            Caller(place, import_seconds=seconds)
+        assert f"took longer than {seconds:g} s" in str(caught.value)
+        if 'jobs.py", line 2' in str(caught.value):
+            break
 
 
 @as_root

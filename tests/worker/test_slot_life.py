@@ -12,6 +12,7 @@ from support import PATIENCE_SECONDS, doubling, wait_until
 
 from rmqcluster.protocol.messages import Limits
 from rmqcluster.tasks import RetryIn, current_task, on_task_failure, on_task_start
+from rmqcluster.worker.home import IDLE_SECONDS
 
 TOKEN = "canary-of-the-env-file"
 
@@ -144,7 +145,9 @@ def test_idle_processes_end_in_order():
             record = caller.record()
             pids = [caller.value("plain", definition=name)["pid"] for name in "ab"]
             wait_until(
-                lambda: all(f"exit {pid}" in record.read_text() for pid in pids), PATIENCE_SECONDS, "they have ended"
+                lambda: all(f"exit {pid}" in record.read_text() for pid in pids),
+                0.9 * IDLE_SECONDS,
+                "they have ended, and not by the default limit",
             )
             pids = [caller.value("plain", definition=name)["pid"] for name in "ab"]
         assert all(f"exit {pid}" in record.read_text() for pid in pids)

@@ -13,6 +13,7 @@ from support import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
 from rmqcluster.process.procfs import identify
 from rmqcluster.protocol.messages import Limits
+from rmqcluster.worker.home import IDLE_SECONDS
 
 pytestmark = pytest.mark.ci
 
@@ -173,5 +174,5 @@ def test_an_idle_process_ends(caller: Caller) -> None:
     """With the secrets that it holds."""
     with closing((hasty := Caller(caller.place, idle_seconds=0.1)).slots):
         pid = pid_of(hasty)
-        wait_until(lambda: identify(pid) is None, PATIENCE_SECONDS, "it has ended")
+        wait_until(lambda: identify(pid) is None, 0.9 * IDLE_SECONDS, "it has ended, and not by the default limit")
         assert pid_of(hasty) != pid
