@@ -5,6 +5,7 @@ No name of a queue or node can become code.
 
 import base64
 import json
+from pathlib import Path
 
 # `rabbitmqctl eval` does the same with four times the processor time, most of it to load itself (measured).
 _EVALUATE = """
@@ -57,6 +58,15 @@ def direct_call(node: str, expression: str) -> tuple[list[str], bytes]:
     name = "-name" if "." in node.partition("@")[2] else "-sname"
     printing = rf'io:put_chars(["<<\"", begin {expression.removesuffix(".")} end, "\">>\n"]).'
     return ["erl_call", name, node, "-R", "-e", "-fetch_stdout"], f"{printing}\n".encode()
+
+
+def function_in(path: Path) -> str:
+    """Reads a file that holds one `fun`, as an expression that can be called. Comments need lines of their own.
+
+    Call it on import: after a supervisor has given up root, its own files may be unreadable.
+    """
+    code = " ".join(line for line in path.read_text().splitlines() if not line.lstrip().startswith("%"))
+    return f"({code.strip().removesuffix('.')})"
 
 
 def quoted(text: str) -> str:

@@ -13,7 +13,8 @@ with the very same code.
   until the next entry arrives. If it has written that far in the leader's term, its log equals the leader's.
 - Counters also look right when nothing moves. So in the second round each replica has to answer a ping, and a leader
   with uncommitted entries has to commit one, within two seconds. A replica that loads its log or a snapshot is exempt.
-- Replicas of streams: the counters of `osiris`.
+- Replicas of streams: the counters of the `osiris` processes that run. The writer of the latest epoch leads, and a
+  process of an earlier epoch is no replica of it. One that loads its log is online, and neither lags nor has caught up.
 - Messages: the counters of the queue's leader, up to 5 s old; `limit` only where publishers are refused beyond it.
 - Dead letters: a queue with a message TTL and a dead-letter exchange is taken for a delay queue, as Celery's are.
   One that only such queues feed, and that dead-letters itself, is the working queue of a retry loop.
@@ -23,10 +24,11 @@ with the very same code.
 """
 
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 from rmqcluster.broker.definitions import leftovers
-from rmqcluster.broker.erlang import quoted
+from rmqcluster.broker.erlang import function_in, quoted
 from rmqcluster.broker.replicas import plugin_tables
 from rmqcluster.core.queues import on_purpose
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
@@ -37,6 +39,7 @@ from rmqcluster.errors import CommandFailed
 DEADLINE_SECONDS = 40.0  # two rounds of 10 s for nodes that hang, the tool itself, a long list on a slow machine
 
 _ON_NODE = """
+Streams = %s(),
 _ = code:ensure_loaded(ra),
 Current = erlang:function_exported(ra, key_metrics, 1),
 States = ets:tab2list(ra_state),
@@ -79,20 +82,13 @@ Replica = fun(Row, {Term, Index, Logged}) ->
     At = case {State, Live} of {follower, true} -> Reached(Name, Index); _ -> Index end,
     {Name, State, Voter, Term, At, Live} end,
 Positions = [{Row, Position(element(1, Row))} || Row <- States],
-Offset = fun(Role, C) -> case Role of
-    osiris_writer -> maps:get(committed_offset, C, -1);
-    _ -> maps:get(offset, C, -1) end end,
-Streams = case catch osiris_counters:overview() of
-    Found when is_map(Found) -> Found;
-    _ -> #{} end,
 Bytes = fun(Name) -> case catch ets:lookup(queue_metrics, Name) of
     [{_, Infos, _}] -> proplists:get_value(message_bytes, Infos, 0);
     _ -> 0 end end,
 Counts = case catch ets:tab2list(queue_coarse_metrics) of Known when is_list(Known) -> Known; _ -> [] end,
 Number = fun(Get) -> case catch Get() of N when is_number(N) -> N; _ -> null end end,
 {[Replica(Row, At) || {Row, At} <- Positions],
- [{Role, Name, Offset(Role, C), maps:get(offset, C, -1)} || {{Role, Name}, C} <- maps:to_list(Streams),
-     Role =:= osiris_writer orelse Role =:= osiris_replica],
+ Streams,
  [{Name, {Ready, Unacked, Bytes(Name)}} || {Name, Ready, Unacked, All, _} <- Counts, All > 0],
  [[disk, Number(fun rabbit_disk_monitor:get_disk_free/0), Number(fun rabbit_disk_monitor:get_disk_free_limit/0)],
   [memory, Number(fun vm_memory_monitor:get_process_memory/0), Number(fun vm_memory_monitor:get_memory_limit/0)]]}.
@@ -118,20 +114,21 @@ Second = Ask([Node || {Node, _, _, _, _} <- First], true, Leaders),
 Held = maps:from_list([{{Node, Name}, Row} || {Node, _, _, Rows, _} <- Second, {Name, Row} <- Rows]),
 Replicas = maps:from_list([{{Name, Node}, {Voter, Index}} || {Node, Rows, _, _, _} <- Second,
     {Name, _, Voter, _, Index, _} <- Rows]),
-Writers = maps:from_list([{Name, {0, Node, Index}} || {Node, _, Rows, _, _} <- First,
-    {osiris_writer, Name, Index, _} <- Rows]),
-Copies = maps:from_list([{{Name, Node}, {true, Index}} || {Node, _, Rows, _, _} <- Second,
-    {_, Name, Index, _} <- Rows]),
+Writing = lists:sort([{Name, Epoch, Node, Index, End} || {Node, _, Rows, _, _} <- First,
+    {osiris_writer, Name, Epoch, Index, End} <- Rows]),
+Writers = maps:from_list([{Name, {Epoch, Node, Index}} || {Name, Epoch, Node, Index, _} <- Writing]),
+Copies = maps:from_list([{{Name, Node}, {Epoch > 0, Index}} || {Node, _, Rows, _, _} <- Second,
+    {_, Name, Epoch, Index, _} <- Rows, Epoch =:= 0 orelse Epoch >= element(1, maps:get(Name, Writers, {0}))]),
 Goals = maps:from_list([{Name, Index} || {Name, {_, _, Index}} <- maps:to_list(Leaders)]
-    ++ [{Name, End} || {_, _, Rows, _, _} <- First, {osiris_writer, Name, _, End} <- Rows]),
+    ++ [{Name, End} || {Name, _, _, _, End} <- Writing]),
 Lagging = lists:foldl(fun({Name, Node, At, Live}, Known) ->
     case Live =:= false orelse (Live =:= true andalso At < maps:get(Name, Goals, At)) of
         true -> Known#{Name => [[Node, At, Live] | maps:get(Name, Known, [])]};
         false -> Known end end, #{},
     [{Name, Node, At, Live} || {Node, Rows, _, _, _} <- Second, {Name, _, _, _, At, Live} <- Rows]
-    ++ [{Name, Node, End, true} || {Node, _, Rows, _, _} <- Second, {_, Name, _, End} <- Rows]),
-Behind = fun(Q) ->
-    maps:get(case amqqueue:get_pid(Q) of {Ra, _} -> Ra; _ -> amqqueue:get_name(Q) end, Lagging, []) end,
+    ++ [{Name, Node, End, true} || {Node, _, Rows, _, _} <- Second, {_, Name, Epoch, _, End} <- Rows, Epoch > 0]),
+StreamId = fun(Q) -> case amqqueue:get_type_state(Q) of #{name := Id} -> iolist_to_binary(Id); _ -> none end end,
+Behind = fun(Q) -> maps:get(case amqqueue:get_pid(Q) of {Ra, _} -> Ra; _ -> StreamId(Q) end, Lagging, []) end,
 Queues = lists:append([rabbit_amqqueue:list(VHost) ++ rabbit_amqqueue:list_down(VHost)
     || VHost <- rabbit_vhost:list_names()]),
 Members = Either(list_members, all),
@@ -193,7 +190,7 @@ Row = fun(Q) ->
                     true -> [max(First_of(Initial, Own), Own), true]; false -> [First_of(Initial, Own), false] end];
         rabbit_stream_queue ->
             Initial = First_of(Policy(Q, <<"initial-cluster-size">>), Argument(Q, <<"x-initial-cluster-size">>)),
-            [[VHost, Name, stream, Durable] ++ Facts(Writers, Copies, amqqueue:get_name(Q), Nodes(Q))
+            [[VHost, Name, stream, Durable] ++ Facts(Writers, Copies, StreamId(Q), Nodes(Q))
                 ++ [Initial, false]];
         rabbit_classic_queue ->
             At = case amqqueue:get_pid(Q) of Pid when is_pid(Pid) -> node(Pid); _ -> null end,
@@ -222,7 +219,7 @@ base64:encode(iolist_to_binary(rabbit_json:encode(#{members => Members, running 
 """
 
 EXPRESSION = _EXPRESSION % {
-    "on_node": quoted(_ON_NODE),
+    "on_node": quoted(_ON_NODE % function_in(Path(__file__).parent / "streams/local_replicas.erl")),
     "leftovers": leftovers.EXPRESSION,
     "plugins": plugin_tables.DEFINITION,
     "on_purpose": on_purpose.PARAMETER,

@@ -1,0 +1,24 @@
+%% Lists the writers and replicas that run on this node, as {Role, StreamId, Epoch, Position, LastOffset}.
+%% The epoch is 0 while a process loads its log. A writer's position is what it has committed.
+%%
+%% A counter outlives a process that was killed or failed to start, so only the supervisor knows what runs.
+%% If it does not answer, no replica here counts as online, as on a node that could not be asked.
+fun() ->
+    Children = try gen_server:call(osiris_server_sup, which_children, 3000) catch exit:_ -> [] end,
+    Overview = try osiris_counters:overview() catch error:_ -> #{} end,
+    Counters = maps:from_list([{{Role, iolist_to_binary(Id)}, Counter}
+        || {{Role, {resource, _, queue, _} = Name}, Counter} <- maps:to_list(Overview),
+           {ok, Queue} <- [rabbit_amqqueue:lookup(Name)],
+           #{name := Id} <- [amqqueue:get_type_state(Queue)]]),
+    Describe = fun(Role, Id) ->
+        Counter = maps:get({Role, Id}, Counters, #{epoch => 0}),
+        LastOffset = maps:get(offset, Counter, -1),
+        Offset = case Role of
+            osiris_writer -> maps:get(committed_offset, Counter, -1);
+            _ -> LastOffset
+        end,
+        %% RabbitMQ 3.10 counts no epochs.
+        {Role, Id, maps:get(epoch, Counter, 1), Offset, LastOffset}
+    end,
+    [Describe(Role, iolist_to_binary(Id)) || {Id, Pid, _, [Role]} <- Children, is_pid(Pid)]
+end.
