@@ -10,6 +10,7 @@ from rmqcluster.agent.act import Executor, Parts
 from rmqcluster.agent.conversion_watch import ConversionWatch
 from rmqcluster.agent.memory import Memory, observe
 from rmqcluster.core import evidence as e
+from rmqcluster.core import repairs
 from rmqcluster.core.actions import ExitProcess
 from rmqcluster.core.certificates import TlsState
 from rmqcluster.core.generations import while_running
@@ -38,6 +39,7 @@ class Agent:
         self._trouble: tuple[str, ...] = ()  # from the last completed tick and since
         self._new_trouble: tuple[str, ...] = ()
         self._found: tuple[QueueNote, ...] = ()  # by the last queue inspection
+        self._diagnoses: tuple[repairs.Diagnosis, ...] = ()
         self._single_copies: single_copies.SingleCopies | None = None
         self._conversions = ConversionWatch()
         self._plugin_data: plugin_data.PluginData | None = None
@@ -178,9 +180,10 @@ class Agent:
             self._found_in = (o.queues_at, alarms)
             self._full = queue_notes.full(o.queues, self._full)
             self._found = queue_notes.in_words(o.queues, o.policy.replicas, self._full, alarms)
+            self._diagnoses = repairs.diagnose(o.queues)
             self._single_copies = single_copies.count(o.queues)
             self._plugin_data = plugin_data.announced(o.queues.plugin_data)
-        return self._conversions.notes(o, self._found)
+        return self._conversions.notes(o, (*repairs.notes(o, self._diagnoses), *self._found))
 
     def _remember_peers(self, o: Observation) -> Observation:
         """Keep on disk what is known of the others, and ask them directly for what Redis does not hold.

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from rmqcluster.agent.memory import Memory
 from rmqcluster.agent.ports import Clock, Commands, Store, Volume
-from rmqcluster.core import operations, placement
+from rmqcluster.core import operations, placement, repairs
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import ClaimOperation, EndOperation, ForgetName, Perform, ReadyOperation, StoreAction
 from rmqcluster.core.model import BrokerPhase, DiskKind, Marker, Observation, Silence, Stage, StoreView
@@ -79,6 +79,7 @@ class OperationRunner:
             OperationKind.RECOVER: self._recover,
             OperationKind.JOIN: self._admit,
             OperationKind.REJOIN: self._admit,
+            OperationKind.REPAIR_STREAMS: self._repair_streams,
         }
 
     def run(self, act: Perform, o: Observation, rule: int) -> None:
@@ -136,7 +137,8 @@ class OperationRunner:
     def _end(self, end: EndOperation, failed: bool) -> None:
         if failed:
             self._memory.failed(end.operation.kind, self._clock.monotonic())
-        if end.outcome == "failed":
+        # The status promises that a failing act is retried, which a repair is not for long. It has its own note.
+        if end.outcome == "failed" and not operations.KINDS[end.operation.kind].repairs:
             self._memory.failed_because(end.operation.kind, self._clock.monotonic(), end.text)
         self._memory.ending = end
         self._submit(end)
@@ -365,6 +367,27 @@ class OperationRunner:
         self._memory.rebalanced_at = o.queues_at  # members that returned since then may not have been caught up
         self._memory.queues = None
         return "queue leaders are rebalanced over the running members"
+
+    def _repair_streams(self, act: Perform, o: Observation) -> str:
+        diagnosis = self._repair(act, o, self._commands.repair_streams)
+        return f"the stream coordinator has another leader, and the replicas of {u.listed(diagnosis.labels)} run again"
+
+    def _repair(self, act: Perform, o: Observation, command: Callable[[q.QueueReport], None]) -> repairs.Diagnosis:
+        """Try a repair once, if a fresh inspection still calls for it. `command` raises unless it has helped."""
+        if o.store is not None and o.store.paused is not None:
+            raise OperationRefused("the cluster was paused before the repair began")
+        kind = act.operation.kind
+        report = self._inspect_queues()
+        self._memory.queues = None
+        diagnosis = next((diagnosis for diagnosis in repairs.diagnose(report) if diagnosis.repair.kind is kind), None)
+        if diagnosis is None:
+            raise OperationRefused("a new inspection did not confirm the fault, so nothing was changed")
+        self._still_mine(act, o)
+        try:
+            command(report)
+        finally:
+            self._memory.repair_tried(kind, self._clock.monotonic())
+        return diagnosis
 
     def _recover(self, act: Perform, o: Observation) -> str:
         """Continue alone, one step at a time; the last one gives the cluster a new id, so that no old disk matches.

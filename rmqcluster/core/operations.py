@@ -43,6 +43,7 @@ class OperationKind(StrEnum):
     ADOPT = "adopt"  # a cluster that rmqcluster did not found may be changed from now on
     CONVERT = "convert"  # queues get another type or other arguments, and keep their messages
     MIGRATE = "migrate"  # a migration begins or ends; forwarding in between is no operation
+    REPAIR_STREAMS = "repair-streams"
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +91,7 @@ class Kind:
     seconds: float = COMMAND_SECONDS
     joins: bool = False  # ends when the subject is a registered member and its replicas are there
     destructive: bool = False  # cannot be undone: never done because something is unknown
+    repairs: bool = False  # has a row in `core.repairs`: its tries are counted, and its end is notified
 
     @property
     def by_subject(self) -> bool:
@@ -125,6 +127,7 @@ KINDS = {
     OperationKind.ADOPT: Kind(By.MONITOR, "the cluster is adopted", 60.0),
     OperationKind.CONVERT: Kind(By.COMMAND, "queues are converted; clients of their vhost wait", 20.0),
     OperationKind.MIGRATE: Kind(By.COMMAND, "a migration from another broker begins or ends", 20.0),
+    OperationKind.REPAIR_STREAMS: Kind(By.MONITOR, "the stream coordinator gets another leader", repairs=True),
 }
 JOINS = frozenset(kind for kind, row in KINDS.items() if row.joins)
 ON_A_SERVING_BROKER = frozenset(kind for kind, row in KINDS.items() if row.by is By.SERVING)

@@ -57,6 +57,7 @@ class NoteKind(StrEnum):
     OTHER_LEFTOVERS = "other_leftovers", "harmless"  # those that `provision --prune` does not remove
     MIGRATING = "migrating", "harmless"
     LINK_DOWN = "link_down"  # of a migration
+    REPAIR_DUE = "repair_due", "", "the monitor repairs this by itself, once no other operation runs"
 
 
 # Announced in a field of their own: releases up to 3e90991c take a note that they do not know for a fault.
@@ -76,6 +77,7 @@ class Code(StrEnum):
     UNFINISHED = auto()  # another operation has to continue this one
     INTERRUPTED = auto()  # the command of an operation ended early; another one or the lease holder continues
     FIXABLE = auto()  # a wait that the operator can end, so it is announced as a trouble at once
+    REPAIR = auto()  # a repair was tried; the kind of the event is its outcome
 
 
 @dataclass(frozen=True, slots=True)

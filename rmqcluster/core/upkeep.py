@@ -73,7 +73,7 @@ def inspect_again_seconds(o: Observation) -> float:
 
 
 def _may_be_stuck(o: Observation) -> bool:
-    return o.queues is not None and any(queue.unresponsive for queue in o.queues.queues)
+    return o.queues is not None and any(queue.unresponsive or queue.lost_actions for queue in o.queues.queues)
 
 
 def missing_replicas(o: Observation) -> int:

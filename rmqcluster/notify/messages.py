@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from itertools import accumulate
 
 from rmqcluster.commands import STATUS, Advice, Shell
+from rmqcluster.core.records import Event
 from rmqcluster.core.workload.report import WorkloadWarning
 from rmqcluster.notify.conditions import condition_of
 from rmqcluster.status.format import utc
@@ -109,6 +110,12 @@ def verdict(status: Status, unix_seconds: float, origin: Origin) -> Notification
     )
     fields = {"event": "verdict", "verdict": status.verdict.value, "condition": condition.name.lower()}
     return Notification(condition.name.replace("_", " "), origin, details, fields)
+
+
+def repair(end: Event, origin: Origin) -> Notification:
+    details = (f"The monitor tried a repair, which ended at {utc(end.at)}:", f"  {_prose(end.text)}")
+    fields = {"event": "repair", "repair": {"id": end.operation, "outcome": end.kind}}
+    return Notification("repaired" if end.kind == "done" else "REPAIR FAILED", origin, details, fields)
 
 
 def trial(origin: Origin) -> Notification:

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from rmqcluster.core.model import Observation
 from rmqcluster.core.records import Event
+from rmqcluster.core.remarks import Code
 from rmqcluster.core.workload.report import WorkloadReport, WorkloadWarning
 from rmqcluster.notify import messages
 from rmqcluster.notify.conditions import FLAPPING_CHANGES, Condition, Damper, condition_of
@@ -43,7 +44,7 @@ def place_of(o: Observation, last_holder: str | None) -> Place:
 
 @dataclass(slots=True)
 class Notice:
-    topic: str  # VERDICT, or the id of a warning
+    topic: str  # VERDICT, or the id of a warning or a repair
     news: str  # the name of a condition, BEGAN or ENDED
     message: Notification
     noted_at: float
@@ -61,6 +62,7 @@ class Outbox:
         self._warnings: dict[str, WorkloadWarning] | None = None
         self._receipts: deque[tuple[str, str]] = deque(maxlen=RECEIPTS_MAX)  # one may come before its report
         self._event_ids: set[str] = set()
+        self._repair_ids: set[str] = set()
         self._place, self._placed_at = Place(0), started_at
         self._receipt_at = self._retry_at = -math.inf
         self._failures = 0  # in a row
@@ -95,6 +97,15 @@ class Outbox:
                 self._notices.append(Notice(topic, BEGAN, messages.warning_began(warning, origin), now))
             elif topic not in present and (topic, ENDED) not in self._receipts:
                 self._notices.append(Notice(topic, ENDED, messages.warning_ended(warning, origin), now))
+
+    def see_repairs(self, now: float, events: Sequence[Event], unix_seconds: float, origin: Origin) -> None:
+        """Note each recent repair that has no receipt. Call `see_history` first."""
+        ends = {event.operation: event for event in events if event.code == Code.REPAIR}
+        for topic, end in ends.items():
+            is_known = topic in self._repair_ids or (topic, ENDED) in self._receipts
+            if not is_known and unix_seconds - end.at < KEPT_SECONDS:
+                self._notices.append(Notice(topic, ENDED, messages.repair(end, origin), now))
+        self._repair_ids = set(ends)
 
     def give_up(self, now: float) -> int:
         """Drop what is too old or too much; returns how many. A verdict that still holds is noted again."""

@@ -6,6 +6,7 @@ Nothing here starts or stops a broker; only a member whose disk is gone is remov
 
 from rmqcluster.commands import STATUS
 from rmqcluster.core import evidence as e
+from rmqcluster.core import repairs
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import Provision, RemoveMember, Report, RestoreRecord, SetMaster, StartOperation
 from rmqcluster.core.model import BrokerPhase, DiskKind, Observation
@@ -98,6 +99,11 @@ def no_operation(o: Observation) -> bool:
 def a_member_can_be_replaced(o: Observation) -> bool:
     """There is a wiped member and no blocker, and Redis has replied steadily for long enough."""
     return e.store_is_steady(o) and not u.failed_lately(o) and any(not u.replacement_blocker(o, n) for n in u.wiped(o))
+
+
+def repair_due(o: Observation) -> bool:
+    """A current inspection calls for a repair that has tries left, and that every member knows."""
+    return repairs.due(o) is not None
 
 
 def leaders_to_spread(o: Observation) -> bool:
@@ -195,6 +201,14 @@ def replace(o: Observation) -> Outcome:
     return Outcome((_begin(o, OperationKind.REPLACE, node, text),), text)
 
 
+def repair(o: Observation) -> Outcome:
+    diagnosis = repairs.due(o)
+    assert diagnosis is not None, "guarded by repair_due"
+    kind = diagnosis.repair.kind
+    text = f"{diagnosis} (try {len(o.repair_tries.get(kind, ())) + 1} of {repairs.TRIES_MAX})"
+    return Outcome((_begin(o, kind, "", text),), text)
+
+
 def grow(o: Observation) -> Outcome:
     text = f"{u.missing_replicas(o)} replicas are missing on running members"
     return Outcome((_begin(o, OperationKind.GROW, "", text),), text)
@@ -218,6 +232,8 @@ RULES = (
         Rule(860, (must_provision, all_configured_alike, all_members_present), provision,
              "accounts exist only in the committed cluster"),
         Rule(872, (inspection_due,), inspect_queues, "the replication of queues is read, never assumed"),
+        Rule(874, (no_operation, repair_due), repair,
+             "a lasting fault with a safe repair is repaired, a bounded number of times"),
         Rule(876, (no_operation, a_member_can_be_replaced), replace,
              "a member without its data is a new node with an old name"),
         Rule(878, (no_operation, replicas_missing, no_retirement_follows), grow, "every queue keeps its own target"),

@@ -84,10 +84,12 @@ class Notifier:
         if not self._settings.notify_url:
             return LOOK_SECONDS
         origin = replace(self._origin, cluster_id=status.cluster_id)
+        unix_seconds = datetime.now(UTC).timestamp()
         with self._lock:
             self._outbox.see_place(now, place)
             self._outbox.see_history(now, snapshot.events)
-            self._outbox.see_verdict(now, status, datetime.now(UTC).timestamp(), origin)
+            self._outbox.see_verdict(now, status, unix_seconds, origin)
+            self._outbox.see_repairs(now, snapshot.events, unix_seconds, origin)
             self._outbox.see_warnings(now, snapshot.workload, origin)
             if dropped := self._outbox.give_up(now):
                 self._say(UNDELIVERED, f"{NOTIFY_URL.name}: gave up on {dropped} of the waiting notifications")

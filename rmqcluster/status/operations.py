@@ -139,6 +139,7 @@ def queues(picture: Picture) -> Iterator[Note]:
     age = picture.inspected_seconds
     is_fresh = age is not None and age <= INSPECTED_SECONDS
     is_converting = picture.operation is not None and picture.operation.kind is OperationKind.CONVERT
+    is_stuck = any(note.kind.disruptive or note.kind is NoteKind.REPAIR_DUE for note in notes)
     for note in notes:
         if is_converting and note.kind in PASSING_NOTES:
             continue
@@ -147,7 +148,7 @@ def queues(picture: Picture) -> Iterator[Note]:
         command = _on_swarm(note.do) if picture.cluster_kind is ClusterKind.SWARM else note.do
         if note.kind.disruptive and not (everybody and is_fresh):
             command = "check these queues again once all members are back" if is_fresh else ""
-        then = note.kind.follows if by_itself and not any(other.kind.disruptive for other in notes) else ""
+        then = note.kind.follows if note.kind is NoteKind.REPAIR_DUE or (by_itself and not is_stuck) else ""
         what = picture.quoted(shown(note.what)) if note.kind is NoteKind.LINK_DOWN else shown(note.what)
         yield Note(what, then, command, harmless=note.kind.harmless, by_monitor=True)
 

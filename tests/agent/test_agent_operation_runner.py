@@ -33,7 +33,7 @@ from rmqcluster.core.operations import LATE, UNFINISHED, Operation, OperationKin
 from rmqcluster.core.placement import Steps
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport, rebalance_moves
 from rmqcluster.core.queues.room import Withheld
-from rmqcluster.core.records import Event, Identity
+from rmqcluster.core.records import Event, Identity, event_for
 from rmqcluster.core.remarks import Code
 from rmqcluster.errors import CommandFailed, StoreUnavailable
 from rmqcluster.rules.engine import decide
@@ -614,3 +614,30 @@ def test_a_refused_drain_says_whether_waiting_helps(members: frozenset[str], las
     assert r.ends[0][0] == "refused"
     assert ("too few replicas" in r.ends[0][1]) is lasting  # what a rollout of 444c79a or 3e90991c reads
     assert r.submitted[-1].code == ("too-few-replicas" if lasting else "refused")
+
+
+UNTRACKED = QueueReport((replace(queue(there=ALL - {C}), kind=QueueKind.STREAM, untracked=True),), ALL, ALL)
+
+
+@pytest.mark.parametrize(("fails", "outcomes"), [(None, ["done"]), (CommandFailed("no"), ["failed"]), (UNKNOWN, [])])
+def test_every_try_of_a_repair_counts(fails: CommandFailed | None, outcomes: list[str]) -> None:
+    r = rig(OperationKind.REPAIR_STREAMS, "", report=UNTRACKED, fails=fails)
+    r.run()
+    events = [event_for(end, A) for end in r.submitted]
+    assert [event.kind for event in events if event.code == Code.REPAIR] == outcomes
+    assert r.memory.repair_tries == {OperationKind.REPAIR_STREAMS: (r.now,)}
+    assert not r.memory.failing
+
+    r.memory.forget_repair(OperationKind.REPAIR_STREAMS)
+    assert not r.memory.repair_tries
+
+
+@pytest.mark.parametrize(("report", "paused"), [(WHOLE, None), (UNTRACKED, "by ann")], ids=["fault gone", "paused"])
+def test_a_repair_is_checked_again_before_it_begins(report: QueueReport, paused: str | None) -> None:
+    r = rig(OperationKind.REPAIR_STREAMS, "", report=report)
+    r.perform(holder(lease=LEASE, paused=paused))
+    [event] = [event_for(end, A) for end in r.submitted]
+    assert event.kind == "refused"
+    assert event.code != Code.REPAIR
+    assert not r.broker.done
+    assert not r.memory.repair_tries

@@ -1,5 +1,6 @@
 """Three notifiers on a simulated clock, with a shared history: who sends what, and how often."""
 
+import time
 from dataclasses import replace
 from itertools import count
 from types import SimpleNamespace
@@ -9,8 +10,10 @@ import pytest
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.config.settings import Paths, Secret, Settings
 from rmqcluster.core.model import Lease, StoreView, View
+from rmqcluster.core.records import Event
+from rmqcluster.core.remarks import Code
 from rmqcluster.core.workload.report import Subject, SubjectType, WarningKind, WorkloadReport, WorkloadWarning
-from rmqcluster.notify.outbox import NOTICES_MAX, OVERDUE_SECONDS
+from rmqcluster.notify.outbox import KEPT_SECONDS, NOTICES_MAX, OVERDUE_SECONDS
 from rmqcluster.run import notifier
 from rmqcluster.status.model import Status, Verdict
 
@@ -78,7 +81,8 @@ class World:
 
     def _receive(self, _url, message):
         fields, self.attempts = message.fields, self.attempts + 1
-        news = fields.get("condition") or f"{fields['warning']['id']} {fields['event'].removeprefix('warning_')}"
+        news = fields.get("condition") or fields.get("repair")
+        news = news or f"{fields['warning']['id']} {fields['event'].removeprefix('warning_')}"
         if self.refuses(message.origin.node, news):
             return "refused"
         self.heard.append((message.origin.node, news))
@@ -237,3 +241,12 @@ def test_one_member_calls_the_heartbeat_every_minute_while_a_majority_serves(wor
 
 def test_without_a_url_there_is_no_thread(tmp_path):
     assert notifier.Notifier(Settings(A, URL, paths=Paths(tmp_path)), None, None, None, None).steppers() == []
+
+
+@pytest.mark.parametrize("outcome", ["done", "failed"])
+def test_a_recent_repair_is_told_once(world, outcome):
+    end = Event(B, outcome, "of a stream", operation="recent", at=time.time(), code=Code.REPAIR)
+    world.unwritten += [replace(end, operation="old", at=end.at - KEPT_SECONDS - 1), end]
+    assert world.run(200) == [(B, {"id": "recent", "outcome": outcome})]
+    world.start(*NODES)
+    assert world.run(200) == []

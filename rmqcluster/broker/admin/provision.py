@@ -126,6 +126,7 @@ class Provisioner:
         self.grow, self.rebalance = upkeep.grow, upkeep.rebalance
         self.forget, self.drain, self.revive = upkeep.forget, upkeep.drain, upkeep.revive
         self.prepare_stop = upkeep.prepare_stop
+        self.repair_streams = upkeep.repair_streams
         self.relocation = acts.relocation
         alone = acts.recovery
         self.prepare_boot, self.release, self.settle = alone.prepare_boot, alone.release, alone.settle

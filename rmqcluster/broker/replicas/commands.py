@@ -14,11 +14,12 @@ from functools import partial
 from typing import Protocol, TypeVar
 
 from rmqcluster.broker.erlang import as_json
-from rmqcluster.broker.replicas import disks, inspection
+from rmqcluster.broker.replicas import disks, inspection, stream_coordinator
 from rmqcluster.core.placement import Replica, Steps
 from rmqcluster.core.queues import facts as q
 from rmqcluster.core.queues import growth
 from rmqcluster.core.queues.facts import Growth, Move, QueueHistory, QueueKind, QueueReport
+from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
 from rmqcluster.retry import Retry
 
@@ -31,6 +32,7 @@ FORGET_COMMAND_SECONDS = 100.0
 SHRINK_SECONDS = 100.0
 DRAIN_SECONDS = 100.0  # replicas are stopped one after the other
 MOVE_SECONDS = 60.0
+REPAIRED_SECONDS = 30.0  # for replicas to start under a new coordinator
 PACED_SECONDS = 5.0  # the most that waiting for elections adds to a round of moves, however many they are
 NAMES_AT_ONCE = 200  # what one command can do within its time
 GROWN_AT_ONCE = 25  # they grow one after the other, and a command that times out blocks all operations for minutes
@@ -190,9 +192,16 @@ class Replicas:
         """All queues with their replicas, leaders, and which have caught up; one process, whatever their number.
 
         A second one measures the disks, if a replica is missing or `with_disks` asks for it.
+        The stream coordinator is asked only while a stream is interrupted.
         """
         answer = self._tools.read_json(inspection.EXPRESSION, deadline_seconds=deadline_seconds)
-        report = self._history.judge(inspection.parse(answer, self._node), self._monotonic())
+        report = inspection.parse(answer, self._node)
+        if any(queue.is_interrupted_stream(report.running) for queue in report.queues):
+            with suppress(CommandFailed):  # its state stays unknown, which starts no repair
+                question = stream_coordinator.lost_actions(report.running)
+                answer = self._tools.read_json(question, deadline_seconds=stream_coordinator.DEADLINE_SECONDS)
+                report = stream_coordinator.with_lost_actions(report, answer)
+        report = self._history.judge(report, self._monotonic())
         if with_disks or growth.withheld(report, self._default):  # unmeasured, every missing replica is withheld
             with suppress(CommandFailed):  # the room stays unknown, which the status reports
                 answer = self._tools.read_json(disks.EXPRESSION, deadline_seconds=disks.DEADLINE_SECONDS)
@@ -237,6 +246,20 @@ class Replicas:
         )
         if moves:
             raise CommandFailed(f"queues whose leaders did not move: {len(moves)}, {moves[0].name} first")
+
+    def repair_streams(self, seen: QueueReport) -> None:
+        """Move the stream coordinator's leader; returns when the untracked streams of `seen` run all their replicas."""
+        untracked = q.untracked_streams(seen)
+        move = stream_coordinator.move_leader(seen.running - seen.drained)
+        if self._tools.eval_json(move, deadline_seconds=stream_coordinator.DEADLINE_SECONDS) is not True:
+            raise CommandFailed(f"no other member could take over the stream coordinator for {listed(untracked)}")
+
+        def interrupted() -> tuple[str, ...]:
+            streams = (queue for queue in self.queues().queues if queue.label in untracked)
+            return tuple(stream.label for stream in streams if stream.is_interrupted_stream(seen.running))
+
+        if left := self._within(REPAIRED_SECONDS).until_gone(interrupted):
+            raise CommandFailed(f"moving the stream coordinator did not bring back the replicas of {listed(left)}")
 
     def take(self, steps: Steps) -> None:
         """Take some of these steps, as many as fit into the time of one round; the next inspection shows the rest."""

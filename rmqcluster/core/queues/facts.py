@@ -73,6 +73,9 @@ class QueueFacts:
     auto_delete: bool = False
     mirrored: bool = False  # a classic queue of RabbitMQ 3 with a synchronised mirror
     on_purpose: bool = False  # the operator has marked it as needing no second copy
+    # Node and Raft index of each action that the stream coordinator awaits and nobody works on. None: not known.
+    lost_actions: frozenset[tuple[str, int]] | None = None
+    untracked: bool = False  # the same lost action was in several inspections
 
     @property
     def label(self) -> str:
@@ -82,6 +85,12 @@ class QueueFacts:
     @property
     def is_replicated(self) -> bool:
         return self.kind is not QueueKind.CLASSIC
+
+    def is_interrupted_stream(self, running: frozenset[str]) -> bool:
+        """Is it a stream that lacks its writer or a replica on the `running` members?"""
+        if self.kind is not QueueKind.STREAM or not self.members & running:
+            return False
+        return self.leader is None or not self.members & running <= self.online
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,6 +251,11 @@ def stalled(report: QueueReport) -> tuple[QueueFacts, ...]:
     return tuple(q for q in stuck if q.leader in q.stuck or len(q.online - q.stuck) <= len(q.members) // 2)
 
 
+def untracked_streams(report: QueueReport) -> tuple[str, ...]:
+    """Names the streams with a replica or a writer that the stream coordinator has lost track of."""
+    return tuple(sorted(queue.label for queue in report.queues if queue.untracked))
+
+
 def _order(queue: QueueFacts) -> tuple[str, str]:
     return queue.vhost, queue.name
 
@@ -267,7 +281,7 @@ class QueueHistory:
         self._last_at = 0.0
 
     def judge(self, report: QueueReport, now: float) -> QueueReport:
-        """The report with `stuck` and `stays_leaderless` filled in."""
+        """The report with `stuck`, `untracked` and `stays_leaderless` filled in."""
         nodes = (report.members, report.running, report.drained)  # after a change, elections and starts take time
         before = self._since if now - self._last_at <= GAP_SECONDS else {}
         since: dict[tuple[object, ...], float] = {}
@@ -281,6 +295,9 @@ class QueueHistory:
             name = (queue.vhost, queue.name)
             if len(queue.members & usable) <= len(queue.members) // 2:
                 return queue  # it waits for an absent member, or is not replicated
+            lasting = [action for action in queue.lost_actions or () if lasts(STUCK_SECONDS, name, action, nodes)]
+            if lasting:
+                queue = replace(queue, untracked=True)
             if queue.leader is None:
                 return replace(queue, stays_leaderless=lasts(LASTING_SECONDS, name, nodes))
             stuck = {node for node, index in queue.behind if lasts(STUCK_SECONDS, name, node, index)}

@@ -54,9 +54,10 @@ def _conversion(report: QueueReport) -> Iterator[QueueNote]:
 
 
 def _stuck(report: QueueReport) -> Iterator[QueueNote]:
-    stalled = q.stalled(report)
+    """Advises restarts, except for untracked streams: no restart helps those, and `core.repairs` reports them."""
+    stalled = tuple(queue for queue in q.stalled(report) if not queue.untracked)
     stopped = set(stalled)
-    lagging = tuple(one for one in _sorted(report) if one.stuck and one not in stopped)
+    lagging = tuple(queue for queue in _sorted(report) if queue.stuck and not queue.untracked and queue not in stopped)
     for queues, words in ((stalled, "STUCK, nothing is confirmed"), (lagging, "STUCK replicas, a majority confirms")):
         if queues:
             nodes = sorted({node for one in queues for node in _suspects(one)})
@@ -78,7 +79,7 @@ def _replicas(report: QueueReport, default: int) -> Iterator[QueueNote]:
         yield from (QueueNote(words, kind=NoteKind.SHORT) for words in short)
     elif lost:
         yield QueueNote(f"all replicas present, {len(lost)} leaderless")
-    if lasting := [one.label for one in lost if one.stays_leaderless]:
+    if lasting := [queue.label for queue in lost if queue.stays_leaderless and not queue.untracked]:
         yield QueueNote(
             f"no leader for over a minute though a majority of their members runs: {_listed(lasting)}",
             "restart the members one after another. "

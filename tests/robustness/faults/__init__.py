@@ -6,7 +6,7 @@ Each is a function that causes it and asserts what is particular to it. The vali
 from robustness.driver import Hosts, Links, Processes, SwarmHosts
 from robustness.scene import Fault
 
-from . import coordinator, members, monitor, network, swarm
+from . import coordinator, members, monitor, network, streams, swarm
 
 FAULTS = (
     Fault(monitor.e8_the_master_is_lost, proves=("L3",), in_chaos=True),
@@ -22,6 +22,7 @@ FAULTS = (
     Fault(members.b7_a_broker_crashes_again_and_again, (Processes,), proves=("L2",)),
     Fault(network.d3_only_a_member_without_peers_reaches_redis, (Links,), proves=("S7",)),
     Fault(members.b1_a_member_restarts_without_redis, proves=("S3",), in_chaos=True),
+    Fault(streams.b18_a_streams_replica_starts_during_an_election, (Processes,), proves=("L2",)),
     Fault(members.g1_a_disk_alarm, (Processes,)),
     Fault(monitor.e2_the_lease_holder_sleeps_past_its_lease, (Processes,), proves=("S12",)),
     Fault(members.b3_all_stop_in_order_and_start_in_any, proves=("S6",)),
@@ -38,6 +39,7 @@ FAULTS = (
     Fault(coordinator.c3_redis_is_restarted, proves=("S1", "S3"), in_chaos=True),
     Fault(network.d3_only_the_minority_reaches_redis, (Links,), proves=("S7",)),
     Fault(monitor.e4_the_lease_holder_dies_with_an_operation_to_do),
+    Fault(streams.b18_a_streams_writer_starts_during_an_election, (Processes,), proves=("L2",)),
     Fault(members.g1_a_memory_alarm, (Processes,)),
     Fault(network.d6_one_member_does_not_reach_redis, (Links,), proves=("S7",)),
     Fault(coordinator.c11_redis_sends_no_notifications),

@@ -1,0 +1,45 @@
+"""Expressions for RabbitMQ's stream coordinator, and the parser of its answer."""
+
+from collections import defaultdict
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from rmqcluster.broker.erlang import as_json, function_in
+from rmqcluster.core.queues.facts import QueueReport
+from rmqcluster.errors import CommandFailed
+
+DEADLINE_SECONDS = 30.0
+_LOST_ACTIONS = function_in(Path(__file__).parent / "streams/lost_actions.erl")
+_MOVE = function_in(Path(__file__).parent / "streams/move_coordinator.erl")
+
+
+def lost_actions(running: frozenset[str]) -> str:
+    """The expression that lists what the coordinator waits for in vain. It gives null if that cannot be read."""
+    return _encoded(f"try {_LOST_ACTIONS}({as_json(sorted(running))}) catch _:_ -> null end")
+
+
+def move_leader(heirs: frozenset[str]) -> str:
+    """The expression that hands the coordinator's leadership to one of `heirs`. It gives true if that has begun."""
+    return _encoded(f"{_MOVE}({as_json(sorted(heirs))})")
+
+
+def with_lost_actions(report: QueueReport, answer: Any) -> QueueReport:
+    """Adds the answer to `lost_actions` to the interrupted streams. Raises CommandFailed if it has another shape."""
+    by_stream = defaultdict(set)
+    try:
+        for vhost, name, node, index in answer:
+            by_stream[vhost, name].add((str(node), int(index)))
+    except (TypeError, ValueError) as error:
+        raise CommandFailed("the state of the stream coordinator could not be read") from error
+    queues = (
+        replace(queue, lost_actions=frozenset(by_stream[queue.vhost, queue.name]))
+        if queue.is_interrupted_stream(report.running)
+        else queue
+        for queue in report.queues
+    )
+    return replace(report, queues=tuple(queues))
+
+
+def _encoded(expression: str) -> str:
+    return f"base64:encode(iolist_to_binary(rabbit_json:encode({expression})))."

@@ -1,0 +1,29 @@
+%% Lists what the stream coordinator waits for although no process works on it, as [VHost, Name, Node, RaftIndex].
+%% Fails unless the coordinator has a leader among the running nodes that answers and commits.
+%%
+%% The leader starts and stops each replica in a process of its own, which reports through the Raft log. A report from
+%% an earlier epoch of the stream is dropped, and the coordinator then leaves that replica alone.
+fun(RunningNames) ->
+    Running = [binary_to_existing_atom(Name, utf8) || Name <- RunningNames],
+    {ok, _, Leader} = ra:members([{rabbit_stream_coordinator, Node} || Node <- Running], 1000),
+    OverviewAt = fun Again(Index, Tries) when Tries > 0 ->
+        {ok, #{leader_id := Leader, last_applied := Applied} = Overview, _} = ra:member_overview(Leader, 1000),
+        case Applied >= Index of
+            true -> Overview;
+            false -> timer:sleep(200), Again(Index, Tries - 1)
+        end
+    end,
+    Unattended = fun(#{machine := #{streams := Streams}, aux := Aux}) ->
+        Attended = lists:map(fun({Id, _, #{node := Node}}) -> {Id, Node} end, maps:values(element(2, Aux))),
+        [{Id, Node, Index} || {Id, #{members := Members}} <- maps:to_list(Streams),
+            {Node, #{current := {_, Index}}} <- maps:to_list(Members),
+            is_integer(Index), lists:member(Node, Running), not lists:member({Id, Node}, Attended)]
+    end,
+    %% A report that is in the log and not yet applied is only late.
+    #{log := #{last_index := Logged}} = Before = OverviewAt(0, 1),
+    Lost = ordsets:intersection(lists:usort(Unattended(Before)), lists:usort(Unattended(OverviewAt(Logged, 5)))),
+    [[VHost, Name, Node, Index] || Lost =/= [], Queue <- rabbit_amqqueue:list(),
+        #{name := QueueId} <- [amqqueue:get_type_state(Queue)],
+        {Id, Node, Index} <- Lost, Id =:= QueueId,
+        {resource, VHost, queue, Name} <- [amqqueue:get_name(Queue)]]
+end.
