@@ -82,8 +82,7 @@ def notes(o: Observation, diagnoses: tuple[Diagnosis, ...]) -> Iterator[QueueNot
     for diagnosis in diagnoses:
         repair = diagnosis.repair
         fault = f"STUCK, {diagnosis}"
-        ended_at = o.repair_tries.get(repair.kind, ())
-        if len(ended_at) >= TRIES_MAX and o.queues_at >= ended_at[-1]:
+        if _has_given_up(o, repair.kind):
             do = Advice("look for the cause with ", Command("history"), f", then {repair.by_hand}")
             yield QueueNote(f"{fault}; the monitor gave up after {TRIES_MAX} repairs", do, NoteKind.STUCK)
         elif o.disk.adopting:
@@ -92,6 +91,12 @@ def notes(o: Observation, diagnoses: tuple[Diagnosis, ...]) -> Iterator[QueueNot
             yield QueueNote(f"{fault}; not repaired beside an older or silent member", repair.by_hand, NoteKind.STUCK)
         else:
             yield QueueNote(fault, kind=NoteKind.REPAIR_DUE)
+
+
+def _has_given_up(o: Observation, kind: OperationKind) -> bool:
+    """Are the tries used up? If the last one succeeded, only a later inspection can show that the fault is back."""
+    ended_at = o.repair_tries.get(kind, ())
+    return len(ended_at) >= TRIES_MAX and (o.act_failed_at is not None or o.queues_at >= ended_at[-1])
 
 
 def _may_try(o: Observation, kind: OperationKind) -> bool:

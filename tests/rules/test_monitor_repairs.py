@@ -10,7 +10,7 @@ from rule_checks import fires
 from status_builder import said, status, store
 
 from rmqcluster.core import actions as act
-from rmqcluster.core import repairs
+from rmqcluster.core import older_releases, repairs
 from rmqcluster.core.model import ChangeNote
 from rmqcluster.core.operations import KINDS, OperationKind
 from rmqcluster.core.queues import notes
@@ -118,10 +118,11 @@ def test_the_operator_has_nothing_to_do_while_tries_are_left(stream):
     "o",
     [
         seeing(tries=USED_UP),
+        replace(seeing(tries=USED_UP), queues_at=USED_UP[-1] - 1, act_failed_at=USED_UP[-1]),
         seeing(announced=WITH_OLDER_PEER),
         replace(seeing(), disk=replace(DATA, marker=replace(DATA.marker, adopting=True))),
     ],
-    ids=["used up", "older member", "not adopted"],
+    ids=["used up", "not inspected since", "older member", "not adopted"],
 )
 def test_the_operator_gets_the_whole_command_when_no_repair_follows(o):
     o = replace(o, queues=report(replace(UNTRACKED, name="n" * 255)))
@@ -130,6 +131,12 @@ def test_the_operator_gets_the_whole_command_when_no_repair_follows(o):
     assert repairs.MOVE_COORDINATOR in do
     assert not shown.next
     assert len(str(notes_of(o)[0])) <= REMARK_LIMIT
+
+
+def test_a_due_repair_degrades_for_older_releases_too():
+    text = str(notes_of(seeing())[0])
+    assert older_releases.note(text).kind is NoteKind.STUCK
+    assert not older_releases.note(text, "a kind that they do not know").kind.harmless
 
 
 def test_the_manual_has_the_same_command():
