@@ -80,6 +80,12 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     needs.running = item
 
 
+@pytest.fixture
+def returned_ports(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Frees the test's ports for later tests. Otherwise a demo for each test would use up a worker's range."""
+    monkeypatch.setattr(tcp_ports, "_given", set(tcp_ports._given))
+
+
 def _slowness(item: pytest.Item) -> int:
     if item.path.parent.name == "integration":
         return 2

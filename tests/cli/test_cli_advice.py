@@ -230,6 +230,7 @@ def test_no_message_has_another_spelling(texts):
     assert [(str(file), text) for file, text in texts if other.search(text) and text != CONNECTION_NAME] == []
 
 
+@pytest.mark.ci
 def test_a_message_names_a_command_by_its_record_unless_it_is_a_members_error(texts):
     assert {str(file) for file, text in texts if commands_in(text) and file.parts[0] not in OF_MEMBERS} <= NOT_ADVICE
 

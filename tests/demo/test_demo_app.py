@@ -46,7 +46,7 @@ OPEN = "import sys, itsdangerous as i; print([i.URLSafeSerializer(sys.argv[1]).l
 
 
 @pytest.fixture
-def idle(monkeypatch, needs_erlang, needs_redis):
+def idle(monkeypatch, returned_ports, needs_erlang, needs_redis):
     """A demo whose only member seems to run."""
     with tempfile.TemporaryDirectory(prefix="rmq demo's ") as name:
         Path(name).chmod(0o755)

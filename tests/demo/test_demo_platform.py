@@ -76,7 +76,7 @@ class Rig:
 
 
 @pytest.fixture
-def rig(monkeypatch, needs_redis):
+def rig(monkeypatch, returned_ports, needs_redis):
     """Three running members, as an earlier release has started them."""
     spawn = services.spawn
     monkeypatch.setattr(services, "spawn", lambda _, *more: spawn(["/bin/sh", "-c", SUPERVISOR], *more))

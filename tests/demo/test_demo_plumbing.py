@@ -36,7 +36,7 @@ def place() -> Iterator[Path]:
 
 
 @pytest.fixture
-def demo(place: Path, needs_erlang: None, needs_redis: None) -> Iterator[state.DemoState]:
+def demo(place: Path, returned_ports: None, needs_erlang: None, needs_redis: None) -> Iterator[state.DemoState]:
     made = acts.create(place / ".demo", 3, layout.find_owner(), {})
     yield made
     acts.stop_everything(made, lambda words: None)
