@@ -14,10 +14,10 @@ from rmqcluster.agent.ports import Clock, Commands, Store, Volume
 from rmqcluster.core import operations, placement, repairs
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import ClaimOperation, EndOperation, ForgetName, Perform, ReadyOperation, StoreAction
-from rmqcluster.core.model import BrokerPhase, DiskKind, Marker, Observation, Silence, Stage, StoreView
+from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Marker, Observation, Silence, Stage, StoreView
 from rmqcluster.core.operations import TOO_FEW_REPLICAS, UNFINISHED, Operation, OperationKind, recovered_id, step
 from rmqcluster.core.queues import facts as q
-from rmqcluster.core.records import Identity
+from rmqcluster.core.records import REPLACING, Identity
 from rmqcluster.core.remarks import Code
 from rmqcluster.core.retirement import retiring
 from rmqcluster.core.versions import join_refusal
@@ -43,6 +43,11 @@ def _is_young(operation: Operation, o: Observation) -> bool:
     """Is there still time for a prerequisite that may resolve by itself?"""
     left = o.store.operation_left_seconds if o.store is not None else 0.0
     return operation.seconds - left < operations.CATCH_UP_SECONDS
+
+
+def _gives_up_data(operation: Operation, subject: Announcement) -> bool:
+    """Has the operator agreed to replace a member whose broker cannot boot with its data?"""
+    return operation.kind is OperationKind.REPLACE and operation.consent and subject.cannot_boot
 
 
 class OperationRunner:
@@ -287,7 +292,11 @@ class OperationRunner:
         view = self._store.snapshot()
         said = view.announcements.get(node)
         seen = sorted(n for n, a in view.announcements.items() if n != node and a.view and node in a.view.running)
-        if node == self._me or node in report.running or node in view.heartbeats or seen:
+        runs = node == self._me or node in report.running or node in view.heartbeats or bool(seen)
+        if said is not None and _gives_up_data(operation, said) and (runs or said.state != REPLACING):
+            words = f"the broker of {node} is still trying to boot"
+            raise NotYet(words) if _is_young(operation, o) else OperationRefused(f"{words}: try again if that fails")
+        if runs:
             by = f", as reported by {', '.join(seen)}" if seen else ""
             raise OperationRefused(f"{node} runs{by}: only a member that is down can be removed")
         if said is not None and said.broker is not BrokerPhase.DOWN:
@@ -296,9 +305,13 @@ class OperationRunner:
         if unheard := sorted(report.running - heard - {self._me}):
             words = f"{', '.join(unheard)} runs and does not report whether it sees {node}"
             raise NotYet(words) if _is_young(operation, o) else OperationRefused(f"{words}: check its supervisor")
-        if operation.kind is not OperationKind.REPLACE:
-            return
-        if said is None or said.disk not in (DiskKind.BLANK, DiskKind.AMNESIC):
+        if operation.kind is OperationKind.REPLACE:
+            self._check_replaceable(node, view, operation, o)
+
+    def _check_replaceable(self, node: str, view: StoreView, operation: Operation, o: Observation) -> None:
+        """It has no data that counts, may join again, and its good disk is not waited for."""
+        said = view.announcements.get(node)
+        if said is None or not (said.disk in (DiskKind.BLANK, DiskKind.AMNESIC) or _gives_up_data(operation, said)):
             words = "it is not heard" if said is None else f"it announces a disk that is not blank ({said.disk})"
             raise OperationRefused(f"{node} cannot be replaced: {words}; start it with an empty volume first")
         if words := join_refusal(node, view.announcements.values()):

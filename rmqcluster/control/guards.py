@@ -110,17 +110,21 @@ def forget(view: StoreView, node: str) -> str | None:
 
 
 def replace(view: StoreView, node: str) -> str | None:
-    """Only a listed member that announces a disk without its data."""
-    witnesses = m.seen_running_by(view, node)
-    if witnesses:
-        return f"{node} runs: {', '.join(witnesses)} sees its broker"
+    """Only a listed member that announces a disk without its data, or whose broker cannot boot with it."""
     said = view.announcements.get(node)
+    cannot_boot = said is not None and said.cannot_boot
+    witnesses = m.seen_running_by(view, node)
+    if witnesses and not cannot_boot:  # its peers see each of its attempts for a moment
+        return f"{node} runs: {', '.join(witnesses)} sees its broker"
     if said is None:
         return f"{node} is not heard: start it with an empty volume first, then replace it"
-    if said.disk not in m.BLANKS:
-        return f"{node} announces a disk that is not blank ({said.disk}): there is nothing to give up"
+    if said.disk not in m.BLANKS and not cannot_boot:
+        return (
+            f"{node} announces a disk that is not blank ({said.disk}), and does not report that its broker keeps "
+            "failing to boot: there is nothing to give up"
+        )
     if node not in m.listed(view):
-        return f"no broker lists {node}: it joins by itself"
+        return f"no broker lists {node}: " + (f"see {STATUS}" if cannot_boot else "it joins by itself")
     return join_refusal(node, view.announcements.values()) or _majority_without(view, node)
 
 

@@ -135,6 +135,7 @@ class Announcement:
     single_copies: SingleCopies | None = None  # of the lease holder. No note: older releases would be degraded by it
     plugin_data: PluginData | None = None  # of the lease holder, likewise
     seen_cluster_id: str | None = None  # a committed cluster that it has met, unless it has a member's data
+    cannot_boot: bool = False  # its broker keeps exiting with a member's data, which it moves aside if it is replaced
 
     @property
     def has_identity(self) -> bool:

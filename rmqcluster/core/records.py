@@ -15,6 +15,8 @@ STOPPING = "stopping"  # state of a member whose stop was requested
 NO_MAJORITY = "without majority"  # state of a member whose broker paused (pause_minority)
 FROZEN = "frozen"  # state of a member whose broker does not answer, and was given up by a serving majority
 UNRESPONSIVE = "unresponsive"  # shown for any other member whose broker does not answer its supervisor
+EXITING = "exiting"  # state of a member whose broker shuts down before it has booted
+REPLACING = "replacing"  # state of a member that keeps its broker down until its old membership is forgotten
 OLD_DISK = "old disk"  # state of a member that waits to be replaced, as its data is an old copy
 LoggedAction = a.StartOperation | a.EndOperation | a.SetMaster | a.StartOver
 

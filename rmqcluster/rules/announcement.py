@@ -28,7 +28,7 @@ from rmqcluster.rules.frozen import seconds_until_restart
 from rmqcluster.rules.lost_disks import founded_under_known_name
 from rmqcluster.rules.monitor_operations import cannot_act
 from rmqcluster.rules.recovery import lost, recovered_already, recovering
-from rmqcluster.rules.shared import broker_down, broker_starting, foreign, forgotten, has_member_data
+from rmqcluster.rules.shared import broker_down, broker_ready, broker_starting, foreign, forgotten, has_member_data
 
 AGE_STEP_SECONDS = 10
 Pairs = tuple[tuple[str, str], ...]
@@ -70,6 +70,7 @@ def announcement(
         hosts=tuple(f"{node} {host}" for node, host in marker.hosts) if marker else (),
         trouble=trouble,
         crash_loop=_is_crash_loop(o, decision),
+        cannot_boot=_is_crash_loop(o, decision) and has_member_data(o) and not broker_ready(o),
         findings=tuple(u.replacement_blocker(o, n) or Blocker(n, kind=BlockerKind.NOTHING) for n in wiped),
         whole=fully_replicated_with(o),
         generation=o.disk.generation,

@@ -39,6 +39,12 @@ def may_rejoin(o: Observation) -> bool:
     return found is not None and found.id not in o.handled
 
 
+def data_given_up(o: Observation) -> bool:
+    """The operator has asked that I rejoin, or has agreed that I am replaced."""
+    replacement = e.operation_on_me(o, OperationKind.REPLACE)
+    return may_rejoin(o) or (replacement is not None and replacement.consent and replacement.id not in o.handled)
+
+
 def no_longer_listed(o: Observation) -> bool:
     """Not by a member that is heard, or not by all: only a retirement that failed halfway boots again."""
     return not e.listed_by(o) or bool(e.unlisted_by(o))
@@ -100,7 +106,7 @@ RULES = section(broker_down,
     Rule(220, (name_taken, owner_alive), refuse_duplicate, "one name, one live instance"),
     Rule(230, (name_taken,), watch_owner, "a restart within the TTL is not a twin"),
     Rule(260, (has_member_data, foreign), hold_foreign, "two clusters must never mix"),
-    Rule(268, (has_member_data, forgotten, join_is_granted, may_rejoin), set_aside,
+    Rule(268, (has_member_data, forgotten, join_is_granted, data_given_up), set_aside,
          "the operator gave up the old data; a copy is kept"),
     Rule(269, (has_member_data, retired, no_longer_listed), hold_retired,
          "the broker of a member that has left would boot as a cluster of its own"),

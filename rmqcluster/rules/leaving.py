@@ -4,6 +4,7 @@ from rmqcluster.core import evidence as e
 from rmqcluster.core.actions import ExitProcess, KillBroker, Leave, StopBroker
 from rmqcluster.core.model import BrokerPhase, Observation
 from rmqcluster.core.operations import STOPPING_TAKES_SECONDS, OperationKind, in_words
+from rmqcluster.core.records import EXITING
 from rmqcluster.core.remarks import Code
 from rmqcluster.errors import ExitCode
 from rmqcluster.rules.engine import Outcome, Rule, section
@@ -82,6 +83,10 @@ def wait_for_stop(o: Observation) -> Outcome:
     return Outcome(state="stopping")
 
 
+def wait_for_exit(o: Observation) -> Outcome:
+    return Outcome(state="stopping" if o.broker.was_ready else EXITING)
+
+
 def kill_stuck(o: Observation) -> Outcome:
     text = "the broker did not exit within a minute and is killed; if this repeats, its host hangs: restart the host"
     return Outcome((KillBroker(text),), text, "stopping")
@@ -103,6 +108,6 @@ RULES = (
     ),
     *section(broker_stopping,
         Rule(149, (stops_too_long,), kill_stuck, "every wait has a timeout"),
-        Rule(150, (), wait_for_stop, "the old broker has to exit before a new one starts"),
+        Rule(150, (), wait_for_exit, "the old broker has to exit before a new one starts"),
     ),
 )

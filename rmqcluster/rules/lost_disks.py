@@ -8,7 +8,7 @@ from rmqcluster.core import generations as g
 from rmqcluster.core.actions import EndOperation, StopBroker
 from rmqcluster.core.model import BrokerPhase, DiskKind, Observation, Stage
 from rmqcluster.core.operations import JOINS, OperationKind
-from rmqcluster.core.records import OLD_DISK
+from rmqcluster.core.records import OLD_DISK, REPLACING
 from rmqcluster.core.remarks import BlockerKind, Code, HoldKind
 from rmqcluster.core.restores import rollback
 from rmqcluster.rules.engine import Outcome, Rule, section
@@ -151,7 +151,7 @@ def wait_for_forget(o: Observation) -> Outcome:
     if under_way(o).kind is not OperationKind.REPLACE:
         return wait_for_operation(o)
     text = f"REPLACING {o.me}: its old membership is being forgotten, then it joins again; client ports CLOSED"
-    return Outcome(text=text, state="replacing")
+    return Outcome(text=text, state=REPLACING)
 
 
 def end_join(o: Observation) -> Outcome:

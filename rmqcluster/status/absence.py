@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from rmqcluster.commands import Advice, Command
 from rmqcluster.core.model import BrokerPhase, DiskKind
 from rmqcluster.core.older_releases import seems_silent
-from rmqcluster.core.records import FROZEN, NO_MAJORITY, STOPPING
+from rmqcluster.core.records import EXITING, FROZEN, NO_MAJORITY, STOPPING
 from rmqcluster.core.remarks import Hold, HoldKind
 from rmqcluster.status.causes import fix_of
 from rmqcluster.status.format import duration, in_full, name, names
@@ -195,7 +195,7 @@ def absent(picture: Picture) -> Iterator[Note]:
 
 def _leaving(member: MemberStatus, broker: BrokerPhase) -> Note | None:
     """Announced members that will not register now; None for those that will."""
-    if member.state == STOPPING or broker is BrokerPhase.STOPPING:
+    if member.state == STOPPING or (broker is BrokerPhase.STOPPING and member.state != EXITING):
         return Note(
             f"{member.node} is STOPPING on request",
             f"its broker shuts down; started again, {member.node} rejoins by itself with its disk",

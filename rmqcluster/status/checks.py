@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from rmqcluster.commands import UP, Advice, Command
 from rmqcluster.core.differences import differences
 from rmqcluster.core.hosts import ClusterKind
-from rmqcluster.core.model import DiskKind
-from rmqcluster.core.records import FROZEN
+from rmqcluster.core.model import Announcement, DiskKind
+from rmqcluster.core.records import FROZEN, REPLACING
 from rmqcluster.status.causes import SEE_LOG, fix_of
 from rmqcluster.status.format import name, shown
 from rmqcluster.status.members import known_views
@@ -113,13 +113,23 @@ def troubled(picture: Picture) -> Iterator[Note]:
     for member in picture.members:
         said = picture.said(member.node)
         if said is not None and said.trouble and said.state != FROZEN:
+            if said.cannot_boot and said.state == REPLACING:
+                continue  # it does not retry, and its replacement is reported
             yield Note(
                 f"{member.node} has trouble: {picture.quoted(said.trouble)}",
                 f"running brokers are not touched; {member.node} retries",
-                f"{member.node}: {fix_of(said.trouble) or SEE_LOG}",
+                Advice(f"{member.node}: ", fix_of(said.trouble) or _for_unknown_cause(picture, said)),
                 restarts_fix=True,
                 essential=True,
             )
+
+
+def _for_unknown_cause(picture: Picture, said: Announcement) -> str:
+    """Offers a replacement only while the others can rebuild the member, and no change may be the cause."""
+    can_be_rebuilt = picture.serving >= picture.needed and not picture.is_adopting and picture.change is None
+    if not (said.cannot_boot and can_be_rebuilt) or said.held or picture.is_replaced(said.node):
+        return SEE_LOG
+    return Advice(f"{SEE_LOG}. If its files are damaged, delete none, but type: ", Command(f"replace {said.node}"))
 
 
 def forming(picture: Picture) -> Iterator[Note]:

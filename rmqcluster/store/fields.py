@@ -162,7 +162,7 @@ _ANNOUNCEMENT = record(
         maybe(record(View, {nodes: "members running", _short: "alarms"})): "view",
     },
     {
-        flag: "drained adopting answers crash_loop",
+        flag: "drained adopting answers crash_loop cannot_boot",
         text: "trouble held_kind origin",
         word: "seen_cluster_id",
         number: "size inspected_seconds generation restart_seconds",

@@ -10,6 +10,7 @@ import subprocess
 from abc import ABC, abstractmethod
 from collections.abc import Hashable, Mapping, Sequence
 from contextlib import closing
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import redis
@@ -140,6 +141,10 @@ class Driver(ABC):
 
 class Processes(Driver):
     """A member's supervisor and its broker can be struck separately, and its disk can be read."""
+
+    @abstractmethod
+    def data_directory(self, node: str) -> Path:
+        """Its RABBITMQ_MNESIA_BASE."""
 
     @abstractmethod
     def marker(self, node: str) -> Mapping[str, Any]:

@@ -118,7 +118,7 @@ class DemoDriver(Processes):
             acts.start_supervisor(self.demo, self._member(name).number, layout.find_owner())
 
     def wipe(self, node: str) -> None:
-        shutil.rmtree(self.demo.node_directory(self._member(node).number) / "mnesia")
+        shutil.rmtree(self.data_directory(node))
 
     def freeze(self, node: str) -> None:
         self._signal_all(node, signal.SIGSTOP)
@@ -139,8 +139,11 @@ class DemoDriver(Processes):
     def thaw_redis(self) -> None:
         proc.send([self.demo.redis.process], signal.SIGCONT)
 
+    def data_directory(self, node: str) -> Path:
+        return self.demo.node_directory(self._member(node).number) / "mnesia"
+
     def marker(self, node: str) -> Mapping[str, Any]:
-        file = self.demo.node_directory(self._member(node).number) / "mnesia/rmqcluster" / node / "marker.json"
+        file = self.data_directory(node) / "rmqcluster" / node / "marker.json"
         return json.loads(file.read_text()) if file.exists() else {}
 
     def signal_broker(self, node: str, number: int) -> None:

@@ -4,6 +4,7 @@ import http.client
 import os
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from pathlib import Path
 from typing import Any
 
 import lived_in
@@ -87,6 +88,9 @@ class HostsDriver(Processes, Links):
 
     def thaw_redis(self) -> None:
         self._cluster.redis_resume()
+
+    def data_directory(self, node: str) -> Path:
+        return self._cluster.mnesia(self._numbers[node])
 
     def marker(self, node: str) -> Mapping[str, Any]:
         return self._cluster.marker(self._numbers[node]) or {}

@@ -57,6 +57,12 @@ class Scene:
     def any_but(self, *nodes: str) -> str:
         return self.random.choice(self.others(*nodes))
 
+    def any_without_classic_queues(self) -> str:
+        homes = self.seen.homes_of_classic_queues(self.nodes[0])
+        if not self.others(*homes):
+            raise Unfit("every member has a classic queue, which would be lost with its disk")
+        return self.any_but(*homes)
+
     def master(self) -> str:
         return wait_until(self.seen.master, SOON_SECONDS, "a master is named")
 

@@ -74,6 +74,17 @@ def test_268_puts_its_data_aside_for_a_person() -> None:
     fires(270, replace(o, handled=frozenset({"op-1"})))
 
 
+def test_268_puts_its_data_aside_for_a_replacement_only_with_consent() -> None:
+    members = member(B, {B, C}), member(C, {B, C})
+    automatic = replace(operation(OperationKind.REPLACE, ready=True), consent=False)
+    o = observe(DATA, store=committed(*members, operation=replace(automatic, consent=True)))
+
+    fires(268, o, act.SetAside)
+    fires(270, replace(o, handled=frozenset({"op-1"})))
+    fires(270, observe(DATA, store=committed(*members, operation=automatic)))
+    fires(235, observe(DATA, store=committed(*members, operation=replace(automatic, consent=True, ready=False))))
+
+
 def test_270_holds_who_was_forgotten() -> None:
     """270: confirmed members of my own cluster no longer list me: held, nothing is reset."""
     without_me = {B, C}

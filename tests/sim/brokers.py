@@ -49,6 +49,7 @@ class Db:
     committed_at: float = 0.0  # when it last served in a majority, or copied the tables of one
     outlived: frozenset[str] = frozenset()  # whose end its Mnesia knows
     old: bool = False  # the environment put an older copy in its place
+    damaged: bool = False  # no broker boots with it
 
     @property
     def holds(self) -> int:
@@ -283,6 +284,9 @@ class SimBroker:
         """A broker with data never runs discovery; it needs most of its members beside it."""
         db = self.disk.db
         assert db is not None
+        if db.damaged:
+            self.crash("wal_checksum_validation_failure")
+            return
         if not db.is_member:
             self.crash("peers disagree: inconsistent_cluster")
             return

@@ -170,3 +170,22 @@ def test_two_restored_volumes_get_one_command_for_each_choice():
 
     assert "2 of 3 volumes are old copies" in text
     assert (text.count("rmqcluster recover"), text.count("rmqcluster accept")) == (1, 1)
+
+
+CRASHING = {"broker": BrokerPhase.STOPPING, "state": "exiting", "view": None, "mutual": None, "crash_loop": True}
+
+
+@pytest.mark.parametrize(
+    ("trouble", "cannot_boot", "is_offered"),
+    [("bad checksum", True, True), ("bad checksum", False, False), ("no space left on the volume", True, False)],
+)
+def test_a_replacement_is_offered_to_a_member_that_cannot_boot_for_no_known_cause(trouble, cannot_boot, is_offered):
+    text = needs_operator(status(with_c(**CRASHING, trouble=trouble, cannot_boot=cannot_boot)))
+    assert (f"rmqcluster replace {C}" in text) is is_offered
+    assert "on request" not in text
+
+
+def test_no_replacement_is_offered_while_a_majority_cannot_boot():
+    crashing = {node: said(node, **CRASHING, trouble="bad checksum", cannot_boot=True) for node in (B, C)}
+    reading = store({A: said(A, view(A)), **crashing}, members=frozenset({A}), heartbeats={A: 9.0})
+    assert "replace" not in status_text(status(reading))

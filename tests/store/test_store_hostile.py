@@ -32,6 +32,7 @@ LATER_FIELDS = (
     *("origin", "covers"),
     "adopting",
     "crash_loop",
+    "cannot_boot",
     "operations",
     "drained",
     "notes",

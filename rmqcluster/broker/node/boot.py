@@ -19,7 +19,7 @@ from rmqcluster.broker.node.output import OutputPipe
 from rmqcluster.broker.node.reason import explain, progress, tells_of_membership
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config.settings import Settings
-from rmqcluster.core.model import BrokerPhase, BrokerState, Exit
+from rmqcluster.core.model import BrokerPhase, BrokerState, Exit, Purpose
 from rmqcluster.core.records import Boot
 from rmqcluster.errors import CommandFailed, ConfigurationError, RmqclusterError
 from rmqcluster.process.children import Child
@@ -84,6 +84,8 @@ class RabbitProcess:
         secret = monitor_password(self._settings.cookie)
         content = conf.render(boot, self._scripts.version, self._settings, secret)
         self.output.tail.clear()
+        if self._boot is not None and self._boot.purpose is Purpose.DATA and boot.purpose is Purpose.JOIN:
+            self._exits = ()  # they say nothing about a boot without that data
         self._boot = boot
         self._asked_to_end = self._was_ready = False
         try:

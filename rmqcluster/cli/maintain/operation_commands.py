@@ -135,8 +135,9 @@ revive = _of_member(
 replace = _of_member(
     OperationKind.REPLACE,
     guards.replace,
-    "Give up the old disk of N, which came back blank: its old membership is forgotten, and it joins again.",
-    "{N} announces a blank disk. Its OLD DISK IS GIVEN UP: if it returns, it is held as forgotten.",
+    "Give up the old disk of N, which came back blank or cannot boot: it is forgotten, and joins again.",
+    "{N} has a blank disk, or cannot boot. Its OLD DISK IS GIVEN UP: if it returns later, it is held as forgotten.",
+    "Data that is on its volume now is moved aside, and never deleted by rmqcluster.",
     LOSSES,
     "Then it joins as a new member, and replicas grow back to each queue's target.",
 )

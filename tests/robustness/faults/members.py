@@ -11,7 +11,7 @@ from support import PATIENCE_SECONDS, never, wait_until
 
 from rmqcluster.client.topology import through_any
 from rmqcluster.process.procfs import identify
-from robustness.scene import SOON_SECONDS, Scene, Unfit
+from robustness.scene import SOON_SECONDS, Scene
 
 STOP_SECONDS = 9.0  # the budget, and a process's end
 REUNION_SECONDS = 60.0
@@ -40,10 +40,7 @@ def b1_a_member_restarts_without_redis(scene: Scene) -> None:
 
 def b2_h4_a_member_returns_with_an_empty_disk(scene: Scene) -> None:
     """It is replaced without an operator, and lets no client in before it has joined."""
-    homes = scene.seen.homes_of_classic_queues(scene.nodes[0])
-    if not scene.others(*homes):
-        raise Unfit("every member has a classic queue, which a wiped disk would lose")
-    node = scene.any_but(*homes)
+    node = scene.any_without_classic_queues()
     scene.kill(node)
     scene.driver.wipe(node)
     with _never_open_alone(scene, node):
