@@ -84,3 +84,12 @@ def test_a_replica_that_is_still_starting_is_neither_down_nor_behind(by_role):
 
     assert not stream.behind
     assert replica.settings.node in stream.online - stream.caught_up
+
+
+def test_a_replica_whose_supervisor_is_busy_is_neither_down_nor_caught_up(by_role):
+    replica = by_role["replica"]
+    evaluate(replica, "sys:suspend(osiris_server_sup)")
+    stream = inspect(replica)
+    evaluate(replica, "sys:resume(osiris_server_sup)")
+
+    assert replica.settings.node in stream.online - stream.caught_up

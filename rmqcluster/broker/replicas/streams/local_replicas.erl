@@ -2,9 +2,9 @@
 %% The epoch is 0 while a process loads its log. A writer's position is what it has committed.
 %%
 %% A counter outlives a process that was killed or failed to start, so only the supervisor knows what runs.
-%% If it does not answer, no replica here counts as online, as on a node that could not be asked.
+%% It is silent while it stops a process, and on RabbitMQ 3.10 while it starts one. Then each counter gets the epoch 0,
+%% so that its replica counts neither as down nor as caught up.
 fun() ->
-    Children = try gen_server:call(osiris_server_sup, which_children, 3000) catch exit:_ -> [] end,
     Overview = try osiris_counters:overview() catch error:_ -> #{} end,
     Counters = maps:from_list([{{Role, iolist_to_binary(Id)}, Counter}
         || {{Role, {resource, _, queue, _} = Name}, Counter} <- maps:to_list(Overview),
@@ -20,5 +20,10 @@ fun() ->
         %% RabbitMQ 3.10 counts no epochs.
         {Role, Id, maps:get(epoch, Counter, 1), Offset, LastOffset}
     end,
-    [Describe(Role, iolist_to_binary(Id)) || {Id, Pid, _, [Role]} <- Children, is_pid(Pid)]
+    try gen_server:call(osiris_server_sup, which_children, 2000) of
+        Children -> [Describe(Role, iolist_to_binary(Id)) || {Id, Pid, _, [Role]} <- Children, is_pid(Pid)]
+    catch
+        exit:{timeout, _} -> [setelement(3, Describe(Role, Id), 0) || {Role, Id} <- maps:keys(Counters)];
+        exit:_ -> []
+    end
 end.
