@@ -233,7 +233,7 @@ install_more() {
 install_demo() {
   is_installed dev && return 0
   install_client
-  install_more tasks "tasks are run"
+  install_more tasks "the scheduler runs"
   is_installed build && return 0
   pip_install --require-hashes -r requirements/build.txt
   link_project

@@ -136,8 +136,8 @@ replace = _of_member(
     OperationKind.REPLACE,
     guards.replace,
     "Give up the old disk of N, which came back blank or cannot boot: it is forgotten, and joins again.",
-    "{N} has a blank disk, or cannot boot. Its OLD DISK IS GIVEN UP: if it returns later, it is held as forgotten.",
-    "Data that is on its volume now is moved aside, and never deleted by rmqcluster.",
+    "{N} cannot start from its data. Its OLD DISK IS GIVEN UP: what its volume holds is moved aside, never deleted.",
+    "If it is started with that data later, it is held as forgotten.",
     LOSSES,
     "Then it joins as a new member, and replicas grow back to each queue's target.",
 )
