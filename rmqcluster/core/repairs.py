@@ -83,7 +83,7 @@ def notes(o: Observation, diagnoses: tuple[Diagnosis, ...]) -> Iterator[QueueNot
         repair = diagnosis.repair
         fault = f"STUCK, {diagnosis}"
         if _has_given_up(o, repair.kind):
-            do = Advice("look for the cause with ", Command("history"), f", then {repair.by_hand}")
+            do = Advice("look for the cause with ", Command("history"), f" and then {repair.by_hand}")
             yield QueueNote(f"{fault}; the monitor gave up after {TRIES_MAX} repairs", do, NoteKind.STUCK)
         elif o.disk.adopting:
             yield QueueNote(f"{fault}; not repaired before the cluster is adopted", repair.by_hand, NoteKind.STUCK)

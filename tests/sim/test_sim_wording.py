@@ -19,7 +19,7 @@ from .operator import Operator
 from .run import run_seed
 from .world import World
 
-SEEDS = (43, 93, 122)
+SEEDS = (68, 43, 93, 122)
 JUDGED_SECONDS = 5.0
 
 

@@ -153,6 +153,9 @@ class Broker:
     def forget(self, node: str) -> None:
         self._do(f"forget {node}")
 
+    def repair_streams(self, seen: object) -> None:
+        self._do("repair_streams")
+
     def prepare_stop(self, seconds: float) -> None:
         self._do(f"prepare_stop {seconds}")
 
