@@ -210,6 +210,23 @@ tests:
         eval_time: 35m
         exp_samples: [{labels: '{alertname="RabbitMQCAExpires"}', value: 1}]
 
+  - name: A disk gets slow, and then hangs
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rmqcluster", instance="a"}', values: 1x20}
+      - {series: 'rmqcluster_member_disk_state{instance="a", node="rabbit@b", host="h2", path="/data", state="slow"}', values: 1x14 0x5}
+      - {series: 'rmqcluster_member_disk_state{instance="a", node="rabbit@b", host="h2", path="/data", state="hanging"}', values: 0x14 1x5}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples: [{labels: '{alertname="RabbitMQDiskSlow"}', value: 1}]
+      - expr: count by (alertname, host, path) (ALERTS{alertstate="firing"})
+        eval_time: 17m
+        exp_samples: [{labels: '{alertname="RabbitMQDiskFailed", host="h2", path="/data"}', value: 1}]
+
   - name: The public certificate was not renewed at its usual time
     interval: 1m
     input_series:

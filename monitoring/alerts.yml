@@ -31,6 +31,24 @@ groups:
           description: "Its broker is down, frozen or cut off. The cause, and what to type: rmqcluster status"
           runbook: docs/failure-cases.md#a-host-or-container-is-lost
 
+      - alert: RabbitMQDiskFailed
+        expr: max by (node, host, path) (rmqcluster_member_disk_state{state=~"hanging|failed"}) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node }} DISK FAILED: {{ $labels.path }} on host {{ $labels.host }} takes no writes"
+          description: "Repair that storage; the member then returns by itself. The error: rmqcluster status"
+          runbook: docs/disks.md#a-disk-hangs-or-fails
+
+      - alert: RabbitMQDiskSlow
+        expr: max by (node, host, path) (rmqcluster_member_disk_state{state="slow"}) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.node }} is slow: {{ $labels.path }} on host {{ $labels.host }}"
+          description: "It delays confirms whenever another member is away. Check its load, and: rmqcluster status"
+          runbook: docs/disks.md#a-disk-hangs-or-fails
+
       - alert: RabbitMQOneLossFromNoMajority
         expr: >-
           max(sum by (instance) (rmqcluster_member_running)) == floor(max(rmqcluster_size) / 2) + 1

@@ -53,6 +53,12 @@ class BrokerRefused(BrokerUnavailable):
     """The broker answered that our account is not valid, or that its API is elsewhere (HTTP 401, 403, 404)."""
 
 
+class DiskUnavailable(RmqclusterError):
+    """The data volume did not answer in time."""
+
+    exit_code = ExitCode.TRY_AGAIN
+
+
 class PlatformUnavailable(RmqclusterError):
     """What runs the members, such as Docker, did not give a usable answer."""
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Any, Protocol, get_args
 
 from rmqcluster.agent.journal import Journal
@@ -21,7 +22,7 @@ from rmqcluster.core.model import Decision, Marker, Observation, Purpose, Stage
 from rmqcluster.core.operations import KINDS, step
 from rmqcluster.core.records import Boot, Counted, Event, Identity, counted, event_for
 from rmqcluster.core.remarks import Code
-from rmqcluster.errors import BrokerUnavailable, CommandFailed, RmqclusterError
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, DiskUnavailable, RmqclusterError
 
 STORE_ACTIONS = get_args(a.StoreAction)
 HESITATION_SECONDS = 1.0  # how old an observation may be when something is destroyed because of it
@@ -66,6 +67,8 @@ class Executor:
             a.StartBroker: self._start,
             a.StopBroker: self._stop,
             a.KillBroker: self._kill,
+            a.AbortBroker: self._abort,
+            a.AcceptFiles: self._accept_files,
             a.JoinByCommand: self._join_by_command,
             a.Provision: self._provision,
             a.Inspect: self._inspect,
@@ -133,8 +136,9 @@ class Executor:
         self._record("report", d.reason, d.rule)
 
     def _start(self, act: a.StartBroker, o: Observation, d: Decision) -> None:
-        if act.fresh and o.disk.went_back:
-            self._record("aside", f"the old copy of its data is kept in {self._volume.set_aside()}", d.rule)
+        if act.fresh and o.disk.is_given_up:
+            data = "the old copy of its data" if o.disk.went_back else "its damaged data"
+            self._record("aside", f"{data} is kept in {self._move_data_aside(o)}", d.rule)
         elif act.fresh:
             self._volume.empty()
         if act.fresh:
@@ -159,6 +163,8 @@ class Executor:
         self._memory.counted_at = o.now
         try:
             self._volume.raise_generation(generation)
+        except DiskUnavailable:
+            raise  # the loop would hang in writing the broker's configuration
         except RmqclusterError as error:
             self.event("trouble", f"this boot was not counted on the disk, so an old copy would look the same: {error}")
 
@@ -173,6 +179,17 @@ class Executor:
         self._memory.broker_stops += 1
         self._broker.kill()
         self.event("kill", act.reason, d.rule)
+
+    def _abort(self, act: a.AbortBroker, o: Observation, d: Decision) -> None:
+        self._memory.broker_stops += 1
+        self._broker.abort()
+        self._journal.say(act.reason, kind="kill", rule=d.rule)
+        repair_id = f"{o.instance}-{self._memory.broker_stops}"
+        self._worker.submit(Event(o.me, "kill", act.reason, d.rule, operation=repair_id, code=Code.REPAIR))
+
+    def _accept_files(self, act: a.AcceptFiles, o: Observation, d: Decision) -> None:
+        self._volume.forget_progress()
+        self._memory.damage_accepted_at = o.now
 
     def _report(self, act: a.Report, o: Observation, d: Decision) -> None:
         self._memory.suspects |= {act.node}
@@ -242,9 +259,12 @@ class Executor:
         if confirmed != act.operation.id or self._clock.monotonic() - at > HESITATION_SECONDS:
             self._long("confirm", self._confirm, d, quiet=True)
             return
-        kept = self._volume.set_aside()
+        kept = self._move_data_aside(o)
         self._memory.begun(act.operation.id)
         self.event("rejoin", f"{d.reason}: {kept}", d.rule, operation=act.operation.id)
+
+    def _move_data_aside(self, o: Observation) -> Path:
+        return self._volume.set_aside(o.disk.damage.evidence if o.disk.damage is not None else "")
 
     def _confirm(self) -> None:
         found = self._store.read_operation()

@@ -8,13 +8,26 @@ from dataclasses import replace
 
 from rmqcluster.agent.act import Executor, Parts
 from rmqcluster.agent.conversion_watch import ConversionWatch
+from rmqcluster.agent.file_watch import FileWatch
 from rmqcluster.agent.memory import Memory, observe
 from rmqcluster.core import evidence as e
 from rmqcluster.core import repairs
 from rmqcluster.core.actions import ExitProcess
 from rmqcluster.core.certificates import TlsState
+from rmqcluster.core.disk import DiskHealth
 from rmqcluster.core.generations import while_running
-from rmqcluster.core.model import Announcement, BrokerPhase, Decision, Disk, Exit, Marker, Observation, Policy, Stage
+from rmqcluster.core.model import (
+    Announcement,
+    BrokerPhase,
+    BrokerState,
+    Decision,
+    Disk,
+    Exit,
+    Marker,
+    Observation,
+    Policy,
+    Stage,
+)
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues import notes as queue_notes
 from rmqcluster.core.queues import plugin_data, single_copies
@@ -23,6 +36,7 @@ from rmqcluster.core.remarks import QueueNote
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.rules import announcement as say
 from rmqcluster.rules.engine import Rule, decide
+from rmqcluster.rules.failing_disk import disk_unusable
 from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 
 
@@ -50,6 +64,8 @@ class Agent:
         self.sign_of_life: Callable[[str], None] = lambda _words: None  # until the first snapshot exists
         self.name_trouble: Callable[[], str] = lambda: ""
         self.tls_state: Callable[[], TlsState | None] = lambda: None
+        self.disk_health: Callable[[bool], DiskHealth | None] = lambda _is_broker_down: None
+        self.file_watch: FileWatch | None = None
         self.member_rules: tuple[Rule, ...] = MEMBER_RULES
         self.monitor_rules: tuple[Rule, ...] = MONITOR_RULES
 
@@ -130,12 +146,22 @@ class Agent:
             self._policy,
             self.memory,
             parts.clock.monotonic(),
-            self._read_disk(),
+            self._examine_disk(broker),
             broker,
             parts.worker.reading(),
             parts.prober.answers(broker.since),
             parts.long_acts.busy,
         )
+
+    def _examine_disk(self, broker: BrokerState) -> Disk:
+        """An unusable volume is not read: once it is unmounted, it would look blank."""
+        memory = self.memory
+        memory.disk_health = self.disk_health(broker.phase is BrokerPhase.DOWN)
+        is_unusable = memory.disk_health is not None and memory.disk_health.is_unusable
+        disk = self._disk if is_unusable and self._disk is not None else self._read_disk()
+        if self.file_watch is not None:
+            memory.files = self.file_watch.follow(None if is_unusable else disk, broker, memory.damage_accepted_at)
+        return disk
 
     def _read_disk(self) -> Disk:
         """The volume as it is, or as it was while it cannot be read under a running broker."""
@@ -150,7 +176,7 @@ class Agent:
     def _count(self, o: Observation) -> None:
         """Raise the generation while the broker serves; it is written before it is announced."""
         due = while_running(o, self.memory.counted_at) if e.membership_confirmed(o) else None
-        if due is not None:
+        if due is not None and not disk_unusable(o):
             try:
                 self._parts.volume.raise_generation(due)
                 self.memory.counted_at = o.now
@@ -203,6 +229,8 @@ class Agent:
         return o
 
     def _keep_marker(self, o: Observation, fresh: Marker) -> Observation:
+        if disk_unusable(o):
+            return o
         try:
             self._parts.volume.write_marker(fresh)
         except RmqclusterError as error:

@@ -14,12 +14,15 @@ from rmqcluster.core import model, repairs
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import EndOperation
 from rmqcluster.core.differences import stamp_wanted
+from rmqcluster.core.disk import DiskHealth, FileCheck
 from rmqcluster.core.founding_facts import BrokerContents, Founding
 from rmqcluster.core.generations import went_back
 from rmqcluster.core.model import BrokerPhase, BrokerState, Disk, Observation, Policy, StoreView, TablesCheck, View
 from rmqcluster.core.operations import KINDS, By, Operation, OperationKind
 from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.core.records import BrokerFacts, Counted, Counts, Histogram, Identity
+from rmqcluster.rules.damage import diagnose
+from rmqcluster.rules.failing_disk import fails_alone
 from rmqcluster.rules.founding import remembered
 from rmqcluster.rules.frozen import broker_frozen
 from rmqcluster.rules.lost_disks import was_never_committed
@@ -79,6 +82,10 @@ class Memory:
     observed_at: float = 0.0
     frozen_since: float | None = None
     smaller_side_since: float | None = None
+    fails_alone_since: float | None = None
+    disk_health: DiskHealth | None = None
+    files: FileCheck | None = field(default_factory=FileCheck)
+    damage_accepted_at: float | None = None
     drained: bool = False
     stop_prepared: bool = False
     hopeless_since: float = 0.0
@@ -242,6 +249,7 @@ def observe(
     if now - memory.observed_at > GAP_SECONDS:
         memory.frozen_since = None  # this process stood still too, so the broker had no chance to answer
         memory.smaller_side_since = None
+        memory.fails_alone_since = None
     memory.observed_at = now
     broker = _with_facts(broker, answers.provisioned if facts and is_newest else None)
     o = Observation(
@@ -300,11 +308,14 @@ def _conclude(memory: Memory, o: Observation) -> Observation:
     memory.founding = remembered(o)
     memory.frozen_since = (memory.frozen_since or o.now) if broker_frozen(o) else None
     memory.smaller_side_since = (memory.smaller_side_since or o.now) if side_looks_smaller(o) else None
+    memory.fails_alone_since = (memory.fails_alone_since or o.now) if fails_alone(o) else None
     for kind in repairs.cured(o):
         memory.forget_repair(kind)
     if e.strayed(o):
         memory.strayed = True
     elif e.stage(o) is model.Stage.MEMBER:
         memory.strayed = False
-    is_old = went_back(o) and not was_never_committed(o)
-    return replace(o, disk=replace(o.disk, went_back=True)) if is_old else o
+    if went_back(o) and not was_never_committed(o):
+        return replace(o, disk=replace(o.disk, went_back=True))
+    damage = diagnose(o)
+    return o if damage is None else replace(o, disk=replace(o.disk, damage=damage))

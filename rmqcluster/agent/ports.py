@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Protocol
 
 from rmqcluster.core.actions import StoreAction
+from rmqcluster.core.disk import FileCheck
 from rmqcluster.core.model import BrokerState, Disk, DiskReport, Lease, Marker, StoreView, View
 from rmqcluster.core.operations import Operation
 from rmqcluster.core.placement import Steps
@@ -61,8 +62,27 @@ class Volume(Protocol):
         """Delete the broker's data. Raises IdentityRefused when it is a member's."""
         ...
 
-    def set_aside(self) -> Path:
-        """Move the broker's data into a dated directory beside it, so that the disk is blank; returns its path."""
+    def set_aside(self, damage: str = "") -> Path:
+        """Move the broker's data into a dated directory beside it, so that the disk is blank; returns its path.
+
+        The volume remembers `damage`, if that is the reason.
+        """
+        ...
+
+    def forget_progress(self) -> None:
+        """Drop the record of how far the logs had got."""
+        ...
+
+
+class Files(Protocol):
+    """The broker's own files; slow. Raises OSError."""
+
+    def record(self) -> None:
+        """While the broker runs: note how far its logs have got."""
+        ...
+
+    def check(self, *, is_suspect: bool) -> FileCheck:
+        """While it is down: compare them with that note. `is_suspect`: a boot has complained of a file."""
         ...
 
 
@@ -74,6 +94,10 @@ class BrokerProcess(Protocol):
     def terminate(self) -> None: ...
 
     def kill(self) -> None: ...
+
+    def abort(self) -> None:
+        """Close its connections as far as it still answers, then kill it."""
+        ...
 
     def state(self) -> BrokerState: ...
 

@@ -1,6 +1,7 @@
 """Is this member alive, may clients connect to it, and why does it do what it does?"""
 
 from rmqcluster.api.answers import TEXT, Answer, Context, starting
+from rmqcluster.core.hosts import host_name
 from rmqcluster.core.model import BrokerPhase, Decision
 from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 from rmqcluster.rules.why_not import why_not
@@ -52,6 +53,8 @@ def _not_ready(context: Context) -> str:
     if snapshot is None or context.tick_age_seconds > LIVE_SECONDS:
         return "the loop is stuck" if snapshot else _starting_words(context)
     seen, decision = snapshot.observation, snapshot.decision
+    if seen.disk_health is not None and seen.disk_health.is_unusable:
+        return shown(f"{seen.disk_health} (host {host_name(seen.host or seen.me.partition('@')[2])})")
     if decision.held is not None:
         return f"held: {shown(str(decision.held))}"
     if seen.broker.phase is not BrokerPhase.READY:

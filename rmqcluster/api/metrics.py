@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 
 from rmqcluster import __version__
 from rmqcluster.api.exposition import Samples, Scrape, Value
+from rmqcluster.core.disk import DiskState
 from rmqcluster.core.model import BrokerPhase, Observation
 from rmqcluster.core.queues.facts import leaderless, short, stalled
 from rmqcluster.core.records import Counted, Snapshot
@@ -76,6 +77,15 @@ def _held(row: MemberStatus) -> bool | None:
     return None if row.drained is None else row.held is not None
 
 
+def _disks(status: Status) -> Samples:
+    return {
+        (row.node, row.host or "", row.disk_path or "", state.value): row.disk_state == state
+        for row in status.members
+        if row.disk_state is not None
+        for state in DiskState
+    }
+
+
 def _warnings(report: WorkloadReport | None) -> Samples:
     return {(kind.value,): report.count(kind) for kind in WarningKind} if report else {}
 
@@ -96,6 +106,11 @@ def _alarm_forecasts(report: WorkloadReport | None) -> Samples:
 TICK = ("rmqcluster_loop_tick_age_seconds", "Age of the loop's last tick.")
 VERDICT = ("rmqcluster_verdict", "1 for the current verdict on the cluster.")
 OPERATION = ("rmqcluster_operation_seconds_left", "Until the deadline of that operation.")
+DISKS = (
+    "rmqcluster_member_disk_state",
+    "1 for how its data volume takes synced writes: ok, slow, hanging or failed.",
+    ("node", "host", "path", "state"),
+)
 BUILD = ("rmqcluster_build_info", "1 for the version of rmqcluster.")
 REFUSALS = ("rmqcluster_refusals_total", "Operations that this member refused, by the rule that decided.")
 REDIS = ("rmqcluster_redis_read_seconds", "How long Redis took to answer a reading of the whole state.")
@@ -187,6 +202,7 @@ def metrics_text(status: Status | None, snapshot: Snapshot | None, tick_age_seco
             scrape.labelled(*OPERATION, "kind", {status.operation.kind: status.operation.seconds_left})
         for name, text, read in OF_MEMBERS:
             scrape.labelled(name, text, "node", {row.node: read(row) for row in status.members})
+        scrape.with_labels(*DISKS, _disks(status))
         for name, text, labels, of_workload in OF_WORKLOAD:
             scrape.with_labels(name, text, labels, of_workload(status.workload))
     if status is not None and snapshot is not None:

@@ -154,7 +154,12 @@ def confirm(confirmation: Confirmation, options: RunOptions) -> None:
         if set(names) != confirmation.expected:
             raise OperationRefused(confirmation.refusal)
     elif not options.yes:
-        questions.confirm(confirmation.text, err=True)
+        try:
+            questions.confirm(confirmation.text, err=True)
+        except click.Abort as abort:
+            if isinstance(abort.__context__, EOFError) and not confirmation.refusal_for_yes:
+                say("\nno answer could be read; in a script, confirm with --yes", err=True)
+            raise
     elif confirmation.refusal_for_yes:
         raise OperationRefused(confirmation.refusal_for_yes)
 

@@ -145,12 +145,12 @@ def rejoin(view: StoreView, node: str) -> str | None:
 
 
 def accept(view: StoreView, node: str) -> str | None:
-    """Only a member that is held for its old disk and may be accepted: one that can be replaced never votes."""
+    """Only a member that is held for an old disk or damaged files: one that is replaced by itself never votes."""
     said = view.announcements.get(node)
     if said is None:
         return f"the supervisor of {node} is not heard: it could not carry this out"
-    if said.held is None or said.held.kind not in (HoldKind.OLD_COPY, HoldKind.ROLLBACK):
-        return f"{node} is not held for an old disk ({said.held or 'it is not held'})"
+    if said.held is None or said.held.kind not in (HoldKind.OLD_COPY, HoldKind.ROLLBACK, HoldKind.DAMAGED):
+        return f"{node} is not held for an old disk or for damaged files ({said.held or 'it is not held'})"
     return None
 
 
@@ -164,6 +164,8 @@ def recover(view: StoreView, verdict: Verdict, node: str) -> str | None:
     said = view.announcements.get(node)
     if said is None:
         return f"the supervisor of {node} is not heard: it could not carry this out"
+    if said.damage:
+        return f"the files of {node} are damaged: name another member, or accept them first. See: {STATUS}"
     if said.disk not in m.DATA:
         return f"{node} has no data ({said.disk}): name the member whose disk is to be kept"
     disks = {n for n in said.listed if (a := view.announcements.get(n)) is not None and a.disk in m.DATA} | {node}

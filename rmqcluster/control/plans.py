@@ -11,7 +11,7 @@ from rmqcluster.control.request import OperationRequest
 from rmqcluster.core.model import StoreView
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.restores import rollback
-from rmqcluster.status.format import name, names
+from rmqcluster.status.format import name, names, shown
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +56,12 @@ def accept(view: StoreView, node: str, lost: tuple[str, ...]) -> Plan:
     named, back = {resolve(one, members.known(view)) for one in lost}, rollback(view, node)
     request = OperationRequest(OperationKind.ACCEPT, node, consent=True, lost=back.given_up if back else None)
     refusal = guards.accept(view, node)
+    if (said := view.announcements.get(node)) is not None and said.damage:
+        follows = (
+            f"{name(node)} boots with DAMAGED FILES: {shown(said.damage)}. It votes as if it had lost nothing.",
+            "Confirmed messages may then be lost on ALL members, unless all others are running and have caught up.",
+        )
+        return Plan(request, refusal or ("--lost is only for old copies of disks" if named else None), follows)
     if back is None:
         follows = (
             f"{name(node)} continues with an OLD COPY of its disk. Messages confirmed after the copy may be lost,",

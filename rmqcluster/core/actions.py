@@ -217,7 +217,7 @@ class GiveUpDisks:
 class StartBroker:
     """Write the generated configuration and boot.
 
-    `fresh` empties a disposable disk first; a member's is never emptied, and an old copy of one is moved aside.
+    `fresh` empties a disposable disk first; a member's is never emptied, and old or damaged data is moved aside.
     """
 
     purpose: Purpose
@@ -237,6 +237,18 @@ class StopBroker:
 @dataclass(frozen=True, slots=True)
 class KillBroker:
     reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class AbortBroker:
+    """Close the broker's connections, then kill it: a process that waits for its disk would keep them open."""
+
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class AcceptFiles:
+    """Drop the evidence against the broker's files, so that it boots with them as they are."""
 
 
 @dataclass(frozen=True, slots=True)

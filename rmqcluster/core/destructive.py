@@ -14,7 +14,7 @@ def is_destructive(action: object, o: Observation) -> bool:
     """
     if isinstance(action, a.StartBroker):
         return action.fresh and o.disk.has_data
-    if isinstance(action, a.StopBroker | a.KillBroker):
+    if isinstance(action, a.StopBroker | a.KillBroker | a.AbortBroker):
         proven = o.disk.marker is not None and o.disk.marker.stage is Stage.MEMBER
         stops = o.stop_asked_at is not None or o.broker.phase is BrokerPhase.STOPPING
         return not stops and (proven or o.disk.marker is None) and o.disk.has_data

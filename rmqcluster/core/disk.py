@@ -3,6 +3,10 @@
 from dataclasses import dataclass
 from enum import StrEnum
 
+HANG_SECONDS = 10.0  # of one probe
+SLOW_SECONDS = 0.5  # of several probes in a row
+SUSPECT_DAYS = 7  # after a rebuild for damage, during which new damage points to the hardware
+
 
 class Stage(StrEnum):
     """How far the data on a volume has come; written to the marker before the step it names."""
@@ -19,8 +23,56 @@ class DiskKind(StrEnum):
     UNCOMMITTED = "uncommitted"  # broker data of a founding or join that was never proven
     DATA = "data"  # a member's data
     UNMARKED = "unmarked"  # broker data that we did not make: adopt, never reset
-    AMNESIC = "amnesic"  # the marker says member, the broker data is gone, or is an old copy
+    AMNESIC = "amnesic"  # the marker says member, the broker data is gone, an old copy, or damaged
     RENAMED = "renamed"  # nothing of this node name, but data or a member's marker of another one
+
+
+class DiskState(StrEnum):
+    """How a volume takes synced writes. The values are announced."""
+
+    OK = "ok"
+    SLOW = "slow"
+    HANGING = "hanging"
+    FAILED = "failed"
+
+
+WORKING_STATES = (DiskState.OK, DiskState.SLOW)
+
+
+@dataclass(frozen=True, slots=True)
+class DiskHealth:
+    """What the probes of a volume have shown."""
+
+    state: str  # a `DiskState`, possibly of a later release
+    path: str
+    error: str = ""
+
+    @property
+    def is_unusable(self) -> bool:
+        return self.state not in WORKING_STATES
+
+    def __str__(self) -> str:
+        symptoms: dict[str, str] = {
+            DiskState.SLOW: f"is slow: each synced write takes over {SLOW_SECONDS:g} s",
+            DiskState.HANGING: f"hangs: a write has waited for over {HANG_SECONDS:g} s",
+            DiskState.FAILED: f"fails: {self.error or 'writes return errors'}",
+        }
+        return f"the disk of {self.path} {symptoms.get(self.state, f'is {self.state}')}"
+
+
+@dataclass(frozen=True, slots=True)
+class FileCheck:
+    """What the check before a boot has found. What a rebuild depends on is read only if one may follow."""
+
+    loss: str = ""  # which file no longer has what was synced to it
+    has_room: bool | None = None
+    was_rebuilt_lately: bool | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Damage:
+    evidence: str
+    obstacle: str = ""  # why the member does not offer itself for a rebuild
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,10 +107,16 @@ class Disk:
     went_back: bool = False  # another disk remembers this one newer: it is an old copy
     others: tuple[str, ...] = ()  # node names that this volume belongs to, when it holds nothing of mine
     flags: frozenset[str] | None = None  # RabbitMQ's enabled feature flags; None unknown
+    damage: Damage | None = None
+
+    @property
+    def is_given_up(self) -> bool:
+        """Does its data count as lost, although it is there? It is moved aside when the node joins again."""
+        return self.went_back or (self.damage is not None and not self.damage.obstacle)
 
     @property
     def kind(self) -> DiskKind:
-        if self.went_back:
+        if self.is_given_up:
             return DiskKind.AMNESIC
         proven = self.marker is not None and self.marker.stage is Stage.MEMBER
         if self.has_data:

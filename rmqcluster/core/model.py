@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 
 from rmqcluster.core.certificates import TlsState
 from rmqcluster.core.disk import Disk as Disk
+from rmqcluster.core.disk import DiskHealth, FileCheck
 from rmqcluster.core.disk import DiskKind as DiskKind
 from rmqcluster.core.disk import DiskReport as DiskReport
 from rmqcluster.core.disk import Marker as Marker
@@ -22,7 +23,7 @@ from rmqcluster.core.founding_facts import Founding
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.core.queues.plugin_data import PluginData
-from rmqcluster.core.queues.single_copies import SingleCopies
+from rmqcluster.core.queues.single_copies import OnlyCopies, SingleCopies
 from rmqcluster.core.remarks import Blocker, Code, Hold, QueueNote
 
 T = TypeVar("T")
@@ -135,7 +136,10 @@ class Announcement:
     single_copies: SingleCopies | None = None  # of the lease holder. No note: older releases would be degraded by it
     plugin_data: PluginData | None = None  # of the lease holder, likewise
     seen_cluster_id: str | None = None  # a committed cluster that it has met, unless it has a member's data
-    cannot_boot: bool = False  # its broker keeps exiting with a member's data, which it moves aside if it is replaced
+    cannot_boot: bool = False  # its broker cannot run with a member's data, which it moves aside if it is replaced
+    only_copies: tuple[OnlyCopies, ...] = ()  # of the lease holder, for each member that `replace` accepts
+    damage: str = ""  # the evidence that its files are damaged
+    disk_health: DiskHealth | None = None
 
     @property
     def has_identity(self) -> bool:
@@ -225,6 +229,7 @@ class Exit:
     reason: str
     configuration: bool = False  # will fail the same way until a file changes
     at: float = 0.0
+    damage: str = ""  # which of its own files a boot could not make sense of
 
 
 @dataclass(frozen=True, slots=True)
@@ -291,6 +296,10 @@ class Observation(_Answered):
     probe_failed: bool = False  # the last request to my own broker got no answer
     frozen_since: float | None = None  # since when every tick has found my broker frozen
     smaller_side_since: float | None = None  # the same of my broker on the smaller side of a partition
+    fails_alone_since: float | None = None  # the same of my disk being unusable while a majority's are sound
+    disk_health: DiskHealth | None = None
+    files: FileCheck | None = field(default_factory=FileCheck)  # None: not checked since the broker's exit
+    damage_accepted_at: float | None = None  # when the operator last chose to boot with my files as they are
     peer_views: Mapping[str, View] = field(default_factory=dict)  # asked of peers directly, when Redis is silent
     peer_disks: Mapping[str, DiskReport] = field(default_factory=dict)  # the same of their supervisors
     silence: Silence | None = None  # of the members that the operator gave up; None: not asked yet, or not possible

@@ -121,7 +121,7 @@ KINDS = {
     OperationKind.RECOVER: Kind(
         By.SUBJECT, "a member continues alone after the majority was lost", 2 * GROW_SECONDS, destructive=True
     ),
-    OperationKind.ACCEPT: Kind(By.SUBJECT, "an old copy of a disk is accepted", destructive=True),
+    OperationKind.ACCEPT: Kind(By.SUBJECT, "an old or damaged disk is accepted", destructive=True),
     OperationKind.RETIRE: Kind(By.SERVING, "a member leaves for good", 3 * RELOCATE_SECONDS, destructive=True),
     OperationKind.SPREAD: Kind(By.MONITOR, "replicas are spread over the members", 2 * RELOCATE_SECONDS),
     OperationKind.ADOPT: Kind(By.MONITOR, "the cluster is adopted", 60.0),

@@ -18,6 +18,8 @@ UNRESPONSIVE = "unresponsive"  # shown for any other member whose broker does no
 EXITING = "exiting"  # state of a member whose broker shuts down before it has booted
 REPLACING = "replacing"  # state of a member that keeps its broker down until its old membership is forgotten
 OLD_DISK = "old disk"  # state of a member that waits to be replaced, as its data is an old copy
+DAMAGED = "damaged"  # the same, as its files are damaged
+DISK_FAILED = "disk failed"  # state of a member whose disk hangs, or answers with errors
 LoggedAction = a.StartOperation | a.EndOperation | a.SetMaster | a.StartOver
 
 

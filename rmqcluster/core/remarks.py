@@ -18,6 +18,7 @@ class HoldKind(StrEnum):
     FORGOTTEN = auto()  # it retired, or its peers no longer list it: it may rejoin
     OLD_COPY = auto()  # of its disk, which may be accepted
     ROLLBACK = auto()  # the same, and the old copies would outvote a newer disk
+    DAMAGED = auto()  # its files, which may be accepted as they are
 
 
 class BlockerKind(StrEnum):

@@ -173,10 +173,18 @@ def replacement_blocker(o: Observation, node: str) -> Blocker | None:
     if may_return := disk_may_return(o, node, e.others(o).get(node)):
         return Blocker(node, may_return)
     dying = q.lost_with(o.queues, node)
+    if dying and damage_of(o, node):
+        return Blocker(node, f"only its disk holds {listed(dying)}")
     if dying:
         lost = "the newest copy may be on another volume" if g.is_current(o, node) is False else MISSING_MOUNT
         return Blocker(node, f"{lost}, and only its old disk holds {listed(dying)}")
     return _endangered(o, o.queues, node)
+
+
+def damage_of(o: Observation, node: str) -> str:
+    """The evidence that another member announces against its own files."""
+    announced = e.others(o).get(node)
+    return announced.damage if announced is not None else ""
 
 
 def disk_may_return(o: Observation, node: str, announced: Announcement | None) -> str:

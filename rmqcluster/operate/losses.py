@@ -3,6 +3,7 @@
 The management API shows only a part: our account sees the virtual hosts that were provisioned, streams do not
 report their replicas without statistics, and a quorum queue whose only replica is down is neither listed nor counted
 (measured on 3.10.8). So this list is never called complete; the executor of the operation checks every queue.
+For a member that can be replaced, the lease holder announces the complete answer from its inspection.
 """
 
 from collections.abc import Mapping
@@ -16,6 +17,7 @@ from rmqcluster.core.placement import classic_queues_on
 from rmqcluster.core.queues import plugin_data
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.queues.plugin_data import PluginData
+from rmqcluster.core.queues.single_copies import OnlyCopies
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.broker_choice import read_api
@@ -50,6 +52,8 @@ def losses(session: Session, view: StoreView, gone: frozenset[str]) -> Losses:
     if tables:
         known += (in_full(f"Data of plugins that is LOST, its only copy is there: {plugin_data.in_words(tables)}."),)
     of_plugins = tuple(table.label for table in tables if table.in_mnesia)
+    if inspected := _inspected(view, gone):
+        return Losses((*inspected.labels, *of_plugins), (*known, _in_words(inspected)))
     try:
         answers = [ask_a_broker(session, view, path, READ_SECONDS, without=gone) for path in LISTS]
         rows = {(row["vhost"], row["name"]): row for answer in reversed(answers) for row in queue_rows(answer)}
@@ -60,6 +64,20 @@ def losses(session: Session, view: StoreView, gone: frozenset[str]) -> Losses:
     found = f"Queues that are LOST, their only copy is there ({len(dying)}): {names}." if dying else NONE_SEEN
     unread = () if _announced_plugin_data(view) else (PLUGINS_UNSEEN,)
     return Losses((*dying, *of_plugins), (*known, found, UNSEEN, *unread))
+
+
+def _inspected(view: StoreView, gone: frozenset[str]) -> OnlyCopies | None:
+    holder = view.announcements.get(view.lease.node) if view.lease is not None else None
+    return next((copies for copies in (holder.only_copies if holder else ()) if gone == {copies.node}), None)
+
+
+def _in_words(copies: OnlyCopies) -> str:
+    if not copies.count:
+        return "No durable queue or stream of any virtual host has its only copy there."
+    more = ", ..." if copies.count > len(copies.labels) else ""
+    return in_full(
+        f"Queues that are LOST, their only copy is there ({copies.count}): {', '.join(copies.labels)}{more}."
+    )
 
 
 def plugin_refusal(session: Session, view: StoreView, leaving: frozenset[str]) -> str:

@@ -22,6 +22,7 @@ from rmqcluster.config import parse
 from rmqcluster.config.settings import Settings
 from rmqcluster.core import older_releases
 from rmqcluster.core.certificates import TlsState
+from rmqcluster.core.disk import DiskHealth
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.core.records import FROZEN, UNRESPONSIVE, Past
 from rmqcluster.core.workload.report import WorkloadReport
@@ -246,8 +247,10 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
     days = (_part(row, name, int) for name in ("certificate_days", "ca_days", "public_certificate_days"))
     runs, is_silent = _part(row, "running", bool), row.get("state") in (UNRESPONSIVE, FROZEN)
     held = _part(row, "held", str)
+    disk_state = _part(row, "disk_state", str)
     return Announcement(
         node=node,
+        disk_health=DiskHealth(disk_state, _part(row, "disk_path", str) or "its volume") if disk_state else None,
         instance="",
         disk=DiskKind.DATA,  # not reported; a disk only counts as lost when its own supervisor says so
         broker=BrokerPhase.DOWN if runs is False and not is_silent else BrokerPhase.READY,

@@ -14,6 +14,7 @@ import signal
 import socket
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
@@ -64,6 +65,7 @@ class DirectoryLock:
         self._path = directory / FILE_NAME
         self._instance = instance
         self._descriptor: int | None = None
+        self._is_suspended = False
         self.predecessor: Holder | None = None  # who held it before; proven dead once the lock is ours
 
     def acquire(
@@ -124,6 +126,24 @@ class DirectoryLock:
         if self._descriptor is not None:
             os.close(self._descriptor)
             self._descriptor = None
+
+    def suspend(self) -> None:
+        """Let go of a volume that has failed, while no broker runs."""
+        self._is_suspended = True
+        with suppress(OSError):  # the descriptor is closed all the same
+            self.close()
+        self._descriptor = None
+
+    def resume(self) -> None:
+        """Take a suspended lock again. Raises OSError if that is not possible."""
+        if not self._is_suspended:
+            return
+        try:
+            self._is_suspended = not self._try()
+        except ConfigurationError as error:
+            raise OSError(str(error)) from error
+        if self._is_suspended:
+            raise OSError(f"it works again, but is in use by {read_holder(self._path) or 'an unknown process'}")
 
     def _try(self) -> bool:
         try:

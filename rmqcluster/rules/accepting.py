@@ -3,7 +3,7 @@
 from rmqcluster.commands import STATUS
 from rmqcluster.core import evidence as e
 from rmqcluster.core import generations as g
-from rmqcluster.core.actions import EndOperation, GiveUpDisks, RaiseGeneration
+from rmqcluster.core.actions import AcceptFiles, EndOperation, GiveUpDisks, RaiseGeneration
 from rmqcluster.core.model import BrokerPhase, DiskKind, Observation
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.rules.engine import Outcome, Rule, section
@@ -61,13 +61,18 @@ def wait_for_others(o: Observation) -> Outcome:
 
 
 def accept(o: Observation) -> Outcome:
+    if o.disk.damage is not None and accepting(o):
+        text = f"{o.me} boots with its files as they are. Follow it with: {STATUS}"
+        return Outcome((AcceptFiles(), EndOperation(under_way(o), "done", text)), text, "starting")
     text = f"{o.me} continues with its present disk: the newer one is given up"
     if lost := ", ".join(sorted(_given_up(o))):
         text = f"the old copies boot, then {lost} is replaced. Follow it with: {STATUS}"
     # A given-up member that is away may remember more of this disk than all who are heard.
     generation = _above_all(o, o.me) if lost else 1 + max(o.disk.generation or 0, g.newest(o, o.me) or 0)
     end = (EndOperation(under_way(o), "done", text),) if accepting(o) else ()
-    return Outcome((RaiseGeneration(generation), *end), text, "starting")
+    # In a copy of a running member's volume, the record of progress may be newer than the logs.
+    files = (AcceptFiles(),) if o.files is not None and o.files.loss else ()
+    return Outcome((*files, RaiseGeneration(generation), *end), text, "starting")
 
 
 # fmt: off
@@ -78,5 +83,5 @@ RULES = (
         Rule(226, (rolling_back, others_awaited), wait_for_others, "no copy boots while a given-up disk can vote"),
         Rule(228, (rolling_back,), accept, "the operator chose to go back to the old copies"),
     ),
-    Rule(232, (accepting,), accept, "the operator gave up the newer disk"),
+    Rule(232, (accepting,), accept, "the operator gave up the newer disk, or what the damaged files have lost"),
 )

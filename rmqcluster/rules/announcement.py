@@ -22,7 +22,8 @@ from rmqcluster.core.model import (
     View,
 )
 from rmqcluster.core.operations import JOINS, Operation, OperationKind
-from rmqcluster.core.records import FROZEN, NO_MAJORITY, STOPPING, Heartbeat, Identity
+from rmqcluster.core.queues.single_copies import OnlyCopies, only_on
+from rmqcluster.core.records import DAMAGED, DISK_FAILED, FROZEN, NO_MAJORITY, STOPPING, Heartbeat, Identity
 from rmqcluster.core.remarks import Blocker, BlockerKind, Code, QueueNote
 from rmqcluster.rules.frozen import seconds_until_restart
 from rmqcluster.rules.lost_disks import founded_under_known_name
@@ -34,7 +35,7 @@ AGE_STEP_SECONDS = 10
 Pairs = tuple[tuple[str, str], ...]
 Held = tuple[Operation, float]  # an operation, and when it is overdue
 STALLED_SECONDS = 60.0
-EXPLAINED = (STOPPING, NO_MAJORITY, "twin")  # states for which the status has its own advice
+EXPLAINED = (STOPPING, NO_MAJORITY, DAMAGED, DISK_FAILED, "twin")  # states for which the status has its own advice
 
 
 def announcement(
@@ -70,8 +71,11 @@ def announcement(
         hosts=tuple(f"{node} {host}" for node, host in marker.hosts) if marker else (),
         trouble=trouble,
         crash_loop=_is_crash_loop(o, decision),
-        cannot_boot=_is_crash_loop(o, decision) and has_member_data(o) and not broker_ready(o),
+        cannot_boot=_cannot_boot(o, decision),
+        damage=o.disk.damage.evidence if o.disk.damage is not None else "",
+        disk_health=o.disk_health,
         findings=tuple(u.replacement_blocker(o, n) or Blocker(n, kind=BlockerKind.NOTHING) for n in wiped),
+        only_copies=_only_copies(o, wiped) if coordinator else (),
         whole=fully_replicated_with(o),
         generation=o.disk.generation,
         generations=marker.generations if marker else (),
@@ -83,6 +87,13 @@ def announcement(
         answers=_answers(o),
         seen_cluster_id=None if o.disk.kind is DiskKind.DATA else o.seen_cluster_id,
     )
+
+
+def _only_copies(o: Observation, wiped: Iterable[str]) -> tuple[OnlyCopies, ...]:
+    if o.queues is None or not u.is_current(o):
+        return ()
+    unbootable = (node for node, said in e.others(o).items() if said.cannot_boot)
+    return tuple(only_on(o.queues, node) for node in sorted({*wiped, *unbootable}))
 
 
 def _answers(o: Observation) -> bool | None:
@@ -121,7 +132,12 @@ def fully_replicated_with(o: Observation) -> frozenset[str]:
 
 
 def _is_crash_loop(o: Observation, decision: Decision) -> bool:
-    return decision.state != FROZEN and len(o.broker.exits) > 1
+    return decision.state not in (FROZEN, DISK_FAILED) and o.disk.damage is None and len(o.broker.exits) > 1
+
+
+def _cannot_boot(o: Observation, decision: Decision) -> bool:
+    is_down_for_good = o.disk.damage is not None or _is_crash_loop(o, decision)
+    return is_down_for_good and has_member_data(o) and not broker_ready(o)
 
 
 def troubles(o: Observation, decision: Decision, known: Iterable[str]) -> str:

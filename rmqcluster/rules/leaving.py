@@ -8,6 +8,7 @@ from rmqcluster.core.records import EXITING
 from rmqcluster.core.remarks import Code
 from rmqcluster.errors import ExitCode
 from rmqcluster.rules.engine import Outcome, Rule, section
+from rmqcluster.rules.failing_disk import disk_unusable, wait_for_disk
 from rmqcluster.rules.shared import AGAIN_SECONDS, ask, broker_down, broker_ready, no_operation, perform
 
 LAST_WORDS_SECONDS = 0.5  # of the stop budget, for the supervisor itself
@@ -46,7 +47,8 @@ def broker_ended(o: Observation) -> bool:
 
 
 def stops_too_long(o: Observation) -> bool:
-    return o.waited(o.broker.since, STOPPING_SECONDS)
+    """One that waits for its disk would outlive SIGKILL."""
+    return o.waited(o.broker.since, STOPPING_SECONDS) and not disk_unusable(o)
 
 
 def stop_is_granted(o: Observation) -> bool:
@@ -84,6 +86,8 @@ def wait_for_stop(o: Observation) -> Outcome:
 
 
 def wait_for_exit(o: Observation) -> Outcome:
+    if disk_unusable(o):
+        return wait_for_disk(o)
     return Outcome(state="stopping" if o.broker.was_ready else EXITING)
 
 

@@ -87,7 +87,7 @@ def hold_lost_disk(o: Observation) -> Outcome:
         what = _old_disk(o)
         if o.store is None:
             return Outcome(text=f"{what}waits for Redis, to be replaced", state=OLD_DISK)
-        if not serves and _majority_boots(o):
+        if not serves and majority_boots(o):
             return Outcome(text=f"{what}waits for the other members to serve, to be replaced", state=OLD_DISK)
         if not serves:
             return hold_old_disk(o)
@@ -106,7 +106,7 @@ def hold_lost_disk(o: Observation) -> Outcome:
     return holding(f"{what}Nothing was done: {found.what}", do)
 
 
-def _majority_boots(o: Observation) -> bool:
+def majority_boots(o: Observation) -> bool:
     up = [a for a in e.others(o).values() if a.disk is DiskKind.DATA and a.broker is not BrokerPhase.DOWN]
     return len(up) >= o.policy.majority
 

@@ -197,7 +197,9 @@ def _begin(o: Observation, kind: OperationKind, subject: str, why: str) -> Start
 
 def replace(o: Observation) -> Outcome:
     node = next(n for n in u.wiped(o) if not u.replacement_blocker(o, n))
-    text = f"{node} lost its disk on the same host, and every queue keeps a majority without it: it is replaced"
+    damage = u.damage_of(o, node)
+    cause = f"has damaged files ({damage})" if damage else "lost its disk on the same host"
+    text = f"{node} {cause}, and every queue keeps a majority without it: it is replaced"
     return Outcome((_begin(o, OperationKind.REPLACE, node, text),), text)
 
 

@@ -11,6 +11,7 @@ from rmqcluster.core.operations import KINDS, LATE, By, OperationKind, in_words
 from rmqcluster.core.queues.helpers import helpers
 from rmqcluster.core.remarks import Code
 from rmqcluster.rules.engine import Outcome, Rule, section
+from rmqcluster.rules.failing_disk import disk_unusable
 from rmqcluster.rules.shared import (
     candidates,
     idle,
@@ -32,8 +33,8 @@ WITHOUT_DATA = (DiskKind.BLANK, DiskKind.AMNESIC, DiskKind.UNCOMMITTED)
 
 
 def cannot_act(o: Observation) -> bool:
-    """Not proven, not registered, in a minority, or too few members have registered again."""
-    if o.store is None or o.view is None or not o.view.sees_majority():
+    """Not proven, not registered, in a minority, without a disk, or too few members have registered again."""
+    if o.store is None or o.view is None or not o.view.sees_majority() or disk_unusable(o):
         return True
     if len(u.live_members(o)) < e.alive_needed(o):
         return True
@@ -179,6 +180,8 @@ def epoch_not_on_disk(o: Observation) -> bool:
 
 
 def release(o: Observation) -> Outcome:
+    if disk_unusable(o):
+        return Outcome((ReleaseLease(str(o.disk_health)),), str(o.disk_health))
     stopping = o.stop_asked_at is not None
     why = "this member stops" if stopping else "my broker does not see a majority, or I am not a proven member"
     return Outcome((ReleaseLease(why, minority=not stopping),), why)
@@ -260,6 +263,8 @@ def complete_join(o: Observation) -> Outcome:
     operation = under_way(o)
     replicas = "some replicas are withheld: see status" if u.withholds_replicas(o) else "every queue has its replicas"
     text = f"{operation.subject} is a member and {replicas}"
+    if operation.kind is OperationKind.REPLACE and not operation.consent and operation.why:
+        return Outcome((EndOperation(operation, "done", f"{operation.why}. Now {text}", code=Code.REPAIR),), text)
     return Outcome((EndOperation(operation, "done", text),), text)
 
 

@@ -24,6 +24,8 @@ from rmqcluster.agent.act import Parts
 from rmqcluster.agent.agent import Agent
 from rmqcluster.agent.budget import StopBudget
 from rmqcluster.agent.certificate_watch import CertificateWatch
+from rmqcluster.agent.disk_probe import DiskProbe
+from rmqcluster.agent.file_watch import FileWatch
 from rmqcluster.agent.journal import Journal
 from rmqcluster.agent.keeper import Keeper, finisher, forwarder, heir
 from rmqcluster.agent.name_check import NameCheck
@@ -31,6 +33,7 @@ from rmqcluster.agent.prober import Prober
 from rmqcluster.agent.store_worker import StoreWorker
 from rmqcluster.agent.supervisor import Supervisor
 from rmqcluster.agent.threads import LongActRunner, Stepper
+from rmqcluster.agent.timed_volume import TimedVolume
 from rmqcluster.agent.watcher import LISTEN_SECONDS, ExpiryWatcher, Watcher
 from rmqcluster.agent.workload_watch import WorkloadWatch
 from rmqcluster.api.lookups import Ask, lookups
@@ -45,6 +48,7 @@ from rmqcluster.broker.conf.env import tool_environment
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.broker.node.boot import RabbitProcess
 from rmqcluster.broker.node.ctl import Ctl
+from rmqcluster.broker.node.file_check import FileChecker
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.broker.workload.sampler import Sampler
@@ -217,12 +221,14 @@ def _run(site: Site, python: Interpreter) -> int:
         forward=site.journal.broker_line,
         notify_socket=str(site.notify.path),
         on_membership_hint=lambda: prober.wake(),
+        close_sockets=ctl.close_sockets,
     )
-    parts = Parts(store, worker, prober, site.volume, broker, commands, long_acts, site.journal, time)
+    volume = TimedVolume(site.volume, settings.paths.mnesia_base)
+    parts = Parts(store, worker, prober, volume, broker, commands, long_acts, site.journal, time)
     agent = Agent(_identity(site, commands), policy, parts)
     commands.members = lambda: member_files(agent.snapshot.observation) if agent.snapshot else MemberFiles()
     watcher = Watcher(store, lambda: worker.wake())
-    steppers = _steppers(site, store, worker, prober, watcher)
+    steppers = _steppers(site, store, worker, prober, watcher) + _disk_steppers(site, agent)
     names = NameCheck(lambda: agent.snapshot)
     agent.name_trouble = names.trouble
     steppers.append(Stepper("names", names.step, site.journal))
@@ -251,6 +257,18 @@ def _run(site: Site, python: Interpreter) -> int:
         agent, broker, site.children, site.wakeup, site.notify, worker, steppers, site.journal, budget
     )
     return supervisor.run()
+
+
+def _disk_steppers(site: Site, agent: Agent) -> list[Stepper]:
+    """Two threads, since a long check of the files must not pass for a disk that hangs."""
+    probe = DiskProbe(site.settings.paths.mnesia_base, site.volume.state_dir, site.lock, time)
+    files = FileWatch(FileChecker(site.volume), site.journal)
+    checking = Stepper("files", files.step, site.journal)
+    files.wake = checking.wake
+    files.on_answer = site.wakeup.wake
+    agent.disk_health = probe.health
+    agent.file_watch = files
+    return [Stepper("disk", probe.step, site.journal), checking]
 
 
 def _workload_watch(site: Site, agent: Agent, ctl: Ctl, store: RedisStore) -> WorkloadWatch:

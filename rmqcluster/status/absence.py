@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from rmqcluster.commands import Advice, Command
 from rmqcluster.core.model import BrokerPhase, DiskKind
 from rmqcluster.core.older_releases import seems_silent
-from rmqcluster.core.records import EXITING, FROZEN, NO_MAJORITY, STOPPING
+from rmqcluster.core.records import DISK_FAILED, EXITING, FROZEN, NO_MAJORITY, STOPPING
 from rmqcluster.core.remarks import Hold, HoldKind
 from rmqcluster.status.causes import fix_of
 from rmqcluster.status.format import duration, in_full, name, names
@@ -66,7 +66,7 @@ def unresponsive(picture: Picture) -> Iterator[Note]:
     """Brokers that have booted and no longer answer their own supervisor."""
     for member in picture.members:
         node, said = member.node, picture.said(member.node)
-        if said is None or member.held is not None:
+        if said is None or member.held is not None or member.has_failed_disk:
             continue
         if said.state == FROZEN:
             due = said.restart_seconds
@@ -167,7 +167,7 @@ def absent(picture: Picture) -> Iterator[Note]:
         if picture.is_wiped(member.node) or picture.is_replaced(member.node):
             continue  # reported as a blank disk
         said = picture.said(member.node)
-        if said is not None and (said.state == FROZEN or said.answers is False):
+        if said is not None and (said.state in (FROZEN, DISK_FAILED) or said.answers is False):
             continue
         if not member.running and (picture.failure(member.node) or _retries(picture, member.node)):
             continue  # reported with its cause

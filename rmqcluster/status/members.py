@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import replace
 
-from rmqcluster.core.hosts import own_address
+from rmqcluster.core.hosts import host_name, own_address
 from rmqcluster.core.model import Announcement, BrokerPhase, Policy, View
 from rmqcluster.core.records import FROZEN, STOPPING, UNRESPONSIVE
 from rmqcluster.core.remarks import Hold
@@ -78,6 +78,7 @@ def _describe_member(node: str, sources: Sources, views: Mapping[str, View]) -> 
     mutual = False if running is False else membership_confirmed(node, sources.policy, views)
     if running is not False and said is not None and said.mutual is not None and node not in sources.views:
         mutual = said.mutual
+    disk = said.disk_health if said else None
     return MemberStatus(
         node=name(node),
         role="master" if store is not None and store.master == node else "member",
@@ -96,6 +97,9 @@ def _describe_member(node: str, sources: Sources, views: Mapping[str, View]) -> 
         certificate_days=tls.certificate_days if tls else None,
         ca_days=tls.ca_days if tls else None,
         public_certificate_days=tls.public_certificate_days if tls else None,
+        disk_state=_optional(disk.state if disk else None),
+        disk_path=_optional(disk.path if disk else None),
+        host=_optional(host_name(said.host) if said and said.host else None),
     )
 
 

@@ -11,6 +11,7 @@ from dataclasses import asdict, dataclass, field
 from enum import StrEnum
 
 from rmqcluster.commands import PLAIN, Command, Here, Shell
+from rmqcluster.core.disk import WORKING_STATES
 from rmqcluster.core.model import Announcement, Policy, StoreView, View
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues.single_copies import SingleCopies
@@ -86,11 +87,18 @@ class MemberStatus:
     certificate_days: int | None = None  # whole days left
     ca_days: int | None = None
     public_certificate_days: int | None = None
+    disk_state: str | None = None  # a `DiskState`
+    disk_path: str | None = None
+    host: str | None = None
+
+    @property
+    def has_failed_disk(self) -> bool:
+        return self.disk_state is not None and self.disk_state not in WORKING_STATES
 
     @property
     def serves(self) -> bool:
-        """Its broker runs, and is not known to run outside the cluster."""
-        return self.running is True and self.mutual is not False
+        """Its broker runs, and is not known to run outside the cluster or without its disk."""
+        return self.running is True and self.mutual is not False and not self.has_failed_disk
 
     @property
     def takes_clients(self) -> bool:

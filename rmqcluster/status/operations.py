@@ -64,14 +64,16 @@ def blank(picture: Picture) -> Iterator[Note]:
             yield _progress(picture, member, said)
         elif picture.is_wiped(member.node) and member.held is None:
             kind = "OLD" if member.state == OLD_DISK else "BLANK"
+            disk = f"{kind} DISK under a known name{picture.place(member.node)}"
+            if said is not None and said.damage:
+                disk = f"DAMAGED FILES{picture.place(member.node)}: {shown(said.damage)}"
             if picture.majority_lost:
-                yield Note(f"{member.node} {kind} DISK under a known name{picture.place(member.node)}")
+                yield Note(f"{member.node} {disk}")
                 continue
-            disk = f"{kind} DISK under a known name{picture.place(member.node)}; client ports CLOSED"
             why_not, passes = _blocker(picture, member.node)
             then = f"{member.node} is replaced automatically as soon as every queue keeps its majority without it"
             yield Note(
-                f"{member.node} {disk}: {why_not}",
+                f"{member.node} {disk}; client ports CLOSED: {why_not}",
                 then if passes else "",
                 dont="restart the other members: queues may have their only other replicas there",
                 by_monitor=True,

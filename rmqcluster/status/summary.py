@@ -12,7 +12,7 @@ from rmqcluster.core.operations import in_words
 from rmqcluster.core.records import Moved
 from rmqcluster.status import absence as absence
 from rmqcluster.status import checks as checks
-from rmqcluster.status import notices, single_copies, warnings
+from rmqcluster.status import disks, notices, single_copies, warnings
 from rmqcluster.status import operations as acts
 from rmqcluster.status.checks import store_trouble
 from rmqcluster.status.format import advice_for, duration, in_full, name, names, short_name, shown
@@ -30,6 +30,7 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     checks.postgres,
     checks.went_back,
     checks.alarm,
+    disks.notes,
     absence.majority,
     absence.held,
     absence.failed,
@@ -211,6 +212,8 @@ def _unavailable(picture: Picture) -> str:
             f"a founding needs {policy.majority}."
         )
     up = len(picture.up)
+    if diskless := [member.node for member in picture.members if member.has_failed_disk]:
+        return f"{picture.serving} of {picture.total} serve; the disk of {names(diskless)} takes no writes."
     if frozen := picture.unresponsive:
         return (
             f"{picture.serving} of {picture.total} serve; no answer from the broker of {names(frozen)}. "

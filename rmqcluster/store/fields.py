@@ -8,11 +8,12 @@ from typing import Any, TypeVar
 
 from rmqcluster.core import older_releases
 from rmqcluster.core.certificates import TlsState
+from rmqcluster.core.disk import DiskHealth
 from rmqcluster.core.hosts import own_address
 from rmqcluster.core.model import Announcement, BrokerPhase, ChangeNote, Claim, DiskKind, Lease, NameOwner, Record, View
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
-from rmqcluster.core.queues.single_copies import SingleCopies
+from rmqcluster.core.queues.single_copies import OnlyCopies, SingleCopies
 from rmqcluster.text import TEXT_LIMIT, is_node_name, printable
 
 NAMES_LIMIT = 256  # members of one cluster, with room for other nodes
@@ -163,7 +164,8 @@ _ANNOUNCEMENT = record(
     },
     {
         flag: "drained adopting answers crash_loop cannot_boot",
-        text: "trouble held_kind origin",
+        text: "trouble held_kind origin damage",
+        record(DiskHealth, {word: "state", text: "path error"}): "disk_health",
         word: "seen_cluster_id",
         number: "size inspected_seconds generation restart_seconds",
         each(counted): "generations",
@@ -173,6 +175,7 @@ _ANNOUNCEMENT = record(
         each(_commands, REMARKS_LIMIT): "notes_commands later_notes_commands",
         record(TlsState, {word: "mode", maybe(number): "certificate_days ca_days public_certificate_days"}): "tls",
         _single_copies: "single_copies",
+        each(record(OnlyCopies, {node: "node", number: "count", _short: "labels"})): "only_copies",
         _plugin_data: "plugin_data",
         lambda value: frozenset(_short(value)): "whole flags operations",
     },

@@ -94,7 +94,7 @@ class Rig(Anything):
     def kill(self) -> None:
         self.done.append("kill")
 
-    def set_aside(self) -> Path:
+    def set_aside(self, damage: str = "") -> Path:
         self.done.append("set aside")
         return Path("kept")
 

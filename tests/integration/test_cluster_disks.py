@@ -1,5 +1,7 @@
 """Disks that are lost, swapped or forgotten: replaced where that loses nothing, else held, with one command."""
 
+import shutil
+
 import pytest
 from cluster import Cluster
 from support import PATIENCE_SECONDS, never, wait_until
@@ -58,6 +60,33 @@ def test_b2_a_wiped_master_is_replaced_by_itself(formed: Cluster) -> None:
     assert summary.is_clean, summary
     wait_until(lambda: (formed.status(other) or {})["verdict"] == "healthy", PATIENCE_SECONDS, "all is well")
     assert any("replace" in text for text in formed.history("operation"))
+
+
+@pytest.mark.ci
+@pytest.mark.proves("R2", "R3")
+def test_b19_a_member_without_its_log_is_rebuilt_by_itself(formed: Cluster) -> None:
+    """B19: RabbitMQ would boot and vote. The old data is kept, and no confirmed message is lost."""
+    name = formed.name(3)
+    own = formed.mnesia(3) / "rmqcluster" / name
+    ledger = formed.ledger(1, 2)
+    ledger.declare()
+    ledger.start()
+    try:
+        wait_until((own / "progress.json").exists, PATIENCE_SECONDS, "its progress is recorded")
+        formed.kill(3)
+        for log in formed.mnesia(3).glob(f"{name}/quorum/*/*.wal"):
+            log.unlink()
+        formed.start(3)
+        end = f"{name} has damaged files"
+        wait_until(lambda: any(end in text for text in formed.history("done")), PATIENCE_SECONDS, "it is rebuilt")
+    finally:
+        ledger.stop()
+    summary = ledger.drain()
+    ledger.delete()
+    assert summary.is_clean, summary
+    kept = max(own.glob("kept-*"))
+    assert (kept / name / "quorum" / name / "names.dets").exists()
+    shutil.rmtree(kept)
 
 
 @pytest.mark.release

@@ -106,6 +106,10 @@ class Driver(ABC):
         """Empty the disk of a member that was killed."""
 
     @abstractmethod
+    def delete_files(self, node: str, pattern: str) -> None:
+        """Delete the files with such a name, anywhere on the disk of a member that was killed."""
+
+    @abstractmethod
     def freeze(self, node: str) -> None:
         """All its processes stand still, and its connections stay open."""
 
@@ -145,6 +149,10 @@ class Processes(Driver):
     @abstractmethod
     def data_directory(self, node: str) -> Path:
         """Its RABBITMQ_MNESIA_BASE."""
+
+    def delete_files(self, node: str, pattern: str) -> None:
+        for file in self.data_directory(node).rglob(pattern):
+            file.unlink()
 
     @abstractmethod
     def marker(self, node: str) -> Mapping[str, Any]:

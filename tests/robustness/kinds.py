@@ -11,7 +11,7 @@ from support import series_with_khepri, series_with_mnesia
 from rmqcluster.demo import setups
 
 from .driver import Driver, Hosts, Links, Processes, SwarmHosts
-from .faults import FAULTS, coordinator, members, monitor, network, swarm
+from .faults import FAULTS, coordinator, damage, disks, members, monitor, network, swarm
 from .on_demo import DemoDriver
 from .on_hosts import three_plain_hosts
 from .scene import Fault, Scene
@@ -43,7 +43,8 @@ def _swarm() -> AbstractContextManager[Driver]:
     return three_hosts()
 
 
-_ALL = [fault.strike for fault in FAULTS]
+# Starved processors would also strike the other job of the release suite.
+_ALL = [fault.strike for fault in FAULTS if fault.strike is not disks.b21_the_processors_are_starved]
 # These are between the supervisors and Redis: what the brokers keep their metadata in plays no part.
 _SAME_ON_BOTH_STORES = (
     coordinator.c1_redis_is_down_for_long,
@@ -60,6 +61,7 @@ _SAME_ON_BOTH_STORES = (
 # Those in which Docker's engine or its overlay network takes part.
 _ON_SWARM = (
     members.b2_h4_a_member_returns_with_an_empty_disk,
+    damage.b19_the_logs_are_deleted,
     network.d1_a_host_loses_its_power,
     swarm.x3_an_update_that_fails_is_rolled_back,
     swarm.c3_the_host_of_redis_loses_its_power,

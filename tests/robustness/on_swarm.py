@@ -55,7 +55,6 @@ for method, path, body in json.loads(sys.argv[1]):
     if answer.status >= 300:
         sys.exit(f"{method} {path}: {said}")
 """
-_WIPE = "find /disk -mindepth 1 -delete"
 Request = tuple[str, str, object]
 
 
@@ -205,12 +204,15 @@ class SwarmDriver(Driver):
             self._ended_on.pop(name, None)
 
     def wipe(self, node: str) -> None:
+        self.delete_files(node, "*")
+
+    def delete_files(self, node: str, pattern: str) -> None:
         """By a container of its own, on the host where the killed one was."""
         service = self._service(service_of(node))
         volume, name = f"{self._stack}_{service.name}_data", f"{self._stack}_wipe"
         container = {
             "Image": service.image,
-            "Entrypoint": ["sh", "-c", _WIPE],
+            "Entrypoint": ["find", "/disk", "-mindepth", "1", "-name", pattern, "-delete"],
             "User": "0",
             "HostConfig": {"Binds": [f"{volume}:/disk"], "NetworkMode": "none"},
         }

@@ -50,6 +50,12 @@ class Db:
     outlived: frozenset[str] = frozenset()  # whose end its Mnesia knows
     old: bool = False  # the environment put an older copy in its place
     damaged: bool = False  # no broker boots with it
+    names_damage: bool = False  # and its output is known to mean that
+    shortened: bool = False  # its logs have lost what was synced, which RabbitMQ does not notice
+
+    @property
+    def is_unfit(self) -> bool:
+        return self.old or self.damaged or self.shortened
 
     @property
     def holds(self) -> int:
@@ -80,6 +86,9 @@ class SimDisk:
     sole: tuple[str, ...] = ()  # queues whose only copy was on what was destroyed
     good_host: str | None = None  # where it was proven last
     beside: "SimDisk | None" = None  # what another node name left on the same volume
+    stalled_at: float = math.inf
+    has_room: bool = True
+    was_rebuilt: bool = False
 
     @property
     def is_of_value(self) -> bool:
@@ -154,6 +163,12 @@ class SimBroker:
             self._asked = True
             self._gone()
 
+    def abort(self) -> None:
+        self.process.step("broker.abort")
+        self.world.checker.aborts(self.process)
+        self._asked = True
+        self._gone()
+
     def state(self) -> BrokerState:
         self.process.step("broker.state")
         now = self.process.clock.monotonic()
@@ -179,12 +194,12 @@ class SimBroker:
         else:
             self.crash("killed (simulated)")
 
-    def crash(self, reason: str) -> None:
+    def crash(self, reason: str, damage: str = "") -> None:
         """An end that nobody asked for; the supervisor learns it at once."""
         if self.phase is BrokerPhase.DOWN:
             return
         if not self._asked:
-            self._exits = (*self._exits, Exit(137, reason, False, self.process.clock.monotonic()))[-20:]
+            self._exits = (*self._exits, Exit(137, reason, False, self.process.clock.monotonic(), damage))[-20:]
         self._gone()
 
     def stop_application(self, for_good: bool, awaits_all: bool = False) -> None:
@@ -285,7 +300,7 @@ class SimBroker:
         db = self.disk.db
         assert db is not None
         if db.damaged:
-            self.crash("wal_checksum_validation_failure")
+            self.crash("a file cannot be read", "a table is damaged" if db.names_damage else "")
             return
         if not db.is_member:
             self.crash("peers disagree: inconsistent_cluster")

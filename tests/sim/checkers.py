@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
 START_PATIENCE_SECONDS = 75.0  # how long a node with data may be down: backoff, and a name that was in use
 SEEN_RUNNING_SECONDS = 12.0  # a broker that was seen for so long is no news to anybody
+NOTICE_SECONDS = 19.0  # until the peers have read that a disk hangs
 
 
 @dataclass(slots=True)
@@ -159,12 +160,23 @@ class Checker:
         disk = process.disk
         if boot.purpose is Purpose.DATA and disk.db is None:
             raise Violation("S11", f"{process.instance} boots a blank disk as if it had data: it would stand alone")
+        if disk.db is not None and disk.db.shortened:
+            raise Violation("R3", f"{process.instance} votes with logs that have lost entries")
         if disk.beside is not None and disk.beside.is_of_value:
             raise Violation("S4", f"{process.instance} boots on the volume of {disk.beside.node}")
         if boot.purpose is not Purpose.DATA and disk.db is not None:
             raise Violation("S2", f"{process.instance} boots to {boot.purpose} over data")
         if boot.purpose is Purpose.JOIN and boot.target in (None, process.node):
             raise Violation("S1", f"{process.instance} joins {boot.target}")
+
+    def aborts(self, process: "SimProcess") -> None:
+        """Only for a disk that has stalled, and not if most have for long enough to be noticed."""
+        now = self.world.kernel.now
+        if process.disk.stalled_at > now and process.paused_last < now - NOTICE_SECONDS:
+            raise Violation("R6", f"{process.instance} stops its broker, whose disk works")
+        stalled = [disk for disk in self.world.disks.values() if now - disk.stalled_at > NOTICE_SECONDS]
+        if 2 * len(stalled) > len(self.world.disks):
+            raise Violation("R6", f"{process.instance} stops its broker, although most disks have stalled")
 
     def broker_ends(self, process: "SimProcess", how: str) -> None:
         """A broker with member data ends only when asked, or at its boot when the others' disks say otherwise."""
@@ -227,7 +239,7 @@ class Checker:
         """A node with data starts, whatever Redis does."""
         o, decision = snapshot.observation, snapshot.decision
         down = o.broker.phase is BrokerPhase.DOWN and o.disk.kind is DiskKind.DATA
-        if not down or decision.held or o.stop_asked_at is not None or o.broker.exits:
+        if not down or decision.held or o.stop_asked_at is not None or o.broker.exits or o.disk_health.is_unusable:
             self._down_since.pop(process.instance, None)
             return
         since = self._down_since.setdefault(process.instance, self.world.kernel.now)
@@ -307,7 +319,9 @@ class Checker:
             return said.observation.disk.kind is DiskKind.UNCOMMITTED
         if held is None or self.world.operator.helps:
             return held is not None and node in self.world.twinned
-        if rule in (240, 250, 255):
+        if rule == 276:
+            return disk.was_rebuilt or not disk.has_room
+        if rule in (239, 240, 250, 255):
             told = [dict(d.marker.hosts) for n, d in self.world.disks.items() if n != node and d.marker]
             moved = any(hosts.get(node) != self.world.hosts[node] for hosts in told)
             return node in self.world.twinned or (disk.wiped and (moved or bool(disk.sole))) or self._is_ghost(node)

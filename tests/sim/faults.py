@@ -1,7 +1,7 @@
 """What can go wrong, as data drawn from the seed: what a schedule contains is printed, not guessed."""
 
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from rmqcluster.core.model import Policy
 
@@ -47,6 +47,13 @@ KINDS = {
     "op_pause": 1,
     "op_recover": 2,  # all others die, and an operator asks the last one to continue alone; they return within a minute
 }
+# These are drawn apart from the others, and for some seeds only, so that a pinned seed keeps its schedule.
+DISK_KINDS = (
+    "kill_shortened",  # killed, and a log loses its end
+    "kill_damaged",  # killed, and no boot can read its files
+    "disk_stalls",  # for twice the fault's seconds
+)
+DISK_SEEDS = (7, 4)  # divisor and remainder
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +102,19 @@ class Options:
 
 def draw(seed: int) -> Options:
     """The schedule of this seed."""
+    options = _draw_common(seed)
+    if seed % DISK_SEEDS[0] != DISK_SEEDS[1]:
+        return options
+    r = random.Random(f"disks {seed}")
+    safety = options.safety_seconds + 30.0
+    of_disks = (
+        Fault(r.uniform(10.0, safety), kind, r.randrange(options.size), r.uniform(1.0, 30.0), 1, False)
+        for kind in r.choices(DISK_KINDS, k=r.randrange(1, 4))
+    )
+    return replace(options, safety_seconds=safety, faults=(*options.faults, *of_disks))
+
+
+def _draw_common(seed: int) -> Options:
     r = random.Random(f"options {seed}")
     size = r.choices((3, 1, 2, 4, 5, 6, 7), (80, 6, 3, 3, 5, 1, 2))[0]
     spread = r.choice((0.0, 3.0, 25.0))

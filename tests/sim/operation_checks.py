@@ -174,7 +174,8 @@ class ActChecker:
         db = process.disk.db
         marker = process.disk.marker
         worthless = db is not None and not db.holds and (marker is None or marker.stage is not Stage.MEMBER)
-        if not asked and not worthless and not (db is not None and db.old):  # what may be emptied may be kept as well
+        is_lost = db is not None and (db.old or db.shortened or db.names_damage)
+        if not asked and not worthless and not is_lost:  # what may be emptied may be kept as well
             raise Violation("S2", f"{process.instance} puts its data aside and nobody asked")
         if db is None or (db.is_member and db.cluster.founding_id in self.world.checker.committed):
             raise Violation("S2", f"{process.instance} puts the data of a listed member aside")

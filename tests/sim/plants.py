@@ -25,6 +25,7 @@ from rmqcluster.core.queues import facts as q
 from rmqcluster.core.queues import growth
 from rmqcluster.core.records import Heartbeat
 from rmqcluster.rules.engine import Condition, Outcome, Rule
+from rmqcluster.rules.failing_disk import disk_unusable
 from rmqcluster.rules.founding import founding_boot, not_committed
 from rmqcluster.rules.lost_disks import data_lost
 from rmqcluster.rules.monitor_labels_and_queues import _begin
@@ -55,6 +56,7 @@ class Plant:
     missing: Missing = growth.missing  # which replicas a growth adds
     runner: type[OperationRunner] = OperationRunner
     counts: bool = True  # False: no disk has a generation, so an old copy looks like the disk
+    checks_files: bool = True  # False: a log that was cut looks whole
     watches_joins: bool = True  # False: the loss itself has to be seen, not the join that leads to it
 
 
@@ -255,6 +257,10 @@ def loading_any_tables(rules: tuple[Rule, ...]) -> tuple[Rule, ...]:
     return tuple(replace(r, then=load) if r.number == 609 else r for r in rules)
 
 
+def _stalled_for_long(o: Observation) -> bool:
+    return disk_unusable(o) and o.waited(o.started_at, 70.0)
+
+
 NOTHING = Plant("nothing")
 ANY_TABLES = Plant("tables of any age", loading_any_tables(MEMBER_RULES))
 NO_CLAIM_CHECK = Plant("no claim check", without(MEMBER_RULES, 510, 520), store=UnclaimedStore)
@@ -292,6 +298,8 @@ NOT_FORGOTTEN = Plant(
 )
 AMNESIAC = replace(NOT_FORGOTTEN, name="amnesiac voter", watches_joins=False)
 NO_GENERATION = Plant("old copies not told apart", counts=False)
+NO_FILE_CHECK = Plant("lost log not noticed", checks_files=False)
+ANY_STALL = Plant("common cause ignored", with_conditions(MEMBER_RULES, 503, broker_ready, _stalled_for_long))
 NO_SECOND_LOOK = Plant("lease not read again", runner=RashRunner)
 UNKNOWN_IS_GONE = Plant("unknown is gone", without(MEMBER_RULES, 141, 142), runner=CredulousRunner)
 MOVES_AGAIN = Plant(

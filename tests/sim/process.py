@@ -11,13 +11,15 @@ from fakes.memory_store import MemoryStore
 from rmqcluster.agent import act
 from rmqcluster.agent.act import Parts
 from rmqcluster.agent.agent import Agent
+from rmqcluster.agent.file_watch import FileWatch
 from rmqcluster.agent.prober import Prober
 from rmqcluster.agent.store_worker import StoreWorker
 from rmqcluster.core.actions import StoreAction
+from rmqcluster.core.disk import HANG_SECONDS, DiskHealth, DiskState, FileCheck
 from rmqcluster.core.model import BrokerPhase, Disk, DiskReport, Lease, Marker, Stage, StoreView, View
 from rmqcluster.core.operations import Operation
 from rmqcluster.core.records import BrokerFacts, Event, Heartbeat, Identity
-from rmqcluster.errors import BrokerUnavailable, IdentityRefused, RmqclusterError, StoreUnavailable
+from rmqcluster.errors import BrokerUnavailable, DiskUnavailable, IdentityRefused, RmqclusterError, StoreUnavailable
 
 from .brokers import SimBroker, SimDisk
 from .commands import WANTED_STAMP, SimCommands, SimLongActs
@@ -39,7 +41,7 @@ class ProcessClock:
 
 
 class SimVolume:
-    """Port `Volume`."""
+    """Ports `Volume` and `Files`, and the probe of the disk."""
 
     def __init__(self, process: "SimProcess") -> None:
         self._process, self._disk = process, process.disk
@@ -59,22 +61,22 @@ class SimVolume:
         return self._read
 
     def write_marker(self, marker: Marker) -> None:
-        self._process.step("volume.write_marker")
+        self._write("volume.write_marker")
         self._process.world.checker.marks(self._process, marker)
         self._disk.marker, self._read = marker, None
         self._process.step("volume.marker_written")
 
     def raise_epoch(self, epoch: int) -> None:
-        self._process.step("volume.raise_epoch")
+        self._write("volume.raise_epoch")
         self._disk.epoch, self._read = max(self._disk.epoch, epoch), None
 
     def raise_generation(self, generation: int) -> None:
-        self._process.step("volume.raise_generation")
+        self._write("volume.raise_generation")
         if self._process.world.plant.counts:
             self._disk.generation, self._read = max(self._disk.generation or 0, generation), None
 
     def empty(self) -> None:
-        self._process.step("volume.empty")
+        self._write("volume.empty")
         self._process.world.checker.destroys(self._process, "volume.empty")
         marker = self._disk.marker
         proven = marker is not None and marker.stage is Stage.MEMBER and self._disk.db is not None
@@ -83,14 +85,36 @@ class SimVolume:
         self._disk.db, self._read = None, None
         self._process.step("volume.emptied")
 
-    def set_aside(self) -> Path:
-        self._process.step("volume.set_aside")
+    def forget_progress(self) -> None:
+        self._process.step("volume.forget_progress")
+        self._disk.db.shortened = False
+
+    def health(self, is_broker_down: bool) -> DiskHealth:
+        hangs = self._process.world.kernel.now - self._disk.stalled_at >= HANG_SECONDS
+        return DiskHealth(DiskState.HANGING if hangs else DiskState.OK, "/data")
+
+    def record(self) -> None:
+        """All that a simulated broker has is synced."""
+
+    def check(self, *, is_suspect: bool) -> FileCheck:
+        disk = self._disk
+        is_seen = disk.db is not None and disk.db.shortened and self._process.world.plant.checks_files
+        return FileCheck("a log is too short" if is_seen else "", disk.has_room, disk.was_rebuilt)
+
+    def _write(self, call: str) -> None:
+        self._process.step(call)
+        if self._disk.stalled_at <= self._process.world.kernel.now:
+            raise DiskUnavailable("the disk has not answered (simulated)")
+
+    def set_aside(self, damage: str = "") -> Path:
+        self._write("volume.set_aside")
         self._process.world.checker.acts.sets_aside(self._process)
         disk = self._disk
         disk.epoch = max(disk.epoch, disk.marker.epoch if disk.marker else 0)
         disk.db, self._read = None, None  # the data goes first
         self._process.step("volume.data_set_aside")
         disk.marker, self._read = None, None
+        disk.was_rebuilt = disk.was_rebuilt or bool(damage)
         return Path("kept")
 
 
@@ -282,6 +306,9 @@ class SimProcess:
         with patch.object(act, "OperationRunner", world.plant.runner):
             agent = Agent(identity, policy, parts)
         agent.member_rules, agent.monitor_rules = world.plant.member_rules, world.plant.monitor_rules
+        agent.disk_health = self.volume.health
+        agent.file_watch = FileWatch(self.volume, parts.journal)
+        agent.file_watch.wake = agent.file_watch.step
         return agent
 
     def _connect(self) -> None:
@@ -353,6 +380,9 @@ class SimProcess:
     def _turn(self) -> float:
         try:
             leaving = self.agent.tick()
+        except DiskUnavailable as error:
+            self.agent.continue_without_decision(str(error), self.broker.phase is not BrokerPhase.DOWN)
+            return 1.0
         except RmqclusterError as error:
             self._end(int(error.exit_code), str(error))
             return float("inf")

@@ -1,8 +1,11 @@
-"""A member that cannot boot with its files is replaced when the operator asks, and only if the others can spare it."""
+"""Damaged files and stalled disks: a member is rebuilt or stopped only on evidence, and if the others can spare it."""
+
+from dataclasses import replace
 
 import pytest
 
 from rmqcluster.core.operations import OperationKind
+from rmqcluster.operate.losses import losses
 
 from .run import converge
 from .test_sim_operations import follower, held, holder, run, run_until, running_cluster
@@ -79,3 +82,127 @@ def test_an_interrupted_replacement_can_be_finished(victim, moment):
     converge(world)
 
     assert world.checker.acts.aside == [node]
+
+
+def restart_damaged(world, node, kind="kill_shortened"):
+    world.processes[node].kill()
+    world.damage(node, kind)
+    world.start_later(node, 1.0)
+
+
+@pytest.mark.parametrize("kind", ["kill_shortened", "kill_damaged"])
+def test_it_is_rebuilt_by_itself_once_and_then_held(kind):
+    world = running_cluster()
+    node = follower(world)
+    restart_damaged(world, node, kind)
+    run_until(world, lambda: world.checker.acts.aside and not world.checker.missing())
+
+    restart_damaged(world, node, kind)
+    run(world, 60.0)
+    assert "is suspect" in held(world, node)
+    assert world.checker.acts.aside == [node]
+
+    assert world.operator.ask(OperationKind.REPLACE, node)
+    run_until(world, lambda: len(world.checker.acts.aside) == 2 and not world.checker.missing())
+
+
+@pytest.mark.parametrize("obstacle", ["no room", "pause"])
+def test_a_rebuild_waits_until_its_obstacle_is_gone(obstacle):
+    world = running_cluster()
+    node = follower(world)
+    world.disks[node].has_room = obstacle != "no room"
+    if obstacle == "pause":
+        world.operator.pause(600)
+    restart_damaged(world, node)
+    run(world, 60.0)
+    assert world.disks[node].db.is_member
+    assert not world.checker.acts.aside
+
+    world.disks[node].has_room = True
+    world.processes[node].agent.file_watch.step()
+    world.operator.resume()
+    run_until(world, lambda: world.checker.acts.aside)
+
+
+def test_the_only_copy_of_a_queue_is_not_given_up():
+    world = running_cluster(classic_queue=True)
+    node = world.clusters[0].queues["plain"].leader
+    restart_damaged(world, node)
+    run(world, 90.0)
+
+    assert "only its disk holds / plain" in held(world, node)
+    view = holder(world).agent.snapshot.observation.store
+    assert losses(None, view, frozenset({node})).dying == ("/ plain",)
+    assert not world.checker.acts.aside
+
+
+def test_a_damaged_majority_is_held():
+    world = running_cluster()
+    for node in world.names[:2]:
+        restart_damaged(world, node)
+    run(world, 90.0)
+
+    assert all(f"accept {node}" in held(world, node) for node in world.names[:2])
+    assert not world.checker.acts.aside
+
+
+@pytest.mark.parametrize("kind", ["kill_shortened", "kill_damaged"])
+def test_a_cluster_of_one_boots_when_the_operator_accepts_its_files(kind):
+    world = running_cluster(size=1, start_at=(0.0,))
+    [node] = world.names
+    data = world.disks[node].db
+    restart_damaged(world, node, kind)
+    run(world, 40.0)
+    assert f"accept {node}" in held(world, node)
+    data.damaged = False
+
+    assert world.operator.ask(OperationKind.ACCEPT, node)
+    converge(world)
+
+    assert world.disks[node].db is data
+
+
+def test_files_that_another_version_cannot_read_are_not_damaged():
+    world = running_cluster()
+    node = follower(world)
+    restart_damaged(world, node, "kill_damaged")
+    world.disks[node].marker = replace(world.disks[node].marker, version="3.10.7")
+    run(world, 90.0)
+
+    assert len(world.processes[node].agent.broker_exits()) > 3
+    assert not world.checker.acts.aside
+
+
+def test_a_member_whose_disk_hangs_gives_way_and_returns():
+    world = running_cluster()
+    stalled = holder(world)
+    world.stall(stalled.node, 100.0)
+    run(world, 30.0)
+    assert stalled.broker.phase == "down"
+    assert holder(world) is not stalled
+    run(world, 60.0)
+    assert stalled.broker.phase == "down"
+
+    converge(world)
+
+    assert not world.checker.acts.aside
+
+
+@pytest.mark.parametrize("reason", ["it is brief", "all stall", "a member is down", "pause", "no Redis"])
+def test_no_broker_is_stopped_for_its_disk_if(reason):
+    world = running_cluster()
+    node, second, third = world.names
+    if reason == "all stall":
+        world.stall(second, 58.0)
+        world.stall(third, 58.0)
+    elif reason == "a member is down":
+        world.processes[second].kill()
+        run(world, 20.0)
+    elif reason == "pause":
+        world.operator.pause(600)
+    elif reason == "no Redis":
+        world.state.available = False
+    world.stall(node, 18.0 if reason == "it is brief" else 60.0)
+    run(world, 80.0)
+
+    assert world.processes[node].agent.memory.broker_stops == 0

@@ -71,6 +71,10 @@ SCHEDULES = (
     # A disk is lost on the same host.
     Schedule(p.NOT_HELD, "S4", (fault(40.0, "kill_wiped", 0, 5.0),)),
     Schedule(p.NOT_FORGOTTEN, "S4", (fault(40.0, "kill_wiped", 0, 5.0),)),
+    # A log is cut while its member is down.
+    Schedule(p.NO_FILE_CHECK, "R3", (fault(40.0, "kill_shortened", 0, 5.0),)),
+    # All disks stall within one probe.
+    Schedule(p.ANY_STALL, "R6", tuple(fault(40.0 + 2 * node, "disk_stalls", node, 30.0) for node in range(3))),
     # A volume starts under a name that nobody knows; two start on the volumes of each other.
     Schedule(p.ANY_VOLUME, "S4", (fault(40.0, "renamed", 0, 60.0),)),
     Schedule(p.ANY_VOLUME, "S4", (fault(40.0, "exchanged", 0, 90.0),), size=5),

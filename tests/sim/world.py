@@ -1,5 +1,6 @@
 """Members, disks, brokers, one Redis and an orchestrator that starts again what ended."""
 
+import math
 import random
 from dataclasses import dataclass, replace
 
@@ -23,6 +24,7 @@ from .tables import Tables
 RIGHTS = (CommitFounding, RemoveMember, SetMaster, RestoreRecord, TakeLease)
 AT_COMMAND = ("forget", "replace", "grow", "rebalance", "drain", "join")
 DISK_FAULTS = ("kill_wiped", "kill_emptied", "kill_moved", "kill_restored")
+DAMAGE = ("kill_shortened", "kill_damaged")
 CLIENT_SECONDS = 1.5  # how often clients publish
 
 
@@ -223,7 +225,7 @@ class World:
         return not bare and intact > len(known.members) // 2 and intact > self.options.size - self.policy.majority
 
     def _is_intact(self, node: str, db: Db | None) -> bool:
-        return db is not None and not db.old and self.disks[node].db is db
+        return db is not None and not db.is_unfit and self.disks[node].db is db
 
     def _would_lose(self, cluster: Cluster, queue: SimQueue, node: str) -> bool:
         """Is the majority of its voters' disks not on others? Sole copies may be lost: they are held then."""
@@ -231,7 +233,9 @@ class World:
             return False
         disks = {n: self.disks[n].db for n in sorted(queue.voters - {node}) if n in self.disks}
         intact = [
-            n for n, db in disks.items() if db and not db.old and cluster.members.get(n) is db and queue.name in db.logs
+            n
+            for n, db in disks.items()
+            if db and not db.is_unfit and cluster.members.get(n) is db and queue.name in db.logs
         ]
         return len(intact) < queue.majority
 
@@ -251,6 +255,27 @@ class World:
         disk.db = None
         if not broker_only:
             disk.marker, disk.epoch, disk.generation, disk.last_instance = None, 0, None, None
+
+    def damage(self, node: str, kind: str) -> None:
+        """The environment damages a member's files; the process must not run."""
+        disk = self.disks[node]
+        if disk.db is None or not disk.db.is_member or disk.marker is None or disk.marker.stage is not Stage.MEMBER:
+            return
+        disk.wiped = True
+        disk.sole = (*disk.sole, *self.queues.only_on(disk.db.cluster, node))
+        for name in disk.sole:
+            disk.db.cluster.queues[name].destroyed = True
+        if kind == "kill_shortened":
+            disk.db.shortened = True
+        else:
+            disk.db.damaged = True
+            disk.db.names_damage = True
+
+    def stall(self, node: str, seconds: float) -> None:
+        """Its supervisor's writes fail, and its probe hangs."""
+        disk = self.disks[node]
+        disk.stalled_at = min(disk.stalled_at, self.kernel.now)
+        self.kernel.after(seconds, lambda: setattr(disk, "stalled_at", math.inf))
 
     def put_back(self, node: str) -> None:
         """The environment puts an older copy in place of a volume; the process must not run.
@@ -408,7 +433,7 @@ class World:
         process = self.processes.get(node)
         if process is None or process.dead:
             return
-        if fault.kind == "kill" or fault.kind in DISK_FAULTS:
+        if fault.kind == "kill" or fault.kind in (*DISK_FAULTS, *DAMAGE, "disk_stalls"):
             self._strike_disk(fault, node)
         elif fault.kind == "kill_and_forget":
             self._kill(node, 45.0 + fault.seconds)
@@ -435,12 +460,17 @@ class World:
             process.plan(process.calls + fault.calls, lambda: process.stop_here(fault.seconds, fault.broker_too))
 
     def _strike_disk(self, fault: Fault, node: str) -> None:
+        if fault.kind == "disk_stalls":
+            self.stall(node, 2 * fault.seconds)
+            return
         if fault.kind == "kill_restored":
             self._kill(node, 1.0)
             self.kernel.after(15.0 + fault.seconds, lambda: self._restore(node, fault.seconds))
             return
         self._kill(node, fault.seconds)
-        if fault.kind != "kill" and self.may_wipe(node):
+        if fault.kind in DAMAGE and self.may_wipe(node):
+            self.damage(node, fault.kind)
+        elif fault.kind != "kill" and self.may_wipe(node):
             self.wipe(node, fault.kind == "kill_emptied")
             if fault.kind == "kill_moved":
                 self.hosts[node] = f"another host of {node}"
@@ -504,6 +534,8 @@ class World:
         self.redis.slow_seconds = self.redis.loses_requests = self.redis.loses_replies = self.api_trouble = 0.0
         self.state.available = True
         self._cut(frozenset())
+        for disk in self.disks.values():
+            disk.stalled_at = math.inf
         for twin in tuple(self.twins):
             self._end_twin(twin)
         for process in self.processes.values():

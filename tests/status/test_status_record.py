@@ -22,6 +22,7 @@ WARNING_KEYS = ["warnings", "warnings_omitted", "unchecked"]
 MEMBER_KEYS = [
     *("node", "role", "registered", "heartbeat_age_seconds", "running", "mutual", "state", "version", "http"),
     *("management", "held", "held_kind", "tls", "certificate_days", "ca_days", "public_certificate_days"),
+    *("disk_state", "disk_path", "host"),
 ]
 
 
@@ -77,6 +78,9 @@ def test_healthy_document() -> None:
         "certificate_days": None,
         "ca_days": None,
         "public_certificate_days": None,
+        "disk_state": None,
+        "disk_path": None,
+        "host": None,
     }
 
 

@@ -112,7 +112,7 @@ def test_every_kind_is_read_alike_with_its_code_and_without(situations):
         assert (with_codes.held, with_codes.findings) == (announcement.held, announcement.findings)
         assert fields.announcement({name: part for name, part in document.items() if name not in CODES}) == with_codes
 
-    assert {one.held.kind for one in announced if one.held} == set(HoldKind)
+    assert {one.held.kind for one in announced if one.held} == set(HoldKind) - {HoldKind.DAMAGED}  # always has its code
     assert {blocker.kind for one in announced for blocker in one.findings} == set(BlockerKind)
     never_sent_without_code = {NoteKind.UNKNOWN, NoteKind.CONVERTING, NoteKind.REPAIR_DUE, *LATER_NOTES}
     assert {note.kind for note in NOTES} == set(NoteKind) - never_sent_without_code

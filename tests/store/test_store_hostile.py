@@ -32,7 +32,7 @@ LATER_FIELDS = (
     *("origin", "covers"),
     "adopting",
     "crash_loop",
-    "cannot_boot",
+    *("cannot_boot", "damage", "only_copies"),
     "operations",
     "drained",
     "notes",

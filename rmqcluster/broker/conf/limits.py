@@ -20,7 +20,12 @@ def generated(operators: Iterable[ConfSetting], volume: Path) -> Iterator[str]:
     if memory is not None and _MEMORY not in given:
         yield f"{_MEMORY} = {memory}"
     if disk is not None and _DISK not in given:
-        yield f"{_DISK}.absolute = {min(_FREE_BYTES, int(disk * _FREE_SHARE))}"
+        yield f"{_DISK}.absolute = {default_free_bytes(disk)}"
+
+
+def default_free_bytes(volume_bytes: int) -> int:
+    """The free space below which the disk alarm is raised, unless the operator has set a limit."""
+    return min(_FREE_BYTES, int(volume_bytes * _FREE_SHARE))
 
 
 def memory_limit(root: Path = Path("/")) -> int | None:

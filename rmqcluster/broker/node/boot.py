@@ -7,6 +7,7 @@ data, `on_exit` with its exit status. Phases change only on these events, so rea
 import shutil
 import signal
 import socket
+import threading
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
@@ -16,7 +17,7 @@ from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf.env import broker_environment
 from rmqcluster.broker.conf.operator_conf import ConfSetting, place_in_words
 from rmqcluster.broker.node.output import OutputPipe
-from rmqcluster.broker.node.reason import explain, progress, tells_of_membership
+from rmqcluster.broker.node.reason import damaged_file, explain, progress, tells_of_membership
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.model import BrokerPhase, BrokerState, Exit, Purpose
@@ -48,7 +49,9 @@ class RabbitProcess:
         forward: Callable[[str], None],
         notify_socket: str | None = None,
         on_membership_hint: Callable[[], None] = lambda: None,
+        close_sockets: Callable[[], None] = lambda: None,
     ) -> None:
+        self._close_sockets = close_sockets
         self._settings = settings
         self._spawn = spawn
         self._scripts = scripts
@@ -117,6 +120,22 @@ class RabbitProcess:
     def kill(self) -> None:
         self._end(signal.SIGKILL)
 
+    def abort(self) -> None:
+        """Close its sockets, then SIGKILL: while one of its threads waits for a disk, the kernel keeps them open."""
+        child = self._child
+        if child is None:
+            return
+
+        def close_and_kill() -> None:
+            try:
+                self._close_sockets()
+            finally:
+                child.signal(signal.SIGKILL)
+
+        threading.Thread(target=close_and_kill, name="abort", daemon=True).start()
+        self._asked_to_end = True
+        self._enter(BrokerPhase.STOPPING)
+
     def on_notify(self, fields: Mapping[str, str]) -> None:
         """One sd_notify message. After `stop_app` the broker says "Standing by": running, but not serving."""
         if self._child is None or self._phase is BrokerPhase.DOWN or self._asked_to_end:
@@ -151,7 +170,8 @@ class RabbitProcess:
             lines, ports = self.output.tail.lines(), self._port_names()
             reason, configuration = explain(lines, status, ports, was_ready=self._was_ready)
             place = place_in_words(self._operators, reason) if configuration else ""
-            self._record_exit(status, reason + place, configuration)
+            damage = "" if self._was_ready else damaged_file(lines, status)
+            self._record_exit(status, reason + place, configuration, damage)
         self._child = None
         self._enter(BrokerPhase.DOWN)
 
@@ -189,8 +209,8 @@ class RabbitProcess:
         self._phase, self._since = BrokerPhase.STOPPING, self._monotonic()  # since the last signal
         self._child.signal(number)
 
-    def _record_exit(self, status: int | None, reason: str, configuration: bool) -> None:
-        ended = Exit(status=status, reason=reason, configuration=configuration, at=self._monotonic())
+    def _record_exit(self, status: int | None, reason: str, configuration: bool, damage: str = "") -> None:
+        ended = Exit(status=status, reason=reason, configuration=configuration, at=self._monotonic(), damage=damage)
         self._exits = (*self._exits, ended)[-_EXITS_KEPT:]
 
     def _enter(self, phase: BrokerPhase) -> None:

@@ -15,7 +15,7 @@ import math
 import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
@@ -27,7 +27,7 @@ from rmqcluster.broker.conf.generated import FOUNDING_VHOST
 from rmqcluster.broker.definitions import leftovers
 from rmqcluster.broker.definitions.applied import stamp_in
 from rmqcluster.broker.definitions.leftovers import Thing
-from rmqcluster.broker.erlang import as_json, direct_call, evaluator
+from rmqcluster.broker.erlang import as_json, direct_call, evaluator, function_in
 from rmqcluster.broker.replicas.commands import Replicas
 from rmqcluster.broker.replicas.mnesia import Tables
 from rmqcluster.broker.replicas.recovery import Recovery
@@ -48,6 +48,7 @@ JOIN_SECONDS = 90.0
 APP_SECONDS = 60.0
 IMPORT_SECONDS = 90.0
 EVAL_SECONDS = 15.0
+CLOSE_SECONDS = 5.0
 _ANSWER = re.compile(r'^<<"([A-Za-z0-9+/=]*)">>\s*$', re.MULTILINE)
 
 # Not for a broker that has just begun to boot: a query for its users loads its registry of feature flags. The boot
@@ -86,6 +87,7 @@ _IMPORT = TYPED + _IMPORT_CONTENT
 _DEFAULT_VHOST = """
 _ = [rpc:call(Node, application, set_env, [rabbit, default_vhost, %s]) || Node <- [node() | nodes()]],
 base64:encode(<<"null">>)."""
+_CLOSE_SOCKETS = function_in(Path(__file__).with_name("close_sockets.erl")) + "()."
 _REASON_LIMIT = 300
 
 _ENDS_AT = ContextVar("ends_at", default=math.inf)  # monotonic seconds; each thread has its own
@@ -234,6 +236,11 @@ class Ctl:
         said = self.eval_json(expression, deadline_seconds=IMPORT_SECONDS)
         if said != "":
             raise CommandFailed(f"{self._node} refused the definitions: {str(said)[:_REASON_LIMIT]}")
+
+    def close_sockets(self) -> None:
+        """Cut a broker off from its clients and peers for good. Never raises: it has to be killed in any case."""
+        with suppress(CommandFailed):
+            self.eval_json(_CLOSE_SOCKETS, deadline_seconds=CLOSE_SECONDS)
 
     def delete_user(self, name: str) -> None:
         self.run("rabbitmqctl", "delete_user", name, deadline_seconds=APP_SECONDS)

@@ -1,9 +1,9 @@
 """The data volume: whether it has broker data and whose, and our own record beside it.
 
 Layout under the base directory (`RABBITMQ_MNESIA_BASE`): `<node>/` and a few `<node>-…` files belong to the
-broker; `rmqcluster/<node>/` is ours: `marker.json`, `epoch`, `generation`, `lock`, `conf.d/`, and `kept-…/`
-with data that was moved aside. A lost or wiped volume loses both; if only the broker's directory was emptied, our
-marker still shows it.
+broker; `rmqcluster/<node>/` is ours: `marker.json`, `epoch`, `generation`, `progress.json`, `last-damage`, `probe`,
+`lock`, `conf.d/`, and `kept-…/` with data that was moved aside. A lost or wiped volume loses both; if only the
+broker's directory was emptied, our marker still shows it.
 
 What the broker's directory holds (measured on 3.10.8 and 4.3.6):
 
@@ -61,7 +61,9 @@ class DataVolume:
         self._marker_path = self.state_dir / "marker.json"
         self._flags_path = base / f"{settings.node}-feature_flags"
         self._epoch_path = self.state_dir / "epoch"
-        self._generation_path = self.state_dir / "generation"
+        self.generation_path = self.state_dir / "generation"
+        self.progress_path = self.state_dir / "progress.json"
+        self.damage_path = self.state_dir / "last-damage"
         self._aside_path = self.state_dir / "aside"  # names the target directory while data is being moved aside
 
     def prepare(self) -> None:
@@ -78,7 +80,7 @@ class DataVolume:
         epoch_high = max(self._read_epoch(), marker.epoch if marker else 0)
         others = () if has_data or marker else tuple(one._node for one in self._others())
         flags = read_flags(self._flags_path) if has_data else None
-        return Disk(has_data, marker, epoch_high, self._read_generation(), others=others, flags=flags)
+        return Disk(has_data, marker, epoch_high, self.read_generation(), others=others, flags=flags)
 
     def _others(self) -> list["DataVolume"]:
         """Other node names with valuable data here. A copy of a broker's directory does not count."""
@@ -105,8 +107,8 @@ class DataVolume:
 
     def raise_generation(self, generation: int) -> None:
         """Write a higher generation; a lower one changes nothing."""
-        if generation > (self._read_generation() or 0):
-            self._write(self._generation_path, f"{generation}\n".encode())
+        if generation > (self.read_generation() or 0):
+            self._write(self.generation_path, f"{generation}\n".encode())
 
     def empty(self) -> None:
         """Delete the broker's data, never our own record. Raises IdentityRefused when it is a member's.
@@ -118,6 +120,7 @@ class DataVolume:
             raise IdentityRefused(
                 f"{self.data_dir} holds the data of {self._node}, a member of cluster {marker.cluster_id}: not emptied."
             )
+        self.forget_progress()
         try:
             if self.data_dir.is_dir():
                 shutil.rmtree(self.data_dir)
@@ -127,7 +130,16 @@ class DataVolume:
         except OSError as error:
             raise _unusable(self.data_dir, error) from error
 
-    def set_aside(self) -> Path:
+    def forget_progress(self) -> None:
+        """Drop the record of how far the logs had got."""
+        try:
+            if self.progress_path.exists():
+                self.progress_path.unlink()
+                sync_directory(self.state_dir)
+        except OSError as error:
+            raise _unusable(self.progress_path, error) from error
+
+    def set_aside(self, damage: str = "") -> Path:
         """Move the broker's data and our marker into a dated directory beside it, so that the disk is blank.
 
         Returns that directory; what belongs to other node names goes beside their own records. Epoch and generation
@@ -135,7 +147,10 @@ class DataVolume:
         one: the first step records where everything goes.
         """
         others = [one._set_own_aside() for one in self._others()]
-        return others[0] if others and not self._is_of_value() else self._set_own_aside()
+        kept = others[0] if others and not self._is_of_value() else self._set_own_aside()
+        if damage:
+            self._write(self.damage_path, f"{damage}\n".encode())
+        return kept
 
     def _set_own_aside(self) -> Path:
         self.prepare()
@@ -156,7 +171,7 @@ class DataVolume:
             return
         kept = self.state_dir / self._aside_path.read_text("utf-8").strip()
         sides = [self._base / f"{self._node}{suffix}" for suffix in _SIDE_FILES]
-        for path in (*sides, self.data_dir, self._marker_path):
+        for path in (*sides, self.data_dir, self.progress_path, self._marker_path):
             if path.exists():
                 path.rename(kept / path.name)
                 sync_directory(kept)
@@ -198,10 +213,10 @@ class DataVolume:
             raise IdentityRefused(f"{self._epoch_path} should hold one number; nothing was changed. Remove the file.")
         return int(text)
 
-    def _read_generation(self) -> int | None:
+    def read_generation(self) -> int | None:
         """None if there is no readable counter: unknown, which does not keep a broker from booting."""
         try:
-            text = self._generation_path.read_text("ascii").strip()
+            text = self.generation_path.read_text("ascii").strip()
         except (OSError, UnicodeDecodeError):
             return None
         return int(text) if re.fullmatch(r"\d{1,12}", text) else None
@@ -257,6 +272,7 @@ def _prefix(content: bytes) -> str:
     return hashlib.sha256(content.rstrip(b"\r\n")).hexdigest()[:6]
 
 
+@lru_cache(maxsize=1)
 def _parse_marker(content: bytes, node: str) -> Marker:
     if len(content) > _MAX_MARKER_BYTES:
         raise ValueError("larger than any marker")
@@ -331,8 +347,12 @@ def _remove(path: Path) -> None:
 
 
 def _unusable(path: Path, error: OSError) -> ConfigurationError:
-    full = error.errno in (errno.ENOSPC, errno.EDQUOT)
-    fix = "Free space on its volume" if full else "It must belong to the user that runs the broker"
+    if error.errno in (errno.ENOSPC, errno.EDQUOT):
+        fix = "Free space on its volume"
+    elif error.errno in (errno.EIO, errno.EROFS, errno.ENXIO, errno.ESTALE, errno.ENOTCONN, errno.EBADMSG):
+        fix = "Check its disk, and how it is mounted"
+    else:
+        fix = "It must belong to the user that runs the broker"
     return ConfigurationError(f"{path} cannot be used: {error.strerror or error}. {fix}.")
 
 

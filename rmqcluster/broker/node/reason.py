@@ -47,6 +47,15 @@ def explain(
     return _bounded(_by_status(status, messages)), False
 
 
+def damaged_file(lines: Iterable[str], status: int | None) -> str:
+    """Names the file whose contents made a boot fail; "" unless that is the only cause that the output shows."""
+    text = "\n".join(map(_message, lines))
+    has_other_cause = _OF_THE_SYSTEM.search(text) or any(re.search(pattern, text) for pattern, _, _ in _RULES)
+    if has_other_cause or _signal(status):
+        return ""
+    return next((words for pattern, words in _DAMAGE if re.search(pattern, text)), "")
+
+
 def tells_of_membership(line: str) -> bool:
     """Does this line report that another node, or the broker on it, came or went?"""
     return _MEMBERSHIP.search(line) is not None
@@ -175,6 +184,8 @@ _RULES = (
     (r"\{error,\s*eacces", True, "permission denied"),
     (r"eheap_alloc: Cannot allocate|[Cc]annot allocate \d+ bytes", False, r"the broker ran out of memory: \g<0>"),
 )
+_OF_THE_SYSTEM = re.compile(r"\b(?:eio|erofs|eacces|eperm|edquot|emfile|enfile|enomem|estale|system_limit)\b")
+_DAMAGE = ((r"wal_checksum_validation_failure", "a write-ahead log has a wrong checksum"),)
 _WAITS = (
     (r"Successfully synced tables from a peer|Khepri leader elected", ""),  # the wait before this line is over
     (

@@ -161,7 +161,7 @@ rejoin = _of_member(
 )
 @operation_options()
 def accept(session: Session, mode: Mode, node: str, lost: tuple[str, ...]) -> int:
-    """Go back to the old copy of the disk of member N, and give up what is newer.
+    """Boot member N with an old copy of its disk, or with damaged files, and give up what they are missing.
 
     Where the copies make a majority, all of them are accepted. The other members' disks never vote again: each is
     replaced, and its data is kept aside. One that is present has to be named with --lost.

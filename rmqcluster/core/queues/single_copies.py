@@ -2,12 +2,13 @@
 
 from dataclasses import dataclass
 
-from rmqcluster.core.queues.facts import QueueFacts, QueueReport
+from rmqcluster.core.queues.facts import QueueFacts, QueueReport, dies_with
 from rmqcluster.text import printable
 
 HELPER_PREFIX = "rmqcluster."
 NAMED_MAX = 4
 LABEL_CHARACTERS = 80  # they travel in every announcement
+LABELS_MAX = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,3 +47,17 @@ def count(report: QueueReport) -> SingleCopies:
 
 def _held(queue: QueueFacts) -> int:
     return queue.messages + queue.unacknowledged
+
+
+@dataclass(frozen=True, slots=True)
+class OnlyCopies:
+    """The queues and streams, in all virtual hosts, that would be lost with one member's disk."""
+
+    node: str
+    count: int
+    labels: tuple[str, ...]  # the first few
+
+
+def only_on(report: QueueReport, node: str) -> OnlyCopies:
+    labels = dies_with(report, node)
+    return OnlyCopies(node, len(labels), tuple(printable(label, LABEL_CHARACTERS) for label in labels[:LABELS_MAX]))

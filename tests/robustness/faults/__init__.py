@@ -6,7 +6,7 @@ Each is a function that causes it and asserts what is particular to it. The vali
 from robustness.driver import Hosts, Links, Processes, SwarmHosts
 from robustness.scene import Fault
 
-from . import coordinator, damage, members, monitor, network, streams, swarm
+from . import coordinator, damage, disks, members, monitor, network, streams, swarm
 
 FAULTS = (
     Fault(monitor.e8_the_master_is_lost, proves=("L3",), in_chaos=True),
@@ -23,7 +23,8 @@ FAULTS = (
     Fault(network.d3_only_a_member_without_peers_reaches_redis, (Links,), proves=("S7",)),
     Fault(members.b1_a_member_restarts_without_redis, proves=("S3",), in_chaos=True),
     Fault(streams.b18_a_streams_replica_starts_during_an_election, (Processes,), proves=("L2",)),
-    Fault(damage.b19_a_log_is_damaged, (Processes,), proves=("S2", "S4")),
+    Fault(damage.b19_a_log_is_damaged, (Processes,), proves=("S2", "S4", "R2")),
+    Fault(disks.b20_a_disk_hangs, (Processes, Links), proves=("R4",)),
     Fault(members.g1_a_disk_alarm, (Processes,)),
     Fault(monitor.e2_the_lease_holder_sleeps_past_its_lease, (Processes,), proves=("S12",)),
     Fault(members.b3_all_stop_in_order_and_start_in_any, proves=("S6",)),
@@ -45,7 +46,13 @@ FAULTS = (
     Fault(network.d6_one_member_does_not_reach_redis, (Links,), proves=("S7",)),
     Fault(coordinator.c11_redis_sends_no_notifications),
     Fault(network.b4_all_hosts_lose_their_power, (Hosts,), proves=("S8",)),
-    Fault(damage.b19_the_feature_flags_are_zeroed, (Processes,), proves=("S2", "S4")),
+    Fault(damage.b19_the_feature_flags_are_zeroed, (Processes,), proves=("S2", "S4", "R2")),
+    Fault(disks.b20_a_disk_fails, (Processes, Links), proves=("R4",)),
+    Fault(damage.b19_a_shortened_log_meets_a_member_that_is_behind, (Processes,), proves=("R3", "S8")),
+    Fault(disks.b21_all_disks_stall, (Processes, Links), proves=("R6",)),
+    Fault(damage.b19_the_logs_are_deleted, proves=("R2", "R3")),
+    Fault(disks.b21_all_lose_unsynced_writes_again_and_again, (Processes, Links), proves=("R6", "S8")),
+    Fault(disks.b21_the_processors_are_starved, (Processes, Links)),
     Fault(network.d7_a_link_flaps, (Links,)),
     Fault(monitor.e9_a_member_comes_and_goes, proves=("L2",)),
     Fault(network.d1_clients_are_led_past_a_host_that_is_cut_off, (Links,)),

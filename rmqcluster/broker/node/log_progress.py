@@ -1,0 +1,143 @@
+"""How far the Raft logs of one Ra system have got, and whether their files still reach that far.
+
+Progress is recorded only for what is synced, so a tail that a power cut tears off is never missed.
+"""
+
+import os
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from rmqcluster.broker.node import raft_files
+
+NAMES = "names.dets"  # Ra ignores the files of a replica that this table does not name
+TABLES = (NAMES, "meta.dets")
+_UNWRITTEN = bytes(16)  # the end of a log whose space is allocated in advance, and so is still going to change
+_BINARY = re.compile(rb"m\0\0\0(?=(.)([\w=-]{1,255}))", re.DOTALL)  # in Erlang's term format: its length and text
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """The synced part of the newest write-ahead log, and what earlier ones were flushed to."""
+
+    wal: int = 0
+    wal_bytes: int = 0
+    wal_checksum: int = 0
+    tables: tuple[str, ...] = ()
+    replicas: Mapping[str, tuple[int, int]] = field(default_factory=dict)  # directory: snapshot index, last index
+    flushed_before: int = 0  # the write-ahead log that was the only one when the replicas were read
+
+
+def advance(system: Path, known: Progress) -> Progress:
+    """Syncs and adds what was written since `known`. Raises OSError, also if Ra removes a file meanwhile."""
+    logs = raft_files.numbered(system, ".wal")
+    if not logs or max(logs) < known.wal:
+        return known
+    newest = max(logs)
+    if newest != known.wal:
+        known = replace(known, wal=newest, wal_bytes=0, wal_checksum=0)
+        _sync(system)
+    progress = _with_wal(logs[newest], known)
+    if len(logs) > 1:  # Ra deletes a log once its entries are synced in the segments
+        return progress
+    with_replicas = _with_replicas(system, progress)
+    return with_replicas if raft_files.numbered(system, ".wal") == logs else progress
+
+
+def _with_wal(wal: Path, known: Progress) -> Progress:
+    with wal.open("rb") as file:
+        size = os.fstat(file.fileno()).st_size
+        ending = os.pread(file.fileno(), len(_UNWRITTEN), max(0, size - len(_UNWRITTEN)))
+        if size <= known.wal_bytes or ending == _UNWRITTEN:
+            return known
+        os.fdatasync(file.fileno())
+        file.seek(known.wal_bytes)
+        checksum = raft_files.checksum(file, size - known.wal_bytes, known.wal_checksum)
+    return replace(known, wal_bytes=size, wal_checksum=checksum)
+
+
+def _with_replicas(system: Path, known: Progress) -> Progress:
+    """Segments grow only when a log is flushed. Until the next flush, only new replicas are read."""
+    present = {name for name in raft_files.names_in(system) if "." not in name} & _registered(system)
+    is_current = known.flushed_before == known.wal
+    replicas = {name: indexes for name, indexes in known.replicas.items() if is_current and name in present}
+    for name in sorted(present - replicas.keys()):
+        with suppress(FileNotFoundError):  # its queue is being deleted, or its segments are
+            if raft_files.has_config(system / name):
+                replicas[name] = _synced_indexes(system / name)
+    tables = tuple(name for name in TABLES if name in known.tables or raft_files.is_table(system / name))
+    progress = replace(known, tables=tables, replicas=replicas, flushed_before=known.wal)
+    if progress != known:
+        for name in tables:
+            _sync(system / name)
+    return progress
+
+
+def _synced_indexes(replica: Path) -> tuple[int, int]:
+    complete = {index: path for index, path in raft_files.snapshots(replica).items() if raft_files.is_snapshot(path)}
+    snapshot = max(complete, default=0)
+    if complete:
+        _sync(complete[snapshot])
+    _sync(replica)
+    return snapshot, raft_files.reach(replica, snapshot).last
+
+
+def losses(system: Path, known: Progress) -> Iterator[tuple[Path, str]]:
+    """Yields each file that no longer has what `known` records, and what is wrong. The broker must be down."""
+    yield from _wal_losses(system, known)
+    yield from ((system / name, "is missing or no table") for name in known.tables if _is_lost_table(system / name))
+    remaining = {name for name in known.replicas if (system / name).is_dir()}  # the other queues were deleted
+    # Ra leaves the directory of a replaced replica behind, so a single unnamed one proves nothing.
+    if len(remaining - _registered(system)) > max(1, len(remaining) // 2):
+        yield system / NAMES, "has lost most of its entries"
+    for name in sorted(remaining):
+        yield from _replica_losses(system / name, *known.replicas[name])
+
+
+def _is_lost_table(path: Path) -> bool:
+    return not raft_files.is_table(path) and not path.with_name(f"{path.name}.TMP").exists()  # unless in repair
+
+
+def _wal_losses(system: Path, known: Progress) -> Iterator[tuple[Path, str]]:
+    logs = raft_files.numbered(system, ".wal")
+    if wal := logs.get(known.wal):
+        with wal.open("rb") as file:
+            size = os.fstat(file.fileno()).st_size
+            if size < known.wal_bytes:
+                yield wal, f"has {size} bytes, but {known.wal_bytes} were synced"
+            elif raft_files.checksum(file, known.wal_bytes) != known.wal_checksum:
+                yield wal, "differs from what was written"
+    elif max(logs, default=0) < known.wal:
+        # A booting Ra may delete the flushed log a moment before it has created the next one.
+        is_next_begun = any(name.endswith(".tmp") for name in raft_files.names_in(system))
+        if not is_next_begun:
+            yield system, "has lost its write-ahead log"
+
+
+def _replica_losses(replica: Path, snapshot: int, last: int) -> Iterator[tuple[Path, str]]:
+    if not raft_files.has_config(replica):
+        if last or (replica / "config").exists():  # short-lived queues are often caught half deleted
+            yield replica / "config", "is missing or incomplete"
+        return
+    snapshots = raft_files.snapshots(replica)
+    if max(snapshots, default=0) > snapshot:
+        return  # Ra may have dropped any of the recorded segments since
+    if snapshot and not (snapshot in snapshots and raft_files.is_snapshot(snapshots[snapshot])):
+        yield replica / "snapshots", f"has lost the snapshot at entry {snapshot}"
+    elif (highest := raft_files.reach(replica, snapshot).highest) < last:
+        yield replica, f"has segments up to entry {highest}, but {last} were synced"
+
+
+def _registered(system: Path) -> set[str]:
+    binaries = _BINARY.findall(raft_files.content_of(system / NAMES))
+    return {text[: length[0]].decode() for length, text in binaries}
+
+
+def _sync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

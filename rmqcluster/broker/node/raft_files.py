@@ -1,0 +1,122 @@
+"""Reads how far a replica's files reach, in the formats of Ra 2 and 3.
+
+A file that is not recognised counts as empty. So in an unknown format no progress is recorded, and none is missed.
+"""
+
+import os
+import re
+import struct
+import zlib
+from dataclasses import dataclass
+from itertools import takewhile
+from pathlib import Path
+from typing import BinaryIO
+
+_CHUNK_BYTES = 64 * 1024
+_SEGMENT_HEADER = struct.Struct(">4sHH")  # magic, version, the number of index records
+_INDEX_RECORDS = {1: struct.Struct(">QQIII"), 2: struct.Struct(">QQQII")}  # index, term, offset, length, checksum
+_SNAPSHOT_MAGIC = b"RASN\x01"
+_SNAPSHOT_NAME = re.compile(r"[0-9A-Fa-f]{16}_([0-9A-Fa-f]{16})")  # term and index
+_DETS_MAGIC = b"\x00\xab\xcd\xef"
+
+
+@dataclass(frozen=True, slots=True)
+class Extent:
+    """The indexes that a replica's segments hold without a gap after its snapshot."""
+
+    last: int
+    highest: int  # above `last` if a new leader has overwritten uncommitted entries
+
+
+def numbered(directory: Path, suffix: str) -> dict[int, Path]:
+    """Lists logs or segments by their numbers, whose padding differs between versions."""
+    stems = (name.removesuffix(suffix) for name in names_in(directory) if name.endswith(suffix))
+    return {int(stem): directory / f"{stem}{suffix}" for stem in stems if stem.isascii() and stem.isdecimal()}
+
+
+def names_in(directory: Path) -> list[str]:
+    """Lists a directory; a missing one is empty."""
+    try:
+        return os.listdir(directory)  # noqa: PTH208  (a Path for each of thousands of replicas is too costly)
+    except (FileNotFoundError, NotADirectoryError):
+        return []
+
+
+def content_of(path: Path, limit: int = -1) -> bytes:
+    """Reads a file; a missing one is empty."""
+    try:
+        with path.open("rb") as file:
+            return file.read(limit)
+    except (FileNotFoundError, NotADirectoryError):
+        return b""
+
+
+def checksum(file: BinaryIO, count: int, start: int = 0) -> int:
+    """Continues the CRC-32 `start` over the next `count` bytes, or to the end of the file."""
+    while count > 0 and (chunk := file.read(min(count, _CHUNK_BYTES))):
+        start = zlib.crc32(chunk, start)
+        count -= len(chunk)
+    return start
+
+
+def is_table(path: Path) -> bool:
+    return content_of(path, 8)[4:] == _DETS_MAGIC
+
+
+def has_config(replica: Path) -> bool:
+    """Is its configuration whole? Without one, Ra starts the replica empty under its old name."""
+    term = content_of(replica / "config").strip()
+    return term.startswith(b"#{") and term.endswith(b"}.") and b"\0" not in term
+
+
+def snapshots(replica: Path) -> dict[int, Path]:
+    """Lists a replica's snapshots by their index, including one that is still being written."""
+    directory = replica / "snapshots"
+    matches = filter(None, map(_SNAPSHOT_NAME.fullmatch, names_in(directory)))
+    return {int(match[1], 16): directory / match[0] / "snapshot.dat" for match in matches}
+
+
+def is_snapshot(path: Path) -> bool:
+    """Is it complete, with the right checksum?"""
+    try:
+        with path.open("rb") as file:
+            if file.read(len(_SNAPSHOT_MAGIC)) != _SNAPSHOT_MAGIC:
+                return False
+            expected = file.read(4)
+            return checksum(file, os.fstat(file.fileno()).st_size).to_bytes(4) == expected
+    except FileNotFoundError:
+        return False
+
+
+def reach(replica: Path, snapshot_index: int) -> Extent:
+    """Follows the segments from the snapshot up to the first gap."""
+    last = snapshot_index
+    highest = snapshot_index
+    for _, segment in sorted(numbered(replica, ".segment").items()):
+        indexes = _indexes(segment)
+        if indexes and min(indexes) <= highest + 1:
+            last = max(snapshot_index, indexes[-1])
+            highest = max(highest, *indexes)
+    return Extent(last, highest)
+
+
+def _indexes(segment: Path) -> list[int]:
+    """Lists the entries that lie within the file, in the order of writing. Of an unbroken run, only its ends."""
+    with segment.open("rb") as file:
+        magic, version, count = _SEGMENT_HEADER.unpack(file.read(_SEGMENT_HEADER.size).ljust(_SEGMENT_HEADER.size))
+        record = _INDEX_RECORDS.get(version)
+        if magic != b"RASG" or record is None or not count:
+            return []
+        size = os.fstat(file.fileno()).st_size
+        if size < _SEGMENT_HEADER.size + count * record.size:
+            return []
+        # A long queue has thousands of full segments, whose indexes are not worth reading in full.
+        first = record.unpack(file.read(record.size))[0]
+        file.seek(_SEGMENT_HEADER.size + (count - 1) * record.size)
+        last, _, offset, length, _ = record.unpack(file.read(record.size))
+        if last - first + 1 == count and 0 < offset + length <= size:
+            return [first, last]
+        file.seek(_SEGMENT_HEADER.size)
+        entries = record.iter_unpack(file.read(count * record.size))
+        written = takewhile(lambda entry: entry[2], entries)
+        return [index for index, _, offset, length, _ in written if offset + length <= size]

@@ -1,0 +1,32 @@
+"""Disks that hang, fail or are slow, as their members' probes find them."""
+
+from collections.abc import Iterator
+
+from rmqcluster.core.disk import DiskState
+from rmqcluster.core.model import BrokerPhase
+from rmqcluster.status.format import in_full
+from rmqcluster.status.picture import Note, Picture
+
+
+def notes(picture: Picture) -> Iterator[Note]:
+    for member in picture.members:
+        node = member.node
+        said = picture.said(node)
+        health = said.disk_health if said is not None else None
+        if said is None or health is None or health.state == DiskState.OK:
+            continue
+        place = f"{node}{picture.place(node)}"
+        if not health.is_unusable:
+            do = f"check the load on the disk of {node}: it delays confirms whenever another member is away"
+            yield Note(in_full(f"WARN {place}: {health}"), do=do, harmless=True, essential=True, is_warning=True)
+            continue
+        if said.broker in (BrokerPhase.STARTING, BrokerPhase.READY):
+            then = f"the broker of {node} is stopped only if a majority serves on sound disks"
+        else:
+            then = f"the broker of {node} stays down, and boots by itself when its disk works again"
+        yield Note(
+            in_full(f"{node} DISK FAILED{picture.place(node)}: {health}"),
+            then,
+            f"repair the storage of {place}; dmesg there may say why it fails. See docs/disks.md",
+            essential=True,
+        )

@@ -1,0 +1,213 @@
+"""What was synced to the Raft logs is missed if it is lost. Whatever Ra or a power cut does to them is no loss."""
+
+import os
+import shutil
+import struct
+import time
+import zlib
+from types import SimpleNamespace
+
+import pytest
+
+from rmqcluster.broker.node.file_check import FileChecker
+from rmqcluster.broker.node.files import DataVolume
+
+NODE = "rabbit@a"
+WAL = "00000007.wal"
+TABLE = b"\0\0\0\0\x00\xab\xcd\xef" + bytes(200)
+SNAPSHOT = f"ORDERS/snapshots/{1:016X}_{10:016X}/snapshot.dat"
+REPLICAS = ("ORDERS", "EMPTY", "IDLE")
+
+
+def segment(*indexes):
+    records = (struct.pack(">QQQII", index, 1, 136 + 100 * place, 100, 1) for place, index in enumerate(indexes))
+    return b"RASG\0\2\0\4" + b"".join(records).ljust(128, b"\0") + b"x" * 100 * len(indexes)
+
+
+def snapshot(state=b"the state of a queue"):
+    return b"RASN\1" + zlib.crc32(state).to_bytes(4) + state
+
+
+def names(*replicas):
+    return TABLE + b"".join(b"m" + len(name).to_bytes(4) + name.encode() + b"more" for name in replicas)
+
+
+class Member:
+    def __init__(self, base):
+        self.volume = DataVolume(SimpleNamespace(node=NODE, paths=SimpleNamespace(mnesia_base=base)))
+        self.volume.raise_generation(1000)
+        self.system = base / NODE / "quorum" / NODE
+        self.checker = FileChecker(self.volume)
+
+    def change(self, files):
+        """None deletes a file or a directory."""
+        for name, content in files.items():
+            path = self.system / name
+            if content is not None:
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.write_bytes(content)
+            elif path.is_dir():
+                shutil.rmtree(path)
+            else:
+                path.unlink()
+
+    def loss(self):
+        return FileChecker(self.volume).check(is_suspect=False).loss
+
+
+FILES = {
+    WAL: b"RAWA\1" + b"entry" * 50,
+    "names.dets": names(*REPLICAS),
+    "meta.dets": TABLE,
+    **{f"{name}/config": b"#{id => queue}." for name in REPLICAS},
+    SNAPSHOT: snapshot(),
+    "ORDERS/00000003.segment": segment(9, 10, 11, 12),
+    "ORDERS/00000004.segment": segment(13, 14, 15),
+}
+HARMS = {
+    "empty": lambda content: b"",
+    "zeroed": lambda content: bytes(len(content)),
+    "deleted": lambda content: None,
+    "cut": lambda content: content[: len(content) // 2],
+    "flipped": lambda content: content[:20] + bytes([content[20] ^ 1]) + content[21:],
+}
+OF_ANY_LENGTH = ("names.dets", "ORDERS/config", "ORDERS/00000003.segment", "ORDERS/00000004.segment")
+
+
+@pytest.fixture
+def member(tmp_path):
+    member = Member(tmp_path)
+    member.change(FILES)
+    member.checker.record()
+    return member
+
+
+@pytest.mark.parametrize(
+    ("name", "harm"),
+    [
+        *((name, harm) for name in (WAL, SNAPSHOT) for harm in HARMS),
+        *((name, harm) for name in OF_ANY_LENGTH for harm in HARMS if harm != "flipped"),
+        *(("meta.dets", harm) for harm in ("empty", "zeroed", "deleted")),
+    ],
+)
+def test_a_loss_is_seen_until_the_file_is_back(member, name, harm):
+    member.change({name: HARMS[harm](FILES[name])})
+    assert member.loss().startswith(f"quorum/{NODE}")
+    assert member.loss(), "the first check has dropped the evidence"
+
+    member.change(FILES)
+    assert member.loss() == ""
+
+
+ORDINARY = {
+    "a torn tail": {WAL: FILES[WAL] + b"ent\0\0\0\0ry"},
+    "a flushed log": {WAL: None, "00000008.wal": b"RAWA\1"},
+    "a torn flush": {"00000008.wal": b"RAWA\1", "ORDERS/00000004.segment": segment(13, 14, 15, 16)[:-50]},
+    "a new segment without its header": {"ORDERS/00000005.segment": b""},
+    "overwritten entries": {"ORDERS/00000004.segment": segment(13, 14, 15, 14)},
+    "a newer snapshot": {
+        SNAPSHOT.replace("0A/", "0F/"): snapshot(),
+        SNAPSHOT: None,
+        "ORDERS/00000003.segment": None,
+    },
+    "deleted queues": {"ORDERS": None, "IDLE": None, "names.dets": names("EMPTY")},
+    "a half-deleted new queue": {"EMPTY/config": None},
+    "a replaced replica": {"names.dets": names("EMPTY", "IDLE")},
+    "longer file names": {WAL: None, f"00000000{WAL}": FILES[WAL]},
+}
+
+
+@pytest.mark.parametrize("event", ORDINARY)
+def test_this_is_no_loss(member, event):
+    member.change(ORDINARY[event])
+
+    assert member.loss() == ""
+
+
+def test_a_boot_that_died_between_two_logs_may_number_them_anew(member):
+    member.change({WAL: None, "00000008.tmp": b""})
+    assert member.loss() == ""
+
+    member.change({"00000008.tmp": None, "00000001.wal": b"RAWA\1"})
+    assert member.loss() == ""
+
+
+def test_the_record_follows_a_growing_log(member):
+    member.change({WAL: FILES[WAL] + b"later"})
+    member.checker.record()
+    assert member.loss() == ""
+
+    member.change(FILES)
+    assert "has 255 bytes, but 260 were synced" in member.loss()
+
+
+def test_segments_count_only_once_their_flush_has_ended(member):
+    flushed = {"ORDERS/00000005.segment": segment(16)}
+    member.change({"00000008.wal": b"RAWA\1", **flushed})
+    member.checker.record()
+    member.change(dict.fromkeys(flushed))
+    assert member.loss() == ""
+
+    member.change({WAL: None, **flushed})
+    member.checker.record()
+    member.change(dict.fromkeys(flushed))
+    assert "up to entry 15, but 16 were synced" in member.loss()
+
+
+def test_a_log_that_is_deleted_under_a_running_broker_is_still_missed(member):
+    member.change({WAL: None})
+    member.checker.record()
+
+    assert "has lost its write-ahead log" in member.loss()
+
+
+def test_space_that_was_allocated_in_advance_may_be_overwritten(member):
+    member.change({WAL: FILES[WAL] + bytes(100)})
+    member.checker.record()
+    member.change({WAL: FILES[WAL] + b"later" + bytes(95)})
+
+    assert member.loss() == ""
+
+
+def test_nothing_is_written_at_rest(member):
+    member.checker.record()
+    member.volume.progress_path.unlink()
+    member.checker.record()
+
+    assert not member.volume.progress_path.exists()
+
+
+@pytest.mark.parametrize("garble", [lambda text: text.replace(": 255", ": 355"), lambda _: "", lambda _: "[]"])
+def test_a_damaged_record_is_no_evidence(member, garble):
+    record = member.volume.progress_path
+    record.write_text(garble(record.read_text()))
+
+    assert member.loss() == ""
+
+
+def test_a_record_that_an_earlier_release_has_left_behind_is_no_evidence(member):
+    member.change({WAL: b"RAWA\1"})
+    member.volume.raise_generation(1060)
+    assert member.loss()
+
+    member.volume.raise_generation(2000)
+    assert member.loss() == ""
+
+
+def test_a_rebuild_is_remembered_for_a_week_and_its_record_goes_with_the_old_data(member):
+    assert member.checker.check(is_suspect=True).was_rebuilt_lately is False
+    member.volume.set_aside("a log is too short")
+    member.change({"00000001.wal": b"RAWA\1"})
+    assert member.loss() == ""
+    assert member.checker.check(is_suspect=True).was_rebuilt_lately is True
+
+    os.utime(member.volume.damage_path, (0, time.time() - 8 * 86400))
+    assert member.checker.check(is_suspect=True).was_rebuilt_lately is False
+
+
+@pytest.mark.parametrize(("free", "has_room"), [(200_000_100, False), (210_000_000, True)])
+def test_a_second_copy_has_to_fit_above_the_alarm(member, monkeypatch, free, has_room):
+    member.change({"backlog": os.urandom(100_000)})
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=10**9, free=free))
+
+    assert member.checker.check(is_suspect=True).has_room is has_room
