@@ -5,7 +5,7 @@ from contextlib import closing, contextmanager
 from itertools import count
 
 import pytest
-from robustness.faults import FAULTS, coordinator, damage, members, monitor, network, streams, swarm
+from robustness.faults import FAULTS, coordinator, damage, members, monitor, network, streams, stuck, swarm
 from robustness.sites import LongLived
 
 
@@ -55,7 +55,7 @@ def test_a_failed_scenario_ends_its_cluster_and_the_next_gets_a_new_one(start, l
 def test_every_fault_is_listed_once():
     written = [
         name
-        for module in (coordinator, damage, members, monitor, network, streams, swarm)
+        for module in (coordinator, damage, members, monitor, network, streams, stuck, swarm)
         for name, function in inspect.getmembers(module, inspect.isfunction)
         if function.__module__ == module.__name__ and not name.startswith("_")
     ]

@@ -10,14 +10,14 @@ from dataclasses import dataclass, field, fields, replace
 from rmqcluster.agent.prober import GAP_SECONDS, ProbeAnswers
 from rmqcluster.agent.store_worker import Reading
 from rmqcluster.core import evidence as e
-from rmqcluster.core import model, repairs
+from rmqcluster.core import model
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import EndOperation
 from rmqcluster.core.differences import stamp_wanted
 from rmqcluster.core.founding_facts import BrokerContents, Founding
 from rmqcluster.core.generations import went_back
 from rmqcluster.core.model import BrokerPhase, BrokerState, Disk, Observation, Policy, StoreView, TablesCheck, View
-from rmqcluster.core.operations import KINDS, By, Operation, OperationKind
+from rmqcluster.core.operations import KINDS, By, Operation
 from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.core.records import BrokerFacts, Counted, Counts, Histogram, Identity
 from rmqcluster.rules.founding import remembered
@@ -74,7 +74,6 @@ class Memory:
     live: frozenset[tuple[str, str]] = frozenset()  # members that serve, each with its supervisor's instance
     members_changed_at: float = 0.0
     rebalanced_at: float = 0.0
-    repair_tries: Mapping[OperationKind, tuple[float, ...]] = field(default_factory=dict)
     missed_since: Mapping[str, float] = field(default_factory=dict)
     observed_at: float = 0.0
     frozen_since: float | None = None
@@ -167,16 +166,6 @@ class Memory:
             self.failing = {name: row for name, row in self.failing.items() if name != act}
             if not read_only or act == self.failed_act:
                 self.act_failed_at, self.failures = None, 0
-
-    def repair_tried(self, kind: OperationKind, now: float) -> None:
-        """Count a try, whatever its outcome."""
-        with self._lock:
-            self.repair_tries = {**self.repair_tries, kind: (*self.repair_tries.get(kind, ()), now)}
-
-    def forget_repair(self, kind: OperationKind) -> None:
-        """Drop the tries of a repair whose fault is gone."""
-        with self._lock:
-            self.repair_tries = {other: tries for other, tries in self.repair_tries.items() if other is not kind}
 
     def tables_seen(self, now: float, booting_since: float, why_not: str) -> None:
         """Note the state of this boot's metadata tables; findings of an earlier boot do not count."""
@@ -300,8 +289,6 @@ def _conclude(memory: Memory, o: Observation) -> Observation:
     memory.founding = remembered(o)
     memory.frozen_since = (memory.frozen_since or o.now) if broker_frozen(o) else None
     memory.smaller_side_since = (memory.smaller_side_since or o.now) if side_looks_smaller(o) else None
-    for kind in repairs.cured(o):
-        memory.forget_repair(kind)
     if e.strayed(o):
         memory.strayed = True
     elif e.stage(o) is model.Stage.MEMBER:

@@ -17,7 +17,7 @@ from rmqcluster.core.actions import ClaimOperation, EndOperation, ForgetName, Pe
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Marker, Observation, Silence, Stage, StoreView
 from rmqcluster.core.operations import TOO_FEW_REPLICAS, UNFINISHED, Operation, OperationKind, recovered_id, step
 from rmqcluster.core.queues import facts as q
-from rmqcluster.core.records import REPLACING, Identity
+from rmqcluster.core.records import REPLACING, Event, Identity
 from rmqcluster.core.remarks import Code
 from rmqcluster.core.retirement import retiring
 from rmqcluster.core.versions import join_refusal
@@ -61,7 +61,7 @@ class OperationRunner:
         store: Store,
         volume: Volume,
         commands: Commands,
-        submit: Callable[[StoreAction], None],
+        submit: Callable[[StoreAction | Event], None],
         tell: Tell,
         ask_lost: AskLost,
     ) -> None:
@@ -85,6 +85,10 @@ class OperationRunner:
             OperationKind.JOIN: self._admit,
             OperationKind.REJOIN: self._admit,
             OperationKind.REPAIR_STREAMS: self._repair_streams,
+            OperationKind.RESTART_LISTENERS: self._restart_parts,
+            OperationKind.RESTART_REPLICAS: self._restart_parts,
+            OperationKind.RESTART_VHOSTS: self._restart_parts,
+            OperationKind.REBUILD_REPLICA: self._rebuild_replica,
         }
 
     def run(self, act: Perform, o: Observation, rule: int) -> None:
@@ -152,6 +156,9 @@ class OperationRunner:
         """Its command may still run: the record stays until its deadline, also when Redis is emptied before."""
         self._memory.left_open = operation.id
         self._fail(kind, text, operation)
+        if operations.KINDS[operation.kind].repairs:
+            result = f"the result of {operation.kind} is unknown; it was for this: {operation.why}"
+            self._submit(Event(self._me, "unknown", result, operation=operation.id, code=Code.REPAIR))
 
     def _fail(self, kind: str, text: str, operation: Operation) -> None:
         self._memory.failed(operation.kind, self._clock.monotonic())
@@ -382,25 +389,36 @@ class OperationRunner:
         return "queue leaders are rebalanced over the running members"
 
     def _repair_streams(self, act: Perform, o: Observation) -> str:
-        diagnosis = self._repair(act, o, self._commands.repair_streams)
+        diagnosis, report = self._begin_repair(act, o)
+        self._commands.repair_streams(report)
         return f"the stream coordinator has another leader, and the replicas of {u.listed(diagnosis.labels)} run again"
 
-    def _repair(self, act: Perform, o: Observation, command: Callable[[q.QueueReport], None]) -> repairs.Diagnosis:
-        """Try a repair once, if a fresh inspection still calls for it. `command` raises unless it has helped."""
+    def _restart_parts(self, act: Perform, o: Observation) -> str:
+        diagnosis, _ = self._begin_repair(act, o)
+        self._commands.restart_parts(diagnosis.parts)
+        return f"started again: {u.listed(diagnosis.labels)}"
+
+    def _rebuild_replica(self, act: Perform, o: Observation) -> str:
+        diagnosis, _ = self._begin_repair(act, o)
+        [replica] = diagnosis.parts
+        kept = self._commands.rebuild_replica(replica)
+        return f"{replica.label} has a new replica" + (f"; the old files are kept in {kept}" if kept else "")
+
+    def _begin_repair(self, act: Perform, o: Observation) -> tuple[repairs.Diagnosis, q.QueueReport]:
+        """Count a try, if a fresh inspection still calls for the repair. No repair runs uncounted."""
         if o.store is not None and o.store.paused is not None:
             raise OperationRefused("the cluster was paused before the repair began")
-        kind = act.operation.kind
         report = self._inspect_queues()
         self._memory.queues = None
-        diagnosis = next((diagnosis for diagnosis in repairs.diagnose(report) if diagnosis.repair.kind is kind), None)
+        diagnosis = next((due for due in repairs.next_tries(report) if due.repair.kind is act.operation.kind), None)
         if diagnosis is None:
             raise OperationRefused("a new inspection did not confirm the fault, so nothing was changed")
-        self._still_mine(act, o)
         try:
-            command(report)
-        finally:
-            self._memory.repair_tried(kind, self._clock.monotonic())
-        return diagnosis
+            self._commands.count_try(diagnosis, report.running)
+        except CommandFailed as error:
+            raise OperationRefused(f"nothing was changed: {error}") from error
+        self._still_mine(act, o)
+        return diagnosis, report
 
     def _recover(self, act: Perform, o: Observation) -> str:
         """Continue alone, one step at a time; the last one gives the cluster a new id, so that no old disk matches.

@@ -15,7 +15,9 @@ from rmqcluster.core.model import BrokerState, Disk, DiskReport, Lease, Marker, 
 from rmqcluster.core.operations import Operation
 from rmqcluster.core.placement import Steps
 from rmqcluster.core.queues.facts import QueueReport
+from rmqcluster.core.queues.parts import DownPart
 from rmqcluster.core.records import Boot, BrokerFacts, Event, Heartbeat
+from rmqcluster.core.repairs import Diagnosis
 
 
 class Store(Protocol):
@@ -182,6 +184,18 @@ class Commands(Protocol):
 
     def repair_streams(self, seen: QueueReport) -> None:
         """Move the stream coordinator's leader; returns when the untracked streams of `seen` run all their replicas."""
+        ...
+
+    def count_try(self, diagnosis: Diagnosis, nodes: frozenset[str]) -> None:
+        """Make the brokers of `nodes` remember that this repair begins."""
+        ...
+
+    def restart_parts(self, parts: Sequence[DownPart]) -> None:
+        """Start these parts; returns if they then run, or are still loading their data."""
+        ...
+
+    def rebuild_replica(self, replica: DownPart) -> str | None:
+        """Replace a replica of a quorum queue. Returns the directory of its old files, if it had any."""
         ...
 
     def drain(self) -> None: ...

@@ -19,7 +19,7 @@ from rmqcluster.core.disk import DiskReport as DiskReport
 from rmqcluster.core.disk import Marker as Marker
 from rmqcluster.core.disk import Stage as Stage
 from rmqcluster.core.founding_facts import Founding
-from rmqcluster.core.operations import Operation, OperationKind
+from rmqcluster.core.operations import Operation
 from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.core.queues.plugin_data import PluginData
 from rmqcluster.core.queues.single_copies import SingleCopies
@@ -324,7 +324,6 @@ class Observation(_Answered):
     converting_at: float = 0.0  # when a conversion, or the step of a migration, was last seen; 0: never
     members_changed_at: float = 0.0  # when the registered, live and serving members last changed
     rebalanced_at: float = 0.0
-    repair_tries: Mapping[OperationKind, tuple[float, ...]] = field(default_factory=dict)  # when each of mine ended
     missed_since: Mapping[str, float] = field(default_factory=dict)  # members that my broker misses, since when
     drained: bool = False
     stop_prepared: bool = False  # leaders were moved away, or an attempt was made

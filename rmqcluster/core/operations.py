@@ -44,6 +44,10 @@ class OperationKind(StrEnum):
     CONVERT = "convert"  # queues get another type or other arguments, and keep their messages
     MIGRATE = "migrate"  # a migration begins or ends; forwarding in between is no operation
     REPAIR_STREAMS = "repair-streams"
+    RESTART_LISTENERS = "restart-listeners"
+    RESTART_REPLICAS = "restart-replicas"
+    RESTART_VHOSTS = "restart-vhosts"
+    REBUILD_REPLICA = "rebuild-replica"
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,6 +132,12 @@ KINDS = {
     OperationKind.CONVERT: Kind(By.COMMAND, "queues are converted; clients of their vhost wait", 20.0),
     OperationKind.MIGRATE: Kind(By.COMMAND, "a migration from another broker begins or ends", 20.0),
     OperationKind.REPAIR_STREAMS: Kind(By.MONITOR, "the stream coordinator gets another leader", repairs=True),
+    OperationKind.RESTART_LISTENERS: Kind(By.MONITOR, "listeners that have died are started", repairs=True),
+    OperationKind.RESTART_REPLICAS: Kind(By.MONITOR, "replicas that have stopped are started", repairs=True),
+    OperationKind.RESTART_VHOSTS: Kind(By.MONITOR, "vhosts that are down are started", repairs=True),
+    OperationKind.REBUILD_REPLICA: Kind(
+        By.MONITOR, "a replica that keeps crashing is rebuilt from the others", destructive=True, repairs=True
+    ),
 }
 JOINS = frozenset(kind for kind, row in KINDS.items() if row.joins)
 ON_A_SERVING_BROKER = frozenset(kind for kind, row in KINDS.items() if row.by is By.SERVING)

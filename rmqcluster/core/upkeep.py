@@ -69,7 +69,12 @@ def inspect_again_seconds(o: Observation) -> float:
     """The interval between inspections while something is unfinished: short after a change, then longer."""
     if _may_be_stuck(o):
         return SUSPECT_SECONDS
-    return min(INSPECT_SECONDS_MAX, max(INSPECT_SECONDS_MIN, (o.now - o.members_changed_at) / 4))
+    longest = SUSPECT_SECONDS if _suspects_a_part(o) else INSPECT_SECONDS_MAX
+    return min(longest, max(INSPECT_SECONDS_MIN, (o.now - o.members_changed_at) / 4))
+
+
+def _suspects_a_part(o: Observation) -> bool:
+    return o.queues is not None and not all(part.lasting for part in o.queues.down_parts)
 
 
 def _may_be_stuck(o: Observation) -> bool:
@@ -116,7 +121,8 @@ def is_unfinished(o: Observation) -> bool:
     """Is anything pending that only another inspection can show to be done? A rebalance only waits for quiet."""
     joins = e.operation(o)
     joining = joins is not None and KINDS[joins.kind].joins
-    return joining or not is_fully_replicated(o) or withholds_replicas(o) or bool(wiped(o)) or _may_be_stuck(o)
+    is_suspect = _may_be_stuck(o) or _suspects_a_part(o)
+    return joining or not is_fully_replicated(o) or withholds_replicas(o) or bool(wiped(o)) or is_suspect
 
 
 def is_quiet(o: Observation) -> bool:

@@ -205,7 +205,7 @@ def repair(o: Observation) -> Outcome:
     diagnosis = repairs.due(o)
     assert diagnosis is not None, "guarded by repair_due"
     kind = diagnosis.repair.kind
-    text = f"{diagnosis} (try {len(o.repair_tries.get(kind, ())) + 1} of {repairs.TRIES_MAX})"
+    text = f"{diagnosis} (try {diagnosis.tries + 1} of {repairs.TRIES_MAX})"
     return Outcome((_begin(o, kind, "", text),), text)
 
 

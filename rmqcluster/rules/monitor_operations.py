@@ -4,6 +4,7 @@ The lease is only taken and kept on the side where my own broker sees a majority
 """
 
 from rmqcluster.core import evidence as e
+from rmqcluster.core import repairs
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import EndOperation, Perform, RaiseEpoch, ReleaseLease, SetMaster, TakeLease
 from rmqcluster.core.model import BrokerPhase, DiskKind, Observation
@@ -147,7 +148,8 @@ def joiner_lacks_replicas(o: Observation) -> bool:
 
 
 def join_is_complete(o: Observation) -> bool:
-    return u.arrived_subject(o) is not None
+    """Also if only a repair can bring the remaining replicas, since that waits for the join's record."""
+    return u.arrived_subject(o) is not None or repairs.is_awaited_by_join(o)
 
 
 def subject_has_retired(o: Observation) -> bool:
@@ -259,6 +261,8 @@ def grow_for_join(o: Observation) -> Outcome:
 def complete_join(o: Observation) -> Outcome:
     operation = under_way(o)
     replicas = "some replicas are withheld: see status" if u.withholds_replicas(o) else "every queue has its replicas"
+    if not u.is_fully_replicated(o):
+        replicas = "some replicas wait for a repair: see status"
     text = f"{operation.subject} is a member and {replicas}"
     return Outcome((EndOperation(operation, "done", text),), text)
 

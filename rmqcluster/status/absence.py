@@ -79,7 +79,7 @@ def unresponsive(picture: Picture) -> Iterator[Note]:
         elif said.answers is False or (seems_silent(said) and member.heartbeat_age_seconds is not None):
             yield Note(
                 f"{node} UNRESPONSIVE{picture.place(node)}: its broker runs, but does not answer its supervisor",
-                do=f"check the load and the disk of {node}; restart it if this lasts",
+                do=f"check the load and the disk of {node}; restart it if this lasts, unless it is only overloaded",
                 essential=True,
             )
 

@@ -127,7 +127,10 @@ def uninspected(picture: Picture) -> Iterator[Note]:
     if age is None or age > INSPECTED_SECONDS:
         since = "have not been inspected yet" if age is None else f"were last inspected {duration(age)} ago"
         holder = picture.coordinator if age is not None and picture.operation is None else None
-        do = f"see the log of {holder.node}: its inspection is overdue" if holder is not None else ""
+        do = ""
+        if holder is not None:
+            overdue = f"see the log of {holder.node}: its inspection is overdue, from overload or a fault: "
+            do = Advice(overdue, Command(f"logs {holder.node}"))
         yield Note(f"the queues {since}", "the monitor inspects the queues as soon as it is free", do)
 
 

@@ -10,6 +10,7 @@ from rmqcluster.commands import Advice, Command
 from rmqcluster.core.model import BrokerPhase
 from rmqcluster.core.operations import in_words
 from rmqcluster.core.records import Moved
+from rmqcluster.core.remarks import NoteKind
 from rmqcluster.status import absence as absence
 from rmqcluster.status import checks as checks
 from rmqcluster.status import notices, single_copies, warnings
@@ -194,8 +195,15 @@ def _headline(picture: Picture, verdict: Verdict) -> str:
         return f"HEALTHY  {count} members serve."
     open_to_clients = [short_name(one.node) for one in picture.members if one.serves and one.takes_clients]
     via = f", clients OK via {' '.join(open_to_clients)}" if 0 < len(open_to_clients) < picture.total else ""
+    via = via if _were_vhosts_seen_to_serve(picture) else ""
     last = " One more loss stops all quorum queues." if picture.serving == picture.needed > 1 else ""
     return f"DEGRADED  {count} members serve{via}.{last}"
+
+
+def _were_vhosts_seen_to_serve(picture: Picture) -> bool:
+    if picture.coordinator is None or any(uninspected(picture)):
+        return False
+    return not any(note.kind is NoteKind.REFUSING for note in picture.coordinator.notes)
 
 
 def _since(seconds: float | None) -> str:

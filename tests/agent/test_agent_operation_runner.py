@@ -619,17 +619,26 @@ def test_a_refused_drain_says_whether_waiting_helps(members: frozenset[str], las
 UNTRACKED = QueueReport((replace(queue(there=ALL - {C}), kind=QueueKind.STREAM, untracked=True),), ALL, ALL)
 
 
-@pytest.mark.parametrize(("fails", "outcomes"), [(None, ["done"]), (CommandFailed("no"), ["failed"]), (UNKNOWN, [])])
+@pytest.mark.parametrize(
+    ("fails", "outcomes"), [(None, ["done"]), (CommandFailed("no"), ["failed"]), (UNKNOWN, ["unknown"])]
+)
 def test_every_try_of_a_repair_counts(fails: CommandFailed | None, outcomes: list[str]) -> None:
     r = rig(OperationKind.REPAIR_STREAMS, "", report=UNTRACKED, fails=fails)
+    counted = []
+    r.broker.count_try = lambda diagnosis, nodes: counted.append((diagnosis.labels, nodes))
     r.run()
-    events = [event_for(end, A) for end in r.submitted]
+    events = [event_for(end, A) if isinstance(end, act.EndOperation) else end for end in r.submitted]
     assert [event.kind for event in events if event.code == Code.REPAIR] == outcomes
-    assert r.memory.repair_tries == {OperationKind.REPAIR_STREAMS: (r.now,)}
+    assert counted == [(("/fog tasks",), ALL)]
     assert not r.memory.failing
 
-    r.memory.forget_repair(OperationKind.REPAIR_STREAMS)
-    assert not r.memory.repair_tries
+
+def test_a_repair_that_cannot_be_counted_does_not_begin() -> None:
+    r = rig(OperationKind.REPAIR_STREAMS, "", report=UNTRACKED, fails=UNKNOWN)
+    r.broker.repair_streams = r.broker.done.append
+    r.run()
+    assert r.ends[0][0] == "refused"
+    assert not r.broker.done
 
 
 @pytest.mark.parametrize(("report", "paused"), [(WHOLE, None), (UNTRACKED, "by ann")], ids=["fault gone", "paused"])
@@ -640,4 +649,3 @@ def test_a_repair_is_checked_again_before_it_begins(report: QueueReport, paused:
     assert event.kind == "refused"
     assert event.code != Code.REPAIR
     assert not r.broker.done
-    assert not r.memory.repair_tries

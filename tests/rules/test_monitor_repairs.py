@@ -25,12 +25,13 @@ WITH_OLDER_PEER = (PEERS[0], member(C, operations=KNOWN - {KIND}))
 DOWN = queue("events", kind=QueueKind.STREAM, online=ALL - {C}, caught_up=ALL - {C})
 SUSPECT = replace(DOWN, lost_actions=frozenset({(C, 7)}))
 UNTRACKED = replace(SUSPECT, untracked=True, stuck=frozenset({C}))
-USED_UP = (NOW - 900, NOW - 800, NOW - 700)
+LONG_NAMED = replace(UNTRACKED, name="n" * 255)
+USED_UP = (900.0, 800.0, 700.0)  # seconds ago
 
 
 def seeing(stream=UNTRACKED, tries=(), announced=PEERS, **in_store):
     o = holder(announced=announced, **in_store)
-    return replace(o, queues=report(stream), queues_at=NOW, repair_tries={KIND: tries} if tries else {})
+    return replace(o, queues=replace(report(stream), repair_tries={(KIND, stream.label): tries}), queues_at=NOW)
 
 
 def notes_of(o):
@@ -50,7 +51,7 @@ def test_874_repairs_an_untracked_stream(o):
 BLOCKED = {
     "the coordinator's state is unknown": seeing(replace(DOWN, stuck=frozenset({C}))),
     "the evidence is new": seeing(SUSPECT),
-    "the last try has just ended": seeing(tries=(NOW - repairs.RETRY_SECONDS + 1,)),
+    "the last try has just ended": seeing(tries=(repairs.RETRY_SECONDS - 1,)),
     "the tries are used up": seeing(tries=USED_UP),
     "a member is older": seeing(announced=WITH_OLDER_PEER),
     "a member is silent": seeing(announced=PEERS[:1]),
@@ -95,14 +96,6 @@ def test_the_same_lost_action_has_to_last(reports, is_untracked):
     assert bool(repairs.diagnose(judged[-1])) is is_untracked
 
 
-def test_tries_are_forgotten_only_when_the_stream_is_seen_to_work_well_after_the_last():
-    working = queue("events", kind=QueueKind.STREAM)
-    assert repairs.cured(seeing(working, USED_UP)) == [KIND]
-    assert not repairs.cured(seeing(working, (NOW - repairs.CURED_SECONDS + 1,)))
-    assert not repairs.cured(seeing(DOWN, USED_UP))
-    assert not repairs.cured(replace(seeing(working, USED_UP), queues=None))
-
-
 @pytest.mark.parametrize(
     "stream",
     [UNTRACKED, replace(UNTRACKED, stuck=ALL - {A}), replace(UNTRACKED, leader=None, stays_leaderless=True)],
@@ -117,15 +110,13 @@ def test_the_operator_has_nothing_to_do_while_tries_are_left(stream):
 @pytest.mark.parametrize(
     "o",
     [
-        seeing(tries=USED_UP),
-        replace(seeing(tries=USED_UP), queues_at=USED_UP[-1] - 1, act_failed_at=USED_UP[-1]),
-        seeing(announced=WITH_OLDER_PEER),
-        replace(seeing(), disk=replace(DATA, marker=replace(DATA.marker, adopting=True))),
+        seeing(LONG_NAMED, USED_UP),
+        seeing(LONG_NAMED, announced=WITH_OLDER_PEER),
+        replace(seeing(LONG_NAMED), disk=replace(DATA, marker=replace(DATA.marker, adopting=True))),
     ],
-    ids=["used up", "not inspected since", "older member", "not adopted"],
+    ids=["used up", "older member", "not adopted"],
 )
 def test_the_operator_gets_the_whole_command_when_no_repair_follows(o):
-    o = replace(o, queues=report(replace(UNTRACKED, name="n" * 255)))
     shown = status_of(o)
     [do] = shown.do
     assert repairs.MOVE_COORDINATOR in do

@@ -8,6 +8,7 @@ with the very same code.
 
 - Replicas of quorum queues: from 4.x `ra:key_metrics`, current counters; before, a local query of each replica
   (the metrics of 3.10 are up to 5 s old).
+- A replica that was killed, or failed to start, leaves its row in `ra_state`.
 - A follower applies entries before they are on its disk, so only what it has also written counts.
 - A follower that seems to lag is asked itself. On an idle queue it may not apply its last entry, or count a snapshot,
   until the next entry arrives. If it has written that far in the leader's term, its log equals the leader's.
@@ -29,7 +30,7 @@ from typing import Any
 
 from rmqcluster.broker.definitions import leftovers
 from rmqcluster.broker.erlang import function_in, quoted
-from rmqcluster.broker.replicas import plugin_tables
+from rmqcluster.broker.replicas import broker_parts, plugin_tables
 from rmqcluster.core.queues import on_purpose
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.queues.helpers import MIGRATION, MIGRATION_REPORT
@@ -42,7 +43,7 @@ _ON_NODE = """
 Streams = %s(),
 _ = code:ensure_loaded(ra),
 Current = erlang:function_exported(ra, key_metrics, 1),
-States = ets:tab2list(ra_state),
+States = [Row || Row <- ets:tab2list(ra_state), is_pid(whereis(element(1, Row)))],
 Until = erlang:monotonic_time(millisecond) + 2000,
 Left = fun() -> max(0, Until - erlang:monotonic_time(millisecond)) end,
 Loading = fun(Row) -> lists:member(element(2, Row), [recover, recovered, receive_snapshot]) end,
@@ -95,6 +96,7 @@ Number = fun(Get) -> case catch Get() of N when is_number(N) -> N; _ -> null end
 """
 
 _EXPRESSION = """
+ReadParts = %(parts)s,
 _ = [code:ensure_loaded(M) || M <- [rabbit_nodes, rabbit_amqqueue, rabbit_policy]],
 Either = fun(New, Old) -> case erlang:function_exported(rabbit_nodes, New, 0) of
     true -> rabbit_nodes:New(); false -> rabbit_nodes:Old() end end,
@@ -213,6 +215,8 @@ base64:encode(iolist_to_binary(rabbit_json:encode(#{members => Members, running 
     backup_at => case catch proplists:get_value(<<"at">>, rabbit_runtime_parameters:value_global(rmqcluster_backup)) of
         BackupAt when is_integer(BackupAt), BackupAt >= 0, BackupAt < 1.0e11 -> BackupAt; _ -> null end,
     on_purpose => OnPurpose, migration => Migration, plugins => ReadPlugins([Node || {Node, _, _, _, _} <- Second]),
+    parts => ReadParts([Node || {Node, _, _, _, _} <- Second], lists:usort([{amqqueue:get_pid(Q), amqqueue:get_name(Q),
+        Nodes(Q)} || Q <- Queues, amqqueue:get_type(Q) =:= rabbit_quorum_queue])),
     room => [[Node | One] || {Node, _, _, _, Room} <- Second, One <- Room],
     queues => [Found ++ Messages(Q, lists:nth(5, Found)) ++ [Behind(Q), ByName(Q, lists:nth(5, Found))]
         || Q <- Queues, amqqueue:get_exclusive_owner(Q) =:= none, Found <- Row(Q)]}))).
@@ -220,6 +224,7 @@ base64:encode(iolist_to_binary(rabbit_json:encode(#{members => Members, running 
 
 EXPRESSION = _EXPRESSION % {
     "on_node": quoted(_ON_NODE % function_in(Path(__file__).parent / "streams/local_replicas.erl")),
+    "parts": broker_parts.READ,
     "leftovers": leftovers.EXPRESSION,
     "plugins": plugin_tables.DEFINITION,
     "on_purpose": on_purpose.PARAMETER,
@@ -243,6 +248,7 @@ def parse(answer: object, node: str) -> QueueReport:
         }
         members, running, drained = (_names(answer[name]) for name in ("members", "running", "drained"))
         stamp, things = answer["provisioned"]
+        parts = dict.fromkeys(running) | answer["parts"] if "parts" in answer else {}
         return QueueReport(
             tuple(queues.values()),
             members,
@@ -253,6 +259,8 @@ def parse(answer: object, node: str) -> QueueReport:
             backup_at=answer.get("backup_at"),
             migration=_migration(*answer["migration"]) if answer.get("migration") else None,
             plugin_data=plugin_tables.parse(answer.get("plugins", {}), members),
+            down_parts=broker_parts.parse_down(parts),
+            repair_tries=broker_parts.parse_tries(parts),
         )
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise CommandFailed(f"the broker of {node} reported its queues in an unknown form: {error}") from error

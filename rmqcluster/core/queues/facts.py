@@ -13,6 +13,7 @@ from enum import StrEnum
 from typing import ParamSpec, TypeVar
 
 from rmqcluster.core.queues.migration import MigrationFacts
+from rmqcluster.core.queues.parts import DownPart, PartKind, PartState
 from rmqcluster.core.queues.plugin_data import PluginData
 
 METADATA_STORE = "the metadata store"
@@ -20,6 +21,8 @@ LASTING_SECONDS = 60.0  # how long evidence must last before anything destructiv
 P = ParamSpec("P")
 T = TypeVar("T")
 STUCK_SECONDS = 10.0
+STREAM_START_SECONDS = 120.0  # a stream's replica shows no progress while it starts
+CRASH_LOOP_STARTS = 3  # RabbitMQ never gives up on a replica that takes seconds to crash
 GAP_SECONDS = 90.0  # inspections further apart say nothing about the time between them
 
 
@@ -87,7 +90,7 @@ class QueueFacts:
         return self.kind is not QueueKind.CLASSIC
 
     def is_interrupted_stream(self, running: frozenset[str]) -> bool:
-        """Is it a stream that lacks its writer or a replica on the `running` members?"""
+        """Is it a stream whose writer or replica is missing on the `running` members?"""
         if self.kind is not QueueKind.STREAM or not self.members & running:
             return False
         return self.leader is None or not self.members & running <= self.online
@@ -122,6 +125,9 @@ class QueueReport:
     migration: MigrationFacts | None = None
     plugin_data: PluginData = field(default_factory=PluginData)
     disks: Mapping[str, MemberDisk] = field(default_factory=dict)  # of the members that were measured and answered
+    down_parts: tuple[DownPart, ...] = ()
+    # By kind of repair and label of what it was for: the age in seconds of each try that still counts.
+    repair_tries: Mapping[tuple[str, str], tuple[float, ...]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -278,10 +284,11 @@ class QueueHistory:
 
     def __init__(self) -> None:
         self._since: dict[tuple[object, ...], float] = {}
+        self._starts: dict[str, frozenset[str]] = {}  # the processes of each replica that has not finished loading
         self._last_at = 0.0
 
     def judge(self, report: QueueReport, now: float) -> QueueReport:
-        """The report with `stuck`, `untracked` and `stays_leaderless` filled in."""
+        """The report with `stuck`, `untracked`, `stays_leaderless` and `lasting` filled in."""
         nodes = (report.members, report.running, report.drained)  # after a change, elections and starts take time
         before = self._since if now - self._last_at <= GAP_SECONDS else {}
         since: dict[tuple[object, ...], float] = {}
@@ -303,8 +310,22 @@ class QueueHistory:
             stuck = {node for node, index in queue.behind if lasts(STUCK_SECONDS, name, node, index)}
             down = queue.members & usable - queue.online
             stuck |= {node for node in down if lasts(LASTING_SECONDS, name, node, nodes)}
+            if queue.kind is QueueKind.STREAM:
+                starting = queue.online - queue.caught_up - {node for node, _ in queue.behind}
+                stuck |= {node for node in starting if lasts(STREAM_START_SECONDS, name, node, "starting")}
             return replace(queue, stuck=frozenset(stuck), caught_up=queue.caught_up - stuck) if stuck else queue
 
+        starts: dict[str, frozenset[str]] = {}
+
+        def judged_part(part: DownPart) -> DownPart:
+            lasting = lasts(STUCK_SECONDS, part.label, part.state)
+            if part.kind is PartKind.REPLICA and part.state is PartState.STARTING:
+                earlier = self._starts.get(part.label, frozenset()) if before else frozenset()
+                starts[part.label] = earlier if len(earlier) >= CRASH_LOOP_STARTS else earlier | {part.process}
+                lasting = lasting and len(starts[part.label]) >= CRASH_LOOP_STARTS
+            return replace(part, lasting=lasting)
+
         queues = tuple(map(judged, report.queues))
-        self._since, self._last_at = since, now
-        return replace(report, queues=queues)
+        parts = tuple(judged_part(part) for part in report.down_parts if part.node in usable)
+        self._since, self._starts, self._last_at = since, starts, now
+        return replace(report, queues=queues, down_parts=parts)

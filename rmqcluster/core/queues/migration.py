@@ -32,7 +32,8 @@ def notes(migration: MigrationFacts | None) -> Iterator[QueueNote]:
     yield QueueNote(words, Advice("see what remains: ", MIGRATE), NoteKind.MIGRATING)
     if migration.silent_seconds > SILENT_SECONDS:
         words = f"{subject}: link DOWN, the forwarder does not report; messages wait at the source"
-        yield QueueNote(words, "see the log of the lease holder", NoteKind.LINK_DOWN)
+        do = Advice("the lease holder starts it again if it exits; see why it fails: ", Command("logs"))
+        yield QueueNote(words, do, NoteKind.LINK_DOWN)
         return
     for trouble in migration.troubles[:_TROUBLES_SHOWN]:
         words = f"{subject}: link DOWN, {trouble[:_TROUBLE_CHARACTERS]}"

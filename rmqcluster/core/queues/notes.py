@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 
 from rmqcluster.commands import CONVERT, PROVISION, REMOVE_LEFTOVERS, Advice, Command
 from rmqcluster.core.queues import facts as q
-from rmqcluster.core.queues import growth, migration, plugin_data
+from rmqcluster.core.queues import growth, migration, part_faults, plugin_data
 from rmqcluster.core.queues.facts import QueueFacts, QueueReport
 from rmqcluster.core.queues.helpers import helpers, served_by
 from rmqcluster.core.queues.room import Withheld, reason, remedy, size_in_words
@@ -34,6 +34,7 @@ def in_words(
     return (
         *_conversion(report),
         *_room(report, frozenset(alarms)),
+        *part_faults.notes(report),
         *_stuck(report),
         *plugin_data.notes(report.plugin_data),
         *_replicas(report, default),
@@ -54,14 +55,20 @@ def _conversion(report: QueueReport) -> Iterator[QueueNote]:
 
 
 def _stuck(report: QueueReport) -> Iterator[QueueNote]:
-    """Advises restarts, except for untracked streams: no restart helps those, and `core.repairs` reports them."""
-    stalled = tuple(queue for queue in q.stalled(report) if not queue.untracked)
+    """Advises restarts, except for what `core.repairs` reports."""
+    repaired = part_faults.replicas_to_repair(report)
+
+    def is_left(queue: QueueFacts) -> bool:
+        return not queue.untracked and any((queue.vhost, queue.name, node) not in repaired for node in queue.stuck)
+
+    stalled = tuple(filter(is_left, q.stalled(report)))
     stopped = set(stalled)
-    lagging = tuple(queue for queue in _sorted(report) if queue.stuck and not queue.untracked and queue not in stopped)
+    lagging = tuple(queue for queue in _sorted(report) if is_left(queue) and queue not in stopped)
     for queues, words in ((stalled, "STUCK, nothing is confirmed"), (lagging, "STUCK replicas, a majority confirms")):
         if queues:
             nodes = sorted({node for one in queues for node in _suspects(one)})
             fix = f"restart {', then '.join(nodes)}" + (", one at a time, until it clears" if len(nodes) > 1 else "")
+            fix += "; check the load first, as overload looks the same"
             yield QueueNote(f"{words}: {_listed(one.label for one in queues)}", fix, NoteKind.STUCK)
 
 
@@ -82,7 +89,7 @@ def _replicas(report: QueueReport, default: int) -> Iterator[QueueNote]:
     if lasting := [queue.label for queue in lost if queue.stays_leaderless and not queue.untracked]:
         yield QueueNote(
             f"no leader for over a minute though a majority of their members runs: {_listed(lasting)}",
-            "restart the members one after another. "
+            "unless overloaded, restart the members one after another. "
             "Last resort, which loses their messages: delete and declare these queues again",
             NoteKind.LEADERLESS,
         )

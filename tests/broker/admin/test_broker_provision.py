@@ -156,6 +156,15 @@ class Broker:
     def repair_streams(self, seen: object) -> None:
         self._do("repair_streams")
 
+    def count_try(self, diagnosis: object, nodes: object) -> None:
+        self._do("count_try")
+
+    def restart_parts(self, parts: object) -> None:
+        self._do("restart_parts")
+
+    def rebuild_replica(self, replica: object) -> None:
+        self._do("rebuild_replica")
+
     def prepare_stop(self, seconds: float) -> None:
         self._do(f"prepare_stop {seconds}")
 

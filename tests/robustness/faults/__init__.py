@@ -6,7 +6,7 @@ Each is a function that causes it and asserts what is particular to it. The vali
 from robustness.driver import Hosts, Links, Processes, SwarmHosts
 from robustness.scene import Fault
 
-from . import coordinator, damage, members, monitor, network, streams, swarm
+from . import coordinator, damage, members, monitor, network, streams, stuck, swarm
 
 FAULTS = (
     Fault(monitor.e8_the_master_is_lost, proves=("L3",), in_chaos=True),
@@ -49,6 +49,16 @@ FAULTS = (
     Fault(network.d7_a_link_flaps, (Links,)),
     Fault(monitor.e9_a_member_comes_and_goes, proves=("L2",)),
     Fault(network.d1_clients_are_led_past_a_host_that_is_cut_off, (Links,)),
+    Fault(stuck.b30_a_vhost_is_down, (Processes,)),
+    Fault(stuck.b30_the_files_of_a_vhost_are_damaged, (Processes,)),
+    Fault(stuck.b31_a_replica_is_stopped, (Processes,)),
+    Fault(stuck.b31_most_replicas_are_killed, (Processes,)),
+    Fault(stuck.b32_a_replicas_segment_is_damaged, (Processes,)),
+    Fault(stuck.b32_a_replicas_segment_has_lost_its_entries, (Processes,)),
+    Fault(stuck.b32_a_replicas_config_is_zeroed, (Processes,)),
+    Fault(stuck.b32_most_replicas_cannot_start, (Processes,)),
+    Fault(stuck.b33_a_listener_dies, (Processes,)),
+    Fault(stuck.b33_parts_are_stopped_on_purpose, (Processes,)),
     Fault(monitor.h6_the_operator_moves_the_leaders),
     Fault(swarm.x3_an_update_that_fails_is_rolled_back, (SwarmHosts,)),
     Fault(swarm.c3_the_host_of_redis_loses_its_power, (SwarmHosts,), proves=("S3",)),

@@ -1,7 +1,7 @@
 %% The shovels and federation links on this broker.
 -module(rmqcluster_meter_links).
--export([read/1, defined_shovels/0, reason/1]).
--import(rmqcluster_meter_tools, [text/1]).
+-export([read/1, defined_shovels/0, defined_federation_links/0, reason/1]).
+-import(rmqcluster_meter_tools, [text/1, grouped/1]).
 
 %% {{Type, VHost, Name}, running | {Reason, Reply}}. `Errors` are shovels' last failures, which a new attempt hides.
 read(Errors) ->
@@ -14,6 +14,22 @@ status(Server) -> case whereis(Server) of undefined -> []; _ -> gen_server:call(
 defined_shovels() ->
     [{shovel, text(proplists:get_value(vhost, Row)), text(proplists:get_value(name, Row))}
         || Row <- rabbit_runtime_parameters:list_component(<<"shovel">>)].
+
+%% One for each upstream of each federated exchange and queue. A link that has ended for good has no status either.
+defined_federation_links() ->
+    Upstreams = grouped([{proplists:get_value(vhost, Row), proplists:get_value(name, Row)}
+        || is_pid(whereis(rabbit_federation_status)),
+           Row <- rabbit_runtime_parameters:list_component(<<"federation-upstream">>)]),
+    [{federation, text(VHost), text(Name)} || {VHost, Names} <- maps:to_list(Upstreams),
+        [First | _] = Alike <- maps:values(grouped([{rabbit_policy:name(One), One} || One <- federated(VHost)])),
+        Name <- Names, rabbit_federation_upstream:for(First, Name) =/= [], _ <- Alike].
+
+federated(VHost) ->
+    [Exchange || is_pid(whereis(rabbit_federation_exchange_link_sup_sup)), Exchange <- rabbit_exchange:list(VHost),
+        rabbit_federation_exchange:active_for(Exchange) =/= none]
+    ++ [Queue || is_pid(whereis(rabbit_federation_queue_link_sup_sup)), Queue <- rabbit_amqqueue:list(VHost),
+        lists:member(amqqueue:get_type(Queue), [rabbit_classic_queue, rabbit_quorum_queue]),
+        rabbit_federation_queue:active_for(Queue)].
 
 shovel(Static, Status, Errors) when is_atom(Static) -> shovel({<<>>, Static}, Status, Errors);
 shovel({VHost, Name} = Shovel, Status, Errors) ->

@@ -25,7 +25,8 @@ take(#{<<"mark">> := Mark} = Options) ->
       queues => [Row || {_, Row} <- Shown], omitted_queues => length(Queues) - length(Shown),
       policies => policies([Q || {Q, _} <- Shown]),
       exchanges => exchanges(ByResource, Readings),
-      clients => clients(Readings, Open, Flows), limits => limits(Readings, Open), links => links(Readings),
+      clients => clients(Readings, Open, Flows), limits => limits(Readings, Open),
+      links => links(Readings, Running),
       intended => attempt(fun() -> as_map(rabbit_runtime_parameters:value_global(binary_to_atom(Mark))) end)}.
 
 as_map(Value) -> rabbit_json:decode(iolist_to_binary(rabbit_json:encode(Value))).
@@ -210,10 +211,19 @@ limit_of(_, _) -> null.
 %% Links: those that are down. A shovel runs on one member, and may have left an old status on another. An upstream
 %% has a link for each exchange and queue.
 
-links(Readings) ->
+links(Readings, Running) ->
     States = grouped([{Shovel, {<<>>, <<>>}} || Shovel <- rmqcluster_meter_links:defined_shovels()]
+        ++ [{Link, {<<"one of its links does not exist">>, <<>>}} || Link <- absent_links(Readings, Running)]
         ++ [Link || {_, #{links := Links}} <- Readings, Link <- Links]),
     lists:sublist([#{type => Type, vhost => VHost, name => Name, reason => Reason, reply => Reply}
         || {{Type, VHost, Name}, Own} <- lists:sort(maps:to_list(States)),
            [_ | _] = Reasons <- [[State || State <- Own, State =/= running]], {Reason, Reply} <- [lists:max(Reasons)],
            Type =:= federation orelse not lists:member(running, Own)], rows_max()).
+
+%% A link may run on any member, so it is absent only if all have answered.
+absent_links(Readings, Running) ->
+    Answers = [Links || {_, #{links := Links}} <- Readings],
+    case length(Answers) =:= length(Running) andalso attempt(fun rmqcluster_meter_links:defined_federation_links/0) of
+        [_ | _] = Defined -> Defined -- [Link || {Link, _} <- lists:append(Answers)];
+        _ -> []
+    end.

@@ -1,0 +1,65 @@
+"""Expressions that find and repair the parts of a broker that are down, and the parsers of their answers."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any
+
+from rmqcluster.broker.erlang import as_json, function_in, quoted
+from rmqcluster.core.queues.parts import DownPart, PartKind, PartState
+
+CALL_SECONDS = 5.0
+REBUILD_SECONDS = 120.0
+TOOL_SECONDS = 20.0  # what the tool itself may add to a call
+_ON_NODES, _DOWN_PARTS, _COUNT_TRY, _START, _REBUILD = (
+    function_in(Path(__file__).parent / f"parts/{name}.erl")
+    for name in ("on_nodes", "down_parts", "count_try", "start_parts", "rebuild_replica")
+)
+
+
+def _call(function: str, nodes: str, arguments: str, seconds: float) -> str:
+    return f"maps:from_list({_ON_NODES}({nodes}, {quoted(function)}, {arguments}, {round(1000 * seconds)}))"
+
+
+READ = f"fun(Asked, QuorumQueues) -> {_call(_DOWN_PARTS, 'Asked', '[QuorumQueues]', CALL_SECONDS)} end"
+
+
+def count_try(nodes: Iterable[str], kind: str, labels: Iterable[str], seconds: float) -> str:
+    """The expression that makes these brokers remember a try. It gives "ok" for each one that does."""
+    return _expression(_COUNT_TRY, nodes, [kind, list(labels), round(seconds)], CALL_SECONDS)
+
+
+def start(node: str, parts: Iterable[DownPart]) -> str:
+    """The expression that begins to start these parts of `node`."""
+    return _expression(_START, [node], [[[part.kind, part.vhost, part.name] for part in parts]], CALL_SECONDS)
+
+
+def rebuild(replica: DownPart) -> str:
+    """The expression that replaces a replica."""
+    return _expression(_REBUILD, [replica.node], [replica.vhost, replica.name], REBUILD_SECONDS)
+
+
+def _expression(function: str, nodes: Iterable[str], arguments: list[object], seconds: float) -> str:
+    call = _call(function, as_json(sorted(nodes)), as_json(arguments), seconds)
+    return f"base64:encode(iolist_to_binary(rabbit_json:encode({call})))."
+
+
+def parse_down(by_node: Mapping[str, Any]) -> tuple[DownPart, ...]:
+    """Reads the parts in the answer to `READ`."""
+    unread = [{"kind": PartKind.VHOST, "state": PartState.UNKNOWN}]
+    return tuple(
+        DownPart(node, **{**fields, "kind": PartKind(fields["kind"]), "state": PartState(fields["state"])})
+        for node, answer in sorted(by_node.items())
+        for fields in (unread if answer is None else answer["down"])
+    )
+
+
+def parse_tries(by_node: Mapping[str, Any]) -> dict[tuple[str, str], tuple[float, ...]]:
+    """Reads the tries in the answer to `READ`. A broker that was away has missed some, so the longest list counts."""
+    tries: dict[tuple[str, str], tuple[float, ...]] = {}
+    for answer in filter(None, by_node.values()):
+        own = defaultdict(list)
+        for kind, label, age_seconds in answer["tries"]:
+            own[kind, label].append(float(age_seconds))
+        tries |= {key: tuple(ages) for key, ages in own.items() if len(ages) > len(tries.get(key, ()))}
+    return tries

@@ -1,0 +1,50 @@
+%% Lists the parts of this broker that do not work, with the fields of `DownPart`, and the repairs that were tried.
+%% A broker that boots or is drained stops parts on purpose, and lists none.
+fun(QuorumQueues) ->
+    Now = erlang:monotonic_time(second),
+    VHostState = fun(VHost) ->
+        case rabbit_vhost_sup_sup:get_vhost_sup(VHost) of {ok, _} -> starting; _ -> stopped end
+    end,
+    VHosts = fun() ->
+        [#{kind => vhost, vhost => VHost, state => VHostState(VHost)}
+            || VHost <- rabbit_vhost:list_names(), not rabbit_vhost_sup_sup:is_vhost_alive(VHost)]
+    end,
+
+    Listeners = fun() ->
+        Owners = [{App, Sup} || {App, Sup} <- [{rabbit, rabbit_sup}, {rabbitmq_mqtt, rabbit_mqtt_sup},
+            {rabbitmq_stomp, rabbit_stomp_sup}, {rabbitmq_stream, rabbit_stream_sup}], is_pid(whereis(Sup))],
+        %% A supervisor keeps the child that it has given up on. Its id ends with the port.
+        Died = [list_to_integer(lists:last(string:split(atom_to_list(Id), ":", trailing))) || {_, Sup} <- Owners,
+            Children <- [catch gen_server:call(Sup, which_children, 500)], is_list(Children),
+            {Id, undefined, _, [tcp_listener_sup]} <- Children],
+        Configured = [if is_tuple(Address) -> element(2, Address); true -> Address end
+            || {App, _} <- Owners, Key <- [tcp_listeners, ssl_listeners], Address <- application:get_env(App, Key, [])],
+        Web = [Port || {listener, _, Protocol, _, _, Port, _} <- rabbit_networking:node_listeners(node()),
+            lists:prefix("http", atom_to_list(Protocol))],
+        %% A suspended listener has no address.
+        Open = [Port || {Ref, _} <- ranch_server:get_listener_sups(), {_, Port} <- [catch ranch_server:get_addr(Ref)]],
+        Closed = lists:usort(Configured ++ Web) -- (Open ++ Died),
+        [#{kind => listener, name => integer_to_binary(Port), state => State}
+            || {State, Ports} <- [{stopped, lists:usort(Died)}, {closed, Closed}], Port <- Ports,
+               is_integer(Port), Port > 0]
+    end,
+
+    Loading = [element(1, Row) || Row <- ets:tab2list(ra_state), lists:member(element(2, Row), [init, recover])],
+    Replica = fun(Ra, {resource, VHost, queue, Name}) ->
+        Crash = {rmqcluster_crashed_until, Ra, catch ra_directory:uid_of(quorum_queues, Ra)},
+        Part = #{kind => replica, vhost => VHost, name => Name, has_crashed => persistent_term:get(Crash, Now) > Now},
+        case whereis(Ra) of
+            undefined -> Part#{state => stopped};
+            Pid -> Part#{state => starting, process => list_to_binary(pid_to_list(Pid))}
+        end
+    end,
+    Replicas = fun() ->
+        [Replica(Ra, Resource) || {{Ra, _}, Resource, Nodes} <- QuorumQueues,
+            whereis(Ra) =:= undefined orelse lists:member(Ra, Loading), lists:member(node(), Nodes)]
+    end,
+
+    Serves = rabbit_boot_state:get() =:= ready andalso not rabbit_maintenance:is_being_drained_local_read(node()),
+    #{down => [Part || Serves, Part <- VHosts() ++ Listeners() ++ Replicas()],
+      tries => [[Kind, Label, Now - At]
+          || {Kind, Label, At, Until} <- application:get_env(rmqcluster, repair_tries, []), Until > Now]}
+end.

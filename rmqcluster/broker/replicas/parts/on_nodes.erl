@@ -1,0 +1,9 @@
+%% Calls the function with this source on each node. Returns {Node, Value}, where Value is null if the call failed.
+%% It travels as a parsed expression, since a function runs only on nodes with the very same code.
+fun(Targets, Source, Arguments, Timeout) ->
+    {ok, Scanned, _} = erl_scan:string("apply(" ++ Source ++ ", Arguments)."),
+    {ok, Call} = erl_parse:parse_exprs(Scanned),
+    Reached = [rabbit_data_coercion:to_atom(Target) || Target <- Targets],
+    Replies = erpc:multicall(Reached, erl_eval, exprs, [Call, [{'Arguments', Arguments}]], Timeout),
+    lists:zip(Reached, [case Reply of {ok, {value, Value, _}} -> Value; _ -> null end || Reply <- Replies])
+end.

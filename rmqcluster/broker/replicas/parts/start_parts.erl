@@ -1,0 +1,68 @@
+%% Starts these parts of this broker, each given as [Kind, VHost, Name]. The next inspection shows the result.
+%% Each starts in a process of its own, because loading its data may take longer than any deadline.
+fun(Parts) ->
+    ready = rabbit_boot_state:get(),
+    false = rabbit_maintenance:is_being_drained_local_read(node()),
+    WatchMs = 600000,
+    CrashCountsSeconds = 3600,
+
+    %% Ra does not pass on why a start failed. So a crash is held against a replica only if the rest of Ra could work.
+    CouldWork = fun() ->
+        Probe = filename:join(rabbit:data_dir(), "rmqcluster-probe"),
+        Written = file:write_file(Probe, <<"probe">>, [raw, sync]),
+        _ = file:delete(Probe),
+        Written =:= ok andalso is_pid(whereis(ra_log_wal)) andalso is_pid(whereis(ra_log_segment_writer))
+            andalso erlang:system_info(process_count) < 0.9 * erlang:system_info(process_limit)
+    end,
+    Crashes = fun(Ra) ->
+        Monitor = monitor(process, Ra),
+        receive
+            {'DOWN', Monitor, _, _, {shutdown, _}} -> false;
+            {'DOWN', Monitor, _, _, Reason} -> not lists:member(Reason, [normal, shutdown])
+        after WatchMs -> false
+        end
+    end,
+    %% Counters outlive their replica. RabbitMQ 3.10 has none of these.
+    Counter = fun(Server, Name) ->
+        case catch ra:key_metrics(Server) of #{Name := Value} -> Value; _ -> 0 end
+    end,
+    %% Without its `config`, neither a boot nor an operator starts it again.
+    Disable = fun(Server, UId) ->
+        ok = ra:stop_server(quorum_queues, Server),
+        Directory = ra_env:server_data_dir(quorum_queues, UId),
+        file:rename(filename:join(Directory, "config"), filename:join(Directory, "config.log-was-shortened"))
+    end,
+    StartReplica = fun({Ra, _} = Server) ->
+        UId = ra_directory:uid_of(quorum_queues, Ra),
+        Crash = {rmqcluster_crashed_until, Ra, UId},
+        persistent_term:erase(Crash),
+        Committed = min(Counter(Server, last_written_index), Counter(Server, last_applied)),
+        HasCrashed = case ra:restart_server(quorum_queues, Server) of
+            ok ->
+                Pid = whereis(Ra),
+                %% Another crash resets the counters too.
+                case Counter(Server, last_index) < Committed andalso is_pid(Pid) andalso is_process_alive(Pid) of
+                    true -> Disable(Server, UId), true;
+                    false -> Crashes(Ra)
+                end;
+            {error, {already_started, _}} -> Crashes(Ra);
+            {error, Error} -> not lists:member(Error, [system_not_started, eacces, eio, emfile, enfile, enomem])
+        end,
+        HasCrashed andalso CouldWork()
+            andalso persistent_term:put(Crash, erlang:monotonic_time(second) + CrashCountsSeconds)
+    end,
+
+    Start = fun
+        ([<<"vhost">>, VHost, _]) ->
+            rabbit_vhost_sup_sup:start_vhost(VHost);
+        ([<<"listener">>, _, Port]) ->
+            [supervisor:restart_child(Sup, Id)
+                || Sup <- [rabbit_sup, rabbit_mqtt_sup, rabbit_stomp_sup, rabbit_stream_sup], is_pid(whereis(Sup)),
+                   {Id, undefined, _, [tcp_listener_sup]} <- supervisor:which_children(Sup),
+                   lists:suffix(":" ++ binary_to_list(Port), atom_to_list(Id))];
+        ([<<"replica">>, VHost, Name]) ->
+            {ok, Queue} = rabbit_amqqueue:lookup(rabbit_misc:r(VHost, queue, Name)),
+            StartReplica({element(1, amqqueue:get_pid(Queue)), node()})
+    end,
+    lists:foreach(fun(Part) -> spawn(fun() -> Start(Part) end) end, Parts)
+end.
