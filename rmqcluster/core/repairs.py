@@ -70,8 +70,9 @@ REPAIRS = (
         "a vhost is down",
         lambda node, vhost, _: with_names("run: rabbitmqctl restart_vhost", node=node, vhost=vhost),
         QueueNote(
-            "a vhost with damaged files can start with that member's classic queues EMPTY",
-            f"to accept that, run on that member: rabbitmqctl eval '{SET_VHOSTS_ASIDE}'",
+            "the files of that vhost may be damaged",
+            "last resort, which EMPTIES its classic queues on that member: "
+            f"run there: rabbitmqctl eval '{SET_VHOSTS_ASIDE}'",
             NoteKind.STUCK,
         ),
     ),
@@ -125,7 +126,7 @@ def diagnose(report: q.QueueReport) -> tuple[Diagnosis, ...]:
 def _diagnoses(repair: Repair, report: q.QueueReport) -> Iterator[Diagnosis]:
     groups: dict[tuple[int, bool], list[str]] = {}
     for label in repair.affected(report):
-        ages = report.repair_tries.get((repair.kind, label), ())
+        ages = (report.repair_tries or {}).get((repair.kind, label), ())
         groups.setdefault((len(ages), all(age >= RETRY_SECONDS for age in ages)), []).append(label)
     by_label = {part.label: part for part in report.down_parts}
     for (tries, has_rested), labels in sorted(groups.items()):
@@ -136,7 +137,7 @@ def _diagnoses(repair: Repair, report: q.QueueReport) -> Iterator[Diagnosis]:
 def next_tries(report: q.QueueReport) -> Iterator[Diagnosis]:
     """Lists what may be tried now, each cut to the size of one operation."""
     for diagnosis in diagnose(report):
-        if diagnosis.tries < TRIES_MAX and diagnosis.has_rested:
+        if report.repair_tries is not None and diagnosis.tries < TRIES_MAX and diagnosis.has_rested:
             size = diagnosis.repair.at_once
             yield replace(diagnosis, labels=diagnosis.labels[:size], parts=diagnosis.parts[:size])
 
@@ -169,7 +170,8 @@ def notes(o: Observation, diagnoses: tuple[Diagnosis, ...]) -> Iterator[QueueNot
             if repair.last_resort is not None:
                 yield repair.last_resort
         elif obstacle := _obstacle(o, repair.kind):
-            yield QueueNote(f"{fault}; not repaired {obstacle}", diagnosis.by_hand, NoteKind.STUCK)
+            caution = "only if its log shows damaged files, " if KINDS[repair.kind].destructive else ""
+            yield QueueNote(f"{fault}; not repaired {obstacle}", caution + diagnosis.by_hand, NoteKind.STUCK)
         else:
             yield QueueNote(fault, kind=NoteKind.REPAIR_DUE)
 

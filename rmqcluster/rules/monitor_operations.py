@@ -149,7 +149,7 @@ def joiner_lacks_replicas(o: Observation) -> bool:
 
 def join_is_complete(o: Observation) -> bool:
     """Also if only a repair can bring the remaining replicas, since that waits for the join's record."""
-    return u.arrived_subject(o) is not None or repairs.is_awaited_by_join(o)
+    return u.arrived_subject(o) is not None or (join_under_way(o) and repairs.is_awaited_by_join(o))
 
 
 def subject_has_retired(o: Observation) -> bool:

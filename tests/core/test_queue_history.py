@@ -25,11 +25,20 @@ def judged(*queues, every=30.0, running=ALL):
 @pytest.mark.parametrize(
     ("queue", "words"),
     [
-        (behind(B, C), f"STUCK, nothing is confirmed: / q DO: restart {B}, then {C}, one at a time"),
-        (behind(A, B, C), f"STUCK, nothing is confirmed: / q DO: restart {B}, then {C}, one at a time"),
-        (behind(A), f"STUCK, nothing is confirmed: / q DO: restart {A}, then {B}, then {C}"),
-        (behind(C), f"STUCK replicas, a majority confirms: / q DO: restart {C}"),
-        (replace(WELL, online=ALL - {C}), f"STUCK replicas, a majority confirms: / q DO: restart {C}"),
+        (
+            behind(B, C),
+            f"STUCK, nothing is confirmed: / q DO: rule out overload, then restart {B}, then {C}, one at a time",
+        ),
+        (
+            behind(A, B, C),
+            f"STUCK, nothing is confirmed: / q DO: rule out overload, then restart {B}, then {C}, one at a time",
+        ),
+        (behind(A), f"STUCK, nothing is confirmed: / q DO: rule out overload, then restart {A}, then {B}, then {C}"),
+        (behind(C), f"STUCK replicas, a majority confirms: / q DO: rule out overload, then restart {C}"),
+        (
+            replace(WELL, online=ALL - {C}),
+            f"STUCK replicas, a majority confirms: / q DO: rule out overload, then restart {C}",
+        ),
         (ELECTING, "delete and declare these queues again"),
     ],
 )
@@ -59,7 +68,7 @@ def test_long_names_do_not_cut_off_the_command():
     """An announced note has a limited length."""
     queues = tuple(replace(WELL, name=str(n) * 150, stuck=frozenset({C})) for n in range(5))
     [note] = notes_as_sent(QueueReport(queues, ALL, ALL))
-    assert note[:REMARK_LIMIT].endswith(f"and 4 more DO: restart {C}")
+    assert note[:REMARK_LIMIT].endswith(f"and 4 more DO: rule out overload, then restart {C}")
 
 
 def test_the_restart_of_another_member_hides_no_stuck_replica():

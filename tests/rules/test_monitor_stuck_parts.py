@@ -99,6 +99,7 @@ NOT_REBUILT = {
     "the only replica": seeing(CRASHING, queues=[replace(SHORT, members=frozenset({C}))]),
     "a member is drained": seeing(CRASHING, drained=frozenset({B})),
     "most members are struck": seeing(CRASHING, replace(REPLICA, node=B, name="other")),
+    "another member is unknown": seeing(CRASHING, DownPart(B, PartKind.VHOST, PartState.UNKNOWN)),
     "no room beside the old files": seeing(CRASHING, spare_bytes=GIB),
     "the room is unknown": seeing(CRASHING, disks={}),
 }
@@ -115,6 +116,10 @@ def test_a_replica_that_the_others_cannot_replace_is_only_restarted(reason):
 def test_nothing_is_rebuilt_unless_the_versions_are_equal(version):
     assert repairs.due(seeing(CRASHING, version=version)) is None
     assert repairs.due(seeing(REPLICA, version=version)) is not None
+
+
+def test_nothing_is_tried_while_the_earlier_tries_are_unknown():
+    assert repairs.due(seeing(queues=[UNTRACKED], repair_tries=None)) is None
 
 
 def test_replicas_are_rebuilt_one_at_a_time():

@@ -50,11 +50,11 @@ def parse_down(by_node: Mapping[str, Any]) -> tuple[DownPart, ...]:
     return tuple(
         DownPart(node, **{**fields, "kind": PartKind(fields["kind"]), "state": PartState(fields["state"])})
         for node, answer in sorted(by_node.items())
-        for fields in (unread if answer is None else answer["down"])
+        for fields in (unread if answer is None or answer["down"] is None else answer["down"])
     )
 
 
-def parse_tries(by_node: Mapping[str, Any]) -> dict[tuple[str, str], tuple[float, ...]]:
+def parse_tries(by_node: Mapping[str, Any]) -> dict[tuple[str, str], tuple[float, ...]] | None:
     """Reads the tries in the answer to `READ`. A broker that was away has missed some, so the longest list counts."""
     tries: dict[tuple[str, str], tuple[float, ...]] = {}
     for answer in filter(None, by_node.values()):
@@ -62,4 +62,4 @@ def parse_tries(by_node: Mapping[str, Any]) -> dict[tuple[str, str], tuple[float
         for kind, label, age_seconds in answer["tries"]:
             own[kind, label].append(float(age_seconds))
         tries |= {key: tuple(ages) for key, ages in own.items() if len(ages) > len(tries.get(key, ()))}
-    return tries
+    return tries if any(by_node.values()) else None

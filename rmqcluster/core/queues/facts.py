@@ -126,8 +126,8 @@ class QueueReport:
     plugin_data: PluginData = field(default_factory=PluginData)
     disks: Mapping[str, MemberDisk] = field(default_factory=dict)  # of the members that were measured and answered
     down_parts: tuple[DownPart, ...] = ()
-    # By kind of repair and label of what it was for: the age in seconds of each try that still counts.
-    repair_tries: Mapping[tuple[str, str], tuple[float, ...]] = field(default_factory=dict)
+    # By kind of repair and label of what it was for: the age in seconds of each try that still counts. None: unknown.
+    repair_tries: Mapping[tuple[str, str], tuple[float, ...]] | None = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,6 +14,7 @@ from rmqcluster.core.remarks import NoteKind, QueueNote
 LEFTOVERS_SHOWN = 8  # so many fit into a remark with the command
 LIST_CHARACTERS = 180  # a note is cut at 400, and its command comes last
 BIGGEST_SHOWN, ROWS_SHOWN = 2, 3
+UNLESS_SLOW = "rule out overload, then "  # it looks the same, so the monitor restarts no member
 PRUNE = Advice(Command("provision --prune"))
 
 
@@ -68,8 +69,7 @@ def _stuck(report: QueueReport) -> Iterator[QueueNote]:
         if queues:
             nodes = sorted({node for one in queues for node in _suspects(one)})
             fix = f"restart {', then '.join(nodes)}" + (", one at a time, until it clears" if len(nodes) > 1 else "")
-            fix += "; check the load first, as overload looks the same"
-            yield QueueNote(f"{words}: {_listed(one.label for one in queues)}", fix, NoteKind.STUCK)
+            yield QueueNote(f"{words}: {_listed(one.label for one in queues)}", f"{UNLESS_SLOW}{fix}", NoteKind.STUCK)
 
 
 def _suspects(queue: QueueFacts) -> frozenset[str]:
@@ -89,7 +89,7 @@ def _replicas(report: QueueReport, default: int) -> Iterator[QueueNote]:
     if lasting := [queue.label for queue in lost if queue.stays_leaderless and not queue.untracked]:
         yield QueueNote(
             f"no leader for over a minute though a majority of their members runs: {_listed(lasting)}",
-            "unless overloaded, restart the members one after another. "
+            f"{UNLESS_SLOW}restart the members one after another. "
             "Last resort, which loses their messages: delete and declare these queues again",
             NoteKind.LEADERLESS,
         )

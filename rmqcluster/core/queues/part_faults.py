@@ -36,8 +36,9 @@ def _crashing(report: QueueReport) -> Mapping[DownPart, str]:
     if not crashing:
         return {}
     struck = {part.node for part in report.down_parts if part.kind is PartKind.REPLICA}
+    struck |= {part.node for part in report.down_parts if part.state is PartState.UNKNOWN}
     if len(struck) > max(1, len(report.members) // 2):
-        return dict.fromkeys(crashing, "replicas are down on most members, which points to a common cause")
+        return dict.fromkeys(crashing, "replicas are down or unknown on most members, which points to a common cause")
     queues, room = {(queue.vhost, queue.name): queue for queue in report.queues}, DiskRoom(report)
     return {part: _obstacle(queues[part.vhost, part.name], part.node, report, room) for part in crashing}
 
@@ -61,7 +62,8 @@ def notes(report: QueueReport) -> Iterator[QueueNote]:
         return [part for part in report.down_parts if part.state is state and part.kind is not PartKind.REPLICA]
 
     if stopped := parts_in(PartState.STOPPED):
-        yield QueueNote(f"clients are REFUSED: {_first(stopped)}", kind=NoteKind.REFUSING)
+        advice = "" if any(part.lasting for part in stopped) else "wait: the monitor starts it if this lasts"
+        yield QueueNote(f"clients are REFUSED: {_first(stopped)}", advice, NoteKind.REFUSING)
     if starting := [part for part in parts_in(PartState.STARTING) if part.lasting]:
         do = Advice("wait, as a restart would only repeat the recovery; follow it with ", _logs(starting))
         yield QueueNote(f"clients are REFUSED while it loads its data: {_first(starting)}", do, NoteKind.REFUSING)

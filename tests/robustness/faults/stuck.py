@@ -22,6 +22,7 @@ from robustness.scene import Scene
 
 BODIES = [b"message %d of a stuck part" % number for number in range(50)]
 GIVE_UP_SECONDS = 300.0
+GARBLED_NAME = "msg_store_persistent/garbled.rdq"  # RabbitMQ itself copes with a damaged `recovery.dets` or `.config`
 AMQP_LISTENER = "hd([{acceptor, Ip, Port} || {_, _, amqp, _, Ip, Port, _} <- rabbit_networking:node_listeners(node())])"
 # Again and again, until the supervisor of the process gives up.
 KILL = "[begin catch exit(%s, kill), timer:sleep(%d) end || _ <- lists:seq(1, 30)]"
@@ -47,7 +48,7 @@ def b30_the_files_of_a_vhost_are_damaged(scene: Scene) -> None:
         _publish(member, "classic", "classic")
         _publish(member, "quorum", "quorum")
         directory = _directory(scene, node, f"rabbit_vhost:msg_store_dir_path({as_json(member.listed[0].vhost)})")
-        (directory / ".config").write_bytes(b"damaged")
+        (directory / GARBLED_NAME).write_bytes(b"damaged")
         _crash_vhost(scene, node, member)
         wait_until(lambda: _outcomes(scene), PATIENCE_SECONDS, "the monitor tries a repair")
         scene.kill(holder)
@@ -55,11 +56,11 @@ def b30_the_files_of_a_vhost_are_damaged(scene: Scene) -> None:
         assert "clients OK" not in _await_status(scene, "clients are REFUSED")
         scene.driver.start(holder)
 
-        status = _await_status(scene, "to accept that")
+        status = _await_status(scene, "last resort")
         assert _outcomes(scene) == ["failed"] * repairs.TRIES_MAX
         scene.driver.rabbitmqctl(node, *shlex.split(re.search(r"rabbitmqctl (eval '.*?')", status)[1]))
         [kept] = directory.parent.glob(f"{directory.name}.kept-*")
-        assert (kept / ".config").read_bytes() == b"damaged"
+        assert (kept / GARBLED_NAME).read_bytes() == b"damaged"
         _consume(member, "quorum")
         _publish(member, "classic", "classic")
         _consume(member, "classic")
@@ -96,6 +97,35 @@ def b32_a_replicas_segment_has_lost_its_entries(scene: Scene) -> None:
 
 def b32_a_replicas_config_is_zeroed(scene: Scene) -> None:
     _assert_rebuilt(scene, "zeroed", "config", lambda content: bytes(len(content)))
+
+
+def b32_a_replicas_snapshot_is_damaged_before_a_boot(scene: Scene) -> None:
+    """Ra deletes the snapshot, and then refuses the log that follows it."""
+    node, servers = scene.any_but(), scene.driver.servers()
+    server = _flushed_queue(scene, "snapshot", node)
+    directory = _replica_directory(scene, node, server)
+
+    def churn(channel) -> None:
+        for _ in range(5000):
+            channel.basic_publish("", "snapshot", b"purged")
+        channel.confirm_delivery()
+        channel.basic_publish("", "snapshot", b"purged")
+        channel.queue_purge("snapshot")
+
+    def has_only_snapshot() -> bool:
+        through_any(servers, churn, "the queue was not filled")
+        return not list(directory.glob("*.segment")) and bool(list(directory.glob("snapshots/*/*")))
+
+    wait_until(has_only_snapshot, PATIENCE_SECONDS, "a snapshot replaces the first segment")
+    _flushed_queue(scene, "snapshot", node)
+    _evaluate(scene, node, "[dets:sync(Table) || Table <- dets:all()]")
+    scene.kill(node)
+    for file in directory.glob("snapshots/*/*"):
+        file.write_bytes(bytes(file.stat().st_size))
+    scene.driver.start(node)
+    with _repaired(scene, "failed", "done"):
+        scene.goes_on()
+    _consume_from(scene, node, server, "snapshot")
 
 
 def b32_most_replicas_cannot_start(scene: Scene) -> None:
@@ -223,7 +253,8 @@ def _consume_from(scene: Scene, node: str, server: str, queue: str) -> None:
 
 def _publish(servers: Servers, queue: str, kind: str) -> None:
     def publish(channel) -> None:
-        channel.queue_declare(queue, durable=True, arguments={"x-queue-type": kind})
+        arguments = {"x-queue-type": kind, "x-queue-leader-locator": "client-local"}
+        channel.queue_declare(queue, durable=True, arguments=arguments)
         channel.confirm_delivery()
         for body in BODIES:
             channel.basic_publish("", queue, body, pika.BasicProperties(delivery_mode=2))

@@ -44,7 +44,7 @@ fun(QuorumQueues) ->
     end,
 
     Serves = rabbit_boot_state:get() =:= ready andalso not rabbit_maintenance:is_being_drained_local_read(node()),
-    #{down => [Part || Serves, Part <- VHosts() ++ Listeners() ++ Replicas()],
+    #{down => try [Part || Serves, Part <- VHosts() ++ Listeners() ++ Replicas()] catch _:_ -> null end,
       tries => [[Kind, Label, Now - At]
           || {Kind, Label, At, Until} <- application:get_env(rmqcluster, repair_tries, []), Until > Now]}
 end.
