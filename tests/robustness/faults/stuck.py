@@ -160,7 +160,7 @@ def b33_parts_are_stopped_on_purpose(scene: Scene) -> None:
     """A drained member has no fault, and a suspended listener is only reported."""
     drained = scene.any_but()
     suspended = scene.any_but(drained)
-    scene.ask("drain", drained)
+    scene.ask("drain", drained, "--yes")
     _evaluate(scene, suspended, f"ok = ranch:suspend_listener({AMQP_LISTENER})")
     assert "clients OK" not in _await_status(scene, "resume_listeners")
     time.sleep(2 * repairs.RETRY_SECONDS)  # in which nothing must happen
