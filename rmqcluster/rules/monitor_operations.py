@@ -4,6 +4,7 @@ The lease is only taken and kept on the side where my own broker sees a majority
 """
 
 from rmqcluster.core import evidence as e
+from rmqcluster.core import repairs
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import EndOperation, Perform, RaiseEpoch, ReleaseLease, SetMaster, TakeLease
 from rmqcluster.core.model import BrokerPhase, DiskKind, Observation
@@ -148,7 +149,8 @@ def joiner_lacks_replicas(o: Observation) -> bool:
 
 
 def join_is_complete(o: Observation) -> bool:
-    return u.arrived_subject(o) is not None
+    """Also if only a repair can bring the remaining replicas, since that waits for the join's record."""
+    return u.arrived_subject(o) is not None or (join_under_way(o) and repairs.is_awaited_by_join(o))
 
 
 def subject_has_retired(o: Observation) -> bool:
@@ -262,6 +264,8 @@ def grow_for_join(o: Observation) -> Outcome:
 def complete_join(o: Observation) -> Outcome:
     operation = under_way(o)
     replicas = "some replicas are withheld: see status" if u.withholds_replicas(o) else "every queue has its replicas"
+    if not u.is_fully_replicated(o):
+        replicas = "some replicas wait for a repair: see status"
     text = f"{operation.subject} is a member and {replicas}"
     if operation.kind is OperationKind.REPLACE and not operation.consent and operation.why:
         return Outcome((EndOperation(operation, "done", f"{operation.why}. Now {text}", code=Code.REPAIR),), text)
