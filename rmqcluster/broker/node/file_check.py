@@ -14,13 +14,15 @@ from typing import Any
 from rmqcluster.atomic import write_file
 from rmqcluster.broker.conf.limits import default_free_bytes
 from rmqcluster.broker.node import log_progress, raft_files
-from rmqcluster.broker.node.files import DataVolume
+from rmqcluster.broker.node.files import DataVolume, read_flags
 from rmqcluster.broker.node.log_progress import Progress
 from rmqcluster.core.disk import SUSPECT_DAYS, FileCheck
+from rmqcluster.core.versions import KHEPRI
 from rmqcluster.strict_json import parse_json
 
 FORMAT = 1
-SYSTEMS = ("coordination", "quorum")
+COORDINATION = "coordination"
+SYSTEMS = (COORDINATION, "quorum")
 # About three minutes of running. An older record was left behind by a release that does not update it, or a full disk.
 GENERATIONS_BEHIND_MAX = 180
 
@@ -46,12 +48,25 @@ class FileChecker:
         known = self._read()
         losses = (loss for name in known for loss in log_progress.losses(self._systems[name], known[name]))
         loss = next((f"{path.relative_to(self._volume.data_dir)} {fault}" for path, fault in losses), "")
+        loss = loss or self._lost_membership(known)
         if loss or is_suspect:
             return FileCheck(loss, self._has_room(), self._was_rebuilt_lately())
         numbered = {name: known[name] for name in known if raft_files.numbered(self._systems[name], ".wal")}
         if numbered != known:  # without a log, Ra starts at number 1 again
             self._advance(numbered)
         return FileCheck()
+
+    def _lost_membership(self, known: Mapping[str, Progress]) -> str:
+        """Without either of these files, RabbitMQ boots as a new cluster of one."""
+        if COORDINATION not in known or not known[COORDINATION].replicas:
+            return ""
+        flags = self._volume.flags_path
+        if not flags.exists():
+            return f"{flags.name} is missing"
+        configs = map(raft_files.content_of, self._systems[COORDINATION].glob("*/config"))
+        if KHEPRI in (read_flags(flags) or ()) and not any(b"rabbitmq_metadata" in config for config in configs):
+            return "the directory of the metadata store is missing"
+        return ""
 
     def _state(self) -> object:
         states = []
@@ -63,13 +78,16 @@ class FileChecker:
 
     def _advance(self, known: Mapping[str, Progress]) -> None:
         systems = self._systems
+        flags = self._volume.flags_path
+        with suppress(FileNotFoundError):
+            log_progress.sync(flags)  # RabbitMQ never does, so a power cut could leave it empty on all members
         progress = {name: asdict(log_progress.advance(systems[name], known.get(name, Progress()))) for name in systems}
         record = {"generation": self._volume.read_generation() or 0, "systems": progress}
         content = {"format": FORMAT, "checksum": _checksum(record), "record": record}
         write_file(self._volume.progress_path, json.dumps(content).encode())
         logs = (wal for system in systems.values() for wal in raft_files.numbered(system, ".wal").values())
         tables = (system / log_progress.NAMES for system in systems.values())
-        self._watched = (self._volume.generation_path, *systems.values(), *tables, *logs)
+        self._watched = (self._volume.generation_path, flags, *systems.values(), *tables, *logs)
 
     def _read(self) -> dict[str, Progress]:
         """A record that is damaged itself, or out of date, is no evidence against the broker's files."""

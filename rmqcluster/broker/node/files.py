@@ -59,7 +59,7 @@ class DataVolume:
         self.data_dir = base / settings.node
         self.state_dir = base / "rmqcluster" / settings.node
         self._marker_path = self.state_dir / "marker.json"
-        self._flags_path = base / f"{settings.node}-feature_flags"
+        self.flags_path = base / f"{settings.node}-feature_flags"
         self._epoch_path = self.state_dir / "epoch"
         self.generation_path = self.state_dir / "generation"
         self.progress_path = self.state_dir / "progress.json"
@@ -79,7 +79,7 @@ class DataVolume:
         marker, has_data = self._read_marker(), self._has_data()
         epoch_high = max(self._read_epoch(), marker.epoch if marker else 0)
         others = () if has_data or marker else tuple(one._node for one in self._others())
-        flags = read_flags(self._flags_path) if has_data else None
+        flags = read_flags(self.flags_path) if has_data else None
         return Disk(has_data, marker, epoch_high, self.read_generation(), others=others, flags=flags)
 
     def _others(self) -> list["DataVolume"]:

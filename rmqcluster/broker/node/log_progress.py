@@ -38,7 +38,7 @@ def advance(system: Path, known: Progress) -> Progress:
     newest = max(logs)
     if newest != known.wal:
         known = replace(known, wal=newest, wal_bytes=0, wal_checksum=0)
-        _sync(system)
+        sync(system)
     progress = _with_wal(logs[newest], known)
     if len(logs) > 1:  # Ra deletes a log once its entries are synced in the segments
         return progress
@@ -71,7 +71,7 @@ def _with_replicas(system: Path, known: Progress) -> Progress:
     progress = replace(known, tables=tables, replicas=replicas, flushed_before=known.wal)
     if progress != known:
         for name in tables:
-            _sync(system / name)
+            sync(system / name)
     return progress
 
 
@@ -79,8 +79,8 @@ def _synced_indexes(replica: Path) -> tuple[int, int]:
     complete = {index: path for index, path in raft_files.snapshots(replica).items() if raft_files.is_snapshot(path)}
     snapshot = max(complete, default=0)
     if complete:
-        _sync(complete[snapshot])
-    _sync(replica)
+        sync(complete[snapshot])
+    sync(replica)
     return snapshot, raft_files.reach(replica, snapshot).last
 
 
@@ -135,7 +135,7 @@ def _registered(system: Path) -> set[str]:
     return {text[: length[0]].decode() for length, text in binaries}
 
 
-def _sync(path: Path) -> None:
+def sync(path: Path) -> None:
     descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)

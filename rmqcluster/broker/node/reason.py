@@ -185,7 +185,19 @@ _RULES = (
     (r"eheap_alloc: Cannot allocate|[Cc]annot allocate \d+ bytes", False, r"the broker ran out of memory: \g<0>"),
 )
 _OF_THE_SYSTEM = re.compile(r"\b(?:eio|erofs|eacces|eperm|edquot|emfile|enfile|enomem|estale|system_limit)\b")
-_DAMAGE = ((r"wal_checksum_validation_failure", "a write-ahead log has a wrong checksum"),)
+_SYNTAX_ERROR = r'",\s*\{\d+,\s*(?:erl_parse|erl_scan|file_io_server),'
+_DAMAGE = (
+    (r"wal_checksum_validation_failure|unknown_wal_file_format", "a write-ahead log is corrupt"),
+    (r"ra_log_segment_crc_check_failure|invalid_segment_format", "a segment of a Raft log is corrupt"),
+    (r"\{case_clause,\{ok,\[\]\}\}\s+rabbit_feature_flags:try_to_read_enabled", "the list of feature flags is blank"),
+    (rf"-feature_flags{_SYNTAX_ERROR}", "the list of feature flags cannot be parsed"),
+    (rf"/rabbit_serial{_SYNTAX_ERROR}", "rabbit_serial cannot be parsed"),
+    (
+        rf"corrupt_cluster_status_files|/(?:cluster_nodes\.config|nodes_running_at_shutdown){_SYNTAX_ERROR}",
+        "Mnesia's list of members cannot be parsed",
+    ),
+    (r"\*\* FATAL \*\*[^*]{0,1000}\{(?:not_a_dets_file|corrupt_log_file),", "Mnesia's schema or log is corrupt"),
+)
 _WAITS = (
     (r"Successfully synced tables from a peer|Khepri leader elected", ""),  # the wait before this line is over
     (

@@ -11,6 +11,7 @@ import pytest
 
 from rmqcluster.broker.node.file_check import FileChecker
 from rmqcluster.broker.node.files import DataVolume
+from rmqcluster.broker.node.reason import damaged_file
 
 NODE = "rabbit@a"
 WAL = "00000007.wal"
@@ -211,3 +212,38 @@ def test_a_second_copy_has_to_fit_above_the_alarm(member, monkeypatch, free, has
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=10**9, free=free))
 
     assert member.checker.check(is_suspect=True).has_room is has_room
+
+
+@pytest.mark.parametrize("lost", [f"../../../{NODE}-feature_flags", f"../../coordination/{NODE}/KHEPRI"])
+def test_a_member_that_would_boot_as_a_new_cluster_is_damaged(member, lost):
+    store = {WAL: b"RAWA\1", "names.dets": names("KHEPRI"), "KHEPRI/config": b"#{id => rabbitmq_metadata}."}
+    member.change({f"../../coordination/{NODE}/{name}": content for name, content in store.items()})
+    member.volume.flags_path.write_text("[khepri_db].")
+    member.checker.record()
+    assert member.loss() == ""
+
+    member.change({lost: None})
+    assert "is missing" in member.loss()
+
+
+@pytest.mark.parametrize(
+    "output",
+    [
+        "throw:wal_checksum_validation_failure",
+        "exit:{error,{ra_log_segment_crc_check_failure,80,{1,229761,499,2761530005},",
+        "error:{case_clause,{ok,[]}}\n\n    rabbit_feature_flags:try_to_read_enabled_feature_flags_list/0, line 1217",
+        'throw:{feature_flags_file_read_error,"/data/rabbit@a-feature_flags",{14,erl_parse,["syntax error',
+        '{cannot_read_file,\n "/data/rabbit@a/cluster_nodes.config",\n {1,erl_parse,["syntax error',
+        '** FATAL ** mnesia_tm crashed: {{"Cannot read schema",\n "/data/schema.DAT",\n {error,\n {not_a_dets_file,',
+    ],
+)
+def test_a_failed_boot_is_evidence_only_if_nothing_else_explains_it(output):
+    lines = output.splitlines()
+    assert damaged_file(lines, 1)
+    assert not damaged_file(lines, -9)
+    for other in ("{error,enospc}", "{error,eio}", "{error,emfile}", "incompatible_feature_flags", "eaddrinuse"):
+        assert not damaged_file([*lines, other], 1)
+
+
+def test_a_mistake_in_the_operators_file_is_no_damage():
+    assert not damaged_file(['{cannot_read_file,"/etc/rabbitmq/advanced.config",{1,erl_parse,["syntax error'], 1)

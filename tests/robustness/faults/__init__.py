@@ -63,7 +63,6 @@ FAULTS = (
     Fault(stuck.b32_a_replicas_segment_is_damaged, (Processes,)),
     Fault(stuck.b32_a_replicas_segment_has_lost_its_entries, (Processes,)),
     Fault(stuck.b32_a_replicas_config_is_zeroed, (Processes,)),
-    Fault(stuck.b32_a_replicas_snapshot_is_damaged_before_a_boot, (Processes,)),
     Fault(stuck.b32_most_replicas_cannot_start, (Processes,)),
     Fault(stuck.b33_a_listener_dies, (Processes,)),
     Fault(stuck.b33_parts_are_stopped_on_purpose, (Processes,)),

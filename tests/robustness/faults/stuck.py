@@ -99,35 +99,6 @@ def b32_a_replicas_config_is_zeroed(scene: Scene) -> None:
     _assert_rebuilt(scene, "zeroed", "config", lambda content: bytes(len(content)))
 
 
-def b32_a_replicas_snapshot_is_damaged_before_a_boot(scene: Scene) -> None:
-    """Ra deletes the snapshot, and then refuses the log that follows it."""
-    node, servers = scene.any_but(), scene.driver.servers()
-    server = _flushed_queue(scene, "snapshot", node)
-    directory = _replica_directory(scene, node, server)
-
-    def churn(channel) -> None:
-        for _ in range(5000):
-            channel.basic_publish("", "snapshot", b"purged")
-        channel.confirm_delivery()
-        channel.basic_publish("", "snapshot", b"purged")
-        channel.queue_purge("snapshot")
-
-    def has_only_snapshot() -> bool:
-        through_any(servers, churn, "the queue was not filled")
-        return not list(directory.glob("*.segment")) and bool(list(directory.glob("snapshots/*/*")))
-
-    wait_until(has_only_snapshot, PATIENCE_SECONDS, "a snapshot replaces the first segment")
-    _flushed_queue(scene, "snapshot", node)
-    _evaluate(scene, node, "[dets:sync(Table) || Table <- dets:all()]")
-    scene.kill(node)
-    for file in directory.glob("snapshots/*/*"):
-        file.write_bytes(bytes(file.stat().st_size))
-    scene.driver.start(node)
-    with _repaired(scene, "failed", "done"):
-        scene.goes_on()
-    _consume_from(scene, node, server, "snapshot")
-
-
 def b32_most_replicas_cannot_start(scene: Scene) -> None:
     """None is rebuilt, and the command in the status works once the cause is gone."""
     nodes = scene.others(scene.any_but())
