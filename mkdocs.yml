@@ -49,6 +49,7 @@ nav:
       - messages.md
       - backup.md
       - restore-volumes.md
+      - disks.md
       - status-page.md
       - warnings.md
       - notifications.md

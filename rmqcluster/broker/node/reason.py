@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 _LOG_PREFIX = re.compile(r"^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d[.\d]*\S* \[(\w+)\] <[\d.]+> ?")
 _TELLING = re.compile(
-    r"BOOT FAILED|Error during startup|^ERROR: | ERROR: |eaddrinuse|enospc|eacces|erofs"
+    r"BOOT FAILED|\*\* FATAL \*\*|Error during startup|^ERROR: | ERROR: |eaddrinuse|enospc|eacces|erofs"
     r"|unknown variable|Syntax error in|Error transforming datatype|Error preparing configuration"
     r"|Error (parsing|validating)|accessible by owner only|no_reg_reply_from_epmd|register/listen error"
     r"|rabbitmq-server: |Invalid value for|disabled_required_feature_flag|incompatible_feature_flags"
