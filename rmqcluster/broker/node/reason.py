@@ -196,7 +196,10 @@ _DAMAGE = (
         rf"corrupt_cluster_status_files|/(?:cluster_nodes\.config|nodes_running_at_shutdown){_SYNTAX_ERROR}",
         "Mnesia's list of members cannot be parsed",
     ),
-    (r"\*\* FATAL \*\*[^*]{0,1000}\{(?:not_a_dets_file|corrupt_log_file),", "Mnesia's schema or log is corrupt"),
+    (
+        r"\*\* FATAL \*\*[^*]{0,1000}\{(?:not_a_dets_file|format_8_no_longer_supported|corrupt_log_file),",
+        "Mnesia's schema or log is corrupt",
+    ),
 )
 _WAITS = (
     (r"Successfully synced tables from a peer|Khepri leader elected", ""),  # the wait before this line is over

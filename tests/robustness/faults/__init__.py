@@ -56,7 +56,7 @@ FAULTS = (
     Fault(network.d7_a_link_flaps, (Links,)),
     Fault(monitor.e9_a_member_comes_and_goes, proves=("L2",)),
     Fault(network.d1_clients_are_led_past_a_host_that_is_cut_off, (Links,)),
-    Fault(stuck.b30_a_vhost_is_down, (Processes,)),
+    Fault(stuck.b30_a_vhost_is_down, (Processes,), proves=("R1", "R5")),
     Fault(stuck.b30_the_files_of_a_vhost_are_damaged, (Processes,)),
     Fault(stuck.b31_a_replica_is_stopped, (Processes,)),
     Fault(stuck.b31_most_replicas_are_killed, (Processes,)),
