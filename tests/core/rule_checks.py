@@ -17,6 +17,10 @@ from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 from rmqcluster.status.causes import fix_of
 
 MAY_LAST = {  # rows that only wait, without a limit, and why
+    221: "no broker can run without its disk; the status says which one to repair",
+    222: "the check reads a finite amount; a disk that hangs is 221, and a wait of a minute is reported",
+    239: "as 240",
+    638: "stopping the broker could cost the majority; the status says which disk to repair",
     240: "the lease holder replaces it as soon as that loses nothing, and announces what it waits for",
     250: "as 240",
     255: "as 240",

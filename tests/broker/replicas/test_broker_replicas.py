@@ -256,7 +256,8 @@ def test_an_answer_is_read_once_per_queue() -> None:
     facts = replace(facts, messages=7, size_bytes=70, limit=9, dead_letters=True, unacknowledged=2, on_purpose=True)
     facts = replace(facts, behind=frozenset({(B, 4)}), unresponsive=frozenset({B}))
     assert read.plugin_data == PluginData(unread=both)
-    assert replace(read, plugin_data=PluginData()) == QueueReport(
+    assert read.repair_tries is None  # no broker has reported any
+    assert replace(read, plugin_data=PluginData(), repair_tries={}) == QueueReport(
         (facts,), both, frozenset({A}), frozenset({B}), {f"disk {A}": (5, 1.5)}, provisioned=("s", made)
     )
 
