@@ -55,7 +55,8 @@ def history(scenario, garble: bool):
         scenario()
     if not garble:  # older releases go by the words, and conclude the same
         for event in (event for world in worlds for event in world.state.events):
-            assert older_releases.with_code(replace(event, code="", values=())) == event
+            expected = replace(event, code="") if event.code == Code.REPAIR else event  # they notify of no repair
+            assert older_releases.with_code(replace(event, code="", values=())) == expected
     return decisions, judged, kinds
 
 
