@@ -47,6 +47,11 @@ def committing(file: IO[bytes], temporary: Path, destination: Callable[[], Path]
         on_failure.pop_all()  # the name may be another writer's by now
 
 
+def sync_file(path: Path) -> None:
+    with path.open("rb") as file:
+        os.fsync(file.fileno())
+
+
 def sync_directory(directory: Path) -> None:
     with opened(directory) as descriptor:
         os.fsync(descriptor)

@@ -47,10 +47,7 @@ class DiskProbe:
             self._write()
             self._lock.resume()
         except OSError as error:
-            if error.errno not in _INCONCLUSIVE:
-                self._health = DiskHealth(DiskState.FAILED, self._volume, error.strerror or str(error))
-                if self._is_unused:
-                    self._lock.suspend()  # or the operator could not unmount the volume
+            self._note_failure(error)
         else:
             self._durations.append(self._clock.monotonic() - began_at)
             state = DiskState.SLOW if min(self._durations) >= SLOW_SECONDS else DiskState.OK
@@ -58,6 +55,17 @@ class DiskProbe:
         finally:
             self._writing_since = None
         return PROBE_SECONDS
+
+    def _note_failure(self, error: OSError) -> None:
+        reason = error.strerror or str(error)
+        is_blank = self._health is None and error.errno == errno.ENOENT
+        has_failed = self._health is not None and self._health.is_unusable
+        if error.errno not in _INCONCLUSIVE:
+            self._health = DiskHealth(DiskState.FAILED, self._volume, reason)
+            if self._is_unused:
+                self._lock.suspend()  # or the operator could not unmount the volume
+        elif not is_blank and not has_failed:
+            self._health = DiskHealth(DiskState.UNKNOWN, self._volume, reason)
 
     def _write(self) -> None:
         """Overwrites the same block, which needs no free space."""

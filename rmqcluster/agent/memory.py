@@ -81,6 +81,7 @@ class Memory:
     observed_at: float = 0.0
     frozen_since: float | None = None
     smaller_side_since: float | None = None
+    unchecked_since: float | None = None
     fails_alone_since: float | None = None
     disk_health: DiskHealth | None = None
     files: FileCheck | None = field(default_factory=FileCheck)
@@ -298,6 +299,7 @@ def _conclude(memory: Memory, o: Observation) -> Observation:
     memory.frozen_since = (memory.frozen_since or o.now) if broker_frozen(o) else None
     memory.smaller_side_since = (memory.smaller_side_since or o.now) if side_looks_smaller(o) else None
     memory.fails_alone_since = (memory.fails_alone_since or o.now) if fails_alone(o) else None
+    memory.unchecked_since = (memory.unchecked_since or o.now) if o.files is None else None
     if e.strayed(o):
         memory.strayed = True
     elif e.stage(o) is model.Stage.MEMBER:

@@ -156,7 +156,7 @@ class OperationRunner:
         """Its command may still run: the record stays until its deadline, also when Redis is emptied before."""
         self._memory.left_open = operation.id
         self._fail(kind, text, operation)
-        if operations.KINDS[operation.kind].repairs:
+        if operations.is_repair(operation):
             result = f"the result of {operation.kind} is unknown; it was for this: {operation.why}"
             self._submit(Event(self._me, "unknown", result, operation=operation.id, code=Code.REPAIR))
 

@@ -108,7 +108,7 @@ VERDICT = ("rmqcluster_verdict", "1 for the current verdict on the cluster.")
 OPERATION = ("rmqcluster_operation_seconds_left", "Until the deadline of that operation.")
 DISKS = (
     "rmqcluster_member_disk_state",
-    "1 for how its data volume takes synced writes: ok, slow, hanging or failed.",
+    "1 for how its data volume takes synced writes: ok, slow, hanging, failed or unknown.",
     ("node", "host", "path", "state"),
 )
 BUILD = ("rmqcluster_build_info", "1 for the version of rmqcluster.")

@@ -169,8 +169,9 @@ def recover(view: StoreView, verdict: Verdict, node: str) -> str | None:
     if said.disk not in m.DATA:
         return f"{node} has no data ({said.disk}): name the member whose disk is to be kept"
     disks = {n for n in said.listed if (a := view.announcements.get(n)) is not None and a.disk in m.DATA} | {node}
-    if said.listed and len(disks) >= majority_of(len(said.listed)):
-        return f"{', '.join(sorted(disks))} are present with their disks, a majority: they recover by themselves"
+    sound = {member for member in disks if not view.announcements[member].damage}
+    if said.listed and len(sound) >= majority_of(len(said.listed)):
+        return f"{', '.join(sorted(sound))} are present with their disks, a majority: they recover by themselves"
     there = ", ".join(sorted(disks - {node}))
     return f"{there} is not lost, its disk is present: stop it first if it is to be given up as well" if there else None
 

@@ -34,9 +34,10 @@ class DiskState(StrEnum):
     SLOW = "slow"
     HANGING = "hanging"
     FAILED = "failed"
+    UNKNOWN = "unknown"  # the probe was refused, for a reason that says nothing about the device
 
 
-WORKING_STATES = (DiskState.OK, DiskState.SLOW)
+TOLERATED_STATES = (DiskState.OK, DiskState.SLOW, DiskState.UNKNOWN)  # in which a broker may run
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,13 +50,14 @@ class DiskHealth:
 
     @property
     def is_unusable(self) -> bool:
-        return self.state not in WORKING_STATES
+        return self.state not in TOLERATED_STATES
 
     def __str__(self) -> str:
         symptoms: dict[str, str] = {
             DiskState.SLOW: f"is slow: each synced write takes over {SLOW_SECONDS:g} s",
             DiskState.HANGING: f"hangs: a write has waited for over {HANG_SECONDS:g} s",
             DiskState.FAILED: f"fails: {self.error or 'writes return errors'}",
+            DiskState.UNKNOWN: f"refuses a test write: {self.error}",
         }
         return f"the disk of {self.path} {symptoms.get(self.state, f'is {self.state}')}"
 

@@ -248,6 +248,7 @@ class BrokerState:
     covers: tuple[str, ...] = ()  # the origins that `stamp` stands for
     was_ready: bool = False  # this boot was up before: what starts again now has stopped its application
     waits_for: str = ""  # what a starting broker says it waits for
+    was_killed: bool = False  # a process that waits for its disk outlives SIGKILL
 
 
 @dataclass(frozen=True, slots=True)
@@ -296,6 +297,7 @@ class Observation(_Answered):
     probe_failed: bool = False  # the last request to my own broker got no answer
     frozen_since: float | None = None  # since when every tick has found my broker frozen
     smaller_side_since: float | None = None  # the same of my broker on the smaller side of a partition
+    unchecked_since: float | None = None
     fails_alone_since: float | None = None  # the same of my disk being unusable while a majority's are sound
     disk_health: DiskHealth | None = None
     files: FileCheck | None = field(default_factory=FileCheck)  # None: not checked since the broker's exit

@@ -19,7 +19,6 @@ K = TypeVar("K", bound=StrEnum)
 HOLDS = {  # how the text begins; the first match wins
     "FORGOTTEN": HoldKind.FORGOTTEN,
     ".*to keep the newer data.*rmqcluster accept": HoldKind.ROLLBACK,
-    "DAMAGED FILES": HoldKind.DAMAGED,
     ".*rmqcluster accept": HoldKind.OLD_COPY,
     "": HoldKind.OTHER,
 }

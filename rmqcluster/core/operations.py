@@ -165,6 +165,12 @@ def step(operation: Operation, part: int) -> str:
     return operation.id if part == 1 else f"{operation.id}/{part}"
 
 
+def is_repair(operation: Operation) -> bool:
+    """Has the monitor begun it to heal a fault? Then its end is notified."""
+    is_unasked = operation.kind is OperationKind.REPLACE and not operation.consent and bool(operation.why)
+    return is_unasked or KINDS[operation.kind].repairs
+
+
 def in_words(operation: Operation) -> str:
     """`replace rabbit@b (by operator ann@host)`."""
     what = f"{operation.kind} {operation.subject}".strip()

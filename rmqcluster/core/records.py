@@ -7,7 +7,7 @@ from enum import Enum, auto
 
 from rmqcluster.core import actions as a
 from rmqcluster.core.model import Announcement, Decision, Observation, Purpose, View
-from rmqcluster.core.operations import KINDS, Operation, OperationKind
+from rmqcluster.core.operations import Operation, OperationKind, is_repair
 from rmqcluster.core.remarks import Code
 from rmqcluster.core.workload.report import WorkloadReport
 
@@ -125,7 +125,7 @@ def event_for(action: LoggedAction, node: str) -> Event:
         return Event(action.by, "operation", text, epoch=action.epoch, operation=action.id)
     if isinstance(action, a.EndOperation):
         ended = action.operation
-        code = Code.REPAIR if KINDS[ended.kind].repairs and action.outcome != "refused" else action.code
+        code = Code.REPAIR if is_repair(ended) and action.outcome != "refused" else action.code
         return Event(node, action.outcome, action.text, action.rule, ended.epoch, ended.id, code=code)
     operation = action.operation.id if action.operation is not None else ""
     return Event(node, "done", action.reason, epoch=action.epoch, operation=operation)

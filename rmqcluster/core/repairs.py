@@ -70,8 +70,8 @@ REPAIRS = (
         "a vhost is down",
         lambda node, vhost, _: with_names("run: rabbitmqctl restart_vhost", node=node, vhost=vhost),
         QueueNote(
-            "the files of that vhost may be damaged",
-            "last resort, which EMPTIES its classic queues on that member: "
+            "its files may be damaged",
+            "last resort, which EMPTIES a member's classic queues in each vhost that cannot start: "
             f"run there: rabbitmqctl eval '{SET_VHOSTS_ASIDE}'",
             NoteKind.STUCK,
         ),

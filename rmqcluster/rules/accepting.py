@@ -7,6 +7,7 @@ from rmqcluster.core.actions import AcceptFiles, EndOperation, GiveUpDisks, Rais
 from rmqcluster.core.model import BrokerPhase, DiskKind, Observation
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.rules.engine import Outcome, Rule, section
+from rmqcluster.rules.lost_disks import accept_copied_files
 from rmqcluster.rules.shared import broker_down, under_way
 
 FOLLOW_SECONDS = 30.0  # how long the other copies are waited for; an older rmqcluster never follows
@@ -70,9 +71,7 @@ def accept(o: Observation) -> Outcome:
     # A given-up member that is away may remember more of this disk than all who are heard.
     generation = _above_all(o, o.me) if lost else 1 + max(o.disk.generation or 0, g.newest(o, o.me) or 0)
     end = (EndOperation(under_way(o), "done", text),) if accepting(o) else ()
-    # In a copy of a running member's volume, the record of progress may be newer than the logs.
-    files = (AcceptFiles(),) if o.files is not None and o.files.loss else ()
-    return Outcome((*files, RaiseGeneration(generation), *end), text, "starting")
+    return Outcome((*accept_copied_files(o), RaiseGeneration(generation), *end), text, "starting")
 
 
 # fmt: off

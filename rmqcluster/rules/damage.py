@@ -13,6 +13,7 @@ from rmqcluster.rules.lost_disks import data_lost, majority_boots
 from rmqcluster.rules.shared import broker_down, foreign, has_member_data, holding, unregister
 
 FAILED_BOOTS = 2  # RabbitMQ repairs some files during a boot that fails
+CHECK_SECONDS = 600.0
 MANUAL = "docs/disks.md"
 
 
@@ -40,6 +41,8 @@ def _obstacle(o: Observation, files: FileCheck) -> str:
         return "no other member has a copy"
     if o.disk.adopting:
         return "the cluster is not adopted yet"
+    if files.has_room is None or files.was_rebuilt_lately is None:
+        return "its volume could not be measured"
     if files.was_rebuilt_lately:
         return f"it was rebuilt less than {SUSPECT_DAYS} days ago, so its disk or its memory is suspect"
     return "" if files.has_room else "its volume has no room for a new copy beside the old data"
@@ -58,6 +61,9 @@ def files_damaged(o: Observation) -> bool:
 
 
 def wait_for_check(o: Observation) -> Outcome:
+    if o.unchecked_since is not None and o.waited(o.unchecked_since, CHECK_SECONDS):
+        overdue = f"the check of its files has not ended within {CHECK_SECONDS / 60:g} minutes."
+        return holding(overdue, "repair its storage, whose reads hang or are very slow. It then boots by itself")
     return Outcome(unregister(o), "checks the broker's files", "starting")
 
 

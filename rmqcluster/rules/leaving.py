@@ -8,7 +8,7 @@ from rmqcluster.core.records import EXITING
 from rmqcluster.core.remarks import Code
 from rmqcluster.errors import ExitCode
 from rmqcluster.rules.engine import Outcome, Rule, section
-from rmqcluster.rules.failing_disk import disk_unusable, wait_for_disk
+from rmqcluster.rules.failing_disk import alone_for_long, disk_unusable, stop_allowed, stop_for_disk, wait_for_disk
 from rmqcluster.rules.shared import AGAIN_SECONDS, ask, broker_down, broker_ready, no_operation, perform
 
 LAST_WORDS_SECONDS = 0.5  # of the stop budget, for the supervisor itself
@@ -47,8 +47,14 @@ def broker_ended(o: Observation) -> bool:
 
 
 def stops_too_long(o: Observation) -> bool:
-    """One that waits for its disk would outlive SIGKILL."""
-    return o.waited(o.broker.since, STOPPING_SECONDS) and not disk_unusable(o)
+    """A broker that waits for its disk outlives SIGKILL, so it gets only one."""
+    if disk_unusable(o) and o.broker.was_killed:
+        return False
+    return o.waited(o.broker.since, STOPPING_SECONDS) or _holds_up_others(o)
+
+
+def _holds_up_others(o: Observation) -> bool:
+    return alone_for_long(o) and stop_allowed(o)
 
 
 def stop_is_granted(o: Observation) -> bool:
@@ -92,6 +98,8 @@ def wait_for_exit(o: Observation) -> Outcome:
 
 
 def kill_stuck(o: Observation) -> Outcome:
+    if _holds_up_others(o):
+        return stop_for_disk(o)
     text = "the broker did not exit within a minute and is killed; if this repeats, its host hangs: restart the host"
     return Outcome((KillBroker(text),), text, "stopping")
 

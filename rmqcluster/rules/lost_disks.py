@@ -5,7 +5,7 @@ from dataclasses import replace
 from rmqcluster.commands import Advice, Command
 from rmqcluster.core import evidence as e
 from rmqcluster.core import generations as g
-from rmqcluster.core.actions import EndOperation, StopBroker
+from rmqcluster.core.actions import AcceptFiles, EndOperation, StopBroker
 from rmqcluster.core.model import BrokerPhase, DiskKind, Observation, Stage
 from rmqcluster.core.operations import JOINS, OperationKind
 from rmqcluster.core.records import OLD_DISK, REPLACING
@@ -144,7 +144,13 @@ def stop_old_disk(o: Observation) -> Outcome:
 
 def boot_restored(o: Observation) -> Outcome:
     text = "this volume was restored from an older copy, as were all other disks; later data is gone"
-    return replace(boot_with_data(o), text=text, code=Code.RESTORED)
+    boot = boot_with_data(o)
+    return replace(boot, actions=(*accept_copied_files(o), *boot.actions), text=text, code=Code.RESTORED)
+
+
+def accept_copied_files(o: Observation) -> tuple[AcceptFiles, ...]:
+    """Drops the record of progress if it is newer than the logs, as it may be in a copy of a running member."""
+    return (AcceptFiles(),) if o.files is not None and o.files.loss else ()
 
 
 def wait_for_forget(o: Observation) -> Outcome:

@@ -8,7 +8,7 @@ from rmqcluster.core import repairs
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.actions import EndOperation, Perform, RaiseEpoch, ReleaseLease, SetMaster, TakeLease
 from rmqcluster.core.model import BrokerPhase, DiskKind, Observation
-from rmqcluster.core.operations import KINDS, LATE, By, OperationKind, in_words
+from rmqcluster.core.operations import KINDS, LATE, By, OperationKind, in_words, is_repair
 from rmqcluster.core.queues.helpers import helpers
 from rmqcluster.core.remarks import Code
 from rmqcluster.rules.engine import Outcome, Rule, section
@@ -267,8 +267,8 @@ def complete_join(o: Observation) -> Outcome:
     if not u.is_fully_replicated(o):
         replicas = "some replicas wait for a repair: see status"
     text = f"{operation.subject} is a member and {replicas}"
-    if operation.kind is OperationKind.REPLACE and not operation.consent and operation.why:
-        return Outcome((EndOperation(operation, "done", f"{operation.why}. Now {text}", code=Code.REPAIR),), text)
+    if is_repair(operation):
+        return Outcome((EndOperation(operation, "done", f"{operation.why}. Now {text}"),), text)
     return Outcome((EndOperation(operation, "done", text),), text)
 
 

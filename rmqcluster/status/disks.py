@@ -16,6 +16,11 @@ def notes(picture: Picture) -> Iterator[Note]:
         if said is None or health is None or health.state == DiskState.OK:
             continue
         place = f"{node}{picture.place(node)}"
+        if health.state == DiskState.UNKNOWN:
+            do = f"check that the volume of {place} is mounted, has space and quota, and belongs to the broker's user"
+            if said.broker is BrokerPhase.READY:  # one that is down has its own reason
+                yield Note(in_full(f"{place}: {health}"), do=do, essential=True)
+            continue
         if not health.is_unusable:
             do = f"check the load on the disk of {node}: it delays confirms whenever another member is away"
             yield Note(in_full(f"WARN {place}: {health}"), do=do, harmless=True, essential=True, is_warning=True)

@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass, field
 from enum import StrEnum
 
 from rmqcluster.commands import PLAIN, Command, Here, Shell
-from rmqcluster.core.disk import WORKING_STATES
+from rmqcluster.core.disk import TOLERATED_STATES
 from rmqcluster.core.model import Announcement, Policy, StoreView, View
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues.single_copies import SingleCopies
@@ -93,7 +93,7 @@ class MemberStatus:
 
     @property
     def has_failed_disk(self) -> bool:
-        return self.disk_state is not None and self.disk_state not in WORKING_STATES
+        return self.disk_state is not None and self.disk_state not in TOLERATED_STATES
 
     @property
     def serves(self) -> bool:

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from rmqcluster.commands import Advice, Command
 from rmqcluster.core.model import BrokerPhase
-from rmqcluster.core.operations import in_words
+from rmqcluster.core.operations import OperationKind, in_words
 from rmqcluster.core.records import Moved
 from rmqcluster.core.remarks import NoteKind
 from rmqcluster.status import absence as absence
@@ -203,6 +203,8 @@ def _headline(picture: Picture, verdict: Verdict) -> str:
 
 def _were_vhosts_seen_to_serve(picture: Picture) -> bool:
     if picture.coordinator is None or any(uninspected(picture)):
+        return False
+    if OperationKind.RESTART_VHOSTS not in picture.coordinator.operations:  # an earlier release does not look
         return False
     return not any(note.kind is NoteKind.REFUSING for note in picture.coordinator.notes)
 

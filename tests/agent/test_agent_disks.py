@@ -54,7 +54,10 @@ def test_a_disk_is_slow_after_three_slow_writes_in_a_row(probe):
     assert [probe(seconds)[1] for seconds in (0.8, 0.8, 0.8, 0.1, 0.8)] == ["ok", "ok", "slow", "ok", "ok"]
 
 
-@pytest.mark.parametrize(("error", "state"), [(errno.EIO, "failed"), (errno.EROFS, "failed"), (errno.ENOSPC, "ok")])
+@pytest.mark.parametrize(
+    ("error", "state"),
+    [(errno.EIO, "failed"), (errno.EROFS, "failed"), (errno.ENOSPC, "unknown"), (errno.EACCES, "unknown")],
+)
 def test_only_errors_of_the_device_count(probe, error, state):
     probe()
 

@@ -76,6 +76,7 @@ def said(node: str, running: frozenset[str] = ALL, listed: frozenset[str] = ALL,
         listed=listed,
         state="member",
         inspected_seconds=10,
+        operations=frozenset({"restart-vhosts"}),
     )
     return replace(known, **as_read(changes))
 

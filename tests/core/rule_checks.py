@@ -11,14 +11,13 @@ from unknowns import ignorance
 from rmqcluster.core import older_releases
 from rmqcluster.core.actions import Leave
 from rmqcluster.core.model import Decision, Observation
-from rmqcluster.core.remarks import Code
+from rmqcluster.core.remarks import Code, Hold, HoldKind
 from rmqcluster.rules.engine import Rule, decide
 from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 from rmqcluster.status.causes import fix_of
 
 MAY_LAST = {  # rows that only wait, without a limit, and why
     221: "no broker can run without its disk; the status says which one to repair",
-    222: "the check reads a finite amount; a disk that hangs is 221, and a wait of a minute is reported",
     239: "as 240",
     638: "stopping the broker could cost the majority; the status says which disk to repair",
     240: "the lease holder replaces it as soon as that loses nothing, and announces what it waits for",
@@ -53,9 +52,16 @@ def fires(number: int, o: Observation, *actions: type) -> Decision:
     assert decision.reason
     assert decision.code is not Code.FIXABLE or fix_of(decision.reason), "the status has no advice for it"
     assert without_words(decide(rules, garbled(o))) == without_words(decision), "it goes by wording"
-    assert decision.held is None or older_releases.hold(str(decision.held)) == decision.held, "misread by older ones"
+    assert decision.held is None or is_understood_by_older_releases(decision.held), "misread by older ones"
     assert number in MAY_LAST or has_an_end(rules, o), "a wait without an end"
     return decision
+
+
+def is_understood_by_older_releases(hold: Hold) -> bool:
+    """They know no damage. They permit `accept` for an old copy, so it must read as one exactly if that is advised."""
+    if hold.kind is HoldKind.DAMAGED:
+        hold = replace(hold, kind=HoldKind.OLD_COPY if " accept " in hold.do else HoldKind.OTHER)
+    return older_releases.hold(str(hold)) == hold
 
 
 def has_an_end(rules: Sequence[Rule], o: Observation) -> bool:

@@ -34,6 +34,7 @@ def said(node: str, seen: View | None = None, **changes: Any) -> Announcement:
         http=f"{node[-1]}:15680",
         state="running",
         inspected_seconds=10,
+        operations=frozenset({"restart-vhosts"}),
     )
     return replace(known, **as_read(changes))
 

@@ -6,9 +6,12 @@ import pytest
 from rule_builder import DATA, NOW, POLICY, READY, TOGETHER, A, B, C, broker, committed, member, observe
 from rule_checks import fires
 
-from rmqcluster.core.actions import AbortBroker, Leave
-from rmqcluster.core.disk import Damage, DiskHealth, DiskState
-from rmqcluster.core.model import Purpose
+from rmqcluster.core.actions import AbortBroker, KillBroker, Leave
+from rmqcluster.core.disk import Damage, DiskHealth, DiskState, FileCheck
+from rmqcluster.core.model import BrokerPhase, Purpose
+from rmqcluster.rules.damage import diagnose
+from rmqcluster.rules.engine import decide
+from rmqcluster.rules.tables import MEMBER_RULES
 
 OF_THREE = replace(DATA, marker=replace(DATA.marker, members=(A, B, C)))
 SOUND = DiskHealth(DiskState.OK, "/data")
@@ -26,7 +29,7 @@ def test_221_boots_nothing_on_a_disk_that_hangs():
 
 
 def test_222_boots_nothing_before_the_files_are_checked():
-    fires(222, observe(OF_THREE, files=None, store=committed()), Leave)
+    fires(222, observe(OF_THREE, files=None, unchecked_since=NOW, store=committed()), Leave)
 
 
 def test_239_waits_for_its_rebuild_only_while_others_serve():
@@ -61,3 +64,25 @@ def test_503_stops_a_broker_whose_disk_alone_hangs():
 )
 def test_638_only_reports_it_otherwise(changes):
     fires(638, hanging(**changes))
+
+
+def stopping(o, seconds, was_killed=False):
+    return replace(o, broker=replace(o.broker, phase=BrokerPhase.STOPPING, since=NOW - seconds, was_killed=was_killed))
+
+
+def test_149_ends_a_shutdown_that_alone_waits_for_its_disk():
+    fires(149, stopping(hanging(), 5), AbortBroker)
+
+
+def test_149_kills_a_broker_that_waits_for_its_disk_once():
+    fires(149, stopping(hanging(third=HANGING), 61), KillBroker)
+    assert decide(MEMBER_RULES, stopping(hanging(), 61, was_killed=True)).rule == 150
+
+
+@pytest.mark.parametrize(("has_room", "was_rebuilt"), [(None, False), (True, None), (False, False), (True, True)])
+def test_a_member_offers_itself_for_a_rebuild_only_on_known_facts(has_room, was_rebuilt):
+    def obstacle(*facts):
+        return diagnose(observe(OF_THREE, files=FileCheck("a log is too short", *facts), store=committed())).obstacle
+
+    assert obstacle(has_room, was_rebuilt)
+    assert not obstacle(True, False)

@@ -127,6 +127,12 @@ def test_replicas_are_rebuilt_one_at_a_time():
     assert repairs.due(o).parts == (CRASHING,)
 
 
+def test_no_part_is_taken_for_another():
+    names = [("a b", "c"), ("a", "b c"), ("'a", "b' c"), ("port", LISTENER.name), ("vhost", VHOST.vhost)]
+    parts = [VHOST, LISTENER, *(replace(REPLICA, vhost=vhost, name=name) for vhost, name in names)]
+    assert len({part.label for part in parts}) == len(parts)
+
+
 def test_a_hopeless_part_does_not_use_up_the_tries_of_another():
     other = replace(VHOST, vhost="other")
     o = seeing(VHOST, other, repair_tries={(REPAIR_OF[VHOST], VHOST.label): USED_UP})

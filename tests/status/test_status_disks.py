@@ -44,6 +44,13 @@ def test_a_slow_disk_is_only_a_warning():
     assert "(host attic): the disk of /data is slow" in report.warning_notes[0][0]
 
 
+def test_a_volume_that_refuses_the_probe_is_not_healthy_but_its_member_serves():
+    report = with_disks("unknown", C)
+
+    assert report.headline.startswith("DEGRADED  3 of 3 members serve")
+    assert "refuses a test write" in report.reasons[0]
+
+
 def test_no_disk_is_given_up_when_all_hang():
     report = with_disks("hanging", *ALL)
 

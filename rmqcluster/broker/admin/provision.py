@@ -127,8 +127,9 @@ class Provisioner:
         self.forget, self.drain, self.revive = upkeep.forget, upkeep.drain, upkeep.revive
         self.prepare_stop = upkeep.prepare_stop
         self.repair_streams = upkeep.repair_streams
-        self.count_try = upkeep.count_try
-        self.restart_parts, self.rebuild_replica = upkeep.restart_parts, upkeep.rebuild_replica
+        self.count_try = acts.repairs.count_try
+        self.restart_parts = acts.repairs.restart_parts
+        self.rebuild_replica = acts.repairs.rebuild_replica
         self.relocation = acts.relocation
         alone = acts.recovery
         self.prepare_boot, self.release, self.settle = alone.prepare_boot, alone.release, alone.settle

@@ -71,6 +71,7 @@ class RabbitProcess:
         self._since = monotonic()
         self._asked_to_end = False
         self._was_ready = False
+        self._was_killed = False
         self._exits: tuple[Exit, ...] = ()
 
     @property
@@ -91,6 +92,7 @@ class RabbitProcess:
             self._exits = ()  # they say nothing about a boot without that data
         self._boot = boot
         self._asked_to_end = self._was_ready = False
+        self._was_killed = False
         try:
             self._operators = conf.write(self._conf_directory, self._settings, content)
             environment = broker_environment(self._settings, self._inherited, self._conf_directory, self._notify_socket)
@@ -119,6 +121,7 @@ class RabbitProcess:
 
     def kill(self) -> None:
         self._end(signal.SIGKILL)
+        self._was_killed = True
 
     def abort(self) -> None:
         """Close its sockets, then SIGKILL: while one of its threads waits for a disk, the kernel keeps them open."""
@@ -134,6 +137,7 @@ class RabbitProcess:
 
         threading.Thread(target=close_and_kill, name="abort", daemon=True).start()
         self._asked_to_end = True
+        self._was_killed = True
         self._enter(BrokerPhase.STOPPING)
 
     def on_notify(self, fields: Mapping[str, str]) -> None:
@@ -188,6 +192,7 @@ class RabbitProcess:
             version=self._scripts.version,
             was_ready=self._was_ready,
             waits_for=self.waits_for(),
+            was_killed=self._was_killed,
         )
 
     def waits_for(self) -> str:

@@ -30,6 +30,7 @@ from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.erlang import as_json, direct_call, evaluator, function_in
 from rmqcluster.broker.replicas.commands import Replicas
 from rmqcluster.broker.replicas.mnesia import Tables
+from rmqcluster.broker.replicas.part_repairs import PartRepairs
 from rmqcluster.broker.replicas.recovery import Recovery
 from rmqcluster.broker.replicas.relocation import Relocation
 from rmqcluster.broker.version import Scripts
@@ -107,6 +108,7 @@ class Ctl:
         self.speaks_plain_tcp = not any("-proto_dist" in flags for flags in self._environment.values())
         self._node = settings.node
         self.replicas = Replicas(self, settings.node, settings.policy.replicas)
+        self.repairs = PartRepairs(self, settings.node, self.replicas.queues)
         self.relocation = Relocation(self, self.replicas, settings.node)
         self.recovery = Recovery(self, self.replicas, settings.node, scripts.version)
         self.tables = Tables(self, settings.node)

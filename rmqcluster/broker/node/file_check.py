@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from rmqcluster.atomic import write_file
+from rmqcluster.atomic import sync_file, write_file
 from rmqcluster.broker.conf.limits import default_free_bytes
 from rmqcluster.broker.node import log_progress, raft_files
 from rmqcluster.broker.node.files import DataVolume, read_flags
@@ -46,15 +46,23 @@ class FileChecker:
     def check(self, *, is_suspect: bool) -> FileCheck:
         """Look for a loss. Only for lost or suspect files is it measured whether a rebuild has room."""
         known = self._read()
-        losses = (loss for name in known for loss in log_progress.losses(self._systems[name], known[name]))
-        loss = next((f"{path.relative_to(self._volume.data_dir)} {fault}" for path, fault in losses), "")
-        loss = loss or self._lost_membership(known)
+        loss = self._loss(known)
         if loss or is_suspect:
-            return FileCheck(loss, self._has_room(), self._was_rebuilt_lately())
+            try:
+                return FileCheck(loss, self._has_room(), self._was_rebuilt_lately())
+            except OSError:
+                return FileCheck(loss)
         numbered = {name: known[name] for name in known if raft_files.numbered(self._systems[name], ".wal")}
         if numbered != known:  # without a log, Ra starts at number 1 again
             self._advance(numbered)
         return FileCheck()
+
+    def _loss(self, known: Mapping[str, Progress]) -> str:
+        with suppress(OSError):  # the logs may still show a loss
+            if lost := self._lost_membership(known):
+                return lost
+        loss = log_progress.first_loss({self._systems[name]: progress for name, progress in known.items()})
+        return f"{loss[0].relative_to(self._volume.data_dir)} {loss[1]}" if loss else ""
 
     def _lost_membership(self, known: Mapping[str, Progress]) -> str:
         """Without either of these files, RabbitMQ boots as a new cluster of one."""
@@ -80,7 +88,7 @@ class FileChecker:
         systems = self._systems
         flags = self._volume.flags_path
         with suppress(FileNotFoundError):
-            log_progress.sync(flags)  # RabbitMQ never does, so a power cut could leave it empty on all members
+            sync_file(flags)  # RabbitMQ never does, so a power cut could leave it empty on all members
         progress = {name: asdict(log_progress.advance(systems[name], known.get(name, Progress()))) for name in systems}
         record = {"generation": self._volume.read_generation() or 0, "systems": progress}
         content = {"format": FORMAT, "checksum": _checksum(record), "record": record}

@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from rmqcluster.atomic import sync_directory, sync_file
 from rmqcluster.broker.node import raft_files
 
 NAMES = "names.dets"  # Ra ignores the files of a replica that this table does not name
@@ -38,7 +39,7 @@ def advance(system: Path, known: Progress) -> Progress:
     newest = max(logs)
     if newest != known.wal:
         known = replace(known, wal=newest, wal_bytes=0, wal_checksum=0)
-        sync(system)
+        sync_directory(system)
     progress = _with_wal(logs[newest], known)
     if len(logs) > 1:  # Ra deletes a log once its entries are synced in the segments
         return progress
@@ -65,13 +66,15 @@ def _with_replicas(system: Path, known: Progress) -> Progress:
     replicas = {name: indexes for name, indexes in known.replicas.items() if is_current and name in present}
     for name in sorted(present - replicas.keys()):
         with suppress(FileNotFoundError):  # its queue is being deleted, or its segments are
-            if raft_files.has_config(system / name):
+            if name in known.replicas and any(_replica_losses(system / name, *known.replicas[name])):
+                replicas[name] = known.replicas[name]  # the evidence has to last until the next boot
+            elif raft_files.has_config(system / name):
                 replicas[name] = _synced_indexes(system / name)
     tables = tuple(name for name in TABLES if name in known.tables or raft_files.is_table(system / name))
     progress = replace(known, tables=tables, replicas=replicas, flushed_before=known.wal)
     if progress != known:
         for name in tables:
-            sync(system / name)
+            sync_file(system / name)
     return progress
 
 
@@ -79,25 +82,45 @@ def _synced_indexes(replica: Path) -> tuple[int, int]:
     complete = {index: path for index, path in raft_files.snapshots(replica).items() if raft_files.is_snapshot(path)}
     snapshot = max(complete, default=0)
     if complete:
-        sync(complete[snapshot])
-    sync(replica)
+        sync_file(complete[snapshot])
+    sync_directory(replica)
     return snapshot, raft_files.reach(replica, snapshot).last
 
 
-def losses(system: Path, known: Progress) -> Iterator[tuple[Path, str]]:
-    """Yields each file that no longer has what `known` records, and what is wrong. The broker must be down."""
-    yield from _wal_losses(system, known)
-    yield from ((system / name, "is missing or no table") for name in known.tables if _is_lost_table(system / name))
-    remaining = {name for name in known.replicas if (system / name).is_dir()}  # the other queues were deleted
+def first_loss(known: Mapping[Path, Progress]) -> tuple[Path, str] | None:
+    """Finds a file of these systems that no longer has what was recorded, and says what is wrong with it.
+
+    The broker must be down. An unreadable file raises OSError, but only if no other file shows a loss.
+    """
+    unreadable = None
+    for losses in (check for system, progress in known.items() for check in _checks(system, progress)):
+        try:
+            if loss := next(losses, None):
+                return loss
+        except OSError as error:
+            unreadable = error
+    if unreadable is not None:
+        raise unreadable
+    return None
+
+
+def _checks(system: Path, known: Progress) -> Iterator[Iterator[tuple[Path, str]]]:
+    yield _wal_losses(system, known)
+    yield from (_table_losses(system / name) for name in known.tables)
+    yield _name_losses(system, known)
+    yield from (_replica_losses(system / name, *indexes) for name, indexes in sorted(known.replicas.items()))
+
+
+def _table_losses(table: Path) -> Iterator[tuple[Path, str]]:
+    if not raft_files.is_table(table) and not table.with_name(f"{table.name}.TMP").exists():  # unless in repair
+        yield table, "is missing or no table"
+
+
+def _name_losses(system: Path, known: Progress) -> Iterator[tuple[Path, str]]:
+    remaining = {name for name in known.replicas if (system / name).is_dir()}
     # Ra leaves the directory of a replaced replica behind, so a single unnamed one proves nothing.
     if len(remaining - _registered(system)) > max(1, len(remaining) // 2):
         yield system / NAMES, "has lost most of its entries"
-    for name in sorted(remaining):
-        yield from _replica_losses(system / name, *known.replicas[name])
-
-
-def _is_lost_table(path: Path) -> bool:
-    return not raft_files.is_table(path) and not path.with_name(f"{path.name}.TMP").exists()  # unless in repair
 
 
 def _wal_losses(system: Path, known: Progress) -> Iterator[tuple[Path, str]]:
@@ -117,6 +140,8 @@ def _wal_losses(system: Path, known: Progress) -> Iterator[tuple[Path, str]]:
 
 
 def _replica_losses(replica: Path, snapshot: int, last: int) -> Iterator[tuple[Path, str]]:
+    if not replica.is_dir():
+        return  # its queue was deleted
     if not raft_files.has_config(replica):
         if last or (replica / "config").exists():  # short-lived queues are often caught half deleted
             yield replica / "config", "is missing or incomplete"
@@ -133,11 +158,3 @@ def _replica_losses(replica: Path, snapshot: int, last: int) -> Iterator[tuple[P
 def _registered(system: Path) -> set[str]:
     binaries = _BINARY.findall(raft_files.content_of(system / NAMES))
     return {text[: length[0]].decode() for length, text in binaries}
-
-
-def sync(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -14,13 +14,11 @@ from functools import partial
 from typing import Protocol, TypeVar
 
 from rmqcluster.broker.erlang import as_json
-from rmqcluster.broker.replicas import broker_parts, disks, inspection, stream_coordinator
+from rmqcluster.broker.replicas import disks, inspection, stream_coordinator
 from rmqcluster.core.placement import Replica, Steps
 from rmqcluster.core.queues import facts as q
 from rmqcluster.core.queues import growth
 from rmqcluster.core.queues.facts import Growth, Move, QueueHistory, QueueKind, QueueReport
-from rmqcluster.core.queues.parts import DownPart, PartState
-from rmqcluster.core.repairs import Diagnosis
 from rmqcluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
 from rmqcluster.retry import Retry
@@ -35,7 +33,6 @@ SHRINK_SECONDS = 100.0
 DRAIN_SECONDS = 100.0  # replicas are stopped one after the other
 MOVE_SECONDS = 60.0
 REPAIRED_SECONDS = 30.0  # for replicas to start under a new coordinator
-STAYS_UP_SECONDS = 3.0  # a part that crashes again usually does so at once
 PACED_SECONDS = 5.0  # the most that waiting for elections adds to a round of moves, however many they are
 NAMES_AT_ONCE = 200  # what one command can do within its time
 GROWN_AT_ONCE = 25  # they grow one after the other, and a command that times out blocks all operations for minutes
@@ -264,43 +261,6 @@ class Replicas:
 
         if left := self._within(REPAIRED_SECONDS).until_gone(interrupted):
             raise CommandFailed(f"moving the stream coordinator did not bring back the replicas of {listed(left)}")
-
-    def count_try(self, diagnosis: Diagnosis, nodes: frozenset[str]) -> None:
-        """Make the brokers of `nodes` remember that this repair begins; my own at least."""
-        repair = diagnosis.repair
-        expression = broker_parts.count_try(nodes, repair.kind, diagnosis.labels, repair.counted_seconds)
-        if self._answer_of(self._node, expression, broker_parts.CALL_SECONDS) is None:
-            raise CommandFailed(f"the broker of {self._node} did not record the try")
-
-    def restart_parts(self, parts: Sequence[DownPart]) -> None:
-        """Start these parts; returns if they then run, or are still loading their data."""
-        for node in sorted({part.node for part in parts}):
-            expression = broker_parts.start(node, (part for part in parts if part.node == node))
-            if self._answer_of(node, expression, broker_parts.CALL_SECONDS) is None:
-                raise CommandFailed(f"the broker of {node} did not answer, or no longer serves")
-        self._check_started(parts)
-
-    def rebuild_replica(self, replica: DownPart) -> str | None:
-        """Replace a replica of a quorum queue. Returns the directory of its old files, if it had any."""
-        answer = self._answer_of(replica.node, broker_parts.rebuild(replica), broker_parts.REBUILD_SECONDS)
-        if not isinstance(answer, dict):
-            raise CommandFailed(f"no answer while {replica.label} was rebuilt", timed_out=True)
-        if "error" in answer:
-            raise CommandFailed(f"{replica.label} could not be rebuilt: {answer['error']}")
-        self._check_started([replica])
-        return str(answer["kept"]) if answer["kept"] else None
-
-    def _answer_of(self, node: str, expression: str, seconds: float) -> object:
-        by_node = self._tools.eval_json(expression, deadline_seconds=seconds + broker_parts.TOOL_SECONDS)
-        return by_node.get(node) if isinstance(by_node, dict) else None
-
-    def _check_started(self, parts: Sequence[DownPart]) -> None:
-        self._sleep(STAYS_UP_SECONDS)
-        report = self.queues()
-        read = report.running - {part.node for part in report.down_parts if part.state is PartState.UNKNOWN}
-        down = {part.label for part in report.down_parts if part.state is not PartState.STARTING or part.has_crashed}
-        if left := tuple(part.label for part in parts if part.label in down or part.node not in read):
-            raise CommandFailed(f"not seen to run after the repair: {listed(left)}")
 
     def take(self, steps: Steps) -> None:
         """Take some of these steps, as many as fit into the time of one round; the next inspection shows the rest."""

@@ -3,6 +3,8 @@
 from dataclasses import dataclass
 from enum import StrEnum, auto
 
+from rmqcluster.commands import shell_word
+
 
 class PartKind(StrEnum):
     VHOST = auto()
@@ -32,10 +34,12 @@ class DownPart:
 
     @property
     def label(self) -> str:
-        """`vhost /fog on rabbit@a`, `port 5672 on rabbit@a` or `/fog tasks on rabbit@a`."""
+        """Identifies it: `vhost /fog on rabbit@a`, `port 5672 on rabbit@a` or `queue /fog tasks on rabbit@a`."""
         if self.kind is PartKind.VHOST:
             return f"vhost {self.vhost} on {self.node}"
-        return f"{'port' if self.kind is PartKind.LISTENER else self.vhost} {self.name} on {self.node}"
+        if self.kind is PartKind.LISTENER:
+            return f"port {self.name} on {self.node}"
+        return f"queue {shell_word(self.vhost)} {self.name} on {self.node}"
 
     @property
     def needs_repair(self) -> bool:

@@ -108,6 +108,10 @@ class Broker:
         self._do(f"join {target}")
 
     @property
+    def repairs(self) -> "Broker":
+        return self
+
+    @property
     def replicas(self) -> "Broker":
         return self
 

@@ -162,6 +162,33 @@ def test_a_log_that_is_deleted_under_a_running_broker_is_still_missed(member):
     assert "has lost its write-ahead log" in member.loss()
 
 
+@pytest.mark.parametrize("name", ["ORDERS/00000003.segment", "EMPTY/config", SNAPSHOT])
+def test_a_flush_does_not_forget_what_was_lost_under_a_running_broker(member, name):
+    member.change({name: b"", WAL: None, "00000008.wal": b"RAWA\1"})
+    member.checker.record()
+
+    assert name.partition("/")[0] in member.loss()
+
+
+@pytest.mark.parametrize("name", [WAL, "meta.dets", "names.dets", "EMPTY/config"])
+def test_an_unreadable_file_hides_no_loss(member, name):
+    member.change({name: None, f"{name}/now a directory": b""})
+    with pytest.raises(IsADirectoryError):
+        member.loss()
+
+    member.change({SNAPSHOT: None})
+    assert "has lost the snapshot" in member.loss()
+
+
+def test_a_loss_stands_if_the_room_cannot_be_measured(member, monkeypatch):
+    member.change({WAL: None})
+    monkeypatch.setattr(shutil, "disk_usage", lambda path: (path / "absent").stat())
+
+    check = member.checker.check(is_suspect=False)
+    assert check.loss
+    assert check.has_room is None
+
+
 def test_space_that_was_allocated_in_advance_may_be_overwritten(member):
     member.change({WAL: FILES[WAL] + bytes(100)})
     member.checker.record()

@@ -43,7 +43,7 @@ def test_a_plugins_listener_is_started_again(rig, protocol):
     evaluate(rig, f"[begin catch exit({listener}, kill), timer:sleep(100) end || _ <- lists:seq(1, 30)]")
     [part] = down_parts(rig)
     assert part.state is PartState.STOPPED
-    rig.ctl.replicas.restart_parts([part])
+    rig.ctl.repairs.restart_parts([part])
     assert not down_parts(rig)
 
 
@@ -55,7 +55,7 @@ def test_a_replica_that_is_stopped_twice_has_not_crashed(rig):
         evaluate(rig, f"ok = ra:stop_server(quorum_queues, amqqueue:get_pid({queue}))")
         [part] = down_parts(rig)
         assert not part.has_crashed
-        rig.ctl.replicas.restart_parts([part])
+        rig.ctl.repairs.restart_parts([part])
 
 
 @pytest.mark.parametrize(("kind", "module"), [("exchange", "rabbit_exchange"), ("queue", "rabbit_amqqueue")])

@@ -1,11 +1,12 @@
 """How the answers about a broker's parts are read, and when a repair of one counts as a success."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import pytest
 
 from rmqcluster.broker.replicas import broker_parts
 from rmqcluster.broker.replicas.commands import Replicas
+from rmqcluster.broker.replicas.part_repairs import PartRepairs
 from rmqcluster.core.queues.parts import DownPart, PartKind, PartState
 from rmqcluster.errors import CommandFailed
 
@@ -18,17 +19,19 @@ WORKS = {"down": [], "tries": []}
 class Broker:
     parts_of_b: dict
     reply: object = "ok"
+    evaluated: list = field(default_factory=list)
 
     def read_json(self, expression, *, deadline_seconds):
         nodes = {"members": [A, B], "running": [A, B], "drained": []}
         return {**nodes, "room": [], "provisioned": ["", []], "queues": [], "parts": {A: WORKS, **self.parts_of_b}}
 
     def eval_json(self, expression, *, deadline_seconds):
+        self.evaluated.append(expression)
         return {B: self.reply}
 
 
-def replicas(*answers):
-    return Replicas(Broker(*answers), A, 3, sleep=lambda _: None)
+def repairs(broker):
+    return PartRepairs(broker, A, Replicas(broker, A, 3).queues, sleep=lambda _: None)
 
 
 def down(state, **fields):
@@ -36,20 +39,23 @@ def down(state, **fields):
 
 
 @pytest.mark.parametrize("afterwards", [{B: WORKS}, down("starting")], ids=["runs", "loads"])
-def test_a_restart_succeeds(afterwards):
-    replicas(afterwards).restart_parts([REPLICA])
+def test_a_restart_starts_the_part_once_and_succeeds(afterwards):
+    broker = Broker(afterwards)
+    repairs(broker).restart_parts([REPLICA])
+
+    assert broker.evaluated == [broker_parts.start(B, [REPLICA])]
 
 
 @pytest.mark.parametrize("afterwards", [down("stopped"), down("starting", has_crashed=True), {B: None}, {}])
 def test_a_restart_fails_unless_the_part_is_seen_to_run(afterwards):
     with pytest.raises(CommandFailed, match="not seen to run"):
-        replicas(afterwards).restart_parts([REPLICA])
+        repairs(Broker(afterwards)).restart_parts([REPLICA])
 
 
 @pytest.mark.parametrize(("reply", "may_still_run"), [({"error": "timeout"}, False), (None, True)])
 def test_a_rebuild_without_an_answer_may_still_run(reply, may_still_run):
     with pytest.raises(CommandFailed) as raised:
-        replicas({B: WORKS}, reply).rebuild_replica(REPLICA)
+        repairs(Broker({B: WORKS}, reply)).rebuild_replica(REPLICA)
     assert raised.value.timed_out is may_still_run
 
 

@@ -7,6 +7,7 @@ fun(Parts) ->
     CrashCountsSeconds = 3600,
 
     %% Ra does not pass on why a start failed. So a crash is held against a replica only if the rest of Ra could work.
+    %% The supervisor's probe would not do: it needs no free space, and none of the broker's file descriptors.
     CouldWork = fun() ->
         Probe = filename:join(rabbit:data_dir(), "rmqcluster-probe"),
         Written = file:write_file(Probe, <<"probe">>, [raw, sync]),
@@ -23,25 +24,28 @@ fun(Parts) ->
         end
     end,
     %% Counters outlive their replica. RabbitMQ 3.10 has none of these.
-    Counter = fun(Server, Name) ->
-        case catch ra:key_metrics(Server) of #{Name := Value} -> Value; _ -> 0 end
+    Counter = fun(Server, Name, IfUnknown) ->
+        case catch ra:key_metrics(Server) of #{Name := Value} -> Value; _ -> IfUnknown end
     end,
-    %% Without its `config`, neither a boot nor an operator starts it again.
+    %% With an empty `config` it cannot be started, and the check before the next boot finds the member damaged.
     Disable = fun(Server, UId) ->
         ok = ra:stop_server(quorum_queues, Server),
         Directory = ra_env:server_data_dir(quorum_queues, UId),
-        file:rename(filename:join(Directory, "config"), filename:join(Directory, "config.log-was-shortened"))
+        Config = filename:join(Directory, "config"),
+        _ = file:copy(Config, filename:join(Directory, "config.log-was-shortened")),
+        file:write_file(Config, <<>>, [raw, sync])
     end,
     StartReplica = fun({Ra, _} = Server) ->
         UId = ra_directory:uid_of(quorum_queues, Ra),
         Crash = {rmqcluster_crashed_until, Ra, UId},
         persistent_term:erase(Crash),
-        Committed = min(Counter(Server, last_written_index), Counter(Server, last_applied)),
+        Committed = min(Counter(Server, last_written_index, 0), Counter(Server, last_applied, 0)),
         HasCrashed = case ra:restart_server(quorum_queues, Server) of
             ok ->
                 Pid = whereis(Ra),
+                IsShorter = Counter(Server, last_index, Committed) < Committed,
                 %% Another crash resets the counters too.
-                case Counter(Server, last_index) < Committed andalso is_pid(Pid) andalso is_process_alive(Pid) of
+                case IsShorter andalso is_pid(Pid) andalso is_process_alive(Pid) of
                     true -> Disable(Server, UId), true;
                     false -> Crashes(Ra)
                 end;
