@@ -86,7 +86,7 @@ def wait_for_proof(o: Observation) -> Outcome:
 def hold_unproven(o: Observation) -> Outcome:
     return holding(
         f"JOINED WITHOUT PROOF: the broker of {o.me} has run for {o.policy.master_wait_seconds:g} s, and it and a "
-        "majority of the members did not confirm that they list each other. Nothing was done.",
+        "majority of the members did not confirm that they list each other. It is left running, as it may be a member.",
         f"start the members that are missing; if all run, restart {o.me}",
     )
 

@@ -70,16 +70,18 @@ def unresponsive(picture: Picture) -> Iterator[Note]:
             continue
         if said.state == FROZEN:
             due = said.restart_seconds
+            restart = "no restart is due, so restart it yourself" if due is None else "to save the wait, restart it"
             yield Note(
                 f"{node} FROZEN{picture.place(node)}: {in_full(said.trouble) or 'its broker does not answer'}",
                 "" if due is None else f"the supervisor of {node} restarts its broker within {duration(due)}",
-                f"restart {node}" if due is None else f"check the load and the disk of {node}, or restart it now",
+                f"check the load and the disk of {node}; {restart}",
                 essential=True,
             )
         elif said.answers is False or (seems_silent(said) and member.heartbeat_age_seconds is not None):
             yield Note(
                 f"{node} UNRESPONSIVE{picture.place(node)}: its broker runs, but does not answer its supervisor",
-                do=f"check the load and the disk of {node}; restart it if this lasts, unless it is only overloaded",
+                do=f"check the load and the disk of {node}; restart it if this lasts, unless it is only overloaded. "
+                "Its supervisor cannot tell, so it waits until a serving majority has dropped the broker",
                 essential=True,
             )
 

@@ -2,7 +2,7 @@
 
 import re
 
-SEE_LOG = "see its log for the cause"
+SEE_LOG = "see its log for the cause, as the cluster knows no fix for this error"
 FIXES = {  # the first match wins
     "broker configuration: ": "correct its configuration",
     "requires the feature flag": "run its previous RabbitMQ version, enable all feature flags, then upgrade",
@@ -15,7 +15,10 @@ FIXES = {  # the first match wins
     "file descriptors|too many open files": "raise the nofile limit of its container",
     "port .*in use": "stop the process that uses that port",
     "memory": "give it more memory",
-    "was seen before": "start a member that has its disk; if that cluster was cleared on purpose, restart it",
+    "was seen before": (
+        "start a member that has its disk; if that cluster was cleared on purpose, restart it, "
+        "as it cannot tell that from an emptied Redis"
+    ),
     "did not create.*RMQCLUSTER_SIZE": "set RMQCLUSTER_SIZE to the number of members that its broker lists",
 }
 

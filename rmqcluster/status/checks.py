@@ -16,6 +16,7 @@ from rmqcluster.status.members import known_views
 from rmqcluster.status.picture import Note, Picture
 
 CHECK_SWARM = "check this host's engine and the Swarm: docker node ls"
+SHOW_POSTGRES = Advice("Swarm restarts PostgreSQL if it exits; if this lasts, see: ", Command("show postgres"))
 
 
 def redis(picture: Picture) -> Iterator[Note]:
@@ -40,7 +41,7 @@ def postgres(picture: Picture) -> Iterator[Note]:
     if picture.sources.postgres:
         then = "the cluster serves without it; applications that need it wait"
         is_service = picture.cluster_kind is ClusterKind.SWARM
-        do = Advice("see: ", Command("show postgres")) if is_service else "see the log of PostgreSQL"
+        do = SHOW_POSTGRES if is_service else "see the log of PostgreSQL, as the cluster does not repair a database"
         yield Note(f"postgres: {shown(picture.sources.postgres)}", then, do, restarts_fix=True)
     if picture.sources.tasks_lost:
         yield Note(

@@ -49,6 +49,7 @@ def test_a_frozen_broker_is_promised_a_restart_only_if_one_is_due(due, registere
     text = needs_operator(status(reading))
     assert f"{C} FROZEN: it hangs" in text
     assert ("restarts its broker within" in text) is (due is not None)
+    assert ("restart it yourself" in text) is (due is None)
 
 
 @pytest.mark.parametrize(

@@ -60,7 +60,7 @@ STATES: dict[str, tuple[Status, Verdict, str, str, str]] = {
         Verdict.DEGRADED,
         "rabbit@a has trouble: grow failed 3 times in a row, last: no majority",
         "rabbit@a retries",
-        "rabbit@a: see its log for the cause",
+        "rabbit@a: see its log for the cause, as the cluster knows no fix for this error",
     ),
     "a queue was deleted": (
         status(coordinator("1 queue of the definitions file DELETED: /fog tasks.normal")),
@@ -148,7 +148,7 @@ STATES: dict[str, tuple[Status, Verdict, str, str, str]] = {
         Verdict.UNAVAILABLE,
         "rabbit@a has trouble: cluster 4f1c was seen before",
         "running brokers are not touched; rabbit@a retries",
-        "if that cluster was cleared on purpose, restart it",
+        "if that cluster was cleared on purpose, restart it, as it cannot tell that from an emptied Redis",
     ),
     "nothing is founded beside data": (
         status(only(BLANK_AND_DATA, **NEW)),
@@ -198,7 +198,7 @@ STATES: dict[str, tuple[Status, Verdict, str, str, str]] = {
         Verdict.DEGRADED,
         "postgres: starting",
         "the cluster serves without it",
-        "see the log of PostgreSQL",
+        "see the log of PostgreSQL, as the cluster does not repair a database",
     ),
 }
 
