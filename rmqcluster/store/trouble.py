@@ -69,7 +69,7 @@ def _translate(error: redis.RedisError) -> tuple[type[StoreUnavailable], str, st
         return StoreRefused, "refuses the login", CREDENTIALS_FIX
     if isinstance(error, redis.ConnectionError):
         return StoreUnavailable, f"is not reachable: {_reason(text)}", "check that it runs, its name and port"
-    return StoreUnavailable, f"answered with an error: {_reason(text)}", "see its log"
+    return StoreUnavailable, f"answered with an error: {_reason(text)}", "see its log, as rmqcluster knows no fix"
 
 
 def _reason(text: str) -> str:

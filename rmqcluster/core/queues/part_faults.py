@@ -68,7 +68,7 @@ def notes(report: QueueReport) -> Iterator[QueueNote]:
         do = Advice("wait, as a restart would only repeat the recovery; follow it with ", _logs(starting))
         yield QueueNote(f"clients are REFUSED while it loads its data: {_first(starting)}", do, NoteKind.REFUSING)
     if closed := parts_in(PartState.CLOSED):
-        advice = "unless that is intended, run there: rabbitmqctl resume_listeners. If it stays closed, restart it"
+        advice = "unless that is intended, run there: rabbitmqctl resume_listeners. If that fails, restart the member"
         yield QueueNote(f"a listener was suspended or CLOSED: {_first(closed)}", advice, NoteKind.REFUSING)
     if unread := [part for part in parts_in(PartState.UNKNOWN) if part.lasting]:
         do = Advice("check its load, and read ", _logs(unread))
