@@ -66,6 +66,10 @@ def test_638_only_reports_it_otherwise(changes):
     fires(638, hanging(**changes))
 
 
+def test_638_leaves_a_broker_that_does_not_answer_to_the_rows_below():
+    assert decide(MEMBER_RULES, replace(hanging(third=HANGING), view=None)).rule > 638
+
+
 def stopping(o, seconds, was_killed=False):
     return replace(o, broker=replace(o.broker, phase=BrokerPhase.STOPPING, since=NOW - seconds, was_killed=was_killed))
 
