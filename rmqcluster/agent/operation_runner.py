@@ -211,10 +211,13 @@ class OperationRunner:
             raise OperationRefused(f"{needed}: try again when they are caught up")
         self._memory.drained = True  # even if the outcome is unknown: no leader or replica is moved there
         try:
-            self._commands.drain()
+            streams = self._commands.drain()
         except CommandFailed as error:
             self._memory.drained = error.timed_out
             raise
+        if streams:
+            until = "Their stream publishers cannot connect until it is stopped or revived"
+            return f"{self._me} is in maintenance, but the leaders of {u.listed(streams)} did not move. {until}"
         return f"{self._me} is in maintenance: no client, no leader"
 
     def _revive(self, act: Perform, o: Observation) -> str:

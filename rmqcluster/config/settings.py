@@ -7,6 +7,7 @@ from typing import Any, Generic
 
 from rmqcluster.config.parse import Parser, T
 from rmqcluster.core.model import Policy
+from rmqcluster.core.queues.temporary import Removal
 
 MONITOR_USER = "rmqcluster-monitor"  # the supervisors' own account in the broker
 
@@ -181,6 +182,8 @@ class Settings:
     notify_url: Secret | None = None
     heartbeat_url: Secret | None = None
     connections_max: int = 256  # of one account in the whole cluster; each costs a broker 100 KB and a descriptor
+    remove_temporary_queues: Removal | None = None  # None acts as `exited`, but is nobody's choice
+    transient_queues: bool | None = None
 
     @property
     def host(self) -> str:

@@ -10,6 +10,7 @@ from rmqcluster.config.accounts import ACCOUNTS, general
 from rmqcluster.config.settings import Paths, RedisSettings, Section, Settings, TlsMode, TlsSettings
 from rmqcluster.config.settings import Setting as Setting
 from rmqcluster.core.model import JoinMode, Policy
+from rmqcluster.core.queues.temporary import Removal
 
 MEMBERS, SCHEDULERS, WORKERS = ("broker",), ("scheduler",), ("worker",)  # by their role in the stack
 
@@ -81,6 +82,12 @@ PEER_TIMEOUT = _general.shown(
 )
 """how long a host may acknowledge nothing before the other brokers drop it and elect new queue leaders; 0: only
 net_ticktime applies"""
+REMOVE_TEMPORARY_QUEUES = _general.shown(
+    "RMQCLUSTER_REMOVE_TEMPORARY_QUEUES", None, parse.choice(*Removal), services=MEMBERS
+)
+"""when a lost member's exclusive and transient queues are removed: exited (if not set), unreachable or never"""
+TRANSIENT_QUEUES = _general.shown("RMQCLUSTER_TRANSIENT_QUEUES", None, parse.boolean, services=MEMBERS)
+"""true permits queues that are neither durable nor exclusive; otherwise RabbitMQ decides, and 4.3 denies them"""
 JOIN = _policy.shown("RMQCLUSTER_JOIN", "boot", parse.choice(*JoinMode), member_only=True, services=MEMBERS)
 """how a blank node joins: boot (the broker's own discovery, given the master) or rabbitmqctl"""
 WARNING_PATIENCE = _general.shown("RMQCLUSTER_WARNING_PATIENCE", "1", parse.factor(0.1, 10), services=MEMBERS)

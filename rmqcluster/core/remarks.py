@@ -58,7 +58,7 @@ class NoteKind(StrEnum):
     OTHER_LEFTOVERS = "other_leftovers", "harmless"  # those that `provision --prune` does not remove
     MIGRATING = "migrating", "harmless"
     LINK_DOWN = "link_down"  # of a migration
-    REFUSING = "refusing"  # a member that runs is not seen to serve every vhost on every listener
+    REFUSING = "refusing"  # members that run may refuse or block some clients
     REPAIR_DUE = "repair_due", "", "the monitor repairs this by itself, once no other operation runs"
 
 

@@ -76,6 +76,11 @@ def series(version: str | None) -> Series | None:
     return (int(match[1]), int(match[2])) if match else None
 
 
+def can_run_janitor(version: str | None) -> bool:
+    """4.2.3 is the first that can delete a queue on the condition that it is still the same one."""
+    return version is not None and series(version) is not None and not is_older(version, "4.2.3")
+
+
 def is_older(version: str, than: str) -> bool:
     """A version that names no patch release stands for the latest of its series."""
     mine = _release(version)

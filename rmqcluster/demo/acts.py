@@ -74,7 +74,7 @@ def up(
     demo = create(link, size or DEFAULT_SIZE, owner, {}, scripts)
     demo = setups.pinned(replace(demo, quorum_vhosts=quorum_vhosts), owner)
     for holder in (None, *demo.nodes):
-        passed_on.write(demo.settings_directory(holder), settings or {}, owner)
+        passed_on.write(demo.settings_directory(holder), {**passed_on.OF_NEW_DEMO, **(settings or {})}, owner)
     demo = tls.from_the_start(demo, mode, owner)
     say(f"a new demo of {demo.size} nodes in {demo.directory}, with {scripts}")
     demo = start_missing(demo, owner, say)

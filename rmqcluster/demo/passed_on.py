@@ -19,7 +19,10 @@ ROWS: tuple[table.Setting[Any], ...] = (
     table.HEARTBEAT_URL,
     table.CONNECTIONS_MAX,
     table.WARNING_PATIENCE,
+    table.REMOVE_TEMPORARY_QUEUES,
+    table.TRANSIENT_QUEUES,
 )
+OF_NEW_DEMO = {table.REMOVE_TEMPORARY_QUEUES.name: "unreachable", table.TRANSIENT_QUEUES.name: str(True)}
 Values = Mapping[str, str]  # by variable; "" is not set
 
 

@@ -130,7 +130,7 @@ class DemoPlatform:
             version=wanted.scripts.version if wanted else None,
             companions=self._companions(wanted) if wanted else (),
             intent=Intent.from_text(self.demo.intent),
-            permitted=permitted_features(conf),
+            permitted=permitted_features(conf, wanted.settings if wanted else None),
             can_define=wanted is not None,
         )
 

@@ -20,6 +20,8 @@ from rmqcluster.config import parse
 from rmqcluster.config.keyring import keyring
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.model import StoreView
+from rmqcluster.core.queues import temporary
+from rmqcluster.core.versions import can_run_janitor
 from rmqcluster.core.workload.report import WorkloadReport
 from rmqcluster.errors import ConfigurationError, StoreRefused, StoreUnavailable
 from rmqcluster.operate.status_sources import NoAnswer, fetch
@@ -184,6 +186,18 @@ def peers(view: StoreView | None, settings: Settings) -> Iterator[Finding]:
         level = Level.OK if len(versions) == 1 else Level.WARN
         fix = "" if level is Level.OK else "finish the upgrade: mixed versions are only supported during one"
         yield Finding("rabbitmq", level, f"members run {', '.join(map(shown, versions))}", fix)
+
+
+def temporary_queues(view: StoreView | None, settings: Settings) -> Iterator[Finding]:
+    """Suggests the setting that new clusters have, until the operator has chosen a value."""
+    announced = view.announcements.values() if view is not None else ()
+    is_concerned = settings.policy.size > 1 and any(can_run_janitor(said.version) for said in announced)
+    if is_concerned and settings.remove_temporary_queues is None:
+        fix = (
+            f"set {temporary.SETTING}=unreachable on all members; one that is only cut off then loses the messages in "
+            "those queues. To keep them, set it to exited"
+        )
+        yield Finding("temporary queues", Level.WARN, "those of a lost host block clients until it returns", fix)
 
 
 def _resolve(host: str) -> str | None:

@@ -1,10 +1,13 @@
 """What a plan has to know of configuration files: what changed, without a secret, and what they permit. Pure."""
 
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
 from rmqcluster.broker.conf import operator_conf, overrides, plugins
 from rmqcluster.broker.conf.operator_conf import ConfSetting
+from rmqcluster.config import table
+from rmqcluster.config.sources import Reader
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.rollout.model import PluginChange
 
@@ -33,13 +36,16 @@ def plugin_change(before: bytes | None, after: bytes) -> PluginChange:
     return PluginChange(was - now, now)
 
 
-def permitted_features(conf: str | bytes) -> frozenset[str]:
-    """The deprecated features that this `rabbitmq.conf` keeps available. Its mistakes are left to validation."""
+def permitted_features(conf: str | bytes, variables: Mapping[str, str] | None = None) -> frozenset[str]:
+    """The deprecated features that this `rabbitmq.conf` and these settings permit. Mistakes are left to validation."""
     try:
         found = _settings("rabbitmq.conf", conf.encode() if isinstance(conf, str) else conf)
     except ConfigurationError:
         return frozenset()
-    allowed = (key for key, one in found.items() if one.value == "true")
+    allowed = [key for key, one in found.items() if one.value == "true"]
+    is_set = Reader(variables or {}, None, lenient=False).optional(table.TRANSIENT_QUEUES)
+    if is_set and overrides.TRANSIENT_QUEUES not in found:
+        allowed.append(overrides.TRANSIENT_QUEUES)
     return frozenset(key.removeprefix(_PERMIT) for key in allowed if key.startswith(_PERMIT))
 
 
@@ -57,6 +63,8 @@ def _changed_settings(old: dict[str, ConfSetting], new: dict[str, ConfSetting]) 
         was, now = (_value(setting) if setting else overrides.unset_in_words(key) for setting in both)
         if was != now:
             found.append(f"{key} changed" if any(one.is_secret for one in both if one) else f"{key} {was} -> {now}")
+            if key.startswith(_PERMIT) and now != "false" and was != "true":
+                found.append("a feature that the running members deny stays denied until all are stopped together")
     return found
 
 

@@ -26,6 +26,7 @@ from rmqcluster.agent.budget import StopBudget
 from rmqcluster.agent.certificate_watch import CertificateWatch
 from rmqcluster.agent.disk_probe import DiskProbe
 from rmqcluster.agent.file_watch import FileWatch
+from rmqcluster.agent.janitor_watch import JanitorWatch
 from rmqcluster.agent.journal import Journal
 from rmqcluster.agent.keeper import Keeper, finisher, forwarder, heir
 from rmqcluster.agent.name_check import NameCheck
@@ -46,6 +47,7 @@ from rmqcluster.broker.conf.decided_keys import sift
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.conf.env import tool_environment
 from rmqcluster.broker.http import ManagementClient
+from rmqcluster.broker.node import janitor
 from rmqcluster.broker.node.boot import RabbitProcess
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.file_check import FileChecker
@@ -239,6 +241,9 @@ def _run(site: Site, python: Interpreter) -> int:
 
     workload = _workload_watch(site, agent, ctl, store)
     steppers.append(Stepper("workload", workload.step, site.journal))
+    janitor_watch = JanitorWatch(partial(janitor.ensure, ctl.read_json), settings.remove_temporary_queues, site.journal)
+    steppers.append(Stepper("janitor", janitor_watch.step, site.journal))
+    janitor_watch.wake = steppers[-1].wake
 
     def snapshot() -> Snapshot | None:
         found = agent.snapshot
@@ -248,9 +253,8 @@ def _run(site: Site, python: Interpreter) -> int:
     steppers += Notifier(settings, snapshot, courier, worker.submit, site.journal).steppers()
     site.http.attach(snapshot, store, lookups(api.ask_own, _scheduler(settings.scheduler)))
     jobs = (forwarder(), heir(settings), finisher())
-    _report_turns(
-        agent, site, [Keeper(job, settings, site.environment, python, site.children, site.journal) for job in jobs]
-    )
+    keepers = [Keeper(job, settings, site.environment, python, site.children, site.journal) for job in jobs]
+    _report_turns(agent, site, [*keepers, janitor_watch])
     raise_if_stopped(site.wakeup, "before its broker was started")
     budget = StopBudget(policy.stop_seconds, time.monotonic)
     supervisor = Supervisor(
@@ -282,7 +286,7 @@ def _workload_watch(site: Site, agent: Agent, ctl: Ctl, store: RedisStore) -> Wo
     )
 
 
-def _report_turns(agent: Agent, site: Site, keepers: list[Keeper]) -> None:
+def _report_turns(agent: Agent, site: Site, keepers: list[Keeper | JanitorWatch]) -> None:
     """The health check, systemd's watchdog and the lease holder's processes follow the same signs."""
 
     def starting(words: str) -> None:

@@ -27,6 +27,7 @@ from rmqcluster.client.ledger import Ledger
 from rmqcluster.config.settings import Secret
 from rmqcluster.core.model import Policy
 from rmqcluster.demo import acts, layout, node, proc, services, state, watch
+from rmqcluster.demo.passed_on import OF_NEW_DEMO
 from rmqcluster.demo.state import DemoState
 from rmqcluster.errors import ExitCode
 from rmqcluster.process.procfs import read_file
@@ -51,7 +52,9 @@ class Cluster:
         self._top = Path(tempfile.mkdtemp(prefix="rmqcluster-test-"))
         self._top.chmod(0o755)
         self.owner = layout.find_owner()
-        self.demo: DemoState = acts.create(self._top / "d", size, self.owner, FAST | dict(settings or {}), scripts)
+        self.demo: DemoState = acts.create(
+            self._top / "d", size, self.owner, OF_NEW_DEMO | FAST | dict(settings or {}), scripts
+        )
         self.demo = services.start_epmd(self.demo, self.owner)
         self.numbers = tuple(one.number for one in self.demo.nodes)
         self._exit_codes: dict[int, int] = {}

@@ -63,6 +63,14 @@ def run(beginning: str, settings: dict[str, str]) -> str:
     return done.stdout
 
 
+def test_the_shortest_application(formed):
+    told = settings(formed, "app1", "application")
+    told["AMQP_URL"] = told["AMQP_URL"].replace("%2Ffog", "app1")
+
+    assert run("# The shortest application", told) == "Hello\n"
+    through_any(formed.servers(vhost="app1"), lambda channel: channel.queue_delete("hello"), "not deleted")
+
+
 @pytest.mark.parametrize("library", ["pika", "aio-pika"])
 def test_a_worker(formed: Cluster, library: str) -> None:
     """One task is taken, its result is published, and nothing is left of the task."""

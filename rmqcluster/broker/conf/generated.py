@@ -106,6 +106,8 @@ def _versioned(version: str | None, settings: Settings) -> list[str]:
         lines.append("cluster_partition_handling = pause_minority")
     if numbers >= (4, 1):
         lines.append(f"quorum_queue.initial_cluster_size = {replicas}")
+    if numbers >= (3, 13) and settings.transient_queues:
+        lines.append(f"{overrides.TRANSIENT_QUEUES} = true")
     if numbers >= (3, 13):
         lines.append(f"{overrides.RELAXED_CHECKS} = true")  # clients may declare a converted queue as they always did
         # Warnings read the counters of channels, which otherwise exist only while the management plugin shows rates.

@@ -284,9 +284,16 @@ class Replicas:
         """
         self._tools.eval_json(_TRANSFER_LEADERS, deadline_seconds=seconds)
 
-    def drain(self) -> None:
-        """Enter maintenance: no client, no leader, and no running replica of a quorum queue; ends with the process."""
+    def drain(self) -> tuple[str, ...]:
+        """Enter maintenance: no client, no leader, and no running replica of a quorum queue; ends with the process.
+
+        Returns the streams that it may still lead.
+        """
         self._tools.run("rabbitmq-upgrade", "drain", deadline_seconds=DRAIN_SECONDS)
+        led = None
+        with suppress(CommandFailed):  # it is in maintenance all the same
+            led = self._tools.eval_json(stream_coordinator.drain(), deadline_seconds=MOVE_SECONDS)
+        return tuple(led) if isinstance(led, list) else ("its streams",)
 
     def revive(self) -> None:
         """Leave maintenance, with all replicas running again (3.10 leaves those stopped that led at the drain)."""

@@ -35,6 +35,7 @@ from rmqcluster.core.queues import on_purpose
 from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.core.queues.helpers import MIGRATION, MIGRATION_REPORT
 from rmqcluster.core.queues.migration import MigrationFacts
+from rmqcluster.core.queues.temporary import StrandedQueues
 from rmqcluster.errors import CommandFailed
 
 DEADLINE_SECONDS = 40.0  # two rounds of 10 s for nodes that hang, the tool itself, a long list on a slow machine
@@ -217,6 +218,7 @@ base64:encode(iolist_to_binary(rabbit_json:encode(#{members => Members, running 
     on_purpose => OnPurpose, migration => Migration, plugins => ReadPlugins([Node || {Node, _, _, _, _} <- Second]),
     parts => ReadParts([Node || {Node, _, _, _, _} <- Second], lists:usort([{amqqueue:get_pid(Q), amqqueue:get_name(Q),
         Nodes(Q)} || Q <- Queues, amqqueue:get_type(Q) =:= rabbit_quorum_queue])),
+    stranded => %(stranded)s(Members -- Running),
     room => [[Node | One] || {Node, _, _, _, Room} <- Second, One <- Room],
     queues => [Found ++ Messages(Q, lists:nth(5, Found)) ++ [Behind(Q), ByName(Q, lists:nth(5, Found))]
         || Q <- Queues, amqqueue:get_exclusive_owner(Q) =:= none, Found <- Row(Q)]}))).
@@ -225,6 +227,7 @@ base64:encode(iolist_to_binary(rabbit_json:encode(#{members => Members, running 
 EXPRESSION = _EXPRESSION % {
     "on_node": quoted(_ON_NODE % function_in(Path(__file__).parent / "streams/local_replicas.erl")),
     "parts": broker_parts.READ,
+    "stranded": function_in(Path(__file__).parent / "parts/stranded_queues.erl"),
     "leftovers": leftovers.EXPRESSION,
     "plugins": plugin_tables.DEFINITION,
     "on_purpose": on_purpose.PARAMETER,
@@ -261,6 +264,9 @@ def parse(answer: object, node: str) -> QueueReport:
             plugin_data=plugin_tables.parse(answer.get("plugins", {}), members),
             down_parts=broker_parts.parse_down(parts),
             repair_tries=broker_parts.parse_tries(parts),
+            stranded=tuple(
+                StrandedQueues(home, count, tuple(labels)) for home, count, labels in answer.get("stranded", ())
+            ),
         )
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise CommandFailed(f"the broker of {node} reported its queues in an unknown form: {error}") from error

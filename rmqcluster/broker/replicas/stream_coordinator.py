@@ -11,6 +11,7 @@ from rmqcluster.errors import CommandFailed
 
 DEADLINE_SECONDS = 30.0
 _LOST_ACTIONS = function_in(Path(__file__).parent / "streams/lost_actions.erl")
+_DRAIN = function_in(Path(__file__).parent / "streams/drain_streams.erl")
 _MOVE = function_in(Path(__file__).parent / "streams/move_coordinator.erl")
 
 
@@ -22,6 +23,11 @@ def lost_actions(running: frozenset[str]) -> str:
 def move_leader(heirs: frozenset[str]) -> str:
     """The expression that hands the coordinator's leadership to one of `heirs`. It gives true if that has begun."""
     return _encoded(f"{_MOVE}({as_json(sorted(heirs))})")
+
+
+def drain() -> str:
+    """The expression that moves stream leaders and stream clients off this broker. It gives the streams that stay."""
+    return _encoded(f"{_DRAIN}({round(DEADLINE_SECONDS)})")
 
 
 def with_lost_actions(report: QueueReport, answer: Any) -> QueueReport:

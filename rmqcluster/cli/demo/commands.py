@@ -260,9 +260,9 @@ def _status(as_json: bool) -> int:
     return int(cluster_status.main(["--demo", *(["--json"] if as_json else [])], standalone_mode=False))
 
 
-def _member_line(one: NodeState, mode: TlsMode) -> str:
-    plain = f"http://{HOST}:{one.management_port}/  {one.amqp_address(TlsMode.OFF)}/%2Ffog"
-    encrypted = f"https://{HOST}:{one.management_tls_port}/  {one.amqp_address(mode)}/%2Ffog"
+def _member_line(one: NodeState, mode: TlsMode, vhost: str) -> str:
+    plain = f"http://{HOST}:{one.management_port}/  {one.amqp_address(TlsMode.OFF)}/{vhost}"
+    encrypted = f"https://{HOST}:{one.management_tls_port}/  {one.amqp_address(mode)}/{vhost}"
     urls = {TlsMode.OFF: plain, TlsMode.BOTH: f"{encrypted}  {plain}", TlsMode.ONLY: encrypted}
     return f"{one.name}  {urls[mode]}"
 
@@ -274,8 +274,9 @@ def _addresses(found: DemoState) -> list[str]:
     addresses = [one.amqp_address(mode) for one in found.nodes]
     urls = [one.replace("://", f"://app1:$(cat {secrets / 'application'})@") for one in addresses]
     own = [found.settings[name] for name in state.OWN_VHOST if name in found.settings]
+    vhost = own[0] if own else "%2Ffog"
     account = f"RMQCLUSTER_USER=app1 RMQCLUSTER_PASSWORD_FILE={secrets / 'application'}"
-    servers, members, trust = ",".join(addresses), [_member_line(one, mode) for one in found.nodes], ""
+    servers, members, trust = ",".join(addresses), [_member_line(one, mode, vhost) for one in found.nodes], ""
     if mode is not TlsMode.OFF:
         members.append(f"browsers and clients have to trust {ca}")
         account, trust = f"{account} RMQCLUSTER_TLS_CA={ca}", f" SSL_CERT_FILE={ca}"
@@ -287,7 +288,7 @@ def _addresses(found: DemoState) -> list[str]:
     return [
         *members,
         f"accounts {ADMIN_USER}, scheduler, worker1 to worker3 and app1; their passwords are in {secrets}",
-        f'connect:  export AMQP_URL="{urls[0]}/%2Ffog"{trust}',
+        f'connect:  export AMQP_URL="{urls[0]}/{vhost}"{trust}',
         *(f'own virtual host, for Celery:  export CELERY_BROKER_URL="{brokers}"' for brokers in celery),
         f"client library:  export RMQCLUSTER_SERVERS={servers} {account}",
         *([f"run your functions:  {DemoCommand('app')} MODULE"] if tasks.are_wanted(found) else []),

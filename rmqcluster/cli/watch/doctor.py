@@ -78,6 +78,7 @@ def _run_checks(session: Session) -> list[Finding]:
         *doctor_checks.cluster(status),
         *doctor_checks.workload(status.workload),
         *doctor_checks.peers(view, settings),
+        *doctor_checks.temporary_queues(view, settings),
     ]
     ask = _asking_once(session, view)
     found += [*delivery_limits(ask), *queue_policies(ask)]

@@ -15,6 +15,7 @@ from typing import ParamSpec, TypeVar
 from rmqcluster.core.queues.migration import MigrationFacts
 from rmqcluster.core.queues.parts import DownPart, PartKind, PartState
 from rmqcluster.core.queues.plugin_data import PluginData
+from rmqcluster.core.queues.temporary import StrandedQueues
 
 METADATA_STORE = "the metadata store"
 LASTING_SECONDS = 60.0  # how long evidence must last before anything destructive is advised
@@ -128,6 +129,7 @@ class QueueReport:
     down_parts: tuple[DownPart, ...] = ()
     # By kind of repair and label of what it was for: the age in seconds of each try that still counts. None: unknown.
     repair_tries: Mapping[tuple[str, str], tuple[float, ...]] | None = field(default_factory=dict)
+    stranded: tuple[StrandedQueues, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

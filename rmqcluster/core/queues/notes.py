@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 
 from rmqcluster.commands import CONVERT, PROVISION, REMOVE_LEFTOVERS, Advice, Command
 from rmqcluster.core.queues import facts as q
-from rmqcluster.core.queues import growth, migration, part_faults, plugin_data
+from rmqcluster.core.queues import growth, migration, part_faults, plugin_data, temporary
 from rmqcluster.core.queues.facts import QueueFacts, QueueReport
 from rmqcluster.core.queues.helpers import helpers, served_by
 from rmqcluster.core.queues.room import Withheld, reason, remedy, size_in_words
@@ -13,6 +13,7 @@ from rmqcluster.core.remarks import NoteKind, QueueNote
 
 LEFTOVERS_SHOWN = 8  # so many fit into a remark with the command
 LIST_CHARACTERS = 180  # a note is cut at 400, and its command comes last
+EXAMPLE_CHARACTERS = 130
 BIGGEST_SHOWN, ROWS_SHOWN = 2, 3
 UNLESS_SLOW = "rule out overload, then "  # it looks the same, so the monitor restarts no member
 PRUNE = Advice(Command("provision --prune"))
@@ -36,6 +37,7 @@ def in_words(
         *_conversion(report),
         *_room(report, frozenset(alarms)),
         *part_faults.notes(report),
+        *_stranded(report),
         *_stuck(report),
         *plugin_data.notes(report.plugin_data),
         *_replicas(report, default),
@@ -53,6 +55,17 @@ def _conversion(report: QueueReport) -> Iterator[QueueNote]:
             count, vhost = _many(sum(helper.messages for helper in waiting), "message"), waiting[0].vhost
             words += f"; helper queues hold {count}, and clients of {vhost} may be kept out so that none is overtaken"
         yield QueueNote(words, Advice(CONVERT), NoteKind.CONVERTING)
+
+
+def _stranded(report: QueueReport) -> Iterator[QueueNote]:
+    for queues in report.stranded:
+        count = _many(queues.count, "temporary queue")
+        examples = _listed(queues.labels)[:EXAMPLE_CHARACTERS]
+        yield QueueNote(
+            f"{count} of {queues.node} left behind; clients that declare or publish to one are BLOCKED: {examples}",
+            f"if this lasts, bring that member back, and see {temporary.SETTING} in docs/connect.md",
+            NoteKind.REFUSING,
+        )
 
 
 def _stuck(report: QueueReport) -> Iterator[QueueNote]:

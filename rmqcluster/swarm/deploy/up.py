@@ -62,7 +62,7 @@ class Prepared:
     def permitted(self) -> frozenset[str]:
         """The deprecated features that the members' configuration allows."""
         file = self.project.members_file(self.stack, table.CONFIG_FILE)
-        return permitted_features(read_bytes(file)) if file else frozenset()
+        return permitted_features(read_bytes(file) if file else b"", self.project.variables)
 
     @cached_property
     def definitions(self) -> HandedDefinitions | None:

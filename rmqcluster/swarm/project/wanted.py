@@ -340,8 +340,12 @@ def shell_reading(project: Project, dotenv: Path, variable: str) -> str | None:
 
 
 def amqp_url(project: Project, dotenv: Path, place: str) -> str:
-    """The whole URL of the `application_login`. A shell fills in the password, or its name stands in its place."""
+    """The whole URL of the `application_login`, in its own virtual host if it has one.
+
+    A shell fills in the password, or its name stands in its place.
+    """
     name, variable = application_login(project)
     password = shell_reading(project, dotenv, variable) or f"<{variable}, percent-encoded>"
     scheme = "amqps" if project.uses_tls else "amqp"
-    return f"{scheme}://{quote(name, safe='')}:{password}@{place}/{quote(project.vhost, safe='')}"
+    vhost = project.variables.get(f"{variable.removesuffix('_PASS')}_VHOST") or project.vhost
+    return f"{scheme}://{quote(name, safe='')}:{password}@{place}/{quote(vhost, safe='')}"

@@ -108,7 +108,7 @@ def test_the_url_is_whole_in_a_shell(tmp_path: Path) -> None:
     shown = subprocess.run(["sh", "-c", f'echo "{url}"'], capture_output=True, text=True, check=True).stdout.strip()
 
     assert mine.variables["MQ_APP1_PASS"] not in url
-    assert shown == f"amqp://app1:{mine.variables['MQ_APP1_PASS']}@rabbitmq:5672/%2Ffog"
+    assert shown == f"amqp://app1:{mine.variables['MQ_APP1_PASS']}@rabbitmq:5672/app1"
     assert project.amqp_url(Project(TOP, {}), tmp_path, "a:1").startswith("amqp://admin:$(sed -n s/^MQ_ADMIN_PASS=")
 
 

@@ -56,7 +56,8 @@ def test_no_fog_anywhere(place):
     assert stack["networks"]["fog-network"]["name"] == "shop-net"
     assert "fog" not in re.sub(r'(?m)^ *"fog-network":', "", stack_file.text(marked))  # the key stays in the file
     assert {name for name, one in given.items() if one.get("RMQCLUSTER_VHOST") != "a/b"} == {"redis", "postgres"}
-    assert project.amqp_url(mine, place / ".env", "h:1").endswith("@h:1/a%2Fb")
+    without_own_vhost = project.Project(place, {**mine.variables, "MQ_APP1_VHOST": ""})
+    assert project.amqp_url(without_own_vhost, place / ".env", "h:1").endswith("@h:1/a%2Fb")
     for name, one in marked["services"].items():
         label = one["deploy"]["labels"][stack_file.RENDERED_LABEL]
         assert stack_file.differences(stack_file.described(stack, name), label) == []

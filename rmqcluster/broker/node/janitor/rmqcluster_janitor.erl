@@ -1,0 +1,78 @@
+%% One process in each broker, which keeps a lost member's temporary queues from blocking clients.
+%%
+%% It runs a job for each other member, which removes that member's queues when it is lost, and one that ends this
+%% broker's own queues once others have removed them. None needs Redis, the lease holder or its own supervisor.
+-module(rmqcluster_janitor).
+-export([ensure/1, removes_unreachable/0, is_temporary/1, is_looked_after/1, attempt/2]).
+
+tick_ms() -> 5000.
+
+%% Starts the janitor unless it runs, and then tells the other members that this boot has one.
+ensure(RemovesUnreachable) ->
+    application:set_env(rmqcluster, removes_unreachable, RemovesUnreachable),
+    whereis(rmqcluster_janitor) =:= undefined andalso register(rmqcluster_janitor, spawn(fun start/0)),
+    Boot = boot_of(self()),
+    case rabbit_khepri:get(mark(node())) of
+        {ok, Boot} -> ok;
+        _ -> ok = rabbit_khepri:put(mark(node()), Boot)
+    end.
+
+removes_unreachable() -> application:get_env(rmqcluster, removes_unreachable, false).
+
+%% Would a restart of its broker remove it? MQTT's exclusive queues call themselves durable.
+is_temporary(Queue) ->
+    amqqueue:get_type(Queue) =:= rabbit_classic_queue andalso is_pid(amqqueue:get_pid(Queue))
+        andalso (is_pid(amqqueue:get_exclusive_owner(Queue)) orelse amqqueue:is_durable(Queue) =:= false).
+
+%% Does the broker that runs this queue have a janitor? That of an earlier release has none.
+is_looked_after(Queue) ->
+    Pid = amqqueue:get_pid(Queue),
+    rabbit_khepri:get(mark(node(Pid))) =:= {ok, boot_of(Pid)}.
+
+%% Calls the function if this broker serves. Returns `Otherwise` if it does not, or if the call fails.
+attempt(Function, Otherwise) ->
+    try
+        case serves() of true -> Function(); false -> Otherwise end
+    catch _:Reason:Stack ->
+        IsNew = put(last_failure, Reason) =/= Reason,
+        IsNew andalso serves()
+            andalso logger:warning("rmqcluster's janitor tries again after ~0tP", [{Reason, Stack}, 30]),
+        Otherwise
+    end.
+
+serves() -> rabbit_boot_state:get() =:= ready.
+
+%% In the metadata store, so that it is still known when all members were down and this one stays away.
+mark(Node) -> [rmqcluster, janitors, Node].
+
+%% A process id ends with the "creation" of its node, which differs for each boot.
+boot_of(Pid) ->
+    Encoded = term_to_binary(Pid),
+    binary:part(Encoded, byte_size(Encoded), -4).
+
+start() ->
+    group_leader(whereis(init), self()),  % the caller's ends with the call
+    process_flag(trap_exit, true),
+    rmqcluster_janitor_clients:new(),
+    self() ! tick,
+    loop(#{}).
+
+loop(Jobs) ->
+    receive
+        tick ->
+            erlang:send_after(tick_ms(), self(), tick),
+            attempt(fun rmqcluster_janitor_clients:keep_listening/0, ok),
+            Peers = attempt(fun() -> rabbit_nodes:list_members() -- [node()] end, []),
+            Missing = [orphans | [{peer, Node} || Node <- Peers]] -- maps:values(Jobs),
+            loop(maps:merge(Jobs, maps:from_list([{spawn_link(fun() -> run(Job) end), Job} || Job <- Missing])));
+        {'EXIT', Pid, _} ->
+            loop(maps:remove(Pid, Jobs));
+        {trace_ts, Connection, call, _, _} ->
+            rmqcluster_janitor_clients:note_rejection(Connection),
+            loop(Jobs);
+        _ ->
+            loop(Jobs)
+    end.
+
+run(orphans) -> rmqcluster_janitor_orphans:watch();
+run({peer, Node}) -> rmqcluster_janitor_peer:watch(Node).

@@ -1,0 +1,81 @@
+%% Notes the clients of this broker that wait for ever after a queue was lost, and disconnects them.
+%%
+%% These are consumers that RabbitMQ has cancelled, which many libraries ignore, and publishers of MQTT 3, which has no
+%% negative acknowledgement. Both start over when they connect again.
+-module(rmqcluster_janitor_clients).
+-export([new/0, keep_listening/0, note_rejection/1, free/1, disconnect/1]).
+-export([init/1, handle_event/2, handle_call/2, handle_info/2]).
+
+cancellations_max() -> 50000.
+cancellation_seconds() -> 600.
+
+new() -> [ets:new(Table, [named_table, public]) || Table <- [rmqcluster_cancelled, rmqcluster_rejected]].
+
+%% Called again and again, since the event manager may restart and the MQTT plugin may be enabled later.
+keep_listening() ->
+    Handler = rmqcluster_janitor_clients,
+    lists:member(Handler, gen_event:which_handlers(rabbit_event))
+        orelse gen_event:add_sup_handler(rabbit_event, Handler, []),
+    trace_rejections(),
+    Oldest = now_seconds() - cancellation_seconds(),
+    ets:select_delete(rmqcluster_cancelled, [{{'_', '$1'}, [{'<', '$1', Oldest}], [true]}]),
+    [ets:delete(rmqcluster_rejected, Pid) || {Pid} <- ets:tab2list(rmqcluster_rejected), not is_process_alive(Pid)].
+
+%% RabbitMQ has no event or counter for an acknowledgement that it withholds. This trace slows no other function.
+trace_rejections() ->
+    Reject = {rabbit_mqtt_confirms, reject, 2},
+    is_pid(whereis(rabbit_mqtt_sup))
+        andalso code:ensure_loaded(rabbit_mqtt_confirms) =:= {module, rabbit_mqtt_confirms}
+        andalso erlang:trace_info(Reject, meta) =/= {meta, self()}
+        andalso erlang:trace_pattern(Reject, [{[['_' | '_'], '_'], [], []}], [{meta, self()}]).
+
+note_rejection(Connection) -> ets:insert(rmqcluster_rejected, {Connection}).
+
+%% Disconnects the consumers that have lost one of these queues, and the publishers that miss an acknowledgement.
+free(QueueNames) ->
+    Channels = [Channel || {{Channel, Name} = Key, _} <- ets:tab2list(rmqcluster_cancelled),
+        is_map_key(Name, QueueNames), _ <- ets:take(rmqcluster_cancelled, Key)],
+    disconnect(Channels),
+    [close(Connection) || ets:info(rmqcluster_rejected, size) > 0,
+        Connection <- rabbit_connection_tracking:list_on_node(node()),
+        _ <- ets:take(rmqcluster_rejected, pid_of(Connection)), {_, Version} <- [protocol_of(Connection)],
+        element(1, Version) < 5].
+
+%% Takes channels or connections, of any member.
+disconnect(Processes) -> [spawn(fun() -> close_connection_of(Process) end) || Process <- lists:usort(Processes)].
+
+close_connection_of(Process) ->
+    Rows = fun(Function, Arguments) ->
+        try erpc:call(node(Process), ets, Function, Arguments, 10000) catch error:_ -> [] end
+    end,
+    Pid = case Rows(lookup, [channel_created, Process]) of
+        [{_, Properties}] -> proplists:get_value(connection, Properties);
+        [] -> Process
+    end,
+    IsIts = [{'$1', [{'=:=', {element, pid_position(), '$1'}, Pid}], ['$1']}],
+    lists:foreach(fun close/1, Rows(select, [tracked_connection, IsIts])).
+
+%% In a process of its own, since a client that hangs holds up the call.
+close(Connection) ->
+    Reason = "a queue that this connection uses was lost with its cluster member: connect and declare again",
+    spawn(rabbit_connection_tracking, close_connections, [[Connection], Reason, 0]).
+
+%% Fields of RabbitMQ's `tracked_connection`.
+pid_position() -> 6.
+pid_of(Connection) -> element(pid_position(), Connection).
+protocol_of(Connection) -> element(7, Connection).
+
+now_seconds() -> erlang:monotonic_time(second).
+
+%% The event handler, which runs in RabbitMQ's event manager.
+
+init([]) -> {ok, none}.
+handle_call(_, State) -> {ok, ok, State}.
+handle_info(_, State) -> {ok, State}.
+
+%% Only a channel whose queue is gone names no user.
+handle_event({event, consumer_deleted, [{consumer_tag, _}, {channel, Channel}, {queue, Name}], _, _}, State) ->
+    ets:info(rmqcluster_cancelled, size) < cancellations_max()
+        andalso ets:insert(rmqcluster_cancelled, {{Channel, Name}, now_seconds()}),
+    {ok, State};
+handle_event(_, State) -> {ok, State}.

@@ -1,0 +1,98 @@
+%% Ends this broker's temporary queues that the cluster no longer knows, and disconnects their clients.
+%%
+%% Such an orphan gets no message, and nothing tells its consumers. It is judged only by the metadata, so it does not
+%% matter who removed it, or when.
+-module(rmqcluster_janitor_orphans).
+-export([watch/0]).
+
+unsettled_ms() -> 120000.  % after a member came or went; RabbitMQ repeats a deletion that has timed out
+call_ms() -> 1000.
+
+watch() ->
+    ok = net_kernel:monitor_nodes(true),
+    loop(now_ms()).
+
+loop(SettledAt) ->
+    PauseMs = case now_ms() < SettledAt of true -> 500; false -> 30000 end,
+    Next = receive
+        {Change, _} when Change =:= nodeup; Change =:= nodedown -> now_ms() + unsettled_ms();
+        _LateReply -> SettledAt
+    after PauseMs -> SettledAt
+    end,
+    {Microseconds, _} = timer:tc(fun() -> rmqcluster_janitor:attempt(fun end_orphans/0, ok) end),
+    garbage_collect(),
+    timer:sleep(min(5000, Microseconds div 100)),  % with many queues, the search takes a tenth of the time
+    loop(Next).
+
+%% A queue that answers with its backing queue has written its record, and the fence makes that record visible here.
+end_orphans() ->
+    Running = queue_processes(),
+    Unlisted = Running -- [amqqueue:get_pid(Queue) || Queue <- rabbit_db_queue:get_all()],
+    Suspects = [Suspect || Pid <- Unlisted, Suspect <- if_temporary(Pid)],
+    case Suspects =/= [] andalso rabbit_khepri:fence(5000) of
+        ok -> [end_orphan(Queue) || Queue <- Suspects, recorded_pid(Queue) =/= amqqueue:get_pid(Queue)];
+        _ -> []
+    end.
+
+queue_processes() ->
+    [Pid || VHost <- rabbit_vhost:list_names(), Queues <- queue_supervisor(VHost), Supervisor <- children(Queues),
+        Pid <- children(Supervisor)].
+
+queue_supervisor(VHost) ->
+    [Pid || {ok, VHostSupervisor} <- [rabbit_vhost_sup_sup:get_vhost_sup(VHost)],
+        {rabbit_amqqueue_sup_sup, Pid, _, _} <- ask(VHostSupervisor, which_children), is_pid(Pid)].
+
+children(Supervisor) -> [Pid || {_, Pid, _, _} <- ask(Supervisor, which_children), is_pid(Pid)].
+
+%% The queue as its own process knows it. Its state begins with that record.
+if_temporary(Pid) ->
+    try sys:get_state(Pid, call_ms()) of
+        Server ->
+            [State] = [Field || Field <- tuple_to_list(Server), is_tuple(Field), element(1, Field) =:= q],
+            HasStarted = lists:member(application:get_env(rabbit, backing_queue_module, none), tuple_to_list(State)),
+            [Queue || HasStarted, Queue <- [element(2, State)], rmqcluster_janitor:is_temporary(Queue)]
+    catch exit:_ -> []
+    end.
+
+%% Not from RabbitMQ's cache, which reads as empty while it is rebuilt.
+recorded_pid(Queue) ->
+    case rabbit_khepri:get(rabbit_db_queue:khepri_queue_path(amqqueue:get_name(Queue))) of
+        {ok, undefined} -> none;
+        {ok, Recorded} -> amqqueue:get_pid(Recorded);
+        {error, {khepri, node_not_found, _}} -> none
+    end.
+
+%% It is shut down first. Left without consumers, it would delete whichever queue has its name by now.
+end_orphan(Queue) ->
+    Pid = amqqueue:get_pid(Queue),
+    Channels = [element(1, Consumer) || Consumer <- ask(Pid, consumers)],
+    ask(Pid, purge),
+    Monitor = monitor(process, Pid),
+    exit(Pid, {shutdown, orphaned}),
+    receive
+        {'DOWN', Monitor, _, _, {shutdown, orphaned}} -> erase_files(Queue), disconnect(Queue, Channels);
+        {'DOWN', Monitor, _, _, _} -> ok  % it was being deleted anyway
+    after call_ms() ->
+        demonitor(Monitor, [flush]),
+        disconnect(Queue, Channels)
+    end.
+
+%% They would keep a new queue of this name from starting here.
+erase_files(Queue) ->
+    rmqcluster_janitor:attempt(fun() ->
+        case recorded_pid(Queue) of
+            Successor when is_pid(Successor), node(Successor) =:= node() -> ok;
+            _ -> rabbit_classic_queue:delete_crashed_in_backing_queue(Queue)
+        end
+    end, ok).
+
+disconnect(Queue, Channels) ->
+    Name = rabbit_misc:rs(amqqueue:get_name(Queue)),
+    Owners = [Owner || Owner <- [amqqueue:get_exclusive_owner(Queue)], is_pid(Owner)],
+    rmqcluster_janitor_clients:disconnect(Owners ++ Channels),
+    logger:warning("rmqcluster has ended ~ts, which the cluster had removed", [Name]).
+
+ask(Process, Request) ->
+    try gen_server:call(Process, Request, call_ms()) catch exit:_ -> [] end.
+
+now_ms() -> erlang:monotonic_time(millisecond).

@@ -1,0 +1,123 @@
+%% Watches one other member. While it is away, removes its temporary queues, and frees this broker's clients of them.
+-module(rmqcluster_janitor_peer).
+-export([watch/1]).
+-import(rmqcluster_janitor, [attempt/2]).
+
+answer_ms() -> 500.  % Celery gives up two seconds after it has lost its member
+late_rejections_ms() -> 15000.  % a publish to a silent member fails only when the attempt to connect does
+removed_at_once() -> 50.
+
+%% Returns when the node is no longer a member.
+watch(Node) ->
+    Monitor = monitor(process, {rabbit_sup, Node}),
+    Reason = receive {'DOWN', Monitor, _, _, Why} -> Why end,
+    Queues = attempt(fun() -> temporary_queues(Node) end, []),
+    Dead = case Reason of noconnection -> []; _ -> pids(Queues) end,
+    follow(noting(Queues, #{node => Node, dead => Dead, names => #{}, frees_until => now_ms()}), 100).
+
+%% The first pause lets the other members note the queues before they are gone.
+follow(#{node := Node} = Absence, PauseMs) ->
+    timer:sleep(PauseMs),
+    case attempt(fun() -> presence(Node) end, away) of
+        away -> follow(attempt(fun() -> clean_up(Absence) end, Absence), min(2 * PauseMs, 1000));
+        back -> free_clients(Absence), watch(Node);
+        forgotten -> free_clients(Absence)
+    end.
+
+presence(Node) ->
+    IsBack = lists:member(Node, nodes()) andalso rpc:call(Node, rabbit_boot_state, get, [], answer_ms()) =:= ready,
+    Members = rabbit_nodes:list_members(),
+    case Members =:= [] orelse lists:member(Node, Members) of  % the list is empty if it cannot be read
+        true when IsBack -> back;
+        true -> away;
+        false -> forgotten
+    end.
+
+clean_up(#{node := Node, frees_until := FreesUntil} = Absence) ->
+    case temporary_queues(Node) of
+        [] -> now_ms() < FreesUntil andalso free_clients(Absence), Absence;
+        Queues -> remove(removable(Queues, Absence), Node), noting(Queues, Absence)
+    end.
+
+noting([], Absence) -> Absence;
+noting(Queues, #{names := Names} = Absence) ->
+    Listed = maps:from_keys([amqqueue:get_name(Queue) || Queue <- Queues], true),
+    Absence#{names := maps:merge(Names, Listed), frees_until := now_ms() + late_rejections_ms()}.
+
+free_clients(#{names := Names}) -> attempt(fun() -> rmqcluster_janitor_clients:free(Names) end, ok).
+
+temporary_queues(Node) ->
+    [Queue || Queue <- rabbit_db_queue:get_all(),
+        rmqcluster_janitor:is_temporary(Queue), amqqueue:qnode(Queue) =:= Node].
+
+%% The queues were listed before the member is judged, so none of them is of a later boot.
+removable(Queues, #{node := Node, dead := Dead}) ->
+    IsLost = pids(Queues) -- Dead =:= []
+        orelse (rmqcluster_janitor:removes_unreachable() andalso is_unreachable(Node))
+        orelse has_exited(Node),
+    [Queue || IsLost, Queue <- Queues, rmqcluster_janitor:is_looked_after(Queue)].
+
+%% A majority has to say so, or a member that was cut off itself would remove the queues of all others.
+%% Each needs a janitor: if the member returns, its old queue may delete a new one of the same name anywhere.
+is_unreachable(Node) ->
+    within(fun() -> net_kernel:connect_node(Node) end),
+    Members = rabbit_nodes:list_members(),
+    Present = [Member || Member <- Members, lists:member(Member, [node() | nodes()])],
+    AllSay = fun(Function, Arguments, IsRight) ->
+        Replies = erpc:multicall(Present, erlang, Function, Arguments, answer_ms()),
+        lists:all(fun({ok, Value}) -> IsRight(Value); (_) -> false end, Replies)
+    end,
+    2 * length(Present) > length(Members)
+        andalso AllSay(nodes, [], fun(Seen) -> not lists:member(Node, Seen) end)
+        andalso AllSay(whereis, [rmqcluster_janitor], fun erlang:is_pid/1).
+
+%% The port mapper of its host answers, and no longer has its name.
+has_exited(Node) ->
+    [Name, Host] = string:split(atom_to_list(Node), "@"),
+    case not lists:member(Node, nodes()) andalso within(fun() -> net_adm:names(Host) end) of
+        {ok, Names} -> not lists:keymember(Name, 1, Names);
+        _ -> false
+    end.
+
+remove(Queues, Node) ->
+    Count = remove_in_batches(Queues),
+    Count > 0 andalso logger:warning("rmqcluster removed ~b temporary queues of the lost member ~ts", [Count, Node]).
+
+remove_in_batches([]) -> 0;
+remove_in_batches(Queues) ->
+    {Batch, Rest} = lists:split(min(removed_at_once(), length(Queues)), Queues),
+    Requests = [erpc:send_request(node(), fun() -> remove_record(Queue) end) || Queue <- Batch],
+    Replies = [try erpc:receive_response(Request, 60000) catch _:Reason -> Reason end || Request <- Requests],
+    [] = lists:usort(Replies) -- [removed, gone],
+    length([Reply || Reply <- Replies, Reply =:= removed]) + remove_in_batches(Rest).
+
+%% Only while the record still has this process: a client may have declared the name again.
+remove_record(Queue) ->
+    Name = amqqueue:get_name(Queue),
+    Pattern = amqqueue:set_pid(amqqueue:pattern_match_all(), amqqueue:get_pid(Queue)),
+    User = <<"rmqcluster">>,
+    case rabbit_db_queue:delete_if(Name, [{if_data_matches, Pattern, [], undefined}], false) of
+        ok -> gone;
+        {error, _} = Error -> Error;
+        Deletions ->
+            ok = rabbit_binding:process_deletions(Deletions),
+            ok = rabbit_binding:notify_deletions(Deletions, User),
+            rabbit_core_metrics:queue_deleted(Name),
+            Properties = [{name, Name}, {type, rabbit_classic_queue}, {user_who_performed_action, User}],
+            rabbit_event:notify(queue_deleted, Properties),
+            removed
+    end.
+
+within(Function) ->
+    {Pid, Monitor} = spawn_monitor(fun() -> exit({answer, Function()}) end),
+    receive
+        {'DOWN', Monitor, _, _, {answer, Answer}} -> Answer
+    after answer_ms() ->
+        exit(Pid, kill),
+        demonitor(Monitor, [flush]),
+        unknown
+    end.
+
+pids(Queues) -> [amqqueue:get_pid(Queue) || Queue <- Queues].
+
+now_ms() -> erlang:monotonic_time(millisecond).

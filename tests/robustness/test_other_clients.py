@@ -1,0 +1,165 @@
+"""Ten libraries with their default settings work while a member is away, and none is left waiting afterwards."""
+
+import shutil
+import signal
+import time
+from contextlib import closing, contextmanager, nullcontext
+from dataclasses import replace
+from random import Random
+
+import pytest
+from netcluster import NetCluster
+from network import why_impossible
+from other_clients import fleet
+from other_clients.fleet import BESIDE, SIDES
+from support import series_with_khepri, wait_until
+
+from rmqcluster.client.topology import through_any
+from rmqcluster.demo import layout, setups
+
+from .on_hosts import HostsDriver
+from .scene import SOON_SECONDS, Scene
+from .sites import lived_in_site
+from .validator import await_whole, validated
+
+pytestmark = [
+    pytest.mark.broker,
+    pytest.mark.release,
+    pytest.mark.timeout(1200),
+    pytest.mark.xdist_group("other clients"),
+    pytest.mark.proves("C1", "C2", "C3"),
+]
+
+VHOST = "app1"
+PLUGINS = "[rabbitmq_management,rabbitmq_shovel,rabbitmq_mqtt,rabbitmq_stomp,rabbitmq_stream].\n"
+AWAY_SECONDS = 120.0
+# It picks its members itself, so it may use a silent one from either side.
+STREAMS = ("rstream",)
+
+
+@pytest.fixture(scope="module")
+def variables(tmp_path_factory):
+    if reason := why_impossible() or (not shutil.which("npm") and "Node.js and npm are not installed"):
+        pytest.skip(reason)
+    return fleet.install(tmp_path_factory.mktemp("libraries"))
+
+
+@pytest.fixture(scope="module")
+def cluster(variables):
+    with closing(NetCluster(settings={"RMQCLUSTER_QUORUM_VHOSTS": VHOST}, series=series_with_khepri())) as cluster:
+        layout.write(cluster.demo.directory / setups.PLUGINS, PLUGINS, cluster.owner)
+        for number in cluster.numbers:
+            lines = (
+                f"stream.advertised_host = {cluster.address(number)}\ndeprecated_features.permit.global_qos = false\n"
+            )
+            layout.write(cluster.demo.node_directory(number) / "conf.d/70-clients.conf", lines, cluster.owner)
+        cluster.form()
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def site(cluster):
+    with lived_in_site("khepri", lambda: nullcontext(HostsDriver(cluster))) as site:
+        local = {"pattern": "^(aio_pika|amqplib|rstream)", "definition": {"queue-leader-locator": "client-local"}}
+        site.home.api("PUT", f"policies/{VHOST}/local", local)
+        yield site
+
+
+def declare_here(channel):
+    """These queues are lost with the member, whichever side their clients are on."""
+    channel.queue_declare("rhea", durable=True)
+    channel.queue_delete("rstream")
+    channel.queue_declare("rstream", durable=True, arguments={"x-queue-type": "stream"})
+    for side in SIDES:
+        for library, auto_delete in (("aio_pika", True), ("amqplib", False)):
+            channel.queue_delete(f"{library}.{side}")
+            channel.queue_declare(f"{library}.{side}", auto_delete=auto_delete)
+
+
+@pytest.fixture
+def strike(cluster, site, variables, tmp_path):
+    """The block strikes the lease holder. Afterwards the cluster is whole, and every client is served."""
+
+    @contextmanager
+    def block():
+        with validated(site.driver, site.traffic) as allowance:
+            scene = Scene(site.driver, allowance, Random(0))
+            node = scene.lease_holder()
+            servers = cluster.servers(user="app1", secret="application")
+            by_node = dict(zip(scene.nodes, servers.listed, strict=True))
+            members = [replace(by_node[name], vhost=VHOST) for name in (node, *scene.others(node))]
+            through_any(servers.but(members[:1]), declare_here, "the queues were not declared")
+            with fleet.running(tmp_path, members, fleet.LIBRARIES, variables) as clients:
+                yield scene, node, clients
+                site.driver.heal()
+                await_whole(site.driver)
+                clients.assert_served("after the fault")
+        site.home.assert_waiting()
+
+    return block
+
+
+def await_removal(scene, node):
+    lookup = f'rabbit_amqqueue:exists(rabbit_misc:r(<<"{VHOST}">>, queue, <<"pika.{fleet.STRUCK}">>)).'
+    other = scene.any_but(node)
+    wait_until(lambda: "false" in scene.driver.rabbitmqctl(other, "eval", lookup), SOON_SECONDS, "its queue is removed")
+
+
+def test_a_member_is_killed_and_stays_away(strike):
+    with strike() as (scene, node, clients):
+        returns_at = time.monotonic() + AWAY_SECONDS
+        scene.kill(node)
+        clients.assert_served("while it is away")
+        time.sleep(max(0, returns_at - time.monotonic()))
+        clients.assert_served("two minutes later")
+
+
+def test_a_broker_crashes_and_is_started_again(strike):
+    with strike() as (scene, node, clients):
+        scene.may_restart(node)
+        scene.driver.signal_broker(node, signal.SIGKILL)
+        clients.assert_served("after the crash")
+
+
+def test_a_member_is_frozen_and_its_clients_move(strike):
+    """When it wakes up, its old queues have the names of the new ones."""
+    with strike() as (scene, node, clients):
+        scene.driver.freeze(node)
+        await_removal(scene, node)
+        clients.assert_served("beside it", [BESIDE], but=STREAMS)
+        clients.notice_the_loss()
+        clients.assert_served("once they have noticed", but=STREAMS)
+
+
+def test_a_member_is_cut_off_and_its_clients_stay(strike):
+    """It disconnects them when it returns, although Redis is gone."""
+    with strike() as (scene, node, clients):
+        scene.driver.isolate_host(node)
+        await_removal(scene, node)
+        clients.assert_served("beside it", [BESIDE], but=STREAMS)
+        scene.driver.kill_redis()
+        scene.driver.reconnect()
+        clients.assert_served("without Redis")
+
+
+def test_a_member_is_drained(strike):
+    with strike() as (scene, node, clients):
+        said = scene.ask("drain", node, "--yes").stdout
+        try:
+            assert "no client, no leader" in said
+            assert scene.driver.api(scene.any_but(node), f"queues/{VHOST}/rstream?disable_stats=true")["node"] != node
+            connections = '[C || C <- rabbit_connection_tracking:list_on_node(node()), element(4, C) =:= <<"app1">>].'
+            wait_until(lambda: scene.driver.rabbitmqctl(node, "eval", connections).strip() == "[]", 10, "no client")
+            clients.assert_served("while it is drained")
+        finally:
+            scene.ask("revive", node)
+
+
+def test_the_members_restart_in_turn(strike):
+    with strike() as (scene, first, clients):
+        for node in (first, *scene.others(first)):
+            scene.may_restart(node)
+            scene.driver.stop(node)
+            clients.assert_served(f"while {node} is stopped")
+            scene.driver.start(node)
+            await_whole(scene.driver)
