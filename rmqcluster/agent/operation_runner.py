@@ -306,9 +306,6 @@ class OperationRunner:
         if said is not None and _gives_up_data(operation, said) and (runs or said.state != REPLACING):
             words = f"the broker of {node} is still trying to boot"
             raise NotYet(words) if _is_young(operation, o) else OperationRefused(f"{words}: try again if that fails")
-        has_just_died = said is not None and said.broker is BrokerPhase.DOWN and node not in report.running
-        if runs and has_just_died and operation.kind is OperationKind.REPLACE and _is_young(operation, o):
-            raise NotYet(f"it waits until Redis and all members have noticed that the broker of {node} is down")
         if runs:
             by = f", as reported by {', '.join(seen)}" if seen else ""
             raise OperationRefused(f"{node} runs{by}: only a member that is down can be removed")

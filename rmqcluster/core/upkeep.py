@@ -184,7 +184,10 @@ def replacement_blocker(o: Observation, node: str) -> Blocker | None:
     if dying:
         lost = "the newest copy may be on another volume" if g.is_current(o, node) is False else MISSING_MOUNT
         return Blocker(node, f"{lost}, and only its old disk holds {listed(dying)}")
-    return _endangered(o, o.queues, node)
+    if endangered := _endangered(o, o.queues, node):
+        return endangered
+    is_registered = o.store is not None and node in o.store.heartbeats
+    return _waits(node, "its last heartbeat to expire") if is_registered else None
 
 
 def damage_of(o: Observation, node: str) -> str:

@@ -230,6 +230,14 @@ def test_876_is_held_back(changes: dict[str, Any]) -> None:
     assert not any(isinstance(a, act.StartOperation) and a.kind is OperationKind.REPLACE for a in decision.actions)
 
 
+def test_876_waits_for_the_dead_brokers_heartbeat_to_expire():
+    """876: the executor would refuse, and the next try would have to wait."""
+    o = c_wiped()
+    o = replace(o, store=replace(o.store, heartbeats={**o.store.heartbeats, C: 1.0}))
+
+    assert decide(MONITOR_RULES, o).rule != 876
+
+
 def test_876_one_at_a_time() -> None:
     """876: nothing begins while anything else is under way (S5)."""
     o = c_wiped()
