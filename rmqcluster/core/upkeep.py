@@ -121,7 +121,7 @@ def is_unfinished(o: Observation) -> bool:
     """Is anything pending that only another inspection can show to be done? A rebalance only waits for quiet."""
     joins = e.operation(o)
     joining = joins is not None and KINDS[joins.kind].joins
-    is_suspect = _may_be_stuck(o) or _suspects_a_part(o)
+    is_suspect = _may_be_stuck(o) or _suspects_a_part(o) or (o.queues is not None and bool(o.queues.stranded))
     return joining or not is_fully_replicated(o) or withholds_replicas(o) or bool(wiped(o)) or is_suspect
 
 

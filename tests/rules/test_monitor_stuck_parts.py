@@ -15,6 +15,7 @@ from rmqcluster.core import repairs
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues.facts import STREAM_START_SECONDS, STUCK_SECONDS, MemberDisk, QueueHistory, QueueKind
 from rmqcluster.core.queues.parts import DownPart, PartKind, PartState
+from rmqcluster.core.queues.temporary import StrandedQueues
 from rmqcluster.core.remarks import NoteKind
 from rmqcluster.status.model import Verdict
 from rmqcluster.store.fields import REMARK_LIMIT
@@ -89,6 +90,16 @@ def test_a_drained_member_has_no_part_that_is_down():
 
 def test_a_new_symptom_is_checked_again_soon():
     fires(872, replace(seeing(replace(VHOST, lasting=False), queues=[WHOLE]), queues_at=NOW - 7), act.Inspect)
+
+
+def test_temporary_queues_that_were_left_behind_are_named_and_checked_again_soon():
+    o = seeing(queues=[WHOLE], stranded=(StrandedQueues(C, 9, ("shop replies", f"shop {'x' * 150}")),))
+    [note] = notes_of(o)
+
+    assert "9 temporary queues" in note.what
+    assert "shop replies" in note.what
+    assert len(str(note)) <= REMARK_LIMIT
+    fires(872, replace(o, queues_at=NOW - 3, members_changed_at=NOW - 4), act.Inspect)
 
 
 NOT_REBUILT = {
