@@ -13,7 +13,7 @@ LEAST_MESSAGES = 100
 WINDOWS = (15 * MINUTE, HOUR, 6 * HOUR)  # the longer ones are for publishers that come in bursts
 _UNEVEN_GROWTH = 1000  # messages, if the backlog also falls at times
 _CONSUMED_SECONDS = 2 * HOUR
-_PAUSE_SLICES = 4 / 3  # bursts that are further apart cannot make each slice grow
+PAUSE_SLICES = 4 / 3  # bursts that are further apart cannot make each slice grow
 
 
 def findings(check: Check) -> Findings:
@@ -29,7 +29,7 @@ def findings(check: Check) -> Findings:
             if peak is None or queue.messages > peak:
                 yield _followed(check, queue, trend, raised[subject])
         elif not _is_expected(check, queue) and (window := _growing(trend)):
-            yield _warning(check, queue, window.rate, _PAUSE_SLICES * window.slice_seconds)
+            yield _warning(check, queue, window.rate, PAUSE_SLICES * window.slice_seconds)
 
 
 def _is_backlog(check: Check, queue: QueueSample, is_raised: bool) -> bool:

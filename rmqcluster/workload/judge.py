@@ -27,6 +27,7 @@ from rmqcluster.workload.series import GAP_SECONDS, Key, Series
 
 WARNINGS_OF_A_KIND = 10
 STREAKS_MAX = 5000  # they outlast their subjects, of which clients can make any number
+_LAG_SECONDS = 10.0  # queues and channels report their counts every 5 s, whatever the patience
 _RULES = (resources, dropped, unacknowledged, redelivery, backlog, connections, links)
 _Topic = tuple[WarningKind, Subject]  # there is one warning for each at most
 
@@ -118,10 +119,21 @@ def _follow_up(
             quiet_seconds[warning.id] = quiet
         # One sample is never enough: a queue that restarts may count no message for a moment.
         elif not quiet or (warning.id not in over and quiet + elapsed <= warning.pause_seconds):
-            ends_at = now.unix + max(0.0, warning.pause_seconds - quiet) if elapsed else None
+            has_stopped = quiet > 0 and _has_stopped(check, warning, quiet + elapsed)
+            ends_at = now.unix + max(0.0, warning.pause_seconds - quiet) if has_stopped else None
             warnings.append(replace(warning, confirmed=True, ends_at=ends_at))
             quiet_seconds[warning.id] = quiet + elapsed
     return warnings, quiet_seconds
+
+
+def _has_stopped(check: Check, warning: WorkloadWarning, quiet_seconds: float) -> bool:
+    """Causes come in bursts, so a short silence says nothing."""
+    if warning.kind not in (WarningKind.BACKLOG, WarningKind.CONNECTIONS):
+        return quiet_seconds > max(_LAG_SECONDS, warning.pause_seconds / 2)
+    # After a purge or a restart, a backlog or a leak can grow again without reaching its peak.
+    since_rises = [check.now - trend.rose_at for key, trend in check.trends.items() if key[:2] == _topic(warning)]
+    slice_seconds = warning.pause_seconds / backlog.PAUSE_SLICES
+    return min([quiet_seconds, *since_rises]) > max(_LAG_SECONDS, slice_seconds)
 
 
 def _begin(

@@ -64,16 +64,18 @@ class Trend:
     value: float
     change: float  # since the previous sample
     fell_at: float
+    rose_at: float
     windows: tuple[Window, ...]
 
     @classmethod
     def begin(cls, now: float, value: float, seconds: Sequence[float]) -> "Trend":
-        return cls(now, now, value, 0.0, now, tuple(map(Window, seconds))).plus(now, value)
+        return cls(now, now, value, 0.0, now, now, tuple(map(Window, seconds))).plus(now, value)
 
     def plus(self, now: float, value: float) -> "Trend":
         windows = tuple(window.plus(now - self.started_at, now, value) for window in self.windows)
         fell_at = now if value < self.value else self.fell_at
-        return Trend(self.started_at, now, value, value - self.value, fell_at, windows)
+        rose_at = now if value > self.value else self.rose_at
+        return Trend(self.started_at, now, value, value - self.value, fell_at, rose_at, windows)
 
     def recent_rate(self, scale: int = 0) -> float:
         """Over the last one to two slices of that window."""

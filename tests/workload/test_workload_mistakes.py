@@ -282,11 +282,44 @@ def test_a_drop_is_blamed_on_its_queue_before_a_new_leader_has_reported(leader):
 
 def test_a_warning_whose_cause_has_stopped_says_when_it_ends():
     watched, samples = raised("poison alone")
-    assert watched.run(idle, 30).run(samples, 15).report.warnings[0].ends_at is None
-    [warning] = watched.run(idle, 15).report.warnings
+    assert watched.run(idle, 2 * MINUTE).run(samples, 15).report.warnings[0].ends_at is None
+    [warning] = watched.run(idle, 105).report.warnings
     [(at, _)] = watched.run(idle, 5 * MINUTE).ended
     assert warning.ends_at == EPOCH + at
     assert f"ends by {clock(EPOCH + at)}" in since_words(warning)
+
+
+def is_ever_shown_as_stopped(watched, samples, seconds):
+    assert watched.report.warnings
+    reports = (watched.run(samples, watched.step).report for _ in range(seconds // watched.step))
+    return any("has stopped" in since_words(warning) for report in reports for warning in report.warnings)
+
+
+@each_mistake
+def test_one_quiet_sample_is_not_shown_as_stopped(mistake):
+    assert not is_ever_shown_as_stopped(raised(mistake, 30)[0], idle, 30)
+
+
+def test_a_backlog_whose_count_lags_is_not_shown_as_stopped():
+    def counted_every_five_seconds(t):
+        return with_queue(ready=100 + 14 * (t - t % 5))
+
+    watched = Watched(2, Author(NODE, patience=0.1)).run(counted_every_five_seconds, 2 * MINUTE)
+    assert not is_ever_shown_as_stopped(watched, counted_every_five_seconds, MINUTE)
+
+
+@pytest.mark.parametrize("mistake", ["slow consumer", "bursts"])
+def test_uneven_growth_is_not_shown_as_stopped(mistake):
+    assert not is_ever_shown_as_stopped(*raised(mistake), 20 * MINUTE)
+
+
+@pytest.mark.parametrize("mistake", ["no consumer", "channel leak"])
+@pytest.mark.parametrize("grows", [True, False])
+def test_below_its_peak_it_is_shown_as_stopped_unless_it_grows_again(mistake, grows):
+    watched, samples = raised(mistake)
+    fell_at = watched.now
+    later = (lambda t: samples(t - fell_at)) if grows else (lambda _: replace(samples(0), clients=()))
+    assert is_ever_shown_as_stopped(watched, later, 5 * MINUTE) != grows
 
 
 def test_a_misspelt_kind_is_named():
