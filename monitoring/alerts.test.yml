@@ -297,6 +297,7 @@ tests:
       - {series: 'rmqcluster_warnings{instance="a", kind="backlog"}', values: 0x5 1 0x9}
       - {series: 'rmqcluster_warnings{instance="a", kind="connections"}', values: 0x6 1 0x9}
       - {series: 'rmqcluster_warnings{instance="a", kind="link"}', values: 0x7 1 0x9}
+      - {series: 'rmqcluster_warnings{instance="a", kind="refused"}', values: 0x8 1 0x9}
     alert_rule_test:
       - eval_time: 1m
         alertname: RabbitMQAlarmAhead
@@ -370,6 +371,15 @@ tests:
               description: "Which link, why, and the remedy: rmqcluster status"
               runbook: docs/troubleshooting.md#warning-link
       - {eval_time: 9m, alertname: RabbitMQLinkDown}
+      - eval_time: 9m
+        alertname: RabbitMQApplicationRefused
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "An application is refused again and again"
+              description: "Which account, RabbitMQ's reason, and the remedy: rmqcluster status"
+              runbook: docs/troubleshooting.md#warning-refused
+      - {eval_time: 10m, alertname: RabbitMQApplicationRefused}
 
   - name: Nothing has ever been checked
     interval: 1m

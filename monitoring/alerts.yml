@@ -289,6 +289,14 @@ groups:
           description: "Which link, why, and the remedy: rmqcluster status"
           runbook: docs/troubleshooting.md#warning-link
 
+      - alert: RabbitMQApplicationRefused
+        expr: max(rmqcluster_warnings{kind="refused"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "An application is refused again and again"
+          description: "Which account, RabbitMQ's reason, and the remedy: rmqcluster status"
+          runbook: docs/troubleshooting.md#warning-refused
+
       # No kind is checked, or one that was checked in the last day no longer is. Older brokers never allow them all.
       - alert: RabbitMQWarningsUnchecked
         expr: >-

@@ -42,8 +42,8 @@ class Applications:
         self.api("PUT", f"users/{name}", {"password": PASSWORD, "tags": ""})
         self.api("PUT", f"permissions/{self.vhost}/{name}", dict.fromkeys(("configure", "write", "read"), ".*"))
 
-    def connect(self, name):
-        login, about = pika.PlainCredentials(name, PASSWORD), {"connection_name": f"{name}-1"}
+    def connect(self, name, password=PASSWORD):
+        login, about = pika.PlainCredentials(name, password), {"connection_name": f"{name}-1"}
         return pika.BlockingConnection(
             pika.ConnectionParameters(
                 HOST,
@@ -215,6 +215,48 @@ def make_mistakes(apps):
         ("connections", "leaker"): "leaker",
         ("connections", "script"): "script",
         ("connections", "pool"): "pool",
+    }
+
+
+def tries(channel, request):
+    yield 1.0  # or it would also be named for its churn
+    request(channel)
+
+
+def get_refused(apps):
+    """Starts them all. Returns words that each warning has to have, by its subject. Transient queues must be denied."""
+
+    def consume_with_global_qos(channel):
+        channel.basic_qos(prefetch_count=1, global_qos=True)
+        channel.basic_consume("größe ✓", print)
+
+    def owns(channel):
+        channel.queue_declare("lock", exclusive=True)
+        yield from idles()
+
+    apps.declare("größe ✓")
+    apps.start("owner", owns)
+    requests = {
+        "stranger": lambda channel: channel.queue_declare("private", durable=True),
+        "twin": lambda channel: channel.queue_declare("lock", exclusive=True),
+        "redeclarer": lambda channel: channel.exchange_declare("amq.topic", "fanout", durable=True),
+        "celery": consume_with_global_qos,
+        "nest": lambda channel: channel.queue_declare("transient", arguments={"x-queue-type": "classic"}),
+        "outdated": lambda _: apps.connect("outdated", "canary-that-is-wrong"),
+        "swapper": lambda _: apps.connect(PASSWORD, "swapper"),
+        "prober": lambda channel: channel.queue_declare("absent", passive=True),
+    }
+    for account, request in requests.items():
+        apps.start(account, tries, request)
+    apps.api("PUT", f"permissions/{apps.vhost}/stranger", dict.fromkeys(("configure", "write", "read"), "^$"))
+    return {
+        "stranger": ("403", "'private'", "stranger-1", "vhost of its own"),
+        "twin": ("405", "'lock'", "own queue name"),
+        "redeclarer": ("406", "'fanout'", "passively"),
+        "celery": ("540", "says: queue 'größe ✓'", "celery-1", "global_qos = false"),
+        "nest": ("541", "transient_nonexcl_queues", "RMQCLUSTER_TRANSIENT_QUEUES"),
+        "outdated": ("invalid credentials", "present password"),
+        "unknown logins": ("no account",),
     }
 
 

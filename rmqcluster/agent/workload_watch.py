@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from typing import Protocol
 
 from rmqcluster.agent.journal import Journal
-from rmqcluster.core import upkeep
+from rmqcluster.core import evidence, upkeep
 from rmqcluster.core.hosts import cluster_kind_of
 from rmqcluster.core.model import Observation
 from rmqcluster.core.records import Event, Snapshot
@@ -119,7 +119,7 @@ class WorkloadWatch:
             self._keep(last, unobserved(last, reason, self._now(), o.me))
             return
         try:
-            sample = replace(self._take_sample(self._series.weigh_queues), is_converting=upkeep.is_converting(o))
+            sample = self._take_sample(self._series.weigh_queues)
         except CommandFailed as error:
             if not self._trouble:
                 self._journal.say(f"the workload cannot be sampled: {error}", kind="trouble")
@@ -127,6 +127,7 @@ class WorkloadWatch:
             self._keep(last, unobserved(last, self._trouble, self._now(), o.me))
             return
         self._trouble = ""
+        sample = replace(sample, is_converting=upkeep.is_converting(o), is_changing=_is_changing(o))
         author = Author(o.me, cluster_kind_of((o.me, o.host)), self._patience)
         report, self._series = judge(last, self._series, sample, self._now(), author)
         self._keep(last, report)
@@ -147,6 +148,11 @@ class WorkloadWatch:
                     text = f"{warning.kind} warning {verb} {warning.text}"
                     self._events.append(Event(report.author, kind, text))
                     self._journal.say(f"{text} {warning.culprit}".rstrip(), kind=kind)
+
+
+def _is_changing(o: Observation) -> bool:
+    lacks_accounts = o.wanted_stamp is not None and not o.broker.stamp
+    return lacks_accounts or evidence.operation(o) is not None or (o.store is not None and o.store.change is not None)
 
 
 def _why_no_sample(o: Observation) -> str:

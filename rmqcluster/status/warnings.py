@@ -14,7 +14,7 @@ from rmqcluster.core.workload.report import (
 from rmqcluster.status.format import clock, utc
 
 NO_REPORT = Unchecked(tuple(WarningKind), "no member has reported on the workload yet, or Redis cannot be read")
-_BLAME_NO_QUEUE = frozenset({WarningKind.RESOURCES, WarningKind.CONNECTIONS, WarningKind.LINK})
+_BLAME_NO_QUEUE = frozenset({WarningKind.RESOURCES, WarningKind.CONNECTIONS, WarningKind.LINK, WarningKind.REFUSED})
 
 
 def total(report: WorkloadReport | None) -> int | None:

@@ -19,6 +19,7 @@ from rmqcluster.core.operations import Operation
 from rmqcluster.core.remarks import LATER_NOTES, Blocker, QueueNote
 from rmqcluster.core.workload.report import WorkloadReport
 from rmqcluster.store.fields import REMARK_LIMIT, REMARKS_LIMIT, Malformed, Part, maybe, number, seconds
+from rmqcluster.store.workload import stored_gaps
 from rmqcluster.strict_json import parse_json
 from rmqcluster.text import printable
 
@@ -114,6 +115,7 @@ def _remarks(said: Announcement) -> dict[str, object]:
 def _dump(value: Signed, until: float | None) -> str:
     content = {"value": value} if isinstance(value, int | float | str) else _plain(value)
     content |= _remarks(value) if isinstance(value, Announcement) else {}
+    content |= stored_gaps(value) if isinstance(value, WorkloadReport) else {}
     ends = {} if until is None else {"until": round(until, 3)}
     return json.dumps({"v": VERSION, **content, **ends}, separators=(",", ":"), default=_plain)
 

@@ -24,6 +24,19 @@ from rmqcluster.store.fields import (
 
 BYTES_MAX = 2 * 1024 * 1024
 _KINDS = frozenset(kind.value for kind in r.WarningKind)
+_LATER_KINDS = (r.WarningKind.REFUSED,)  # than release 0.14
+_OF_EARLIER_RELEASE = (r.Unchecked(_LATER_KINDS, "the member that reports runs an earlier release"),)
+
+
+def stored_gaps(report: r.WorkloadReport) -> dict[str, object]:
+    """Earlier releases would show a gap of later kinds alone as one of no kind, so it has a field of its own."""
+    later = [gap for gap in report.unchecked if set(gap.kinds) <= set(_LATER_KINDS)]
+    return {"unchecked": [gap for gap in report.unchecked if gap not in later], "later_unchecked": later}
+
+
+def _with_later_gaps(**fields: Any) -> r.WorkloadReport:
+    fields["unchecked"] += fields.pop("later_unchecked", _OF_EARLIER_RELEASE)
+    return r.WorkloadReport(**fields)
 
 
 def _name(value: object) -> str:
@@ -120,7 +133,7 @@ _account = record(
 )
 _unchecked = record(r.Unchecked, {_of_known_kinds(one_of(r.WarningKind)): "kinds", _sentence: "reason"})
 read = record(
-    r.WorkloadReport,
+    _with_later_gaps,
     {
         number: "serial omitted",
         seconds: "at",
@@ -131,4 +144,5 @@ read = record(
         each(_queue): "queues",
         each(_account): "accounts",
     },
+    later={each(_unchecked): "later_unchecked"},
 )

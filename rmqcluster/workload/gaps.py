@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from rmqcluster.core.workload.report import Subject, SubjectType, Unchecked, WarningKind, WorkloadWarning
 from rmqcluster.core.workload.sample import MemberSample, QueueSample
-from rmqcluster.workload import words
+from rmqcluster.workload import refused, words
 from rmqcluster.workload.check import Check
 
 K = WarningKind
@@ -32,6 +32,7 @@ def unchecked(check: Check) -> tuple[Unchecked, ...]:
         gaps.append(Unchecked(_OF_QUEUES, reason))
     if sample.omitted_queues:
         gaps.append(Unchecked(_OF_QUEUES, f"the {sample.omitted_queues:,} least busy queues are left out"))
+    gaps += [Unchecked((K.REFUSED,), excuse) for excuse in refused.excuses(sample)]
     return tuple(dict.fromkeys(gaps))
 
 
@@ -68,6 +69,8 @@ def _of_member(member: MemberSample) -> Iterator[Unchecked]:
         yield Unchecked(_OF_RATES, f"{member.node} has only begun to count")
     if not member.counts_messages:
         yield Unchecked((K.DROPPED, K.REDELIVERY), "the brokers count no messages; set collect_statistics = fine")
+    if member.refusals is None:
+        yield Unchecked((K.REFUSED,), f"{member.node} logs no errors; set log.console.level = error, or info")
     if "room" not in member.unread:
         if None in (member.disk_free, member.disk_limit, member.memory_used, member.memory_limit, member.log_bytes):
             yield Unchecked((K.ALARM,), f"{member.node} cannot measure its disk or its memory")

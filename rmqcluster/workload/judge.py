@@ -17,6 +17,7 @@ from rmqcluster.workload import (
     gaps,
     links,
     redelivery,
+    refused,
     remedies,
     resources,
     unacknowledged,
@@ -28,7 +29,7 @@ from rmqcluster.workload.series import GAP_SECONDS, Key, Series
 WARNINGS_OF_A_KIND = 10
 STREAKS_MAX = 5000  # they outlast their subjects, of which clients can make any number
 _LAG_SECONDS = 10.0  # queues and channels report their counts every 5 s, whatever the patience
-_RULES = (resources, dropped, unacknowledged, redelivery, backlog, connections, links)
+_RULES = (resources, dropped, unacknowledged, redelivery, backlog, connections, links, refused)
 _Topic = tuple[WarningKind, Subject]  # there is one warning for each at most
 
 

@@ -29,6 +29,7 @@ THRESHOLD_SECONDS = {
     "dropped": 0,
     "connections": 900,
     "link": 120,
+    "refused": 180,
 }
 LATE_SECONDS = 120
 PLUGINS = "[rabbitmq_management,rabbitmq_shovel,rabbitmq_federation].\n"
@@ -127,7 +128,7 @@ def test_mistakes_are_named_among_normal_work_and_outlast_the_lease_holder(make_
         began = time.time()
         culprits = rig.make_mistakes(apps)
         rig.link(apps, "canary-that-is-wrong")
-        topics = {*culprits, ("link", "to-partner"), ("link", "partner")}
+        topics = {*culprits, ("link", "to-partner"), ("link", "partner"), ("refused", "courier")}
         warnings = await_told(webhook, topics, 900 * PATIENCE + LATE_SECONDS)
         status = cluster.cli(other, "status")
         print(status.stdout, cluster.cli(other, "top").stdout)
@@ -172,6 +173,28 @@ def test_mistakes_are_named_among_normal_work_and_outlast_the_lease_holder(make_
         with apps.connect("payer") as connection:
             assert connection.channel().basic_get("payments.dead")[2] == b"poison"
         assert all(normal.rounds.values())
+    assert_told_once(webhook, topics)
+
+
+@pytest.mark.release
+def test_refused_applications_are_named_with_the_reason_and_the_remedy(make_cluster, webhook):
+    cluster = make_cluster(1, {"RMQCLUSTER_TRANSIENT_QUEUES": "false"})
+    permit = "deprecated_features.permit"
+    form(cluster, webhook, f"{permit}.global_qos = true\n{permit}.transient_nonexcl_queues = false\n")
+    with rig.Applications(cluster.demo) as apps:
+        expected = rig.get_refused(apps)
+        topics = [("refused", name) for name in expected]
+        warnings = await_told(webhook, topics, LATE_SECONDS)
+        status = cluster.cli(1, "status").stdout
+        print(status)
+        for name, phrases in expected.items():
+            shown = json.dumps(warnings["refused", name], ensure_ascii=False)
+            assert [phrase for phrase in (*phrases, HOST) if phrase not in shown] == [], shown
+        with cluster.redis() as client:
+            assert "canary" not in client.get("rabbitmq:monitor:workload") + json.dumps(webhook.posts) + status
+        assert "stranger" not in json.dumps([cluster.status(1), cluster.history("warning")])
+        assert cluster.logged(1, "caused a channel exception access_refused")
+    await_told(webhook, topics, LATE_SECONDS, "warning_ended")
     assert_told_once(webhook, topics)
 
 

@@ -2,17 +2,17 @@
 
 from dataclasses import replace
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 from monitor_builder import holder
 from rule_builder import A, B
 
 from rmqcluster.agent.workload_watch import WorkloadWatch
-from rmqcluster.core.model import Lease
+from rmqcluster.core.model import ChangeNote, Lease
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.workload.report import Client, WarningKind
-from rmqcluster.core.workload.sample import ClientShare, DroppingExchange, MemberSample, Sample
+from rmqcluster.core.workload.sample import ClientShare, DroppingExchange, MemberSample, Refusal, RefusalCause, Sample
 from rmqcluster.errors import CommandFailed
 from rmqcluster.workload.judge import Moment
 
@@ -25,17 +25,23 @@ class Members:
     def __init__(self, bench):
         self.now, self.holder, self.cut_off, self.version = 0.0, A, set(), "4.2.5"
         self.operation = None
+        self.change = None
+        self.stamp = "provisioned"
         self.samplers = {node: Mock(return_value=DROPPING) for node in (A, B)}
         self.store, self.journal = bench.store(A, A), Mock()
         self.watches = {node: self.watch(node) for node in (A, B)}
 
     def watch(self, node):
         def snapshot():
-            o = holder()
+            o = holder().but(wanted_stamp="provisioned")
             store = replace(
-                o.store, lease=Lease(self.holder, self.holder, 1), announcements={}, operation=self.operation
+                o.store,
+                lease=Lease(self.holder, self.holder, 1),
+                announcements={},
+                operation=self.operation,
+                change=self.change,
             )
-            broker = replace(o.broker, version=self.version)
+            broker = replace(o.broker, version=self.version, stamp=self.stamp)
             return SimpleNamespace(
                 observation=o.but(me=node, instance=node, broker=broker, store=None if node in self.cut_off else store)
             )
@@ -122,6 +128,24 @@ def test_links_are_unchecked_while_the_operation_is_a_conversion(members):
         members.operation = Operation("1", kind, "", "", "ann", 1, 0, 20)
         members.run(30)
         assert members.watches[A].report.count(WarningKind.LINK) == count
+
+
+@pytest.mark.parametrize(
+    "doing",
+    [
+        {"stamp": ""},
+        {"change": ChangeNote("rotating")},
+        {"operation": Operation("1", OperationKind.CONVERT, "", "", "ann", 1, 0, 20)},
+    ],
+)
+def test_refusals_count_only_after_what_we_do_ourselves(members, doing):
+    refusals = (Refusal(RefusalCause.LOGIN, Client("worker"), 5),)
+    members.samplers[A].return_value = Sample((MemberSample(A, 15, refusals=refusals),))
+    with patch.multiple(members, **doing):
+        members.run(240)
+    assert members.watches[B].report.count(WarningKind.REFUSED) is None
+    members.run(240)
+    assert members.watches[B].report.count(WarningKind.REFUSED) == 1
 
 
 def test_an_old_broker_is_not_sampled_and_the_report_says_so(members):

@@ -39,3 +39,19 @@ def test_a_brokers_reply_is_kept_apart_from_its_code():
         {<<"failed to connect">>, <<>>} = Reason("failed to connect"),
         {<<>>, <<>>} = Reason({error, <<"NOT_FOUND - amqp://ada:secret@host">>})""",
     )
+
+
+def test_refusals_are_bounded_and_keep_no_name_that_is_not_known_to_be_an_account():
+    assert_in_erlang(
+        "rmqcluster_meter_refusals",
+        """Refusals = rmqcluster_meter_refusals,
+        Flood = [#{cause => login, client => [Account]} || Account <- lists:seq(1, 5000) ++ [7]],
+        Counted = lists:foldl(fun Refusals:note/2, #{}, Flood),
+        [#{client := [7], count := 2} | Others] = Refusals:read(Counted),
+        {2000, 99} = {map_size(Counted), length(Others)},
+        Login = #{name => <<"secret">>, error => "bad token secret", connection_name => <<"[::1]:5 -> [::1]:1883">>},
+        {_, {login, _, <<"::1">>, <<>>} = Failed} = Refusals:of_login(fun(K) -> maps:get(K, Login, undefined) end),
+        0 = map_size(Refusals:note(Failed, #{})),
+        logger:set_primary_config(level, critical),
+        null = Refusals:read(Counted)""",
+    )

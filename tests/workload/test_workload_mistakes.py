@@ -40,6 +40,8 @@ from rmqcluster.core.workload.sample import (
     LimitScope,
     MessageHolder,
     PolicySample,
+    Refusal,
+    RefusalCause,
 )
 from rmqcluster.status.format import clock
 from rmqcluster.status.warnings import since_words
@@ -130,6 +132,12 @@ MISTAKES = {
         2 * MINUTE,
         lambda t: sample(links=(DownLink(SubjectType.SHOVEL, "shop", "out", "NOT_ALLOWED", CLIENT.account),)),
     ),
+    "wrong password": (
+        K.REFUSED,
+        CLIENT.account,
+        3 * MINUTE,
+        lambda t: sample({"refusals": (Refusal(RefusalCause.LOGIN, CLIENT, 3, reason=CLIENT.account),)}),
+    ),
     "descriptors": (
         K.RESOURCES,
         "file descriptors",
@@ -198,6 +206,7 @@ def test_it_does_not_end_while_a_member_is_silent(mistake):
         ("no acknowledgement", with_queue(unacknowledged=3, is_unprobed=True)),
         ("unroutable", sample({"counts_messages": False})),
         ("churn", sample({"seconds": None})),
+        ("wrong password", sample({"refusals": None})),
         ("shovel", sample({"unread": frozenset({"links"})})),
         ("disk", sample({"disk_free": None})),
         ("disk", sample({"node": "rabbit@b"}, down=frozenset({NODE}))),
@@ -243,6 +252,7 @@ def test_its_rows_fit_the_definitions_and_its_mark_ends_it(mistake):
         {"backlog": ["*"]},
         {"alarm": {"*": ["*"]}},
         {"connections": {"shop": ["a"]}},
+        {"refused": {"shop": ["a"]}},
     ],
 )
 def test_a_malformed_mark_is_refused_and_hides_nothing(mark):

@@ -14,9 +14,10 @@ PARAMETER = "rmqcluster_intended"
 LIMITS = "limits"  # apart from `connections`: an account that churns on purpose is still refused at its limit
 # Nobody intends that a member runs out of something.
 KINDS = (*(kind for kind in WarningKind if kind not in (WarningKind.ALARM, WarningKind.RESOURCES)), LIMITS)
+_OF_ACCOUNTS = (WarningKind.CONNECTIONS, WarningKind.REFUSED, LIMITS)
 FORM = (
     f'{{"KIND": {{"VHOST": ["NAME", "PREFIX*"]}}}}, where KIND is one of {", ".join(KINDS)}, '
-    f'and VHOST is "*" for {WarningKind.CONNECTIONS} and {LIMITS}'
+    f'and VHOST is "*" for {", ".join(_OF_ACCOUNTS)}'
 )
 
 
@@ -34,5 +35,5 @@ def is_well_formed(mark: object) -> bool:
     return (
         isinstance(mark, Mapping)
         and all(key in KINDS and on_purpose.is_well_formed(names) for key, names in mark.items())
-        and all(mark.get(key, {}).keys() <= {"*"} for key in (WarningKind.CONNECTIONS, LIMITS))
+        and all(mark.get(key, {}).keys() <= {"*"} for key in _OF_ACCOUNTS)
     )

@@ -25,6 +25,7 @@ class WarningKind(StrEnum):
     BACKLOG = auto()
     CONNECTIONS = auto()
     LINK = auto()
+    REFUSED = auto()
 
 
 class SubjectType(StrEnum):
@@ -68,7 +69,7 @@ class FollowUp:
     """What a rule needs in order to follow its warning, also on another member."""
 
     scale: int | None = None  # the window that shows a forecast
-    measure: str = ""  # what leaks: connections or channels
+    measure: str = ""  # what leaks, connections or channels; or the cause of refusals
     address: str = ""  # from which they leak
     peak: int | None = None  # of a backlog or a leak
     holders: tuple[str, ...] = ()  # the ids of those that acknowledge nothing

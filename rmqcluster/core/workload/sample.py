@@ -84,6 +84,30 @@ class Footprint:
     memory_rate: float = 0.0
 
 
+class RefusalCause(StrEnum):
+    """Apart from the logins, these are the names of AMQP's errors."""
+
+    LOGIN = auto()
+    UNKNOWN_LOGIN = auto()  # with a name that is no account, which never leaves the broker
+    ACCESS_REFUSED = auto()
+    RESOURCE_LOCKED = auto()
+    PRECONDITION_FAILED = auto()
+    NOT_IMPLEMENTED = auto()
+    INTERNAL_ERROR = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Refusal:
+    """The latest of `count` that an account got for one cause, since the previous sample."""
+
+    cause: RefusalCause
+    client: Client
+    count: int
+    vhost: str = ""
+    operation: str = ""  # such as queue.declare
+    reason: str = ""  # RabbitMQ's, which may name the account
+
+
 @dataclass(frozen=True, slots=True)
 class MemberSample:
     """Sizes are bytes. None is unknown."""
@@ -108,6 +132,7 @@ class MemberSample:
     most_channels: tuple[ClientShare, ...] = ()
     dropped_at_limit: int = 0  # by a delivery limit without a dead-letter exchange, since the previous sample
     footprints: tuple[Footprint, ...] | None = None  # the largest, from the second sample that weighs the queues
+    refusals: tuple[Refusal, ...] | None = ()  # the commonest
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,3 +198,4 @@ class Sample:
     links: tuple[DownLink, ...] = ()
     intended: object = None  # the value of that global parameter
     is_converting: bool = False  # according to the operation record in Redis
+    is_changing: bool = False  # an operation or a rollout runs, or the accounts have yet to be made

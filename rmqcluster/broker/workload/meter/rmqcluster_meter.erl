@@ -33,8 +33,12 @@ start() ->
     register(rmqcluster_meter, self()),
     ok = gen_event:add_sup_handler(rabbit_event, {rmqcluster_meter, self()}, self()),
     Bound = [{element(2, Binding), element(4, Binding)} || Binding <- rabbit_binding:list_explicit()],
-    loop(#{read_at => none, asked_at => now_ms(), harvest => idle, queues => #{}, room => #{}, link_errors => #{},
-           clients => rmqcluster_meter_clients:new(), subscribed => lists:foldl(fun note_binding/2, #{}, Bound)}).
+    State = #{read_at => none, asked_at => now_ms(), harvest => idle, queues => #{}, room => #{}, link_errors => #{},
+              clients => rmqcluster_meter_clients:new(), subscribed => lists:foldl(fun note_binding/2, #{}, Bound),
+              refusals => #{}},
+    Meter = self(),
+    rmqcluster_meter_refusals:watch_log(fun(News) -> pass_on(News, Meter) end),
+    try loop(State) after rmqcluster_meter_refusals:unwatch_log() end.
 
 loop(#{asked_at := AskedAt} = State) ->
     case AskedAt + idle_ms() - now_ms() of
@@ -66,6 +70,8 @@ handle({bound, Binding}, #{subscribed := Subscribed} = State) ->
 handle({exchange_deleted, Exchange}, #{subscribed := Subscribed} = State) ->
     State#{subscribed := maps:remove(Exchange, Subscribed)};
 handle({link_failed, Link, Reason}, #{link_errors := Errors} = State) -> State#{link_errors := Errors#{Link => Reason}};
+handle({refused, Refusal}, #{refusals := Counted} = State) ->
+    State#{refusals := rmqcluster_meter_refusals:note(Refusal, Counted)};
 handle({gen_event_EXIT, _, _}, _) -> exit(normal);
 handle(_LateReply, State) -> State.
 
@@ -91,6 +97,7 @@ reading(#{<<"weigh_queues">> := Weighs}, #{read_at := ReadAt, link_errors := Lin
         {clients, fun(#{clients := Before}) -> rmqcluster_meter_clients:read(Before) end},
         {room, fun(#{room := Before}) -> rmqcluster_meter_room:read(Weighs, Before) end},
         {queues, fun(#{queues := Before, room := Room}) -> rmqcluster_meter_queues:read(Room, Before) end},
+        {refusals, fun(#{refusals := Counted}) -> {rmqcluster_meter_refusals:read(Counted), #{}} end},
         {links, fun(_) -> {rmqcluster_meter_links:read(LinkErrors), none} end}],
     Read = fun({Part, Reader}, {Reading, Kept}) ->
         case attempt(fun() -> Reader(Kept) end) of
@@ -126,6 +133,7 @@ pass_on(News, Meter) ->
 news(connection_created, Get) -> {opened, connection, Get(pid), rmqcluster_meter_clients:identity(Get)};
 news(channel_created, Get) -> {opened, channel, Get(pid), Get(connection)};
 news(channel_closed, _) -> channel_closed;
+news(user_authentication_failure, Get) -> rmqcluster_meter_refusals:of_login(Get);
 news(binding_created, Get) ->
     {bound, {{resource, Get(vhost), exchange, Get(source_name)},
              {resource, Get(vhost), Get(destination_kind), Get(destination_name)}}};

@@ -3,7 +3,7 @@
 %% A client is {Account, Address, ConnectionName}. The counters are the broker's own, which exist without the
 %% management plugin; only channels of AMQP 0-9-1 have them.
 -module(rmqcluster_meter_clients).
--export([new/0, identity/1, opened/4, harvest_closed/1, read/1, describe_holders/1]).
+-export([new/0, identity/1, address/1, of_connection/2, opened/4, harvest_closed/1, read/1, describe_holders/1]).
 -import(rmqcluster_meter_tools, [attempt/1, text/1, add/3, sums/1, largest/3]).
 
 remembered_max() -> 200000.

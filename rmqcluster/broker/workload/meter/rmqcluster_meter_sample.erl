@@ -42,6 +42,7 @@ member(Node, Reading, Open) ->
     end,
     maps:merge(Room#{node => Node, unread => [clients, room, queues, links] -- maps:keys(Reading),
                      most_connections => Users(connections), most_channels => Users(channels),
+                     refusals => maps:get(refusals, Reading, null),
                      dropped_at_limit => case Reading of #{queues := #{dropped := Count}} -> Count; _ -> 0 end},
         maps:with([seconds, counts_messages], Reading)).
 
