@@ -87,6 +87,7 @@ def test_the_example_has_every_variable_of_the_stack_and_invents_none() -> None:
     read |= {f"RABBITMQ{n}_{what}" for n in (1, 2, 3) for what in ("STREAM_PORT", "ADVERTISED_HOST")}
     read |= {wiring.APP_PASS, worker_wiring.APP, worker_wiring.APP_FROM, worker_wiring.SECRETS, worker_wiring.ENV_FILE}
     read |= {"RABBITMQ1_AMQPS_PORT", "RABBITMQ1_TLS_CONSOLE_PORT", "REDIS_TLS_PUBLISHED_PORT"}
+    read |= {"RABBITMQ1_MQTT_PORT", "RABBITMQ1_MQTT_TLS_PORT"}
 
     assert read <= listed
     assert [name for name in listed - read if not table.is_known(name)] == []

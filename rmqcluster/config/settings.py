@@ -184,6 +184,8 @@ class Settings:
     connections_max: int = 256  # of one account in the whole cluster; each costs a broker 100 KB and a descriptor
     remove_temporary_queues: Removal | None = None  # None acts as `exited`, but is nobody's choice
     transient_queues: bool | None = None
+    mqtt_quorum_sessions: bool | None = None
+    advertised_stream_tls_port: int | None = None
 
     @property
     def host(self) -> str:

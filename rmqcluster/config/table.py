@@ -88,6 +88,8 @@ REMOVE_TEMPORARY_QUEUES = _general.shown(
 """when a lost member's exclusive and transient queues are removed: exited (if not set), unreachable or never"""
 TRANSIENT_QUEUES = _general.shown("RMQCLUSTER_TRANSIENT_QUEUES", None, parse.boolean, services=MEMBERS)
 """true permits queues that are neither durable nor exclusive; otherwise RabbitMQ decides, and 4.3 denies them"""
+MQTT_QUORUM_SESSIONS = _general.shown("RMQCLUSTER_MQTT_QUORUM_SESSIONS", None, parse.boolean, services=MEMBERS)
+"""true replicates new persistent MQTT sessions, if the member starts with RMQCLUSTER_QUORUM_VHOSTS"""
 JOIN = _policy.shown("RMQCLUSTER_JOIN", "boot", parse.choice(*JoinMode), member_only=True, services=MEMBERS)
 """how a blank node joins: boot (the broker's own discovery, given the master) or rabbitmqctl"""
 WARNING_PATIENCE = _general.shown("RMQCLUSTER_WARNING_PATIENCE", "1", parse.factor(0.1, 10), services=MEMBERS)
@@ -129,6 +131,8 @@ ADVERTISED_HOST = _node.shown("RMQCLUSTER_ADVERTISED_HOST", None, parse.host)
 """the host at which stream clients reach this member; by default its own host name"""
 ADVERTISED_STREAM_PORT = _node.shown("RMQCLUSTER_ADVERTISED_STREAM_PORT", None, parse.port)
 """the port at which they do, if it is not the one that the broker listens on"""
+ADVERTISED_STREAM_TLS_PORT = _node.shown("RMQCLUSTER_ADVERTISED_STREAM_TLS_PORT", None, parse.port)
+"""the same for stream clients that use TLS"""
 
 TLS = _tls.shown("RMQCLUSTER_TLS", "off", parse.choice(*TlsMode), field="mode")
 """off; both: TLS ports beside the plain ones; only: no plain ports, and mutual TLS between brokers"""

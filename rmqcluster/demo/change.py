@@ -19,6 +19,7 @@ from rmqcluster.demo import (
     node,
     passed_on,
     platform,
+    plugin_ports,
     rabbitmq,
     rotation,
     setups,
@@ -198,6 +199,7 @@ def _wanted_environment(demo: DemoState, wanted: WantedDemo) -> Iterator[dict[st
     target = replace(demo, rabbitmq_directory=str(scripts.directory), rabbitmq_series=scripts.series)
     environment = node.environment(target, first)
     del environment[MARKER]  # it is no process of that member
+    environment["RABBITMQ_CONFIG_FILES"] = str(demo.node_directory(first.number) / plugin_ports.OTHER_FILES)
     if (demo.directory / setups.PLUGINS).exists():
         environment["RABBITMQ_ENABLED_PLUGINS_FILE"] = str(demo.directory / setups.PLUGINS)
     with tempfile.TemporaryDirectory(prefix="rmqcluster-validate-") as scratch:

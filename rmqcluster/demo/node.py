@@ -9,7 +9,7 @@ from pathlib import Path
 import rmqcluster
 from rmqcluster.broker.conf import distribution
 from rmqcluster.config.settings import TlsSettings
-from rmqcluster.demo import layout, proc, rabbitmq, services, setups
+from rmqcluster.demo import layout, plugin_ports, proc, rabbitmq, services, setups
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import HOST, LOOPBACK_ONLY, MARKER, DemoState, NodeState, common_environment, tls_environment
 from rmqcluster.errors import CommandFailed
@@ -30,6 +30,7 @@ def prepare(state: DemoState, node: NodeState, owner: Owner) -> None:
     for name in ("mnesia", "log", "conf.d"):
         layout.make_directory(home / name, owner)
     layout.write(home / "conf.d" / "50-demo.conf", CONFIGURATION, owner)
+    layout.write(home / plugin_ports.FILE, plugin_ports.configuration(state, node), owner)
     layout.write(
         home / setups.PLUGINS, setups.plugins(state.files_directory(node)), owner
     )  # rabbitmq-plugins writes it
@@ -82,7 +83,7 @@ def environment(state: DemoState, node: NodeState) -> dict[str, str]:
 
 def start(state: DemoState, number: int, owner: Owner, extra: dict[str, str] | None = None) -> DemoState:
     """Start the supervisor (which gives up root itself) and return the state that names it."""
-    node = state.node(number)
+    node = plugin_ports.assigned(state, state.node(number))
     prepare(state, node, owner)
     process = services.spawn(
         [sys.executable, "-m", "rmqcluster", "entrypoint"],

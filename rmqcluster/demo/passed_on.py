@@ -21,8 +21,13 @@ ROWS: tuple[table.Setting[Any], ...] = (
     table.WARNING_PATIENCE,
     table.REMOVE_TEMPORARY_QUEUES,
     table.TRANSIENT_QUEUES,
+    table.MQTT_QUORUM_SESSIONS,
 )
-OF_NEW_DEMO = {table.REMOVE_TEMPORARY_QUEUES.name: "unreachable", table.TRANSIENT_QUEUES.name: str(True)}
+OF_NEW_DEMO = {
+    table.REMOVE_TEMPORARY_QUEUES.name: "unreachable",
+    table.TRANSIENT_QUEUES.name: str(True),
+    table.MQTT_QUORUM_SESSIONS.name: str(True),
+}
 Values = Mapping[str, str]  # by variable; "" is not set
 
 

@@ -70,6 +70,7 @@ class NodeState:
     amqps_port: int = 0  # until the demo first has TLS
     management_tls_port: int = 0
     release: str = ""  # the rmqcluster that started the supervisor; earlier releases did not record it
+    plugin_ports: Mapping[str, int] = field(default_factory=dict, hash=False)  # by the stem of the listener's keys
 
     @property
     def tls(self) -> TlsUse:
@@ -170,7 +171,7 @@ class DemoState:
         """All that belong to the demo, whether or not anything listens there."""
         found = {self.redis.port, self.epmd.port, *(one.port for one in self.tasks.values())}
         for one in (*self.nodes, *self.removed):
-            found |= {one.amqp_port, one.management_port, one.dist_port, one.http_port}
+            found |= {one.amqp_port, one.management_port, one.dist_port, one.http_port, *one.plugin_ports.values()}
             found |= {one.amqps_port, one.management_tls_port, self.redis_tls_port} - {0}
         metrics = self.settings.get(SCHEDULER_ADDRESS.name, "").rpartition(":")[2]
         return found | ({int(metrics)} if metrics.isdecimal() else set())
@@ -315,7 +316,8 @@ def _parse(record: Any) -> DemoState:
 
 def _node(record: dict[str, Any]) -> NodeState:
     setups = {name: _setup(record[name]) if record.get(name) else None for name in ("setup", "previous")}
-    return _part(NodeState, {"amqps_port": 0, "management_tls_port": 0, **record, **setups}, "supervisor")
+    added_later = {"amqps_port": 0, "management_tls_port": 0, "plugin_ports": {}}
+    return _part(NodeState, {**added_later, **record, **setups}, "supervisor")
 
 
 def _setup(record: dict[str, Any]) -> Setup:

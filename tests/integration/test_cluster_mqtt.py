@@ -7,12 +7,13 @@ from contextlib import contextmanager
 
 import pytest
 from cluster import HOST, PROJECT
-from support import PATIENCE_SECONDS
+from support import PATIENCE_SECONDS, series_with_khepri
 
-from rmqcluster.demo import layout, tcp_ports
+from rmqcluster.demo import node, setups
 
 CONNECT, CONNACK, PUBLISH_QOS_1, PUBACK, SUBSCRIBE, SUBACK = 0x10, 0x20, 0x32, 0x40, 0x82, 0x90
 PERSISTENT_WITH_LOGIN = 0xC0
+QUORUM_VHOST = {"RMQCLUSTER_QUORUM_VHOSTS": "app1"}
 PACKET_ID = b"\0\1"
 
 
@@ -42,26 +43,57 @@ def session(port, client, password):
         yield stream
 
 
+def start_with_recipe(cluster, variables=None):
+    """Returns the port of MQTT."""
+    [recipe] = re.findall(r"```ini\n(mqtt\..*?)```", (PROJECT / "docs/connect.md").read_text(), re.DOTALL)
+    with (cluster.demo.directory / "rabbitmq.conf").open("a") as file:
+        file.write(recipe)
+    (cluster.demo.directory / setups.PLUGINS).write_text("[rabbitmq_management,rabbitmq_mqtt].\n")
+    cluster.redis_start()
+    cluster.start(extra=variables)
+    cluster.await_members()
+    return cluster.demo.node(1).plugin_ports["mqtt.listeners.tcp"]
+
+
+def leave_message(port, client, password):
+    with session(port, client, password) as subscriber:
+        send(subscriber, SUBSCRIBE, PACKET_ID + text(f"{client}/+") + b"\1")
+        assert receive(subscriber) == (SUBACK, PACKET_ID + b"\1")
+    with session(port, "sensor", password) as sensor:
+        send(sensor, PUBLISH_QOS_1, text(f"{client}/hall") + PACKET_ID + b"21.5")
+        assert receive(sensor) == (PUBACK, PACKET_ID)
+
+
+def queue_type(cluster, client):
+    return cluster.api(1, f"/api/queues/app1/mqtt-subscription-{client}qos1")[1]["type"]
+
+
 @pytest.mark.slow
 def test_a_message_for_an_absent_mqtt_client_waits_in_a_quorum_queue(make_cluster):
-    [recipe] = re.findall(r"```ini\n(mqtt\..*?)```", (PROJECT / "docs/connect.md").read_text(), re.DOTALL)
-    one = make_cluster(1, series="4.2")
-    [port] = tcp_ports.free_ports(1)
-    home = layout.make_directory(one.demo.node_directory(1), one.owner)
-    layout.make_directory(home / "conf.d", one.owner)
-    layout.write(home / "conf.d" / "70-mqtt.conf", f"{recipe}mqtt.listeners.tcp.1 = {HOST}:{port}\n", one.owner)
-    plugins = layout.write(home / "with_mqtt", "[rabbitmq_management,rabbitmq_mqtt].\n", one.owner)
-    one.redis_start()
-    one.start(extra={"RABBITMQ_ENABLED_PLUGINS_FILE": str(plugins)})
-    one.await_members()
-    password = one.secret("application")
+    cluster = make_cluster(1, series="4.2")
+    port = start_with_recipe(cluster, QUORUM_VHOST)
+    password = cluster.secret("application")
 
-    with session(port, "display", password) as display:
-        send(display, SUBSCRIBE, PACKET_ID + text("rooms/+") + b"\1")
-        assert receive(display) == (SUBACK, PACKET_ID + b"\1")
-    with session(port, "sensor", password) as sensor:
-        send(sensor, PUBLISH_QOS_1, text("rooms/hall") + PACKET_ID + b"21.5")
-        assert receive(sensor) == (PUBACK, PACKET_ID)
+    leave_message(port, "display", password)
     with session(port, "display", password) as display:
         assert receive(display)[1].endswith(b"21.5")
-    assert one.api(1, "/api/queues/app1/mqtt-subscription-displayqos1")[1]["type"] == "quorum"
+    assert queue_type(cluster, "display") == "quorum"
+
+
+@pytest.mark.release
+def test_a_classic_session_goes_on_when_new_ones_are_replicated(make_cluster):
+    cluster = make_cluster(1, series=series_with_khepri())
+    port = start_with_recipe(cluster, QUORUM_VHOST | {"RMQCLUSTER_MQTT_QUORUM_SESSIONS": ""})
+    password = cluster.secret("application")
+    assert cluster.api(1, "/api/vhosts/app1")[1]["default_queue_type"] == "quorum"
+    leave_message(port, "old", password)
+
+    node.stop(cluster.demo, 1)
+    cluster.start(extra=QUORUM_VHOST)
+    cluster.await_members()
+    with session(port, "old", password) as old:
+        assert receive(old)[1].endswith(b"21.5")
+        send(old, SUBSCRIBE, PACKET_ID + text("more") + b"\1")
+        assert receive(old) == (SUBACK, PACKET_ID + b"\1")
+    leave_message(port, "new", password)
+    assert (queue_type(cluster, "old"), queue_type(cluster, "new")) == ("classic", "quorum")

@@ -32,6 +32,8 @@ pytestmark = [
 
 VHOST = "app1"
 PLUGINS = "[rabbitmq_management,rabbitmq_shovel,rabbitmq_mqtt,rabbitmq_stomp,rabbitmq_stream].\n"
+# On all addresses; the demo would choose ports on loopback.
+LISTENERS = "mqtt.listeners.tcp.1 = 1883\nstomp.listeners.tcp.1 = 61613\nstream.listeners.tcp.1 = 5552\n"
 AWAY_SECONDS = 120.0
 # It picks its members itself, so it may use a silent one from either side.
 STREAMS = ("rstream",)
@@ -49,6 +51,7 @@ def cluster(variables):
     with closing(NetCluster(settings={"RMQCLUSTER_QUORUM_VHOSTS": VHOST}, series=series_with_khepri())) as cluster:
         layout.write(cluster.demo.directory / setups.PLUGINS, PLUGINS, cluster.owner)
         for number in cluster.numbers:
+            layout.write(cluster.demo.node_directory(number) / "conf.d/70-listeners.conf", LISTENERS, cluster.owner)
             lines = (
                 f"stream.advertised_host = {cluster.address(number)}\ndeprecated_features.permit.global_qos = false\n"
             )

@@ -192,3 +192,25 @@ def test_a_public_certificate_is_renewed_under_load(undeployed: Operator, public
     assert operator.api("GET", "overview")["listeners"]
     assert operator.host.docker("secret", "ls").count("tls_public_key") == 1
     assert "up to date" in operator("up")
+
+
+@pytest.mark.release
+def test_one_setting_publishes_every_protocol(single: Swarm, tmp_path: Path) -> None:
+    operator = Operator(Stack(single, tmp_path, PUBLISH_PROTOCOLS="1"), tmp_path)
+    operator("init", ".")
+    operator("clean", "--stack", NAME)
+    names = ",".join(f"rabbitmq_{name}" for name in ("management", "mqtt", "stomp", "stream", "web_mqtt", "web_stomp"))
+    (tmp_path / "enabled_plugins").write_text(f"[{names}].\n")
+
+    assert re.search(r"^MQTT:  \S+:1883  \S+:1884  \S+:1885$", operator.up("both"), re.MULTILINE)
+    frame = f"CONNECT\nhost:/fog\nlogin:admin\npasscode:{operator.stack.secrets()['MQ_ADMIN_PASS']}\n\n\0"
+    with socket.create_connection((operator.host.address, 61614), 20) as stomp:
+        stomp.sendall(frame.encode())
+        assert stomp.recv(4096).startswith(b"CONNECTED")
+
+    operator.up("1")
+    for plain, encrypted in ((1883, 8883), (61613, 61623), (5552, 5562), (15701, 15711), (15721, 15731)):
+        for index in range(3):
+            operator.shake_hands(encrypted + index)
+            with pytest.raises(ConnectionRefusedError):
+                socket.create_connection((operator.host.address, plain + index), 20).close()

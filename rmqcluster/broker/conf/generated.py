@@ -65,6 +65,8 @@ def _advertised(settings: Settings, kept: Iterable[ConfSetting]) -> str:
     wanted |= {"stream.advertised_tls_host": settings.advertised_host if settings.tls.is_on else None}
     port = "stream.advertised_tls_port" if settings.tls.is_only else "stream.advertised_port"
     wanted |= {port: str(settings.advertised_stream_port or "")}
+    if settings.tls.is_on and settings.advertised_stream_tls_port:
+        wanted["stream.advertised_tls_port"] = str(settings.advertised_stream_tls_port)
     given = {one.key for one in kept}
     return "".join(f"{key} = {value}\n" for key, value in wanted.items() if value and key not in given)
 
@@ -108,6 +110,9 @@ def _versioned(version: str | None, settings: Settings) -> list[str]:
         lines.append(f"quorum_queue.initial_cluster_size = {replicas}")
     if numbers >= (3, 13) and settings.transient_queues:
         lines.append(f"{overrides.TRANSIENT_QUEUES} = true")
+    if numbers >= (3, 13) and settings.mqtt_quorum_sessions and settings.quorum_vhosts:
+        # The plugin ignores a vhost's default type. It goes on using a session's queue, whatever type that has.
+        lines.append(f"{overrides.MQTT_QUEUE_TYPE} = quorum")
     if numbers >= (3, 13):
         lines.append(f"{overrides.RELAXED_CHECKS} = true")  # clients may declare a converted queue as they always did
         # Warnings read the counters of channels, which otherwise exist only while the management plugin shows rates.

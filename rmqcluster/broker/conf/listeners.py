@@ -10,12 +10,13 @@ from rmqcluster.broker.conf import plugins
 from rmqcluster.broker.conf.decided_keys import terms
 from rmqcluster.broker.conf.findings import Findings
 from rmqcluster.broker.conf.operator_conf import ConfSetting, advanced_file, find
+from rmqcluster.broker.conf.plugin_listeners import LISTENING_PLUGINS
 from rmqcluster.broker.version import as_numbers
 from rmqcluster.config.settings import Settings
 
 # With their usual TLS ports. Protocols share `ssl_options`; each HTTP server has its own certificate settings.
-PROTOCOLS = {"mqtt.listeners": 8883, "stomp.listeners": 61614, "stream.listeners": 5551}
-HTTP_SERVERS = {"prometheus": 15691, "web_mqtt": 15676, "web_stomp": 15673}
+PROTOCOLS = {f"{plugin.name}.listeners": plugin.tls_port for plugin in LISTENING_PLUGINS if not plugin.is_http}
+HTTP_SERVERS = {plugin.name: plugin.tls_port for plugin in LISTENING_PLUGINS if plugin.is_http}
 _PLAIN = re.compile(
     r"((mqtt|stomp|stream)\.)?listeners\.tcp(\..+)?|(management|prometheus|web_mqtt|web_stomp)\.tcp\..+"
     r"|management\.listener\..+|web_stomp\.port"

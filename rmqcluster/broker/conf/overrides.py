@@ -13,6 +13,7 @@ _LEVELS = ("debug", "info", "notice", "warning", "error", "critical", "none")
 _GROUP = "quorum_queue.initial_cluster_size"
 RELAXED_CHECKS = "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration"
 TRANSIENT_QUEUES = "deprecated_features.permit.transient_nonexcl_queues"
+MQTT_QUEUE_TYPE = "mqtt.durable_queue_type"
 STATISTICS = "collect_statistics"
 # Generated keys that are only defaults, with the values that the operator may give instead.
 _DEFAULTS = {
@@ -22,6 +23,7 @@ _DEFAULTS = {
     POLL_INTERVAL: (r"[1-9][0-9]{0,11}|\$\(.+\)", "a number of milliseconds"),
     RELAXED_CHECKS: ("true|false", "true or false"),
     TRANSIENT_QUEUES: ("true|false", "true or false"),
+    MQTT_QUEUE_TYPE: (r"classic|quorum|\$\(.+\)", "classic or quorum"),
     STATISTICS: ("none|coarse|fine", "none, coarse or fine"),
 }
 _PRINTED = "rmqcluster reads the broker's log and prints it (RMQCLUSTER_LOG chooses text or json); remove it"
@@ -44,7 +46,7 @@ def unset_in_words(key: str) -> str:
     """What holds while the operator does not set this key."""
     if key == POLL_INTERVAL:
         return f"{POLL_MILLISECONDS} (rmqcluster's default)"
-    return "rmqcluster's default" if key in _DEFAULTS and key != TRANSIENT_QUEUES else "not set"
+    return "rmqcluster's default" if key in _DEFAULTS and key not in (TRANSIENT_QUEUES, MQTT_QUEUE_TYPE) else "not set"
 
 
 def applied(operators: Iterable[ConfSetting], generated: str) -> str:

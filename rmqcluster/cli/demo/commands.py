@@ -20,7 +20,7 @@ from rmqcluster.commands import DEMO, DemoCommand
 from rmqcluster.config import parse
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.table import QUORUM_VHOSTS
-from rmqcluster.demo import acts, layout, passed_on, state, tasks, tls, upgrade, watch
+from rmqcluster.demo import acts, layout, passed_on, plugin_ports, state, tasks, tls, upgrade, watch
 from rmqcluster.demo.change import DemoRequest
 from rmqcluster.demo.state import ADMIN_USER, HOST, DemoState, NodeState
 from rmqcluster.errors import WrongArgument
@@ -277,6 +277,7 @@ def _addresses(found: DemoState) -> list[str]:
     vhost = own[0] if own else "%2Ffog"
     account = f"RMQCLUSTER_USER=app1 RMQCLUSTER_PASSWORD_FILE={secrets / 'application'}"
     servers, members, trust = ",".join(addresses), [_member_line(one, mode, vhost) for one in found.nodes], ""
+    members += plugin_ports.address_lines(found)
     if mode is not TlsMode.OFF:
         members.append(f"browsers and clients have to trust {ca}")
         account, trust = f"{account} RMQCLUSTER_TLS_CA={ca}", f" SSL_CERT_FILE={ca}"

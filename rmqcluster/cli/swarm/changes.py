@@ -290,7 +290,7 @@ def _say_addresses(here: Inside, found: project.Project, is_adopting: bool) -> N
 
 
 def _say_logins(here: Inside, found: project.Project) -> None:
-    say("\n".join([credentials(), *pages(here)]))
+    say("\n".join([credentials(), *pages(here), *report.protocols(here.engine, here.stack)]))
     port = AMQP_PORTS.tls if found.uses_tls else AMQP_PORTS.plain
     places = [(f"any broker inside {found.network}", f"rabbitmq:{port}")]
     for name, where in [*places, *report.published(here.engine, here.stack, port)]:

@@ -3,11 +3,13 @@
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 
+from rmqcluster.broker.conf.plugin_listeners import address_line
 from rmqcluster.commands import BUILD_UP, UP
 from rmqcluster.swarm.compose.stack_label import RENDERED_LABEL
 from rmqcluster.swarm.engine.client import Engine
 from rmqcluster.swarm.facts import BROKER_ROLE, ROLE_LABEL, EngineUnavailable, Node, Service, SwarmTask
 from rmqcluster.swarm.project.ports import CONSOLE_PORTS
+from rmqcluster.swarm.project.protocol_wiring import HOST_PORTS
 from rmqcluster.swarm.project.tls_stages import STAGE_LABEL
 
 TASKS_SHOWN = 5
@@ -113,6 +115,17 @@ def pages(engine: Engine, stack: str) -> list[str]:
     """`page of rabbitmq1  http://10.0.0.11:15680/` for each broker whose status page is published."""
     schemes = {name: "https" for name, one in engine.services(stack).items() if STAGE_LABEL in one.labels}
     return [f"page of {name}  {schemes.get(name, 'http')}://{place}/" for name, place in published(engine, stack, PAGE)]
+
+
+def protocols(engine: Engine, stack: str) -> list[str]:
+    """`MQTT:  10.0.0.11:1883  10.0.0.12:1884` for each published listener of a protocol's plugin."""
+    targets = {port for service in engine.services(stack).values() for port in service.ports}
+    lines = []
+    for plugin in HOST_PORTS:
+        for port in (plugin.tls_port, plugin.plain_port):
+            if port in targets and (places := dict(published(engine, stack, port))):
+                lines.append(address_line(plugin, places.values(), is_tls=port == plugin.tls_port))
+    return lines
 
 
 def published(engine: Engine, stack: str, port: int) -> list[tuple[str, str]]:

@@ -16,7 +16,7 @@ from rmqcluster.text import printable
 # The commands read these themselves.
 OF_COMMANDS = (
     *("STACK", "NETWORK", "FOG_NETWORK", "SINGLE_HOST", "PUBLISH", "TASKS", "POSTGRES", "RMQCLUSTER_SIZE"),
-    *("REGISTRY", "RABBITMQ_BASE", "RABBITMQ_SERIES", "RABBITMQ_VARIANT"),
+    *("REGISTRY", "RABBITMQ_BASE", "RABBITMQ_SERIES", "RABBITMQ_VARIANT", "PUBLISH_PROTOCOLS"),
     *("TLS", "TLS_CA", "TLS_CERT", "TLS_KEY", "TLS_NAMES", "TLS_PUBLIC_CA", "TLS_PUBLIC_CERT", "TLS_PUBLIC_KEY"),
 )
 # Every .env has them, whatever its stack has.
@@ -29,7 +29,8 @@ _OF_TLS = re.compile(
 )
 _PLAIN_PORTS = {"AMQPS": AMQP_PORTS.plain, "TLS_CONSOLE": CONSOLE_PORTS.plain, "TLS_PUBLISHED": REDIS_PORTS.plain}
 LIKENESS = 0.88  # TASK for TASKS, not REDIS_DB for REDIS_URL
-_STREAMS = "it needs PUBLISH=1, and rabbitmq_stream in enabled_plugins"
+_STREAMS = "it needs PUBLISH=1 or PUBLISH_PROTOCOLS=1, and rabbitmq_stream in enabled_plugins"
+_PROTOCOLS = "PUBLISH_PROTOCOLS=1, and that protocol's plugin in enabled_plugins"
 
 
 def warnings(
@@ -93,6 +94,8 @@ def _why(name: str, stack: Stack, *, is_there: bool, is_published: bool) -> str:
         (member and not 1 <= int(member["number"][:9]) <= size, f"the stack has no such member (its size is {size})"),
         ("ADVERTISED_STREAM" in name, "each member has its own; set RABBITMQ1_STREAM_PORT and so on"),
         ("ADVERTISED" in name or name.endswith("_STREAM_PORT"), _STREAMS),
+        (name.endswith(("_MQTT_PORT", "_STOMP_PORT")), f"it needs {_PROTOCOLS}"),
+        (name.endswith(("_MQTT_TLS_PORT", "_STOMP_TLS_PORT", "_STREAM_TLS_PORT")), f"it needs TLS, {_PROTOCOLS}"),
         (not is_published and name.endswith(("_AMQP_PORT", "_PAGE_PORT", "_PUBLISHED_PORT")), "it needs PUBLISH=1"),
         ("scheduler" not in roles and (name in of_tasks or name.startswith(("WORKER_", "SCHEDULER_"))), "TASKS is off"),
         (server and server not in roles, f"the stack runs no {server}, and the address of another does not need it"),

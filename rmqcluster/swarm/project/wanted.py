@@ -10,6 +10,8 @@ from typing import Any
 from urllib.parse import quote
 
 from rmqcluster.broker.conf import plugins
+from rmqcluster.broker.conf.operator_conf import ConfSetting, written_in
+from rmqcluster.broker.conf.plugin_listeners import STREAM
 from rmqcluster.broker.definitions import task_topology
 from rmqcluster.commands import INIT
 from rmqcluster.config import parse, table
@@ -25,7 +27,7 @@ from rmqcluster.swarm.compose.stack_file import Stack
 from rmqcluster.swarm.compose.stack_file import brokers as brokers
 from rmqcluster.swarm.compose.stack_label import slow_hash
 from rmqcluster.swarm.facts import BROKER_ROLE, DEFAULT_SIZE, MEMBERS, POSTGRES_ROLE, REDIS_ROLE, ROLE_LABEL, SIZES
-from rmqcluster.swarm.project import environment, tls_wiring, unused_settings, worker_wiring
+from rmqcluster.swarm.project import environment, protocol_wiring, tls_wiring, unused_settings, worker_wiring
 from rmqcluster.swarm.project.tls_stages import TlsSetup
 from rmqcluster.swarm.project.wiring import APP_PASS, Wiring, given, vhost_owner
 
@@ -40,7 +42,6 @@ SINGLE_HOST_PLACEMENTS = dict.fromkeys(
     ON_ANY_MANAGER,
 )
 SECRET_MIN = 6  # characters; what is shorter, as in USE_TOKEN=1, is part of too much other text
-STREAM_PLUGINS = {"rabbitmq_stream", "rabbitmq_stream_management"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,14 +186,35 @@ class Project:
             file = self.members_file(stack, table.DEFINITIONS, name)
             if file and task_topology.is_missing(file, self.vhost):
                 stack["services"][name]["environment"][table.TASKS.name] = "true"
-        if self.is_published:
-            files = {name: self.members_file(stack, table.ENABLED_PLUGINS, name) for name in brokers(stack)}
-            wired.streams(
-                [name for name, file in files.items() if file and STREAM_PLUGINS & plugins.listed(file).keys()]
-            )
-        if self.tls and self.tls.stage is TlsStage.ONLY:
-            tls_wiring.close_plain_streams(wired)
+        self._wire_protocols(wired)
         return wired
+
+    def _wire_protocols(self, wired: Wiring) -> None:
+        publishes_all = given(self.variables, protocol_wiring.SETTING, parse.boolean)
+        stage = self.tls.stage if self.tls else TlsStage.OFF
+        names = [name for name in brokers(wired.stack) if name in MEMBERS]
+        for name in names if publishes_all or self.is_published else ():
+            file = self.members_file(wired.stack, table.ENABLED_PLUGINS, name)
+            enabled = plugins.listed(file) if file else {}
+            if STREAM.runs(enabled):
+                wired.streams([name])
+            if publishes_all:
+                protocol_wiring.publish(wired, name, enabled, stage, self.wanted_tls)
+        if publishes_all and protocol_wiring.SETTING not in wired.used:
+            wired.warnings.append(f"{protocol_wiring.SETTING}: not used, enabled_plugins lists no protocol's plugin")
+        if stage is TlsStage.ONLY and not publishes_all:
+            tls_wiring.close_plain_streams(wired)
+        for name in names:
+            if self.wanted_tls is TlsStage.ONLY and not publishes_all:
+                protocol_wiring.warn_of_unreachable(wired, name, self._broker_settings(wired.stack, name))
+            if stage is TlsStage.ONLY:
+                protocol_wiring.close_plain(wired, name, self._broker_settings(wired.stack, name))
+
+    def _broker_settings(self, stack: Stack, member: str) -> tuple[ConfSetting, ...]:
+        file = self.members_file(stack, table.CONFIG_FILE, member)
+        with suppress(ConfigurationError):  # the check of the files reports it
+            return written_in(file, read_bytes(file)) if file else ()
+        return ()
 
     def _wired(self, count: int | None = None) -> Wiring:
         """The files together, with what the variables change; the files of configs and secrets may be missing."""

@@ -14,7 +14,7 @@ from rmqcluster.broker.definitions import task_topology
 from rmqcluster.broker.definitions.desired import document, wanted_stamp, with_policies
 from rmqcluster.broker.definitions.reading import check, load
 from rmqcluster.broker.version import Scripts
-from rmqcluster.config.settings import Paths
+from rmqcluster.config.settings import Paths, TlsMode
 from rmqcluster.errors import ConfigurationError
 
 NAMES = ("rabbitmq.conf", "enabled_plugins", "definitions.json")
@@ -340,3 +340,34 @@ def test_a_poll_interval_must_be_milliseconds(files, value):
     [problem] = review.files(files.settings, "4.2.5").problems
 
     assert problem == f"{files.conf} line 1: {POLL_INTERVAL} = {value} is not valid; give a number of milliseconds"
+
+
+@pytest.mark.parametrize(
+    ("setting", "vhosts", "own", "expected"),
+    [
+        (True, ("all",), "", "quorum"),
+        (True, ("app1",), "mqtt.durable_queue_type = classic\n", "classic"),
+        (True, (), "", None),
+        (None, ("all",), "", None),
+    ],
+)
+def test_mqtt_sessions_follow_quorum_vhosts_only_on_request(files, setting, vhosts, own, expected):
+    files.conf.write_text(own)
+    effective = files.effective(mqtt_quorum_sessions=setting, quorum_vhosts=vhosts)
+    assert effective.get("mqtt.durable_queue_type") == expected
+
+
+@pytest.mark.parametrize(
+    ("mode", "tls_port", "expected"),
+    [
+        (TlsMode.OFF, 5563, ("5553", None)),
+        (TlsMode.BOTH, 5563, ("5553", "5563")),
+        (TlsMode.ONLY, 5563, (None, "5563")),
+        (TlsMode.ONLY, None, (None, "5553")),
+    ],
+)
+def test_each_stream_listener_advertises_its_own_port(files, mode, tls_port, expected):
+    files.plugins.write_text("[rabbitmq_stream].")
+    tls = replace(files.settings.tls, mode=mode)
+    effective = files.effective(tls=tls, advertised_stream_port=5553, advertised_stream_tls_port=tls_port)
+    assert (effective.get("stream.advertised_port"), effective.get("stream.advertised_tls_port")) == expected
