@@ -1,12 +1,17 @@
 %% Closes all TCP sockets of this broker: listeners, clients, peers, and its registration in epmd.
 %% The caller's own connection is among them, so it gets no answer.
 fun() ->
+    %% No module can be loaded once the code server is suspended, so only built-in functions follow.
     Close = fun() ->
         process_flag(priority, max),
-        [exit(Port, kill) || Port <- erlang:ports(), erlang:port_info(Port, name) =:= {name, "tcp_inet"}]
+        %% Otherwise Erlang's supervisors would open the listeners again.
+        [catch erlang:suspend_process(Pid, [asynchronous]) || Pid <- processes(), Pid =/= self()],
+        receive after 100 -> ok end,
+        Sockets = [Port || Port <- erlang:ports(), erlang:port_info(Port, name) =:= {name, "tcp_inet"}],
+        [exit(Socket, kill) || Socket <- Sockets],
+        %% The others would resume if this process ended.
+        receive after infinity -> ok end
     end,
-    Repeat = fun Again() -> Close(), timer:sleep(10), Again() end,
-    %% Erlang's supervisors open listeners again, so this goes on until the process is killed.
-    spawn(Repeat),
+    spawn(Close),
     timer:sleep(infinity)
 end.
